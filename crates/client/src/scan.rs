@@ -88,6 +88,14 @@ impl Scan<'_> {
         self
     }
 
+    /// Also returns the elements in which the Redis port stores large collections, to copy them. After a key with
+    /// elements, entries with that key and revision 0 follow. Their values are changes for
+    /// [`Operation::elements`](crate::Operation::elements). This cannot be combined with a limit or with keys only.
+    pub fn elements(mut self) -> Self {
+        self.request.elements = true;
+        self
+    }
+
     /// Opens the scan at a server and waits for the first page. Until that has arrived, the scan can still move to
     /// another server, because it is not yet bound to one server's snapshot.
     async fn open(mut self) -> Result<Pages, Error> {

@@ -8,7 +8,8 @@ use raftmap_proto::v1;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddEntry, ExpireAtEntry, ExtendEntry, PublishEntry, PutEntry, TxnRequest, condition, operation,
+    AddEntry, ElementsEntry, ExpireAtEntry, ExtendEntry, PublishEntry, PutEntry, RenameEntry, TxnRequest,
+    condition, operation,
 };
 
 use crate::call::{Running, timeout_option, unexpected_write_answer};
@@ -101,6 +102,18 @@ impl Operation {
     pub fn expire_at(key: impl Into<Bytes>, time_ms: u64) -> Self {
         // To a server, 0 is not a time. 1 has passed just as well.
         Self(operation::Operation::ExpireAt(ExpireAtEntry { key: key.into(), time_ms: time_ms.max(1) }))
+    }
+
+    /// Moves the value and the expiry time of a key to the key `to`, which is replaced. If the key is absent, nothing
+    /// happens.
+    pub fn rename(key: impl Into<Bytes>, to: impl Into<Bytes>) -> Self {
+        Self(operation::Operation::Rename(RenameEntry { key: key.into(), to: to.into() }))
+    }
+
+    /// Sets a key and changes its elements, in which the Redis port stores large collections. The key keeps its expiry
+    /// time and its other elements. Use it to write what [`Scan::elements`](crate::Scan::elements) returns.
+    pub fn elements(key: impl Into<Bytes>, value: impl Into<Bytes>, changes: Bytes) -> Self {
+        Self(operation::Operation::Elements(ElementsEntry { key: key.into(), value: value.into(), changes }))
     }
 
     /// Removes the expiry time of a key. The value and its revision stay the same.

@@ -1,6 +1,6 @@
 //! Limits on pending requests, queued bytes and disk space.
 
-use raftmap_state::{Body, DiskSpace, Operation, Write, WriteRequest};
+use raftmap_state::{Body, DiskSpace, ElementChanges, Operation, Write, WriteRequest};
 
 use crate::config::ReplicaConfig;
 use crate::event::Notice;
@@ -88,10 +88,20 @@ fn grows_the_map(body: &Body) -> bool {
         WriteRequest::Put(_) => true,
         WriteRequest::Delete(_) | WriteRequest::DropMap => false,
         WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
-            let grows = |operation: &Operation| matches!(operation, Operation::Put(_) | Operation::Add(_));
+            let grows = |operation: &Operation| match operation {
+                Operation::Put(_) | Operation::Add(_) => true,
+                Operation::Elements(entry) => !mostly_removes(&entry.changes),
+                _ => false,
+            };
             txn.then.iter().chain(&txn.otherwise).any(grows)
         }
     }
+}
+
+/// Whether changes remove elements, and set at most two for each: removing from a sorted set also updates its index.
+fn mostly_removes(changes: &ElementChanges) -> bool {
+    let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
+    removed > 0 && changes.iter().count() <= 3 * removed
 }
 
 #[cfg(test)]

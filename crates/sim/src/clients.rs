@@ -12,7 +12,7 @@ use fastrand::Rng;
 use raftmap_lincheck::{Operation, Outcome, Response};
 use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome as Certainty};
 use raftmap_replica::{Failure, Reason, RequestKind};
-use raftmap_state::{Answer, Get, Refusal, Scan, SessionId, SessionTag};
+use raftmap_state::{Answer, Get, MapName, Refusal, Scan, SessionId, SessionTag};
 
 use self::history::response_of;
 use crate::locks::{self, Locks};
@@ -201,6 +201,11 @@ impl Clients {
         counts
     }
 
+    /// The map of the requests in the history.
+    pub(crate) fn recorded_map(&self) -> &MapName {
+        &self.environment.map
+    }
+
     pub(crate) fn history(&self) -> &[Operation] {
         &self.history
     }
@@ -350,6 +355,10 @@ impl Clients {
                 {
                     *self.session(id) = Session::default();
                 }
+                return self.finish(id, unsure, now);
+            }
+            // The feature level never rises to that of maps with names if a member is gone.
+            Reply::Failed(Failure { reason: Reason::Unsupported, .. }) => {
                 return self.finish(id, unsure, now);
             }
             Reply::Failed(failure) if failure.outcome == Certainty::NotApplied => {}

@@ -71,16 +71,18 @@ impl World {
         }
         let Some(running) = &self.servers[&id].running else { return Ok(()) };
         let failed = |error: &dyn std::fmt::Display| Violation(format!("server {id} cannot read: {error}"));
+        let map = self.clients.recorded_map();
         let response = match &attempt.read {
             None => return broken!("a write ended like a read"),
             Some(ReadRequest::Get(get)) => {
-                let response = running.state.get(get, RESPONSE_BYTES_MAX).map_err(|error| failed(&error))?;
+                let view = running.state.open_view().map_err(|error| failed(&error))?;
+                let response = view.get_in(map, get, RESPONSE_BYTES_MAX).map_err(|error| failed(&error))?;
                 let records =
                     response.records.iter().map(|record| record.as_ref().map(recorded_record)).collect();
                 Response::Got { revision: response.revision.0, records }
             }
             Some(ReadRequest::Scan(scan)) => {
-                let mut cursor = running.state.scan(scan).map_err(|error| failed(&error))?;
+                let mut cursor = running.state.scan_map(map, scan).map_err(|error| failed(&error))?;
                 let page = cursor.next_page(u64::MAX).map_err(|error| failed(&error))?;
                 let record = |record: &raftmap_state::Record| (record.key.clone(), recorded_record(record));
                 Response::Scanned {

@@ -145,6 +145,8 @@ pub enum OperationResult {
     Added(Record),
     /// A message was published.
     Published,
+    /// Result of a change of elements, or of a rename.
+    Done,
 }
 
 /// The response to [`crate::WriteRequest::DropMap`].

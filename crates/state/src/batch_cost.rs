@@ -7,7 +7,7 @@ use raftmap_raft::{Entry, Payload};
 
 use crate::command::{Body, Command};
 use crate::engine::{Engine, Snapshot};
-use crate::format::table;
+use crate::format::{MapRow, table};
 use crate::map_name::MapId;
 use crate::maps::Maps;
 use crate::request::{Operation, PutEntry, WriteRequest};
@@ -26,8 +26,8 @@ pub(crate) struct BatchCost<'a, E: Engine> {
     pub(crate) snapshot: Option<E::Snapshot>,
     pub(crate) sessions: &'a Sessions,
     pub(crate) maps: &'a Maps,
-    /// Whether any key may have a deadline. If so, a put must read the previous row.
-    pub(crate) has_deadlines: bool,
+    /// Whether a put must read the previous row, because any key may have a deadline or elements.
+    pub(crate) puts_read: bool,
     /// No key expires before this log time.
     pub(crate) earliest_ms: u64,
     pub(crate) log_time_ms: u64,
@@ -42,7 +42,7 @@ impl<E: Engine> BatchCost<'_, E> {
     /// Adds an entry. Returns whether all entries so far are certain to be applied quickly and without disk access.
     pub(crate) fn is_quick(&mut self, entry: &Entry) -> bool {
         let Payload::Command(bytes) = &entry.payload else { return false };
-        if !self.has_deadlines && Command::reads_no_row(bytes) {
+        if !self.puts_read && Command::reads_no_row(bytes) {
             self.largest_bytes = self.largest_bytes.max(bytes.len());
             return true;
         }
@@ -76,6 +76,7 @@ impl<E: Engine> BatchCost<'_, E> {
             Operation::Publish(message) => return self.add_bytes(message.key.len() + message.value.len()),
             Operation::Extend(entry) => self.expires_after(entry.ttl_ms),
             Operation::ExpireAt(entry) => self.expires_at(self.offset.deadline(entry.time_ms).get()),
+            Operation::Elements(_) | Operation::Rename(_) => return false,
             Operation::Delete(_) | Operation::Get(_) | Operation::Add(_) => {}
         }
         self.add_read(map, operation.key())
@@ -84,7 +85,7 @@ impl<E: Engine> BatchCost<'_, E> {
     fn add_put(&mut self, map: MapId, entry: &PutEntry, returns_previous: bool) -> bool {
         self.expires_after(entry.ttl_ms);
         self.largest_bytes = self.largest_bytes.max(entry.value.len());
-        let reads = returns_previous || self.has_deadlines;
+        let reads = returns_previous || self.puts_read;
         self.add_bytes(entry.value.len()) && (!reads || self.add_read(map, &entry.key))
     }
 
@@ -95,14 +96,20 @@ impl<E: Engine> BatchCost<'_, E> {
     }
 
     fn expires_at(&mut self, deadline_ms: u64) {
-        self.has_deadlines = true;
+        self.puts_read = true;
         self.earliest_ms = self.earliest_ms.min(deadline_ms);
     }
 
     fn add_read(&mut self, map: MapId, key: &Bytes) -> bool {
         let snapshot = self.snapshot.get_or_insert_with(|| self.engine.snapshot());
-        let row_bytes = snapshot.bytes_in_memory(&table::map_key(map, key));
-        row_bytes.is_some_and(|bytes| self.add_bytes(key.len() + bytes.max(self.largest_bytes)))
+        let row_key = table::map_key(map, key);
+        let Some(bytes) = snapshot.bytes_in_memory(&row_key) else { return false };
+        // An entry that drops elements starts to remove them, and they may be on disk.
+        let has_elements = |row| MapRow::decode(row).is_ok_and(|row| row.elements.is_some());
+        if self.maps.any_elements && snapshot.get(&row_key).is_ok_and(|row| row.is_some_and(has_elements)) {
+            return false;
+        }
+        self.add_bytes(key.len() + bytes.max(self.largest_bytes))
     }
 
     /// Adds to the total. Returns whether it is within the limit.

@@ -72,7 +72,8 @@ pub struct Write {
 impl Write {
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
-        if self.map.is_default() { self.request.level() } else { LEVEL_OF_MAPS }
+        let level = self.request.level();
+        if self.map.is_default() { level } else { level.max(LEVEL_OF_MAPS) }
     }
 }
 

@@ -142,11 +142,13 @@ fn remove_key<E: Engine>(
     map_key: &Bytes,
 ) -> Result<(), StateError> {
     let row = overlay.get(map_key)?.map(MapRow::decode).transpose()?;
-    if row.and_then(|row| row.deadline_ms).is_none_or(|deadline| deadline.get() != deadline_ms) {
+    let Some(row) = row.filter(|row| row.deadline_ms.is_some_and(|deadline| deadline.get() == deadline_ms))
+    else {
         return Err(StateError::Inconsistent("an expiry time has no key"));
-    }
+    };
     overlay.remove(index_row);
     overlay.remove_expired(map_key.clone());
+    overlay.drop_elements(row.elements);
     Ok(())
 }
 

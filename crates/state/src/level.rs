@@ -14,6 +14,7 @@
 //! | 5 | transactions that extend an expiry, add to a number, publish a message, or compare an expiry; nothing expires in the first second of a term |
 //! | 6 | transactions that wait at the leader; an offset between log time and the times that clients see |
 //! | 7 | maps with names |
+//! | 8 | keys with elements; renaming a key |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -41,5 +42,9 @@ pub const LEVEL_OF_TIME_OFFSETS: u8 = 6;
 /// The lowest level with maps besides the default one; see [`MapName`](crate::MapName).
 pub const LEVEL_OF_MAPS: u8 = 7;
 
+/// The lowest level with [`Operation::Elements`](crate::Operation::Elements) and
+/// [`Operation::Rename`](crate::Operation::Rename).
+pub const LEVEL_OF_ELEMENTS: u8 = 8;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 7;
+pub const LEVEL: u8 = 8;

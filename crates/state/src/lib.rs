@@ -27,6 +27,7 @@ mod batch_cost;
 mod code;
 mod command;
 mod digest;
+mod element_view;
 mod engine;
 mod error;
 mod expiry;
@@ -36,6 +37,7 @@ mod gaps;
 mod kept;
 mod level;
 pub mod limits;
+mod lookup;
 mod machine;
 mod map;
 mod map_name;
@@ -43,6 +45,7 @@ mod maps;
 mod overlay;
 mod reader;
 mod request;
+mod scan;
 mod sessions;
 mod snapshot;
 mod space;
@@ -58,24 +61,30 @@ pub use answer::{
 pub use code::Code;
 pub use command::{Body, Command, Introduction, Member, NewSession, SessionLimits, Write};
 pub use digest::{ContentDigest, Digest};
+pub use element_view::{ElementView, Elements, ElementsId};
 pub use engine::{
     Damage, DiskEngine, DiskIngest, DiskOptions, DiskSnapshot, Engine, EngineError, FileCheck,
     FreshDiskEngine, Ingest, MemoryEngine, MemoryIngest, MemorySnapshot, Row, RowChange, Snapshot, shadow,
 };
 pub use error::StateError;
 pub use expiry_time::ExpiryTime;
-pub use format::{DecodeError, DecodedCommand, RequestBytes, decode_result, encode_result};
+pub use format::{
+    DecodeError, DecodedCommand, ELEMENT_NAME_BYTES_MAX, ElementChanges, RequestBytes, decode_result,
+    encode_result,
+};
 pub use level::{
-    LEVEL, LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS,
-    LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_WAITS,
+    LEVEL, LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS,
+    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_WAITS,
 };
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
-pub use reader::{AppliedState, MapView, ReadError, Reader, ScanCursor};
+pub use reader::{AppliedState, MapView, ReadError, Reader};
 pub use request::{
-    AddEntry, Condition, Delete, Expected, ExpireAtEntry, ExtendEntry, Get, KeyRange, Operation,
-    PublishEntry, Put, PutEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom, WriteRequest,
+    AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, KeyRange,
+    Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
+    WriteRequest,
 };
+pub use scan::ScanCursor;
 pub use snapshot::{
     CHUNK_BYTES_MAX, CHUNK_HEAD_BYTES, Discarded, OfNewCluster, SnapshotChunks, SnapshotError,
     SnapshotHeader, SnapshotInstall, SnapshotReader, chunk_bytes,

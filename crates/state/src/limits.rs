@@ -14,7 +14,7 @@ pub const EXPIRED_KEYS_PER_ENTRY: usize = 256;
 /// After how many removed rows an entry stops closing expired sessions. The last session is removed completely.
 pub const EXPIRED_SESSION_ROWS_PER_ENTRY: usize = 256;
 
-/// How many rows of a dropped map an entry removes. An entry that changed more rows may remove as many.
+/// How many rows of dropped maps and elements an entry removes. An entry that changed more rows may remove as many.
 pub const DROPPED_ROWS_PER_ENTRY: usize = 256;
 
 /// The maximum number of maps besides the default one.
@@ -95,7 +95,7 @@ impl OperationResult {
             | Self::Deleted { previous: record }
             | Self::Extended(record) => record.as_ref(),
             Self::Added(record) => Some(record),
-            Self::Published => None,
+            Self::Published | Self::Done => None,
         }
     }
 }

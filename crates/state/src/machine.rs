@@ -21,7 +21,7 @@ use crate::format::{
     encode_scanned, put_result, table,
 };
 use crate::gaps::Gaps;
-use crate::level::LEVEL_OF_RENEWALS;
+use crate::level::{LEVEL_OF_ELEMENTS, LEVEL_OF_RENEWALS};
 use crate::map::MapStep;
 use crate::map_name::MapId;
 use crate::maps::Maps;
@@ -220,7 +220,7 @@ impl<E: Engine> StateMachine<E> {
             snapshot: None,
             sessions: &self.sessions,
             maps: &self.maps,
-            has_deadlines: self.deadlines.any_may_exist(self.applied.level),
+            puts_read: self.deadlines.any_may_exist(self.applied.level) || self.maps.any_elements,
             earliest_ms: self.deadlines.earliest_ms().unwrap_or(u64::MAX),
             log_time_ms: self.applied.log_time_ms,
             offset: self.applied.offset,
@@ -286,9 +286,6 @@ impl<E: Engine> StateMachine<E> {
         let level_before = self.applied.level;
         let (engine, mut buffers) = (self.engine.clone(), std::mem::take(&mut self.buffers));
         let mut overlay = Overlay::new(&engine, snapshot, &mut buffers);
-        if self.maps.any_dropped() {
-            overlay.order_maps();
-        }
         let mut outcomes = Vec::with_capacity(entries.len());
         let mut changes = Vec::with_capacity(if self.keeps_changes { entries.len() } else { 0 });
         let mut times_changed_at = None;
@@ -457,9 +454,12 @@ impl<E: Engine> StateMachine<E> {
         }
         let before = overlay.mark();
         let (deadlines, level) = (&mut self.deadlines, self.applied.level);
+        self.maps.any_elements |= write.request.level() == LEVEL_OF_ELEMENTS;
+        let any_elements = self.maps.any_elements;
         let (name, known_id) = (&write.map, self.maps.id(&write.map));
         let id = known_id.unwrap_or(MapId(index.0));
-        let mut map = MapStep { overlay, deadlines, name, id, index, log_time_ms, expiry, offset, level };
+        let mut map =
+            MapStep { overlay, deadlines, name, id, index, log_time_ms, expiry, offset, level, any_elements };
         let mut result = map.write(write.request, write.answer_bytes_max)?;
         let begins = known_id.is_none() && overlay.has_set_key(before);
         if begins && let Err(refusal) = self.record_map(overlay, name, id) {

@@ -1,5 +1,7 @@
 //! The map: applies puts, deletes and transactions to its rows, within one log entry.
 
+mod elements;
+
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
@@ -58,6 +60,8 @@ pub(crate) struct MapStep<'a, 'o, E: Engine> {
     pub(crate) expiry: ExpiryTime,
     pub(crate) offset: TimeOffset,
     pub(crate) level: u8,
+    /// Whether any key may have elements.
+    pub(crate) any_elements: bool,
 }
 
 /// Adds up the size of a response as it is built, so that a too large one is rejected before it takes much memory.
@@ -184,6 +188,8 @@ impl<E: Engine> MapStep<'_, '_, E> {
                     self.overlay.publish(self.name, key, value);
                     OperationResult::Published
                 }
+                Operation::Elements(entry) => self.change_elements(entry).map(|()| OperationResult::Done)?,
+                Operation::Rename(entry) => self.rename(entry).map(|()| OperationResult::Done)?,
             };
             size.result(result.record())?;
             results.push(result);
@@ -201,17 +207,18 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     /// Sets a key. Returns the previous record if `wanted`. The old row may have to be read just to remove its
-    /// deadline.
+    /// deadline or its elements.
     fn put(&mut self, entry: PutEntry, wanted: bool) -> Result<Option<Record>, StateError> {
         let row_key = {
             let (id, bytes) = (self.id, table::map_key_bytes(self.id, &entry.key));
             self.overlay.encode(bytes, |out| table::put_map_key(out, id, &entry.key))
         };
-        let needed = wanted || self.deadlines.any_may_exist(self.level);
+        let needed = wanted || self.any_elements || self.deadlines.any_may_exist(self.level);
         let old = if needed { self.row(&row_key)? } else { None };
         let row = MapRow {
             revision: self.index,
             deadline_ms: entry.ttl_ms.map(|ttl| self.deadline(ttl)),
+            elements: None,
             value: entry.value,
         };
         self.set(&entry.key, row_key, old.as_ref(), &row);
@@ -220,9 +227,10 @@ impl<E: Engine> MapStep<'_, '_, E> {
 
     /// Replaces the row `old`.
     fn set(&mut self, key: &Bytes, row_key: Bytes, old: Option<&MapRow>, row: &MapRow) {
-        let encoded = self.overlay.encode(MapRow::HEAD_BYTES + row.value.len(), |out| row.put(out));
+        let encoded = self.overlay.encode(row.bytes(), |out| row.put(out));
         self.overlay.set(row_key, encoded);
         self.move_deadline(key, old.and_then(|old| old.deadline_ms), row.deadline_ms);
+        self.overlay.drop_elements(old.and_then(|old| old.elements).filter(|id| row.elements != Some(*id)));
     }
 
     /// Changes the expiry of a key, if it exists, and returns the updated record. This rewrites the whole row; the
@@ -250,6 +258,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
         let row = MapRow {
             revision: self.index,
             deadline_ms: live.and_then(|row| row.deadline_ms),
+            elements: live.and_then(|row| row.elements),
             value: sum.to_string().into(),
         };
         self.set(&key, row_key, old.as_ref(), &row);
@@ -266,6 +275,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
             self.overlay.remove_expired(row_key);
         }
         self.move_deadline(&key, old.deadline_ms, None);
+        self.overlay.drop_elements(old.elements);
         Ok(self.visible(old, key))
     }
 

@@ -70,12 +70,21 @@ pub(crate) static DEFAULT_MAP: MapName = MapName(None);
 pub struct MapId(pub(crate) u64);
 
 impl MapId {
-    /// The default map, until it is dropped for the first time. All other IDs are the log index of the entry that
-    /// created the map.
+    /// The default map, until it is dropped for the first time. Other maps have the log index of the entry that
+    /// created them as their ID.
     pub(crate) const ORIGINAL: Self = Self(0);
 
     /// No map has this ID.
     pub(crate) const NONE: Self = Self(u64::MAX);
+
+    /// The ID for the elements of the `nth` key that gets any. It is above all log indexes.
+    pub(crate) fn of_elements(nth: u64) -> Self {
+        Self(1 << 63 | nth)
+    }
+
+    pub(crate) fn is_of_elements(self) -> bool {
+        (Self::of_elements(0)..Self::NONE).contains(&self)
+    }
 }
 
 #[cfg(test)]

@@ -15,14 +15,22 @@ pub(crate) struct Maps {
     default: MapId,
     ids: BTreeMap<MapName, MapId>,
     names: BTreeMap<MapId, MapName>,
-    /// Dropped maps that still have rows. All their keys are at or after this one.
+    /// Dropped maps and elements that still have rows. All their keys are at or after this one.
     dropped: BTreeMap<MapId, Bytes>,
+    /// Whether any key may have elements. If not, setting a key need not look for old ones.
+    pub(crate) any_elements: bool,
 }
 
 impl Maps {
     pub(crate) fn load(snapshot: &impl Snapshot, default: MapId) -> Result<Self, StateError> {
-        let mut maps =
-            Self { default, ids: BTreeMap::new(), names: BTreeMap::new(), dropped: BTreeMap::new() };
+        let any_elements = snapshot.get(&table::OWNERS_KEY)?.is_some();
+        let mut maps = Self {
+            default,
+            ids: BTreeMap::new(),
+            names: BTreeMap::new(),
+            dropped: BTreeMap::new(),
+            any_elements,
+        };
         let (start, end) = table::MAPS_SPAN;
         for row in snapshot.range(&start, &end) {
             let (key, value) = row?;
@@ -68,6 +76,10 @@ impl Maps {
             self.default = next;
         }
         self.remove(name);
+    }
+
+    pub(crate) fn drop_elements(&mut self, ids: Vec<MapId>) {
+        self.dropped.extend(ids.into_iter().map(|id| (id, Bytes::new())));
     }
 
     pub(crate) fn any_dropped(&self) -> bool {

@@ -12,7 +12,7 @@ use indexmap::IndexMap;
 use crate::digest::{DigestMark, EntryDigest};
 use crate::engine::{Engine, EngineError, Row, RowChange, Snapshot};
 use crate::format::table::{self, Span};
-use crate::map_name::MapName;
+use crate::map_name::{MapId, MapName};
 use crate::maps::Maps;
 use crate::watch::{ChangeKind, KeyChange};
 
@@ -38,6 +38,8 @@ pub(crate) struct Overlay<'a, E: Engine> {
     messages: Vec<(MapName, Bytes, Bytes)>,
     /// The map that the current entry drops.
     dropped: Option<MapName>,
+    /// The elements whose keys the current entry removes or replaces.
+    dropped_elements: Vec<MapId>,
 }
 
 /// Buffers that consecutive batches reuse.
@@ -70,6 +72,7 @@ struct Change {
 pub(crate) struct Mark {
     changes: usize,
     messages: usize,
+    dropped_elements: usize,
     digest: DigestMark,
 }
 
@@ -88,6 +91,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
             changes: Vec::new(),
             messages: Vec::new(),
             dropped: None,
+            dropped_elements: Vec::new(),
         }
     }
 
@@ -170,6 +174,19 @@ impl<'a, E: Engine> Overlay<'a, E> {
         self.dropped = Some(map);
     }
 
+    /// Marks the elements of a key as dropped, if it had any. Their rows are removed later.
+    pub(crate) fn drop_elements(&mut self, elements: Option<MapId>) {
+        if let Some(id) = elements {
+            self.set(table::dropped_key(id), Bytes::new());
+            self.dropped_elements.push(id);
+        }
+    }
+
+    /// The elements that were dropped since the last call. That cannot be rolled back afterwards.
+    pub(crate) fn take_dropped_elements(&mut self) -> Vec<MapId> {
+        std::mem::take(&mut self.dropped_elements)
+    }
+
     /// Whether the current entry has set a key of a map since `mark`.
     pub(crate) fn has_set_key(&self, mark: Mark) -> bool {
         let is_set = |change: &Change| {
@@ -181,7 +198,12 @@ impl<'a, E: Engine> Overlay<'a, E> {
 
     pub(crate) fn mark(&self) -> Mark {
         let (changes, messages) = (self.changes.len(), self.messages.len());
-        Mark { changes, messages, digest: self.buffers.digest.mark() }
+        Mark {
+            changes,
+            messages,
+            dropped_elements: self.dropped_elements.len(),
+            digest: self.buffers.digest.mark(),
+        }
     }
 
     /// Reverts all changes since `mark`.
@@ -197,13 +219,14 @@ impl<'a, E: Engine> Overlay<'a, E> {
             }
         }
         self.messages.truncate(mark.messages);
+        self.dropped_elements.truncate(mark.dropped_elements);
         self.dropped = None;
         self.buffers.digest.roll_back(mark.digest);
     }
 
     /// The current entry's changes to `maps`. Each row occurs once, in the order of the first changes, even if the
     /// entry set and removed it. Messages come last, so that a watcher sees the writes of an entry before its messages.
-    /// Rows of dropped maps are left out.
+    /// Elements, and rows of dropped maps, are left out.
     pub(crate) fn map_changes<'m>(&'m self, maps: &'m Maps) -> impl Iterator<Item = KeyChange<'m>> {
         let is_first = |change: &&Change| change.before.as_ref().is_none_or(|row| row.entry != self.entry);
         let messages = self.messages.iter().map(|(map, key, message)| KeyChange {

@@ -5,26 +5,27 @@
 
 use std::sync::Arc;
 
-use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex, LogPosition, Membership, NodeId};
 
-use crate::answer::{GetAnswer, Record, ScanAnswer};
+use crate::answer::{GetAnswer, Record};
 use crate::command::{Introduction, Member};
 use crate::digest::{ContentDigest, Digest};
-use crate::engine::{Engine, EngineError, Row, Snapshot};
+use crate::element_view::ElementView;
+use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
 use crate::format::{
-    Applied, MapIdRow, MapRow, decode_introduction_row, decode_member, decode_membership, decode_scanned,
-    table,
+    Applied, decode_introduction_row, decode_member, decode_membership, decode_scanned, table,
 };
-use crate::gaps::{Gaps, KeyRange, RegisteredScan};
+use crate::gaps::Gaps;
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
+use crate::lookup::{map_id, read_key};
 use crate::map_name::{MapId, MapName};
 use crate::request::{Condition, Get, Scan};
+use crate::scan::{ScanCursor, elements_reader, live_rows};
 use crate::snapshot::SnapshotReader;
 use crate::time_offset::TimeOffset;
-use crate::watch::{ChangeLog, ChangedKeys, Moment};
+use crate::watch::{ChangeLog, ChangedKeys};
 
 /// A handle for reads. Clones share the engine.
 #[derive(Clone)]
@@ -75,18 +76,6 @@ pub enum ReadError {
     /// The state machine failed; the node must stop.
     #[error(transparent)]
     State(#[from] StateError),
-}
-
-impl Applied {
-    /// Reads the row of the applied state, or returns the initial state if there is none.
-    pub(crate) fn read(snapshot: &impl Snapshot, expected: GroupId) -> Result<Self, StateError> {
-        let Some(row) = snapshot.get(&table::APPLIED_KEY)? else { return Ok(Self::start(expected)) };
-        let applied = Self::decode(row)?;
-        if applied.group != expected {
-            return Err(StateError::WrongGroup { expected, found: applied.group });
-        }
-        Ok(applied)
-    }
 }
 
 /// All maps at one revision.
@@ -188,6 +177,14 @@ impl<E: Engine> Reader<E> {
         Ok(MapView { snapshot, applied })
     }
 
+    /// Opens a view that can also read elements. Drop it soon: it keeps deleted data on disk.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn open_element_view(&self) -> Result<ElementView<E>, StateError> {
+        ElementView::open(&self.engine, self.group, &self.gaps)
+    }
+
     /// Starts a scan of the default map. All pages have the same revision, because the cursor holds a snapshot. Do not
     /// keep it for long.
     ///
@@ -202,6 +199,19 @@ impl<E: Engine> Reader<E> {
     /// # Errors
     /// If the engine fails; the node must stop.
     pub fn scan_map(&self, map: &MapName, scan: &Scan) -> Result<ScanCursor, StateError> {
+        self.start_scan(map, scan, false)
+    }
+
+    /// Like [`Self::scan_map`], but after each key with elements, further records follow that have its key and
+    /// revision 0. Their values are [`crate::ElementChanges`] that set all its elements.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn scan_with_elements(&self, map: &MapName, scan: &Scan) -> Result<ScanCursor, StateError> {
+        self.start_scan(map, scan, true)
+    }
+
+    fn start_scan(&self, map: &MapName, scan: &Scan, with_elements: bool) -> Result<ScanCursor, StateError> {
         let (snapshot, applied) = self.view()?;
         let mut id = map_id(&snapshot, &applied, map)?;
         loop {
@@ -211,58 +221,14 @@ impl<E: Engine> Reader<E> {
             let (snapshot, applied) = self.view()?;
             match map_id(&snapshot, &applied, map)? {
                 current if current == id => {
-                    return self.scan_rows(scan, (start, end), &gap_scan, &snapshot, &applied);
+                    let rows = live_rows(&snapshot, &applied, &gap_scan, (start, end), scan.reverse)?;
+                    let elements = with_elements.then(|| elements_reader(snapshot));
+                    return ScanCursor::new(rows, scan, &applied, elements);
                 }
                 // The map was dropped or created meanwhile.
                 current => id = current,
             }
         }
-    }
-
-    fn scan_rows(
-        &self,
-        scan: &Scan,
-        mut left: KeyRange,
-        gap_scan: &RegisteredScan,
-        snapshot: &E::Snapshot,
-        applied: &Applied,
-    ) -> Result<ScanCursor, StateError> {
-        let (revision, expiry) = (applied.position.index, applied.expiry);
-        let read = |(start, end): &KeyRange| -> Rows {
-            let rows = snapshot.range(start, end);
-            if scan.reverse { Box::new(rows.rev()) } else { Box::new(rows) }
-        };
-        let mut rows: Rows = Box::new(std::iter::empty());
-        let mut found = Vec::with_capacity(LOOKAHEAD_ROWS);
-        while found.len() < LOOKAHEAD_ROWS {
-            let narrowed = gap_scan.narrow(&left, revision, scan.reverse);
-            if found.is_empty() || narrowed != left {
-                rows = read(&narrowed);
-            }
-            let Some(row) = next_live_row(&mut rows, expiry)? else {
-                gap_scan.found_empty(left, revision);
-                break;
-            };
-            let (key, behind) = (row.0.clone(), Bytes::from([&row.0[..], &[0]].concat()));
-            let (empty, rest) = match scan.reverse {
-                true => ((behind, left.1), (left.0, key)),
-                false => ((left.0, key), (behind, left.1)),
-            };
-            gap_scan.found_empty(empty, revision);
-            left = rest;
-            found.push(Ok(row));
-        }
-        let mut cursor = ScanCursor {
-            revision,
-            expiry,
-            offset: applied.offset,
-            keys_only: scan.keys_only,
-            left: if scan.limit == 0 { u64::MAX } else { u64::from(scan.limit) },
-            rows: Box::new(found.into_iter().chain(rows)),
-            next: None,
-        };
-        cursor.next = cursor.read_live()?;
-        Ok(cursor)
     }
 
     /// The names of all maps that have keys, in order.
@@ -376,107 +342,4 @@ pub(crate) fn read_membership(
 ) -> Result<Option<(LogIndex, Membership)>, StateError> {
     let row = snapshot.get(&table::MEMBERSHIP_KEY)?;
     Ok(row.map(decode_membership).transpose()?)
-}
-
-/// The ID of a map; [`MapId::NONE`] if it has no keys.
-fn map_id(snapshot: &impl Snapshot, applied: &Applied, name: &MapName) -> Result<MapId, StateError> {
-    if name.is_default() {
-        return Ok(applied.default_map);
-    }
-    let row = snapshot.get(&table::name_key(name))?;
-    Ok(row.map(MapIdRow::decode).transpose()?.map_or(MapId::NONE, |row| row.id))
-}
-
-/// Reads a key; `None` if it does not exist or has expired.
-pub(crate) fn read_key(
-    snapshot: &impl Snapshot,
-    map: MapId,
-    key: &Bytes,
-    applied: &Applied,
-) -> Result<Option<Record>, StateError> {
-    let Some(row) = snapshot.get(&table::map_key(map, key))? else { return Ok(None) };
-    let row = MapRow::decode(row)?;
-    Ok(row.is_live(applied.expiry).then(|| row.into_record(key.clone(), applied.offset)))
-}
-
-/// The next row whose key has not expired.
-fn next_live_row(rows: &mut Rows, expiry: ExpiryTime) -> Result<Option<Row>, StateError> {
-    for row in rows {
-        let (key, value) = row?;
-        if MapRow::decode(value.clone())?.is_live(expiry) {
-            return Ok(Some((key, value)));
-        }
-    }
-    Ok(None)
-}
-
-/// Rows of the map, in the order of a scan.
-type Rows = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>;
-
-/// How many rows a scan looks up with the help of known gaps: the first one, and the next one, which tells whether more
-/// follow.
-const LOOKAHEAD_ROWS: usize = 2;
-
-/// A running scan, on one snapshot.
-pub struct ScanCursor {
-    revision: LogIndex,
-    expiry: ExpiryTime,
-    offset: TimeOffset,
-    keys_only: bool,
-    /// How many more records the limit allows.
-    left: u64,
-    rows: Rows,
-    /// The next record, read ahead to know whether the page is the last.
-    next: Option<Record>,
-}
-
-impl ScanCursor {
-    /// The moment at which all pages are read.
-    pub(crate) fn moment(&self) -> Moment {
-        Moment::new(self.revision, self.expiry, self.offset)
-    }
-
-    /// Returns the next records: as many as fit in `page_bytes_max`, counted as in [`crate::limits`], but at least one.
-    /// `more` tells whether the range has more records, even if the scan's limit excludes them.
-    ///
-    /// # Errors
-    /// If the engine fails; the node must stop.
-    pub fn next_page(&mut self, page_bytes_max: u64) -> Result<ScanAnswer, StateError> {
-        let mut records = Vec::new();
-        let mut bytes = ANSWER_BASE_BYTES;
-        while self.left > 0
-            && let Some(record) = self.next.take()
-        {
-            bytes = bytes.saturating_add(result_bytes(Some(&record)));
-            if bytes > page_bytes_max && !records.is_empty() {
-                self.next = Some(record);
-                break;
-            }
-            records.push(record);
-            self.left -= 1;
-            self.next = self.read_live()?;
-        }
-        Ok(ScanAnswer { revision: self.revision, records, more: self.next.is_some() })
-    }
-
-    /// Whether the last page was returned: the range or the scan's limit is exhausted.
-    pub fn is_done(&self) -> bool {
-        self.left == 0 || self.next.is_none()
-    }
-
-    fn read_live(&mut self) -> Result<Option<Record>, StateError> {
-        for row in self.rows.by_ref() {
-            let (key, value) = row?;
-            let mut row = MapRow::decode(value)?;
-            if row.is_live(self.expiry) {
-                if self.keys_only {
-                    row.value = Bytes::new();
-                }
-                let (_, client_key) = table::decode_map_key(&key).unwrap_or_default();
-                let key = key.slice_ref(client_key);
-                return Ok(Some(row.into_record(key, self.offset)));
-            }
-        }
-        Ok(None)
-    }
 }

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use crate::answer::Record;
-use crate::level::{LEVEL_FIRST, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS};
+use crate::format::ElementChanges;
+use crate::level::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS};
 
 /// A change of the map. Each request is one log entry and applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -78,12 +79,20 @@ impl Txn {
         };
         self.conditions.iter().any(of_condition) || self.then.iter().chain(&self.otherwise).any(of_operation)
     }
+
+    /// Whether it contains anything that needs [`crate::LEVEL_OF_ELEMENTS`].
+    fn needs_elements(&self) -> bool {
+        let needs =
+            |operation: &Operation| matches!(operation, Operation::Elements(_) | Operation::Rename(_));
+        self.then.iter().chain(&self.otherwise).any(needs)
+    }
 }
 
 impl WriteRequest {
     /// The feature level that the cluster needs for this request; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         match self {
+            Self::Txn(txn) | Self::AwaitedTxn(txn) if txn.needs_elements() => LEVEL_OF_ELEMENTS,
             Self::Txn(txn) if txn.needs_renewals() => LEVEL_OF_RENEWALS,
             Self::AwaitedTxn(_) => LEVEL_OF_RENEWALS,
             Self::DropMap => LEVEL_OF_MAPS,
@@ -144,6 +153,10 @@ pub enum Operation {
     Publish(PublishEntry),
     /// Sets the time at which a key expires. Needs [`crate::LEVEL_OF_RENEWALS`].
     ExpireAt(ExpireAtEntry),
+    /// Sets a key and changes its elements. Needs [`crate::LEVEL_OF_ELEMENTS`].
+    Elements(ElementsEntry),
+    /// Moves a key. Needs [`crate::LEVEL_OF_ELEMENTS`].
+    Rename(RenameEntry),
 }
 
 impl Operation {
@@ -155,15 +168,19 @@ impl Operation {
             | Self::Add(AddEntry { key, .. })
             | Self::Publish(PublishEntry { key, .. })
             | Self::ExpireAt(ExpireAtEntry { key, .. })
+            | Self::Elements(ElementsEntry { key, .. })
+            | Self::Rename(RenameEntry { key, .. })
             | Self::Delete(key)
             | Self::Get(key) => key,
         }
     }
 
-    /// The size of the key, plus that of the value if the operation has one.
+    /// The size of its keys, values and elements.
     pub(crate) fn content_bytes(&self) -> usize {
         let value = match self {
             Self::Put(PutEntry { value, .. }) | Self::Publish(PublishEntry { value, .. }) => value.len(),
+            Self::Elements(ElementsEntry { value, changes, .. }) => value.len() + changes.bytes().len(),
+            Self::Rename(RenameEntry { to, .. }) => to.len(),
             _ => 0,
         };
         self.key().len() + value
@@ -205,6 +222,28 @@ pub struct PublishEntry {
     pub key: Bytes,
     /// The message.
     pub value: Bytes,
+}
+
+/// Sets the value of a key and changes its *elements*: an ordered map of names and values that belongs to the key. The
+/// key keeps its expiry and its other elements. It loses them when it is put, deleted or expires.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ElementsEntry {
+    /// The key. It is created if it is absent.
+    pub key: Bytes,
+    /// The new value.
+    pub value: Bytes,
+    /// The elements to set and to remove.
+    pub changes: ElementChanges,
+}
+
+/// Moves the value, expiry and elements of a key to another key, which is replaced. If the key is absent, nothing
+/// happens.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct RenameEntry {
+    /// The key.
+    pub key: Bytes,
+    /// Its new name.
+    pub to: Bytes,
 }
 
 /// Reads keys at one revision.

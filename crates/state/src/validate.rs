@@ -11,8 +11,8 @@ use foldhash::fast::RandomState;
 use crate::code::Code;
 use crate::command::{Body, Command, Introduction, NewSession};
 use crate::request::{
-    Delete, Get, Operation, PublishEntry, Put, PutEntry, Scan, SessionTag, Txn, Watch, WatchFrom,
-    WriteRequest,
+    Delete, ElementsEntry, Get, Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionTag, Txn,
+    Watch, WatchFrom, WriteRequest,
 };
 use crate::watch::Watcher;
 
@@ -369,6 +369,8 @@ struct OperationFields {
     add: &'static str,
     publish: [&'static str; 2],
     expire_at: &'static str,
+    elements: [&'static str; 2],
+    rename: [&'static str; 2],
 }
 
 const THEN: OperationFields = OperationFields {
@@ -379,6 +381,8 @@ const THEN: OperationFields = OperationFields {
     add: "then.add.key",
     publish: ["then.publish.key", "then.publish.value"],
     expire_at: "then.expire_at.key",
+    elements: ["then.elements.key", "then.elements.value"],
+    rename: ["then.rename.key", "then.rename.to"],
 };
 
 const OTHERWISE: OperationFields = OperationFields {
@@ -389,6 +393,8 @@ const OTHERWISE: OperationFields = OperationFields {
     add: "otherwise.add.key",
     publish: ["otherwise.publish.key", "otherwise.publish.value"],
     expire_at: "otherwise.expire_at.key",
+    elements: ["otherwise.elements.key", "otherwise.elements.value"],
+    rename: ["otherwise.rename.key", "otherwise.rename.to"],
 };
 
 /// Adds up the size of a request while it is checked.
@@ -449,6 +455,14 @@ impl<'a> Total<'a> {
             Operation::ExpireAt(entry) => self.key(fields.expire_at, position, &entry.key),
             Operation::Publish(PublishEntry { key, value }) => {
                 self.entry(fields.publish, position, [key, value])
+            }
+            Operation::Elements(ElementsEntry { key, value, changes }) => {
+                self.entry(fields.elements, position, [key, value])?;
+                self.add(changes.bytes().len())
+            }
+            Operation::Rename(RenameEntry { key, to }) => {
+                self.key(fields.rename[0], position, key)?;
+                self.key(fields.rename[1], position, to)
             }
         }
     }

@@ -78,6 +78,10 @@ pub(crate) fn request_bytes(request: &Request) -> usize {
                 Some(Operation::Add(entry)) => EACH + entry.key.len(),
                 Some(Operation::ExpireAt(entry)) => EACH + entry.key.len(),
                 Some(Operation::Publish(entry)) => EACH + entry.key.len() + entry.value.len(),
+                Some(Operation::Elements(entry)) => {
+                    EACH + entry.key.len() + entry.value.len() + entry.changes.len()
+                }
+                Some(Operation::Rename(entry)) => EACH + entry.key.len() + entry.to.len(),
                 None => EACH,
             });
             conditions.sum::<usize>() + operations.sum::<usize>()

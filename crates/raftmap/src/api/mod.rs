@@ -165,6 +165,8 @@ pub struct WriteInput {
 #[derive(Clone, Debug)]
 pub struct Checked<T> {
     map: MapName,
+    /// Whether a scan includes the elements of keys.
+    has_elements: bool,
     input: T,
 }
 
@@ -192,7 +194,7 @@ impl Checked<WriteInput> {
         limits: &RequestLimits,
     ) -> Result<Self, InvalidRequest> {
         limits.check_write(&input.request, input.session.as_ref())?;
-        Ok(Self { map, input })
+        Ok(Self { map, has_elements: false, input })
     }
 
     /// Replaces the session ID by the one that the cluster stores for the client.
@@ -208,7 +210,7 @@ impl Checked<GetValueInput> {
         limits: &RequestLimits,
     ) -> Result<Self, InvalidRequest> {
         limits.check_get(&input.get)?;
-        Ok(Self { map, input })
+        Ok(Self { map, has_elements: false, input })
     }
 }
 
@@ -219,7 +221,20 @@ impl Checked<ScanInput> {
         limits: &RequestLimits,
     ) -> Result<Self, InvalidRequest> {
         limits.check_scan(&input.scan)?;
-        Ok(Self { map, input })
+        Ok(Self { map, has_elements: false, input })
+    }
+
+    /// Includes the elements of keys; see [`raftmap_state::Reader::scan_with_elements`].
+    pub(crate) fn with_elements(self) -> Result<Self, InvalidRequest> {
+        if self.input.scan.limit > 0 || self.input.scan.keys_only {
+            let reason = "cannot be combined with limit or keys_only";
+            return Err(InvalidRequest::Number { field: "elements", reason });
+        }
+        Ok(Self { has_elements: true, ..self })
+    }
+
+    pub(crate) fn has_elements(&self) -> bool {
+        self.has_elements
     }
 }
 

@@ -145,6 +145,9 @@ fn log_changes(caller: &Caller, write: &Checked<WriteInput>) {
         WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
             txn.then.iter().chain(&txn.otherwise).for_each(|operation| match operation {
                 Operation::Get(_) => {}
+                Operation::Rename(entry) => {
+                    [&entry.key, &entry.to].into_iter().for_each(|key| log(Kind::Txn, key))
+                }
                 change => log(Kind::Txn, change.key()),
             });
         }

@@ -8,6 +8,7 @@ use connectrpc::{InboundStream, RequestContext, Response, ServiceRequest, Servic
 use futures::StreamExt;
 use raftmap_proto::v1;
 use raftmap_raft::NodeId;
+use raftmap_state::validate::InvalidRequest;
 use raftmap_state::{Answer, MapName};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
@@ -117,6 +118,10 @@ impl<N: ReadAndWrite> Calls<N> {
         request: v1::ScanRequest,
         arrival: &Arrival,
     ) -> Result<v1::ScanResponse, Failure> {
+        if request.elements {
+            let reason = "needs Scan, because a page could end within the elements of a key";
+            return Err(InvalidRequest::Number { field: "elements", reason }.into());
+        }
         let limits = self.node.limits();
         let input = convert::scan(request, limits.answer_bytes_max, arrival, limits)?;
         let (map, range) = (input.map().clone(), input.input().scan.clone());

@@ -13,10 +13,10 @@ use raftmap_proto::v1::tagged_response::Response;
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::validate::{InvalidRequest, RequestLimits, check_introduction};
 use raftmap_state::{
-    AddEntry, Answer, ChangeCause, Condition, Delete, DeleteAnswer, DropMapAnswer, Expected, ExpireAtEntry,
-    ExtendEntry, Get, GetAnswer, Introduction, KeyRange, MapChange, MapName, Operation, OperationResult,
-    PublishEntry, Put, PutAnswer, PutEntry, Record, Scan, SessionId, SessionOpened, SessionTag, Txn,
-    TxnAnswer, Watch, WatchFrom, WatchPage, WriteRequest,
+    AddEntry, Answer, ChangeCause, Condition, Delete, DeleteAnswer, DropMapAnswer, ElementChanges,
+    ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, GetAnswer, Introduction, KeyRange, MapChange,
+    MapName, Operation, OperationResult, PublishEntry, Put, PutAnswer, PutEntry, Record, RenameEntry, Scan,
+    SessionId, SessionOpened, SessionTag, Txn, TxnAnswer, Watch, WatchFrom, WatchPage, WriteRequest,
 };
 
 use super::arrival::Arrival;
@@ -289,7 +289,8 @@ pub(super) fn scan(
         keys_only: request.keys_only,
     };
     let input = ScanInput { scan, page_bytes_max, options, call };
-    Ok(Checked::scan(MapName::new(&request.map)?, input, limits)?)
+    let scan = Checked::scan(MapName::new(&request.map)?, input, limits)?;
+    Ok(if request.elements { scan.with_elements()? } else { scan })
 }
 
 fn read_options(
@@ -347,6 +348,14 @@ fn operation(message: v1::Operation, field: &'static str) -> Result<Operation, F
             let time_ms =
                 NonZeroU64::new(time_ms).ok_or(InvalidRequest::Unset { field: "expire_at.time_ms" })?;
             Ok(Operation::ExpireAt(ExpireAtEntry { key, time_ms }))
+        }
+        Some(v1::operation::Operation::Elements(v1::ElementsEntry { key, value, changes, .. })) => {
+            let malformed = |_| InvalidRequest::Number { field: "elements.changes", reason: "is malformed" };
+            let changes = ElementChanges::decode(changes).map_err(malformed)?;
+            Ok(Operation::Elements(ElementsEntry { key, value, changes }))
+        }
+        Some(v1::operation::Operation::Rename(v1::RenameEntry { key, to, .. })) => {
+            Ok(Operation::Rename(RenameEntry { key, to }))
         }
         None => Err(InvalidRequest::Unset { field }.into()),
     }
@@ -417,7 +426,7 @@ fn operation_result(result: OperationResult) -> v1::OperationResult {
         OperationResult::Added(record) => {
             v1::OperationResult { entry: entry(record).into(), ..Default::default() }
         }
-        OperationResult::Published => v1::OperationResult::default(),
+        OperationResult::Published | OperationResult::Done => v1::OperationResult::default(),
         OperationResult::Put { previous } => {
             v1::OperationResult { previous: previous.map(entry).into(), ..Default::default() }
         }

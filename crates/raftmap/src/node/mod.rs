@@ -11,6 +11,7 @@ mod reads;
 mod redis_servers;
 mod requests;
 mod start;
+mod state_view;
 mod waits;
 mod watches;
 
@@ -37,6 +38,7 @@ use self::watches::Watches;
 pub use self::check::SettingsError;
 pub use self::config::{NodeConfig, StartFailure};
 pub use self::redis_servers::RedisServer;
+pub use self::state_view::StateView;
 pub use crate::VERSION;
 pub use crate::access::tls::identity::cluster_id;
 pub use crate::data_dir::{InitFailure, init, init_joining};

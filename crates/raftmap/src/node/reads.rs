@@ -116,7 +116,10 @@ impl Reads {
 
 impl Node {
     /// Runs `read`, which reads `keys` keys, on a thread where it blocks no other clients.
-    pub(super) async fn read_rows<T: Send + 'static>(
+    ///
+    /// # Errors
+    /// If the deadline passes, or the node stops.
+    pub async fn read_rows<T: Send + 'static>(
         &self,
         keys: usize,
         deadline: Instant,

@@ -89,13 +89,16 @@ impl ReadAndWrite for Node {
     }
 
     async fn submit_scan(&self, scan: Checked<ScanInput>) -> Result<ScanPages, Failure> {
-        let map = scan.map().clone();
+        let (map, has_elements) = (scan.map().clone(), scan.has_elements());
         let ScanInput { scan, page_bytes_max, options, call } = scan.into_inner();
         self.await_readable(options, call).await?;
         let state = self.shared.state.get();
         let held = Arc::clone(&state);
-        let cursor = self.blocking(move || state.reader.scan_map(&map, &scan)).await?;
-        let cursor = cursor.map_err(|error| self.state_failed(error))?;
+        let cursor = self.blocking(move || match has_elements {
+            true => state.reader.scan_with_elements(&map, &scan),
+            false => state.reader.scan_map(&map, &scan),
+        });
+        let cursor = cursor.await?.map_err(|error| self.state_failed(error))?;
         self.shared.meters.count_read();
         let page_bytes_max = u64::from(page_bytes_max);
         let pages = Pages { node: self.clone(), state: held, page_bytes_max };

@@ -7,9 +7,11 @@ use bytes::Bytes;
 use raftmap_lincheck::{Operation, Outcome, Request};
 use raftmap_raft::LogIndex;
 use raftmap_replica::RequestKind;
+use raftmap_state::limits::DROPPED_ROWS_PER_ENTRY;
 use raftmap_state::{
-    AddEntry, Condition, Delete, Expected, ExpireAtEntry, ExtendEntry, Get, MapName,
-    Operation as MapOperation, PublishEntry, Put, PutEntry, Scan, Txn, Write, WriteRequest,
+    AddEntry, Condition, Delete, ElementChanges, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get,
+    MapName, Operation as MapOperation, PublishEntry, Put, PutEntry, RenameEntry, Scan, Txn, Write,
+    WriteRequest,
 };
 
 use super::history::{recorded_condition, recorded_step};
@@ -25,7 +27,7 @@ impl Clients {
     pub(super) fn draw_call(&mut self, id: usize, now: Time, acknowledged: u64) -> Call {
         if self.clients[id].awaits_lock {
             let (step, request) = locks::draw(None, &mut self.rng);
-            return Call::Lock(step, self.maybe_await(request));
+            return Call::Lock(step, self.maybe_await(MapName::default(), request));
         }
         let tagged = self.rng.u32(..100) < self.environment.tagged;
         let session = &mut self.sessions[id / CLIENTS_PER_SESSION];
@@ -33,19 +35,19 @@ impl Clients {
             session.opening = true;
             return Call::OpenSession;
         }
-        if self.rng.u32(..40) == 0 {
+        if self.rng.u32(..25) == 0 {
             return Call::Unrecorded(self.unrecorded_write());
         }
         if self.rng.u32(..15) == 0 {
             let (step, request) = locks::draw(self.clients[id].lock, &mut self.rng);
-            return Call::Lock(step, self.maybe_await(request));
+            return Call::Lock(step, self.maybe_await(MapName::default(), request));
         }
         let place = self.history.len();
         let (request, kind, read) = if !self.closing && self.rng.u32(..100) < self.environment.reads {
             self.draw_read(id)
         } else {
             let (request, write) = self.draw_write(place);
-            (request, self.maybe_await(write), None)
+            (request, self.maybe_await(self.environment.map.clone(), write), None)
         };
         let is_write = is_write(&kind);
         // A stale read only has to be consistent with one revision, so the history does not say when it was called.
@@ -69,9 +71,9 @@ impl Clients {
     }
 
     /// Makes some transactions wait for their conditions.
-    fn maybe_await(&mut self, request: WriteRequest) -> RequestKind {
+    fn maybe_await(&mut self, map: MapName, request: WriteRequest) -> RequestKind {
         let may_wait = matches!(&request, WriteRequest::Txn(txn) if txn.otherwise.is_empty());
-        match change(request) {
+        match change(map, request) {
             RequestKind::Write(write) if may_wait && self.rng.bool() => {
                 RequestKind::Await { write, wait_ms: self.rng.u64(1..WAIT_MS_MAX) }
             }
@@ -98,7 +100,7 @@ impl Clients {
         Bytes::from(value)
     }
 
-    /// Writes keys that expire, and maps that are dropped. These are not in the history, but all servers must still
+    /// Writes keys that expire or have elements, and maps that are dropped. These are not in the history, but all servers must still
     /// agree on them.
     fn unrecorded_write(&mut self) -> RequestKind {
         let name = ["", "", "", "a", "b"][self.rng.usize(..5)];
@@ -107,15 +109,14 @@ impl Clients {
         } else {
             self.unrecorded_request()
         };
-        let map = MapName::new(name).expect("the name is valid");
-        RequestKind::Write(Write { map, request, session: None, answer_bytes_max: RESPONSE_BYTES_MAX })
+        change(MapName::new(name).expect("the name is valid"), request)
     }
 
     fn unrecorded_request(&mut self) -> WriteRequest {
         let ttl_ms = NonZeroU64::new(self.rng.u64(1..5_000));
-        let key = Bytes::from(format!("expires{}", self.rng.u32(..5)));
+        let key = self.unrecorded_key();
         let condition = Condition { key: key.clone(), expected: Expected::Exists(true) };
-        let operation = match self.rng.u32(..6) {
+        let operation = match self.rng.u32(..10) {
             0 => MapOperation::Extend(ExtendEntry { key, ttl_ms }),
             1 => MapOperation::Add(AddEntry { key, amount: 1 }),
             2 => MapOperation::Publish(PublishEntry { key, value: Bytes::from_static(b"sent") }),
@@ -125,12 +126,33 @@ impl Clients {
                 let time_ms = NonZeroU64::new(time_ms).unwrap_or(NonZeroU64::MIN);
                 MapOperation::ExpireAt(ExpireAtEntry { key, time_ms })
             }
+            4 => MapOperation::Rename(RenameEntry { key, to: self.unrecorded_key() }),
+            5..8 => {
+                let entry =
+                    ElementsEntry { key, value: Bytes::from_static(b"1"), changes: self.element_changes() };
+                return WriteRequest::Txn(Txn {
+                    then: vec![MapOperation::Elements(entry)],
+                    ..Txn::default()
+                });
+            }
             _ => {
                 let entries = vec![PutEntry { key, value: Bytes::from_static(b"1"), ttl_ms }];
                 return WriteRequest::Put(Put { entries, return_previous: self.rng.bool() });
             }
         };
         WriteRequest::Txn(Txn { conditions: vec![condition], then: vec![operation], ..Txn::default() })
+    }
+
+    fn unrecorded_key(&mut self) -> Bytes {
+        Bytes::from(format!("expires{}", self.rng.u32(..5)))
+    }
+
+    /// Mostly a few changes; rarely more elements than one entry removes when their key is gone.
+    fn element_changes(&mut self) -> ElementChanges {
+        let count = if self.rng.u32(..100) == 0 { 2 * DROPPED_ROWS_PER_ENTRY } else { self.rng.usize(..4) };
+        let first = self.rng.usize(..4);
+        let change = |nth: usize| (nth.to_string(), (self.rng.u32(..4) > 0).then_some("value"));
+        ElementChanges::new((first..first + count).map(change))
     }
 
     fn draw_read(&mut self, id: usize) -> (Request, RequestKind, Option<ReadRequest>) {
@@ -203,11 +225,6 @@ impl Clients {
 }
 
 /// A write that has no session tag yet.
-fn change(request: WriteRequest) -> RequestKind {
-    RequestKind::Write(Write {
-        map: MapName::default(),
-        request,
-        session: None,
-        answer_bytes_max: RESPONSE_BYTES_MAX,
-    })
+fn change(map: MapName, request: WriteRequest) -> RequestKind {
+    RequestKind::Write(Write { map, request, session: None, answer_bytes_max: RESPONSE_BYTES_MAX })
 }

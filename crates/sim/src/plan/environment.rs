@@ -1,6 +1,7 @@
 //! The normal conditions of a run, and the settings of the servers.
 
 use fastrand::Rng;
+use raftmap_state::MapName;
 
 use crate::time::Time;
 
@@ -59,6 +60,8 @@ pub struct Environment {
     pub think: Spread,
     /// The number of keys that clients use.
     pub keys: u32,
+    /// The map of the requests that are recorded in the history.
+    pub map: MapName,
     /// The percentage of reads.
     pub reads: u32,
     /// The percentage of writes with a session tag.
@@ -132,5 +135,6 @@ pub(super) fn draw(rng: &mut Rng) -> Environment {
         session_idle_ms: [2_000, 20_000, 600_000][rng.usize(..3)],
         scan_ms: [1_000, 5_000, 20_000][rng.usize(..3)],
         tears_blocks: rng.u32(..8) == 0,
+        map: MapName::new(if rng.u32(..5) == 0 { "recorded" } else { "" }).expect("the name is valid"),
     }
 }

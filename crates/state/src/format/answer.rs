@@ -42,6 +42,7 @@ const RESULT_GOT: u8 = 3;
 const RESULT_EXTENDED: u8 = 4;
 const RESULT_ADDED: u8 = 5;
 const RESULT_PUBLISHED: u8 = 6;
+const RESULT_DONE: u8 = 7;
 
 /// Encodes the result of an entry. Sessions keep this encoding, the running digest covers it, and a leader returns it
 /// to a follower that forwarded the command.
@@ -101,6 +102,7 @@ fn put_operation_result(out: &mut impl BufMut, result: &OperationResult) {
         OperationResult::Extended(_) => RESULT_EXTENDED,
         OperationResult::Added(_) => RESULT_ADDED,
         OperationResult::Published => RESULT_PUBLISHED,
+        OperationResult::Done => RESULT_DONE,
     };
     out.put_u8(kind);
     put_found(out, result.record());
@@ -202,6 +204,8 @@ fn decode_operation_result(decoder: &mut Decoder) -> Result<OperationResult, Dec
         }
         RESULT_PUBLISHED if decode_record(decoder)?.is_none() => OperationResult::Published,
         RESULT_PUBLISHED => return Err(DecodeError::Malformed { what: "result of a message" }),
+        RESULT_DONE if decode_record(decoder)?.is_none() => OperationResult::Done,
+        RESULT_DONE => return Err(DecodeError::Malformed { what: "result of an operation" }),
         value => return Err(DecodeError::Unknown { what: "result kind", value }),
     })
 }

@@ -3,19 +3,21 @@
 use std::num::{NonZeroU64, NonZeroU128};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use raftmap_raft::{LogIndex, NodeId};
+use raftmap_raft::NodeId;
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, put_bytes, put_list, put_varint};
+use super::operation::{
+    decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
+};
+use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, put_bytes, put_list, put_varint};
 use crate::command::{Body, Command, Introduction, Member, NewSession, SessionLimits, Write};
 use crate::level::{
-    LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS,
-    LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
+    LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS,
+    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
 };
 use crate::map_name::MapName;
 use crate::request::{
-    AddEntry, Condition, Delete, Expected, ExpireAtEntry, ExtendEntry, Operation, PublishEntry, Put,
-    PutEntry, SessionId, SessionTag, Txn, WriteRequest,
+    Condition, Delete, Expected, Operation, Put, PutEntry, SessionId, SessionTag, Txn, WriteRequest,
 };
 use crate::time_offset::TimeOffset;
 use crate::trace::TraceContext;
@@ -27,6 +29,8 @@ const TAGGED: u8 = FLAG_1;
 const TRACED: u8 = FLAG_2;
 /// The write names a map. Without this flag, it is for the default one.
 const IN_MAP: u8 = FLAG_3;
+/// The write needs [`LEVEL_OF_ELEMENTS`]. The flag shows that without decoding its operations.
+const WITH_ELEMENTS: u8 = FLAG_4;
 
 const RETURN_PREVIOUS: u8 = FLAG_0;
 
@@ -45,11 +49,6 @@ const TXN_OF_RENEWALS: u8 = 11;
 const AWAITED_TXN: u8 = 12;
 const SET_TIME_OFFSET: u8 = 13;
 const DROP_MAP: u8 = 14;
-
-const EXPECT_EXISTS: u8 = 1;
-const EXPECT_REVISION: u8 = 2;
-const EXPECT_VALUE: u8 = 3;
-const EXPECT_EXPIRY: u8 = 4;
 
 /// A command together with the encoding of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,6 +80,7 @@ impl Command {
         let mut out = BytesMut::with_capacity(64 + self.size_estimate());
         let tagged = matches!(&self.body, Body::Write(Write { session: Some(_), .. }));
         let in_map = matches!(&self.body, Body::Write(Write { map, .. }) if !map.is_default());
+        let with_elements = matches!(&self.body, Body::Write(write) if write.level() == LEVEL_OF_ELEMENTS);
         out.put_u8(VERSION);
         out.put_u8(self.body.kind());
         let flag = |set, flag| if set { flag } else { 0 };
@@ -88,7 +88,8 @@ impl Command {
             flag(self.stamped_time_ms.is_some(), STAMPED)
                 | flag(tagged, TAGGED)
                 | flag(self.trace.is_some(), TRACED)
-                | flag(in_map, IN_MAP),
+                | flag(in_map, IN_MAP)
+                | flag(with_elements, WITH_ELEMENTS),
         );
         if let Some(trace) = &self.trace {
             out.put_u128_le(trace.trace_id().get());
@@ -156,7 +157,7 @@ impl Command {
         decoder.version("command", VERSION)?;
         let kind = decoder.u8("command kind")?;
         let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP);
-        let known = STAMPED | TRACED | if write { TAGGED | IN_MAP } else { 0 };
+        let known = STAMPED | TRACED | if write { TAGGED | IN_MAP | WITH_ELEMENTS } else { 0 };
         let flags = decoder.flags("command flags", known)?;
         let trace = if flags & TRACED == 0 { None } else { Some(decode_trace(&mut decoder)?) };
         let stamped_time_ms = if flags & STAMPED == 0 { None } else { Some(decoder.varint("stamped time")?) };
@@ -187,6 +188,9 @@ impl Command {
     /// session.
     pub fn level_at_least(bytes: &[u8]) -> u8 {
         match *bytes {
+            [VERSION, TXN_OF_RENEWALS | AWAITED_TXN, flags, ..] if flags & WITH_ELEMENTS != 0 => {
+                LEVEL_OF_ELEMENTS
+            }
             [VERSION, PUT..=TXN | TXN_OF_RENEWALS | AWAITED_TXN, flags, ..] if flags & IN_MAP != 0 => {
                 LEVEL_OF_MAPS
             }
@@ -343,78 +347,6 @@ fn put_session_limits(out: &mut BytesMut, limits: &SessionLimits) {
     put_varint(out, u64::from(limits.sessions_max));
 }
 
-fn put_entry(out: &mut BytesMut, entry: &PutEntry) {
-    put_bytes(out, &entry.key);
-    put_bytes(out, &entry.value);
-    put_varint(out, entry.ttl_ms.map_or(0, NonZeroU64::get));
-}
-
-fn put_condition(out: &mut BytesMut, condition: &Condition) {
-    put_bytes(out, &condition.key);
-    match &condition.expected {
-        Expected::Exists(exists) => {
-            out.put_u8(EXPECT_EXISTS);
-            out.put_u8(u8::from(*exists));
-        }
-        Expected::Revision(revision) => {
-            out.put_u8(EXPECT_REVISION);
-            put_varint(out, revision.0);
-        }
-        Expected::Value(value) => {
-            out.put_u8(EXPECT_VALUE);
-            put_bytes(out, value);
-        }
-        Expected::ExpiresAt(deadline) => {
-            out.put_u8(EXPECT_EXPIRY);
-            put_varint(out, deadline.map_or(0, NonZeroU64::get));
-        }
-    }
-}
-
-/// The kind of an operation. It is the same as that of the corresponding request, if there is one.
-const GET: u8 = 3;
-const EXTEND: u8 = 4;
-const ADD: u8 = 5;
-const PUBLISH: u8 = 6;
-const EXPIRE_AT: u8 = 7;
-
-fn put_operation(out: &mut BytesMut, operation: &Operation) {
-    match operation {
-        Operation::Put(entry) => {
-            out.put_u8(PUT);
-            put_entry(out, entry);
-        }
-        Operation::Delete(key) => {
-            out.put_u8(DELETE);
-            put_bytes(out, key);
-        }
-        Operation::Get(key) => {
-            out.put_u8(GET);
-            put_bytes(out, key);
-        }
-        Operation::Extend(ExtendEntry { key, ttl_ms }) => {
-            out.put_u8(EXTEND);
-            put_bytes(out, key);
-            put_varint(out, ttl_ms.map_or(0, NonZeroU64::get));
-        }
-        Operation::Add(AddEntry { key, amount }) => {
-            out.put_u8(ADD);
-            put_bytes(out, key);
-            out.put_i64_le(*amount);
-        }
-        Operation::Publish(PublishEntry { key, value }) => {
-            out.put_u8(PUBLISH);
-            put_bytes(out, key);
-            put_bytes(out, value);
-        }
-        Operation::ExpireAt(ExpireAtEntry { key, time_ms }) => {
-            out.put_u8(EXPIRE_AT);
-            put_bytes(out, key);
-            out.put_u64_le(time_ms.get());
-        }
-    }
-}
-
 fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, RequestBytes), DecodeError> {
     let answer_bytes_max = decoder.varint_u32("answer limit")?;
     let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(decoder)?) };
@@ -447,6 +379,9 @@ fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, Re
             }
         }
     };
+    if (flags & WITH_ELEMENTS != 0) != (request.level() == LEVEL_OF_ELEMENTS) {
+        return Err(DecodeError::Malformed { what: "command flags" });
+    }
     Ok((Write { map, request, session, answer_bytes_max }, written))
 }
 
@@ -517,47 +452,4 @@ fn decode_tag(decoder: &mut Decoder) -> Result<SessionTag, DecodeError> {
         sequence: decoder.varint("sequence")?,
         acknowledged_below: decoder.varint("acknowledged sequence")?,
     })
-}
-
-fn decode_entry(decoder: &mut Decoder) -> Result<PutEntry, DecodeError> {
-    Ok(PutEntry {
-        key: decoder.bytes("key")?,
-        value: decoder.bytes("value")?,
-        ttl_ms: NonZeroU64::new(decoder.varint("time to live")?),
-    })
-}
-
-fn decode_condition(decoder: &mut Decoder) -> Result<Condition, DecodeError> {
-    let key = decoder.bytes("key")?;
-    let expected = match decoder.u8("condition")? {
-        EXPECT_EXISTS => Expected::Exists(decoder.bool("condition")?),
-        EXPECT_REVISION => Expected::Revision(LogIndex(decoder.varint("revision")?)),
-        EXPECT_VALUE => Expected::Value(decoder.bytes("value")?),
-        EXPECT_EXPIRY => Expected::ExpiresAt(NonZeroU64::new(decoder.varint("expiry")?)),
-        value => return Err(DecodeError::Unknown { what: "condition", value }),
-    };
-    Ok(Condition { key, expected })
-}
-
-fn decode_operation(decoder: &mut Decoder) -> Result<Operation, DecodeError> {
-    match decoder.u8("operation")? {
-        PUT => Ok(Operation::Put(decode_entry(decoder)?)),
-        DELETE => Ok(Operation::Delete(decoder.bytes("key")?)),
-        GET => Ok(Operation::Get(decoder.bytes("key")?)),
-        EXTEND => Ok(Operation::Extend(ExtendEntry {
-            key: decoder.bytes("key")?,
-            ttl_ms: NonZeroU64::new(decoder.varint("time to live")?),
-        })),
-        ADD => Ok(Operation::Add(AddEntry { key: decoder.bytes("key")?, amount: decoder.i64_le("amount")? })),
-        PUBLISH => Ok(Operation::Publish(PublishEntry {
-            key: decoder.bytes("key")?,
-            value: decoder.bytes("value")?,
-        })),
-        EXPIRE_AT => Ok(Operation::ExpireAt(ExpireAtEntry {
-            key: decoder.bytes("key")?,
-            time_ms: NonZeroU64::new(decoder.u64_le("expiry")?)
-                .ok_or(DecodeError::Number { what: "expiry" })?,
-        })),
-        value => Err(DecodeError::Unknown { what: "operation", value }),
-    }
 }

@@ -7,15 +7,19 @@
 
 mod answer;
 mod command;
+mod elements;
+mod operation;
 mod row;
 pub(crate) mod table;
 
 pub(crate) use answer::put_result;
 pub use answer::{decode_result, encode_result};
 pub use command::{DecodedCommand, RequestBytes};
+pub use elements::{ELEMENT_NAME_BYTES_MAX, ElementChanges};
 pub(crate) use row::{
     Applied, MapIdRow, MapRow, SessionRow, decode_introduction_row, decode_member, decode_membership,
-    decode_scanned, encode_introduction, encode_member, encode_membership, encode_scanned,
+    decode_owners, decode_scanned, encode_introduction, encode_member, encode_membership, encode_owners,
+    encode_scanned,
 };
 
 use bytes::{BufMut, Bytes};
@@ -85,6 +89,7 @@ pub(crate) const FLAG_0: u8 = 1;
 pub(crate) const FLAG_1: u8 = 2;
 pub(crate) const FLAG_2: u8 = 4;
 pub(crate) const FLAG_3: u8 = 8;
+pub(crate) const FLAG_4: u8 = 16;
 
 /// The longest varint, in bytes.
 const VARINT_BYTES_MAX: usize = 10;

@@ -111,31 +111,48 @@ impl Applied {
     }
 }
 
-/// The row of a client's key: revision, deadline (0: none), value.
+/// The row of a client's key: revision, deadline (0: none), the ID of its elements if it has any, value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct MapRow {
     pub(crate) revision: LogIndex,
     /// A log time.
     pub(crate) deadline_ms: Option<NonZeroU64>,
+    pub(crate) elements: Option<MapId>,
     pub(crate) value: Bytes,
 }
 
 impl MapRow {
-    /// The size of the fields before the value.
-    pub(crate) const HEAD_BYTES: usize = 16;
+    /// The bit of the stored revision that marks a key with elements. No log index has it.
+    const HAS_ELEMENTS: u64 = 1 << 63;
+
+    /// The length of the encoding.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<u64>() * (2 + usize::from(self.elements.is_some())) + self.value.len()
+    }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
-        out.put_u64_le(self.revision.0);
+        out.put_u64_le(self.revision.0 | self.elements.map_or(0, |_| Self::HAS_ELEMENTS));
         out.put_u64_le(self.deadline_ms.map_or(0, NonZeroU64::get));
+        if let Some(id) = self.elements {
+            out.put_u64_le(id.0);
+        }
         out.put_slice(&self.value);
     }
 
     /// The value is a slice of `bytes`.
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        const WHAT: &str = "map row";
         let mut decoder = Decoder::new(bytes);
+        let (revision, deadline_ms) = (decoder.u64_le(WHAT)?, NonZeroU64::new(decoder.u64_le(WHAT)?));
+        let elements =
+            if revision & Self::HAS_ELEMENTS == 0 { None } else { Some(MapId(decoder.u64_le(WHAT)?)) };
+        if elements.is_some_and(|id| !id.is_of_elements()) {
+            return Err(DecodeError::Malformed { what: WHAT });
+        }
         Ok(Self {
-            revision: LogIndex(decoder.u64_le("map row")?),
-            deadline_ms: NonZeroU64::new(decoder.u64_le("map row")?),
+            revision: LogIndex(revision & !Self::HAS_ELEMENTS),
+            deadline_ms,
+            elements,
             value: decoder.rest(),
         })
     }
@@ -269,6 +286,19 @@ pub(crate) fn decode_scanned(bytes: Bytes) -> Result<u64, DecodeError> {
     let log_time_ms = decoder.u64_le(WHAT)?;
     decoder.end(WHAT)?;
     Ok(log_time_ms)
+}
+
+/// How many keys have ever got elements. It is the number of the next one.
+pub(crate) fn encode_owners(count: u64) -> Bytes {
+    Bytes::copy_from_slice(&count.to_le_bytes())
+}
+
+pub(crate) fn decode_owners(bytes: Bytes) -> Result<u64, DecodeError> {
+    const WHAT: &str = "number of keys with elements";
+    let mut decoder = Decoder::new(bytes);
+    let count = decoder.u64_le(WHAT)?;
+    decoder.end(WHAT)?;
+    if count < 1 << 62 { Ok(count) } else { Err(DecodeError::Number { what: WHAT }) }
 }
 
 /// The members, and the index of the entry that set them.

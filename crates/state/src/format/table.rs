@@ -1,7 +1,8 @@
 //! The keys of rows: one byte for the table, then the sort key, with big-endian numbers.
 //!
 //! The rows of the default map and their deadlines have tables of their own, as they had before there were other maps.
-//! All other maps share two tables, in which the ID of the map comes before the client's key.
+//! All other maps share two tables, in which the ID of the map comes before the client's key. The elements of
+//! a key are stored as such a map, too.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::NodeId;
@@ -29,6 +30,7 @@ const DEADLINES_OF_MAPS: u8 = 16;
 const DROPPED_MAPS: u8 = 17;
 /// Like [`MESSAGES`], with the name of the map and a zero byte before the key.
 const MESSAGES_OF_MAPS: u8 = 18;
+const OWNERS: u8 = 19;
 
 /// The table that a row belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -48,6 +50,7 @@ pub(crate) enum Table {
     RowsOfMaps,
     DeadlinesOfMaps,
     DroppedMaps,
+    Owners,
 }
 
 /// The table of a row, from its key. Tables with a single row allow only one key.
@@ -69,9 +72,10 @@ pub(crate) fn of(row_key: &Bytes) -> Result<Table, DecodeError> {
         Some(&ROWS_OF_MAPS) => Table::RowsOfMaps,
         Some(&DEADLINES_OF_MAPS) => Table::DeadlinesOfMaps,
         Some(&DROPPED_MAPS) => Table::DroppedMaps,
+        Some(&OWNERS) => Table::Owners,
         Some(&value) => return Err(DecodeError::Unknown { what: "table", value }),
     };
-    if matches!(table, Table::Applied | Table::Membership | Table::Scanned) {
+    if matches!(table, Table::Applied | Table::Membership | Table::Scanned | Table::Owners) {
         end(row_key, 1)?;
     }
     Ok(table)
@@ -100,6 +104,9 @@ pub(crate) const MEMBERSHIP_KEY: [u8; 1] = [MEMBERSHIP];
 
 /// The only row of [`super::encode_scanned`].
 pub(crate) const SCANNED_KEY: [u8; 1] = [SCANNED];
+
+/// The only row of [`super::encode_owners`].
+pub(crate) const OWNERS_KEY: [u8; 1] = [OWNERS];
 
 fn put_key(out: &mut impl BufMut, table: u8, parts: &[&[u8]]) {
     out.put_u8(table);

@@ -6,9 +6,9 @@ use super::StateMachine;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{Applied, MapRow};
+use crate::lookup::read_key;
 use crate::map_name::MapId;
 use crate::overlay::Overlay;
-use crate::reader::read_key;
 use crate::request::Condition;
 use crate::watch::{Awaited, ChangeKind, KeyChange};
 

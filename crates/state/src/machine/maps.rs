@@ -68,14 +68,37 @@ impl<E: Engine> StateMachine<E> {
         }
     }
 
-    /// Removes some rows of a dropped map. Like the removal of expired rows, this only frees space.
+    /// Removes some rows of dropped maps and elements. Like the removal of expired rows, this only frees space.
     pub(super) fn remove_dropped_rows(&mut self, overlay: &mut Overlay<'_, E>) -> Result<(), StateError> {
-        let Some((id, first)) = self.maps.first_dropped() else { return Ok(()) };
-        let max = DROPPED_ROWS_PER_ENTRY.max(overlay.entry_changes());
+        self.maps.drop_elements(overlay.take_dropped_elements());
+        let Some(mut dropped) = self.maps.first_dropped() else { return Ok(()) };
+        overlay.order_maps();
+        let mut left = DROPPED_ROWS_PER_ENTRY.max(overlay.entry_changes());
+        loop {
+            left = left.saturating_sub(self.remove_rows(overlay, dropped, left)?.max(1));
+            self.maps.drop_elements(overlay.take_dropped_elements());
+            // One entry can drop the elements of many keys, so it also removes those of many.
+            match self.maps.first_dropped() {
+                Some(next) if left > 0 && next.0.is_of_elements() => dropped = next,
+                _ => return Ok(()),
+            }
+        }
+    }
+
+    /// Removes up to `max` rows of a dropped map, from the key `first` on. Returns their number.
+    fn remove_rows(
+        &mut self,
+        overlay: &mut Overlay<'_, E>,
+        (id, first): (MapId, Bytes),
+        max: usize,
+    ) -> Result<usize, StateError> {
         let mut rows = overlay.first_rows(&table::map_key(id, &first), &table::map_end(id), max + 1)?;
         let next = if rows.len() > max { rows.pop() } else { None };
+        let removed = rows.len();
         for (row_key, value) in rows {
-            if let Some(deadline) = MapRow::decode(value)?.deadline_ms {
+            let row = MapRow::decode(value)?;
+            overlay.drop_elements(row.elements);
+            if let Some(deadline) = row.deadline_ms {
                 let (_, key) = table::decode_map_key(&row_key).unwrap_or_default();
                 overlay.remove(table::deadline_key(id, deadline.get(), key));
             }
@@ -89,6 +112,6 @@ impl<E: Engine> StateMachine<E> {
             overlay.remove(table::dropped_key(id));
         }
         self.maps.removed_to(id, next);
-        Ok(())
+        Ok(removed)
     }
 }

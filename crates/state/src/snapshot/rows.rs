@@ -6,7 +6,7 @@ use raftmap_raft::{LogIndex, Membership};
 use crate::expiry::check_deadline_row;
 use crate::format::{
     Applied, DecodeError, MapIdRow, MapRow, SessionRow, decode_introduction_row, decode_member,
-    decode_membership, decode_scanned, table,
+    decode_membership, decode_owners, decode_scanned, table,
 };
 use crate::kept::{check_answers_row, check_large_answer_row};
 use crate::validate::KEY_BYTES_CEILING;
@@ -34,9 +34,10 @@ impl SeenRows {
         match table::of(key)? {
             Table::Applied => self.applied = Some(Applied::decode(value)?),
             Table::Map | Table::RowsOfMaps => {
-                table::decode_map_key(key).ok_or(DecodeError::Malformed { what: "row key" })?;
+                let (map, _) =
+                    table::decode_map_key(key).ok_or(DecodeError::Malformed { what: "row key" })?;
                 MapRow::decode(value)?;
-                self.keys += 1;
+                self.keys += u64::from(!map.is_of_elements());
             }
             Table::Maps => {
                 table::decode_name(key)?;
@@ -73,6 +74,9 @@ impl SeenRows {
                 decode_introduction_row(key, value)?;
             }
             Table::Membership => self.membership = Some(decode_membership(value)?),
+            Table::Owners => {
+                decode_owners(value)?;
+            }
             Table::Scanned => {
                 decode_scanned(value)?;
             }

@@ -227,7 +227,7 @@ impl Watcher {
             let KeyRange { start, end } = range;
             let scan = Scan { start, end: end.clone(), keys_only: self.keys_only, ..Scan::default() };
             let mut cursor = reader.scan_map(&self.map, &scan)?;
-            let at = cursor.moment();
+            let at = Moment::new(cursor.revision, cursor.expiry, cursor.offset);
             // These changes are so few that the limit does not matter.
             if !has_sent_nothing && self.add_changes(log, at, draft, false)?.is_none() {
                 return Ok(false);

@@ -1,14 +1,15 @@
 //! Helpers to build commands, and a server with its log and state machine.
 
+use std::collections::BTreeMap;
 use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_state::{
-    Answer, Body, Command, Condition, Delete, Digest, Engine, Expected, Get, Introduction, MapName,
-    MemoryEngine, Operation, Outcome, Put, PutEntry, Record, Refusal, Scan, SessionId, SessionLimits,
-    SessionTag, StateMachine, Txn, Write, WriteRequest,
+    Answer, Body, Command, Condition, Delete, Digest, ElementChanges, Engine, Expected, Get, Introduction,
+    MapName, MemoryEngine, Operation, Outcome, Put, PutEntry, Record, Refusal, Scan, SessionId,
+    SessionLimits, SessionTag, StateMachine, Txn, Write, WriteRequest,
 };
 
 pub(crate) const ANSWER_BYTES_MAX: u32 = 1 << 20;
@@ -198,6 +199,26 @@ pub(crate) fn scan_map<E: Engine>(machine: &StateMachine<E>, map: &MapName, scan
     let records = cursor.next_page(u64::MAX).unwrap().records;
     assert!(cursor.is_done(), "one page without a bound is all");
     records
+}
+
+/// All keys of a map, each with its elements.
+pub(crate) fn scan_with_elements<E: Engine>(
+    machine: &StateMachine<E>,
+    map: &MapName,
+) -> Vec<(Record, BTreeMap<Bytes, Bytes>)> {
+    let mut cursor = machine.reader().scan_with_elements(map, &Scan::default()).unwrap();
+    let mut keys: Vec<(Record, BTreeMap<Bytes, Bytes>)> = Vec::new();
+    for record in cursor.next_page(u64::MAX).unwrap().records {
+        if record.revision > LogIndex(0) {
+            keys.push((record, BTreeMap::new()));
+            continue;
+        }
+        let (owner, elements) = keys.last_mut().unwrap();
+        assert_eq!(owner.key, record.key);
+        let changes = ElementChanges::decode(record.value).unwrap();
+        elements.extend(changes.iter().map(|(name, value)| (name, value.unwrap())));
+    }
+    keys
 }
 
 pub(crate) fn content_digest<E: Engine>(machine: &StateMachine<E>) -> Digest {

@@ -8,13 +8,16 @@ use proptest::collection::vec;
 use proptest::prelude::*;
 use raftmap_raft::{Membership, NodeId, Payload};
 use raftmap_state::{
-    AddEntry, Answer, Body, Command, Condition, Damage, Delete, DiskEngine, DiskOptions, Engine, Expected,
-    ExpireAtEntry, ExtendEntry, Get, LEVEL, LEVEL_FIRST, LEVEL_OF_MAPS, LEVEL_OF_TIME_OFFSETS, MapName,
-    Member, MemoryEngine, NewSession, Operation, PublishEntry, Put, PutEntry, Refusal, Scan, SessionId,
-    SessionLimits, SessionTag, StateMachine, TimeOffset, TraceContext, Txn, Write, WriteRequest,
+    AddEntry, Answer, Body, Command, Condition, Damage, Delete, DiskEngine, DiskOptions, ElementChanges,
+    ElementsEntry, Engine, Expected, ExpireAtEntry, ExtendEntry, Get, LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS,
+    LEVEL_OF_MAPS, LEVEL_OF_TIME_OFFSETS, MapName, Member, MemoryEngine, NewSession, Operation, PublishEntry,
+    Put, PutEntry, Refusal, RenameEntry, Scan, SessionId, SessionLimits, SessionTag, StateMachine,
+    TimeOffset, TraceContext, Txn, Write, WriteRequest,
 };
 
-use crate::common::{ANSWER_BYTES_MAX, Outcomes, Server, content_digest, map_name, open, scan_map};
+use crate::common::{
+    ANSWER_BYTES_MAX, Outcomes, Server, content_digest, map_name, open, scan_map, scan_with_elements,
+};
 use crate::model::Model;
 
 /// A step of a history. References to earlier steps are numbers, which are resolved when the step runs.
@@ -96,6 +99,12 @@ fn operation() -> impl Strategy<Value = Operation> {
         (key(), value()).prop_map(|(key, value)| Operation::Publish(PublishEntry { key, value })),
         (key(), (1..400u64).prop_map(|time_ms| NonZeroU64::new(time_ms).unwrap()))
             .prop_map(|(key, time_ms)| Operation::ExpireAt(ExpireAtEntry { key, time_ms })),
+        (key(), value(), vec((key(), prop::option::weighted(0.7, value())), 0..4)).prop_map(
+            |(key, value, changes)| {
+                Operation::Elements(ElementsEntry { key, value, changes: ElementChanges::new(changes) })
+            }
+        ),
+        (key(), key()).prop_map(|(key, to)| Operation::Rename(RenameEntry { key, to })),
     ]
 }
 
@@ -172,7 +181,7 @@ fn step() -> impl Strategy<Value = Step> {
         2 => time().prop_map(|time| Step::TimePasses { time }),
         1 => member.prop_map(Step::RecordMember),
         1 => Just(Step::Noop),
-        1 => (LEVEL_FIRST..=LEVEL).prop_map(Step::RaiseLevel),
+        1 => prop_oneof![LEVEL_FIRST..=LEVEL, Just(LEVEL)].prop_map(Step::RaiseLevel),
         1 => (-200..200i64).prop_map(Step::SetTimeOffset),
         1 => (1u64..6).prop_map(Step::Membership),
     ]
@@ -214,6 +223,11 @@ impl Scribe {
                 return Payload::Membership(Box::new(membership));
             }
             Step::Write { request: WriteRequest::DropMap, time, .. } if self.model.level < LEVEL_OF_MAPS => {
+                (*time, Body::Time)
+            }
+            Step::Write { request, time, .. }
+                if request.level() == LEVEL_OF_ELEMENTS && self.model.level < LEVEL_OF_ELEMENTS =>
+            {
                 (*time, Body::Time)
             }
             Step::Write { map, request, time, small_answer, tag } => {
@@ -269,7 +283,8 @@ pub(crate) fn assert_same_state<E: Engine>(machine: &StateMachine<E>, model: &Mo
     assert_eq!(machine.time_offset(), TimeOffset(model.ahead_ms));
     assert_eq!(machine.reader().maps().unwrap(), model.maps());
     for map in ["", "a", "aa", "b", "c"].map(map_name) {
-        let mut records = model.records(&map);
+        assert_eq!(scan_with_elements(machine, &map), model.records(&map));
+        let mut records: Vec<_> = model.records(&map).into_iter().map(|(record, _)| record).collect();
         assert_eq!(scan_map(machine, &map, &Scan::default()), records);
         records.reverse();
         assert_eq!(scan_map(machine, &map, &Scan { reverse: true, ..Scan::default() }), records);

@@ -8,6 +8,7 @@ mod common;
 mod crash;
 mod differential;
 mod digests;
+mod elements;
 mod elsewhere;
 mod engines;
 mod expiry;

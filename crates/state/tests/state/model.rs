@@ -8,9 +8,10 @@ use bytes::Bytes;
 use raftmap_raft::{LogIndex, Membership, NodeId};
 use raftmap_state::limits::answer_bytes;
 use raftmap_state::{
-    AddEntry, Answer, Body, Command, Condition, DeleteAnswer, DropMapAnswer, Expected, ExpireAtEntry,
-    ExtendEntry, MapName, Member, NewSession, Operation, OperationResult, PutAnswer, PutEntry, Record,
-    Refusal, SessionId, SessionLimits, SessionOpened, SessionTag, TimeOffset, TxnAnswer, Write, WriteRequest,
+    AddEntry, Answer, Body, Command, Condition, DeleteAnswer, DropMapAnswer, ElementsEntry, Expected,
+    ExpireAtEntry, ExtendEntry, MapName, Member, NewSession, Operation, OperationResult, PutAnswer, PutEntry,
+    Record, Refusal, RenameEntry, SessionId, SessionLimits, SessionOpened, SessionTag, TimeOffset, TxnAnswer,
+    Write, WriteRequest,
 };
 
 #[derive(Clone, Default)]
@@ -25,13 +26,22 @@ pub(crate) struct Model {
     pub(crate) level: u8,
     /// Cluster time minus log time.
     pub(crate) ahead_ms: i64,
-    /// The records of the map that is written, with expiry in log time.
-    map: BTreeMap<Bytes, Record>,
+    /// The keys of the map that is written, with expiry in log time.
+    map: BTreeMap<Bytes, Key>,
     /// Those of all other maps.
-    other_maps: BTreeMap<MapName, BTreeMap<Bytes, Record>>,
+    other_maps: BTreeMap<MapName, BTreeMap<Bytes, Key>>,
     sessions: BTreeMap<SessionId, Session>,
     pub(crate) members: BTreeMap<NodeId, Member>,
     pub(crate) membership: Option<(LogIndex, Membership)>,
+}
+
+/// The elements of a key, by name.
+pub(crate) type Elements = BTreeMap<Bytes, Bytes>;
+
+#[derive(Clone)]
+struct Key {
+    record: Record,
+    elements: Elements,
 }
 
 /// What identifies a write among the attempts with a sequence.
@@ -94,7 +104,7 @@ impl Model {
         // Removing expired keys at once makes no visible difference.
         let now = self.expired_ms;
         for map in std::iter::once(&mut self.map).chain(self.other_maps.values_mut()) {
-            map.retain(|_, record| record.expires_at_ms.is_none_or(|deadline| deadline.get() > now));
+            map.retain(|_, key| key.record.expires_at_ms.is_none_or(|deadline| deadline.get() > now));
         }
         match &command.body {
             Body::Write(write) if write.map.is_default() => self.write(write),
@@ -124,9 +134,10 @@ impl Model {
         }
     }
 
-    pub(crate) fn records(&self, map: &MapName) -> Vec<Record> {
-        let records = if map.is_default() { Some(&self.map) } else { self.other_maps.get(map) };
-        records.into_iter().flat_map(BTreeMap::values).cloned().map(|record| self.shown(record)).collect()
+    pub(crate) fn records(&self, map: &MapName) -> Vec<(Record, Elements)> {
+        let keys = if map.is_default() { Some(&self.map) } else { self.other_maps.get(map) };
+        let keys = keys.into_iter().flat_map(BTreeMap::values).cloned();
+        keys.map(|key| (self.shown(key.record), key.elements)).collect()
     }
 
     /// The maps that have keys.
@@ -137,7 +148,7 @@ impl Model {
     }
 
     pub(crate) fn get(&self, key: &Bytes) -> Option<Record> {
-        self.map.get(key).cloned().map(|record| self.shown(record))
+        self.map.get(key).map(|key| self.shown(key.record.clone()))
     }
 
     /// The record with the expiry that clients see.
@@ -286,11 +297,21 @@ impl Model {
             revision: LogIndex(self.index),
             expires_at_ms: entry.ttl_ms.and_then(|ttl| NonZeroU64::new(self.log_time_ms + ttl.get())),
         };
-        self.map.insert(entry.key.clone(), record).map(|record| self.shown(record))
+        let key = Key { record, elements: Elements::new() };
+        self.map.insert(entry.key.clone(), key).map(|key| self.shown(key.record))
     }
 
     fn delete(&mut self, key: &Bytes) -> Option<Record> {
-        self.map.remove(key).map(|record| self.shown(record))
+        self.map.remove(key).map(|key| self.shown(key.record))
+    }
+
+    /// Sets the value of a key, which keeps its expiry and its elements.
+    fn update(&mut self, key: &Bytes, value: Bytes) -> &mut Key {
+        let revision = LogIndex(self.index);
+        let record = Record { key: key.clone(), value: Bytes::new(), revision, expires_at_ms: None };
+        let key = self.map.entry(key.clone()).or_insert(Key { record, elements: Elements::new() });
+        (key.record.value, key.record.revision) = (value, revision);
+        key
     }
 
     fn operation(&mut self, operation: &Operation, nth: u32) -> Result<OperationResult, Refusal> {
@@ -300,13 +321,13 @@ impl Model {
             Operation::Get(key) => OperationResult::Got(self.get(key)),
             Operation::Extend(ExtendEntry { key, ttl_ms }) => {
                 let expires_at_ms = ttl_ms.and_then(|ttl| NonZeroU64::new(self.log_time_ms + ttl.get()));
-                if let Some(record) = self.map.get_mut(key) {
+                if let Some(Key { record, .. }) = self.map.get_mut(key) {
                     record.expires_at_ms = expires_at_ms;
                 }
                 OperationResult::Extended(self.get(key))
             }
             Operation::Add(AddEntry { key, amount }) => {
-                let before = self.map.get(key).cloned();
+                let before = self.get(key);
                 let digits =
                     before.as_ref().map_or("0".into(), |record| record.value.escape_ascii().to_string());
                 let is_number = match digits.strip_prefix('-').unwrap_or(&digits).as_bytes() {
@@ -320,23 +341,35 @@ impl Model {
                 if i64::try_from(sum).is_err() {
                     return Err(Refusal::OutOfRange { operation: nth });
                 }
-                let record = Record {
-                    key: key.clone(),
-                    value: format!("{sum}").into(),
-                    revision: LogIndex(self.index),
-                    expires_at_ms: before.and_then(|record| record.expires_at_ms),
-                };
-                self.map.insert(key.clone(), record.clone());
+                let record = self.update(key, format!("{sum}").into()).record.clone();
                 OperationResult::Added(self.shown(record))
             }
             Operation::Publish(_) => OperationResult::Published,
+            Operation::Elements(ElementsEntry { key, value, changes }) => {
+                let elements = &mut self.update(key, value.clone()).elements;
+                for (name, value) in changes.iter() {
+                    elements.remove(&name);
+                    elements.extend(value.map(|value| (name, value)));
+                }
+                OperationResult::Done
+            }
+            Operation::Rename(RenameEntry { key, to }) => {
+                if key != to
+                    && let Some(mut moved) = self.map.remove(key)
+                {
+                    (moved.record.key, moved.record.revision) = (to.clone(), LogIndex(self.index));
+                    self.map.insert(to.clone(), moved);
+                }
+                OperationResult::Done
+            }
             Operation::ExpireAt(ExpireAtEntry { key, time_ms }) => {
-                if let Some(record) = self.map.get_mut(key) {
+                if let Some(Key { record, .. }) = self.map.get_mut(key) {
                     record.expires_at_ms = later(*time_ms, -self.ahead_ms);
                 }
                 let record = self.get(key);
                 // If that time has passed, later operations no longer find the key.
-                self.map.retain(|_, record| record.expires_at_ms.is_none_or(|at| at.get() > self.expired_ms));
+                self.map
+                    .retain(|_, key| key.record.expires_at_ms.is_none_or(|at| at.get() > self.expired_ms));
                 OperationResult::Extended(record)
             }
         })

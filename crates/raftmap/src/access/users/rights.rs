@@ -259,6 +259,9 @@ impl MapRights {
         txn.conditions.iter().try_for_each(|Condition { key, .. }| self.check_read(key))?;
         txn.then.iter().chain(&txn.otherwise).try_for_each(|operation| match operation {
             Operation::Get(key) => self.check_read(key),
+            Operation::Rename(entry) => {
+                [&entry.key, &entry.to].into_iter().try_for_each(|key| self.check_change(key, true))
+            }
             // The response contains current or previous values.
             operation => self.check_change(operation.key(), true),
         })

@@ -1,0 +1,94 @@
+//! Reads keys together with their elements; see [`crate::ElementsEntry`].
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftmap_raft::GroupId;
+
+use crate::answer::Record;
+use crate::engine::{Engine, Snapshot};
+use crate::error::StateError;
+use crate::format::{Applied, MapRow, table};
+use crate::gaps::{Gaps, RegisteredScan};
+use crate::lookup::{live_row, map_id};
+use crate::map_name::{MapId, MapName};
+use crate::scan::{Rows, decode_row, live_rows};
+
+/// All maps at one revision, with the elements of their keys.
+pub struct ElementView<E: Engine> {
+    snapshot: E::Snapshot,
+    applied: Applied,
+    /// Elements are often removed from one end, like the items of a queue. Known gaps let reads skip them.
+    gap_scan: RegisteredScan,
+}
+
+/// Identifies the elements of a key within a view.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ElementsId(MapId);
+
+/// The names and values of some elements. After an error, the node must stop.
+pub struct Elements(Rows);
+
+impl Iterator for Elements {
+    type Item = Result<(Bytes, Bytes), StateError>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        Some(decode_row(self.0.next()?).map(|(name, row)| (name, row.value)))
+    }
+}
+
+impl<E: Engine> ElementView<E> {
+    pub(crate) fn open(engine: &E, group: GroupId, gaps: &Arc<Gaps>) -> Result<Self, StateError> {
+        let all_elements = (table::map_key(MapId::of_elements(0), &[]), table::map_end(MapId::NONE));
+        let gap_scan = gaps.register_scan(all_elements);
+        let snapshot = engine.snapshot();
+        Ok(Self { applied: Applied::read(&snapshot, group)?, snapshot, gap_scan })
+    }
+
+    /// The cluster's feature level; see [`crate::LEVEL`].
+    pub fn level(&self) -> u8 {
+        self.applied.level
+    }
+
+    /// Finds a map, for [`Self::get`].
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn map(&self, name: &MapName) -> Result<MapId, StateError> {
+        map_id(&self.snapshot, &self.applied, name)
+    }
+
+    /// Reads a key, and the ID of its elements if it has any.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn get(&self, map: MapId, key: &Bytes) -> Result<Option<(Record, Option<ElementsId>)>, StateError> {
+        Ok(live_row(&self.snapshot, map, key, &self.applied)?.map(|row| {
+            let elements = row.elements.map(ElementsId);
+            (row.into_record(key.clone(), self.applied.offset), elements)
+        }))
+    }
+
+    /// Reads the value of an element.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn element(&self, ElementsId(id): ElementsId, name: &[u8]) -> Result<Option<Bytes>, StateError> {
+        let row = self.snapshot.get(&table::map_key(id, name))?;
+        Ok(row.map(MapRow::decode).transpose()?.map(|row| row.value))
+    }
+
+    /// Reads the elements from the name `start` (inclusive) to `end` (exclusive), in order or in `reverse` order.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn elements(
+        &self,
+        ElementsId(id): ElementsId,
+        (start, end): (&[u8], &[u8]),
+        reverse: bool,
+    ) -> Result<Elements, StateError> {
+        let range = (table::map_key(id, start), table::map_key(id, end));
+        live_rows(&self.snapshot, &self.applied, &self.gap_scan, range, reverse).map(Elements)
+    }
+}

@@ -1,0 +1,86 @@
+//! The encoding of changes to the elements of a key.
+
+use bytes::{BufMut, Bytes, BytesMut};
+
+use super::{DecodeError, Decoder, put_bytes};
+
+/// The longest name of an element, in bytes. It is part of a row's key.
+pub const ELEMENT_NAME_BYTES_MAX: usize = 32 << 10;
+
+const WHAT: &str = "element";
+
+/// Changes to the elements of a key, in order: each sets or removes the element with a name.
+///
+/// They stay encoded from the client to the state machine, because a request can have tens of thousands.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ElementChanges(Bytes);
+
+impl ElementChanges {
+    /// Encodes changes: a name with its new value, or with `None` to remove it.
+    ///
+    /// # Panics
+    /// If a name is longer than [`ELEMENT_NAME_BYTES_MAX`].
+    pub fn new<N: AsRef<[u8]>, V: AsRef<[u8]>>(changes: impl IntoIterator<Item = (N, Option<V>)>) -> Self {
+        let mut out = BytesMut::new();
+        for (name, value) in changes {
+            assert!(name.as_ref().len() <= ELEMENT_NAME_BYTES_MAX, "the name of an element is too long");
+            put_bytes(&mut out, name.as_ref());
+            out.put_u8(u8::from(value.is_some()));
+            if let Some(value) = value {
+                put_bytes(&mut out, value.as_ref());
+            }
+        }
+        Self(out.freeze())
+    }
+
+    /// Checks encoded changes.
+    ///
+    /// # Errors
+    /// If the bytes are malformed, or a name is too long.
+    pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
+        let mut decoder = Decoder::new(bytes.clone());
+        while !decoder.is_empty() {
+            decode_change(&mut decoder)?;
+        }
+        Ok(Self(bytes))
+    }
+
+    /// The encoding.
+    pub fn bytes(&self) -> &Bytes {
+        &self.0
+    }
+
+    /// The changes: a name with its new value, or with `None` if it is removed.
+    pub fn iter(&self) -> impl Iterator<Item = (Bytes, Option<Bytes>)> + use<> {
+        let mut decoder = Decoder::new(self.0.clone());
+        // The bytes were checked, so only their end is an error.
+        std::iter::from_fn(move || decode_change(&mut decoder).ok())
+    }
+}
+
+fn decode_change(decoder: &mut Decoder) -> Result<(Bytes, Option<Bytes>), DecodeError> {
+    let name = decoder.bytes(WHAT)?;
+    if name.len() > ELEMENT_NAME_BYTES_MAX {
+        return Err(DecodeError::Malformed { what: WHAT });
+    }
+    let value = if decoder.bool(WHAT)? { Some(decoder.bytes(WHAT)?) } else { None };
+    Ok((name, value))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn changes_have_the_documented_encoding_and_other_bytes_are_refused() {
+        let changes = ElementChanges::new([("a", Some("xy")), ("", None)]);
+        assert_eq!(changes.bytes()[..], *b"\x01a\x01\x02xy\x00\x00");
+        let expected = [(Bytes::from("a"), Some(Bytes::from("xy"))), (Bytes::new(), None)];
+        assert_eq!(changes.iter().collect::<Vec<_>>(), expected);
+        assert_eq!(ElementChanges::decode(changes.bytes().clone()), Ok(changes.clone()));
+        assert!(ElementChanges::decode(changes.bytes().slice(..7)).is_err());
+        assert!(ElementChanges::decode(Bytes::from_static(b"\x01a\x02")).is_err());
+        let long_name = [&[0x81, 0x80, 0x02][..], &[0; ELEMENT_NAME_BYTES_MAX + 2]].concat();
+        assert_eq!(ElementChanges::decode(long_name.into()), Err(DecodeError::Malformed { what: WHAT }));
+    }
+}

@@ -1,0 +1,56 @@
+//! Reads single rows from a snapshot of the engine.
+
+use bytes::Bytes;
+use raftmap_raft::GroupId;
+
+use crate::answer::Record;
+use crate::engine::Snapshot;
+use crate::error::StateError;
+use crate::format::{Applied, MapIdRow, MapRow, table};
+use crate::map_name::{MapId, MapName};
+
+impl Applied {
+    /// Reads the row of the applied state, or returns the initial state if there is none.
+    pub(crate) fn read(snapshot: &impl Snapshot, expected: GroupId) -> Result<Self, StateError> {
+        let Some(row) = snapshot.get(&table::APPLIED_KEY)? else { return Ok(Self::start(expected)) };
+        let applied = Self::decode(row)?;
+        if applied.group != expected {
+            return Err(StateError::WrongGroup { expected, found: applied.group });
+        }
+        Ok(applied)
+    }
+}
+
+/// The ID of a map; [`MapId::NONE`] if it has no keys.
+pub(crate) fn map_id(
+    snapshot: &impl Snapshot,
+    applied: &Applied,
+    name: &MapName,
+) -> Result<MapId, StateError> {
+    if name.is_default() {
+        return Ok(applied.default_map);
+    }
+    let row = snapshot.get(&table::name_key(name))?;
+    Ok(row.map(MapIdRow::decode).transpose()?.map_or(MapId::NONE, |row| row.id))
+}
+
+/// Reads a key; `None` if it does not exist or has expired.
+pub(crate) fn read_key(
+    snapshot: &impl Snapshot,
+    map: MapId,
+    key: &Bytes,
+    applied: &Applied,
+) -> Result<Option<Record>, StateError> {
+    Ok(live_row(snapshot, map, key, applied)?.map(|row| row.into_record(key.clone(), applied.offset)))
+}
+
+/// The row of a key, unless it has expired.
+pub(crate) fn live_row(
+    snapshot: &impl Snapshot,
+    map: MapId,
+    key: &[u8],
+    applied: &Applied,
+) -> Result<Option<MapRow>, StateError> {
+    let row = snapshot.get(&table::map_key(map, key))?.map(MapRow::decode).transpose()?;
+    Ok(row.filter(|row| row.is_live(applied.expiry)))
+}

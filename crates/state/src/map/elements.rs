@@ -1,0 +1,62 @@
+//! Elements: an ordered map of names and values that belongs to a key, and ends with it.
+//!
+//! They let a large collection, such as a Redis hash, be changed without rewriting it. Their rows are those of a map
+//! without a name, whose ID is in the row of the key. So a key is renamed or deleted in constant time, and its elements
+//! are removed later, like the rows of any dropped map.
+
+use bytes::Bytes;
+
+use super::MapStep;
+use crate::engine::Engine;
+use crate::error::StateError;
+use crate::format::{MapRow, decode_owners, encode_owners, table};
+use crate::map_name::MapId;
+use crate::request::{ElementsEntry, RenameEntry};
+
+impl<E: Engine> MapStep<'_, '_, E> {
+    /// Sets the value of a key and changes its elements. The key keeps its expiry.
+    pub(super) fn change_elements(&mut self, entry: ElementsEntry) -> Result<(), StateError> {
+        let ElementsEntry { key, value, changes } = entry;
+        let row_key = table::map_key(self.id, &key);
+        let old = self.row(&row_key)?;
+        let live = old.as_ref().filter(|row| row.is_live(self.expiry));
+        let elements = match live.and_then(|row| row.elements) {
+            Some(id) => id,
+            None => self.new_elements()?,
+        };
+        for (name, value) in changes.iter() {
+            let element_key = table::map_key(elements, &name);
+            let Some(value) = value else {
+                self.overlay.remove(element_key);
+                continue;
+            };
+            let row = MapRow { revision: self.index, deadline_ms: None, elements: None, value };
+            let encoded = self.overlay.encode(row.bytes(), |out| row.put(out));
+            self.overlay.set(element_key, encoded);
+        }
+        let deadline_ms = live.and_then(|row| row.deadline_ms);
+        let row = MapRow { revision: self.index, deadline_ms, elements: Some(elements), value };
+        self.set(&key, row_key, old.as_ref(), &row);
+        Ok(())
+    }
+
+    /// Moves the value, expiry and elements of a key to another one, which is replaced.
+    pub(super) fn rename(&mut self, RenameEntry { key, to }: RenameEntry) -> Result<(), StateError> {
+        let row_key = table::map_key(self.id, &key);
+        let live = self.row(&row_key)?.filter(|row| row.is_live(self.expiry));
+        let Some(row) = live.filter(|_| key != to) else { return Ok(()) };
+        self.overlay.remove(row_key);
+        self.move_deadline(&key, row.deadline_ms, None);
+        let target_key = table::map_key(self.id, &to);
+        let replaced = self.row(&target_key)?;
+        self.set(&to, target_key, replaced.as_ref(), &MapRow { revision: self.index, ..row });
+        Ok(())
+    }
+
+    /// Takes the next unused ID.
+    fn new_elements(&mut self) -> Result<MapId, StateError> {
+        let used = self.overlay.get(&table::OWNERS_KEY)?.map(decode_owners).transpose()?.unwrap_or(0);
+        self.overlay.set(Bytes::from_static(&table::OWNERS_KEY), encode_owners(used + 1));
+        Ok(MapId::of_elements(used))
+    }
+}

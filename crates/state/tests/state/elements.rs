@@ -1,0 +1,132 @@
+//! Elements belong to their key, and their rows are removed when it is gone. `differential` compares what they contain.
+
+use raftmap_state::limits::DROPPED_ROWS_PER_ENTRY;
+use raftmap_state::{
+    AddEntry, Body, Command, Damage, ElementChanges, ElementsEntry, Engine, ExtendEntry, LEVEL,
+    LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, Refusal, RenameEntry, Scan, Snapshot, WriteRequest,
+};
+
+use crate::common::{
+    Server, at, bytes, delete, open, put, scan_with_elements, timeless, txn, write, write_to,
+};
+
+const MANY: usize = 10 * DROPPED_ROWS_PER_ENTRY;
+
+fn server() -> (MemoryEngine, Server<MemoryEngine>) {
+    let engine = MemoryEngine::new();
+    let mut server = Server::on(engine.clone());
+    server.run(&timeless(Body::RaiseLevel(LEVEL))).unwrap();
+    (engine, server)
+}
+
+fn fill(key: &str, count: usize) -> Operation {
+    let changes = ElementChanges::new((0..count).map(|nth| (format!("{nth:05}"), Some([7; 100]))));
+    Operation::Elements(ElementsEntry { key: bytes(key), value: bytes("head"), changes })
+}
+
+fn rename(key: &str, to: &str) -> Operation {
+    Operation::Rename(RenameEntry { key: bytes(key), to: bytes(to) })
+}
+
+fn run(operations: Vec<Operation>) -> WriteRequest {
+    txn(vec![], operations, vec![])
+}
+
+fn rows(engine: &MemoryEngine) -> usize {
+    engine.snapshot().range(&[0], &[u8::MAX]).count()
+}
+
+fn sizes(server: &Server<MemoryEngine>) -> Vec<(String, usize)> {
+    let keys = scan_with_elements(&server.machine, &MapName::default()).into_iter();
+    keys.map(|(record, elements)| (record.key.escape_ascii().to_string(), elements.len())).collect()
+}
+
+#[test]
+fn however_a_key_ends_the_rows_of_its_elements_are_removed_bit_by_bit() {
+    let expire = Operation::Extend(ExtendEntry { key: bytes("a"), ttl_ms: 1.try_into().ok() });
+    let ends = [
+        delete("a"),
+        put("a", "text"),
+        run(vec![expire]),
+        run(vec![fill("b", 0), rename("b", "a")]),
+        WriteRequest::DropMap,
+    ];
+    for end in ends {
+        let (engine, mut server) = server();
+        server.write(run(vec![fill("a", MANY)])).unwrap();
+        // A server that starts now must know that a put can replace elements.
+        server.machine.persist().unwrap();
+        server.machine = open(engine.clone());
+        server.write(end.clone()).unwrap();
+        server.run(&at(10, Body::Time)).unwrap();
+        assert!(sizes(&server).iter().all(|(_, elements)| *elements == 0), "{end:?}");
+        assert!(rows(&engine) > MANY / 2, "{end:?}");
+
+        server.machine.persist().unwrap();
+        let engine = engine.crash(1, Damage::None);
+        server.machine = open(engine.clone());
+        while server.machine.next_deadline_ms().is_some() {
+            server.run(&at(10, Body::Time)).unwrap();
+        }
+        assert!(rows(&engine) < 5, "{end:?}: {} rows", rows(&engine));
+    }
+}
+
+#[test]
+fn one_entry_removes_the_elements_of_many_small_keys() {
+    let (engine, mut server) = server();
+    let keys: Vec<String> = (0..50).map(|nth| nth.to_string()).collect();
+    server.write(run(keys.iter().map(|key| fill(key, 3)).collect())).unwrap();
+    server.write(run(keys.iter().map(|key| Operation::Delete(bytes(key))).collect())).unwrap();
+    assert_eq!(server.machine.next_deadline_ms(), None);
+    assert!(rows(&engine) < 5);
+}
+
+#[test]
+fn a_refused_transaction_drops_no_elements() {
+    let (_, mut server) = server();
+    server.write(run(vec![fill("a", 3), fill("b", 1)])).unwrap();
+    let add = Operation::Add(AddEntry { key: bytes("b"), amount: 1 });
+    let refused = server.write(run(vec![Operation::Delete(bytes("a")), add]));
+    assert_eq!(refused, Err(Refusal::NotANumber { operation: 1 }));
+    server.run(&timeless(Body::Time)).unwrap();
+    assert_eq!(sizes(&server), [("a".into(), 3), ("b".into(), 1)]);
+}
+
+#[test]
+fn a_view_reads_the_elements_of_a_renamed_key_at_its_revision() {
+    let (_, mut server) = server();
+    server.write(run(vec![fill("a", MANY), rename("a", "b"), fill("c", 1)])).unwrap();
+    assert_eq!(sizes(&server), [("b".into(), MANY), ("c".into(), 1)]);
+    let plain = server.machine.reader().scan(&Scan::default()).unwrap().next_page(u64::MAX).unwrap();
+    assert_eq!(plain.records.len(), 2);
+
+    let view = server.machine.reader().open_element_view().unwrap();
+    server.write(delete("b")).unwrap();
+    let (record, id) = view.get(view.map(&MapName::default()).unwrap(), &bytes("b")).unwrap().unwrap();
+    let id = id.unwrap();
+    assert_eq!((record.value, view.element(id, b"00001").unwrap().unwrap().len()), (bytes("head"), 100));
+    let names = |reverse| -> Vec<_> {
+        view.elements(id, (b"00001", b"00004"), reverse).unwrap().map(|element| element.unwrap().0).collect()
+    };
+    assert_eq!(names(false), ["00001", "00002", "00003"]);
+    assert_eq!(names(true), ["00003", "00002", "00001"]);
+}
+
+#[test]
+fn each_form_of_a_transaction_with_elements_needs_their_level() {
+    let WriteRequest::Txn(inner) = run(vec![rename("a", "b")]) else { unreachable!() };
+    let bodies = [
+        write(run(vec![fill("a", 1)])),
+        write_to("m", run(vec![fill("a", 1)])),
+        write(WriteRequest::AwaitedTxn(inner)),
+    ];
+    for command in bodies.map(timeless) {
+        let encoded = command.encode();
+        assert_eq!(Command::level_of(&encoded), LEVEL_OF_ELEMENTS);
+        assert_eq!(Command::decode(encoded.clone()).unwrap().command, command);
+        let mut without_flag = encoded.to_vec();
+        without_flag[2] &= !16;
+        assert!(Command::decode(without_flag.into()).is_err());
+    }
+}
