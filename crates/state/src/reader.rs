@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use raftmap_raft::{GroupId, LogIndex, LogPosition, Membership, NodeId};
 
-use crate::answer::{GetAnswer, Record};
+use crate::answer::GetAnswer;
 use crate::command::{Introduction, Member};
 use crate::digest::{ContentDigest, Digest};
 use crate::element_view::ElementView;

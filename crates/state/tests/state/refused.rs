@@ -120,7 +120,7 @@ fn a_command_of_a_newer_version_is_an_error() {
     let cases = [
         ("02 05 00", DecodeError::UnknownVersion { what: "command", version: 2 }),
         ("01 63 00", DecodeError::Unknown { what: "command kind", value: 0x63 }),
-        ("01 08 00 08", DecodeError::TooNew { what: "raised level", level: 8 }),
+        ("01 08 00 09", DecodeError::TooNew { what: "raised level", level: 9 }),
         ("01 08 00 00", DecodeError::UnknownVersion { what: "raised level", version: 0 }),
         ("01 00 00", DecodeError::Unknown { what: "command kind", value: 0 }),
         ("01 05 08", DecodeError::Unknown { what: "command flags", value: 8 }),
@@ -159,7 +159,7 @@ proptest! {
 
     /// Random bytes are an error or a command, never a panic. A command has only one encoding.
     #[test]
-    fn random_bytes_are_an_error_or_exactly_one_command(mut random in vec(any::<u8>(), 0..60), kind in 1u8..15, flags in 0u8..16) {
+    fn random_bytes_are_an_error_or_exactly_one_command(mut random in vec(any::<u8>(), 0..60), kind in 1u8..15, flags in 0u8..32) {
         let _ = Command::decode(Bytes::from(random.clone()));
         random.splice(0..random.len().min(3), [1, kind, flags]);
         let random = Bytes::from(random);
@@ -198,7 +198,7 @@ fn error_at(payload: Payload) -> StateError {
 
 #[test]
 fn a_command_that_is_not_understood_stops_the_server() {
-    for bytes in ["02 05 00", "01 63 00", "01 01 00", "01 08 00 08"] {
+    for bytes in ["02 05 00", "01 63 00", "01 01 00", "01 08 00 09"] {
         let error = error_at(Payload::Command(unhex(bytes)));
         assert!(matches!(error, StateError::Command { index: LogIndex(3), .. }), "{bytes}: {error}");
     }
