@@ -1,4 +1,4 @@
-//! Generates the messages and services from `proto/`, without `protoc`, and the descriptors by which a server tells of them.
+//! Generates the messages and services from `proto/`, without `protoc`, and the descriptors for gRPC reflection.
 
 use std::error::Error;
 use std::fmt::Write;
@@ -8,7 +8,7 @@ use std::{env, fs};
 use buffa_codegen::{BytesRepr, CodeGenConfig};
 use protox::prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
-/// What is generated.
+/// The files for which code is generated.
 const FILES: [&str; 5] = [
     "map.proto",
     "cluster.proto",
@@ -17,7 +17,7 @@ const FILES: [&str; 5] = [
     "grpc/reflection/v1/reflection.proto",
 ];
 
-/// What is described.
+/// The files that reflection returns.
 const DESCRIBED: [&str; 5] = [
     "map.proto",
     "cluster.proto",
@@ -48,8 +48,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// How messages look in Rust: bytes are shared slices of the buffer that they came in, variants are not boxed, and what
-/// a message does not know is dropped.
+/// Settings for generated messages: bytes are slices of the input buffer, variants are not boxed, and unknown fields
+/// are dropped.
 fn messages() -> CodeGenConfig {
     let mut config = CodeGenConfig::default();
     config.generate_json = true;
@@ -60,8 +60,8 @@ fn messages() -> CodeGenConfig {
     config
 }
 
-/// Writes `descriptors.rs`, an array of `File` of `src/descriptors.rs`, and beside it the descriptors themselves. They have the
-/// comments of the files.
+/// Writes `descriptors.rs`, an array of `File` of `src/descriptors.rs`, and the encoded descriptors, which include the
+/// comments.
 fn describe(pool: &DescriptorPool, out: &Path) -> Result<(), Box<dyn Error>> {
     let mut text = "[\n".to_owned();
     for (number, name) in DESCRIBED.into_iter().enumerate() {
@@ -85,7 +85,7 @@ fn describe(pool: &DescriptorPool, out: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-/// These messages, and those that are declared in them.
+/// These messages and their nested messages.
 fn all_messages(messages: impl Iterator<Item = MessageDescriptor>) -> Vec<MessageDescriptor> {
     messages
         .flat_map(|message| {
@@ -95,7 +95,7 @@ fn all_messages(messages: impl Iterator<Item = MessageDescriptor>) -> Vec<Messag
         .collect()
 }
 
-/// The full names of all that a file declares besides services and messages.
+/// The full names of a file's symbols, except services and messages.
 fn other_symbols(file: &FileDescriptor, messages: &[MessageDescriptor]) -> Vec<String> {
     let mut names = Vec::new();
     for service in file.services() {

@@ -1,5 +1,5 @@
-//! Requests and entries a second into bytes and back: a message of a client's pipeline with so many puts, and a frame
-//! between servers with so many entries. Keys are of 16 bytes, values of 128.
+//! Measures encoding and decoding of a client's pipeline message with puts, and of a peer frame with entries. Keys have
+//! 16 bytes, values 128.
 
 use buffa::Message;
 use bytes::Bytes;

@@ -2,35 +2,35 @@
 //!
 //! None of them imports another one, and none extends a message; the build fails if that changes.
 
-/// A file that was compiled.
+/// A compiled `.proto` file.
 #[derive(Debug)]
 pub struct File {
-    /// Its name, as an `import` would have it.
+    /// Its name, as in an `import`.
     pub name: &'static str,
-    /// The `google.protobuf.FileDescriptorProto` of it, encoded, with its comments.
+    /// Its encoded `google.protobuf.FileDescriptorProto`, with comments.
     pub descriptor: &'static [u8],
-    /// The services that it declares, by their full names.
+    /// The full names of its services.
     pub services: &'static [&'static str],
     messages: &'static [&'static str],
     others: &'static [&'static str],
 }
 
-/// All of them.
+/// All files that reflection returns.
 pub static FILES: &[File] = &include!(concat!(env!("OUT_DIR"), "/descriptors.rs"));
 
-/// The file of this name.
+/// The file with this name.
 pub fn file(name: &str) -> Option<&'static File> {
     FILES.iter().find(|file| file.name == name)
 }
 
-/// The file that declares a service, a message, or anything else, by its full name.
+/// The file that declares a fully qualified symbol, such as a service or a message.
 pub fn file_with(symbol: &str) -> Option<&'static File> {
     FILES.iter().find(|file| {
         [file.services, file.messages, file.others].iter().any(|symbols| symbols.contains(&symbol))
     })
 }
 
-/// Whether there is a message of this full name.
+/// Whether there is a message with this full name.
 pub fn is_message(name: &str) -> bool {
     FILES.iter().any(|file| file.messages.contains(&name))
 }

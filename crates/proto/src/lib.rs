@@ -1,9 +1,8 @@
-//! The messages and services of raftmap, generated at build time from the files in `proto/`, where they are described.
+//! The messages and services of raftmap, generated at build time from the files in `proto/`, which document them.
 //!
-//! [`v1`] is what clients speak (`map.proto`) and what clients and operators ask of a cluster (`cluster.proto`);
-//! [`peer`] is what servers say to each other (`peer.proto`); [`health`] and [`reflection`] are what gRPC has for all servers.
-//! `bytes` fields are [`bytes::Bytes`]: decoded from a `Bytes`
-//! they are slices of it, without a copy. The generated service traits and clients are those of [`connectrpc`], which
+//! [`v1`] is the API for clients and operators (`map.proto`, `cluster.proto`). [`peer`] is the protocol between servers
+//! (`peer.proto`). [`health`] and [`reflection`] are the standard gRPC services. `bytes` fields are [`bytes::Bytes`],
+//! so decoding from a `Bytes` does not copy them. The generated service traits and clients use [`connectrpc`], which
 //! serves gRPC and Connect, protobuf and JSON, from one implementation. The clients need the feature `client`.
 
 pub mod descriptors;

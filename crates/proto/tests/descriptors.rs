@@ -1,4 +1,4 @@
-//! What a server tells of its services by reflection, and that the standard ones are as the standard has them.
+//! The descriptors for gRPC reflection, and whether the standard services match the standard.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 use buffa::Message;
@@ -25,7 +25,7 @@ fn each_file_is_described_as_it_is() {
         let comments = locations.iter().filter(|location| location.leading_comments.is_some());
         assert!(comments.count() > 0, "{}", file.name);
     }
-    assert!(file("peer.proto").is_none(), "what servers say to each other is not told to clients");
+    assert!(file("peer.proto").is_none(), "the peer protocol is hidden from clients");
 }
 
 #[test]
@@ -68,7 +68,7 @@ fn fields(message: &DescriptorProto) -> Vec<String> {
     message.field.iter().map(|one| field(&one.name, one.number)).chain(values).collect()
 }
 
-/// As github.com/grpc/grpc-proto has them: whoever speaks to any server of gRPC speaks to this one.
+/// They must match github.com/grpc/grpc-proto, so that any gRPC client can call them.
 #[test]
 fn the_standard_services_have_the_names_and_numbers_of_the_standard() {
     let messages = |name: &str| {
@@ -104,7 +104,7 @@ fn the_standard_services_have_the_names_and_numbers_of_the_standard() {
     );
 }
 
-/// So calls by the earlier name are answered as those by the later one.
+/// This lets one implementation serve both names.
 #[test]
 fn both_versions_of_reflection_are_the_same_but_for_their_names() {
     let plain = |name: &str| {

@@ -1,18 +1,18 @@
-//! What other crates rely on: JSON as the contract says, shared bytes, unset variants told apart.
+//! Properties of the generated code that other crates rely on: the JSON mapping, zero-copy bytes, and unset variants.
 
 use buffa::Message;
 use bytes::Bytes;
 use raftmap_proto::v1::{GetRequest, PipelineRequest, PutEntry, PutRequest, TaggedRequest, tagged_request};
 
 #[test]
-fn json_has_bytes_in_base64_and_takes_what_curl_sends() {
+fn json_has_bytes_in_base64() {
     let request: GetRequest = serde_json::from_str(r#"{"keys":["YQ=="]}"#).unwrap();
     assert_eq!(request.keys, [Bytes::from_static(b"a")]);
     assert_eq!(serde_json::to_string(&request).unwrap(), r#"{"keys":["YQ=="]}"#);
 }
 
 #[test]
-fn decoded_bytes_are_slices_of_the_buffer_that_they_came_in() {
+fn decoded_bytes_are_slices_of_the_input_buffer() {
     let request = PutRequest {
         entries: vec![PutEntry { key: "k".into(), value: vec![7; 1024].into(), ttl_ms: 0 }],
         ..PutRequest::default()
