@@ -5,7 +5,7 @@ use std::ffi::{OsStr, OsString};
 use clap::Command;
 use clap::error::ErrorKind;
 
-/// Moves options that stand before a command behind its name, where they are defined: `--insecure get key` becomes
+/// Moves options from before a command's name to after it, where they are defined: `--insecure get key` becomes
 /// `get --insecure key`. `arguments` does not include the name of the program.
 pub(crate) fn options_last(
     program: &Command,

@@ -97,15 +97,16 @@ impl Dev {
         };
         let redis = RedisPort::open(listener_of_redis, reception, &node).map_err(failed)?;
         let served = Arc::new(node.clone());
-        let door = ClientPort::open(listener, Security::Plaintext, Admission::Everyone, config, served);
-        let door = door.map_err(failed)?;
-        let endpoints = vec![door.address().to_string()];
+        let client_port =
+            ClientPort::open(listener, Security::Plaintext, Admission::Everyone, config, served);
+        let client_port = client_port.map_err(failed)?;
+        let endpoints = vec![client_port.address().to_string()];
         let console = ConsoleProxy::open(0, endpoints, raftmap_client::Security::Insecure).await?;
         let mut readiness = node.readiness();
         let serving = async {
             // Fails only if the node has stopped, which is handled below.
             let _ended = readiness.wait_for(|ready| *ready).await.is_err();
-            self.announce(door.address(), redis.address(), &console.url())?;
+            self.announce(client_port.address(), redis.address(), &console.url())?;
             let _page = if self.open { open_browser(&console.url()) } else { None };
             std::future::pending::<Result<(), Failure>>().await
         };
@@ -115,7 +116,7 @@ impl Dev {
             () = interrupted => {}
         }
         drop(console);
-        tokio::join!(door.close(), redis.close(), node.shut_down(SHUTDOWN_TIMEOUT));
+        tokio::join!(client_port.close(), redis.close(), node.shut_down(SHUTDOWN_TIMEOUT));
         Ok(())
     }
 

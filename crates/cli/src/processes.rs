@@ -33,7 +33,8 @@ impl Processes {
         Self(pidfd_open(pid, PidfdFlags::empty()).into_iter().collect())
     }
 
-    /// Of [`Self::one`]: the process and its descendants. None if it has exited, because its PID may have been reused.
+    /// Adds the descendants to the result of [`Self::one`]. Empty if the process has exited, because its PID may have
+    /// been reused.
     pub(crate) fn with_descendants(&self, pid: Pid) -> Self {
         if self.0.iter().all(has_exited) { Self(Vec::new()) } else { Self::of(pid) }
     }

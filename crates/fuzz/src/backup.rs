@@ -9,26 +9,26 @@ use xxhash_rust::xxh3::xxh3_128;
 use crate::snapshot::{chunks, content};
 
 /// The first byte of an input that is a whole file. Other inputs describe chunks, and the file around them is valid.
-const AS_IT_IS: u8 = 0;
+const RAW: u8 = 0;
 
 /// Reads the backup that `bytes` describe, in pieces. If it is accepted, a backup of the restored state must be
 /// readable, too.
 pub fn backup(bytes: &[u8]) {
     let Some((kind, rest)) = bytes.split_first() else { return };
-    let file = if *kind == AS_IT_IS { rest.to_vec() } else { file_of(&chunks(rest)) };
+    let file = if *kind == RAW { rest.to_vec() } else { file_of(&chunks(rest)) };
     let read_all = read(&file, file.len().max(1));
     let in_pieces = read(&file, usize::from(*kind).max(1));
     let Ok((summary, machine)) = read_all else {
-        assert!(in_pieces.is_err(), "a file is taken in pieces and not as one");
+        assert!(in_pieces.is_err(), "a file is accepted in pieces but not as a whole");
         return;
     };
     assert_eq!(summary.bytes, file.len() as u64, "all of it was read");
-    let (summary_of_pieces, _) = in_pieces.expect("it was taken as one");
+    let (summary_of_pieces, _) = in_pieces.expect("it was accepted as a whole");
     assert_eq!(summary_of_pieces, summary, "pieces make no difference");
     let snapshot = machine.reader().snapshot().expect("a state that was read can be read");
     assert!(
         header_of(snapshot.header()).position == summary.header.position,
-        "the state is another than the header's"
+        "the state differs from the header"
     );
     let again: Vec<Bytes> =
         BackupParts::new(&summary.header, &snapshot).map(|part| part.expect("it can be read")).collect();

@@ -19,10 +19,10 @@ pub use log::data_directory;
 pub use rows::state_rows;
 pub use snapshot::snapshot;
 
-/// Runs the target with this name on an input.
+/// The name of a fuzz target, and the function that runs it on an input.
 pub type Target = (&'static str, fn(&[u8]));
 
-/// The names of all targets.
+/// All fuzz targets.
 pub const TARGETS: [Target; 10] = [
     ("command", command),
     ("answer", response),
@@ -72,7 +72,7 @@ pub fn client_request(bytes: &[u8]) {
 pub fn history(bytes: &[u8]) {
     let Ok(history) = read_history(bytes) else { return };
     let mut written = Vec::new();
-    write_history(&mut written, &history).expect("memory takes all");
+    write_history(&mut written, &history).expect("writes to memory succeed");
     let again = read_history(&written[..]).expect("what was written can be read");
     assert_eq!(again, history, "a history survives its encoding");
 }

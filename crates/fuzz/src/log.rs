@@ -10,7 +10,8 @@ use raftmap_raft::{
 
 const DIR: &str = "/data";
 const BLOCK_BYTES: usize = 4096;
-/// A change: the file, the block, the offset, the new byte, and whether to correct the checksum.
+/// The size of a change in the input: file, block, offset (2 bytes), new byte, number of bytes to overwrite, and
+/// whether to correct the checksum.
 const CHANGE_BYTES: usize = 7;
 
 fn options() -> LogOptions {
@@ -25,7 +26,7 @@ pub fn data_directory(bytes: &[u8]) {
     let files: Vec<PathBuf> = disk.files().into_iter().map(|(path, _)| path).collect();
     for change in bytes.chunks_exact(CHANGE_BYTES) {
         let path = &files[usize::from(change[0]) % files.len()];
-        let mut content = disk.disk_bytes(path).expect("it is there");
+        let mut content = disk.disk_bytes(path).expect("the file exists");
         let blocks = content.len() / BLOCK_BYTES;
         if blocks == 0 {
             continue;
@@ -39,7 +40,7 @@ pub fn data_directory(bytes: &[u8]) {
             let checksum = crc32c::crc32c(&block[4..]);
             block[..4].copy_from_slice(&checksum.to_le_bytes());
         }
-        disk.set_disk_bytes(path, begin as u64, block).expect("it is there");
+        disk.set_disk_bytes(path, begin as u64, block).expect("the file exists");
     }
     // The second start must accept what the first one has repaired.
     if let Ok((log, recovered)) = open(&disk) {
@@ -58,7 +59,7 @@ fn open(disk: &MemDisk) -> Result<(Log<MemDisk>, Recovered), OpenError> {
 fn read_to_the_end(log: &Log<MemDisk>, last: LogIndex) {
     let (mut reader, mut next) = (log.reader(), log.base().index.next());
     while next <= last {
-        // This read finds entries whose content no version has written, since a start does not decode commands.
+        // The read may fail on an invalid entry, since a start does not decode commands.
         let Ok(entries) = reader.entries(next, last, usize::MAX) else { return };
         next = entries.last().expect("at least one").index.next();
     }
@@ -72,7 +73,7 @@ fn fill(disk: &MemDisk, cut: bool) {
         peer_address: format!("server-{id}:7001"),
         client_address: format!("server-{id}:7000"),
     });
-    let identity = Identity::new(1, NodeId(1), 7, members.collect()).expect("these members are right");
+    let identity = Identity::new(1, NodeId(1), 7, members.collect()).expect("the members are valid");
     Log::init(disk, Path::new(DIR), &identity, &options()).expect("the disk is new");
     let (mut log, _) = Log::open(disk.clone(), Path::new(DIR), &options()).expect("it was just made");
     let entry = |index, term, bytes: usize| Entry {
@@ -112,13 +113,13 @@ fn fill(disk: &MemDisk, cut: bool) {
         },
     ];
     for write in &writes {
-        log.write(std::slice::from_ref(write)).expect("the disk is right");
+        log.write(std::slice::from_ref(write)).expect("the disk has no faults");
         if write.id == WriteId(2) {
-            log.mark().expect("the disk is right");
+            log.mark().expect("the disk has no faults");
         }
     }
     if cut {
-        let removal = log.cut().expect("the disk is right").expect("the first segment is needed no more");
-        removal.run().expect("the disk is right");
+        let removal = log.cut().expect("the disk has no faults").expect("the first segment is obsolete");
+        removal.run().expect("the disk has no faults");
     }
 }

@@ -14,7 +14,7 @@ const INDEX_MAX: u64 = 1 << 62;
 /// key and session has expired. Each step must return a result or an error.
 pub fn state_rows(bytes: &[u8]) {
     let engine = MemoryEngine::new();
-    engine.commit(rows(bytes)).expect("memory takes all");
+    engine.commit(rows(bytes)).expect("writes to memory succeed");
     let Ok(mut machine) = StateMachine::open(engine, GROUP) else { return };
     read_all(&machine);
     let applied = machine.applied();
@@ -30,8 +30,8 @@ pub fn state_rows(bytes: &[u8]) {
     }
 }
 
-/// A row is the length of its key, the length of its value (a byte each), the key and the value. The last one may be
-/// incomplete.
+/// Builds rows from the input, which has for each: key length (1 byte), value length (1 byte), key and value. The last
+/// one may be incomplete.
 fn rows(mut bytes: &[u8]) -> Vec<RowChange> {
     let mut rows = Vec::new();
     while let [key_len, value_len, rest @ ..] = bytes {

@@ -12,7 +12,7 @@ const GROUP: GroupId = GroupId(1);
 
 const VERSION: u8 = 1;
 /// The kind of chunks that contain arbitrary bytes.
-const AS_IT_IS: u8 = u8::MAX;
+const RAW: u8 = u8::MAX;
 
 /// Installs the snapshot that `bytes` describe. The result must be an error, or a state whose own snapshot can be
 /// installed.
@@ -22,11 +22,7 @@ pub fn snapshot(bytes: &[u8]) {
     let decoded = SnapshotHeader::decode(header);
     let Ok(machine) = install(header, rest) else { return };
     let snapshot = machine.reader().snapshot().expect("a state that was installed can be read");
-    assert_eq!(
-        *snapshot.header(),
-        decoded.expect("it was installed"),
-        "the state is another than the header's"
-    );
+    assert_eq!(*snapshot.header(), decoded.expect("it was installed"), "the state differs from the header");
     let again: Vec<Bytes> = snapshot.chunks(100).map(|chunk| chunk.expect("it can be read")).collect();
     let again = install(snapshot.header_bytes(), &again).expect("what was sent can be installed");
     assert_eq!(content(&again), content(&machine), "a state survives its snapshot");
@@ -45,8 +41,8 @@ pub(crate) fn content(machine: &StateMachine<MemoryEngine>) -> Option<Digest> {
     digest.advance(u64::MAX).expect("memory can be read")
 }
 
-/// A chunk is its kind, its rows (a byte each), the length of its content (two bytes) and the content. The last one may
-/// be incomplete. Its number and checksums are corrected.
+/// Builds chunks from the input, which has for each: kind (1 byte), number of rows (1 byte), content length (2 bytes)
+/// and content. The last one may be incomplete. Each chunk gets a valid number and valid checksums.
 pub(crate) fn chunks(mut bytes: &[u8]) -> Vec<Bytes> {
     let mut chunks = Vec::new();
     let mut chain = 0u128;
@@ -54,7 +50,7 @@ pub(crate) fn chunks(mut bytes: &[u8]) -> Vec<Bytes> {
         let len = usize::from(u16::from_le_bytes([*len_low, *len_high]));
         let (content, rest) = rest.split_at(len.min(rest.len()));
         bytes = rest;
-        if *kind == AS_IT_IS {
+        if *kind == RAW {
             chunks.push(Bytes::copy_from_slice(content));
         } else {
             let number = chunks.len() as u64;
@@ -68,7 +64,7 @@ pub(crate) fn chunks(mut bytes: &[u8]) -> Vec<Bytes> {
 fn seal(kind: u8, number: u64, rows: u8, content: &[u8], chain: &mut u128) -> Bytes {
     let mut head = vec![VERSION, kind, 0, 0];
     head.extend(number.to_le_bytes());
-    head.extend(u32::try_from(content.len()).expect("two bytes tell it").to_le_bytes());
+    head.extend(u32::try_from(content.len()).expect("the length fits in two bytes").to_le_bytes());
     head.extend(u32::from(rows).to_le_bytes());
     *chain = xxh3_128(&[&chain.to_le_bytes()[..], &head, content].concat());
     let checked = [&head[..], &chain.to_le_bytes(), content].concat();

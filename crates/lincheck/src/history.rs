@@ -177,7 +177,7 @@ impl Response {
     }
 }
 
-/// The value of a key, and where it comes from.
+/// The value of a key, and its revision.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Record {
@@ -194,19 +194,19 @@ pub enum Malformed {
     /// A response has no time.
     #[error("operation {operation} is done but has no end; record the time of the response")]
     NoEnd {
-        /// The operation's place in the history, from 0.
+        /// The operation's index in the history.
         operation: usize,
     },
     /// A response came before its call.
     #[error("operation {operation} ends before it is called; take both times from one clock")]
     EndsBeforeCall {
-        /// The operation's place in the history, from 0.
+        /// The operation's index in the history.
         operation: usize,
     },
     /// A response is for another kind of request.
     #[error("operation {operation} has the response to another kind of request")]
     OtherResponse {
-        /// The operation's place in the history, from 0.
+        /// The operation's index in the history.
         operation: usize,
     },
     /// The history has more operations, steps or keys than the checker can number.
@@ -222,7 +222,7 @@ pub fn validate(history: &[Operation]) -> Result<(), Malformed> {
     history.iter().enumerate().try_for_each(|(operation, op)| validate_one(operation, op))
 }
 
-/// Checks a single operation. The first argument is its place in the history.
+/// Checks a single operation. The first argument is its index in the history.
 pub(crate) fn validate_one(operation: usize, op: &Operation) -> Result<(), Malformed> {
     let Outcome::Done(response) = &op.outcome else { return Ok(()) };
     let end = op.end.ok_or(Malformed::NoEnd { operation })?;

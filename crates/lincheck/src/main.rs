@@ -38,7 +38,7 @@ struct Arguments {
     #[arg(long, value_name = "N", default_value_t = Options::default().steps_max)]
     steps: u64,
 
-    /// Limited the memory of a method that is gone
+    /// Obsolete; has no effect
     #[arg(long, value_name = "N", hide = true)]
     configurations: Option<usize>,
 }

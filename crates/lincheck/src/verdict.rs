@@ -7,8 +7,8 @@ use crate::history::Malformed;
 /// Limits, after which the check returns [`Verdict::Undecided`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Options {
-    /// The maximum number of steps: operations replayed, and places tried for writes of unknown outcome. Without such
-    /// writes, the check takes one step for each operation.
+    /// The maximum number of steps: operations replayed, and revisions tried for writes of unknown outcome. Without
+    /// such writes, the check takes one step for each operation.
     pub steps_max: u64,
     /// The maximum number of operations checked while a violation is reduced to a few operations. At this limit, the
     /// smallest part found so far is reported.
@@ -73,7 +73,7 @@ impl fmt::Display for Coverage {
 pub struct Violation {
     /// The contradiction, in a sentence.
     pub reason: String,
-    /// The operations, by their places in the history.
+    /// The operations, by their indexes in the history.
     pub operations: Vec<usize>,
     /// The time line of these operations, as text.
     pub drawing: String,

@@ -1,10 +1,10 @@
 //! The base record, which tells where the log starts.
 //!
 //! ```text
-//!  0  u64  the last entry of the log once this holds; the base's own index: nothing stays
-//!  8  u64  the state machine is durable up to here
-//! 16  u64  the state machine's id
-//! 24  …    the membership in force at the base
+//!  0  u64  the last entry that remains in the log; equal to the base's index if none remains
+//!  8  u64  the last entry that the state machine holds durably
+//! 16  u64  the state machine's ID
+//! 24  …    the membership at the base
 //! ```
 //! Index and term of the base are in the record's header. The record itself tells which entries remain, so that
 //! recovery does not need earlier entries, whose segments may have been removed.
@@ -14,7 +14,7 @@ use raftmap_raft::{Base, LogIndex, LogPosition, Membership, MembershipError, Sta
 
 const FIXED_BYTES: usize = 24;
 
-/// The highest valid index. It leaves room to count on.
+/// The highest valid index. It is far enough from `u64::MAX` that later indexes cannot overflow.
 pub(crate) const INDEX_MAX: LogIndex = LogIndex(1 << 62);
 
 /// A base, and the entries that remain after it.
@@ -70,8 +70,10 @@ pub(crate) fn decode(position: LogPosition, mut content: &[u8]) -> Result<(Base,
     let state = StateId(content.get_u64_le());
     let membership = Membership::decode(content)?;
     let from_the_first = position.index == LogIndex(0);
-    let reaches = position.index..=INDEX_MAX;
-    if from_the_first != (position.term == Term(0)) || !reaches.contains(&last) || !reaches.contains(&durable)
+    let valid_indexes = position.index..=INDEX_MAX;
+    if from_the_first != (position.term == Term(0))
+        || !valid_indexes.contains(&last)
+        || !valid_indexes.contains(&durable)
     {
         return Err(BaseError::Malformed);
     }
@@ -93,7 +95,7 @@ mod tests {
         }
     }
 
-    fn again(base: &Base, last: u64) -> Result<(Base, LogIndex), BaseError> {
+    fn round_trip(base: &Base, last: u64) -> Result<(Base, LogIndex), BaseError> {
         let record = BaseRecord { base, last: LogIndex(last) };
         let bytes = record.to_bytes();
         assert_eq!(bytes.len(), record.content_bytes());
@@ -103,7 +105,7 @@ mod tests {
     #[test]
     fn a_base_survives_its_encoding() {
         for (base, last) in [(base(2, 9, 9), 9), (base(2, 9, 12), 30), (initial(), 0)] {
-            assert_eq!(again(&base, last), Ok((base, LogIndex(last))));
+            assert_eq!(round_trip(&base, last), Ok((base, LogIndex(last))));
         }
     }
 
@@ -115,11 +117,11 @@ mod tests {
             ("less is durable", base(2, 9, 8), 9),
             ("an index without a term", base(0, 9, 9), 9),
             ("a term without an index", base(2, 0, 9), 9),
-            ("an index out of reach", base(2, far, far), far),
-            ("a last index out of reach", base(2, 9, 9), far),
-            ("a durable index out of reach", base(2, 9, far), 9),
+            ("an index that is too high", base(2, far, far), far),
+            ("a last index that is too high", base(2, 9, 9), far),
+            ("a durable index that is too high", base(2, 9, far), 9),
         ] {
-            assert_eq!(again(&base, last), Err(BaseError::Malformed), "{what}");
+            assert_eq!(round_trip(&base, last), Err(BaseError::Malformed), "{what}");
         }
         let whole = BaseRecord { base: &base(2, 9, 9), last: LogIndex(9) }.to_bytes();
         for len in 0..whole.len() {

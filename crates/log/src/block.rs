@@ -7,8 +7,8 @@
 //!  6  u16  0
 //!  8  u64  generation of the segment
 //! 16  u64  sequence number of the batch or mark
-//! 24  u32  own place in the segment, in blocks
-//! 28  u32  own place in the batch, in blocks; 0 for heads and marks
+//! 24  u32  offset of this block in the segment, in blocks
+//! 28  u32  offset of this block in the batch, in blocks; 0 for heads and marks
 //! 32  …    content: in a batch, 4064 bytes of one stream that runs through all of its blocks
 //! ```
 //! All numbers are little-endian. Checksum and version will be at the same place in all future versions.
@@ -40,7 +40,7 @@ pub(crate) enum BlockKind {
 pub(crate) struct BlockHeader {
     /// The kind of the block.
     pub(crate) kind: BlockKind,
-    /// The generation of the segment. It distinguishes blocks from earlier uses of the same file.
+    /// The number of the segment. It distinguishes blocks from those of earlier uses of the same file.
     pub(crate) generation: u64,
     /// The number of the batch or mark in the whole log, from 1, without gaps.
     pub(crate) sequence: u64,

@@ -1,4 +1,4 @@
-//! Removes segments that the log no longer needs, on another thread than the one that writes. A few are kept for reuse;
+//! Removes segments that the log no longer needs, on a thread other than the writer's. A few are kept for reuse;
 //! see [`crate::reuse`].
 //!
 //! Segments are removed in ascending order, and each removal is durable before the next one. After a crash, the
@@ -16,36 +16,36 @@ use crate::recovered::SegmentUse;
 /// The segments on the disk, up to the one in use.
 pub(crate) struct Segments {
     /// Number and size in bytes, in ascending order.
-    there: VecDeque<(u64, u64)>,
+    on_disk: VecDeque<(u64, u64)>,
     /// Alive while a [`Cut`] exists.
     cut: Weak<()>,
 }
 
 impl Segments {
     /// Takes the numbers and sizes in bytes of all segments, in ascending order.
-    pub(crate) fn new(there: impl IntoIterator<Item = (u64, u64)>) -> Self {
-        Self { there: there.into_iter().collect(), cut: Weak::new() }
+    pub(crate) fn new(on_disk: impl IntoIterator<Item = (u64, u64)>) -> Self {
+        Self { on_disk: on_disk.into_iter().collect(), cut: Weak::new() }
     }
 
     /// Adds the next segment in use.
     pub(crate) fn add(&mut self, number: u64, bytes: u64) {
-        self.there.push_back((number, bytes));
+        self.on_disk.push_back((number, bytes));
     }
 
     /// The total size of the segments that a log with `index` needs, in bytes.
     pub(crate) fn bytes(&self, index: &Index) -> u64 {
-        let first = self.there.partition_point(|(number, _)| *number < index.first_segment());
-        self.there.range(first..).map(|(_, bytes)| bytes).sum()
+        let first = self.on_disk.partition_point(|(number, _)| *number < index.first_segment());
+        self.on_disk.range(first..).map(|(_, bytes)| bytes).sum()
     }
 
-    /// The entries of `index` in each segment from `removed` on.
+    /// The size and first entry of each segment whose number is at least `removed`.
     pub(crate) fn uses(&self, index: &Index, removed: u64) -> Vec<SegmentUse> {
         let of = |(number, bytes): &(u64, u64)| SegmentUse {
             number: *number,
             first: index.first_in(*number),
             bytes: *bytes,
         };
-        self.there.iter().filter(|(number, _)| *number >= removed).map(of).collect()
+        self.on_disk.iter().filter(|(number, _)| *number >= removed).map(of).collect()
     }
 
     /// Returns the task that removes unnecessary segments. `None` if there are none, or another one exists. Segments
@@ -55,9 +55,9 @@ impl Segments {
             return None;
         }
         let (removed, needed) = (shared.removed_below(), shared.index().first_segment());
-        self.there.drain(..self.there.partition_point(|(number, _)| *number < removed));
+        self.on_disk.drain(..self.on_disk.partition_point(|(number, _)| *number < removed));
         let numbers: Vec<u64> =
-            self.there.iter().map(|(number, _)| *number).take_while(|number| *number < needed).collect();
+            self.on_disk.iter().map(|(number, _)| *number).take_while(|number| *number < needed).collect();
         if numbers.is_empty() {
             return None;
         }
@@ -86,7 +86,7 @@ impl<D: Disk> Cut<D> {
     /// Removes the segments.
     ///
     /// # Errors
-    /// If the disk fails now or failed before. This is final for the log, too.
+    /// If the disk fails now or failed before. The log then fails too.
     pub fn run(self) -> Result<(), LogError> {
         let Self { shared, numbers, lock, alive } = self;
         for number in numbers {

@@ -204,10 +204,10 @@ pub(crate) fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<Locked<D>, OpenError
         }
         names => names.map_err(LogError::io("list", dir))?,
     };
-    let there = |name: &str| names.iter().any(|there| there == name);
-    if !there(IDENTITY) {
+    let exists = |name: &str| names.iter().any(|found| found == name);
+    if !exists(IDENTITY) {
         let path = dir.to_owned();
-        let cut_short = there(UNFINISHED);
+        let cut_short = exists(UNFINISHED);
         return Err(if cut_short { OpenError::InitCutShort(path) } else { OpenError::NotInitialised(path) });
     }
     let path = dir.join(LOCK);

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_stand_together_share_a_span_until_it_is_large() {
+    fn adjacent_entries_share_a_span_until_it_is_large() {
         let mut index = Index::default();
         index.append(span(1, 1, 56, 100), Term(1)).unwrap();
         index.append(span(2, 1, 100, 200), Term(1)).unwrap();
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_leaves_the_terms_and_spans_before_it() {
+    fn a_truncation_keeps_the_terms_and_spans_before_it() {
         let mut index = Index::default();
         for (first, term) in [(1, 1), (2, 1), (3, 3), (4, 3), (5, 4)] {
             index.append(span(first, first, 56, 80), Term(term)).unwrap();
@@ -245,7 +245,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_follow_is_refused() {
+    fn records_out_of_order_are_refused() {
         let mut index = Index::default();
         index.append(span(1, 1, 56, 80), Term(2)).unwrap();
         for (first, term) in [(1, 2), (3, 2), (2, 1), (2, 0)] {
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[test]
-    fn a_base_drops_what_stands_before_it() {
+    fn a_base_drops_earlier_entries() {
         let mut index = nine();
         assert_eq!((index.first_segment(), found(&index, 1, 4)), (0, vec![(1, 1), (2, 3), (4, 5)]));
         index.rebase(at(2, 4), LogIndex(9), 5).unwrap();
@@ -292,7 +292,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cut_to_the_base_leaves_no_span() {
+    fn a_truncation_to_the_base_leaves_no_span() {
         let mut index = nine();
         index.rebase(at(2, 4), LogIndex(9), 9).unwrap();
         index.truncate(LogIndex(4)).unwrap();

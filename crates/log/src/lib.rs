@@ -11,6 +11,16 @@
 //! - [`LogReader`] reads old entries from any thread. [`Scrub`] verifies the whole log, bypassing the page cache.
 //! - [`examine`] inspects a data directory without changing it. [`fence`] permanently keeps servers from starting on it.
 //! - [`MemDisk`] is a disk in memory that simulates power failures, torn, lost and misdirected writes, and corruption.
+//! # Terms
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | segment | a log file; its number is also called its generation |
+//! | batch | the records of one write and sync, in one or more blocks of 4 KiB |
+//! | place | the offset of a block in its segment, in blocks |
+//! | mark | a block that proves that everything before it was synced |
+//! | base | the last compacted entry; the log starts after it |
+//! | cut | the removal of segments that the log no longer needs |
 //!
 //! # Guarantees
 //!

@@ -223,8 +223,8 @@ impl<D: Disk> Log<D> {
         !self.marked
     }
 
-    /// Returns the task that creates the next segment, if one is needed. Run it on another thread than the one that
-    /// writes: [`Self::write`] waits for it if it needs the segment before it is ready.
+    /// Returns the task that creates the next segment, if one is needed. Run it on a thread other than the writer's:
+    /// [`Self::write`] waits for it if it needs the segment before it is ready.
     ///
     /// # Errors
     /// See [`Self::write`].
@@ -252,9 +252,9 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns the task that removes segments which the log no longer needs, if there are any. Run it on another thread
-    /// than the one that writes. There is one at a time. If it is dropped, the next call returns the same segments
-    /// again, also after a restart.
+    /// Returns the task that removes segments which the log no longer needs, if there are any. Run it on a thread other
+    /// than the writer's. There is one at a time. If it is dropped, the next call returns the same segments again, also
+    /// after a restart.
     ///
     /// # Errors
     /// See [`Self::write`].
@@ -442,7 +442,7 @@ impl<D: Disk> Preparation<D> {
     /// Creates the segment and passes it to the log.
     ///
     /// # Errors
-    /// If the disk fails now or failed before. This is final for the log, too.
+    /// If the disk fails now or failed before. The log then fails too.
     pub fn run(self) -> Result<(), LogError> {
         let Self { shared, number, bytes, done, lock } = self;
         shared.check()?;

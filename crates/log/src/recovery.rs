@@ -120,11 +120,11 @@ impl<D: Disk> Scan<'_, D> {
 
     /// Reads a segment; `false` if it does not exist.
     fn load(&mut self, number: u64, buffer: &mut AlignedBuffer) -> Result<bool, OpenError> {
-        let there = self.numbers.binary_search(&number).is_ok();
-        if there && self.folder.read(number, buffer)? == ReadFrom::Cache {
+        let exists = self.numbers.binary_search(&number).is_ok();
+        if exists && self.folder.read(number, buffer)? == ReadFrom::Cache {
             self.from = ReadFrom::Cache;
         }
-        Ok(there)
+        Ok(exists)
     }
 
     /// Reads all consecutive batches of a segment.

@@ -169,7 +169,7 @@ mod tests {
     }
 
     #[test]
-    fn what_begins_in_the_middle_is_whole_once_a_base_covers_what_is_missing() {
+    fn a_log_that_starts_in_the_middle_is_complete_once_a_base_covers_the_gap() {
         for covering in [49, 50, 60] {
             let mut replay = Replay::new(false);
             assert!(!replay.is_whole());
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_without_a_base_is_whole_only_from_its_first_record_on() {
+    fn a_log_without_a_base_is_complete_only_from_its_first_record() {
         let mut replay = Replay::new(false);
         entries(&mut replay, 1..=3, 1);
         assert!(!replay.is_whole(), "a truncation may be missing as well");
@@ -239,7 +239,7 @@ mod tests {
     /// Scenario 33: a membership after the base does not return after its truncation, and earlier ones are replaced by
     /// that of the base.
     #[test]
-    fn memberships_before_the_base_are_gone_and_those_behind_it_roll_back() {
+    fn memberships_before_the_base_are_dropped_and_later_ones_roll_back() {
         let of = |id| Membership::of_voters([NodeId(id)]);
         let kept =
             |replay: &Replay| replay.memberships().iter().map(|(index, _)| index.0).collect::<Vec<_>>();

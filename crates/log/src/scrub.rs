@@ -39,7 +39,7 @@ pub struct Rot {
 pub enum ScrubStep {
     /// There is more to read.
     More,
-    /// The whole log is valid, up to its end when the last segment was opened.
+    /// The whole log is valid, as far as it was written when the pass opened the last segment.
     Sound,
     /// The log is corrupted here. Nothing more is written to this segment. Later parts were not verified.
     Rotten(Rot),
@@ -71,7 +71,7 @@ struct Reading<D: Disk> {
     bytes_read: usize,
     /// The number of blocks that the disk could not read.
     unreadable: usize,
-    /// The end of the log when this segment was opened, in blocks, if it was in this segment.
+    /// If the log ended in this segment when it was opened: the offset of that end, in blocks.
     end: Option<u32>,
 }
 

@@ -1,6 +1,6 @@
-//! Entries a second through three nodes of the core alone, in this thread; an iteration proposes one batch and goes on until
-//! nothing is on its way: the leader has applied it, and followers in the measure in which they do. What is to be written is called
-//! durable at once. `bench/cores` measures the same beside other cores.
+//! Measures entries per second through three Raft nodes in one thread. An iteration proposes one batch and runs until
+//! no message is in flight. By then the leader has applied the batch; followers may delay that. Writes count as durable
+//! at once. `bench/cores` compares the same with other Raft libraries.
 
 use bytes::Bytes;
 use divan::Bencher;

@@ -1,5 +1,5 @@
-//! Elections: first a pre-vote, which changes nobody's term (dissertation, section 9.6), then the vote itself
-//! (section 5.2).
+//! Elections: first a pre-vote, which changes no node's term (dissertation, section 9.6), then the vote itself (Raft
+//! paper, section 5.2).
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use crate::raft::Role;
 #[derive(Debug)]
 pub(crate) struct PreCandidate {
     votes: Votes,
-    clock: Clock,
+    timer: Timer,
     /// The number of pre-vote requests so far.
     attempts: u32,
 }
@@ -25,7 +25,7 @@ pub(crate) struct PreCandidate {
 #[derive(Debug)]
 pub(crate) struct Candidate {
     votes: Votes,
-    clock: Clock,
+    timer: Timer,
     /// The write with its vote for itself, which counts once it is durable.
     own_vote: WriteId,
 }
@@ -35,7 +35,7 @@ pub(crate) struct Candidate {
 struct Votes(BTreeMap<NodeId, bool>);
 
 #[derive(Debug)]
-struct Clock {
+struct Timer {
     elapsed: u32,
     timeout: u32,
 }
@@ -46,28 +46,28 @@ impl PreCandidate {
         Self::request_pre_votes(core, 0)
     }
 
-    /// Requests pre-votes from all voters, after `before` earlier attempts. A node that is the only voter wins at
-    /// once.
-    fn request_pre_votes(core: &mut Core, before: u32) -> Role {
+    /// Requests pre-votes from all voters, with a timeout that grows with `earlier_attempts`. A node that is the only
+    /// voter wins at once.
+    fn request_pre_votes(core: &mut Core, earlier_attempts: u32) -> Role {
         let request = VoteRequest { last: core.log.last() };
         for to in other_voters(core) {
             core.send(to, Free::PreVote(request));
         }
-        let clock = Clock::start(core.random_retry(before));
-        let mut this = Self { votes: Votes::default(), clock, attempts: before.saturating_add(1) };
+        let timer = Timer::start(core.random_retry(earlier_attempts));
+        let mut this = Self { votes: Votes::default(), timer, attempts: earlier_attempts.saturating_add(1) };
         this.votes.record(core.id(), true);
         this.conclude(core).unwrap_or(Role::PreCandidate(this))
     }
 
     pub(crate) fn tick(&mut self, core: &mut Core) -> Option<Role> {
-        self.clock
+        self.timer
             .tick()
             .then(|| continue_campaign(core, |core| Self::request_pre_votes(core, self.attempts)))
     }
 
     /// See [`crate::Raft::quiet_ticks`].
     pub(crate) fn quiet_ticks(&self) -> u32 {
-        self.clock.quiet_ticks()
+        self.timer.quiet_ticks()
     }
 
     pub(crate) fn receive(&mut self, core: &mut Core, from: NodeId, body: Body) -> Option<Role> {
@@ -102,17 +102,17 @@ impl Candidate {
             core.promise(to, Promise::Vote(request));
         }
         let own_vote = core.outbox.latest_write();
-        let clock = Clock::start(core.random_timeout());
-        Role::Candidate(Self { votes: Votes::default(), clock, own_vote })
+        let timer = Timer::start(core.random_timeout());
+        Role::Candidate(Self { votes: Votes::default(), timer, own_vote })
     }
 
     pub(crate) fn tick(&mut self, core: &mut Core) -> Option<Role> {
-        self.clock.tick().then(|| continue_campaign(core, PreCandidate::start))
+        self.timer.tick().then(|| continue_campaign(core, PreCandidate::start))
     }
 
     /// See [`crate::Raft::quiet_ticks`].
     pub(crate) fn quiet_ticks(&self) -> u32 {
-        self.clock.quiet_ticks()
+        self.timer.quiet_ticks()
     }
 
     pub(crate) fn persisted(&mut self, core: &mut Core) -> Option<Role> {
@@ -183,7 +183,7 @@ impl Votes {
     }
 }
 
-impl Clock {
+impl Timer {
     fn start(timeout: u32) -> Self {
         Self { elapsed: 0, timeout }
     }

@@ -30,7 +30,7 @@ pub(crate) struct Core {
     unsynced: VecDeque<(WriteId, LogIndex)>,
     commit: LogIndex,
     applied: LogIndex,
-    /// Entries up to here are applied without delay. Later ones may wait for more, on a follower.
+    /// Entries up to here are applied without delay. A follower may delay later ones to apply a larger batch.
     apply_now_to: LogIndex,
     /// Whether the state machine is applying entries, or entries are being read from disk for it.
     apply: ApplyStage,
@@ -163,9 +163,9 @@ impl Core {
         self.membership().all().into_iter().filter(|id| *id != self.id()).collect()
     }
 
-    /// Records that this node denied a pre-vote because the sender's log is less complete. That log may contain
-    /// an entry that makes this node a voter, while this node's log does not. Then the sender cannot win without
-    /// this node's vote, and no other node can either, so this node may start an election itself.
+    /// Records that this node denied a pre-vote because the sender's log is less complete. This node may then start an
+    /// election even as a non-voter. The reason: the sender's log may make this node a voter although its own log does
+    /// not. The sender then needs this node's vote, and no other node may be able to win.
     pub(crate) fn note_denied_vote(&mut self) {
         self.denied_vote = true;
     }
@@ -222,8 +222,8 @@ impl Core {
     /// The time until pre-votes are requested again: random, between one and two times an interval that doubles with
     /// each attempt, up to the heartbeat interval. A node that refused may notice a moment later that the leader is
     /// gone.
-    pub(crate) fn random_retry(&mut self, asked: u32) -> u32 {
-        let doubled = 1_u32.checked_shl(asked).unwrap_or(u32::MAX);
+    pub(crate) fn random_retry(&mut self, earlier_attempts: u32) -> u32 {
+        let doubled = 1_u32.checked_shl(earlier_attempts).unwrap_or(u32::MAX);
         let base = doubled.min(self.config.heartbeat_ticks).max(1);
         base + self.rng.u32(0..base)
     }
@@ -493,7 +493,7 @@ impl Core {
         self.fail(ctx, reason, Outcome::NotApplied);
     }
 
-    /// The reply to a leader whose log has `at` if this log does not: where the two logs may agree.
+    /// Tells a leader that this log lacks the entry `at`, with a hint where the two logs may agree.
     pub(crate) fn conflict_at(&self, at: LogPosition) -> Conflict {
         Conflict { prev: at.index, hint: self.log.last_agreeable(at) }
     }

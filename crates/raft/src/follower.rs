@@ -43,12 +43,12 @@ enum Load {
 #[derive(Debug, Default)]
 struct Reads {
     waiting: Vec<Ctx>,
-    asked: Option<Asked>,
+    in_flight: Option<ReadIndexRequest>,
     next_id: u64,
 }
 
 #[derive(Debug)]
-struct Asked {
+struct ReadIndexRequest {
     id: u64,
     ctxs: Vec<Ctx>,
     /// Ticks since the request was sent: it or its reply may be lost (scenario 44).
@@ -135,9 +135,9 @@ impl Follower {
     pub(crate) fn receive(&mut self, core: &mut Core, from: NodeId, body: Body) -> Option<Role> {
         match body {
             Body::PreVote(request) => {
-                let is_free = !self.hears_from_another_leader(core, from);
-                let granted = is_free && core.would_vote(request);
-                if is_free && request.last < core.log.last() {
+                let may_grant = !self.hears_from_another_leader(core, from);
+                let granted = may_grant && core.would_vote(request);
+                if may_grant && request.last < core.log.last() {
                     core.note_denied_vote();
                 }
                 core.send(from, Free::PreVoteReply(VoteReply { granted }));
@@ -315,48 +315,48 @@ impl Follower {
 
 impl Reads {
     fn count(&self) -> usize {
-        self.waiting.len() + self.asked.as_ref().map_or(0, |asked| asked.ctxs.len())
+        self.waiting.len() + self.in_flight.as_ref().map_or(0, |in_flight| in_flight.ctxs.len())
     }
 
     fn flush(&mut self, core: &mut Core, leader: Option<NodeId>) {
         if let Some(leader) = leader
-            && self.asked.is_none()
+            && self.in_flight.is_none()
             && !self.waiting.is_empty()
         {
             let (id, ctxs) = (self.next_id, std::mem::take(&mut self.waiting));
             self.next_id = self.next_id.wrapping_add(1);
-            self.asked = Some(Asked { id, ctxs, elapsed: 0 });
+            self.in_flight = Some(ReadIndexRequest { id, ctxs, elapsed: 0 });
             core.send(leader, Free::ReadIndex(ReadIndex { id }));
         }
     }
 
     fn tick(&mut self, core: &mut Core, leader: Option<NodeId>) {
-        if let (Some(leader), Some(asked)) = (leader, &mut self.asked) {
-            asked.elapsed += 1;
-            if asked.elapsed >= core.config.heartbeat_ticks {
-                asked.elapsed = 0;
-                core.send(leader, Free::ReadIndex(ReadIndex { id: asked.id }));
+        if let (Some(leader), Some(in_flight)) = (leader, &mut self.in_flight) {
+            in_flight.elapsed += 1;
+            if in_flight.elapsed >= core.config.heartbeat_ticks {
+                in_flight.elapsed = 0;
+                core.send(leader, Free::ReadIndex(ReadIndex { id: in_flight.id }));
             }
         }
     }
 
     fn quiet_ticks(&self, core: &Core) -> u32 {
         let repeat = core.config.heartbeat_ticks;
-        self.asked.as_ref().map_or(u32::MAX, |asked| repeat.saturating_sub(asked.elapsed + 1))
+        self.in_flight.as_ref().map_or(u32::MAX, |in_flight| repeat.saturating_sub(in_flight.elapsed + 1))
     }
 
     fn answered(&mut self, core: &mut Core, reply: ReadIndexReply) {
-        if let Some(asked) = self.asked.take_if(|asked| asked.id == reply.id) {
+        if let Some(in_flight) = self.in_flight.take_if(|in_flight| in_flight.id == reply.id) {
             core.apply_without_delay(reply.index);
-            for ctx in asked.ctxs {
+            for ctx in in_flight.ctxs {
                 core.outbox.act(Action::ReadReady { ctx, index: reply.index });
             }
         }
     }
 
     fn fail(&mut self, core: &mut Core, leader: Option<NodeId>) {
-        let asked = self.asked.take().map(|asked| asked.ctxs).unwrap_or_default();
-        for ctx in asked.into_iter().chain(std::mem::take(&mut self.waiting)) {
+        let in_flight = self.in_flight.take().map(|in_flight| in_flight.ctxs).unwrap_or_default();
+        for ctx in in_flight.into_iter().chain(std::mem::take(&mut self.waiting)) {
             core.fail_read(ctx, FailReason::NotLeader { leader });
         }
     }

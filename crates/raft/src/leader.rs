@@ -24,8 +24,8 @@ use crate::quorum;
 use crate::raft::Role;
 use crate::reads::{Reader, Reads};
 
-/// Up to this many commits between two ticks, followers receive each commit index in a separate message, since
-/// watchers there wait for it. Under load there are more commits, and the appends that follow carry the index.
+/// With at most this many commits per tick, the leader sends each new commit index in its own message, since watchers
+/// on followers wait for it. Under more load, the next append carries the index.
 const FEW_COMMITS: u32 = 2;
 
 /// Counts increases of the commit index.
@@ -33,12 +33,12 @@ const FEW_COMMITS: u32 = 2;
 struct Commits {
     latest: LogIndex,
     since_tick: u32,
-    in_tick_before: u32,
+    in_previous_tick: u32,
 }
 
 impl Commits {
     fn tick(&mut self) {
-        self.in_tick_before = std::mem::take(&mut self.since_tick);
+        self.in_previous_tick = std::mem::take(&mut self.since_tick);
     }
 
     /// Whether there are few commits, including this one.
@@ -46,7 +46,7 @@ impl Commits {
         if std::mem::replace(&mut self.latest, commit) != commit {
             self.since_tick += 1;
         }
-        self.since_tick.max(self.in_tick_before) <= FEW_COMMITS
+        self.since_tick.max(self.in_previous_tick) <= FEW_COMMITS
     }
 }
 
@@ -61,7 +61,7 @@ pub(crate) struct Leader {
     /// The latest round that a quorum has acknowledged.
     confirmed_round: u64,
     /// The number of heartbeat replies so far, in all rounds.
-    answers: u64,
+    heartbeat_replies: u64,
     reads: Reads,
     heartbeat_elapsed: u32,
     quorum_elapsed: u32,
@@ -101,7 +101,7 @@ impl Leader {
             noop_index: last.next(),
             round: 0,
             confirmed_round: 0,
-            answers: 0,
+            heartbeat_replies: 0,
             reads: Reads::default(),
             heartbeat_elapsed: 0,
             quorum_elapsed: 0,
@@ -207,8 +207,8 @@ impl Leader {
         self.confirm_rounds(core);
     }
 
-    /// Starts a round with only as many followers as a quorum needs, preferring those that replied soonest. Followers
-    /// with pending reads are always included, because they need the commit index before they can read.
+    /// Starts a heartbeat round with only as many followers as a quorum needs, preferring those that replied soonest.
+    /// Followers with pending reads are always included, because they need the commit index before they can read.
     fn begin_read_round(&mut self, core: &mut Core) {
         self.round += 1;
         let mut others: Vec<_> = self.progress.iter().map(|(id, it)| (it.response_order(), *id)).collect();
@@ -218,7 +218,9 @@ impl Leader {
             let membership = core.membership();
             let counts =
                 membership.is_voter(id) && !quorum::is_quorum(membership, |id| contacted.contains(&id));
-            if let Some(progress) = self.progress.get_mut(&id).filter(|_| counts || self.reads.asks(id)) {
+            if let Some(progress) =
+                self.progress.get_mut(&id).filter(|_| counts || self.reads.has_waiting_read_from(id))
+            {
                 send_heartbeat(core, id, progress, self.round);
                 contacted.push(id);
             }
@@ -358,8 +360,8 @@ impl Leader {
         {
             core.outbox.event(Event::AcknowledgedLost { by: from, acknowledged });
         }
-        self.answers += 1;
-        if progress.heartbeat_answered(reply.round, self.answers) {
+        self.heartbeat_replies += 1;
+        if progress.heartbeat_answered(reply.round, self.heartbeat_replies) {
             send_gap_check(core, from, progress, self.round);
         }
         // A repaired node may complete a quorum. A node with no more than the committed entries changes nothing.

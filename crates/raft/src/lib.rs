@@ -30,6 +30,15 @@
 //! state that all roles share. `progress.rs`: how a leader tracks its followers. `reads.rs`: linearizable reads
 //! without the log. `quorum.rs`: majorities. `log_view.rs`: the log in memory. `invariants.rs`: assertions that run
 //! in production.
+//! **Terms beyond the paper.**
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | base | the last compacted entry; the log starts after it |
+//! | round | a numbered set of heartbeats; replies from a quorum confirm leadership for the reads that waited for it |
+//! | rank | a follower's turn to start an election if the leader fails; the most complete log goes first |
+//! | damaged | the disk lost data that the node may have acknowledged; it counts for no quorum until repaired |
+//! | scenario 25 | a bug of another Raft system, by its number in the table in `tests/golden.rs` |
 //!
 //! **Examples.** `tests/scripts` has short scenarios, each with all messages and disk writes. `tests/random.rs` runs
 //! whole clusters under random faults and checks Raft's guarantees at every step.

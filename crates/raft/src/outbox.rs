@@ -1,5 +1,5 @@
-//! Everything that leaves the core. Roles pass messages as [`Free`] or [`Promise`]. Only this file turns them into an
-//! [`Action`], and it sends no promise before the writes that it depends on are durable.
+//! Collects the actions of the core. A [`Free`] message is sent at once. A [`Promise`] is a message that waits until
+//! the writes that it depends on are durable. Only this file turns either into an [`Action`].
 
 use std::collections::VecDeque;
 

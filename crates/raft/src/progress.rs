@@ -39,9 +39,10 @@ pub(crate) struct Progress {
     answered: bool,
     /// The next check for lost appends is due when this round is answered.
     check_at: Option<u64>,
-    /// The latest round that it answered, and the sequence number of that reply among those of all followers.
+    /// The latest heartbeat round that it answered.
     acked_round: u64,
-    answer: u64,
+    /// The sequence number of that reply among those of all followers.
+    reply_sequence: u64,
     /// The last commit index that was sent to it.
     pub(crate) sent_commit: LogIndex,
     /// How many other nodes should start an election before it; see [`crate::Heartbeat::rank`].
@@ -95,7 +96,7 @@ impl Progress {
             answered: false,
             check_at: None,
             acked_round: 0,
-            answer: 0,
+            reply_sequence: 0,
             sent_commit: LogIndex(0),
             rank: 0,
             damage: None,
@@ -112,9 +113,9 @@ impl Progress {
         if self.damage.is_some() { 0 } else { self.acked_round }
     }
 
-    /// A sort key that puts followers first that answered the latest round, and those first that did so soonest.
+    /// A sort key: followers that answered the latest round come first, in the order of their replies.
     pub(crate) fn response_order(&self) -> (Reverse<u64>, u64) {
-        (Reverse(self.counted_round()), self.answer)
+        (Reverse(self.counted_round()), self.reply_sequence)
     }
 
     /// Whether it counts for the leader's quorum check.
@@ -282,9 +283,9 @@ impl Progress {
     /// Handles a heartbeat reply with its sequence number among those of all followers. Returns whether appends seem
     /// to be lost: some are unacknowledged, and none was answered since the last check. The reply may be to an
     /// earlier round than the latest, as it always is on a link whose latency exceeds the heartbeat interval.
-    pub(crate) fn heartbeat_answered(&mut self, round: u64, answer: u64) -> bool {
+    pub(crate) fn heartbeat_answered(&mut self, round: u64, reply_sequence: u64) -> bool {
         if round > self.acked_round {
-            (self.acked_round, self.answer) = (round, answer);
+            (self.acked_round, self.reply_sequence) = (round, reply_sequence);
         }
         if self.check_at.is_none_or(|at| round < at) {
             return false;

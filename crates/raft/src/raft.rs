@@ -93,8 +93,8 @@ impl Raft {
             Input::InvalidateState => {
                 self.core.invalidate_state();
                 // This node must not become leader without a valid state machine.
-                let stands = matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_));
-                stands.then(|| Role::follower(&mut self.core, None))
+                let is_campaigning = matches!(self.role, Role::PreCandidate(_) | Role::Candidate(_));
+                is_campaigning.then(|| Role::follower(&mut self.core, None))
             }
             Input::Fetched { purpose, entries } => self.fetched(purpose, entries),
             Input::Propose { ctx, command } => {

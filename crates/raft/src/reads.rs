@@ -54,7 +54,7 @@ impl Reads {
     }
 
     /// Whether a read of this follower waits for the next round.
-    pub(crate) fn asks(&self, id: NodeId) -> bool {
+    pub(crate) fn has_waiting_read_from(&self, id: NodeId) -> bool {
         self.waiting.iter().any(|reader| matches!(reader, Reader::At { node, .. } if *node == id))
     }
 

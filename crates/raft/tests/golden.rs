@@ -66,7 +66,7 @@
 //! | 51 | Truncated entries come back after a crash | `crates/log/tests/log/crash_sweep.rs` |
 //! | 52 | Acknowledged writes were never synced, and a power failure removes them on several nodes | `power_fails_at_every_operation` in `crates/log/tests/log/crash_sweep.rs` |
 
-#![allow(clippy::unwrap_used, reason = "a harness of tests may")]
+#![allow(clippy::unwrap_used, reason = "a test harness")]
 
 mod harness;
 

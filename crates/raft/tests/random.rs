@@ -6,7 +6,7 @@
 //! `RAFT_SEED=7 cargo test --test random -- --nocapture` prints one run; `RAFT_SEEDS=1000..9000 cargo test --test
 //! random -- --ignored` performs many.
 
-#![allow(clippy::unwrap_used, reason = "a harness of tests may")]
+#![allow(clippy::unwrap_used, reason = "a test harness")]
 
 use std::ops::Range;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -21,7 +21,7 @@ use harness::node::{Held, Node};
 mod harness;
 
 #[test]
-fn random_histories_keep_every_promise() {
+fn random_histories_keep_all_guarantees() {
     match std::env::var("RAFT_SEED") {
         Ok(seed) => History::new(seed.parse().expect("a number"), true).run(),
         Err(_) => run_all(0..400),
@@ -29,8 +29,8 @@ fn random_histories_keep_every_promise() {
 }
 
 #[test]
-#[ignore = "as long as one likes: RAFT_SEEDS=from..to"]
-fn many_random_histories_keep_every_promise() {
+#[ignore = "a long run: RAFT_SEEDS=from..to"]
+fn many_random_histories_keep_all_guarantees() {
     let seeds = std::env::var("RAFT_SEEDS").unwrap_or_else(|_| "0..10000".into());
     let (from, to) = seeds.split_once("..").expect("from..to");
     run_all(from.parse().expect("a number")..to.parse().expect("a number"));
@@ -52,18 +52,18 @@ fn run_all(seeds: Range<u64>) {
 
 /// The fault rates of a run, per thousand steps. Chosen at random for each run.
 #[derive(Debug)]
-struct Climate {
+struct FaultRates {
     lose: u32,
-    double: u32,
+    duplicate: u32,
     reorder: u32,
     cut: u32,
     crash: u32,
     restart: u32,
     damage: u32,
     campaign: u32,
-    coup: u32,
+    depose_leader: u32,
     transfer: u32,
-    /// A connection closes, possibly that to a live leader.
+    /// A connection closes, possibly one to a live leader.
     disconnect: u32,
     change: u32,
     /// A node compacts its log.
@@ -78,19 +78,19 @@ struct Climate {
     held: Held,
 }
 
-impl Climate {
+impl FaultRates {
     fn new(rng: &mut Rng) -> Self {
         let mut one_of = |chances: &[u32]| chances[rng.usize(..chances.len())];
-        let mut climate = Self {
+        let mut rates = Self {
             lose: one_of(&[0, 20, 100]),
-            double: one_of(&[0, 20, 100]),
+            duplicate: one_of(&[0, 20, 100]),
             reorder: one_of(&[0, 20, 500]),
             cut: one_of(&[0, 5, 20]),
             crash: one_of(&[0, 3, 10, 20]),
             restart: one_of(&[20, 100]),
             damage: one_of(&[0, 200, 800]),
             campaign: one_of(&[0, 10, 40]),
-            coup: one_of(&[0, 5, 20]),
+            depose_leader: one_of(&[0, 5, 20]),
             transfer: one_of(&[0, 5, 40]),
             disconnect: one_of(&[0, 5, 40]),
             change: one_of(&[0, 0, 10, 40]),
@@ -107,16 +107,16 @@ impl Climate {
             },
         };
         // The number of voters that may be damaged at the same time is only known if the voters do not change.
-        if climate.change > 0 {
-            (climate.damage, climate.lose_state) = (0, 0);
+        if rates.change > 0 {
+            (rates.damage, rates.lose_state) = (0, 0);
         }
-        climate
+        rates
     }
 }
 
 struct History {
     rng: Rng,
-    climate: Climate,
+    rates: FaultRates,
     cluster: Cluster,
     proposed: u64,
     /// A node whose clock hardly advances, so that it does not notice that it is no longer the leader.
@@ -124,9 +124,9 @@ struct History {
 }
 
 impl History {
-    fn new(seed: u64, drawn: bool) -> Self {
+    fn new(seed: u64, is_traced: bool) -> Self {
         let mut rng = Rng::with_seed(seed);
-        let climate = Climate::new(&mut rng);
+        let rates = FaultRates::new(&mut rng);
         let nodes = [1, 2, 3, 3, 3, 4, 5, 5][rng.usize(..8)];
         let mut one_of = |sizes: &[usize]| sizes[rng.usize(..sizes.len())];
         let (election_ticks, heartbeat_ticks) = [(2, 1), (4, 1), (10, 1), (10, 3)][one_of(&[0, 1, 2, 3])];
@@ -147,13 +147,13 @@ impl History {
             seed,
             ..Config::new(NodeId(0), seed)
         };
-        let voters = if climate.change > 0 { rng.u64(1..=nodes) } else { nodes };
+        let voters = if rates.change > 0 { rng.u64(1..=nodes) } else { nodes };
         let mut cluster = Cluster::new(nodes, voters, &config);
-        cluster.trace.on = drawn;
+        cluster.trace.on = is_traced;
         for node in cluster.nodes.values_mut() {
-            node.held = climate.held;
+            node.held = rates.held;
         }
-        Self { rng, climate, cluster, proposed: 0, slow: None }
+        Self { rng, rates, cluster, proposed: 0, slow: None }
     }
 
     fn run(mut self) {
@@ -162,8 +162,8 @@ impl History {
             self.draw();
         }
         self.heal();
-        self.come_to_rest(600);
-        self.go_on();
+        self.settle(600);
+        self.check_serves_requests();
     }
 
     fn draw(&mut self) {
@@ -182,48 +182,48 @@ impl History {
     }
 
     fn step(&mut self) {
-        if self.chance(self.climate.crash) {
+        if self.chance(self.rates.crash) {
             self.crash();
         }
         let id = self.any_node();
-        if self.chance(self.climate.restart) && !self.cluster.is_up(id) {
+        if self.chance(self.rates.restart) && !self.cluster.is_up(id) {
             self.cluster.start(id);
         }
-        if self.chance(self.climate.cut) {
+        if self.chance(self.rates.cut) {
             self.cut_or_heal();
         }
-        if self.chance(self.climate.coup) {
-            self.coup();
+        if self.chance(self.rates.depose_leader) {
+            self.depose_leader();
         }
-        if self.chance(self.climate.campaign) {
+        if self.chance(self.rates.campaign) {
             self.cluster.step(id, Input::Campaign);
         }
-        if self.chance(self.climate.transfer) {
+        if self.chance(self.rates.transfer) {
             let from = self.any_leader().unwrap_or(id);
             let to = self.any_node();
             self.cluster.step(from, Input::TransferLeadership { to });
         }
-        if self.chance(self.climate.disconnect) {
+        if self.chance(self.rates.disconnect) {
             let peer = self.any_leader().unwrap_or(id);
             self.disconnect(id, peer);
         }
-        if self.chance(self.climate.change) {
+        if self.chance(self.rates.change) {
             self.change_members();
         }
-        if self.chance(self.climate.compact) {
+        if self.chance(self.rates.compact) {
             let to = self.rng.u64(..=self.cluster.nodes[&id].applied.0);
             self.cluster.compact(id, LogIndex(to));
         }
-        if self.chance(self.climate.request) {
+        if self.chance(self.rates.request) {
             self.request();
         }
-        if self.chance(self.climate.tick) && (self.slow != Some(id) || self.chance(100)) {
+        if self.chance(self.rates.tick) && (self.slow != Some(id) || self.chance(100)) {
             self.cluster.step(id, Input::Tick);
         }
         for _ in 0..self.rng.u32(..3) {
             self.work();
         }
-        for _ in 0..self.rng.u32(..=self.climate.deliver) {
+        for _ in 0..self.rng.u32(..=self.rates.deliver) {
             self.deliver();
         }
     }
@@ -241,7 +241,7 @@ impl History {
         match self.rng.u8(..5) {
             0 => self.cluster.finish_apply(id),
             1 => self.cluster.finish_fetch(id),
-            2 => self.cluster.go_on_with_snapshot(id),
+            2 => self.cluster.continue_snapshot(id),
             _ => {
                 let count = self.rng.usize(1..4);
                 self.cluster.sync(id, count);
@@ -263,10 +263,10 @@ impl History {
         let Some(raft) = &self.cluster.nodes[&leader].raft else { return };
         let membership = raft.membership();
         let (mut voters, mut learners) = (membership.voters.clone(), membership.learners.clone());
-        let strangers = self.cluster.ids().into_iter().filter(|id| !membership.all().contains(id));
-        let stranger = self.rng.choice(strangers.collect::<Vec<_>>());
+        let non_members = self.cluster.ids().into_iter().filter(|id| !membership.all().contains(id));
+        let non_member = self.rng.choice(non_members.collect::<Vec<_>>());
         match self.rng.u8(..8) {
-            0..2 => learners.extend(stranger),
+            0..2 => learners.extend(non_member),
             2..5 => voters.append(&mut learners),
             5..7 => {
                 let out = self.rng.choice(voters.iter().copied().collect::<Vec<_>>());
@@ -290,7 +290,7 @@ impl History {
         let kept = self.rng.usize(..=self.cluster.nodes[&id].disk.unsynced());
         let applied = self.rng.u64(..=self.cluster.nodes[&id].applied.0);
         self.cluster.crash(id, kept, LogIndex(applied));
-        if self.chance(self.climate.disconnect * 10) {
+        if self.chance(self.rates.disconnect * 10) {
             for other in self.cluster.ids() {
                 self.cluster.step(other, Input::PeerLost(id));
             }
@@ -304,18 +304,18 @@ impl History {
             return;
         }
         let last = self.cluster.nodes[&id].disk.last().index.0;
-        if last > 0 && self.chance(self.climate.damage) {
+        if last > 0 && self.chance(self.rates.damage) {
             let from = self.rng.u64(1..=last);
             self.cluster.damage(id, LogIndex(from), true);
         }
-        if self.chance(self.climate.lose_state) {
+        if self.chance(self.rates.lose_state) {
             self.cluster.lose_state(id);
         }
     }
 
     /// Isolates or crashes a leader with pending proposals, and lets another node start an election after the others'
     /// election timeout. This makes logs differ.
-    fn coup(&mut self) {
+    fn depose_leader(&mut self) {
         let Some(leader) = self.any_leader() else { return };
         self.request();
         for _ in 0..self.rng.u32(..6) {
@@ -364,7 +364,7 @@ impl History {
         }
     }
 
-    /// One of the nodes that believe to be the leader.
+    /// One of the nodes that consider themselves the leader.
     fn any_leader(&mut self) -> Option<NodeId> {
         let leads = |node: &&Node| node.raft.as_ref().is_some_and(Raft::is_leader);
         let leaders: Vec<NodeId> = self.cluster.nodes.values().filter(leads).map(|node| node.id).collect();
@@ -402,8 +402,8 @@ impl History {
             self.cluster.network.remove(self.rng.usize(..count));
             return;
         }
-        let at = if self.chance(self.climate.reorder) { self.rng.usize(..count) } else { 0 };
-        if self.chance(self.climate.lose) {
+        let at = if self.chance(self.rates.reorder) { self.rng.usize(..count) } else { 0 };
+        if self.chance(self.rates.lose) {
             self.cluster.network.remove(at);
             return;
         }
@@ -412,7 +412,7 @@ impl History {
             self.cluster.deliver_together(to);
             return;
         }
-        if self.chance(self.climate.double) {
+        if self.chance(self.rates.duplicate) {
             let again = self.cluster.network[at].clone();
             self.cluster.network.push(again);
         }
@@ -428,7 +428,7 @@ impl History {
                 self.cluster.sync(id, usize::MAX);
                 self.cluster.finish_apply(id);
                 self.cluster.finish_fetch(id);
-                self.cluster.go_on_with_snapshot(id);
+                self.cluster.continue_snapshot(id);
             } else {
                 self.cluster.start(id);
             }
@@ -437,7 +437,7 @@ impl History {
     }
 
     /// Lets time pass without new requests until all nodes have finished their work.
-    fn come_to_rest(&mut self, ticks: u32) {
+    fn settle(&mut self, ticks: u32) {
         for _ in 0..ticks {
             for id in self.cluster.ids() {
                 self.cluster.step(id, Input::Tick);
@@ -446,20 +446,20 @@ impl History {
             while !self.cluster.network.is_empty() {
                 self.cluster.deliver(0);
                 delivered += 1;
-                assert!(delivered < 20_000, "the network does not come to rest");
+                assert!(delivered < 20_000, "the network does not settle");
             }
             self.draw();
-            if self.is_at_rest() {
+            if self.is_settled() {
                 return;
             }
         }
         for id in self.cluster.ids() {
             eprintln!("{}", harness::draw::status(&self.cluster.status(id).unwrap()));
         }
-        panic!("no rest after {ticks} ticks; {} requests wait", self.cluster.checks.waiting());
+        panic!("not settled after {ticks} ticks; {} requests wait", self.cluster.checks.waiting());
     }
 
-    fn is_at_rest(&self) -> bool {
+    fn is_settled(&self) -> bool {
         let committed = self.cluster.checks.committed();
         let settled = |id| {
             let status = self.cluster.status(id).unwrap();
@@ -482,7 +482,7 @@ impl History {
     }
 
     /// Checks that every node serves writes and reads.
-    fn go_on(&mut self) {
+    fn check_serves_requests(&mut self) {
         let leaders = self.cluster.nodes.values().filter(|node| node.raft.as_ref().unwrap().is_leader());
         let leader = leaders.max_by_key(|node| node.raft.as_ref().unwrap().term()).expect("a leader").id;
         let before = self.cluster.checks.committed();
@@ -491,7 +491,7 @@ impl History {
         for id in self.cluster.ids() {
             self.cluster.read(id);
         }
-        self.come_to_rest(50);
+        self.settle(50);
         assert!(self.cluster.checks.committed() > before, "nothing was committed");
     }
 }

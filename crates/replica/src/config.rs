@@ -31,8 +31,9 @@ pub struct ReplicaConfig {
     pub concurrent_requests_min: usize,
     /// The maximum size of keys and values in a batch.
     pub batch_bytes_max: usize,
-    /// How long requests wait for a leader before they fail, in milliseconds. An election takes less than a second. A
-    /// waiting request has certainly not been applied, and clients would retry too early or too late.
+    /// How long requests wait for a leader before they fail, in milliseconds. An election takes less than a second.
+    /// Waiting is safe, since the request has not been applied, and faster than a client's retry, which would come too
+    /// early or too late.
     pub leaderless_wait_ms: u64,
     /// The maximum difference between a server's clock and the median of all members' clocks, in milliseconds. Beyond
     /// it, the clock is reported. Cluster time that differs more is corrected.

@@ -218,11 +218,11 @@ impl Formation {
 
     /// Stores the message of a connected server. Returns whether it needs a reply.
     pub(crate) fn receive(&mut self, from: NodeId, message: FormationMessage) -> bool {
-        let asks = matches!(message, FormationMessage::New(_)) && !self.is_new();
+        let needs_reply = matches!(message, FormationMessage::New(_)) && !self.is_new();
         if self.is_new() {
             self.messages.insert(from, message);
         }
-        asks
+        needs_reply
     }
 
     /// The data directories to store: those on which all initial members agree, or with which the cluster has formed
@@ -414,7 +414,7 @@ mod tests {
         server.connect(3, 30);
         assert_eq!(server.hear(2, sees([10, 20, 30])), None);
         server.connect(3, 31);
-        assert_eq!(server.hear(3, sees([10, 20, 31])), None, "server 2 speaks of the disk that is lost");
+        assert_eq!(server.hear(3, sees([10, 20, 31])), None, "server 2 still lists the lost disk");
         assert_eq!(server.hear(2, sees([10, 20, 31])), Some(founders([10, 20, 31])));
     }
 

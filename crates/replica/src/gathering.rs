@@ -25,17 +25,17 @@ impl Gathering {
         Self { concurrent_requests_min, concurrency: 0, since_ms: None }
     }
 
-    /// Whether to send the waiting requests now. `under_way` is the number of requests that have been sent and not
+    /// Whether to send the waiting requests now. `in_flight` is the number of requests that have been sent and not
     /// answered.
-    pub(crate) fn is_over(&mut self, waiting: usize, under_way: usize, now_ms: u64) -> bool {
-        self.concurrency = self.concurrency.max(waiting + under_way);
+    pub(crate) fn is_over(&mut self, waiting: usize, in_flight: usize, now_ms: u64) -> bool {
+        self.concurrency = self.concurrency.max(waiting + in_flight);
         let since_ms = *self.since_ms.get_or_insert(now_ms);
         if self.concurrency < self.concurrent_requests_min || waiting >= WAITING_MAX.min(self.concurrency / 2)
         {
             self.concurrency -= self.concurrency.div_ceil(8);
         } else if now_ms >= since_ms + WAIT_MS {
             // The other clients have stopped.
-            self.concurrency = waiting + under_way;
+            self.concurrency = waiting + in_flight;
         } else {
             return false;
         }

@@ -9,7 +9,7 @@
 use raftmap_raft::{Body as MessageBody, Message, Payload};
 use raftmap_state::{Body, Command, LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS};
 
-/// The level that a command requires, unless [`body_at`] can replace it by an older one.
+/// The level that a command requires. Commands that [`body_at`] converts for older levels require only the first.
 pub(crate) fn level_of(body: &Body) -> u8 {
     match body {
         Body::Write(write) => write.level(),

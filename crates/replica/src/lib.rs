@@ -13,10 +13,22 @@
 //! The driver passes everything that has happened to the replica, then carries out its effects in order. In
 //! production the driver is a thread with real disks, sockets and clocks; in the simulator it is a loop with
 //! simulated ones. The driver makes no decisions.
+//! **Terms.**
+//!
+//! | Term | Meaning |
+//! |---|---|
+//! | state, rows | the state machine, and its key-value pairs in the storage engine |
+//! | log time | the clock that leaders stamp on entries and that TTLs count; it does not jump with wall clocks |
+//! | cluster time | log time plus an offset; the time that clients see |
+//! | level | the feature level: the version of the formats that all members support |
+//! | scan | an integrity scan: all servers hash their rows at the same index and compare the digests |
+//! | incarnation | the random ID of a data directory |
+//! | founders | the initial members, with their incarnations |
+//! | introduction | a log entry with the addresses of a member |
 //!
 //! **Where to read.** `replica.rs` connects the parts: it passes each event to consensus and to the parts that it
 //! concerns, and turns their decisions into effects. `replica/serving.rs` has the path of a request,
-//! `replica/leading.rs` the tasks of a leader, and `replica/log_time.rs` the clock that leaders continue. Each part
+//! `replica/leading.rs` the tasks of a leader, and `replica/log_time.rs` how a new leader continues log time. Each part
 //! owns its data and has its own tests:
 //! | part | decides |
 //! |---|---|
@@ -26,6 +38,7 @@
 //! | `members.rs` | which membership a request to add or remove a server leads to |
 //! | `limits.rs` | which requests are refused for lack of memory or disk space |
 //! | `requests.rs`, `queue.rs` | what is known about a request when it ends, and when the next batch is proposed |
+//! | `gathering.rs` | how long requests wait for others to share a batch |
 //! | `waits.rs` | which waiting transactions are tried next |
 //! | `leader.rs` | how long requests wait for a leader |
 //! | `clock.rs` | the time that a leader stamps on entries, and which clocks are wrong |

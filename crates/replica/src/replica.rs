@@ -73,7 +73,7 @@ pub struct Replica {
     kept_for: Vec<NodeId>,
     copying: Copying,
     state: StateCheck,
-    /// The last value that the driver received.
+    /// What the state may be used for, as last reported to the driver.
     serves: Serves,
     gossip: Gossip,
     scans: ScanSchedule,
@@ -173,7 +173,7 @@ impl Replica {
 
     /// Returns the effects of all events since the last call, in order.
     pub fn take_effects(&mut self, now: Now) -> Vec<Effect> {
-        self.pump(now);
+        self.process_queue(now);
         for action in self.raft.take_actions() {
             self.act(action);
         }
@@ -250,8 +250,8 @@ impl Replica {
         self.raft.id()
     }
 
-    /// The conditions of waiting transactions, except where one of these is being tried. At a leader that has
-    /// processed the last applied entries, none of them holds.
+    /// The conditions for which transactions wait and none is being tried. The simulator checks that none of them holds
+    /// at a leader that has processed the last applied entries.
     pub fn untried_conditions(&self, now: Now) -> Vec<(&MapName, &[Condition])> {
         // Without log time, a leader cannot propose anything.
         let may_try = !self.is_level_due() && self.clock.log_time_ms(now).is_some();
@@ -333,13 +333,13 @@ impl Replica {
         if self.gossip.tick(self.view.applied) {
             self.peers.ids().for_each(|peer| self.outbox.send_head(peer));
         }
-        // A removed leader stayed until another one was elected.
+        // A removed leader stays connected until another one is elected, so check again.
         if self.peers.any_removed(&self.view) {
             self.check_members();
         }
         self.compare_clocks(now);
         if self.raft.is_leader() {
-            self.run_next_chore(now);
+            self.run_next_task(now);
         }
     }
 
@@ -427,7 +427,7 @@ impl Replica {
         let expired_remain =
             self.view.next_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.view.log_time_ms);
         if (expired_remain || self.is_raising_level()) && self.raft.is_leader() {
-            self.run_next_chore(now);
+            self.run_next_task(now);
         }
     }
 

@@ -32,7 +32,7 @@ pub(crate) enum Origin {
     Client,
     /// Another server, which forwarded a client's request.
     Peer { node: NodeId, sequence: u64 },
-    /// Nobody: this replica created the request.
+    /// No response is sent: this replica created the request.
     Itself,
 }
 
@@ -74,7 +74,7 @@ pub(crate) struct Requests {
 
 impl Pending {
     /// The final result, given that of the last attempt.
-    pub(crate) fn end_of<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+    pub(crate) fn final_result<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
         result.map_err(|failure| match self.may_be_applied {
             true => Failure { outcome: Outcome::Unknown, ..failure },
             false => failure,

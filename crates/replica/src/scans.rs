@@ -1,4 +1,4 @@
-//! Decides when all servers hash their rows.
+//! Schedules integrity scans, in which all servers hash their rows and compare the digests.
 
 use raftmap_state::LEVEL_OF_SCANS;
 
@@ -50,12 +50,12 @@ mod tests {
         let scanned = Some(1_000 + DAY_MS);
         assert!(!is_due(1_000 + DAY_MS, scanned, false));
         assert!(!is_due(999 + DAY_MS + SCAN_AGAIN_MS, scanned, true));
-        assert!(is_due(1_000 + DAY_MS + SCAN_AGAIN_MS, scanned, true), "rows are in dispute");
+        assert!(is_due(1_000 + DAY_MS + SCAN_AGAIN_MS, scanned, true), "rows differ");
         assert!(is_due(1_000 + 2 * DAY_MS, scanned, false));
     }
 
     #[test]
-    fn no_scan_is_due_if_programs_do_not_understand_it_or_it_is_turned_off() {
+    fn no_scan_is_due_if_scans_are_unsupported_or_turned_off() {
         for (every_ms, level) in [(None, LEVEL_OF_SCANS), (Some(DAY_MS), LEVEL_OF_SCANS - 1)] {
             let mut schedule = ScanSchedule::new(every_ms);
             let view = StateView { level, scanned_ms: Some(0), ..StateView::default() };

@@ -5,6 +5,9 @@
 //! clients that already know of the change. If the leader's version does not support this, transactions wait at the
 //! servers that received them, which forward them when they may succeed.
 //!
+//! A *subscription* asks the state machine to report when conditions hold, or when a transaction was applied. To *try*
+//! a transaction is to propose or forward it; if its conditions fail when it is applied, it waits again.
+//!
 //! Waits are only kept in memory. A server drops them when it loses leadership, the connection to the forwarding
 //! server, or the client.
 
@@ -22,8 +25,8 @@ pub(crate) struct Wait {
     pub(crate) trace: Option<TraceContext>,
     /// When the transaction runs even if its conditions do not hold.
     pub(crate) until_ms: u64,
-    /// Transactions with the same conditions are tried in this order.
-    turn: u64,
+    /// The order of arrival, in which transactions with the same conditions are tried.
+    arrival: u64,
     /// The server that forwarded it, with that server's sequence number.
     peer: Option<(NodeId, u64)>,
     place: Place,
@@ -49,11 +52,11 @@ struct Group {
     map: MapName,
     conditions: Vec<Condition>,
     size: usize,
-    /// Transactions that change a key of their conditions, by turn. They are tried one at a time, since the next one
-    /// may have to continue to wait.
+    /// Transactions that change a key of their conditions, in order of arrival. They are tried one at a time, since the
+    /// next one may have to continue to wait.
     exclusive: BTreeMap<u64, Ctx>,
     exclusive_running: Option<Ctx>,
-    /// All other transactions, by turn. They can be tried at the same time.
+    /// All other transactions, in order of arrival. They can be tried at the same time.
     shared: BTreeMap<u64, Ctx>,
 }
 
@@ -77,7 +80,7 @@ pub(crate) struct Waits {
     tried: usize,
     bytes: usize,
     next_number: u64,
-    next_turn: u64,
+    next_arrival: u64,
     effects: Vec<Effect>,
 }
 
@@ -118,9 +121,9 @@ impl Waits {
         self.of_peers.extend(peer.map(|peer| (peer, ctx)));
         self.unplaced.insert(ctx);
         self.ends.insert((until_ms, ctx));
-        let (turn, place) = (self.next_turn, Place::Unplaced);
-        self.all.insert(ctx, Wait { body, trace, until_ms, turn, peer, place });
-        self.next_turn += 1;
+        let (arrival, place) = (self.next_arrival, Place::Unplaced);
+        self.all.insert(ctx, Wait { body, trace, until_ms, arrival, peer, place });
+        self.next_arrival += 1;
     }
 
     /// The number of transactions for which there is nothing to do at the moment.
@@ -167,7 +170,7 @@ impl Waits {
         let Body::Write(Write { map, request: WriteRequest::Txn(txn), session, .. }) = &wait.body else {
             return;
         };
-        let mut ask = |awaited| {
+        let mut subscribe = |awaited| {
             self.next_number += 1;
             self.effects.push(Effect::Await { number: self.next_number, awaited });
             self.next_number
@@ -178,20 +181,20 @@ impl Waits {
             None => {
                 let (map, conditions) = condition_set.clone();
                 let group = Group { map: map.clone(), conditions: conditions.clone(), ..Group::default() };
-                let number = ask(Awaited::Conditions { map, conditions });
+                let number = subscribe(Awaited::Conditions { map, conditions });
                 self.by_conditions.insert(condition_set, number);
                 self.groups.insert(number, group);
                 number
             }
         };
-        let outcome = session.map(|tag| ask(Awaited::Outcome(tag)));
+        let outcome = session.map(|tag| subscribe(Awaited::Outcome(tag)));
         self.outcomes.extend(outcome.map(|outcome| (outcome, ctx)));
         wait.place = Place::Here { group: number, outcome, is_tried: false };
         let is_exclusive = changes_awaited_keys(txn);
-        let turn = wait.turn;
+        let arrival = wait.arrival;
         if let Some(group) = self.groups.get_mut(&number) {
             group.size += 1;
-            group.queue(is_exclusive).insert(turn, ctx);
+            group.queue(is_exclusive).insert(arrival, ctx);
         }
         self.unplaced.remove(&ctx);
         self.here.insert(ctx);
@@ -230,12 +233,12 @@ impl Waits {
     }
 
     fn leave(&mut self, ctx: Ctx) {
-        let Some(Wait { place: Place::Here { group: number, outcome, is_tried }, turn, .. }) =
+        let Some(Wait { place: Place::Here { group: number, outcome, is_tried }, arrival, .. }) =
             self.all.get(&ctx)
         else {
             return;
         };
-        let (number, outcome, turn) = (*number, *outcome, *turn);
+        let (number, outcome, arrival) = (*number, *outcome, *arrival);
         self.here.remove(&ctx);
         self.tried -= usize::from(*is_tried);
         if let Some(outcome) = outcome {
@@ -244,8 +247,8 @@ impl Waits {
         }
         let Some(group) = self.groups.get_mut(&number) else { return };
         group.size -= 1;
-        group.exclusive.remove(&turn);
-        group.shared.remove(&turn);
+        group.exclusive.remove(&arrival);
+        group.shared.remove(&arrival);
         group.exclusive_running.take_if(|exclusive_running| *exclusive_running == ctx);
         if group.size == 0
             && let Some(Group { map, conditions, .. }) = self.groups.remove(&number)
@@ -272,7 +275,7 @@ impl Waits {
             } else if let Some((ctx, wait)) =
                 self.outcomes.get(number).and_then(|ctx| self.all.get_key_value(ctx))
             {
-                shared.push((&wait.turn, ctx));
+                shared.push((&wait.arrival, ctx));
             }
         }
         shared.sort_unstable();
@@ -283,7 +286,7 @@ impl Waits {
 
     /// Marks a transaction as being tried. Returns false if it already is.
     fn try_now(&mut self, ctx: Ctx) -> bool {
-        let Some(Wait { place: Place::Here { group, is_tried, .. }, turn, until_ms, .. }) =
+        let Some(Wait { place: Place::Here { group, is_tried, .. }, arrival, until_ms, .. }) =
             self.all.get_mut(&ctx)
         else {
             return false;
@@ -295,8 +298,8 @@ impl Waits {
         self.here.remove(&ctx);
         self.ends.remove(&(*until_ms, ctx));
         if let Some(group) = self.groups.get_mut(group) {
-            group.shared.remove(turn);
-            if group.exclusive.remove(turn).is_some() {
+            group.shared.remove(arrival);
+            if group.exclusive.remove(arrival).is_some() {
                 group.exclusive_running = Some(ctx);
             }
         }
@@ -321,7 +324,7 @@ impl Waits {
         let is_exclusive = txn(&wait.body).is_some_and(changes_awaited_keys);
         if let Some(group) = self.groups.get_mut(number) {
             group.exclusive_running.take_if(|exclusive_running| *exclusive_running == ctx);
-            group.queue(is_exclusive).insert(wait.turn, ctx);
+            group.queue(is_exclusive).insert(wait.arrival, ctx);
         }
     }
 
@@ -342,7 +345,7 @@ impl Waits {
         self.ends.first().map(|(until_ms, _)| *until_ms)
     }
 
-    /// The conditions of transactions that wait here, except where one of these is being tried.
+    /// The conditions for which a transaction waits on this server and could be tried next.
     pub(crate) fn untried(&self) -> Vec<(&MapName, &[Condition])> {
         let is_untried = |group: &&Group| {
             !group.shared.is_empty() || (group.exclusive_running.is_none() && !group.exclusive.is_empty())

@@ -48,7 +48,7 @@ pub struct ClientArguments {
     #[arg(long)]
     workers: u32,
 
-    /// Number of this process, which determines those of its workers
+    /// Number of this process, from which its workers' numbers are derived
     #[arg(long)]
     number: u64,
 

@@ -24,9 +24,9 @@ use crate::rig::Rig;
 /// The possible numbers of members. A change moves towards one of them, or replaces a member.
 const SIZES: [usize; 8] = [1, 2, 3, 3, 4, 4, 5, 5];
 
-/// The maximum number of servers that are removed in one round. A server that is down meanwhile still knows a member
-/// that informs it.
-const GONE_MAX: usize = 2;
+/// The maximum number of servers that are removed in one round. With this limit, a server that is down meanwhile still
+/// knows a current member, from which it learns of the changes.
+const REMOVED_MAX: usize = 2;
 
 /// The timeout for a request of a command, including retries.
 const REQUEST_TIMEOUT_MS: &str = "5000";
@@ -189,9 +189,9 @@ impl Operator {
 
     /// Draws a change that is possible now. `next` is the ID of a new server.
     fn draw(&self, next: NodeId, leader: Option<NodeId>, rng: &mut Rng) -> Option<Change> {
-        let may_go = self.members.difference(&self.replacements).copied();
-        let may_go: Vec<NodeId> = may_go.filter(|_| self.gone.len() < GONE_MAX).collect();
-        let removed = leader.filter(|id| may_go.contains(id)).or_else(|| rng.choice(&may_go).copied());
+        let removable = self.members.difference(&self.replacements).copied();
+        let removable: Vec<NodeId> = removable.filter(|_| self.gone.len() < REMOVED_MAX).collect();
+        let removed = leader.filter(|id| removable.contains(id)).or_else(|| rng.choice(&removable).copied());
         let size = pick(rng.u64(..), &SIZES);
         match (self.members.len().cmp(&size), removed) {
             (Ordering::Less, _) => Some(Change::Add(next)),
@@ -396,7 +396,7 @@ mod tests {
                 kinds.insert(change.past());
             }
             let gone = before.difference(&operator.members).count();
-            assert!(gone <= GONE_MAX, "{before:?} {:?}", operator.members);
+            assert!(gone <= REMOVED_MAX, "{before:?} {:?}", operator.members);
             operator.replacements.clear();
             operator.gone.clear();
         }

@@ -1,5 +1,5 @@
-//! A network of the kernel: each server runs in a network namespace, connected by a bridge, and firewall rules drop
-//! messages. TCP notices lost messages only by timeouts, as with a real cable.
+//! Network faults in the kernel: each server runs in its own network namespace, a bridge connects them, and firewall
+//! rules drop packets. TCP notices lost packets only by timeouts, as with a real cable.
 //!
 //! Everything belongs to the network namespace of this program, and disappears with it.
 
@@ -36,7 +36,7 @@ impl Namespaces {
     /// Creates a namespace for each server of the plan, and sets the addresses in the plan.
     ///
     /// # Errors
-    /// Returns an error if `ip`, `nsenter` or `nft` is missing, or if privileges are.
+    /// Returns an error if `ip`, `nsenter` or `nft` is missing, or without root privileges.
     pub(crate) fn between(plan: &mut LocalPlan) -> io::Result<Self> {
         ip(&["link", "set", "lo", "up"])?;
         ip(&["link", "add", "rm-bridge", "type", "bridge"])?;
@@ -101,8 +101,8 @@ impl Namespaces {
         run(Command::new("nsenter").arg(namespace).arg("--").args(command))
     }
 
-    /// Writes a script that runs the server in the namespace of its data directory, which is in the arguments. The
-    /// server replaces the script, and so has its process ID.
+    /// Writes a script that runs a server in its namespace, which it finds by the data directory in the arguments. The
+    /// script uses `exec`, so the server keeps its process ID.
     fn wrap(&self) -> io::Result<()> {
         let mut script = "#!/bin/sh\ncase \"$*\" in\n".to_owned();
         for (id, keeper) in &self.keepers {

@@ -52,7 +52,7 @@ pub(crate) struct RedisCounters {
     programs: JoinSet<Results>,
 }
 
-/// Stops the programs even if the run ends early, since it waits for their threads.
+/// Stops the programs on drop. Otherwise a run that ends early would wait for their threads forever.
 struct Stop(Arc<AtomicBool>);
 
 impl Drop for Stop {
@@ -112,7 +112,7 @@ fn count_at(redis: &mut Connection, key: &str, stop: &AtomicBool, rng: &mut Rng,
     }
 }
 
-/// Connects to one of the servers, whose log has the address.
+/// Connects to a random server at the address in its `ready` file.
 fn connect(folder: &Path, rng: &mut Rng) -> RedisResult<Connection> {
     let is_ready = |path: &PathBuf| path.is_file();
     let servers =

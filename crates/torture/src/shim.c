@@ -1,12 +1,12 @@
-/* Makes calls of a real process fail, take long, or tell another time. Preloaded; does what files in the folder say that
-   the environment variable FAULTS names, for as long as they are there:
+/* A preloaded library that makes system calls fail, take longer or return a wrong time. The environment variable FAULTS
+   names a folder. Each file in it enables a fault for as long as the file exists:
 
    fdatasync, pwrite   these calls fail with EIO
    full                pwrite fails with ENOSPC
-   short               pwrite writes half of its pages: Linux never ends a write within one
-   slow                fdatasync takes so many milliseconds longer as stand in the file
-   clock               the wall clock is wrong by so many milliseconds as stand in the file; other clocks are right
-   suspended           the machine was suspended for so many milliseconds as stand in the file: only CLOCK_BOOTTIME shows it */
+   short               pwrite writes half of its pages (Linux never ends a write within a page)
+   slow                fdatasync takes N ms longer, where N is the content of the file
+   clock               the wall clock is off by N ms; other clocks are correct
+   suspended           the machine was suspended for N ms, which only CLOCK_BOOTTIME shows */
 #define _GNU_SOURCE
 #include <dlfcn.h>
 #include <errno.h>
@@ -22,7 +22,7 @@ static int path_of(const char *fault, char *path, size_t size) {
     return folder != NULL && snprintf(path, size, "%s/%s", folder, fault) < (int)size;
 }
 
-static int told(const char *fault) {
+static int is_enabled(const char *fault) {
     char path[4096];
     int before = errno;
     int there = path_of(fault, path, sizeof path) && access(path, F_OK) == 0;
@@ -30,7 +30,7 @@ static int told(const char *fault) {
     return there;
 }
 
-static long told_number(const char *fault) {
+static long fault_value(const char *fault) {
     char path[4096], text[32] = "";
     int before = errno;
     int file = path_of(fault, path, sizeof path) ? open(path, O_RDONLY | O_CLOEXEC) : -1;
@@ -45,12 +45,12 @@ static long told_number(const char *fault) {
 
 int fdatasync(int fd) {
     int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
-    /* In steps, so that it ends when it is told no more. */
-    for (long waited = 0; waited < told_number("slow"); waited += 10) {
+    /* Sleeps in steps, so that the delay ends as soon as the fault is removed. */
+    for (long waited = 0; waited < fault_value("slow"); waited += 10) {
         struct timespec step = {0, 10 * 1000000};
         nanosleep(&step, NULL);
     }
-    if (told("fdatasync")) {
+    if (is_enabled("fdatasync")) {
         errno = EIO;
         return -1;
     }
@@ -60,23 +60,23 @@ int fdatasync(int fd) {
 ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t offset) {
     ssize_t (*real)(int, const void *, size_t, off64_t) =
         (ssize_t (*)(int, const void *, size_t, off64_t))dlsym(RTLD_NEXT, "pwrite64");
-    if (told("pwrite")) {
+    if (is_enabled("pwrite")) {
         errno = EIO;
         return -1;
     }
-    if (told("full")) {
+    if (is_enabled("full")) {
         errno = ENOSPC;
         return -1;
     }
-    return real(fd, bytes, told("short") ? count / 2 / 4096 * 4096 : count, offset);
+    return real(fd, bytes, is_enabled("short") ? count / 2 / 4096 * 4096 : count, offset);
 }
 
 ssize_t pwrite(int fd, const void *bytes, size_t count, off_t offset) {
     return pwrite64(fd, bytes, count, offset);
 }
 
-/* By how much a clock is moved. Asked for far more often than it changes: looked up ten times a second. Threads that look at the same time
-   do it twice. */
+/* The offset of a clock. It is read far more often than it changes, so it is cached for 100 ms. Concurrent threads may
+   both refresh it. */
 struct moved {
     const char *fault;
     _Atomic long looked_at_ms, by_ms;
@@ -88,7 +88,7 @@ static long moved_by_ms(struct moved *clock, int (*real)(clockid_t, struct times
         long now_ms = now.tv_sec * 1000 + now.tv_nsec / 1000000;
         if (now_ms - clock->looked_at_ms >= 100) {
             clock->looked_at_ms = now_ms;
-            clock->by_ms = told_number(clock->fault);
+            clock->by_ms = fault_value(clock->fault);
         }
     }
     return clock->by_ms;

@@ -201,7 +201,7 @@ fn mount(image: &Path, dir: &Path) -> io::Result<()> {
     run(Command::new("mount").args(["-o", "loop"]).arg(image).arg(dir))
 }
 
-/// Runs a command. Its last line of output is the error.
+/// Runs a command. If it fails, the error is its last line on standard error.
 pub(crate) fn run(command: &mut Command) -> io::Result<()> {
     let name = command.get_program().to_string_lossy().into_owned();
     let output =

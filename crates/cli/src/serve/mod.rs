@@ -241,7 +241,7 @@ impl Serve {
         config
     }
 
-    fn front_door_config(&self, connections_max: usize, audit: Audit, tracer: Tracer) -> ClientPortConfig {
+    fn client_port_config(&self, connections_max: usize, audit: Audit, tracer: Tracer) -> ClientPortConfig {
         let request_timeout = Duration::from_millis(self.timing.request_timeout_ms);
         let defaults = ClientPortConfig::default();
         ClientPortConfig {
@@ -272,7 +272,7 @@ fn exit_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
 struct Server {
     id: u64,
     node: Node,
-    door: ClientPort,
+    client_port: ClientPort,
     redis: Option<RedisPort>,
     sentinel: Option<RedisPort>,
     observation: Option<Observation>,
@@ -289,7 +289,7 @@ impl Server {
         let ports = 1 + [serve.redis_listen, serve.redis_sentinel_listen].iter().flatten().count();
         let connections_max = files::connections_max(serve.limits.connections_max, ports);
         // Bind the ports before the data directory is opened, so that conflicts are reported before it is touched.
-        let door_listener = bind_for_clients(client_listen).await?;
+        let client_listener = bind_for_clients(client_listen).await?;
         let metrics_listener = match serve.metrics_listen {
             Some(address) => Some(bind_for_metrics(address).await?),
             None => None,
@@ -302,7 +302,7 @@ impl Server {
             Some(address) => Some(bind_for_redis(address, "--redis-sentinel-listen").await?),
             None => None,
         };
-        let (door_security, admission) = checked.front_door()?;
+        let (client_port_security, admission) = checked.client_port()?;
         let audit = serve.security.audit()?;
         let traces = serve.traces.begin(identity);
         let mut config = serve.node_config(peer_listen, checked.files);
@@ -311,13 +311,13 @@ impl Server {
         let peer_address = config.peer_listen;
         let node = Node::start(config).await?;
         let unusable = |error: io::Error| Failure::Failed(format!("cannot use a port: {error}"));
-        let config = serve.front_door_config(connections_max, audit, traces.tracer.clone());
+        let config = serve.client_port_config(connections_max, audit, traces.tracer.clone());
         let of_redis = ClientPortConfig {
             connections_per_address_max: serve.limits.redis_connections_per_address_max(connections_max),
             ..config.clone()
         };
         let reception = |listener: &TcpListener| {
-            let secured = security::for_redis(listener, &door_security, &admission);
+            let secured = security::for_redis(listener, &client_port_security, &admission);
             secured.map(|(security, admission)| ConnectionAcceptor::new(security, admission, &of_redis))
         };
         let redis = match redis_listener {
@@ -335,19 +335,25 @@ impl Server {
             }
             _ => None,
         };
-        let door = ClientPort::open(door_listener, door_security, admission, config, Arc::new(node.clone()))
-            .map_err(unusable)?;
+        let client_port = ClientPort::open(
+            client_listener,
+            client_port_security,
+            admission,
+            config,
+            Arc::new(node.clone()),
+        )
+        .map_err(unusable)?;
         let observation = match metrics_listener {
             Some(listener) => {
                 Some(Observation::open(listener, recorder, readiness(&node)).map_err(unusable)?)
             }
             None => None,
         };
-        let client_address = door.address();
+        let client_address = client_port.address();
         Ok(Self {
             id: identity.node().0,
             node,
-            door,
+            client_port,
             redis,
             sentinel,
             observation,
@@ -362,7 +368,7 @@ impl Server {
         let redis = async {
             join_all(self.redis.into_iter().chain(self.sentinel).map(RedisPort::close)).await;
         };
-        tokio::join!(self.door.close(), redis, self.node.shut_down(timeout));
+        tokio::join!(self.client_port.close(), redis, self.node.shut_down(timeout));
         self.traces.end().await;
     }
 }

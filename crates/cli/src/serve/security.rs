@@ -183,7 +183,7 @@ impl SecurityArgs {
 
 impl Checked {
     /// The security and admission rules of the client port. Both reload their files when they change.
-    pub(super) fn front_door(&self) -> Result<(Security, Admission), Failure> {
+    pub(super) fn client_port(&self) -> Result<(Security, Admission), Failure> {
         let security = match &self.files {
             Some(files) => Security::Tls(
                 ServerTls::of_front_door(files, self.client_auth)

@@ -1,4 +1,4 @@
-//! Signals of a server: some shut it down gracefully, SIGHUP reloads its files.
+//! Signal handling of a server: SIGTERM and SIGINT shut it down gracefully, SIGHUP reloads its files.
 
 use std::io::{self, IsTerminal};
 use std::process;

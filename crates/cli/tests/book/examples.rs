@@ -1,4 +1,4 @@
-//! The example programs: pages contain their code, and run them.
+//! Checks that the Rust code in the manual comes from example programs that the manual runs.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -20,11 +20,11 @@ fn folder() -> PathBuf {
 static NAMES: LazyLock<BTreeSet<String>> = LazyLock::new(|| {
     let pages = pages();
     let blocks = pages.iter().flat_map(|page| &page.blocks).filter(|block| block.is_run());
-    blocks.flat_map(|block| &block.lines).filter_map(|line| Some(called(line)?.to_owned())).collect()
+    blocks.flat_map(|block| &block.lines).filter_map(|line| Some(example_name(line)?.to_owned())).collect()
 });
 
 /// The name of the example that a command runs.
-fn called(command: &str) -> Option<&str> {
+fn example_name(command: &str) -> Option<&str> {
     command.split_once(RUN)?.1.split_whitespace().next()
 }
 
@@ -57,7 +57,7 @@ fn is_fresh(program: &Path) -> bool {
 
 /// The command with the path of the built program instead of `cargo run`.
 pub(crate) fn with_program(command: &str) -> String {
-    match called(command) {
+    match example_name(command) {
         Some(name) => command.replace(&format!("{RUN}{name}"), &BUILT.join(name).display().to_string()),
         None => command.to_owned(),
     }
@@ -66,16 +66,18 @@ pub(crate) fn with_program(command: &str) -> String {
 #[test]
 fn rust_code_is_from_examples_that_run() {
     let sources: Vec<_> = NAMES.iter().map(|name| source(name)).collect();
-    let is_there = |block: &Block| {
-        let code = bare(block.lines.iter().map(String::as_str));
-        sources.iter().any(|source| bare(source.lines()).windows(code.len()).any(|some| some == code))
+    let is_in_an_example = |block: &Block| {
+        let code = trimmed_lines(block.lines.iter().map(String::as_str));
+        sources
+            .iter()
+            .any(|source| trimmed_lines(source.lines()).windows(code.len()).any(|some| some == code))
     };
     let mut count = 0;
     let mut missing = Vec::new();
     for page in everything() {
         for block in page.blocks.iter().filter(|block| block.language == "rust") {
             count += 1;
-            if !is_there(block) {
+            if !is_in_an_example(block) {
                 missing.push(page.place(block.line));
             }
         }
@@ -96,6 +98,6 @@ fn source(name: &str) -> String {
 }
 
 /// Lines of code without indentation and without empty lines.
-fn bare<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
+fn trimmed_lines<'a>(lines: impl Iterator<Item = &'a str>) -> Vec<&'a str> {
     lines.map(str::trim).filter(|line| !line.is_empty()).collect()
 }

@@ -15,7 +15,7 @@ struct Setting {
     name: String,
     value: Option<String>,
     text: Vec<String>,
-    /// Whether the previous line was empty, which ends a paragraph and has replaced a full stop.
+    /// Whether the previous line was empty. The paragraph before it may lack its full stop.
     is_paragraph_over: bool,
     choices: Vec<(String, String)>,
     variable: Option<String>,
@@ -92,7 +92,7 @@ fn groups(help: &str) -> Vec<(String, Vec<Setting>)> {
 }
 
 impl Setting {
-    /// A line below the option.
+    /// Adds a line of the option's help text.
     fn add(&mut self, line: &str) {
         let bracketed = |name: &str| line.strip_prefix(&format!("[{name}: "))?.strip_suffix(']');
         if let Some(variable) = bracketed("env") {

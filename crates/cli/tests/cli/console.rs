@@ -56,7 +56,7 @@ impl Drop for Running {
 }
 
 /// The address and the token of a console.
-fn parts(url: &str) -> (String, String) {
+fn address_and_token(url: &str) -> (String, String) {
     let (address, token) = url.strip_prefix("http://").unwrap().split_once("/console/#token=").unwrap();
     (address.to_owned(), token.to_owned())
 }
@@ -82,7 +82,7 @@ fn a_development_server_serves_local_programs_and_its_console() {
     let mut dev = Running::start(command);
     let address = dev.wait_for("A server is ready at ");
     let address = address.split(". ").next().unwrap().to_owned();
-    let (console, token) = parts(&dev.wait_for("Console: "));
+    let (console, token) = address_and_token(&dev.wait_for("Console: "));
     let program = |line: &str| {
         let mut command = raftmap();
         command.env("RAFTMAP_ENDPOINTS", &address).env("RAFTMAP_INSECURE", "true");
@@ -98,7 +98,7 @@ fn a_development_server_serves_local_programs_and_its_console() {
     let evil = [("authorization", bearer.as_str()), ("host", "evil.example")];
     assert_eq!(call(&console, "Cluster/Status", &evil).0, 403);
 
-    // Sends a request from a web page to the port for programs.
+    // The client port serves programs, but rejects requests whose headers show that they come from a web page.
     assert_eq!(call(&address, "Cluster/Status", &[]).0, 200);
     for page in
         [("origin", "http://evil.example"), ("sec-fetch-site", "same-origin"), ("host", "evil.example")]
@@ -181,7 +181,7 @@ fn development_data_is_kept_in_the_given_folder() {
 fn the_console_uses_the_certificate_of_the_command_line() {
     let mut one = OneServer::start();
     let mut console = Running::start(one.command(["console", "--no-open"]));
-    let (address, token) = parts(&console.wait_for("Console: "));
+    let (address, token) = address_and_token(&console.wait_for("Console: "));
     let bearer = format!("Bearer {token}");
     let status = || call(&address, "Cluster/Status", &[("authorization", &bearer)]).0;
     assert_eq!(status(), 200);

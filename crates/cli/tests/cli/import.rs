@@ -181,25 +181,25 @@ fn start(one: &OneServer, file: &Path) -> Child {
     import.arg(file).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap()
 }
 
-/// An import that is killed after it has recorded its progress for the first time.
-fn break_off(one: &OneServer, file: &Path) {
+/// Starts an import, and kills it once it has recorded its progress.
+fn interrupt_import(one: &OneServer, file: &Path) {
     let progress = progress_of(file);
-    let has_mark = || fs::read_to_string(&progress).is_ok_and(|text| text.lines().count() > 1);
+    let has_progress = || fs::read_to_string(&progress).is_ok_and(|text| text.lines().count() > 1);
     for _ in 0..20 {
         let mut import = start(one, file);
         let mut has_ended = false;
-        wait_until("it has come somewhere", || {
+        wait_until("the import has recorded progress or ended", || {
             has_ended = import.try_wait().unwrap().is_some();
-            has_ended || has_mark()
+            has_ended || has_progress()
         });
         let _ended = import.kill();
         import.wait().unwrap();
-        if has_mark() {
+        if has_progress() {
             return;
         }
-        assert!(has_ended, "it ended without a mark, and is not through");
+        assert!(has_ended, "the import is unfinished and recorded no progress");
     }
-    panic!("all imports were through before they were killed");
+    panic!("all imports finished before they were killed");
 }
 
 /// Repeated imports continue from the recorded progress, and do not write earlier lines again.
@@ -208,7 +208,7 @@ fn a_killed_import_continues_where_it_stopped() {
     let one = OneServer::start();
     let (text, expected) = large_file(0);
     let file = one.file("large.tsv", &text);
-    break_off(&one, &file);
+    interrupt_import(&one, &file);
     assert_eq!(fs::metadata(progress_of(&file)).unwrap().permissions().mode() & 0o777, 0o600);
     let before: BTreeMap<String, u64> = revisions(&one);
 
@@ -241,7 +241,7 @@ fn an_import_does_not_continue_with_a_changed_file_or_other_options() {
     let one = OneServer::start();
     let (text, _) = large_file(0);
     let file = one.file("large.tsv", &text);
-    break_off(&one, &file);
+    interrupt_import(&one, &file);
     let before = content(&one);
     let (changed, expected) = large_file(1);
     one.file("large.tsv", &changed);
@@ -267,7 +267,7 @@ fn an_import_does_not_continue_at_another_cluster_or_after_a_loss() {
     let mut one = OneServer::start();
     let (text, expected) = large_file(0);
     let file = one.file("large.tsv", &text);
-    break_off(&one, &file);
+    interrupt_import(&one, &file);
 
     let other = OneServer::start();
     let error = run(other.command(["import"]).arg(&file)).failure(2);

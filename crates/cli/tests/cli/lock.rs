@@ -27,7 +27,7 @@ fn a_command_runs_under_a_lock_and_its_exit_code_is_returned() {
     one.run("get l").failure(4);
 }
 
-/// For the command, which has a lock for ten minutes, the machine is suspended for an hour.
+/// The lock's TTL is ten minutes, and the machine appears to be suspended for an hour.
 #[test]
 fn a_command_is_stopped_if_its_lock_expired_while_the_machine_was_suspended() {
     let one = OneServer::start();

@@ -11,7 +11,6 @@ use crate::support::{Load, TEST_TIMEOUT, World, until};
 /// The timeout of a request to a server that may never respond.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// Guarantee 1.
 #[tokio::test(flavor = "multi_thread")]
 async fn any_server_is_killed_and_the_others_continue_without_losing_anything() {
     let mut world = World::start().await;
@@ -27,7 +26,6 @@ async fn any_server_is_killed_and_the_others_continue_without_losing_anything() 
     world.verify(&load.stop().await).await;
 }
 
-/// Guarantee 2.
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_acknowledged_just_before_the_leader_is_killed_are_never_lost() {
     let mut world = World::found(|plan| {
@@ -53,7 +51,7 @@ async fn writes_acknowledged_just_before_the_leader_is_killed_are_never_lost() {
     world.verify(&load.stop().await).await;
 }
 
-/// Guarantees 1 and 2, scenario 9. One of the remaining servers lacks acknowledged entries. It starts elections much
+/// Scenario 9. One of the remaining servers lacks acknowledged entries. It starts elections much
 /// earlier than the other one, but must not win.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_missed_writes_is_not_elected_by_one_that_has_them() {
@@ -80,7 +78,6 @@ async fn a_server_that_missed_writes_is_not_elected_by_one_that_has_them() {
     }
 }
 
-/// Guarantee 3.
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_requests_fail_with_a_clear_error() {
     let mut world = World::start().await;
@@ -143,7 +140,6 @@ async fn without_a_majority_requests_fail_with_a_clear_error() {
     }
 }
 
-/// Guarantee 5.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_acknowledged_write_is_lost_when_all_servers_are_killed() {
     let mut world = World::start().await;

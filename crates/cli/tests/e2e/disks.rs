@@ -24,7 +24,7 @@ const SEVERAL: usize = 5;
 /// The timeout of a request to a server that may never respond.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// Guarantee 8, scenario 50. A crash during a write leaves some blocks of the last batch, in any order. No client has
+/// Scenario 50. A crash during a write leaves some blocks of the last batch, in any order. No client has
 /// received a response to this batch, since its leader was isolated.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_torn_tail_is_truncated_and_the_server_starts() {
@@ -48,7 +48,7 @@ async fn a_torn_tail_is_truncated_and_the_server_starts() {
         assert!(aside.iter().any(|name| name.starts_with("torn-")), "no copy was kept: {aside:?}");
         must_put(&client, "k", "after a crash").await;
         world.agree(&world.ids()).await;
-        assert_eq!(must_get(&client, &key).await, None, "a batch that was torn shows");
+        assert_eq!(must_get(&client, &key).await, None, "a torn batch is visible");
     }
 }
 
@@ -66,7 +66,7 @@ async fn write_alone(world: &World, network: &Network) -> (NodeId, String) {
             async move { at_old.put(key, vec![b'x'; LARGE_VALUE_BYTES]).timeout(TEST_TIMEOUT).await }
         });
         let put = AbortOnDropHandle::new(put);
-        let written = until("the batch to be in the log's file, or a leader no more", async || {
+        let written = until("the batch to be in the log's file, or the leader to step down", async || {
             if last_batch(&blocks(&world.group_dir(old))).0.len() > SEVERAL {
                 return Some(true);
             }
@@ -95,38 +95,38 @@ fn tear(world: &World, id: NodeId, reached: impl Fn(usize) -> bool) {
     }
 }
 
-/// Guarantee 8, scenario 49. The next start finds corruption anywhere in the log and reports its position, and the
+/// Scenario 49. The next start finds corruption anywhere in the log and reports its position, and the
 /// leader repairs it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_anywhere_in_the_log_is_reported_and_repaired() {
     let mut world = World::start().await;
     let seed = fastrand::u64(..);
     eprintln!("seed {seed}");
-    let mut chance = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed);
     let load = Load::start(&world, 4).await;
     for _ in 0..8 {
         load.more(100).await;
-        let id = *chance.choice(&world.ids()).unwrap();
+        let id = *rng.choice(&world.ids()).unwrap();
         world.kill(id).unwrap();
         let written = blocks(&world.group_dir(id));
         // After a kill under load, the last batch may not have been acknowledged.
         let (last, _) = last_batch(&written);
         let acknowledged: Vec<_> = written.iter().filter(|block| block.sequence < last[0].sequence).collect();
-        let block = *chance.choice(&acknowledged).unwrap();
-        block.flip(chance.usize(..BLOCK_BYTES));
+        let block = *rng.choice(&acknowledged).unwrap();
+        block.flip(rng.usize(..BLOCK_BYTES));
 
         let mark = world.log_mark(id);
         world.start(id).await.unwrap();
         let place = format!("segment {} is damaged at offset {}:", block.segment, block.offset);
         world.wait_for_log(id, mark, &place).await;
         world.wait_for_log(id, mark, "the log is repaired").await;
-        world.status_when(id, "whole", |status| !status.damaged).await;
+        world.status_when(id, "repaired", |status| !status.damaged).await;
         load.more(50).await;
     }
     world.verify(&load.stop().await).await;
 }
 
-/// Guarantee 8. A server that may have lost acknowledged entries does not vote until a leader has sent them again.
+/// A server that may have lost acknowledged entries does not vote until a leader has sent them again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_server_does_not_vote_until_it_has_recovered() {
     let mut world = World::start().await;
@@ -134,25 +134,25 @@ async fn a_damaged_server_does_not_vote_until_it_has_recovered() {
     load.more(200).await;
     let ledger = load.stop().await;
     world.agree(&world.ids()).await;
-    let [damaged, whole, absent] = world.ids().try_into().unwrap();
+    let [damaged, intact, absent] = world.ids().try_into().unwrap();
     world.stop_all().await.unwrap();
     let written = blocks(&world.group_dir(damaged));
     written[written.len() / 2].flip(100);
 
-    let (damaged_mark, whole_mark) = (world.log_mark(damaged), world.log_mark(whole));
+    let (damaged_mark, intact_mark) = (world.log_mark(damaged), world.log_mark(intact));
     world.start(damaged).await.unwrap();
-    world.start(whole).await.unwrap();
+    world.start(intact).await.unwrap();
     world.status_when(damaged, "damaged", |status| status.damaged).await;
-    world.wait_for_log(whole, whole_mark, "starting a pre-vote").await;
-    let client = world.client_among(&[damaged, whole]).await;
+    world.wait_for_log(intact, intact_mark, "starting a pre-vote").await;
+    let client = world.client_among(&[damaged, intact]).await;
     for _ in 0..3 {
         // Meanwhile, the other server repeatedly starts elections without success.
         let error = client.put("k", "").timeout(SHORT).await.expect_err("there is no leader");
         assert!(matches!(error, Error::NotApplied(_)), "{error}");
-        let status = world.status_when(whole, "there", |_| true).await;
+        let status = world.status_when(intact, "there", |_| true).await;
         assert_eq!(status.state, State::PRE_CANDIDATE, "{status:?}");
     }
-    assert!(!world.log_since(whole, whole_mark).contains("elected"), "a damaged server voted");
+    assert!(!world.log_since(intact, intact_mark).contains("elected"), "a damaged server voted");
     let said = world.log_since(damaged, damaged_mark);
     assert!(
         !said.contains("starting a pre-vote") && !said.contains("elected"),
@@ -167,7 +167,7 @@ async fn a_damaged_server_does_not_vote_until_it_has_recovered() {
     // Now the server votes: the other two are not enough without it.
     world.kill(absent).unwrap();
     must_put(&client, "k", "two are enough").await;
-    // It reports this to every client that connects later.
+    // It reports the repair to every peer that connects later.
     let absent_mark = world.log_mark(absent);
     world.start(absent).await.unwrap();
     let line = world.wait_for_log(absent, absent_mark, &format!("connected peer={damaged} ")).await;
@@ -217,7 +217,7 @@ fn copy_dir(from: &Path, to: &Path) {
     }
 }
 
-/// Guarantee 8. An entry that only the leader and a damaged server have is not acknowledged, and the damaged server's
+/// An entry that only the leader and a damaged server have is not acknowledged, and the damaged server's
 /// responses confirm no reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_and_a_damaged_server_are_not_a_majority() {
@@ -246,11 +246,11 @@ async fn a_leader_and_a_damaged_server_are_not_a_majority() {
     .await;
     assert!(world.status_when(damaged, "there", |_| true).await.damaged);
     world.resume(absent).unwrap();
-    world.status_when(damaged, "whole", |status| !status.damaged).await;
+    world.status_when(damaged, "repaired", |status| !status.damaged).await;
     world.agree(&world.ids()).await;
 }
 
-/// Guarantee 8. A server with a wiped disk has lost acknowledged entries, so the others reject it as long as it uses
+/// A server with a wiped disk has lost acknowledged entries, so the others reject it as long as it uses
 /// the same ID.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_server_is_rejected_under_its_old_id_and_both_sides_know_why() {
@@ -303,17 +303,17 @@ async fn a_server_with_an_unreadable_hard_state_does_not_start_and_explains_what
     world.kill(id).unwrap();
     let path = world.group_dir(id).join("hard-state");
     let slots = fs::read(&path).unwrap();
-    let spoilt = |places: &[usize]| {
+    let corrupt = |places: &[usize]| {
         let mut slots = slots.clone();
         places.iter().for_each(|place| slots[*place] ^= 1);
         fs::write(&path, slots).unwrap();
     };
     // One of the two slots is enough.
-    spoilt(&[20]);
+    corrupt(&[20]);
     world.start(id).await.unwrap();
     must_put(&client, "k", "v").await;
     world.kill(id).unwrap();
-    spoilt(&[20, BLOCK_BYTES + 20]);
+    corrupt(&[20, BLOCK_BYTES + 20]);
     let mark = world.log_mark(id);
     world.spawn(id, |_| {}).unwrap();
     assert!(!world.wait_exit(id).await.unwrap().success());

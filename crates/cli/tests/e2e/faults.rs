@@ -70,7 +70,7 @@ impl Faulty {
     }
 }
 
-/// Guarantee 9, scenarios 21 and 48: the leader's disk fails under load.
+/// Scenarios 21 and 48: the leader's disk fails under load.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_failed_disk_exits_and_no_acknowledged_write_is_lost() {
     let Some(mut faulty) = Faulty::start().await else { return };
@@ -86,7 +86,7 @@ async fn a_leader_with_a_failed_disk_exits_and_no_acknowledged_write_is_lost() {
     faulty.world.verify(&load.stop().await).await;
 }
 
-/// Guarantee 9, scenarios 21 and 48: a write that only the leader has received is not acknowledged if its disk fails.
+/// Scenarios 21 and 48: a write that only the leader has received is not acknowledged if its disk fails.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged() {
     let Some(mut faulty) = Faulty::start().await else { return };
@@ -109,7 +109,7 @@ async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged(
     }
 }
 
-/// Guarantee 9, scenarios 21 and 48: a follower acknowledges only what is on its disk.
+/// Scenarios 21 and 48: a follower acknowledges only what is on its disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_a_follower_could_not_keep_is_not_acknowledged() {
     let Some(mut faulty) = Faulty::start().await else { return };

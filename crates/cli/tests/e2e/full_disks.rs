@@ -67,7 +67,7 @@ async fn fill_and_empty(disk_mib: u64, reserve_mib: u64, value_bytes: usize, nth
         client.delete_many(some.iter().cloned()).await.unwrap();
     }
     // The deleted data makes room for at least half as much new data.
-    for first in (0..deleted.len() / 2).step_by(at_once(value_bytes)) {
+    for first in (0..deleted.len() / 2).step_by(values_per_request(value_bytes)) {
         until("writes to work again", async || put(&client, "more", first, value_bytes).await.ok()).await;
     }
     for number in 0..nth {
@@ -85,21 +85,21 @@ async fn fill(client: &Client, value_bytes: usize) -> usize {
     let mut keys = 0;
     loop {
         match put(client, "key", keys, value_bytes).await {
-            Ok(()) => keys += at_once(value_bytes),
+            Ok(()) => keys += values_per_request(value_bytes),
             Err(error) if error.cause().code == Some(Code::DISK_FULL) => return keys,
-            // A slow machine.
+            // The write may time out on a slow machine.
             Err(error) => eprintln!("{error}"),
         }
     }
 }
 
-/// Writes this many values of this size in one request.
-fn at_once(value_bytes: usize) -> usize {
+/// The number of values of this size that one request writes.
+fn values_per_request(value_bytes: usize) -> usize {
     (1_000_000 / value_bytes).clamp(1, 1_000)
 }
 
 async fn put(client: &Client, prefix: &str, first: usize, value_bytes: usize) -> Result<(), Error> {
-    let numbers = first..first + at_once(value_bytes);
+    let numbers = first..first + values_per_request(value_bytes);
     let entries = numbers.map(|number| (key(prefix, number), random(value_bytes)));
     client.put_many(entries).timeout(SHORT).await.map(drop)
 }
@@ -126,7 +126,7 @@ async fn a_disk_accepts_writes_after_deletes() {
     fill_and_empty(1_000, 128, 100_000, 1).await;
 }
 
-/// The new data does not fit next to the existing one.
+/// The new data fits only once the space of the deleted keys is freed.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_disk_accepts_writes_after_half_of_the_keys_are_deleted() {
     fill_and_empty(900, 64, 50_000, 2).await;

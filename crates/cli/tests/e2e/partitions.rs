@@ -16,7 +16,7 @@ use crate::support::{Load, TEST_TIMEOUT, World, soon};
 /// The timeout of a request to a server that may never respond.
 const SHORT: Duration = Duration::from_secs(1);
 
-/// Guarantee 4, scenarios 43 and 46.
+/// Scenarios 43 and 46.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_leader_acknowledges_no_writes_and_serves_no_stale_reads() {
     let (world, network) = World::start_with_network().await;
@@ -69,7 +69,7 @@ async fn leave_the_leader_alone(world: &World, network: &Network, key: &str) {
     world.status_when(old, "in the others' term", |status| status.term >= term).await;
 }
 
-/// Guarantees 4 and 6, scenarios 42 and 43. The others have a new leader, and the old one is not informed. While it was
+/// Scenarios 42 and 43. The others have a new leader, and the old one is not informed. While it was
 /// paused, it could not even measure the time without responses.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_that_resumes_isolated_serves_no_stale_reads() {
@@ -90,7 +90,7 @@ async fn a_leader_that_resumes_isolated_serves_no_stale_reads() {
     }
 }
 
-/// Guarantee 6, scenarios 15 and 20.
+/// Scenarios 15 and 20.
 #[tokio::test(flavor = "multi_thread")]
 async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
     let (mut world, network) = World::start_with_network().await;
@@ -140,7 +140,7 @@ async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
     }
 }
 
-/// Guarantee 6, scenario 42.
+/// Scenario 42.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_leader_serves_no_stale_reads_when_it_resumes() {
     let mut world = World::start().await;
@@ -209,7 +209,7 @@ async fn calls_to_a_paused_leader_continue_at_the_next_one() {
     assert_eq!(entry.value, "elsewhere");
 }
 
-/// Guarantees 1, 4 and 6 together: links are cut in one or both directions or slow, and servers are killed or paused,
+/// Links are cut in one or both directions or slow, and servers are killed or paused,
 /// in random order.
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_is_lost_and_no_read_is_stale_under_network_faults() {

@@ -53,7 +53,7 @@ async fn neither_wants_the_other(world: &World, id: NodeId, there: &str, here: &
     world.wait_for_log(id, 0, here).await;
 }
 
-/// Guarantee 10: a server with a certificate from another CA, both as the dialing side (the first) and as the accepting
+/// A server with a certificate from another CA, both as the dialing side (the first) and as the accepting
 /// one (the last).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_with_another_ca_is_rejected_and_both_sides_know_why() {
@@ -77,7 +77,7 @@ async fn a_server_with_another_ca_is_rejected_and_both_sides_know_why() {
     }
 }
 
-/// Guarantee 10: a server of another cluster that has our addresses, and a certificate from the same CA.
+/// A server of another cluster that has our addresses, and a certificate from the same CA.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_of_another_cluster_is_rejected_and_both_sides_know_why() {
     for place in [0, 2] {
@@ -128,7 +128,7 @@ async fn dial(address: SocketAddr, tls: Arc<rustls::ClientConfig>) -> TlsStream<
     TlsConnector::from(tls).connect(ServerName::from(address.ip()), socket).await.unwrap()
 }
 
-/// Guarantee 10: a client's certificate is valid only for the client port.
+/// A client's certificate is valid only for the client port.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_is_rejected_at_the_peer_port_and_both_sides_know_why() {
     let world = World::start().await;
@@ -156,7 +156,7 @@ async fn a_client_is_rejected_at_the_peer_port_and_both_sides_know_why() {
     assert!(line.contains(reason), "{line}");
 }
 
-/// Guarantee 10: TLS without a client certificate.
+/// TLS without a client certificate.
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_without_a_certificate_are_rejected_at_the_peer_port_and_both_sides_know_why() {
     let world = World::start().await;
@@ -177,7 +177,7 @@ async fn connections_without_a_certificate_are_rejected_at_the_peer_port_and_bot
     assert!(line.contains("the other side presented no certificate"), "{line}");
 }
 
-/// Guarantee 10: no TLS. A client that only reads plaintext cannot receive the reason.
+/// No TLS. A client that only reads plaintext cannot receive the reason.
 #[tokio::test(flavor = "multi_thread")]
 async fn plaintext_is_rejected_at_the_peer_port_and_logged() {
     let world = World::start().await;
@@ -193,7 +193,7 @@ async fn plaintext_is_rejected_at_the_peer_port_and_logged() {
     must_put(&world.client().await.unwrap(), "k", "the servers continue").await;
 }
 
-/// Guarantee 10: a client's certificate can read the membership, but not change it.
+/// A client's certificate can read the membership, but not change it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_can_read_the_membership_and_is_denied_unknown_calls() {
     let world = World::start().await;

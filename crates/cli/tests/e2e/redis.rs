@@ -22,7 +22,7 @@ pub(crate) const ARGUMENTS: [&str; 2] = ["--redis-listen", "127.0.0.1:0"];
 pub(crate) struct Redis(BufReader<TcpStream>);
 
 impl Redis {
-    /// Connects to a server, whose log has the address.
+    /// Connects to a server at the address in its `ready` file.
     pub(crate) async fn connect(world: &World, id: NodeId) -> io::Result<Self> {
         Self::connect_to(&Self::address_of(world, id)?).await
     }
@@ -41,7 +41,7 @@ impl Redis {
         self.0.get_ref().peer_addr().unwrap().to_string()
     }
 
-    /// Sends a command, and returns the first line of the reply, or the value if it is one.
+    /// Sends a command, and returns the first line of the reply, or the content of a bulk string.
     pub(crate) async fn ask(&mut self, line: &str) -> io::Result<String> {
         self.0.get_mut().write_all(format!("{line}\r\n").as_bytes()).await?;
         let first = self.line().await?;
@@ -168,7 +168,7 @@ async fn subscribers_get_each_message_once_and_in_order_when_leaders_are_killed(
     }
     assert!(by_name.ask("GET news").await.unwrap().starts_with("-ERR Can't execute 'get'"));
     assert_eq!(by_name.ask("RESET").await.unwrap(), "+RESET");
-    assert_eq!(by_name.ask("EXISTS news").await.unwrap(), ":0", "it listens no more");
+    assert_eq!(by_name.ask("EXISTS news").await.unwrap(), ":0", "it is no longer subscribed");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -197,7 +197,7 @@ async fn a_client_that_reads_no_replies_does_not_block_others() {
 }
 
 /// A TLS connection, as this user or without one.
-fn secured(port: u16, user: &str, ca: &[u8]) -> RedisResult<redis::Connection> {
+fn connect_tls(port: u16, user: &str, ca: &[u8]) -> RedisResult<redis::Connection> {
     let certificates = TlsCertificates { client_tls: None, root_cert: Some(ca.to_vec()) };
     let client = redis::Client::build_with_tls(format!("rediss://{user}127.0.0.1:{port}"), certificates)?;
     let connection = client.get_connection_with_timeout(TEST_TIMEOUT)?;
@@ -229,17 +229,17 @@ async fn beyond_loopback_clients_need_tls_and_a_token_with_permissions() {
     let mut plain = Redis::connect_to(&format!("127.0.0.1:{port}")).await.unwrap();
     // A TLS response can look like a line.
     let response = plain.ask("PING").await.unwrap_or_default();
-    assert!(!response.contains("PONG"), "it takes plain text from everywhere");
+    assert!(!response.contains("PONG"), "the port accepts plaintext beyond loopback");
 
     let ca = fs::read(world.certs_dir().join("ca.pem")).unwrap();
     let secret = till.secret_text().to_owned();
     let asked = tokio::task::spawn_blocking(move || {
         let code = |error: RedisError| error.code().map(str::to_owned);
-        let anonymous = redis::cmd("GET").arg("orders/1").exec(&mut secured(port, "", &ca).unwrap());
+        let anonymous = redis::cmd("GET").arg("orders/1").exec(&mut connect_tls(port, "", &ca).unwrap());
         assert_eq!(anonymous.map_err(code), Err(Some("NOAUTH".to_owned())));
-        assert!(secured(port, "till:guessed@", &ca).is_err());
+        assert!(connect_tls(port, "till:guessed@", &ca).is_err());
 
-        let mut till = secured(port, &format!("till:{secret}@"), &ca).unwrap();
+        let mut till = connect_tls(port, &format!("till:{secret}@"), &ca).unwrap();
         redis::cmd("SET").arg("orders/1").arg("tea").exec(&mut till).unwrap();
         let none: Option<String> = redis::cmd("GET").arg("prices/tea").query(&mut till).unwrap();
         assert_eq!(none, None);
@@ -311,7 +311,7 @@ async fn unfinished_requests_use_limited_memory() {
     let begun = format!("*9\r\n$4\r\nMSET\r\n{}", format!("${VALUE_BYTES}\r\n{value}\r\n").repeat(7));
     let mut waiting = Vec::new();
     let refused = loop {
-        assert!(waiting.len() < 30, "it takes whatever comes");
+        assert!(waiting.len() < 30, "the server has no limit");
         let mut greedy = Redis::connect_to(&address).await.unwrap();
         // The server closes the connection before it has read everything, so the client may not receive the reason.
         let _sent = greedy.0.get_mut().write_all(begun.as_bytes()).await;
@@ -377,7 +377,7 @@ async fn large_results_are_read_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_script_is_one_step_and_ends() {
+async fn scripts_are_atomic_and_limited() {
     let world = World::start_with(&ARGUMENTS).await;
     let mut adding = tokio::task::JoinSet::new();
     // The client reads and then writes, at all servers concurrently.

@@ -18,11 +18,11 @@ const A_YEAR: Duration = Duration::from_secs(365 * 86_400);
 const RENEWED: [&str; 2] = ["what=\"certificates for clients\"", "what=\"certificates between servers\""];
 
 /// A second CA of the same cluster, in its own folder, with its certificates.
-struct Successor {
+struct NewCa {
     folder: PathBuf,
 }
 
-impl Successor {
+impl NewCa {
     fn of(world: &World) -> Self {
         let folder = world.path("successor");
         let authority = Authority::open_or_create(&folder, world.plan().cluster.clone()).unwrap();
@@ -46,7 +46,7 @@ fn replace(path: &Path, bytes: &[u8]) {
     fs::rename(&next, path).unwrap();
 }
 
-/// Applies `change` to every server, and waits until it takes effect.
+/// Runs `change`, and waits until every server has reloaded its certificates.
 async fn renewed(world: &World, change: impl FnOnce()) {
     let marks: Vec<(NodeId, usize)> = world.ids().into_iter().map(|id| (id, world.log_mark(id))).collect();
     change();
@@ -67,7 +67,7 @@ async fn renewed(world: &World, change: impl FnOnce()) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     let world = World::start().await;
-    let successor = Successor::of(&world);
+    let successor = NewCa::of(&world);
     let certs = world.certs_dir();
     let (old_ca, new_ca) = (fs::read(certs.join("ca.pem")).unwrap(), successor.read("ca.pem"));
     let both = [old_ca.clone(), new_ca.clone()].concat();
@@ -81,8 +81,8 @@ async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     let load = Load::start_by(client, 4);
     load.more(100).await;
 
-    // All servers and clients use certificates of the new CA. A key and a certificate that do not match, between two
-    // replacements, have no effect.
+    // All servers and clients use certificates of the new CA. Between the two replacements, key and certificate do not
+    // match, so a server ignores them.
     renewed(&world, || {
         for id in world.ids() {
             for kind in ["key", "pem"] {
@@ -98,7 +98,7 @@ async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     let marks: Vec<(NodeId, usize)> = world.ids().into_iter().map(|id| (id, world.log_mark(id))).collect();
     renewed(&world, || replace(&certs.join("ca.pem"), &new_ca)).await;
     load.more(100).await;
-    let what = "some server to close a connection of the old authority";
+    let what = "some server to close a connection of the old CA";
     until(what, async || {
         let closed =
             |(id, mark): &(NodeId, usize)| world.log_since(*id, *mark).contains("is no longer trusted");
@@ -122,12 +122,12 @@ async fn invalid_files_have_no_effect() {
     let id = world.ids()[0];
     let client = world.client_of(id).await.unwrap();
     let own = |kind: &str| certs.join(format!("node-{id}.{kind}"));
-    let sound = fs::read(own("pem")).unwrap();
+    let valid = fs::read(own("pem")).unwrap();
     let others = fs::read(certs.join("node-2.pem")).unwrap();
     for (broken, reason) in [
         (b"nothing".to_vec(), "no certificate"),
         (others.clone(), "certificate belongs to"),
-        (sound[..sound.len() / 2].to_vec(), "node-1.pem"),
+        (valid[..valid.len() / 2].to_vec(), "node-1.pem"),
     ] {
         let mark = world.log_mark(id);
         replace(&own("pem"), &broken);
@@ -137,6 +137,6 @@ async fn invalid_files_have_no_effect() {
         world.client_of(id).await.unwrap().put("k", "v").await.unwrap();
     }
     let mark = world.log_mark(id);
-    replace(&own("pem"), &sound);
+    replace(&own("pem"), &valid);
     world.wait_for_log(id, mark, "changed files loaded").await;
 }

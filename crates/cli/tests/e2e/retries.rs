@@ -72,7 +72,7 @@ impl Lossy {
     }
 }
 
-/// Guarantee 7, scenario 45.
+/// Scenario 45.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_whose_response_was_lost_is_applied_once() {
     let world = World::start().await;
@@ -91,7 +91,7 @@ async fn a_write_whose_response_was_lost_is_applied_once() {
     assert_eq!(must_get(&lossy.observer, "counter").await, Some(ROUNDS.to_string()));
 }
 
-/// Guarantee 7, scenario 45: sessions are replicated, and survive a failover and restarts.
+/// Scenario 45: sessions are replicated, and survive a failover and restarts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_whose_response_was_lost_with_its_leader_is_applied_once() {
     let mut world = World::start().await;

@@ -153,8 +153,8 @@ async fn a_watcher_that_reads_slowly_misses_nothing() {
     assert!(mirror.0 == scan(&client).await, "it has {} keys", mirror.0.len());
 }
 
-/// A client that is not notified sends its request again after twenty seconds.
-const UNLESS_WOKEN: Duration = Duration::from_secs(15);
+/// Less than the 20 s after which a client repeats its request, so a faster response shows that the wait was woken.
+const WOKEN_WITHIN: Duration = Duration::from_secs(15);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn waiting_for_a_key_ends_when_it_changes() {
@@ -165,14 +165,14 @@ async fn waiting_for_a_key_ends_when_it_changes() {
     let waits = take().wait(TEST_TIMEOUT).into_future();
     let (taken, _) = tokio::join!(waits, must_put(&client, "job", "1"));
     assert!(taken.unwrap().succeeded);
-    assert!(began.elapsed() < UNLESS_WOKEN, "it was not woken");
+    assert!(began.elapsed() < WOKEN_WITHIN, "it was not woken");
     assert!(!take().wait(Duration::from_millis(300)).await.unwrap().succeeded);
     // Expired keys are removed, too.
     client.put("lease", "1").ttl(Duration::from_millis(500)).await.unwrap();
     let began = Instant::now();
     let free = client.txn().when("lease", Expected::Absent).then(Operation::put("lease", "2"));
     assert!(free.wait(TEST_TIMEOUT).await.unwrap().succeeded);
-    assert!(began.elapsed() < UNLESS_WOKEN, "it was not woken");
+    assert!(began.elapsed() < WOKEN_WITHIN, "it was not woken");
 }
 
 /// Each lock holder reads a number, waits, and writes the next one. The result is correct only if no other program does

@@ -1,4 +1,5 @@
-//! Finds slots for a write of unknown outcome. Slots are equivalent if no operation between them concerns its keys.
+//! Finds slots for a write of unknown outcome: free revisions at which it may have been applied. Two slots are
+//! equivalent if no operation between them reads or writes its keys.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 
@@ -7,14 +8,14 @@ use crate::program::{KeyId, Op, OpId, Program};
 use super::timeline::Timeline;
 use super::unknown::{Group, Placement, Unknowns};
 
-/// The operations that concern each key, by their places in the timeline.
+/// The operations that read or write each key, as indexes into the timeline.
 pub(super) struct Neighbours {
     by_key: HashMap<KeyId, Vec<usize>>,
     scans: Vec<usize>,
 }
 
 impl Neighbours {
-    /// For all keys of writes of unknown outcome.
+    /// Covers only the keys that writes of unknown outcome use.
     pub(super) fn new(program: &Program, timeline: &Timeline) -> Self {
         let unknown = program.ops.iter().filter(|op| !op.known);
         let mut by_key: HashMap<KeyId, Vec<usize>> =
@@ -36,7 +37,7 @@ impl Neighbours {
         Self { by_key, scans }
     }
 
-    /// The operations that concern one of the keys, from one place until before another, the last one first.
+    /// The operations in `from..to` of the timeline that read or write one of the keys, the last one first.
     fn between(
         &self,
         program: &Program,
@@ -78,7 +79,7 @@ pub(super) struct Context<'a> {
 pub(super) struct Slots {
     /// The slots, the highest one first.
     pub(super) found: Vec<u64>,
-    /// The choices that occupy other slots.
+    /// The search's earlier choices that occupy slots in the range.
     pub(super) causes: BTreeSet<usize>,
     /// Whether equivalent slots were left out.
     pub(super) skipped: bool,
@@ -87,7 +88,7 @@ pub(super) struct Slots {
     differs: bool,
 }
 
-/// A range of slots for a write that must be the last one to `key` in this range.
+/// A range of revisions in which a write of unknown outcome must be the last write to `key`.
 pub(super) struct SlotRange {
     pub(super) key: KeyId,
     /// Whether the write removes the key.
@@ -96,7 +97,7 @@ pub(super) struct SlotRange {
     pub(super) low: u64,
     /// The highest revision, inclusive.
     pub(super) high: u64,
-    /// The place in the timeline of the operation that follows the range.
+    /// The index in the timeline of the operation that follows the range.
     pub(super) before: usize,
     pub(super) steps_max: u64,
 }
@@ -119,7 +120,7 @@ impl Slots {
         for place in context.neighbours.between(program, timeline, &keys, from, range.before) {
             let neighbour = program.op(timeline.order[place]);
             slots.add(context, group, (neighbour.revision, high), range.steps_max, placed, used);
-            // An operation that read the key after the write would have returned what the write left.
+            // An operation that read the key after the write would have returned the written state.
             match program.saw(neighbour, range.key) {
                 Some(None) if range.removes => {}
                 Some(_) => return slots,
@@ -148,7 +149,7 @@ impl Slots {
                 self.causes.extend(used.get(&occupant.op).copied().flatten());
                 self.differs = true;
             } else if context.unknowns.seen.contains_key(&high) {
-                // This slot belongs to a write that sets the records in the responses.
+                // Responses show records with this revision, so only a write that sets those records fits.
                 if context.unknowns.fits(context.program, group.members[0], group.branch, high) {
                     self.found.push(high);
                 }

@@ -1,5 +1,5 @@
-//! An independent judge of histories. It tries every order of the operations, and every fate of the writes of unknown
-//! outcome, and shares no code with the checker. It is fast enough for some dozens of operations.
+//! A brute-force reference checker, which shares no code with the real one. It tries every order of the operations,
+//! with and without each write of unknown outcome. It is fast enough for some dozens of operations.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 
@@ -9,7 +9,7 @@ use raftmap_lincheck::{
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum Revisions {
-    /// Revisions order the operations, as the contract says. The checker must come to the same verdict.
+    /// Revisions order the operations, as raftmap guarantees. The checker must come to the same verdict.
     Ordered,
     /// Only keys, values and times count. Everything that the checker accepts must be linearizable in this sense.
     Ignored,
@@ -102,7 +102,8 @@ impl Search {
         let is_free = |next: &u64| !self.taken.contains(next) && !self.named.contains(next);
         let candidates: Vec<u64> = match self.revisions {
             Revisions::Ignored => vec![0],
-            // The lowest revision that no response names leaves the most room, and each that one names may be the right one.
+            // Try each revision that appears in a record or condition, and the lowest other one, which leaves the most
+            // room.
             Revisions::Ordered => {
                 let named = self.named.range(revision + 1..).copied();
                 (revision + 1..).find(is_free).into_iter().chain(named).collect()

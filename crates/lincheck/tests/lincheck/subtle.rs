@@ -87,7 +87,7 @@ fn an_unknown_write_that_comes_and_goes() {
 }
 
 #[test]
-fn a_scan_of_two_revisions() {
+fn a_scan_that_mixes_two_revisions() {
     let writes = [
         put_all(1, (0, 10), &[("k", "1"), ("l", "1")], 1),
         put_all(1, (20, 30), &[("k", "2"), ("l", "2")], 2),
@@ -109,7 +109,7 @@ fn half_of_a_transaction() {
     wrong(&[&begin[..], &[get_all(3, (20, 30), &found(record("1", 1)), 2)]].concat());
 }
 
-/// The removal could have revision 2 or 3. Only with 2 is there a revision for the write after it.
+/// The delete could have revision 2 or 3. Only 2 leaves a free revision for the put after it.
 #[test]
 fn an_unknown_write_that_must_leave_room_for_another() {
     let remove = Request::Delete { keys: vec![bytes("k"), bytes("l")] };
@@ -127,7 +127,7 @@ fn an_unknown_write_that_must_leave_room_for_another() {
 }
 
 #[test]
-fn an_order_of_revisions_against_that_of_time() {
+fn revisions_that_contradict_real_time_order() {
     let read = get(3, (40, 50), "k", record("a", 2), 2);
     right(&[put(1, (0, 25), "k", "a", 2), put(2, (20, 30), "k", "b", 1), read.clone()]);
     wrong(&[put(1, (0, 10), "k", "a", 2), put(2, (20, 30), "k", "b", 1), read]);

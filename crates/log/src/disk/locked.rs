@@ -15,7 +15,7 @@ impl LockedFile {
     /// Locks a file.
     ///
     /// # Errors
-    /// [`TryLockError::WouldBlock`] if another handle has locked it, or those of the disk.
+    /// [`TryLockError::WouldBlock`] if another handle has locked it; otherwise an I/O error.
     pub fn new(file: File) -> Result<Self, TryLockError> {
         file.try_lock()?;
         Ok(Self(file))

@@ -7,20 +7,20 @@ use raftmap_raft::{HardState, LogIndex, LogPosition, Membership, NodeId, Payload
 
 on_every_disk! {
     a_new_log_is_empty
-    what_was_written_is_there_after_a_restart
+    entries_survive_a_restart
     entries_of_many_segments_are_read_by_range
-    a_cut_and_what_replaced_it_survive_a_restart
+    a_truncation_and_the_new_entries_survive_a_restart
     the_newest_hard_state_survives_a_restart
-    memberships_are_found_and_rolled_back_by_a_cut
+    memberships_are_found_and_rolled_back_by_a_truncation
     a_mark_is_written_once
     a_second_open_is_refused_until_the_first_is_closed
-    init_refuses_what_is_not_empty
-    a_directory_that_was_never_made_is_refused
+    init_refuses_a_directory_that_is_not_empty
+    a_missing_directory_is_refused
     a_reader_reads_while_the_log_is_written
     segments_prepared_elsewhere_are_used
     other_segment_sizes_do_not_disturb_older_segments
     a_prepared_segment_that_became_too_small_is_not_used
-    nothing_is_written_that_breaks_the_rules
+    invalid_writes_are_not_written
 }
 
 fn a_new_log_is_empty<D: Disk>(place: &Place<D>) {
@@ -35,7 +35,7 @@ fn a_new_log_is_empty<D: Disk>(place: &Place<D>) {
     assert!(matches!(nothing, Err(LogError::NotInLog { index: LogIndex(1), last: LogIndex(0) })));
 }
 
-fn what_was_written_is_there_after_a_restart<D: Disk>(place: &Place<D>) {
+fn entries_survive_a_restart<D: Disk>(place: &Place<D>) {
     let written = vec![entry(1, 1, "a"), large(2, 1, 9000), entry(3, 2, "")];
     let mut log = place.init();
     assert_eq!(log.write(&[term(1, 2), append(2, written.clone())]).unwrap(), WriteId(2));
@@ -80,10 +80,11 @@ fn entries_of_many_segments_are_read_by_range<D: Disk>(place: &Place<D>) {
     assert!(reader.entries(LogIndex(1), LogIndex(60), 1).is_ok(), "asking for too much is not final");
 }
 
-fn a_cut_and_what_replaced_it_survive_a_restart<D: Disk>(place: &Place<D>) {
+fn a_truncation_and_the_new_entries_survive_a_restart<D: Disk>(place: &Place<D>) {
     let mut log = place.init();
     log.write(&[term(1, 1), append(2, (1..=5).map(|index| entry(index, 1, "old")).collect())]).unwrap();
-    let cut = Write { truncate_to: Some(LogIndex(2)), entries: vec![entry(3, 2, "new")], ..term(3, 2) };
+    let truncation =
+        Write { truncate_to: Some(LogIndex(2)), entries: vec![entry(3, 2, "new")], ..term(3, 2) };
     // A second truncation in the same batch, and an entry that is removed at once.
     let again = Write {
         id: WriteId(4),
@@ -92,7 +93,7 @@ fn a_cut_and_what_replaced_it_survive_a_restart<D: Disk>(place: &Place<D>) {
         ..Write::default()
     };
     let last = Write { id: WriteId(5), truncate_to: Some(LogIndex(4)), ..Write::default() };
-    log.write(&[cut, again, last]).unwrap();
+    log.write(&[truncation, again, last]).unwrap();
     let expected = [entry(1, 1, "old"), entry(2, 1, "old"), entry(3, 2, "new"), entry(4, 2, "new")];
     assert_eq!(common::entries(&log), expected);
     drop(log);
@@ -120,7 +121,7 @@ fn the_newest_hard_state_survives_a_restart<D: Disk>(place: &Place<D>) {
     }
 }
 
-fn memberships_are_found_and_rolled_back_by_a_cut<D: Disk>(place: &Place<D>) {
+fn memberships_are_found_and_rolled_back_by_a_truncation<D: Disk>(place: &Place<D>) {
     let of = |voters: &[u64]| Membership::of_voters(voters.iter().map(|id| NodeId(*id)));
     let member_entry = |index, voters: &[u64]| raftmap_raft::Entry {
         term: Term(1),
@@ -168,12 +169,12 @@ fn a_second_open_is_refused_until_the_first_is_closed<D: Disk>(place: &Place<D>)
     let preparation = log.prepare().unwrap().unwrap();
     drop(log);
     let second = Log::open(place.disk.clone(), &place.data(), &tiny());
-    assert!(matches!(second.map(drop), Err(OpenError::Locked(_))), "a segment is still in the making");
+    assert!(matches!(second.map(drop), Err(OpenError::Locked(_))), "a segment is still being created");
     preparation.run().unwrap();
     place.open();
 }
 
-fn init_refuses_what_is_not_empty<D: Disk>(place: &Place<D>) {
+fn init_refuses_a_directory_that_is_not_empty<D: Disk>(place: &Place<D>) {
     let init = || Log::init(&place.disk, &place.data(), &identity(3), &tiny());
     place.disk.create_dir(&place.data()).unwrap();
     place.disk.create(&place.data().join("thesis.txt"), 1).unwrap();
@@ -186,7 +187,7 @@ fn init_refuses_what_is_not_empty<D: Disk>(place: &Place<D>) {
     place.open();
 }
 
-fn a_directory_that_was_never_made_is_refused<D: Disk>(place: &Place<D>) {
+fn a_missing_directory_is_refused<D: Disk>(place: &Place<D>) {
     let open = Log::open(place.disk.clone(), &place.data(), &tiny());
     assert!(matches!(open.map(drop), Err(OpenError::NotInitialised(path)) if path == place.data()));
 }
@@ -296,7 +297,7 @@ fn a_prepared_segment_that_became_too_small_is_not_used<D: Disk>(place: &Place<D
 }
 
 /// Includes scenario 22, a repeated write ID, and scenario 3, a vote that changes within a term.
-fn nothing_is_written_that_breaks_the_rules<D: Disk>(place: &Place<D>) {
+fn invalid_writes_are_not_written<D: Disk>(place: &Place<D>) {
     drop(place.init());
     let vote = |term, vote| HardState { term: Term(term), vote: Some(NodeId(vote)), damaged: false };
     let start = Write {
@@ -309,15 +310,18 @@ fn nothing_is_written_that_breaks_the_rules<D: Disk>(place: &Place<D>) {
     log.write(&[start]).unwrap();
     drop(log);
     let state = |id, hard_state| Write { id: WriteId(id), hard_state: Some(hard_state), ..Write::default() };
-    let cut = |id, to| Write { id: WriteId(id), truncate_to: Some(LogIndex(to)), ..Write::default() };
+    let truncation = |id, to| Write { id: WriteId(id), truncate_to: Some(LogIndex(to)), ..Write::default() };
     let broken = [
         ("a gap", append(2, vec![entry(4, 2, "")])),
         ("an index twice", append(2, vec![entry(2, 2, "")])),
         ("a term that goes back", append(2, vec![entry(3, 1, "")])),
         ("a term that the hard state has not reached", append(2, vec![entry(3, 3, "")])),
         ("an entry that is too large", append(2, vec![large(3, 2, 20_001)])),
-        ("a truncation after the end", cut(2, 3)),
-        ("a term that goes back after a cut", Write { entries: vec![entry(3, 1, "")], ..cut(2, 2) }),
+        ("a truncation after the end", truncation(2, 3)),
+        (
+            "a term that goes back after a truncation",
+            Write { entries: vec![entry(3, 1, "")], ..truncation(2, 2) },
+        ),
         ("a hard state that goes back", state(2, vote(1, 1))),
         ("a second vote in a term", state(2, vote(2, 2))),
         ("a vote taken back", state(2, HardState { vote: None, ..vote(2, 1) })),

@@ -17,14 +17,14 @@ use raftmap_raft::{Base, LogIndex, Membership, NodeId, Term, Write, WriteId};
 
 /// The history of a log.
 #[derive(Default)]
-struct Story {
+struct History {
     /// The content after each step; the last one is the current content.
     steps: Vec<Content>,
     /// The blocks with the record of the newest base: segment and place.
     of_base: Vec<(u64, u64)>,
 }
 
-impl Story {
+impl History {
     fn last(&self) -> &Content {
         self.steps.last().unwrap()
     }
@@ -35,8 +35,9 @@ impl Story {
 
     /// Whether a damaged log may have this content: an earlier content, or nothing after a known base.
     fn allows(&self, content: &Content) -> bool {
-        let told = |base: &Base| self.steps.iter().any(|step| step.base.as_ref() == Some(base));
-        self.steps.contains(content) || (content.entries.is_empty() && content.base.as_ref().is_none_or(told))
+        let is_known = |base: &Base| self.steps.iter().any(|step| step.base.as_ref() == Some(base));
+        self.steps.contains(content)
+            || (content.entries.is_empty() && content.base.as_ref().is_none_or(is_known))
     }
 
     fn write(&mut self, log: &mut Log<MemDisk>, disk: &MemDisk, write: Write) {
@@ -65,40 +66,40 @@ enum Shape {
 const SHAPES: [Shape; 3] = [Shape::Compacted, Shape::Waiting, Shape::Installed];
 
 /// A log over several segments with two bases, and a mark at its end.
-fn written(disk: &MemDisk, shape: Shape) -> Story {
+fn written(disk: &MemDisk, shape: Shape) -> History {
     let mut log = fresh(disk);
-    let mut story = Story::default();
-    story.write(&mut log, disk, term(1, 1));
+    let mut history = History::default();
+    history.write(&mut log, disk, term(1, 1));
     let mut id = 1;
-    let mut append = |log: &mut Log<MemDisk>, story: &mut Story, count: u64| {
+    let mut append = |log: &mut Log<MemDisk>, history: &mut History, count: u64| {
         for _ in 0..count {
             id += 1;
             let index = log.last().index.next().0;
             let size = [10, 6000, 100, 9000][usize::try_from(id % 4).unwrap()];
             let write = Write { entries: vec![large(index, id, size)], ..term(id, id) };
-            story.write(log, disk, write);
+            history.write(log, disk, write);
         }
         id += 1;
         id
     };
-    let next = append(&mut log, &mut story, 9);
-    let position = story.last().entries[5].position();
-    story.write(&mut log, disk, rebase(next, base(position.index.0, position.term.0)));
+    let next = append(&mut log, &mut history, 9);
+    let position = history.last().entries[5].position();
+    history.write(&mut log, disk, rebase(next, base(position.index.0, position.term.0)));
     assert!(!common::cut(&mut log).is_empty());
-    let next = append(&mut log, &mut story, 9);
-    let position = story.last().entries[9].position();
+    let next = append(&mut log, &mut history, 9);
+    let position = history.last().entries[9].position();
     let newest = match shape {
         Shape::Installed => base(40, next - 1),
         _ => Base { durable: position.index.plus(2), ..base(position.index.0, position.term.0) },
     };
-    story.write(&mut log, disk, rebase(next, newest));
+    history.write(&mut log, disk, rebase(next, newest));
     if !matches!(shape, Shape::Waiting) {
         assert!(!common::cut(&mut log).is_empty());
     }
-    append(&mut log, &mut story, 5);
+    append(&mut log, &mut history, 5);
     log.mark().unwrap();
-    assert_eq!(entries(&log), story.last().entries);
-    story
+    assert_eq!(entries(&log), history.last().entries);
+    history
 }
 
 fn damage(repair: &Repair) -> &Damage {
@@ -109,13 +110,13 @@ fn damage(repair: &Repair) -> &Damage {
 }
 
 /// Opens a damaged log. Checks its content, and that the next starts find the same and continue.
-fn check(disk: &MemDisk, story: &Story, context: &str) -> Recovered {
+fn check(disk: &MemDisk, history: &History, context: &str) -> Recovered {
     let (log, recovered) = reopen(disk).unwrap_or_else(|error| panic!("{context}: {error}"));
-    let there = Content::of(&log, &recovered);
-    assert!(story.allows(&there), "{context}: {there:?}");
+    let found = Content::of(&log, &recovered);
+    assert!(history.allows(&found), "{context}: {found:?}");
     if matches!(recovered.repair, Repair::Damaged(_)) {
         assert!(recovered.hard_state.damaged, "{context}");
-        assert!(recovered.reached >= Some(there.last().index).filter(|index| index.0 > 0), "{context}");
+        assert!(recovered.reached >= Some(found.last().index).filter(|index| index.0 > 0), "{context}");
     }
     drop(log);
     disk.cut_power();
@@ -123,7 +124,7 @@ fn check(disk: &MemDisk, story: &Story, context: &str) -> Recovered {
     let (mut log, again) = reopen(&disk).unwrap();
     assert_eq!(again.repair, Repair::Clean, "{context}");
     assert_eq!((again.hard_state, again.reached), (recovered.hard_state, recovered.reached), "{context}");
-    assert_eq!(Content::of(&log, &again), there, "{context}");
+    assert_eq!(Content::of(&log, &again), found, "{context}");
     common::cut(&mut log);
     let index = log.last().index.next();
     log.write(&[append(1, vec![large(index.0, 99, 9000)])]).map(drop).unwrap_or_else(|error| {
@@ -132,15 +133,16 @@ fn check(disk: &MemDisk, story: &Story, context: &str) -> Recovered {
     drop(log);
     disk.cut_power();
     let (log, last) = reopen(&disk.restart()).unwrap();
-    assert_eq!((last.repair, last.base), (Repair::Clean, there.base), "{context}");
-    assert!(entries(&log).starts_with(&there.entries), "{context}");
+    assert_eq!((last.repair, last.base), (Repair::Clean, found.base), "{context}");
+    assert!(entries(&log).starts_with(&found.entries), "{context}");
     recovered
 }
 
-/// Ways to damage a block, and whether the damage is always detected.
-const SPOILS: [&str; 4] = ["rotten", "lost", "misplaced in its segment", "misplaced from another segment"];
+/// Ways to damage a block.
+const CORRUPTIONS: [&str; 4] =
+    ["rotten", "lost", "misplaced in its segment", "misplaced from another segment"];
 
-fn spoil(disk: &MemDisk, how: &str, (number, block): (u64, u64), rng: &mut fastrand::Rng) {
+fn corrupt(disk: &MemDisk, how: &str, (number, block): (u64, u64), rng: &mut fastrand::Rng) {
     let at = |number: u64, block: u64| {
         let begin = usize::try_from(block * BLOCK).unwrap();
         disk.disk_bytes(&segment(number)).unwrap()[begin..][..4096].to_vec()
@@ -163,17 +165,17 @@ fn every_block_of_a_compacted_log_is_damaged_in_turn() {
     let mut outcomes = BTreeMap::new();
     for shape in SHAPES {
         let first = mem_disk(1);
-        let story = written(&first, shape);
+        let history = written(&first, shape);
         let all = blocks(&first);
         assert!(all.len() > 12, "{}", all.len());
         for at in all.iter().copied() {
-            for how in SPOILS {
+            for how in CORRUPTIONS {
                 let disk = mem_disk(1);
                 written(&disk, shape);
-                spoil(&disk, how, at, &mut fastrand::Rng::with_seed(at.0 * 100 + at.1));
+                corrupt(&disk, how, at, &mut fastrand::Rng::with_seed(at.0 * 100 + at.1));
                 let context = format!("{shape:?}: block {} of segment {} is {how}", at.1, at.0);
                 let disk = disk.restart();
-                let recovered = check(&disk, &story, &context);
+                let recovered = check(&disk, &history, &context);
                 let lost_mark =
                     Some(&at) == all.last() && how != "rotten" && recovered.repair == Repair::Clean;
                 if !lost_mark {
@@ -185,8 +187,8 @@ fn every_block_of_a_compacted_log_is_damaged_in_turn() {
                         "{context}: {damage}"
                     );
                 }
-                let kept = recovered.base.as_ref() == story.newest_base();
-                assert!(kept || story.of_base.contains(&at), "{context}: {:?}", recovered.base);
+                let kept = recovered.base.as_ref() == history.newest_base();
+                assert!(kept || history.of_base.contains(&at), "{context}: {:?}", recovered.base);
                 *outcomes.entry((kept, recovered.last.index > LogIndex(0))).or_insert(0) += 1;
             }
         }
@@ -213,17 +215,17 @@ fn missing_segments_are_found_if_they_are_needed() {
         };
         for up_to in numbers.iter().copied() {
             let disk = mem_disk(1);
-            let story = written(&disk, shape);
+            let history = written(&disk, shape);
             let disk = disk.restart();
             for number in numbers.iter().copied().filter(|number| *number <= up_to) {
                 Disk::remove(&disk, &segment(number)).unwrap();
             }
             let context = format!("{shape:?}: segments up to {up_to} are missing");
-            let recovered = check(&disk, &story, &context);
+            let recovered = check(&disk, &history, &context);
             if up_to < log_needs {
                 assert_eq!(
                     (&recovered.repair, &recovered.base),
-                    (&Repair::Clean, &story.last().base),
+                    (&Repair::Clean, &history.last().base),
                     "{context}"
                 );
                 continue;
@@ -232,7 +234,7 @@ fn missing_segments_are_found_if_they_are_needed() {
             let damage = damage(&recovered.repair);
             assert_eq!(damage.reason, DamageReason::Missing, "{context}");
             if up_to + 1 < numbers[numbers.len() - 1] {
-                assert_eq!(recovered.reached, Some(story.last().last().index), "{context}");
+                assert_eq!(recovered.reached, Some(history.last().last().index), "{context}");
             }
             assert_eq!(
                 recovered.last.index,
@@ -242,12 +244,12 @@ fn missing_segments_are_found_if_they_are_needed() {
         }
         for number in numbers[1..].iter().copied() {
             let disk = mem_disk(1);
-            let story = written(&disk, shape);
+            let history = written(&disk, shape);
             let disk = disk.restart();
             Disk::remove(&disk, &segment(number)).unwrap();
             let context = format!("{shape:?}: segment {number} is missing");
             let last = number == *numbers.last().unwrap();
-            let recovered = check(&disk, &story, &context);
+            let recovered = check(&disk, &history, &context);
             assert_eq!(matches!(recovered.repair, Repair::Damaged(_)), !last, "{context}");
         }
     }
@@ -261,7 +263,7 @@ fn a_repair_that_restarts_the_log_can_be_interrupted_anywhere() {
     let mut cut_short = 0;
     for shape in SHAPES {
         let first = mem_disk(1);
-        let story = written(&first, shape);
+        let history = written(&first, shape);
         let all = blocks(&first);
         for (nth, at) in all.iter().copied().enumerate().filter(|(nth, _)| nth % 2 == 0) {
             for operation in 0.. {
@@ -274,7 +276,7 @@ fn a_repair_that_restarts_the_log_can_be_interrupted_anywhere() {
                 let mut disk = MemDisk::new(options);
                 written(&disk, shape);
                 let mut rng = fastrand::Rng::with_seed(seed);
-                spoil(&disk, SPOILS[rng.usize(..2)], at, &mut rng);
+                corrupt(&disk, CORRUPTIONS[rng.usize(..2)], at, &mut rng);
                 disk = disk.restart();
                 let mut after = operation;
                 let mut crashes = 0;
@@ -293,15 +295,15 @@ fn a_repair_that_restarts_the_log_can_be_interrupted_anywhere() {
                 }
                 disk.cut_power();
                 let disk = disk.restart();
-                let recovered = check(&disk, &story, &context);
+                let recovered = check(&disk, &history, &context);
                 assert_eq!(
                     recovered.repair,
                     Repair::Clean,
-                    "{context}: the start before this one came to its end"
+                    "{context}: the previous start completed the repair"
                 );
-                assert!(recovered.hard_state.damaged || recovered.last == story.last().last(), "{context}");
-                let kept = recovered.base.as_ref() == story.newest_base();
-                assert!(kept || story.of_base.contains(&at), "{context}: {:?}", recovered.base);
+                assert!(recovered.hard_state.damaged || recovered.last == history.last().last(), "{context}");
+                let kept = recovered.base.as_ref() == history.newest_base();
+                assert!(kept || history.of_base.contains(&at), "{context}: {:?}", recovered.base);
                 cut_short += crashes;
                 if crashes == 0 {
                     break;
@@ -341,19 +343,19 @@ fn a_base_in_a_torn_tail_does_not_count() {
 
 /// Runs a script of random writes that move the base, with removals and marks among them. Also returns the operation
 /// and step at which each write of a batch started, and the last term.
-fn run(disk: &MemDisk, seed: u64) -> (Story, Vec<(u64, usize)>, Term) {
+fn run(disk: &MemDisk, seed: u64) -> (History, Vec<(u64, usize)>, Term) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let (mut log, _) = reopen(disk).unwrap();
     let mut writer = Writer::new();
-    let mut story = Story::default();
+    let mut history = History::default();
     let mut began = Vec::new();
     for _ in 0..14 {
         let write = writer.write(&mut rng);
         if write.truncate_to.is_some() || write.base.is_some() || !write.entries.is_empty() {
-            began.push((disk.operations(), story.steps.len()));
+            began.push((disk.operations(), history.steps.len()));
         }
-        let before = story.steps.last().cloned().unwrap_or_default();
-        story.steps.extend(before.steps(&write));
+        let before = history.steps.last().cloned().unwrap_or_default();
+        history.steps.extend(before.steps(&write));
         log.write(&[write]).unwrap();
         match rng.u8(..6) {
             0 => log.mark().unwrap(),
@@ -361,7 +363,7 @@ fn run(disk: &MemDisk, seed: u64) -> (Story, Vec<(u64, usize)>, Term) {
             _ => {}
         }
     }
-    (story, began, writer.hard_state.term)
+    (history, began, writer.hard_state.term)
 }
 
 /// Loses or misdirects each write of a script in turn, while the base moves and segments are removed.
@@ -380,32 +382,32 @@ fn lying_disk(fault: Fault) -> BTreeMap<&'static str, u64> {
         for operation in begin().operations()..operations {
             let disk = begin();
             disk.set_fault(operation, fault);
-            let (story, began, of_term) = run(&disk, seed);
+            let (history, began, of_term) = run(&disk, seed);
             disk.cut_power();
             let context = format!("seed {seed}, operation {operation}");
             let disk = disk.restart();
             let (log, recovered) = reopen(&disk).unwrap_or_else(|error| panic!("{context}: {error}"));
-            let there = Content::of(&log, &recovered);
+            let found = Content::of(&log, &recovered);
             let context = format!("{context}: {:?}", recovered.repair);
             assert_eq!(recovered.hard_state.term, of_term, "{context}");
             let outcome = match recovered.repair {
                 Repair::Damaged(_) => {
                     assert!(recovered.hard_state.damaged, "{context}");
-                    assert!(story.allows(&there), "{context}: {there:?}");
+                    assert!(history.allows(&found), "{context}: {found:?}");
                     "damaged"
                 }
-                Repair::Clean if there == *story.last() => "all there",
+                Repair::Clean if found == *history.last() => "all there",
                 Repair::Clean => {
                     let (last_began, steps) = *began.last().unwrap();
-                    assert!(operation >= last_began && story.steps[steps..].contains(&there), "{context}");
-                    "accepted corner"
+                    assert!(operation >= last_began && history.steps[steps..].contains(&found), "{context}");
+                    "last batch lost"
                 }
                 Repair::TornTailCut { .. } => panic!("{context}"),
             };
             drop(log);
             disk.cut_power();
             let (log, again) = reopen(&disk.restart()).unwrap();
-            assert_eq!((Content::of(&log, &again), again.repair), (there, Repair::Clean), "{context}");
+            assert_eq!((Content::of(&log, &again), again.repair), (found, Repair::Clean), "{context}");
             *outcomes.entry(outcome).or_insert(0) += 1;
         }
     }
@@ -426,7 +428,7 @@ fn a_misdirected_write_never_moves_the_base() {
     }
 }
 
-/// The base tells whether a node is the only member, once the entry with that membership was removed.
+/// After the membership entry is compacted, the base shows whether a node is the only member.
 #[test]
 fn a_base_tells_whether_a_node_is_the_only_member() {
     let of = |ids: &[u64]| Membership::of_voters(ids.iter().map(|id| NodeId(*id)));
@@ -494,8 +496,7 @@ fn a_log_restarts_with_any_segment_size() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// With any content in the blocks and correct checksums, a start must return an error, or a log that the next start
-    /// finds, too.
+    /// Blocks have arbitrary content and correct checksums. A start must fail, or find the same log as the next start.
     #[test]
     fn a_start_survives_any_bytes_in_a_compacted_log(
         shape in 0usize..3,
@@ -518,10 +519,10 @@ proptest! {
         content[..4].copy_from_slice(&checksum.to_le_bytes());
         disk.set_disk_bytes(&segment(number), block * BLOCK, &content).unwrap();
         if let Ok((log, recovered)) = reopen(&disk.restart()) {
-            let there = Content::of(&log, &recovered);
+            let found = Content::of(&log, &recovered);
             drop(log);
             let (mut log, again) = reopen(&disk.restart()).unwrap();
-            prop_assert_eq!(Content::of(&log, &again), there);
+            prop_assert_eq!(Content::of(&log, &again), found);
             prop_assert_eq!(again.hard_state.damaged, recovered.hard_state.damaged);
             common::cut(&mut log);
             prop_assert!(log.prepare().is_ok());

@@ -11,26 +11,26 @@ use raftmap_log::{Disk, Log, LogError, MemDisk, OpenError, Repair, SegmentUse, S
 use raftmap_raft::{Base, Entry, LogIndex, LogPosition, Membership, NodeId, Payload, Term, Write, WriteId};
 
 on_every_disk! {
-    what_a_base_leaves_is_there_after_a_restart
+    entries_after_a_base_survive_a_restart
     /// Scenario 36: a conflicting entry at the snapshot's index is removed by the installation.
     a_snapshot_that_the_log_contradicts_empties_it
     a_snapshot_that_the_log_does_not_reach_empties_it
     a_base_at_the_end_leaves_an_empty_log
-    a_state_that_is_not_trusted_is_never_whole_and_costs_no_entry
+    an_invalid_state_is_never_complete_and_removes_no_entry
     the_parts_of_a_write_take_effect_in_their_order
     /// Scenario 33, on disk: entries after the base can be truncated, and the base has its own members.
-    a_membership_behind_the_base_still_rolls_back
+    a_membership_after_the_base_still_rolls_back
     segments_before_the_base_are_removed_and_their_numbers_never_used_again
-    what_a_cut_did_not_remove_is_offered_again
+    segments_of_a_dropped_cut_are_returned_again
     a_log_that_is_compacted_for_long_stays_small
     a_directory_is_locked_until_its_segments_are_removed
-    entries_and_the_record_of_their_base_may_stand_in_any_order
-    nothing_is_written_that_breaks_the_rules_of_bases
+    entries_and_their_base_record_may_be_in_any_order
+    invalid_bases_are_not_written
 }
 
 /// Ten entries of 5000 bytes, each in a batch of two blocks, so that four fill a segment. Their terms are 1 and, from
 /// entry 6 on, 2.
-fn ten<D: Disk>(place: &Place<D>) -> Log<D> {
+fn log_of_ten<D: Disk>(place: &Place<D>) -> Log<D> {
     let mut log = place.init();
     log.write(&[term(1, 2)]).unwrap();
     for index in 1..=10 {
@@ -48,8 +48,8 @@ fn segments<D: Disk>(place: &Place<D>) -> Vec<String> {
     names.into_iter().filter(|name| name.starts_with("segment-")).collect()
 }
 
-fn what_a_base_leaves_is_there_after_a_restart<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+fn entries_after_a_base_survive_a_restart<D: Disk>(place: &Place<D>) {
+    let mut log = log_of_ten(place);
     let new = Base { durable: LogIndex(6), ..base(4, 1) };
     log.write(&[rebase(12, new.clone()), append(13, vec![entry(11, 2, "more")])]).unwrap();
     for restart in [false, true] {
@@ -62,8 +62,8 @@ fn what_a_base_leaves_is_there_after_a_restart<D: Disk>(place: &Place<D>) {
                 [(5, 1), (6, 2)].map(|(first, term)| TermRun { first: LogIndex(first), term: Term(term) });
             assert_eq!(recovered.terms, runs);
             assert_eq!(recovered.segments, opened.segments());
-            let whole = [5, 6, 7].map(|applied| recovered.is_state_complete(LogIndex(applied)));
-            assert_eq!(whole, [false, true, true]);
+            let complete = [5, 6, 7].map(|applied| recovered.is_state_complete(LogIndex(applied)));
+            assert_eq!(complete, [false, true, true]);
             log = opened;
         }
         assert_eq!((log.base(), log.last()), (position(1, 4), position(2, 11)));
@@ -95,7 +95,7 @@ fn a_snapshot_that_the_log_does_not_reach_empties_it<D: Disk>(place: &Place<D>) 
 }
 
 fn emptied<D: Disk>(place: &Place<D>, index: u64, of_term: u64) {
-    let mut log = ten(place);
+    let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(index, of_term))]).unwrap();
     assert_eq!((log.last(), entries(&log)), (position(of_term, index), vec![]));
     assert_eq!(cut(&mut log), [1, 2]);
@@ -111,7 +111,7 @@ fn emptied<D: Disk>(place: &Place<D>, index: u64, of_term: u64) {
 }
 
 fn a_base_at_the_end_leaves_an_empty_log<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+    let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(10, 2))]).unwrap();
     assert_eq!((log.last(), entries(&log)), (position(2, 10), vec![]));
     // The same base again, with a state machine that has more on disk.
@@ -126,12 +126,12 @@ fn a_base_at_the_end_leaves_an_empty_log<D: Disk>(place: &Place<D>) {
     assert_eq!(place.open().1.last, position(2, 10));
 }
 
-fn a_state_that_is_not_trusted_is_never_whole_and_costs_no_entry<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+fn an_invalid_state_is_never_complete_and_removes_no_entry<D: Disk>(place: &Place<D>) {
+    let mut log = log_of_ten(place);
     let kept = entries(&log);
-    let distrusted = |index, term| Base { durable: Base::STATE_INVALID, ..base(index, term) };
+    let invalid = |index, term| Base { durable: Base::STATE_INVALID, ..base(index, term) };
     // Before the first entry, a base is only allowed for this purpose.
-    let before_all = Base { state: raftmap_raft::StateId(0), ..distrusted(0, 0) };
+    let before_all = Base { state: raftmap_raft::StateId(0), ..invalid(0, 0) };
     log.write(&[rebase(12, before_all.clone())]).unwrap();
     assert_eq!(entries(&log), kept);
     drop(log);
@@ -140,7 +140,7 @@ fn a_state_that_is_not_trusted_is_never_whole_and_costs_no_entry<D: Disk>(place:
     assert_eq!(entries(&log), kept);
     assert!(!recovered.is_state_complete(LogIndex(10)) && !recovered.is_state_complete(LogIndex(1 << 61)));
     // After an existing base, and until a snapshot replaces it.
-    log.write(&[rebase(1, base(6, 2)), rebase(2, distrusted(6, 2))]).unwrap();
+    log.write(&[rebase(1, base(6, 2)), rebase(2, invalid(6, 2))]).unwrap();
     drop(log);
     let (mut log, recovered) = place.open();
     assert!(!recovered.is_state_complete(LogIndex(10)));
@@ -151,7 +151,7 @@ fn a_state_that_is_not_trusted_is_never_whole_and_costs_no_entry<D: Disk>(place:
 }
 
 fn the_parts_of_a_write_take_effect_in_their_order<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+    let mut log = log_of_ten(place);
     let before = Content { base: None, entries: entries(&log) };
     let write = Write {
         truncate_to: Some(LogIndex(8)),
@@ -172,7 +172,7 @@ fn the_parts_of_a_write_take_effect_in_their_order<D: Disk>(place: &Place<D>) {
     assert_eq!(recovered.hard_state.term, Term(3));
 }
 
-fn a_membership_behind_the_base_still_rolls_back<D: Disk>(place: &Place<D>) {
+fn a_membership_after_the_base_still_rolls_back<D: Disk>(place: &Place<D>) {
     let of = |voters: &[u64]| Membership::of_voters(voters.iter().map(|id| NodeId(*id)));
     let member_entry = |index, voters: &[u64]| Entry {
         term: Term(1),
@@ -196,14 +196,14 @@ fn a_membership_behind_the_base_still_rolls_back<D: Disk>(place: &Place<D>) {
 }
 
 fn segments_before_the_base_are_removed_and_their_numbers_never_used_again<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+    let mut log = log_of_ten(place);
     let uses = |log: &Log<D>| {
         log.segments().iter().map(|of| (of.number, of.first.map(|at| at.0))).collect::<Vec<_>>()
     };
     assert_eq!(uses(&log), [(1, Some(1)), (2, Some(5)), (3, Some(9))]);
     assert_eq!((log.bytes(), cut(&mut log)), (3 * 8 * common::BLOCK, vec![]));
     log.write(&[rebase(12, base(5, 1))]).unwrap();
-    assert_eq!(log.bytes(), 2 * 8 * common::BLOCK, "the first one is needed no more");
+    assert_eq!(log.bytes(), 2 * 8 * common::BLOCK, "the first one is no longer needed");
     assert_eq!(uses(&log), [(1, None), (2, Some(6)), (3, Some(9))]);
     assert_eq!(cut(&mut log), [1]);
     assert_eq!(cut(&mut log), [0; 0]);
@@ -224,8 +224,8 @@ fn segments_before_the_base_are_removed_and_their_numbers_never_used_again<D: Di
     assert_eq!(indexes(&place.open().0), (31..=40).collect::<Vec<_>>());
 }
 
-fn what_a_cut_did_not_remove_is_offered_again<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+fn segments_of_a_dropped_cut_are_returned_again<D: Disk>(place: &Place<D>) {
+    let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(5, 1))]).unwrap();
     let first = log.cut().unwrap().unwrap();
     log.write(&[rebase(13, base(10, 2))]).unwrap();
@@ -270,7 +270,7 @@ fn a_log_that_is_compacted_for_long_stays_small<D: Disk>(place: &Place<D>) {
 }
 
 fn a_directory_is_locked_until_its_segments_are_removed<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+    let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(9, 2))]).unwrap();
     let cut = log.cut().unwrap().unwrap();
     drop(log);
@@ -282,8 +282,8 @@ fn a_directory_is_locked_until_its_segments_are_removed<D: Disk>(place: &Place<D
 
 /// The record of the base is in a later segment than the first remaining entry. Both segments are needed, and all
 /// between them.
-fn entries_and_the_record_of_their_base_may_stand_in_any_order<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+fn entries_and_their_base_record_may_be_in_any_order<D: Disk>(place: &Place<D>) {
+    let mut log = log_of_ten(place);
     log.write(&[append(12, vec![large(11, 2, 5000), large(12, 2, 5000)])]).unwrap();
     log.write(&[rebase(13, base(2, 1))]).unwrap();
     assert_eq!(cut(&mut log), [0; 0], "the first segment holds entry 3");
@@ -303,8 +303,8 @@ fn entries_and_the_record_of_their_base_may_stand_in_any_order<D: Disk>(place: &
     assert_eq!(entries(&log), [large(5, 3, 18_000), large(6, 3, 18_000)]);
 }
 
-fn nothing_is_written_that_breaks_the_rules_of_bases<D: Disk>(place: &Place<D>) {
-    let mut log = ten(place);
+fn invalid_bases_are_not_written<D: Disk>(place: &Place<D>) {
+    let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(5, 1))]).unwrap();
     drop(log);
     let members = Membership::of_voters((1..3000).map(NodeId));
@@ -315,10 +315,10 @@ fn nothing_is_written_that_breaks_the_rules_of_bases<D: Disk>(place: &Place<D>) 
         ("a base before the first entry", rebase(2, base(0, 0))),
         ("a term that the hard state has not reached", rebase(2, base(12, 3))),
         ("a state with less than the base", rebase(2, Base { durable: LogIndex(6), ..base(7, 2) })),
-        ("members without end", rebase(2, Base { membership: members, ..base(7, 2) })),
-        ("a cut to before the base", Write { truncate_to: Some(LogIndex(4)), ..append(2, vec![]) }),
+        ("too many members", rebase(2, Base { membership: members, ..base(7, 2) })),
+        ("a truncation to before the base", Write { truncate_to: Some(LogIndex(4)), ..append(2, vec![]) }),
         ("a gap", Write { entries: vec![entry(22, 2, "")], ..rebase(2, base(20, 2)) }),
-        ("what the base left", Write { entries: vec![entry(11, 2, "")], ..rebase(2, base(20, 2)) }),
+        ("an entry before the base", Write { entries: vec![entry(11, 2, "")], ..rebase(2, base(20, 2)) }),
         ("a term before the base's", Write { entries: vec![entry(21, 1, "")], ..rebase(2, base(20, 2)) }),
     ];
     for (what, write) in broken {
@@ -330,7 +330,7 @@ fn nothing_is_written_that_breaks_the_rules_of_bases<D: Disk>(place: &Place<D>) 
     }
 }
 
-/// What happens when a reader opens a segment in the middle of a range.
+/// A step to run when a reader opens a segment in the middle of a range.
 type Meanwhile = Box<dyn FnOnce() + Send>;
 
 /// A disk that runs a step before or after a segment is opened.
@@ -412,7 +412,7 @@ fn a_reader_is_overtaken_in_the_middle_of_a_range() {
 fn overtaken(step: impl FnOnce(&mut Log<Hooked>) -> WriteId + Send + 'static, from: u64, first: Option<u64>) {
     let disk = Hooked { disk: common::mem_disk(0), meanwhile: Arc::default(), opens_first: false };
     let place = Place::of(disk.clone(), "/".into());
-    let log = Arc::new(Mutex::new(ten(&place)));
+    let log = Arc::new(Mutex::new(log_of_ten(&place)));
     // When the base moves, the first segment is open and the second is not.
     let mut reader = log.lock().unwrap().reader();
     let steps = log.clone();
@@ -440,7 +440,7 @@ fn overtaken(step: impl FnOnce(&mut Log<Hooked>) -> WriteId + Send + 'static, fr
 #[test]
 fn a_segment_is_not_overwritten_while_it_is_read() {
     let disk = Hooked { disk: common::mem_disk(0), meanwhile: Arc::default(), opens_first: true };
-    let log = Arc::new(Mutex::new(ten(&Place::of(disk.clone(), "/".into()))));
+    let log = Arc::new(Mutex::new(log_of_ten(&Place::of(disk.clone(), "/".into()))));
     let mut reader = log.lock().unwrap().reader();
     let writer = log.clone();
     let meanwhile: Meanwhile = Box::new(move || {
@@ -464,7 +464,7 @@ fn a_segment_is_not_overwritten_while_it_is_read() {
 #[test]
 fn a_missing_segment_that_is_needed_fails_the_log() {
     let place = memory(true);
-    let mut log = ten(&place);
+    let mut log = log_of_ten(&place);
     log.write(&[rebase(12, base(5, 1))]).unwrap();
     place.disk.remove(&place.data().join("group-1/segment-000000000003")).unwrap();
     let error = log.reader().entries(LogIndex(6), LogIndex(10), usize::MAX).unwrap_err();

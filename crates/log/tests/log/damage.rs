@@ -267,7 +267,7 @@ fn a_lost_batch_in_the_middle_is_reported() {
 
 /// Entries after the damage may have replaced earlier ones.
 #[test]
-fn the_first_lost_entry_may_stand_before_the_damage() {
+fn the_first_lost_entry_may_precede_the_damage() {
     let disk = mem_disk(0);
     let mut log = fresh(&disk);
     let five = (1..=5).map(|index| entry(index, 1, "old")).collect();

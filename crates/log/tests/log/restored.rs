@@ -13,13 +13,13 @@ use raftmap_log::{
 use raftmap_raft::{HardState, LogIndex, NodeId, Term, Write};
 
 on_every_disk! {
-    a_log_that_is_made_at_a_base_goes_on_behind_it
+    a_log_created_at_a_base_continues_after_it
     a_fenced_directory_opens_no_more_and_can_be_looked_at
     /// Fewer blocks in a segment than the base needs.
     a_base_that_no_segment_holds_gets_a_larger_one
 }
 
-fn a_log_that_is_made_at_a_base_goes_on_behind_it<D: Disk>(place: &Place<D>) {
+fn a_log_created_at_a_base_continues_after_it<D: Disk>(place: &Place<D>) {
     let base = base(70, 3);
     let made = || Ok::<_, InitError>(());
     Log::init_at(&place.disk, &place.data(), &identity(3), &tiny(), &base, made).unwrap();

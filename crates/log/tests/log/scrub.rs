@@ -10,7 +10,7 @@ use raftmap_log::{DamageReason, Disk, Log, LogOptions, MemDisk, Repair, Rot, Scr
 use raftmap_raft::{LogIndex, LogPosition};
 
 on_every_disk! {
-    a_log_is_sound_wherever_it_begins_and_ends
+    a_log_is_valid_wherever_it_starts_and_ends
 }
 
 const BLOCK_BITS: u64 = 4096 * 8;
@@ -41,7 +41,7 @@ fn write_ten<D: Disk>(log: &mut Log<D>) {
     }
 }
 
-fn a_log_is_sound_wherever_it_begins_and_ends<D: Disk>(place: &Place<D>) {
+fn a_log_is_valid_wherever_it_starts_and_ends<D: Disk>(place: &Place<D>) {
     let mut log = place.init();
     assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "an empty log");
     write_ten(&mut log);
@@ -55,16 +55,15 @@ fn a_log_is_sound_wherever_it_begins_and_ends<D: Disk>(place: &Place<D>) {
     let (mut log, _) = place.open();
     assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "after a restart");
     let scrubber = log.scrubber();
-    let mut under_way = scrubber.scrub();
-    under_way.advance().unwrap();
+    let mut running = scrubber.scrub();
+    running.advance().unwrap();
     log.write(&[rebase(14, base(11, 1))]).unwrap();
     for index in 12..=30 {
         log.write(&[append(3 + index, vec![large(index, 1, 5000)])]).unwrap();
     }
     log.write(&[rebase(34, base(29, 1))]).unwrap();
     assert!(!cut(&mut log).is_empty());
-    let ends =
-        std::iter::repeat_with(|| under_way.advance().unwrap().1).find(|step| *step != ScrubStep::More);
+    let ends = std::iter::repeat_with(|| running.advance().unwrap().1).find(|step| *step != ScrubStep::More);
     assert_eq!(ends, Some(ScrubStep::Sound), "what it was about to read was removed meanwhile");
 }
 
@@ -155,7 +154,7 @@ fn unreadable_parts_and_missing_segments_are_corruption() {
     log.write(&[append(12, vec![entry(11, 1, "it goes on")])]).unwrap();
 }
 
-/// Also in the segment in use: the log continues in another one.
+/// This also holds for corruption in the current segment, since the log continues in a new one.
 #[test]
 fn a_log_compacted_past_its_corruption_is_valid_for_the_next_start() {
     for number in [2, 3] {
@@ -178,9 +177,9 @@ fn a_log_compacted_past_its_corruption_is_valid_for_the_next_start() {
     }
 }
 
-/// While batches of all sizes are written and segments are removed.
+/// Scrubs while batches of all sizes are written and segments are removed.
 #[test]
-fn a_pass_beside_a_writer_finds_nothing() {
+fn a_scrub_during_writes_finds_no_corruption() {
     let disk = MemDisk::new(raftmap_log::MemDiskOptions::default());
     let options = LogOptions { segment_bytes: 32 * 4096, ..tiny() };
     Log::init(&disk, &common::dir(), &identity(3), &options).unwrap();

@@ -27,7 +27,7 @@ pub(crate) struct Checks {
     acknowledged: LogIndex,
     /// Whether a disk lost entries without its node noticing.
     disks_lie: bool,
-    founding: Membership,
+    initial_membership: Membership,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -46,7 +46,7 @@ enum Request {
 
 impl Checks {
     pub(crate) fn new(voters: impl IntoIterator<Item = NodeId>) -> Self {
-        Self { founding: Membership::of_voters(voters), ..Self::default() }
+        Self { initial_membership: Membership::of_voters(voters), ..Self::default() }
     }
 
     pub(crate) fn proposed(&mut self, node: NodeId, ctx: Ctx, command: Bytes) {
@@ -89,7 +89,7 @@ impl Checks {
     pub(crate) fn restored(&mut self, base: LogPosition, entries: &[Entry]) {
         let mut before = base;
         for entry in entries {
-            self.one_log(before, entry);
+            self.check_log_matching(before, entry);
             before = entry.position();
         }
     }
@@ -104,7 +104,7 @@ impl Checks {
             Action::Failed { ctx, reason: _, outcome } => self.fails(*ctx, *outcome),
             Action::Event(Event::Leading { term, votes: _ }) => self.leads(node, *term),
             Action::Event(Event::AcknowledgedLost { by, acknowledged }) => {
-                assert!(self.disks_lie, "n{by} is said to have lost {acknowledged}, and has not");
+                assert!(self.disks_lie, "n{by} is wrongly reported to have lost {acknowledged}");
             }
             Action::Install { state, position } => self.installs(node, *state, *position),
             Action::Fetch { .. }
@@ -125,7 +125,7 @@ impl Checks {
         for entry in &write.entries {
             // Entries that a later write of the same step compacts need no check.
             if let Some(before) = before {
-                self.one_log(before, entry);
+                self.check_log_matching(before, entry);
             }
             before = Some(entry.position());
         }
@@ -139,10 +139,10 @@ impl Checks {
             _ => None,
         });
         let position = applied.last().map(Entry::position).unwrap_or_default();
-        (position, membership.unwrap_or_else(|| self.founding.clone()))
+        (position, membership.unwrap_or_else(|| self.initial_membership.clone()))
     }
 
-    /// Scenario 37: a snapshot undoes no applied entry, and the log on disk has recorded its ID before.
+    /// Scenario 37: a snapshot undoes no applied entry, and the log on disk records its ID before it is installed.
     fn installs(&mut self, node: &Node, state: StateId, position: LogPosition) {
         assert!(position.index >= node.applied, "n{} installs {position:?} and had applied more", node.id);
         assert!(node.applying.is_none(), "n{} installs while it applies (scenario 38)", node.id);
@@ -151,7 +151,7 @@ impl Checks {
         assert_eq!(committed, Some(position.term), "n{} installs what is not committed", node.id);
     }
 
-    fn one_log(&mut self, before: LogPosition, entry: &Entry) {
+    fn check_log_matching(&mut self, before: LogPosition, entry: &Entry) {
         let known = self.written.entry(entry.position()).or_insert_with(|| (before, entry.payload.clone()));
         assert_eq!(*known, (before, entry.payload.clone()), "two logs at {:?}", entry.position());
     }
@@ -163,10 +163,13 @@ impl Checks {
             assert_eq!(entry.index, expected, "n{} leaves out entries, or applies them twice", node.id);
             expected = expected.next();
             if let Payload::Command(command) = &entry.payload {
-                assert!(!self.refused.contains(command), "{command:?} is applied, and was said not to be");
+                assert!(
+                    !self.refused.contains(command),
+                    "{command:?} is applied, but was reported as not applied"
+                );
             }
             match self.applied.get(place(entry.index)) {
-                Some(known) => assert_eq!(known, entry, "state machines go apart at {}", entry.index),
+                Some(known) => assert_eq!(known, entry, "state machines diverge at {}", entry.index),
                 None => self.applied.push(entry.clone()),
             }
             assert!(node.disk.holds(entry.position()), "n{} applies what it may lose", node.id);
@@ -237,8 +240,7 @@ impl Checks {
         if status.damaged {
             return;
         }
-        for index in
-            (1..=status.commit.0).map(LogIndex).skip(node_has_checked(&self.committed, status.commit))
+        for index in (1..=status.commit.0).map(LogIndex).skip(already_checked(&self.committed, status.commit))
         {
             let term = raft.term_at(index).expect("what is committed is in the log");
             match self.committed.get(place(index)) {
@@ -264,7 +266,7 @@ impl Checks {
 
 /// The number of committed entries that need no check: all but the last known one, since logs that agree on an entry
 /// agree on all entries before it.
-fn node_has_checked(committed: &[Committed], commit: LogIndex) -> usize {
+fn already_checked(committed: &[Committed], commit: LogIndex) -> usize {
     committed.len().min(usize::try_from(commit.0).unwrap()).saturating_sub(1)
 }
 

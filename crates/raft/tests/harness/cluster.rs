@@ -75,7 +75,7 @@ impl Cluster {
             raft.step(input);
             if quiet {
                 let actions = raft.take_actions();
-                assert!(actions.is_empty(), "a tick that was said to be quiet: {actions:?}");
+                assert!(actions.is_empty(), "a quiet tick caused actions: {actions:?}");
             }
             self.settle(id);
         }
@@ -161,7 +161,7 @@ impl Cluster {
     }
 
     /// Takes or delivers the snapshot that a node requested.
-    pub(crate) fn go_on_with_snapshot(&mut self, id: NodeId) {
+    pub(crate) fn continue_snapshot(&mut self, id: NodeId) {
         if self.is_up(id) && self.snapshot_step(id) {
             self.settle(id);
         }
@@ -198,7 +198,7 @@ impl Cluster {
         let node = self.node(id);
         let Some(applied) = node.applying.take() else { return false };
         node.applied = applied;
-        node.install_named();
+        node.install_recorded_snapshot();
         node.raft.as_mut().expect("it is up").step(Input::Applied(applied));
         true
     }

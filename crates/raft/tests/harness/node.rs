@@ -45,7 +45,7 @@ pub(crate) struct Held {
 pub(crate) struct Asked {
     pub(crate) from: NodeId,
     pub(crate) at_least: LogIndex,
-    /// The state at its source, once taken. It arrives later.
+    /// The snapshot, once its source has taken it. It arrives later.
     pub(crate) taken: Option<Snapshot>,
 }
 
@@ -80,7 +80,7 @@ impl Node {
     /// Starts or restarts from what is on disk. Each start uses another seed.
     pub(crate) fn start(&mut self, voters: &[NodeId]) {
         self.starts += 1;
-        self.install_named();
+        self.install_recorded_snapshot();
         self.snapshots.clear();
         let durable = self.disk.state().1;
         if durable == Base::STATE_INVALID {
@@ -89,7 +89,7 @@ impl Node {
         }
         assert!(
             durable <= self.applied || self.applied == LogIndex(0),
-            "a log that names more than there is"
+            "the log records more applied entries than the state machine has"
         );
         let seed = self.config.seed.wrapping_mul(1_000_003).wrapping_add(self.id.0 * 1009 + self.starts);
         let config = Config { seed, ..self.config.clone() };
@@ -98,11 +98,11 @@ impl Node {
     }
 
     /// Installs the snapshot that the log records, if that has not happened yet.
-    pub(crate) fn install_named(&mut self) {
+    pub(crate) fn install_recorded_snapshot(&mut self) {
         let (state, _) = self.disk.state();
         if state != self.state {
             let at = self.snapshots.iter().position(|snapshot| snapshot.state == state);
-            let snapshot = self.snapshots.remove(at.expect("the log names a state machine that is there"));
+            let snapshot = self.snapshots.remove(at.expect("the snapshot that the log records exists"));
             self.state = state;
             self.applied = snapshot.position.index;
             self.durable = self.applied;

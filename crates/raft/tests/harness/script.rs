@@ -139,7 +139,7 @@ fn run(cluster: &mut Cluster, delayed: &mut Vec<Envelope>, command: &Command) ->
         Command::Persist(id, count) => cluster.sync(n(*id), count.unwrap_or(usize::MAX)),
         Command::PersistedAgain(id, write) => cluster.step(n(*id), Input::Persisted(WriteId(*write))),
         Command::Compact { id, to } => cluster.compact(n(*id), LogIndex(*to)),
-        Command::Snapshot(id) => cluster.go_on_with_snapshot(n(*id)),
+        Command::Snapshot(id) => cluster.continue_snapshot(n(*id)),
         Command::Distrust(id) => cluster.step(n(*id), Input::InvalidateState),
         Command::LoseState(id) => cluster.lose_state(n(*id)),
         Command::Apply(id) => cluster.finish_apply(n(*id)),
@@ -230,7 +230,7 @@ fn stabilize(cluster: &mut Cluster) -> Result<(), Box<dyn Error>> {
         }
         cluster.deliver(0);
     }
-    Err("the network does not come to rest".into())
+    Err("the network does not settle".into())
 }
 
 fn is_between(sent: &Envelope, from: u64, to: u64) -> bool {

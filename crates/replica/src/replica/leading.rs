@@ -10,7 +10,7 @@ use crate::members::{self, Addition, NextMembers, Removal};
 use crate::requests::Stage;
 
 /// A task that a leader does without a request.
-enum Chore {
+enum LeaderTask {
     Propose(Body),
     Promote(NextMembers),
 }
@@ -98,7 +98,7 @@ impl Replica {
     }
 
     /// Starts the next task of a leader, unless one is pending.
-    pub(super) fn run_next_chore(&mut self, now: Now) {
+    pub(super) fn run_next_task(&mut self, now: Now) {
         let is_busy = self.own_command.is_some() || self.raft.transfer_target().is_some();
         if is_busy || self.limits.is_shutting_down() || !self.health().is_usable() {
             return;
@@ -106,10 +106,10 @@ impl Replica {
         if !self.knows_log_time(now) {
             return;
         }
-        match self.choose_chore(now) {
+        match self.choose_task(now) {
             None => {}
-            Some(Chore::Propose(body)) => self.own_command = Some(self.propose_own(now, body)),
-            Some(Chore::Promote(next)) => {
+            Some(LeaderTask::Propose(body)) => self.own_command = Some(self.propose_own(now, body)),
+            Some(LeaderTask::Promote(next)) => {
                 let ctx = self.own_request(now);
                 self.own_command = Some(ctx);
                 self.change_members(ctx, next);
@@ -120,32 +120,32 @@ impl Replica {
     /// In order of priority: compare the rows of all servers, raise the feature level, record a member at its first
     /// connection, promote a learner that has caught up, correct cluster time, and advance log time if a key expires
     /// and no other entry does so.
-    fn choose_chore(&mut self, now: Now) -> Option<Chore> {
+    fn choose_task(&mut self, now: Now) -> Option<LeaderTask> {
         let log_time_ms = self.clock.log_time_ms(now)?;
         // Allowed even if the states differ, since a scan may settle which one is right.
         if self.scans.is_due(log_time_ms, &self.view, self.state.are_rows_disputed()) {
-            return Some(Chore::Propose(Body::Scan));
+            return Some(LeaderTask::Propose(Body::Scan));
         }
         self.health().check_read().ok()?;
         // Before the other tasks, since requests wait for it.
         if let Some(level) = self.next_level() {
-            return Some(Chore::Propose(Body::RaiseLevel(level)));
+            return Some(LeaderTask::Propose(Body::RaiseLevel(level)));
         }
         let membership = self.raft.membership();
         if let Some(member) = self.peers.unrecorded(membership, &self.view) {
-            return Some(Chore::Propose(Body::RecordMember(member)));
+            return Some(LeaderTask::Propose(Body::RecordMember(member)));
         }
         let ready = self.raft.caught_up_learners().into_iter().filter(|id| self.peers.is_connected(*id));
         if let Some(next) = members::promote(ready, membership, &self.view) {
-            return Some(Chore::Promote(next));
+            return Some(LeaderTask::Promote(next));
         }
         if self.view.level >= LEVEL_OF_TIME_OFFSETS
             && let Some(offset) = self.clock.correction(now)
         {
-            return Some(Chore::Propose(Body::SetTimeOffset(offset)));
+            return Some(LeaderTask::Propose(Body::SetTimeOffset(offset)));
         }
         let is_idle = self.view.applied == self.raft.last_index() && self.queue.commands() == 0;
         let expires = self.view.next_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= log_time_ms);
-        (is_idle && expires).then_some(Chore::Propose(Body::Time))
+        (is_idle && expires).then_some(LeaderTask::Propose(Body::Time))
     }
 }

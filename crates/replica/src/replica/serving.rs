@@ -104,8 +104,8 @@ impl Replica {
         }
         let level = Command::level_at_least(&command);
         let decoded = Command::decode(command).map_err(|_| Reason::Unsupported)?;
-        // The sender may already have applied a raise of the feature level that this server has not. The command then
-        // waits for it.
+        // The sender may already have applied a higher feature level than this server. The command then waits until
+        // this server has applied it too.
         if level > self.view.level && !self.is_raising_level() {
             return Err(Reason::Unsupported);
         }
@@ -116,19 +116,19 @@ impl Replica {
 
     /// Processes the queue. A leader proposes writes and confirms reads; a follower sends both to the leader. Without
     /// a leader, they stay in the queue.
-    pub(super) fn pump(&mut self, now: Now) {
+    pub(super) fn process_queue(&mut self, now: Now) {
         self.advance_waits(now);
         if self.raft.is_leader() {
             if self.may_confirm_reads(now) {
                 self.gathering_reads.end();
-                self.pump_reads();
+                self.submit_reads();
             }
             return self.propose_batch(now);
         }
         self.gathering_reads.end();
         self.gathering_writes.end();
         if let Some(leader) = self.cluster().leader_in_reach() {
-            self.pump_reads();
+            self.submit_reads();
             // The format of forwarded commands depends on the feature level.
             if !self.is_below_founding_level() {
                 self.forward_all(now, leader);
@@ -139,13 +139,13 @@ impl Replica {
     /// Whether to confirm the queued reads now, or to wait for more that can share a round of heartbeats. A single
     /// server needs no round.
     fn may_confirm_reads(&mut self, now: Now) -> bool {
-        let (waiting, under_way) = (self.queue.reads(), self.requests.confirming());
+        let (waiting, in_flight) = (self.queue.reads(), self.requests.confirming());
         waiting == 0
             || self.raft.membership().is_quorum(|id| id == self.raft.id())
-            || self.gathering_reads.is_over(waiting, under_way, now.monotonic_ms)
+            || self.gathering_reads.is_over(waiting, in_flight, now.monotonic_ms)
     }
 
-    fn pump_reads(&mut self) {
+    fn submit_reads(&mut self) {
         while let Some((ctx, min_revision)) = self.queue.pop_read() {
             if self.requests.get(ctx).is_some() {
                 self.requests.set_stage(ctx, Stage::Confirming { min_revision });
@@ -165,8 +165,8 @@ impl Replica {
         if !may_propose || commands == 0 || !self.knows_log_time(now) {
             return self.gathering_writes.end();
         }
-        let under_way = self.requests.proposed();
-        if !self.queue.may_overlap() && !self.gathering_writes.is_over(commands, under_way, now.monotonic_ms)
+        let in_flight = self.requests.proposed();
+        if !self.queue.may_overlap() && !self.gathering_writes.is_over(commands, in_flight, now.monotonic_ms)
         {
             return;
         }
@@ -192,7 +192,7 @@ impl Replica {
     }
 
     pub(super) fn propose(&mut self, now: Now, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
-        let (stamped_time_ms, trace) = (self.clock.log_time_ms(now), self.understood(trace));
+        let (stamped_time_ms, trace) = (self.clock.log_time_ms(now), self.supported_trace(trace));
         let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) }.encode();
         self.requests.set_stage(ctx, Stage::Proposed);
         self.raft.step(Input::Propose { ctx, command });
@@ -221,15 +221,15 @@ impl Replica {
         wait_ms: u64,
     ) {
         let timeout_ms = self.requests.remaining_ms(ctx, now.monotonic_ms);
-        let trace = self.understood(trace);
+        let trace = self.supported_trace(trace);
         let command = Command { stamped_time_ms: None, trace, body }.encode();
         let sequence = self.requests.forward(ctx, leader);
         let forward = Forward { sequence, timeout_ms, wait_ms, command };
         self.outbox.send(leader, PeerMessage::Forward(forward));
     }
 
-    /// Removes a trace that older servers could not decode in the log.
-    fn understood(&self, trace: Option<TraceContext>) -> Option<TraceContext> {
+    /// Drops the trace context if the cluster's feature level does not allow it in the log.
+    fn supported_trace(&self, trace: Option<TraceContext>) -> Option<TraceContext> {
         trace.filter(|_| self.view.level >= LEVEL_OF_TRACES)
     }
 
@@ -319,7 +319,7 @@ impl Replica {
     pub(super) fn respond(&mut self, ctx: Ctx, result: Result<Answer, Failure>) {
         self.waits.remove(ctx);
         let Some(pending) = self.requests.end(ctx) else { return };
-        let result = pending.end_of(result);
+        let result = pending.final_result(result);
         match pending.origin {
             Origin::Client => self.outbox.effect(Effect::Answer { ctx, result }),
             Origin::Peer { node, sequence } => {

@@ -7,11 +7,11 @@ use raftmap_state::{Answer, LEVEL, SessionId};
 
 use crate::common::{Cluster, End, Server, introduction};
 
-/// Longer than anything that happens automatically takes.
+/// Longer than any automatic step takes.
 const LONG_MS: u64 = 10_000;
 
 /// Random session IDs are greater than this.
-const DRAWN: u64 = 1 << 63;
+const RANDOM_IDS_FROM: u64 = 1 << 63;
 
 fn meet_all(cluster: &mut Cluster, id: u64) {
     for other in cluster.nodes.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
@@ -28,7 +28,7 @@ fn formed() -> Cluster {
     cluster
 }
 
-fn end(cluster: &mut Cluster, id: u64) {
+fn stop_server(cluster: &mut Cluster, id: u64) {
     cluster.nodes.remove(&id);
     for other in cluster.nodes.keys().copied().collect::<Vec<_>>() {
         cluster.event(other, Event::PeerLost(NodeId(id)));
@@ -53,7 +53,7 @@ fn the_first_formation_needs_all_three_servers() {
     cluster.meet(2, 3);
     let leader = cluster.elect();
     assert!(cluster.nodes.values().all(|server| server.notices.contains(&Notice::Joined(Joined::Formed))));
-    end(&mut cluster, leader);
+    stop_server(&mut cluster, leader);
     cluster.elect();
 }
 
@@ -96,7 +96,7 @@ fn a_disk_lost_right_after_the_formation_does_not_count_as_new() {
     cluster.meet(1, 2);
     cluster.settle_without(3);
     assert!(cluster.nodes[&2].stopped.is_some());
-    end(&mut cluster, 2);
+    stop_server(&mut cluster, 2);
     // The two remaining servers elect a leader.
     cluster.elect();
     assert!(cluster.nodes[&3].founders.is_some());
@@ -123,16 +123,16 @@ fn new_servers_wait_for_a_leader_while_one_has_data() {
 #[test]
 fn a_server_that_starts_later_is_accepted_by_a_leader() {
     let mut cluster = Cluster::new(3);
-    end(&mut cluster, 3);
+    stop_server(&mut cluster, 3);
     cluster.elect();
     cluster.put_new(3, 3, 0);
     meet_all(&mut cluster, 3);
-    cluster.until("it is whole", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
+    cluster.until("it is repaired", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
     assert_eq!(cluster.nodes[&3].replica.status().unformed, None);
     assert!(cluster.nodes[&3].notices.contains(&Notice::Joined(Joined::Accepted)));
 }
 
-/// When it started with an empty disk, there was no other server to ask.
+/// It restarted with an empty disk as the only initial member, so it could not ask another server.
 #[test]
 fn a_server_that_founded_its_cluster_again_alone_exits_once_refused() {
     let mut cluster = Cluster::new(1);
@@ -164,7 +164,7 @@ fn servers_of_two_formations_refuse_each_other_and_continue() {
     meet_all(&mut cluster, 1);
     cluster.meet(2, 3);
     cluster.elect();
-    end(&mut cluster, 3);
+    stop_server(&mut cluster, 3);
     cluster.nodes.insert(3, old);
     meet_all(&mut cluster, 3);
     cluster.pass(LONG_MS);
@@ -177,13 +177,13 @@ fn servers_of_two_formations_refuse_each_other_and_continue() {
 #[test]
 fn a_new_cluster_starts_at_the_level_of_its_initial_members() {
     let mut cluster = formed();
-    let [first, other] =
-        [1, 2].map(|id| cluster.request(id, LONG_MS, RequestKind::OpenSession(SessionId(DRAWN + id))));
+    let [first, other] = [1, 2]
+        .map(|id| cluster.request(id, LONG_MS, RequestKind::OpenSession(SessionId(RANDOM_IDS_FROM + id))));
     cluster.until("a leader", |cluster| cluster.nodes.values().any(|server| server.replica.leads()));
     let leads = |server: &Server| server.replica.leads();
     let leader = cluster.nodes.iter().find(|(_, server)| leads(server)).map(|(id, _)| *id).unwrap();
     // The levels of the others are already known.
-    end(&mut cluster, if leader == 3 { 2 } else { 3 });
+    stop_server(&mut cluster, if leader == 3 { 2 } else { 3 });
     cluster.until("the level to rise", |cluster| {
         let below = |server: &Server| server.replica.status().level < LEVEL;
         assert!(cluster.nodes.values().all(|server| !below(server) || !server.replica.is_ready()));
@@ -194,7 +194,7 @@ fn a_new_cluster_starts_at_the_level_of_its_initial_members() {
         let End::Answered(Answer::SessionOpened(session)) = cluster.end_of(opened) else {
             panic!("{:?}", cluster.end_of(opened))
         };
-        assert!(session.session_id.0 > DRAWN, "it is not one of an earlier level");
+        assert!(session.session_id.0 > RANDOM_IDS_FROM, "it is not one of an earlier level");
     }
     assert!(cluster.nodes.values().all(|server| server.replica.is_ready()));
 }

@@ -244,7 +244,7 @@ fn a_pending_raise_is_not_sent_to_old_versions() {
     // Its messages are delivered before its identity, so its level is not known yet.
     cluster.cut.clear();
     cluster.pass(200);
-    assert_eq!(raises(&cluster, 3), 0, "who has not said what it understands gets nothing that it may not");
+    assert_eq!(raises(&cluster, 3), 0, "a server with an unknown level receives no raise");
     cluster.connect(leader, 3);
     cluster.pass(200);
     assert_eq!(raises(&cluster, 3), 0);

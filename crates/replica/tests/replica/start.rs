@@ -81,17 +81,16 @@ fn a_state_machine_of_another_history_is_refused() {
     assert!(matches!(refused, StartError::Diverged { log_term: 1, .. }), "{refused}");
 }
 
-/// A disk that lost a truncation has uncommitted entries again, at indexes where the state machine has applied
-/// others.
+/// If the disk loses a truncation, uncommitted entries reappear at indexes where the state machine has applied others.
 #[test]
-fn a_log_that_is_known_to_be_damaged_may_be_of_an_older_state_than_the_state_machine() {
+fn a_damaged_log_may_be_older_than_the_state_machine() {
     let (_, mut log, recovered) = log_of_three(3, true);
     let restored = restore(&mut log, &recovered, FoundState::There(applied(3, 2))).unwrap();
     assert!(restored.hard_state.damaged);
     assert_eq!(restored.applied, LogIndex(3));
 }
 
-/// A snapshot had replaced the first state machine. A disk that lost the record of this has an older log.
+/// A snapshot replaced the first state machine, but the disk lost the record of that. So the log is outdated.
 #[test]
 fn a_log_that_records_a_missing_state_machine_is_damaged() {
     let (disk, mut log, recovered) = log_of_three(3, false);
@@ -105,7 +104,7 @@ fn a_log_that_records_a_missing_state_machine_is_damaged() {
     assert!(!alone.hard_state.damaged, "its log has everything");
 }
 
-fn log_that_begins_behind_two(members: u64) -> (Log<MemDisk>, Recovered) {
+fn log_compacted_to_two(members: u64) -> (Log<MemDisk>, Recovered) {
     let (disk, mut log, _) = log_of_three(members, false);
     let base = Base {
         position: applied(2, 1),
@@ -120,12 +119,12 @@ fn log_that_begins_behind_two(members: u64) -> (Log<MemDisk>, Recovered) {
 
 #[test]
 fn a_state_machine_with_less_than_it_had_made_durable_is_lost() {
-    let (mut log, recovered) = log_that_begins_behind_two(3);
+    let (mut log, recovered) = log_compacted_to_two(3);
     assert!(!recovered.is_state_complete(LogIndex(2)) && recovered.is_state_complete(LogIndex(3)));
     let restored = restore(&mut log, &recovered, FoundState::There(LogPosition::default())).unwrap();
     assert_eq!((restored.applied, restored.base), (LogIndex(0), applied(2, 1)));
-    assert!(!restored.hard_state.damaged, "its log votes");
-    let (mut log, recovered) = log_that_begins_behind_two(1);
+    assert!(!restored.hard_state.damaged, "it may still vote");
+    let (mut log, recovered) = log_compacted_to_two(1);
     let refused = restore(&mut log, &recovered, FoundState::There(applied(2, 1))).unwrap_err();
     assert!(matches!(refused, StartError::StateLost { durable: LogIndex(3), .. }), "{refused}");
 }
