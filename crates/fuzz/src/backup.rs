@@ -22,19 +22,24 @@ pub fn backup(bytes: &[u8]) {
         assert!(in_pieces.is_err(), "a file is accepted in pieces but not as a whole");
         return;
     };
-    assert_eq!(summary.bytes, file.len() as u64, "all of it was read");
-    let (summary_of_pieces, _) = in_pieces.expect("it was accepted as a whole");
-    assert_eq!(summary_of_pieces, summary, "pieces make no difference");
-    let snapshot = machine.reader().snapshot().expect("a state that was read can be read");
+    assert_eq!(summary.bytes, file.len() as u64, "the whole file is read");
+    let (summary_of_pieces, _) = in_pieces.expect("a file that is accepted whole is accepted in pieces");
+    assert_eq!(summary_of_pieces, summary, "the summary does not depend on the piece size");
+    let snapshot = machine.reader().snapshot().expect("the restored state is readable");
     assert!(
         header_of(snapshot.header()).position == summary.header.position,
         "the state differs from the header"
     );
-    let again: Vec<Bytes> =
-        BackupParts::new(&summary.header, &snapshot).map(|part| part.expect("it can be read")).collect();
+    let again: Vec<Bytes> = BackupParts::new(&summary.header, &snapshot)
+        .map(|part| part.expect("the state is readable"))
+        .collect();
     let (again, copy) = read(&again.concat(), 1000).expect("what was written can be read");
-    assert_eq!((again.header, again.keys), (summary.header, summary.keys), "a backup survives its restore");
-    assert_eq!(content(&copy), content(&machine), "a state survives its backup");
+    assert_eq!(
+        (again.header, again.keys),
+        (summary.header, summary.keys),
+        "the header or key count changed in a round trip"
+    );
+    assert_eq!(content(&copy), content(&machine), "the state changed in a round trip");
 }
 
 fn read(file: &[u8], piece: usize) -> Result<(BackupSummary, StateMachine<MemoryEngine>), BackupError> {

@@ -47,7 +47,7 @@ pub fn command(bytes: &[u8]) {
 pub fn response(bytes: &[u8]) {
     let Ok(result) = decode_result(Bytes::copy_from_slice(bytes)) else { return };
     let again = encode_result(&result);
-    assert_eq!(decode_result(again), Ok(result), "a result survives its encoding");
+    assert_eq!(decode_result(again), Ok(result), "a result round-trips through its encoding");
 }
 
 /// The payload of a log entry. The first byte is its kind.
@@ -55,7 +55,7 @@ pub fn payload(bytes: &[u8]) {
     let Some((kind, bytes)) = bytes.split_first() else { return };
     let Ok(payload) = Payload::decode(*kind, Bytes::copy_from_slice(bytes)) else { return };
     let again = Payload::decode(payload.kind(), payload.to_bytes());
-    assert_eq!(again, Ok(payload), "a payload survives its encoding");
+    assert_eq!(again, Ok(payload), "a payload round-trips through its encoding");
 }
 
 /// A message between servers.
@@ -74,5 +74,5 @@ pub fn history(bytes: &[u8]) {
     let mut written = Vec::new();
     write_history(&mut written, &history).expect("writes to memory succeed");
     let again = read_history(&written[..]).expect("what was written can be read");
-    assert_eq!(again, history, "a history survives its encoding");
+    assert_eq!(again, history, "a history round-trips through its encoding");
 }

@@ -61,7 +61,7 @@ fn read_to_the_end(log: &Log<MemDisk>, last: LogIndex) {
     while next <= last {
         // The read may fail on an invalid entry, since a start does not decode commands.
         let Ok(entries) = reader.entries(next, last, usize::MAX) else { return };
-        next = entries.last().expect("at least one").index.next();
+        next = entries.last().expect("a read returns at least one entry").index.next();
     }
 }
 
@@ -75,7 +75,7 @@ fn fill(disk: &MemDisk, cut: bool) {
     });
     let identity = Identity::new(1, NodeId(1), 7, members.collect()).expect("the members are valid");
     Log::init(disk, Path::new(DIR), &identity, &options()).expect("the disk is new");
-    let (mut log, _) = Log::open(disk.clone(), Path::new(DIR), &options()).expect("it was just made");
+    let (mut log, _) = Log::open(disk.clone(), Path::new(DIR), &options()).expect("the log is new");
     let entry = |index, term, bytes: usize| Entry {
         term: Term(term),
         index: LogIndex(index),

@@ -21,11 +21,15 @@ pub fn snapshot(bytes: &[u8]) {
     let Some((header, rest)) = chunks.split_first() else { return };
     let decoded = SnapshotHeader::decode(header);
     let Ok(machine) = install(header, rest) else { return };
-    let snapshot = machine.reader().snapshot().expect("a state that was installed can be read");
-    assert_eq!(*snapshot.header(), decoded.expect("it was installed"), "the state differs from the header");
-    let again: Vec<Bytes> = snapshot.chunks(100).map(|chunk| chunk.expect("it can be read")).collect();
+    let snapshot = machine.reader().snapshot().expect("the installed state is readable");
+    assert_eq!(
+        *snapshot.header(),
+        decoded.expect("an installed snapshot has a valid header"),
+        "the state differs from the header"
+    );
+    let again: Vec<Bytes> = snapshot.chunks(100).map(|chunk| chunk.expect("the state is readable")).collect();
     let again = install(snapshot.header_bytes(), &again).expect("what was sent can be installed");
-    assert_eq!(content(&again), content(&machine), "a state survives its snapshot");
+    assert_eq!(content(&again), content(&machine), "the state changed in a round trip");
 }
 
 fn install(header: &Bytes, chunks: &[Bytes]) -> Result<StateMachine<MemoryEngine>, SnapshotError> {

@@ -13,8 +13,8 @@ fn every_input_of_the_corpus_is_handled() {
         for file in fs::read_dir(corpus.join(name)).unwrap() {
             let path = file.unwrap().path();
             let bytes = fs::read(&path).unwrap();
-            let kept = std::panic::catch_unwind(|| target(&bytes));
-            assert!(kept.is_ok(), "{} breaks a rule", path.display());
+            let result = std::panic::catch_unwind(|| target(&bytes));
+            assert!(result.is_ok(), "{} makes its target panic", path.display());
             inputs += 1;
         }
         assert!(inputs > 0, "{name} has no corpus");

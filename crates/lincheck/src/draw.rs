@@ -4,13 +4,13 @@ use std::fmt::Write as _;
 
 use crate::history::{Expected, Operation, Outcome, Record, Request, Response, Step};
 
-/// The maximum length of a key or value. Longer ones are cut.
+/// The maximum length of a key or value. Longer ones are truncated.
 const TEXT_CHARS_MAX: usize = 24;
 
 /// The maximum number of keys, steps or records of an operation that are shown.
 const ITEMS_MAX: usize = 6;
 
-/// The width between two moments of the time line.
+/// The number of columns between two consecutive times on the time line.
 const COLUMNS: usize = 4;
 
 /// A key or value in quotes, or in hexadecimal if it is not UTF-8.
@@ -31,8 +31,8 @@ pub(crate) fn record(value: &[u8], revision: u64) -> String {
     format!("{}@{revision}", quoted(value))
 }
 
-fn seen(seen: Option<&Record>) -> String {
-    seen.map_or_else(|| "nothing".to_owned(), |seen| record(&seen.value, seen.revision))
+fn record_or_nothing(found: Option<&Record>) -> String {
+    found.map_or_else(|| "nothing".to_owned(), |found| record(&found.value, found.revision))
 }
 
 fn list(items: impl Iterator<Item = String>) -> String {
@@ -96,16 +96,18 @@ fn response_text(outcome: &Outcome) -> String {
     match outcome {
         Outcome::Unknown | Outcome::NotApplied | Outcome::Done(Response::Put { .. }) => String::new(),
         Outcome::Done(Response::Got { records, .. }) => {
-            format!(" → {}", list(records.iter().map(|record| seen(record.as_ref()))))
+            format!(" → {}", list(records.iter().map(|record| record_or_nothing(record.as_ref()))))
         }
         Outcome::Done(Response::Deleted { existed, .. }) => format!(" → {existed} deleted"),
         Outcome::Done(Response::Txn { succeeded, results, .. }) => {
-            let saw = list(results.iter().map(|record| seen(record.as_ref())));
+            let saw = list(results.iter().map(|record| record_or_nothing(record.as_ref())));
             let branch = if *succeeded { "held" } else { "failed" };
             if saw.is_empty() { format!(" → {branch}") } else { format!(" → {branch}, saw {saw}") }
         }
         Outcome::Done(Response::Scanned { records, .. }) => {
-            let found = records.iter().map(|(key, found)| format!("{}={}", quoted(key), seen(Some(found))));
+            let found = records
+                .iter()
+                .map(|(key, found)| format!("{}={}", quoted(key), record_or_nothing(Some(found))));
             let found = list(found);
             if found.is_empty() { " → nothing".to_owned() } else { format!(" → {found}") }
         }
@@ -118,7 +120,7 @@ pub(crate) struct Row<'a> {
     pub(crate) part: &'a Operation,
     /// The operation as it was recorded.
     pub(crate) original: &'a Operation,
-    /// The operation's place in the history.
+    /// The operation's index in the history.
     pub(crate) source: usize,
 }
 
@@ -131,7 +133,8 @@ impl Row<'_> {
                 Outcome::Done(Response::Got { records, .. }),
             ) => {
                 let found = keys.iter().zip(records);
-                let found = found.map(|(key, found)| format!("{}={}", quoted(key), seen(found.as_ref())));
+                let found = found
+                    .map(|(key, found)| format!("{}={}", quoted(key), record_or_nothing(found.as_ref())));
                 format!("{} → {}", request_text(scan), list(found))
             }
             _ => request_text(&self.part.request) + &response_text(&self.part.outcome),

@@ -15,7 +15,8 @@ pub(crate) enum Finding {
 #[derive(Debug)]
 pub(crate) struct Contradiction {
     pub(crate) reason: String,
-    /// Operations that contradict each other whatever the rest of the history is. Empty if others are needed.
+    /// Operations that contradict each other whatever the rest of the history is. Empty if the contradiction depends
+    /// on the rest.
     pub(crate) alone: Vec<OpId>,
     /// The keys at which the contradiction was found. Empty if unknown.
     pub(crate) keys: Vec<KeyId>,

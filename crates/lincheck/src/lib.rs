@@ -13,8 +13,8 @@
 //! the history breaks the contract, since revisions are part of it.
 //!
 //! A write of unknown outcome can have been applied at any time after its call, or never. The history is linearizable if
-//! there is a place for each of these writes that explains all responses. Only this takes a search, which stops at a
-//! limit ([`Options`]) with the verdict "undecided".
+//! there is a place for each of these writes that explains all responses. Only these writes need a search, which
+//! stops at a limit ([`Options`]) with the verdict "undecided".
 //!
 //! # File format
 //!

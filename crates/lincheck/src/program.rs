@@ -31,7 +31,7 @@ pub(crate) struct Cell {
     pub(crate) revision: u64,
 }
 
-/// An operation: its place in [`Program::ops`].
+/// An operation: its index in [`Program::ops`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(crate) struct OpId(pub(crate) u32);
 
@@ -121,7 +121,7 @@ pub(crate) struct Range {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Op {
-    /// The operation's place in the history.
+    /// The operation's index in the history.
     pub(crate) source: usize,
     pub(crate) client: u64,
     pub(crate) call: u64,
@@ -160,7 +160,7 @@ pub(crate) struct Program {
     steps: Vec<Step>,
 }
 
-/// A problem that shows in a single operation.
+/// A problem that is visible in a single operation.
 #[derive(Debug)]
 pub(crate) enum Problem {
     Malformed(Malformed),
@@ -208,7 +208,8 @@ impl Program {
             .map(|branch| (branch, self.steps(op, branch)))
     }
 
-    /// The record that a correct operation read for a key that it did not write. `None` if it did not read the key.
+    /// The record that an operation read for a key that it did not write, assuming that its response is correct.
+    /// `None` if it did not read the key.
     pub(crate) fn saw(&self, op: &Op, key: KeyId) -> Option<Option<Cell>> {
         let steps = self.steps(op, op.succeeded.unwrap_or(true));
         let Some(range) = op.range else {
@@ -217,10 +218,10 @@ impl Program {
         if let Ok(place) = steps.binary_search_by_key(&key, |step| step.key) {
             return steps[place].seen.cell();
         }
-        let cut_off = range.limit > 0 && steps.len() == range.limit;
+        let reached_limit = range.limit > 0 && steps.len() == range.limit;
         let last = steps.last().map(|step| step.key);
         let covered =
-            range.start <= key && key < range.end && !(cut_off && last.is_some_and(|last| last < key));
+            range.start <= key && key < range.end && !(reached_limit && last.is_some_and(|last| last < key));
         covered.then_some(None)
     }
 
@@ -244,7 +245,7 @@ fn size(operation: &Operation) -> usize {
         Outcome::Done(Response::Scanned { records, .. }) => records.len(),
         _ => 0,
     };
-    // Each has at most a condition, a key and a value.
+    // Each item needs at most three IDs: for a condition, a key and a value.
     3 * (request + response) + 1
 }
 

@@ -17,7 +17,7 @@ fn main() {
 
 #[divan::bench(args = BATCHES)]
 fn append(bencher: Bencher, batch: usize) {
-    let folder = tempfile::tempdir().expect("a folder");
+    let folder = tempfile::tempdir().expect("a temporary directory");
     let directory = folder.path().join("log");
     let member = FoundingMember {
         node: NodeId(1),
@@ -26,18 +26,18 @@ fn append(bencher: Bencher, batch: usize) {
     };
     let identity = Identity::new(1, NodeId(1), 1, vec![member]).expect("a cluster of one");
     let options = LogOptions::default();
-    Log::init(&RealDisk, &directory, &identity, &options).expect("an empty folder");
+    Log::init(&RealDisk, &directory, &identity, &options).expect("the directory is empty");
     let (mut log, _) = Log::open(RealDisk, &directory, &options).expect("a new log");
     let hard_state = HardState { term: Term(1), vote: Some(NodeId(1)), damaged: false };
     log.write(&[Write { id: WriteId(1), hard_state: Some(hard_state), ..Write::default() }])
-        .expect("written");
+        .expect("the write succeeds");
 
     let payload = Payload::Command(Bytes::from(vec![7; 150]));
     let (mut last, mut id) = (LogIndex(0), WriteId(1));
     // Segments are prepared on a thread of their own, as the server does.
     let mut preparing: Option<JoinHandle<_>> = None;
     bencher.counter(ItemsCount::new(batch)).bench_local(|| {
-        if let Some(preparation) = log.prepare().expect("a disk with room") {
+        if let Some(preparation) = log.prepare().expect("the disk has space") {
             preparing = Some(std::thread::spawn(|| preparation.run()));
         }
         let next = |_| {
@@ -46,9 +46,9 @@ fn append(bencher: Bencher, batch: usize) {
         };
         let entries = (0..batch).map(next).collect();
         id = WriteId(id.0 + 1);
-        log.write(&[Write { id, entries, ..Write::default() }]).expect("written");
+        log.write(&[Write { id, entries, ..Write::default() }]).expect("the write succeeds");
     });
     if let Some(preparing) = preparing {
-        preparing.join().expect("no panic").expect("a disk with room");
+        preparing.join().expect("the thread does not panic").expect("the disk has space");
     }
 }

@@ -16,19 +16,19 @@ fn main() -> Result<(), Box<dyn Error>> {
     let mut arguments = std::env::args().skip(1);
     let dir = arguments.next().ok_or("give a folder that does not exist yet")?;
     let count = arguments.next().map_or(Ok(20_000), |count| count.parse())?;
-    for entries_in_one in [1, 64] {
-        let dir = format!("{dir}-{entries_in_one}");
-        let mut times = append(Path::new(&dir), count, entries_in_one)?;
+    for batch_size in [1, 64] {
+        let dir = format!("{dir}-{batch_size}");
+        let mut times = append(Path::new(&dir), count, batch_size)?;
         let total: Duration = times.iter().sum();
         times.sort_unstable();
-        let at = |share: usize| times[(times.len() - 1) * share / 1000];
+        let percentile = |per_thousand: usize| times[(times.len() - 1) * per_thousand / 1000];
         println!(
-            "{entries_in_one:3} entries an append: {:.0} entries/s, median {:?}, 99 % {:?}, 99.9 % {:?}, most {:?}",
-            (count * entries_in_one) as f64 / total.as_secs_f64(),
-            at(500),
-            at(990),
-            at(999),
-            at(1000)
+            "{batch_size:3} entries an append: {:.0} entries/s, median {:?}, 99 % {:?}, 99.9 % {:?}, most {:?}",
+            (count * batch_size) as f64 / total.as_secs_f64(),
+            percentile(500),
+            percentile(990),
+            percentile(999),
+            percentile(1000)
         );
         let begin = Instant::now();
         let (_, recovered) = Log::open(RealDisk, Path::new(&dir), &LogOptions::default())?;
@@ -37,7 +37,7 @@ fn main() -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
-fn append(dir: &Path, count: usize, entries_in_one: usize) -> Result<Vec<Duration>, Box<dyn Error>> {
+fn append(dir: &Path, count: usize, batch_size: usize) -> Result<Vec<Duration>, Box<dyn Error>> {
     let member = FoundingMember {
         node: NodeId(1),
         peer_address: "127.0.0.1:7001".to_owned(),
@@ -58,7 +58,7 @@ fn append(dir: &Path, count: usize, entries_in_one: usize) -> Result<Vec<Duratio
         if let Some(preparation) = log.prepare()? {
             preparing = Some(std::thread::spawn(|| preparation.run()));
         }
-        let entries = (0..entries_in_one)
+        let entries = (0..batch_size)
             .map(|_| {
                 last = last.next();
                 Entry { term: Term(1), index: last, payload: Payload::Command(content.clone()) }

@@ -69,9 +69,9 @@ pub(crate) fn decode(position: LogPosition, mut content: &[u8]) -> Result<(Base,
     let (last, durable) = (LogIndex(content.get_u64_le()), LogIndex(content.get_u64_le()));
     let state = StateId(content.get_u64_le());
     let membership = Membership::decode(content)?;
-    let from_the_first = position.index == LogIndex(0);
+    let is_initial = position.index == LogIndex(0);
     let valid_indexes = position.index..=INDEX_MAX;
-    if from_the_first != (position.term == Term(0))
+    if is_initial != (position.term == Term(0))
         || !valid_indexes.contains(&last)
         || !valid_indexes.contains(&durable)
     {
@@ -103,29 +103,29 @@ mod tests {
     }
 
     #[test]
-    fn a_base_survives_its_encoding() {
+    fn a_base_round_trips_through_its_encoding() {
         for (base, last) in [(base(2, 9, 9), 9), (base(2, 9, 12), 30), (initial(), 0)] {
             assert_eq!(round_trip(&base, last), Ok((base, LogIndex(last))));
         }
     }
 
     #[test]
-    fn a_base_that_makes_no_sense_is_refused() {
-        let far = INDEX_MAX.0 + 1;
+    fn an_inconsistent_base_is_refused() {
+        let too_high = INDEX_MAX.0 + 1;
         for (what, base, last) in [
-            ("the log ends before it", base(2, 9, 9), 8),
-            ("less is durable", base(2, 9, 8), 9),
+            ("a last index before the base", base(2, 9, 9), 8),
+            ("a durable index before the base", base(2, 9, 8), 9),
             ("an index without a term", base(0, 9, 9), 9),
             ("a term without an index", base(2, 0, 9), 9),
-            ("an index that is too high", base(2, far, far), far),
-            ("a last index that is too high", base(2, 9, 9), far),
-            ("a durable index that is too high", base(2, 9, far), 9),
+            ("an index that is too high", base(2, too_high, too_high), too_high),
+            ("a last index that is too high", base(2, 9, 9), too_high),
+            ("a durable index that is too high", base(2, 9, too_high), 9),
         ] {
             assert_eq!(round_trip(&base, last), Err(BaseError::Malformed), "{what}");
         }
-        let whole = BaseRecord { base: &base(2, 9, 9), last: LogIndex(9) }.to_bytes();
-        for len in 0..whole.len() {
-            assert!(decode(base(2, 9, 9).position, &whole[..len]).is_err(), "cut to {len}");
+        let encoded = BaseRecord { base: &base(2, 9, 9), last: LogIndex(9) }.to_bytes();
+        for len in 0..encoded.len() {
+            assert!(decode(base(2, 9, 9).position, &encoded[..len]).is_err(), "cut to {len}");
         }
     }
 }

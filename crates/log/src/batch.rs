@@ -13,7 +13,7 @@
 //! 40  u32  CRC32C of the checksums of blocks 1..   16  u64  entry, base: term; truncation: 0
 //! 44  u32  number of records                       24  …    entry: the content of the payload; base: see `base`
 //! 48  u32  length of all records, in bytes
-//! 52  u32  length of the segment, in blocks: finds a file that was cut
+//! 52  u32  length of the segment, in blocks: detects a truncated file
 //! ```
 //! The checksum of the head covers the whole batch, through the checksum at offset 40, and the previous batch, through
 //! the one at 36. Batches and marks therefore form a chain, so a missing one is detected. A mark is a batch of one
@@ -126,8 +126,8 @@ fn seal(
     body_bytes: usize,
     blocks: &mut [u8],
 ) -> u32 {
-    let small = |number: usize| u32::try_from(number).expect("a batch fits a segment of at most 1 GiB");
-    let count = small(blocks.len() / BLOCK_BYTES);
+    let to_u32 = |number: usize| u32::try_from(number).expect("a batch fits a segment of at most 1 GiB");
+    let count = to_u32(blocks.len() / BLOCK_BYTES);
     let (head, rest) = blocks.split_at_mut(BLOCK_BYTES);
     let header = |kind, part| BlockHeader {
         kind,
@@ -148,8 +148,8 @@ fn seal(
     content[32..36].copy_from_slice(&count.to_le_bytes());
     content[36..40].copy_from_slice(&at.previous.to_le_bytes());
     content[40..44].copy_from_slice(&rest_checksum.to_le_bytes());
-    content[44..48].copy_from_slice(&small(records).to_le_bytes());
-    content[48..52].copy_from_slice(&small(body_bytes).to_le_bytes());
+    content[44..48].copy_from_slice(&to_u32(records).to_le_bytes());
+    content[48..52].copy_from_slice(&to_u32(body_bytes).to_le_bytes());
     content[52..56].copy_from_slice(&at.segment_blocks.to_le_bytes());
     header(kind, 0).seal(head)
 }
@@ -226,7 +226,7 @@ impl BatchHeader {
         let content = &block[BLOCK_HEADER_BYTES..];
         let header = Self {
             ids: LogIds {
-                cluster: u128::from_le_bytes(content[..16].try_into().expect("16 bytes were taken")),
+                cluster: u128::from_le_bytes(content[..16].try_into().expect("the slice has 16 bytes")),
                 node: NodeId(read_u64(content, 16)),
                 group: GroupId(read_u64(content, 24)),
             },
@@ -342,7 +342,7 @@ impl<'a> StreamReader<'a> {
 
 /// The block of a batch that contains the byte at `position` of its stream.
 pub(crate) fn first_part(position: u32) -> u32 {
-    position / u32::try_from(BLOCK_CONTENT_BYTES).expect("4064 fits")
+    position / u32::try_from(BLOCK_CONTENT_BYTES).expect("4064 fits in a u32")
 }
 
 #[cfg(test)]
@@ -432,10 +432,10 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_batch_survives_its_encoding(records in any_records(), dirt: u8) {
+        fn a_batch_round_trips_through_its_encoding(records in any_records(), filler: u8) {
             let mut buffer = AlignedBuffer::default();
             buffer.resize(200 * BLOCK_BYTES);
-            buffer.fill(dirt);
+            buffer.fill(filler);
             let borrowed: Vec<_> = records.iter().map(Owned::borrowed).collect();
             let sum = encode(&IDS, &AT, &borrowed, &mut buffer);
             prop_assert_eq!(sum, checksum(&buffer));
@@ -476,7 +476,7 @@ mod tests {
             numbers in proptest::collection::vec(0u32..9000, 5),
         ) {
             let mut block = bytes;
-            // Small numbers sometimes make the lengths plausible.
+            // Small numbers make some of the lengths valid.
             for (nth, number) in numbers.iter().enumerate() {
                 let at = BLOCK_HEADER_BYTES + 32 + 4 * nth;
                 block[at..at + 4].copy_from_slice(&number.to_le_bytes());
@@ -557,7 +557,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_fits_exactly_where_it_should() {
+    fn capacity_and_block_count_agree_at_the_boundary() {
         assert_eq!(blocks_for(capacity_bytes(3)), 3);
         assert_eq!(blocks_for(capacity_bytes(3) + 1), 4);
         assert_eq!((capacity_bytes(0), blocks_for(0)), (0, 1));

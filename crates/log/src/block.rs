@@ -122,12 +122,12 @@ pub(crate) fn checksum(block: &[u8]) -> u32 {
 
 /// Reads a little-endian number. `offset` must be in range.
 pub(crate) fn read_u32(bytes: &[u8], offset: usize) -> u32 {
-    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("4 bytes were taken"))
+    u32::from_le_bytes(bytes[offset..offset + 4].try_into().expect("the slice has 4 bytes"))
 }
 
 /// Reads a little-endian number. `offset` must be in range.
 pub(crate) fn read_u64(bytes: &[u8], offset: usize) -> u64 {
-    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("8 bytes were taken"))
+    u64::from_le_bytes(bytes[offset..offset + 8].try_into().expect("the slice has 8 bytes"))
 }
 
 #[cfg(test)]

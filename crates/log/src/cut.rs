@@ -40,12 +40,12 @@ impl Segments {
 
     /// The size and first entry of each segment whose number is at least `removed`.
     pub(crate) fn uses(&self, index: &Index, removed: u64) -> Vec<SegmentUse> {
-        let of = |(number, bytes): &(u64, u64)| SegmentUse {
+        let segment_use = |(number, bytes): &(u64, u64)| SegmentUse {
             number: *number,
             first: index.first_in(*number),
             bytes: *bytes,
         };
-        self.on_disk.iter().filter(|(number, _)| *number >= removed).map(of).collect()
+        self.on_disk.iter().filter(|(number, _)| *number >= removed).map(segment_use).collect()
     }
 
     /// Returns the task that removes unnecessary segments. `None` if there are none, or another one exists. Segments

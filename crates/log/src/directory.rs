@@ -106,7 +106,7 @@ fn make_group<D: Disk>(
         }
     };
     SegmentFolder { disk: disk.clone(), path: group_path(dir, group) }.create(bytes, &content)?;
-    // No entry may follow in an earlier term.
+    // The hard state starts in the base's term, so that no later entry has an earlier term.
     let term = base.map(|base| base.position.term).unwrap_or_default();
     let hard_state = HardState { term, ..HardState::default() };
     HardStateFile::create(disk, &hard_state_path(dir, group), ids, hard_state)?;
@@ -190,7 +190,7 @@ pub(crate) fn open<D: Disk>(disk: &D, dir: &Path) -> Result<(D::Lock, Identity),
         return Err(OpenError::Fenced { path: dir.to_owned(), reason });
     }
     if names.iter().any(|name| name == UNFINISHED) {
-        // Its sync also makes the name of the identity file durable.
+        // The directory sync of this removal also makes the name of the identity file durable.
         remove_marker(disk, dir)?;
     }
     Ok((lock, identity))

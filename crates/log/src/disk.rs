@@ -27,63 +27,63 @@ pub trait Disk: Clone + Send + Sync + 'static {
     /// Creates a directory if it does not exist. Its parent must exist.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Any I/O error.
     fn create_dir(&self, path: &Path) -> io::Result<()>;
 
     /// Creates a file of `len` zero bytes that are allocated on the disk, so that later writes change no metadata.
     /// Neither the file nor its name is synced.
     ///
     /// # Errors
-    /// [`io::ErrorKind::AlreadyExists`] if the name is taken, or those of the disk.
+    /// [`io::ErrorKind::AlreadyExists`] if the name is taken, or any other I/O error.
     fn create(&self, path: &Path, len: u64) -> io::Result<Self::File>;
 
     /// Opens a file for reading and writing.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`], or those of the disk.
+    /// [`io::ErrorKind::NotFound`], or any other I/O error.
     fn open(&self, path: &Path) -> io::Result<Self::File>;
 
     /// Opens a file for reads that bypass the page cache; `None` if the file system does not support that. Buffers,
     /// offsets and lengths must be multiples of 4 KiB ([`aligned::AlignedBuffer`]).
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`], or those of the disk.
+    /// [`io::ErrorKind::NotFound`], or any other I/O error.
     fn open_uncached(&self, path: &Path) -> io::Result<Option<Self::File>>;
 
     /// The names in a directory, sorted.
     ///
     /// # Errors
-    /// [`io::ErrorKind::NotFound`], or those of the disk.
+    /// [`io::ErrorKind::NotFound`], or any other I/O error.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
 
     /// Renames a file atomically, replacing `to` if it exists.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Any I/O error.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
 
     /// Removes a file.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Any I/O error.
     fn remove(&self, path: &Path) -> io::Result<()>;
 
     /// Makes all name changes in a directory durable.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Any I/O error.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 
     /// Locks a file against all other processes and handles. Creates the file if it does not exist.
     ///
     /// # Errors
-    /// [`io::ErrorKind::WouldBlock`] if another one holds it, or those of the disk.
+    /// [`io::ErrorKind::WouldBlock`] if another handle holds the lock, or any other I/O error.
     fn lock(&self, path: &Path) -> io::Result<Self::Lock>;
 
     /// Measures the file system that contains `path`.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Any I/O error.
     fn space(&self, path: &Path) -> io::Result<Space>;
 }
 
@@ -92,32 +92,32 @@ pub trait DiskFile: Send + Sync + 'static {
     /// The length in bytes.
     ///
     /// # Errors
-    /// Those of the disk.
+    /// Any I/O error.
     fn size_bytes(&self) -> io::Result<u64>;
 
     /// Writes all of `bytes` with one call. They must be within the length of the file.
     ///
     /// # Errors
-    /// Those of the disk. A short write is an error ([`io::ErrorKind::WriteZero`]) and is not continued.
+    /// Any I/O error. A short write is an error ([`io::ErrorKind::WriteZero`]) and is not continued.
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
 
     /// Reads exactly as many bytes as `bytes` has.
     ///
     /// # Errors
-    /// [`io::ErrorKind::UnexpectedEof`] if the file ends before, or those of the disk.
+    /// [`io::ErrorKind::UnexpectedEof`] if the file ends before, or any other I/O error.
     fn read_at(&self, bytes: &mut [u8], offset: u64) -> io::Result<()>;
 
     /// Makes all writes and the length durable (`fdatasync`).
     ///
     /// # Errors
-    /// Those of the disk. After an error, do not trust the file any more, even if a later sync succeeds.
+    /// Any I/O error. After an error, do not trust the file any more, even if a later sync succeeds.
     fn sync_data(&self) -> io::Result<()>;
 }
 
 /// How a file was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadFrom {
-    /// The disk itself.
+    /// From the disk itself.
     Disk,
     /// From the page cache, because the file system cannot bypass it.
     Cache,

@@ -130,7 +130,7 @@ fn examined<D: Disk>(folder: SegmentFolder<D>, found: ScannedLog, segments: usiz
         Ending::Torn(segment, begin) => {
             LogEnd::Torn { segment, offset: u64::from(begin) * BLOCK_BYTES as u64 }
         }
-        Ending::Damaged(shown, reason) => LogEnd::Damaged(damage_of(&found, shown, reason)),
+        Ending::Damaged(found_at, reason) => LogEnd::Damaged(damage_of(&found, found_at, reason)),
     };
     ExaminedLog {
         base: found.base,

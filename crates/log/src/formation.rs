@@ -34,7 +34,7 @@ pub enum Formation {
 /// The initial members of a cluster at the time when it formed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FormationRecord {
-    /// The highest feature level that all their programs supported.
+    /// The highest feature level that all their versions supported.
     pub level: u8,
     /// The incarnation of each member's data directory.
     pub incarnations: BTreeMap<NodeId, u128>,

@@ -5,14 +5,15 @@
 //!  4  u8   format version, 1                40  u64  last index that a damaged log is known to have reached, or 0
 //!  5  u8   4                                48  u128 cluster
 //!  6  u16  0                                64  u64  node
-//!  8  u64  counter, one more in each state  72  u64  group
+//!  8  u64  counter, incremented per change  72  u64  group
 //! 16  u64  term                             80  …    zeroes
 //! 24  u64  vote, 0 if none
 //! 32  u8   damaged: 0 or 1
 //! ```
 //! A change writes and syncs slot 0, then slot 1. A crash in between leaves one valid slot. Only a state that is in
-//! both slots has been acknowledged. At the start, the newer one is first copied over the other. Slots do not have
-//! numbers: if the disk misdirects slot 1 to slot 0, its state is still the newest.
+//! both slots has been acknowledged. At the start, the newer one is first copied over the other. A slot does not
+//! record its own position, so a write for slot 1 that the disk misdirects to slot 0 is valid there, and still the
+//! newest.
 
 use std::path::{Path, PathBuf};
 
@@ -254,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slot_of_another_node_or_version_is_told_apart() {
+    fn a_slot_of_another_node_or_version_is_recognised() {
         let block = encoded(&state(1, 1));
         let other = LogIds { node: NodeId(4), ..IDS };
         assert_eq!(
@@ -276,7 +277,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_slot_survives_its_encoding_and_no_flipped_bit(
+        fn a_slot_round_trips_and_any_flipped_bit_is_detected(
             counter: u64, term: u64, vote: u64, damaged: bool, reached: u64, bit in 0..BLOCK_BYTES * 8,
         ) {
             let hard_state = HardState {

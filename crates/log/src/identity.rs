@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn the_founding_hash_is_that_of_the_members_alone() {
+    fn the_founding_hash_depends_only_on_the_initial_members() {
         let hash = identity().founding_hash();
         let other = |members| Identity::new(1, NodeId(9), 1, members).unwrap().founding_hash();
         assert_eq!(other(vec![member(1), member(2), member(3)]), hash);
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn a_joining_server_knows_the_initial_members_itself_and_its_contacts() {
+    fn a_joining_server_stores_initial_members_contacts_and_its_own_addresses() {
         let joining =
             |own, contacts| Identity::joining(0xFACE, 0xBEEF, member(own), vec![member(1)], contacts);
         let identity = joining(4, vec![member(3), member(2)]).unwrap();
@@ -396,7 +396,7 @@ mod tests {
         assert_eq!(identity.own(), Some(&member(4)));
         assert_eq!(identity.addresses().map(|member| member.node.0).collect::<Vec<_>>(), [1, 2, 3, 4]);
         let founder = Identity::new(0xFACE, NodeId(1), 1, vec![member(1)]).unwrap();
-        assert_eq!(founder.founding_hash(), identity.founding_hash(), "with the same initial members");
+        assert_eq!(founder.founding_hash(), identity.founding_hash(), "the initial members are the same");
         assert_eq!(founder.own(), Some(&member(1)));
         assert_eq!(joining(1, vec![]), Err(IdentityError::MemberTwice(NodeId(1))));
         assert_eq!(joining(4, vec![member(4)]), Err(IdentityError::MemberTwice(NodeId(4))));

@@ -21,8 +21,8 @@ pub(crate) struct Span {
     pub(crate) end: u32,
 }
 
-/// The index of a log. It has only durable entries. Removing the oldest ones takes time only for those, not for the
-/// rest, which can be many.
+/// The index of a log. It has only durable entries. Removing the oldest ones takes time in proportion to their
+/// number, however many remain.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Index {
     /// The position before the first entry. The term is 0 if it is unknown, and before the very first entry.
@@ -175,8 +175,8 @@ impl Index {
 
     /// The last entry in `segment` or an earlier one; the base's index if there is none.
     pub(crate) fn last_in(&self, segment: u64) -> LogIndex {
-        let behind = self.spans.partition_point(|span| span.segment <= segment);
-        self.spans.get(behind).map_or(self.last, |span| span.first.previous()).max(self.base.index)
+        let next_span = self.spans.partition_point(|span| span.segment <= segment);
+        self.spans.get(next_span).map_or(self.last, |span| span.first.previous()).max(self.base.index)
     }
 }
 
@@ -201,7 +201,7 @@ mod tests {
     }
 
     /// Entries 1 to 9, two in a batch, one batch in a segment, terms 1 (to 3), 2 (to 6) and 4.
-    fn nine() -> Index {
+    fn nine_entries() -> Index {
         let mut index = Index::default();
         for (first, term) in (1..=9).zip([1, 1, 1, 2, 2, 2, 4, 4, 4]) {
             let batch = first / 2;
@@ -257,7 +257,7 @@ mod tests {
 
     #[test]
     fn a_base_drops_earlier_entries() {
-        let mut index = nine();
+        let mut index = nine_entries();
         assert_eq!((index.first_segment(), found(&index, 1, 4)), (0, vec![(1, 1), (2, 3), (4, 5)]));
         index.rebase(at(2, 4), LogIndex(9), 5).unwrap();
         assert_eq!((index.base(), index.last()), (at(2, 4), at(4, 9)));
@@ -277,9 +277,9 @@ mod tests {
     }
 
     #[test]
-    fn a_base_may_leave_nothing() {
+    fn a_base_may_remove_all_entries() {
         for (to, last) in [(at(2, 4), 4), (at(4, 9), 9), (at(3, 30), 30)] {
-            let mut index = nine();
+            let mut index = nine_entries();
             index.rebase(to, LogIndex(last), 7).unwrap();
             assert_eq!((index.base(), index.last(), index.first_segment()), (to, to, 7));
             assert_eq!((runs(&index), index.first_in(4)), (vec![], None));
@@ -293,7 +293,7 @@ mod tests {
 
     #[test]
     fn a_truncation_to_the_base_leaves_no_span() {
-        let mut index = nine();
+        let mut index = nine_entries();
         index.rebase(at(2, 4), LogIndex(9), 9).unwrap();
         index.truncate(LogIndex(4)).unwrap();
         assert_eq!((index.first_segment(), index.first_in(2)), (9, None));
@@ -301,7 +301,7 @@ mod tests {
 
     #[test]
     fn a_base_that_does_not_fit_is_refused() {
-        let mut index = nine();
+        let mut index = nine_entries();
         index.rebase(at(2, 5), LogIndex(9), 9).unwrap();
         for (what, to, last) in [
             ("before the base", at(2, 4), 9),

@@ -11,6 +11,7 @@
 //! - [`LogReader`] reads old entries from any thread. [`Scrub`] verifies the whole log, bypassing the page cache.
 //! - [`examine`] inspects a data directory without changing it. [`fence`] permanently keeps servers from starting on it.
 //! - [`MemDisk`] is a disk in memory that simulates power failures, torn, lost and misdirected writes, and corruption.
+//!
 //! # Terms
 //!
 //! | Term | Meaning |

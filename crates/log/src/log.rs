@@ -76,8 +76,8 @@ impl<D: Disk> Log<D> {
 
     /// Creates a data directory for a cluster that continues from an existing state: its log starts after `base`, in
     /// the same term. `make_state` must durably create the state machine that `base` refers to. It is called once the
-    /// directory is known to be empty, before it becomes a valid data directory. After a crash it is not one, as with
-    /// [`Self::init`].
+    /// directory is known to be empty, before it becomes a valid data directory. A crash before that leaves no valid
+    /// data directory, as with [`Self::init`].
     ///
     /// # Errors
     /// See [`Self::init`]; also any error of `make_state`.
@@ -384,7 +384,7 @@ impl<D: Disk> Log<D> {
     fn index_batch(&self, at: &Position, records: &[Record<'_>]) -> Result<(), OutOfOrder> {
         let mut index = self.shared.index_mut();
         let mut start = batch::BATCH_HEADER_BYTES;
-        let narrow = |position: usize| u32::try_from(position).expect("a batch fits a segment");
+        let to_u32 = |position: usize| u32::try_from(position).expect("a batch fits a segment");
         for record in records {
             let end = start + record.size_bytes();
             match record {
@@ -398,8 +398,8 @@ impl<D: Disk> Log<D> {
                         segment: at.generation,
                         sequence: at.sequence,
                         place: at.place,
-                        start: narrow(start),
-                        end: narrow(end),
+                        start: to_u32(start),
+                        end: to_u32(end),
                     };
                     index.append(span, entry.term)?;
                 }
@@ -419,7 +419,7 @@ impl<D: Disk> Log<D> {
             Spare::Pending(done) => done.recv().ok(),
             Spare::None => None,
         };
-        // Creating it may have failed.
+        // The preparation of the segment may have failed.
         self.shared.check()?;
         self.shared.reuse.filled(self.segment.number);
         self.written_bytes += u64::from(self.free_blocks()) * BLOCK_BYTES as u64;

@@ -28,7 +28,7 @@ pub struct MemDiskOptions {
     pub atomic_bytes: usize,
     /// Whether reads can bypass the page cache.
     pub direct_reads: bool,
-    /// The capacity in bytes. Creating more files fails.
+    /// The capacity in bytes. Creating files beyond it fails.
     pub capacity_bytes: u64,
 }
 
@@ -173,7 +173,7 @@ impl MemDisk {
     /// All files with their lengths in bytes, sorted by path.
     pub fn files(&self) -> Vec<(PathBuf, u64)> {
         let state = self.state();
-        state.names.seen_files().map(|(path, number)| (path.clone(), state.files[&number].len())).collect()
+        state.names.visible_files().map(|(path, number)| (path.clone(), state.files[&number].len())).collect()
     }
 
     /// The content of a file on the disk, without the page cache.

@@ -6,7 +6,7 @@ use crate::base::BaseRecord;
 use crate::batch::{self, Record};
 use crate::index::{Index, OutOfOrder};
 
-/// Becomes durable together: first the hard state, then the records.
+/// One step of a plan: first its hard state becomes durable, then its records.
 #[derive(Default)]
 pub(crate) struct Stage<'a> {
     pub(crate) hard_state: Option<HardState>,
@@ -110,8 +110,8 @@ impl<'a, 'p> Plan<'a, 'p> {
     fn check_base(&self, base: &Base) -> Result<(), String> {
         let (old, new) = (self.base, base.position);
         // A base before the first entry is allowed only to mark the state machine as invalid.
-        let before_all = new == LogPosition::default() && base.is_state_invalid();
-        if (new.index == LogIndex(0) || new.term == Term(0)) && !before_all {
+        let marks_invalid_state = new == LogPosition::default() && base.is_state_invalid();
+        if (new.index == LogIndex(0) || new.term == Term(0)) && !marks_invalid_state {
             return Err("the base record is before the first entry".to_owned());
         }
         if new.index < old.index || new.term < old.term || (new.index == old.index && new.term != old.term) {

@@ -155,8 +155,8 @@ impl<D: Disk> LogReader<D> {
         max_bytes: usize,
     ) -> Result<Vec<Entry>, ReadError> {
         let shared = self.shared.clone();
-        // Take the spans and the hold under the same lock. Blocks are never overwritten, so the entries stay readable
-        // after a truncation, until their segment is removed.
+        // Look up the spans and protect their segments from reuse under the same lock. Blocks are never overwritten,
+        // so the entries stay readable after a truncation, until their segment is removed.
         let (mut spans, _hold) = {
             let index = shared.index();
             let (base, last) = (index.base().index, index.last().index);

@@ -29,7 +29,7 @@ pub struct Recovered {
     /// What had to be repaired.
     pub repair: Repair,
     /// How the server's cluster formed. `None`: unknown, for example because the server joined later or was first
-    /// started by an older program.
+    /// started by an older version.
     pub formation: Option<Formation>,
 }
 
@@ -38,9 +38,9 @@ impl Recovered {
     pub fn is_new(&self) -> bool {
         let restored = self.identity.restored_from().map(|from| from.position);
         let base = self.base.as_ref().map(|base| base.position).unwrap_or_default();
-        let begins_anew = base == LogPosition::default() || restored == Some(base);
+        let has_initial_base = base == LogPosition::default() || restored == Some(base);
         let hard_state = HardState { term: base.term, ..HardState::default() };
-        begins_anew && self.last == base && self.hard_state == hard_state && self.repair == Repair::Clean
+        has_initial_base && self.last == base && self.hard_state == hard_state && self.repair == Repair::Clean
     }
 
     /// Whether a state machine that has applied everything up to `applied` is complete. It must have everything that

@@ -65,7 +65,7 @@ pub(crate) fn read_log<D: Disk>(folder: &SegmentFolder<D>, ids: LogIds) -> Resul
         from: ReadFrom::Disk,
     };
     let (missing, stopped_at, survey) = scan.run()?;
-    Ok(scan.found(first, missing, stopped_at, survey))
+    Ok(scan.into_result(first, missing, stopped_at, survey))
 }
 
 struct Scan<'a, D: Disk> {
@@ -210,9 +210,9 @@ impl<D: Disk> Scan<'_, D> {
         }
     }
 
-    /// Puts the result together. The log must be restarted if damage affected its base, or entries that no readable
-    /// base makes unnecessary. `first` is the lowest segment.
-    fn found(self, first: u64, missing: Missing, stopped_at: (u64, u32), survey: Survey) -> ScannedLog {
+    /// Builds the result. The log must be restarted if damage affected its base, or if entries are missing that no
+    /// readable base covers. `first` is the lowest segment.
+    fn into_result(self, first: u64, missing: Missing, stopped_at: (u64, u32), survey: Survey) -> ScannedLog {
         let Self { replay, at, marked, from, .. } = self;
         let end = (at.generation, at.place);
         let mut ending = survey.ending(stopped_at, missing, (end.0 + 1, 0));
@@ -222,7 +222,7 @@ impl<D: Disk> Scan<'_, D> {
         let mut restart_from = survey.base.filter(|_| matches!(ending, Ending::Damaged(..)));
         if let Some(later) = restart_from.iter().find(|base| is_base(base)) {
             members = Some(later.membership.clone());
-        } else if restart_from.is_none() && !replay.is_whole() {
+        } else if restart_from.is_none() && !replay.is_complete() {
             restart_from = Some(known.clone().unwrap_or_else(base::initial));
             if !matches!(ending, Ending::Damaged(..)) {
                 ending = Ending::Damaged(Some((first.saturating_sub(1), 0)), DamageReason::Missing);
@@ -276,11 +276,11 @@ impl<D: Disk> Scan<'_, D> {
         }
         let mut survey = Survey::new(self.ids, self.at.sequence);
         let at = self.at.generation;
-        survey.look_at(current, at, self.at.place).map_err(|version| unknown(at, version))?;
+        survey.add_blocks(current, at, self.at.place).map_err(|version| unknown(at, version))?;
         let mut buffer = AlignedBuffer::default();
         for number in self.numbers.iter().copied().filter(|number| *number > at) {
             self.folder.read(number, &mut buffer)?;
-            survey.look_at(&buffer, number, 0).map_err(|version| unknown(number, version))?;
+            survey.add_blocks(&buffer, number, 0).map_err(|version| unknown(number, version))?;
         }
         Ok((missing, stopped_at, survey))
     }

@@ -1,7 +1,7 @@
 //! Repairs the end of the log, as recovery found it.
 //!
 //! Cutting never overwrites a block. It creates a new file with the valid blocks, which replaces the old one. After a
-//! crash at any step, the next start finds the same situation, or less to do.
+//! crash at any step, the next start finds the same situation, or one with fewer steps left.
 //!
 //! A log that must restart from a base gets that base as the first record of a new segment, after all others and with
 //! the highest sequence number. Only then are the other segments moved aside, in ascending order. If a crash leaves
@@ -48,9 +48,9 @@ pub(crate) fn repair<D: Disk>(
             let offset = u64::from(begin) * BLOCK_BYTES as u64;
             (Repair::TornTailCut { segment, offset, aside }, segment == number)
         }
-        Ending::Damaged(shown, reason) => {
-            let damage = damage_of(found, shown, reason);
-            flag(hard_state, identity, options, found, &damage)?;
+        Ending::Damaged(found_at, reason) => {
+            let damage = damage_of(found, found_at, reason);
+            flag_damaged(hard_state, identity, options, found, &damage)?;
             match found.restart_from.clone() {
                 Some(base) => restart_at(folder, options, ids, &base, found)?,
                 None => cut_damaged(folder, options, found)?,
@@ -66,9 +66,9 @@ pub(crate) fn repair<D: Disk>(
     Ok(repair)
 }
 
-/// Describes damage that was found at `shown`, a segment and a place in it.
-pub(crate) fn damage_of(found: &ScannedLog, shown: Option<(u64, u32)>, reason: DamageReason) -> Damage {
-    let (segment, place) = shown.unwrap_or((found.next.generation, found.next.place));
+/// Describes damage that was found at `found_at`, a segment and a place in it.
+pub(crate) fn damage_of(found: &ScannedLog, found_at: Option<(u64, u32)>, reason: DamageReason) -> Damage {
+    let (segment, place) = found_at.unwrap_or((found.next.generation, found.next.place));
     let first_lost = found.index.last().index.next();
     Damage {
         segment,
@@ -80,7 +80,7 @@ pub(crate) fn damage_of(found: &ScannedLog, shown: Option<(u64, u32)>, reason: D
 }
 
 /// Makes the damaged flag durable. This must happen before anything is cut.
-fn flag<D: Disk>(
+fn flag_damaged<D: Disk>(
     file: &mut HardStateFile<D>,
     identity: &Identity,
     options: &LogOptions,
@@ -220,8 +220,8 @@ fn rewrite<D: Disk>(
     folder.make(number, segment.len() as u64, &segment[..place as usize * BLOCK_BYTES]).map(drop)
 }
 
-/// Removes empty segments after the one in use, unless the next segment has the right size: in a smaller one, an entry
-/// may not fit.
+/// Removes the empty segments after the one in use. The very next one stays if it has the configured size; an entry
+/// may not fit in a smaller one.
 fn remove_unused<D: Disk>(
     folder: &SegmentFolder<D>,
     options: &LogOptions,

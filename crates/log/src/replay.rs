@@ -13,9 +13,9 @@ use crate::index::{Index, OutOfOrder, Span};
 #[derive(Debug)]
 pub(crate) struct Replay {
     /// Whether the log starts with its very first record.
-    from_the_first: bool,
-    /// `None`: no record has told yet where the entries start. While the replay is provisional, the term of the index's
-    /// base is unknown (0).
+    has_first_record: bool,
+    /// `None`: no record has shown yet where the entries start. While the replay is provisional, the term of the
+    /// index's base is unknown (0).
     index: Option<Index>,
     /// The newest base, and the segment of its record.
     base: Option<(Base, u64)>,
@@ -34,22 +34,22 @@ impl From<OutOfOrder> for Impossible {
 
 impl Replay {
     /// Starts a replay with the very first record, or with the first remaining one.
-    pub(crate) fn new(from_the_first: bool) -> Self {
-        let index = from_the_first.then(Index::default);
-        Self { from_the_first, index, base: None, memberships: Vec::new() }
+    pub(crate) fn new(has_first_record: bool) -> Self {
+        let index = has_first_record.then(Index::default);
+        Self { has_first_record, index, base: None, memberships: Vec::new() }
     }
 
     /// Whether the replay is complete, not provisional.
-    pub(crate) fn is_whole(&self) -> bool {
+    pub(crate) fn is_complete(&self) -> bool {
         let base = match &self.base {
             Some((base, _)) => base.position,
-            None if self.from_the_first => LogPosition::default(),
+            None if self.has_first_record => LogPosition::default(),
             None => return false,
         };
         self.index.as_ref().is_some_and(|index| index.base() == base)
     }
 
-    /// The valid entries; provisional unless [`Self::is_whole`].
+    /// The valid entries; provisional unless [`Self::is_complete`].
     pub(crate) fn index(&self) -> Index {
         self.index.clone().unwrap_or_default()
     }
@@ -91,7 +91,7 @@ impl Replay {
             return Err(Impossible);
         }
         self.memberships.truncate(self.memberships.partition_point(|(index, _)| *index <= to));
-        let whole = self.is_whole();
+        let whole = self.is_complete();
         match &mut self.index {
             Some(index) if whole || to >= index.base().index => Ok(index.truncate(to)?),
             _ => self.start_after(to),
@@ -163,8 +163,8 @@ mod tests {
     }
 
     /// The base and the last entry.
-    fn there(replay: &Replay) -> (u64, u64) {
-        assert!(replay.is_whole());
+    fn base_and_last(replay: &Replay) -> (u64, u64) {
+        assert!(replay.is_complete());
         (replay.index().base().index.0, replay.last().index.0)
     }
 
@@ -172,15 +172,15 @@ mod tests {
     fn a_log_that_starts_in_the_middle_is_complete_once_a_base_covers_the_gap() {
         for covering in [49, 50, 60] {
             let mut replay = Replay::new(false);
-            assert!(!replay.is_whole());
+            assert!(!replay.is_complete());
             entries(&mut replay, 50..=60, 2);
-            assert!(!replay.is_whole());
+            assert!(!replay.is_complete());
             base(&mut replay, 1, 40, 60).unwrap();
-            assert!(!replay.is_whole(), "41 to 49 are missing");
+            assert!(!replay.is_complete(), "41 to 49 are missing");
             base(&mut replay, if covering < 50 { 1 } else { 2 }, covering, 60).unwrap();
-            assert_eq!(there(&replay), (covering, 60));
+            assert_eq!(base_and_last(&replay), (covering, 60));
             entry(&mut replay, 61, 2).unwrap();
-            assert_eq!(there(&replay), (covering, 61));
+            assert_eq!(base_and_last(&replay), (covering, 61));
         }
     }
 
@@ -192,7 +192,7 @@ mod tests {
                 entries(&mut replay, before, 2);
             }
             base(&mut replay, 9, to, to).unwrap();
-            assert_eq!(there(&replay), (to, to));
+            assert_eq!(base_and_last(&replay), (to, to));
             entry(&mut replay, to + 1, 9).unwrap();
         }
     }
@@ -204,9 +204,9 @@ mod tests {
         replay.truncate(LogIndex(40)).unwrap();
         assert_eq!(entry(&mut replay, 50, 2), Err(Impossible));
         entries(&mut replay, 41..=55, 3);
-        assert!(!replay.is_whole());
+        assert!(!replay.is_complete());
         base(&mut replay, 3, 45, 55).unwrap();
-        assert_eq!(there(&replay), (45, 55));
+        assert_eq!(base_and_last(&replay), (45, 55));
         assert_eq!(replay.truncate(LogIndex(44)), Err(Impossible), "the base is committed");
     }
 
@@ -214,12 +214,12 @@ mod tests {
     fn a_truncation_to_the_base_completes_the_replay() {
         let mut replay = Replay::new(false);
         base(&mut replay, 1, 10, 12).unwrap();
-        assert!(!replay.is_whole(), "11 and 12 are missing");
+        assert!(!replay.is_complete(), "11 and 12 are missing");
         assert_eq!(entry(&mut replay, 12, 1), Err(Impossible));
         replay.truncate(LogIndex(11)).unwrap();
-        assert!(!replay.is_whole(), "11 is missing");
+        assert!(!replay.is_complete(), "11 is missing");
         replay.truncate(LogIndex(10)).unwrap();
-        assert_eq!(there(&replay), (10, 10));
+        assert_eq!(base_and_last(&replay), (10, 10));
         assert_eq!((replay.last().term, replay.index().first_segment()), (Term(1), 3));
         entry(&mut replay, 11, 4).unwrap();
     }
@@ -228,12 +228,12 @@ mod tests {
     fn a_log_without_a_base_is_complete_only_from_its_first_record() {
         let mut replay = Replay::new(false);
         entries(&mut replay, 1..=3, 1);
-        assert!(!replay.is_whole(), "a truncation may be missing as well");
+        assert!(!replay.is_complete(), "a truncation may be missing as well");
         let mut replay = Replay::new(true);
-        assert_eq!(there(&replay), (0, 0));
+        assert_eq!(base_and_last(&replay), (0, 0));
         assert_eq!(entry(&mut replay, 2, 1), Err(Impossible));
         entries(&mut replay, 1..=3, 1);
-        assert_eq!(there(&replay), (0, 3));
+        assert_eq!(base_and_last(&replay), (0, 3));
     }
 
     /// Scenario 33: a membership after the base does not return after its truncation, and earlier ones are replaced by
@@ -261,15 +261,15 @@ mod tests {
         let mut replay = Replay::new(true);
         entries(&mut replay, 1..=6, 1);
         assert_eq!(base(&mut replay, 2, 4, 6), Err(Impossible), "another term");
-        assert_eq!(base(&mut replay, 1, 4, 7), Err(Impossible), "another end");
+        assert_eq!(base(&mut replay, 1, 4, 7), Err(Impossible), "another last index");
         base(&mut replay, 1, 4, 6).unwrap();
-        assert_eq!(base(&mut replay, 1, 3, 6), Err(Impossible), "a base goes back");
+        assert_eq!(base(&mut replay, 1, 3, 6), Err(Impossible), "a base before the previous one");
         assert_eq!(entry(&mut replay, 8, 1), Err(Impossible), "a gap");
         let mut replay = Replay::new(false);
         assert_eq!(entry(&mut replay, 0, 1), Err(Impossible));
         assert_eq!(entry(&mut replay, u64::MAX, 1), Err(Impossible));
         assert_eq!(replay.truncate(LogIndex(u64::MAX)), Err(Impossible));
         entries(&mut replay, 5..=6, 1);
-        assert_eq!(base(&mut replay, 1, 3, 7), Err(Impossible), "another end");
+        assert_eq!(base(&mut replay, 1, 3, 7), Err(Impossible), "another last index");
     }
 }

@@ -81,17 +81,17 @@ impl Reuse {
     fn keeps(&self, number: u64, space: Space) -> bool {
         let held = locked(&self.holds).iter().filter_map(Weak::upgrade).any(|first| *first <= number);
         let excluded = number <= self.excluded.load(Ordering::Acquire);
-        !held && !excluded && !self.is_short(space) && locked(&self.kept).len() < KEPT_MAX
+        !held && !excluded && !self.is_space_low(space) && locked(&self.kept).len() < KEPT_MAX
     }
 
-    fn is_short(&self, space: Space) -> bool {
+    fn is_space_low(&self, space: Space) -> bool {
         space.is_below(self.required_bytes.load(Ordering::Relaxed).saturating_mul(2))
     }
 
     /// Durably removes a segment from the log, and keeps it for reuse if possible.
     pub(crate) fn retire<D: Disk>(&self, folder: &SegmentFolder<D>, number: u64) -> Result<(), LogError> {
-        let rested = locked(&self.filled).remove(&number).map(|at| at.elapsed());
-        let is_fresh = rested.is_some_and(|rested| rested < self.sound_for);
+        let age = locked(&self.filled).remove(&number).map(|at| at.elapsed());
+        let is_fresh = age.is_some_and(|age| age < self.sound_for);
         if self.keeps(number, folder.space()?) && (is_fresh || is_intact(folder, number)) {
             folder.keep(number)?;
             locked(&self.kept).push(number);
@@ -123,7 +123,7 @@ impl Reuse {
         required_bytes: u64,
     ) -> Result<(), LogError> {
         self.required_bytes.store(required_bytes, Ordering::Relaxed);
-        if !self.is_short(space) {
+        if !self.is_space_low(space) {
             return Ok(());
         }
         let kept = std::mem::take(&mut *locked(&self.kept));
@@ -131,7 +131,7 @@ impl Reuse {
     }
 }
 
-/// Whether no block of a segment is corrupted. Such a block after the end of the log would be taken for damage.
+/// Whether no block of a segment is corrupted. Such a block after the end of the log would be mistaken for damage.
 fn is_intact<D: Disk>(folder: &SegmentFolder<D>, number: u64) -> bool {
     let Ok(segment) = folder.open(number) else { return false };
     let (path, mut piece) = (folder.segment_path(number), AlignedBuffer::default());
@@ -178,6 +178,6 @@ mod tests {
         drop(holds);
         assert_eq!(kept(200), [6, 7, 8, 9]);
         locked(&reuse.kept).extend([6, 7, 8, 9]);
-        assert_eq!(kept(200), [0; 0], "there are enough");
+        assert_eq!(kept(200), [0; 0], "the maximum number is already kept");
     }
 }

@@ -15,7 +15,7 @@ use crate::batch::{BatchHeader, LogIds, Position, RecordHeader, StreamReader, re
 use crate::block::{BLOCK_BYTES, Block, BlockHeader, BlockKind, checksum, classify};
 use crate::damage::DamageReason;
 
-/// The highest valid sequence number. It leaves room to count on.
+/// The highest valid sequence number. It is far enough from `u64::MAX` that later numbers cannot overflow.
 const SEQUENCE_MAX: u64 = 1 << 62;
 
 /// A valid batch or mark at its expected position.
@@ -48,7 +48,7 @@ enum Seen {
     UnknownVersion(u8),
 }
 
-fn look(block: &[u8], generation: u64, place: u32) -> Seen {
+fn classify_at(block: &[u8], generation: u64, place: u32) -> Seen {
     match classify(block) {
         Block::Zero => Seen::Old,
         Block::Corrupted => Seen::Corrupted(DamageReason::Checksum),
@@ -64,7 +64,7 @@ fn look(block: &[u8], generation: u64, place: u32) -> Seen {
 
 /// Whether a block was never written in this use of its segment.
 pub(crate) fn is_old(block: &[u8], generation: u64) -> bool {
-    matches!(look(block, generation, 0), Seen::Old)
+    matches!(classify_at(block, generation, 0), Seen::Old)
 }
 
 fn block_at(segment: &[u8], place: u32) -> Option<&[u8]> {
@@ -76,7 +76,7 @@ pub(crate) fn blocks_of<'a>(segment: &'a [u8], place: u32, header: &BatchHeader)
     &segment[place as usize * BLOCK_BYTES..][..header.blocks as usize * BLOCK_BYTES]
 }
 
-/// The start of a log whose first segments were removed. The first batch in `segment` tells its own predecessor. The
+/// The start of a log whose first segments were removed. The first batch in `segment` records its predecessor. The
 /// batch itself is not verified here.
 pub(crate) fn start_in_the_middle(
     segment: &[u8],
@@ -86,7 +86,7 @@ pub(crate) fn start_in_the_middle(
     let segment_blocks = u32::try_from(segment.len() / BLOCK_BYTES).expect("a segment has at most 1 GiB");
     let at = Position { generation, place: 0, segment_blocks, sequence: 0, previous: 0 };
     if let Some(head) = block_at(segment, 0)
-        && let Seen::Ours(header) = look(head, generation, 0)
+        && let Seen::Ours(header) = classify_at(head, generation, 0)
         && let Some(batch) = BatchHeader::decode(header.kind, head)
     {
         return Ok(Position { sequence: header.sequence, previous: batch.previous, ..at });
@@ -102,7 +102,7 @@ pub(crate) fn start_in_the_middle(
 pub(crate) fn batch_at(segment: &[u8], ids: &LogIds, at: &Position) -> Result<Batch, Missing> {
     let damaged = |reason| Missing::Damaged(0, reason);
     let head = block_at(segment, at.place).ok_or(Missing::Old)?;
-    let kind = match look(head, at.generation, at.place) {
+    let kind = match classify_at(head, at.generation, at.place) {
         Seen::Old => return Err(Missing::Old),
         Seen::Corrupted(reason) => return Err(damaged(reason)),
         Seen::UnknownVersion(version) => return Err(Missing::UnknownVersion(version)),
@@ -127,7 +127,7 @@ pub(crate) fn batch_at(segment: &[u8], ids: &LogIds, at: &Position) -> Result<Ba
     for part in 1..header.blocks {
         let block = at.place.checked_add(part).and_then(|place| block_at(segment, place));
         let block = block.ok_or(damaged(DamageReason::Inconsistent))?;
-        match look(block, at.generation, at.place + part) {
+        match classify_at(block, at.generation, at.place + part) {
             Seen::Old => torn = true,
             Seen::Corrupted(reason) => return Err(Missing::Damaged(part, reason)),
             Seen::UnknownVersion(version) => return Err(Missing::UnknownVersion(version)),
@@ -205,14 +205,14 @@ impl Survey {
     ///
     /// # Errors
     /// The version of a block, if this program does not know it.
-    pub(crate) fn look_at(&mut self, segment: &[u8], generation: u64, place: u32) -> Result<(), u8> {
+    pub(crate) fn add_blocks(&mut self, segment: &[u8], generation: u64, place: u32) -> Result<(), u8> {
         let mut place = place;
         while let Some(block) = block_at(segment, place) {
-            match look(block, generation, place) {
+            match classify_at(block, generation, place) {
                 Seen::Old => {}
                 Seen::UnknownVersion(version) => return Err(version),
                 Seen::Corrupted(reason) => self.corrupted(generation, place, reason),
-                Seen::Ours(header) => self.ours(segment, &header),
+                Seen::Ours(header) => self.add_valid_block(segment, &header),
             }
             place += 1;
         }
@@ -224,7 +224,7 @@ impl Survey {
         self.damage = self.damage.or(Some((generation, place, reason)));
     }
 
-    fn ours(&mut self, segment: &[u8], header: &BlockHeader) {
+    fn add_valid_block(&mut self, segment: &[u8], header: &BlockHeader) {
         self.last_used = Some(header.generation);
         self.highest = self.highest.max(header.sequence);
         let begin = header.place.checked_sub(header.part);

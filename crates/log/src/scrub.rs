@@ -1,5 +1,5 @@
-//! Verifies the log while it is in use. It reads from the disk, bypassing the page cache, and checks like recovery
-//! does.
+//! Verifies the log while it is in use. It reads from the disk, bypassing the page cache, and makes the same checks
+//! as recovery.
 
 use std::io;
 use std::sync::Arc;
@@ -133,7 +133,7 @@ impl<D: Disk> Scrub<D> {
     /// Reads up to a few hundred KiB. Returns the number of bytes, and the result.
     ///
     /// # Errors
-    /// If the log failed, or the disk fails in another way than losing data.
+    /// If the log failed, or the disk fails in any way other than losing data.
     pub fn advance(&mut self) -> Result<(usize, ScrubStep), LogError> {
         self.shared.check()?;
         let Some(mut reading) = self.current.take() else {
@@ -270,7 +270,7 @@ impl<D: Disk> Scrub<D> {
     /// them either.
     fn ends_at(&self, segment: &[u8], at: &Position) -> bool {
         let mut survey = Survey::new(self.ids, at.sequence);
-        survey.look_at(segment, at.generation, at.place).is_ok() && survey.highest == 0
+        survey.add_blocks(segment, at.generation, at.place).is_ok() && survey.highest == 0
     }
 }
 

@@ -18,24 +18,24 @@ struct Node {
     inbox: Vec<(NodeId, Message)>,
 }
 
-/// Hands round what was sent until nothing is on its way.
+/// Delivers messages until none is in flight.
 fn settle(nodes: &mut [Node]) {
-    act(nodes, 0);
+    carry_out_actions(nodes, 0);
     while nodes.iter().any(|node| !node.inbox.is_empty()) {
         for at in 0..nodes.len() {
             let node = &mut nodes[at];
             for (from, message) in std::mem::take(&mut node.inbox) {
                 node.raft.step(Input::Receive { from, message });
             }
-            act(nodes, at);
+            carry_out_actions(nodes, at);
         }
     }
 }
 
-fn act(nodes: &mut [Node], at: usize) {
+fn carry_out_actions(nodes: &mut [Node], at: usize) {
     let from = nodes[at].raft.id();
-    let mut waits = true;
-    while std::mem::take(&mut waits) {
+    let mut has_new_input = true;
+    while std::mem::take(&mut has_new_input) {
         for action in nodes[at].raft.take_actions() {
             let report = match action {
                 Action::Write(write) => Input::Persisted(write.id),
@@ -43,14 +43,14 @@ fn act(nodes: &mut [Node], at: usize) {
                     Input::Applied(entries.last().map_or(LogIndex(0), |entry| entry.index))
                 }
                 Action::Send { to, message } => {
-                    let to = usize::try_from(to.0 - 1).expect("one of three");
+                    let to = usize::try_from(to.0 - 1).expect("node IDs are 1 to 3");
                     nodes[to].inbox.push((from, message));
                     continue;
                 }
                 _ => continue,
             };
             nodes[at].raft.step(report);
-            waits = true;
+            has_new_input = true;
         }
     }
 }

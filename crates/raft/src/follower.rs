@@ -19,7 +19,7 @@ pub(crate) struct Follower {
     timeout: u32,
     /// Whether the connection to the leader closed after its last message.
     leader_lost: bool,
-    /// How many other nodes should start an election before this one, as the leader last said.
+    /// How many other nodes should start an election before this one, according to the last heartbeat.
     rank: u32,
     /// On a damaged node: the entry that it must recover, once a leader has named it.
     repair: Option<Repair>,
@@ -186,7 +186,7 @@ impl Follower {
             && !self.leader_lost
     }
 
-    /// If the connection to the leader closes, its process has most likely ended, and the others notice at the same
+    /// If the connection to the leader closes, its process has most likely exited, and the others notice at the same
     /// time. This node then no longer refuses pre-votes and soon starts one, in order of rank. Nodes that still hear
     /// from the leader refuse.
     pub(crate) fn peer_lost(&mut self, peer: NodeId) {

@@ -14,13 +14,13 @@ pub(crate) struct InvariantChecker {
     commit: LogIndex,
     applied: LogIndex,
     /// At a leader: the end of its log.
-    led: Option<LogPosition>,
+    leader_last: Option<LogPosition>,
 }
 
 impl InvariantChecker {
     pub(crate) fn new(core: &Core) -> Self {
         let (term, vote) = (core.term(), core.vote());
-        Self { term, vote, commit: core.commit(), applied: core.applied(), led: None }
+        Self { term, vote, commit: core.commit(), applied: core.applied(), leader_last: None }
     }
 
     /// Checks the current state, also against the previous one.
@@ -53,21 +53,21 @@ impl InvariantChecker {
         );
         assert!(last.term <= term, "an entry of term {} in term {term}", last.term);
         self.check_leader(core, role, last);
-        *self = Self { led: self.led, ..Self::new(core) };
+        *self = Self { leader_last: self.leader_last, ..Self::new(core) };
     }
 
     /// Leader append-only property (section 5.3).
     fn check_leader(&mut self, core: &Core, role: &Role, last: LogPosition) {
         let Role::Leader(_) = role else {
-            self.led = None;
+            self.leader_last = None;
             return;
         };
         assert!(!core.is_damaged(), "a damaged node leads");
         assert!(core.vote() == Some(core.id()), "the leader did not vote for itself");
         assert!(last.term == core.term(), "the leader has no entry of its own term");
-        if let Some(led) = self.led.filter(|led| led.term == core.term()) {
-            assert!(core.log.matches(led), "a leader's log lost {led:?}");
+        if let Some(leader_last) = self.leader_last.filter(|leader_last| leader_last.term == core.term()) {
+            assert!(core.log.matches(leader_last), "a leader's log lost {leader_last:?}");
         }
-        self.led = Some(last);
+        self.leader_last = Some(last);
     }
 }

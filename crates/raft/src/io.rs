@@ -74,7 +74,7 @@ pub enum Input {
         /// Members that receive the log but do not vote.
         learners: BTreeSet<NodeId>,
     },
-    /// The connection to this node closed, so its process may have ended. If it was the leader, an election starts
+    /// The connection to this node closed, so its process may have exited. If it was the leader, an election starts
     /// early.
     PeerLost(NodeId),
 }
@@ -121,7 +121,7 @@ pub enum Action {
     /// [`Input::SnapshotFailed`]. There is at most one such action at a time; it may take long.
     FetchSnapshot {
         from: NodeId,
-        /// The last entry that it must have applied at least.
+        /// The minimum applied index of the snapshot.
         at_least: LogIndex,
     },
     /// Replace the state machine by this snapshot, whose ID the log has recorded, and remove the old one. Then report

@@ -172,9 +172,9 @@ impl Leader {
             return None;
         }
         self.quorum_elapsed = 0;
-        let here =
+        let is_active =
             |id: NodeId| id == core.id() || self.progress.get(&id).is_some_and(Progress::is_in_quorum_check);
-        let alive = quorum::is_quorum(core.membership(), here);
+        let alive = quorum::is_quorum(core.membership(), is_active);
         self.progress.values_mut().for_each(Progress::begin_quorum_period);
         (!alive).then_some(StepDownReason::NoQuorum)
     }
@@ -189,11 +189,11 @@ impl Leader {
 
     /// Ranks the voters by their logs. If the leader fails, they start elections in this order.
     fn rank(&mut self, core: &Core) {
-        let place = |(id, progress): (&NodeId, &Progress)| (Reverse(progress.counted_match()), *id);
+        let sort_key = |(id, progress): (&NodeId, &Progress)| (Reverse(progress.counted_match()), *id);
         let voters = self.progress.iter().filter(|(id, _)| core.membership().is_voter(**id));
-        let mut places: Vec<_> = voters.map(place).collect();
-        places.sort_unstable();
-        for (rank, (_, id)) in (0..).zip(places) {
+        let mut ranking: Vec<_> = voters.map(sort_key).collect();
+        ranking.sort_unstable();
+        for (rank, (_, id)) in (0..).zip(ranking) {
             self.progress.entry(id).and_modify(|progress| progress.rank = rank);
         }
     }
@@ -436,7 +436,7 @@ impl Leader {
         if entries.first().is_some_and(|first| first.index == expected) {
             assert!(
                 entries.iter().all(|entry| core.log.matches(entry.position())),
-                "the disk holds another log"
+                "the entries read from disk do not match the log"
             );
             send_entries(core, to, progress, self.round, entries);
         }

@@ -30,6 +30,7 @@
 //! state that all roles share. `progress.rs`: how a leader tracks its followers. `reads.rs`: linearizable reads
 //! without the log. `quorum.rs`: majorities. `log_view.rs`: the log in memory. `invariants.rs`: assertions that run
 //! in production.
+//!
 //! **Terms beyond the paper.**
 //!
 //! | Term | Meaning |

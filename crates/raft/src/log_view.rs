@@ -27,7 +27,7 @@ pub(crate) struct LogView {
 /// and freeing them all would take as long as hundreds of writes.
 const EVICT_MAX: usize = 64;
 
-/// The assumed entry size, from which the cache's initial capacity follows. A queue that grows later is copied to new
+/// The assumed entry size, which determines the cache's initial capacity. A queue that grows later is copied to new
 /// memory, which the operating system must clear first; this took tens of milliseconds.
 const TYPICAL_ENTRY_BYTES: usize = 128;
 
@@ -110,9 +110,9 @@ impl LogView {
     /// Removes all entries up to `to`, which becomes the base. They leave the cache gradually.
     pub(crate) fn compact(&mut self, to: LogIndex) {
         let term = self.term_at(to).expect("only entries of the log are compacted");
-        let gone = self.runs.partition_point(|run| run.first <= to.next());
-        let at_run = self.runs.get(gone.wrapping_sub(1)).copied();
-        self.runs.drain(..gone);
+        let removed_runs = self.runs.partition_point(|run| run.first <= to.next());
+        let at_run = self.runs.get(removed_runs.wrapping_sub(1)).copied();
+        self.runs.drain(..removed_runs);
         if let Some(run) = at_run.filter(|_| to < self.last) {
             self.runs.insert(0, TermRun { first: to.next(), ..run });
         }
@@ -253,14 +253,14 @@ mod tests {
     }
 
     #[test]
-    fn entries_come_by_size_and_from_disk_when_trimmed() {
+    fn entries_are_limited_by_size_and_read_from_disk_once_evicted() {
         let mut view = view(&[1, 1, 1, 1]);
         let got = |view: &LogView, from, to, max| match view.entries(LogIndex(from), LogIndex(to), max) {
             Cached::Entries(entries) => entries.iter().map(|entry| entry.index.0).collect(),
             Cached::OnDisk { to } => vec![0, to.0],
         };
         assert_eq!(got(&view, 1, 9, 250), [1, 2], "100 bytes each");
-        assert_eq!(got(&view, 3, 3, 1), [3], "one in any case");
+        assert_eq!(got(&view, 3, 3, 1), [3], "at least one entry is returned");
         assert!(got(&view, 5, 9, 250).is_empty());
         view.trim_cache(LogIndex(2), 0);
         assert_eq!(got(&view, 1, 9, 250), [0, 2]);
@@ -282,7 +282,7 @@ mod tests {
         assert_eq!(seen, [192, 128, 64, 63].map(|left| (left, left)));
         let Cached::Entries(entries) = view.entries(LogIndex(base + 1), LogIndex(base + 2), usize::MAX)
         else {
-            panic!("it is cached")
+            panic!("the entries should be cached")
         };
         assert_eq!(entries, [entry(base + 1, 1), entry(base + 2, 1)]);
     }
@@ -295,10 +295,10 @@ mod tests {
         ) {
             let terms: Vec<u64> = steps.iter().scan(1, |term, step| { *term += step; Some(*term) }).collect();
             let view = view(&terms);
-            let walked = (0..=index.min(view.last.0)).rev()
+            let by_linear_search = (0..=index.min(view.last.0)).rev()
                 .map(|index| at(index, view.term_at(LogIndex(index)).unwrap().0))
                 .find(|position| position.term.0 <= term).unwrap();
-            prop_assert_eq!(view.last_agreeable(at(index, term)), walked);
+            prop_assert_eq!(view.last_agreeable(at(index, term)), by_linear_search);
         }
     }
 }

@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_membership_survives_its_encoding() {
+    fn a_membership_round_trips_through_its_encoding() {
         let membership = Membership {
             voters: [NodeId(1), NodeId(2), NodeId(3)].into(),
             voters_outgoing: [NodeId(1)].into(),
@@ -125,6 +125,6 @@ mod tests {
         assert_eq!(Membership::decode(&[7]), Err(MembershipError::UnknownVersion(7)));
         let mut swapped = bytes.to_vec();
         swapped[5..13].copy_from_slice(&2u64.to_le_bytes());
-        assert_eq!(Membership::decode(&swapped), Err(MembershipError::Malformed), "an id twice");
+        assert_eq!(Membership::decode(&swapped), Err(MembershipError::Malformed), "a duplicate ID");
     }
 }

@@ -20,7 +20,7 @@ pub enum Body {
     Vote(VoteRequest),
     /// A granted vote is sent only after it is durable.
     VoteReply(VoteReply),
-    /// AppendEntries. Without entries it finds out where the logs agree.
+    /// AppendEntries. One without entries probes where the logs agree.
     Append(Append),
     /// InstallSnapshot, as an offer: the sender's log has compacted the next entries. Answered with an
     /// [`AppendReply`].

@@ -167,10 +167,10 @@ impl Outbox {
         }
         // Called after every step, so it does not allocate if there is nothing to return.
         let mut actions = std::mem::take(&mut self.actions);
-        while let Some(kept) = self.waiting.pop_front_if(|waiting| waiting.after <= self.persisted) {
-            if kept.term == term {
-                let message = Message { term, body: kept.promise.into_body() };
-                actions.push(Action::Send { to: kept.to, message });
+        while let Some(ready) = self.waiting.pop_front_if(|waiting| waiting.after <= self.persisted) {
+            if ready.term == term {
+                let message = Message { term, body: ready.promise.into_body() };
+                actions.push(Action::Send { to: ready.to, message });
             }
         }
         actions

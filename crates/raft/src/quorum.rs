@@ -74,7 +74,7 @@ pub(crate) fn reached<T: Copy + Ord + Default>(membership: &Membership, value: i
             };
             values.iter_mut().zip(voters).for_each(|(place, id)| *place = value(*id));
             values.sort_unstable_by(|a, b| b.cmp(a));
-            // An empty set of voters reaches nothing: it must never count as a quorum of none.
+            // An empty set of voters must never count as a quorum, so it yields the default value.
             values.get(majority(voters) - 1).copied().unwrap_or_default()
         })
         .min()
@@ -107,7 +107,7 @@ mod tests {
     fn a_joint_configuration_needs_a_majority_of_each_half() {
         let joint =
             Membership { voters: ids(&[3, 4, 5]), voters_outgoing: ids(&[1, 2, 3]), ..Membership::default() };
-        assert!(!is_quorum(&joint, |id| id.0 >= 3), "three of five in all, but one of the outgoing half");
+        assert!(!is_quorum(&joint, |id| id.0 >= 3), "three of five in total, but only one outgoing voter");
         assert!(is_quorum(&joint, |id| id.0 >= 2 && id.0 <= 4));
     }
 
@@ -121,7 +121,7 @@ mod tests {
     }
 
     #[test]
-    fn no_voters_reach_nothing() {
+    fn an_empty_set_of_voters_is_no_quorum() {
         let nobody = Membership::default();
         assert!(!is_quorum(&nobody, |_| true));
         assert_eq!(reached(&nobody, |_| 7), 0);

@@ -140,7 +140,7 @@ impl Raft {
         self.become_role(next);
     }
 
-    /// The number of following ticks that only count time if no other input arrives. The caller can sleep that long
+    /// The number of upcoming ticks that cause no action unless another input arrives. The caller can sleep that long
     /// and then pass these ticks at once, so that an idle node rarely wakes up.
     pub fn quiet_ticks(&self) -> u32 {
         self.role.quiet_ticks(&self.core)
@@ -161,7 +161,7 @@ impl Raft {
     fn receive(&mut self, from: NodeId, message: Message) -> Option<Role> {
         let Message { term, body } = message;
         if term < self.core.term() {
-            self.refuse(from, &body);
+            self.reply_to_earlier_term(from, &body);
             return None;
         }
         if term > self.core.term() {
@@ -175,7 +175,7 @@ impl Raft {
     /// Tells the sender of a message of an earlier term about the current term. The reply must not repeat the round
     /// of the message: the sender may become leader in the current term, and its rounds start again at 1 (scenario
     /// 42).
-    fn refuse(&mut self, from: NodeId, body: &Body) {
+    fn reply_to_earlier_term(&mut self, from: NodeId, body: &Body) {
         if let Body::PreVote(_)
         | Body::Vote(_)
         | Body::Append(_)

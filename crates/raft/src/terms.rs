@@ -18,8 +18,8 @@ impl TermRun {
         if !(base.index..=last).contains(&index) {
             return None;
         }
-        let behind = runs.partition_point(|run| run.first <= index);
-        Some(runs[..behind].last().map_or(base.term, |run| run.term))
+        let started_runs = runs.partition_point(|run| run.first <= index);
+        Some(runs[..started_runs].last().map_or(base.term, |run| run.term))
     }
 }
 
@@ -40,7 +40,7 @@ mod tests {
         assert_eq!(
             [2, 3, 4].map(|index| term_at(&[], 3, index)),
             [None, Some(2), None],
-            "nothing but a base"
+            "an empty log knows only the term of its base"
         );
     }
 }

@@ -1,5 +1,5 @@
 //! Golden scripts. Each file in `scripts` starts with a description, then has commands for a cluster and the
-//! resulting messages, disk writes and events. `UPDATE_GOLDENFILES=1` writes the results again.
+//! resulting messages, disk writes and events. `UPDATE_GOLDENFILES=1` regenerates the results.
 //!
 //! Notation: `4@2` is the entry with index 4 and term 2. `n1 → n2 t2 append …` is sent by node 1 in term 2, and
 //! `n2 ← n1 append` is its arrival. `write 3: t2 vote n1; truncate to 3; [4@2 a=1]` is sent to the disk, and is durable
@@ -13,12 +13,12 @@
 //!
 //! | # | Bug | Test |
 //! |---|---|---|
-//! | 1 | A reply leaves before the term or the vote is durable | `vote_is_durable_before_it_is_granted` |
+//! | 1 | A reply is sent before the term or the vote is durable | `vote_is_durable_before_it_is_granted` |
 //! | 2 | A crash separates the term from the vote | `term_and_vote_are_one_write` |
 //! | 3 | Stepping down clears the vote of the term | `stepping_down_keeps_the_vote` |
 //! | 4 | A reply from a later term counts as a vote | `waiting_vote_is_dropped_in_a_later_term` |
 //! | 5 | A pre-vote succeeds after its term has ended | `late_pre_vote_does_not_count` |
-//! | 6 | Answering a pre-vote postpones the next election, or a former leader is refused because of itself | `pre_vote_does_not_reset_the_election_timeout` |
+//! | 6 | Answering a pre-vote postpones the next election, or followers refuse a former leader because they recently heard from it | `pre_vote_does_not_reset_the_election_timeout` |
 //! | 7 | Pre-vote aborts a leadership transfer | `transfer_waits_until_the_successor_has_caught_up` |
 //! | 8 | Nodes with and without pre-vote block each other | `pre_vote_brings_nodes_into_one_term` |
 //! | 9 | Logs are compared by index before term | `logs_are_compared_by_term_then_by_length` |
@@ -34,7 +34,7 @@
 //! | 19 | A rejection names the wrong position, and replication stalls | `figure_7_every_follower_matches_in_the_end` |
 //! | 20 | The leader never re-sends a conflicting tail | `conflicting_tail_is_replaced_one_term_at_a_time` |
 //! | 21 | The leader counts its own entry before it is durable | `leader_counts_itself_once_the_entry_is_durable` |
-//! | 22 | The completion of an old write is taken for a new one at the same index | `completed_write_does_not_cover_new_entries_at_its_index` |
+//! | 22 | The completion of an old write is mistaken for a new one at the same index | `completed_write_does_not_cover_new_entries_at_its_index` |
 //! | 23 | Completions out of order lose progress | `completions_out_of_order_lose_nothing` |
 //! | 24 | Heartbeats and appends race on shared state | `heartbeats_do_not_wait_for_disks` |
 //! | 25 | A failed read leaves a gap in an append | `entries_read_for_an_earlier_index_are_not_sent` |
@@ -52,16 +52,16 @@
 //! | 37 | An old snapshot removes newer entries | `outdated_snapshot_is_discarded` |
 //! | 38 | A snapshot is installed while entries are being applied | `snapshot_waits_until_nothing_is_being_applied` |
 //! | 39 | A client waits forever for an entry that has been compacted | `snapshot_fails_proposals_that_it_contains` |
-//! | 40 | The first append after a snapshot is taken for a conflict | `snapshot_catches_up_an_offline_follower` |
+//! | 40 | The first append after a snapshot is mistaken for a conflict | `snapshot_catches_up_an_offline_follower` |
 //! | 41 | A new leader serves a read before it knows what is committed | `read_waits_for_a_commit_in_the_leaders_term` |
-//! | 42 | A reused read ID lets an old answer confirm a new read | `late_read_index_reply_matches_no_later_request` |
+//! | 42 | A reused read ID lets an old reply confirm a new read | `late_read_index_reply_matches_no_later_request` |
 //! | 43 | The wrong quorum confirms a read | `read_needs_a_quorum_of_the_voters` |
 //! | 44 | A lost read request is never answered | `lost_read_index_request_is_repeated` |
 //! | 45 | A retry is applied twice, or a session expires during replay | `crates/state/tests/state/sessions.rs` |
 //! | 46 | A deposed leader leaves its clients waiting | `deposed_leader_fails_pending_requests` |
 //! | 47 | The applied index and its data are not stored atomically | `crates/state/tests/state/crash.rs` |
 //! | 48 | A failed sync is repeated and seems to succeed | `after_a_failed_sync_nothing_is_written_any_more` in `crates/log/tests/log/fail_stop.rs` |
-//! | 49 | A corrupt record in the middle is taken for the end of the log | `a_flipped_bit_in_any_block_is_reported_with_its_place` in `crates/log/tests/log/damage.rs` |
+//! | 49 | A corrupt record in the middle is mistaken for the end of the log | `a_flipped_bit_in_any_block_is_reported_with_its_place` in `crates/log/tests/log/damage.rs` |
 //! | 50 | A torn tail prevents startup | `a_torn_tail_is_cut_and_the_log_starts` in `crates/log/tests/log/damage.rs` |
 //! | 51 | Truncated entries come back after a crash | `crates/log/tests/log/crash_sweep.rs` |
 //! | 52 | Acknowledged writes were never synced, and a power failure removes them on several nodes | `power_fails_at_every_operation` in `crates/log/tests/log/crash_sweep.rs` |

@@ -106,7 +106,7 @@ impl FaultRates {
                 snapshots: one_of(&[0, 1]) == 1,
             },
         };
-        // The number of voters that may be damaged at the same time is only known if the voters do not change.
+        // How many voters may be damaged at once is known only if the voters do not change.
         if rates.change > 0 {
             (rates.damage, rates.lose_state) = (0, 0);
         }
@@ -159,21 +159,21 @@ impl History {
     fn run(mut self) {
         for _ in 0..2000 {
             self.step();
-            self.draw();
+            self.print_trace();
         }
         self.heal();
         self.settle(600);
         self.check_serves_requests();
     }
 
-    fn draw(&mut self) {
+    fn print_trace(&mut self) {
         for line in self.cluster.trace.take() {
             eprintln!("{line}");
         }
     }
 
-    fn chance(&mut self, in_a_thousand: u32) -> bool {
-        self.rng.u32(..1000) < in_a_thousand
+    fn chance(&mut self, per_thousand: u32) -> bool {
+        self.rng.u32(..1000) < per_thousand
     }
 
     fn any_node(&mut self) -> NodeId {
@@ -234,7 +234,7 @@ impl History {
             node.disk.unsynced() > 0
                 || node.applying.is_some()
                 || !node.fetches.is_empty()
-                || node.asked.is_some()
+                || node.snapshot_request.is_some()
         };
         let busy: Vec<NodeId> = self.cluster.nodes.values().filter(waits).map(|node| node.id).collect();
         let Some(id) = self.rng.choice(busy) else { return };
@@ -296,11 +296,11 @@ impl History {
             }
         }
         let nodes = self.cluster.nodes.values();
-        let unfit = |node: &&Node| {
+        let is_impaired = |node: &&Node| {
             let state_lost = node.applied < node.disk.base().index;
             node.id != id && (node.disk.hard_state().damaged || state_lost)
         };
-        if 2 * (nodes.filter(unfit).count() + 1) >= self.cluster.nodes.len() {
+        if 2 * (nodes.filter(is_impaired).count() + 1) >= self.cluster.nodes.len() {
             return;
         }
         let last = self.cluster.nodes[&id].disk.last().index.0;
@@ -350,12 +350,12 @@ impl History {
     /// Isolates some nodes. With a leader given, isolates that one and few others.
     fn cut_off(&mut self, leader: Option<NodeId>) {
         let ids = self.cluster.ids();
-        let few = if leader.is_some() { 4 } else { 2 };
-        let mut inside: Vec<NodeId> = ids.iter().copied().filter(|_| self.rng.u8(..few) == 0).collect();
-        inside.extend(leader);
+        let one_in = if leader.is_some() { 4 } else { 2 };
+        let mut isolated: Vec<NodeId> = ids.iter().copied().filter(|_| self.rng.u8(..one_in) == 0).collect();
+        isolated.extend(leader);
         let one_way = self.rng.u8(..4) == 0;
         for from in &ids {
-            for to in ids.iter().filter(|to| inside.contains(from) && !inside.contains(to)) {
+            for to in ids.iter().filter(|to| isolated.contains(from) && !isolated.contains(to)) {
                 self.cluster.cut.insert((*from, *to));
                 if !one_way {
                     self.cluster.cut.insert((*to, *from));
@@ -432,7 +432,7 @@ impl History {
             } else {
                 self.cluster.start(id);
             }
-            self.draw();
+            self.print_trace();
         }
     }
 
@@ -448,7 +448,7 @@ impl History {
                 delivered += 1;
                 assert!(delivered < 20_000, "the network does not settle");
             }
-            self.draw();
+            self.print_trace();
             if self.is_settled() {
                 return;
             }

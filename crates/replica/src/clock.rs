@@ -16,11 +16,12 @@ use raftmap_state::TimeOffset;
 
 use crate::event::{Notice, Now};
 
-/// Differences up to this one are slewed and never corrected at once, whatever skew is allowed, in milliseconds.
-const SLEWED_MS: u64 = 1_000;
+/// The difference up to which cluster time is only slewed and never stepped, even if less skew is allowed, in
+/// milliseconds.
+const SLEW_ONLY_MAX_MS: u64 = 1_000;
 
 /// Slewing changes log time by at most one millisecond in this many.
-const SLEW_MS: u64 = 1_000;
+const SLEW_INTERVAL_MS: u64 = 1_000;
 
 /// How long cluster time must differ before it is corrected, in milliseconds. A clock that is set wrong for only a
 /// moment has no effect.
@@ -30,8 +31,8 @@ const CORRECTED_AFTER_MS: u64 = 2_000;
 /// running connects within a second.
 const RESUME_AFTER_MS: u64 = 2_000;
 
-/// Messages can be late, for example after a pause of this process. So the latest log time of this period and of the
-/// previous one counts, in milliseconds.
+/// The length of a window, in milliseconds. Messages can be late, for example after a pause of this process, so the
+/// latest log time of the current and the previous window counts.
 const WINDOW_MS: u64 = 5_000;
 
 /// The time that a clock showed at some moment.
@@ -56,9 +57,9 @@ impl Reading {
 /// Log time according to messages, some of which may be late.
 #[derive(Clone, Copy, Debug)]
 struct LogTime {
-    /// The latest time received since `since_ms`, and that of the period before.
+    /// The latest time received since `since_ms`, and that of the previous window.
     best: [Reading; 2],
-    /// By the monotonic clock.
+    /// The start of the current window, by the monotonic clock.
     since_ms: u64,
 }
 
@@ -105,7 +106,7 @@ impl ClockStatus {
     }
 
     fn is_close(&self, difference_ms: u64) -> bool {
-        difference_ms <= self.skew_max_ms.max(SLEWED_MS)
+        difference_ms <= self.skew_max_ms.max(SLEW_ONLY_MAX_MS)
     }
 }
 
@@ -122,7 +123,7 @@ pub(crate) struct Clock {
     slewed_ms: u64,
     /// Since when cluster time differs too much, by the monotonic clock.
     wrong_since_ms: Option<u64>,
-    /// Whether the operator was told that this server's clock, or cluster time, is wrong.
+    /// Whether this server's clock (first) and cluster time (second) were reported as wrong.
     reported: [bool; 2],
 }
 
@@ -169,7 +170,8 @@ impl Clock {
         }
     }
 
-    /// The leader has an older version that stamps its wall clock, so log time is unknown between two entries.
+    /// Called if the leader has an older version that stamps its wall clock. Log time is then unknown between two
+    /// entries.
     pub(crate) fn forget(&mut self) {
         self.log_time = None;
     }
@@ -225,8 +227,8 @@ impl Clock {
             (Some(cluster_time_ms), Some(real_ms)) => difference_ms(cluster_time_ms, real_ms),
             _ => 0,
         };
-        let distrusted = self.status.wrong_skew_ms();
-        has_changed(&mut self.reported[0], distrusted.is_some()).then_some(match distrusted {
+        let wrong_skew_ms = self.status.wrong_skew_ms();
+        has_changed(&mut self.reported[0], wrong_skew_ms.is_some()).then_some(match wrong_skew_ms {
             Some(skew_ms) => Notice::ClockWrong { skew_ms },
             None => Notice::ClockRight,
         })
@@ -235,7 +237,7 @@ impl Clock {
     /// At a leader, after each tick: slews log time towards real time. Returns a notice if cluster time became wrong
     /// or right.
     pub(crate) fn lead(&mut self, now: Now) -> Option<Notice> {
-        let steps = now.monotonic_ms.saturating_sub(self.slewed_ms) / SLEW_MS;
+        let steps = now.monotonic_ms.saturating_sub(self.slewed_ms) / SLEW_INTERVAL_MS;
         if steps > 0 {
             self.slewed_ms = now.monotonic_ms;
             self.slew(steps.min(10), now);
@@ -286,8 +288,8 @@ impl Clock {
     }
 }
 
-fn has_changed(reported: &mut bool, is_so: bool) -> bool {
-    std::mem::replace(reported, is_so) != is_so
+fn has_changed(reported: &mut bool, is_wrong: bool) -> bool {
+    std::mem::replace(reported, is_wrong) != is_wrong
 }
 
 /// Expects times in ascending order.
@@ -320,7 +322,7 @@ mod tests {
     }
 
     /// A leader whose clock shows `wall_ms`, 1 s after the start. The clocks of the others are right.
-    fn led(wall_ms: u64) -> Clock {
+    fn leader_clock(wall_ms: u64) -> Clock {
         let (mut clock, now) = (Clock::new(5_000), at(wall_ms, 1_000));
         others().into_iter().for_each(|other| clock.record_peer_clock(other, 10 * HOUR_MS, now));
         assert_eq!(clock.resume(9 * HOUR_MS, NO_OFFSET, &others(), now), Some(HOUR_MS));
@@ -341,17 +343,21 @@ mod tests {
 
     #[test]
     fn log_time_runs_by_the_monotonic_clock() {
-        let mut clock = led(10 * HOUR_MS);
+        let mut clock = leader_clock(10 * HOUR_MS);
         assert_eq!(clock.log_time_ms(at(10 * HOUR_MS, 1_000)), Some(10 * HOUR_MS));
         assert_eq!(clock.log_time_ms(at(99 * HOUR_MS, 1_010)), Some(10 * HOUR_MS + 10));
         assert_eq!(clock.log_time_ms(at(0, 1_020)), Some(10 * HOUR_MS + 20));
         clock.advance_to(10 * HOUR_MS + 5, at(0, 1_030));
-        assert_eq!(clock.log_time_ms(at(0, 1_030)), Some(10 * HOUR_MS + 30), "an entry of its own");
+        assert_eq!(
+            clock.log_time_ms(at(0, 1_030)),
+            Some(10 * HOUR_MS + 30),
+            "an earlier entry does not set log time back"
+        );
     }
 
     #[test]
-    fn one_wrong_clock_among_three_moves_nothing_and_is_reported() {
-        let mut clock = led(10 * HOUR_MS);
+    fn one_wrong_clock_among_three_is_reported_and_changes_nothing() {
+        let mut clock = leader_clock(10 * HOUR_MS);
         let (now, notices) = run(&mut clock, NO_OFFSET, at(11 * HOUR_MS, 1_000), 60);
         assert!(matches!(notices[..], [Notice::ClockWrong { skew_ms }] if skew_ms == HOUR_MS.cast_signed()));
         assert_eq!(clock.correction(now), None);
@@ -361,14 +367,14 @@ mod tests {
 
     #[test]
     fn cluster_time_follows_most_clocks_after_a_while() {
-        let mut clock = led(10 * HOUR_MS);
+        let mut clock = leader_clock(10 * HOUR_MS);
         let mut now = at(12 * HOUR_MS, 1_000);
         clock.record_peer_clock(NodeId(2), 12 * HOUR_MS, now);
         let notices;
         (now, notices) = run(&mut clock, NO_OFFSET, now, 1);
         let behind_ms = -2 * HOUR_MS.cast_signed();
         assert_eq!(notices, [Notice::ClusterTimeWrong { ahead_ms: behind_ms }]);
-        assert!(clock.is_cluster_time_wrong() && clock.correction(now).is_none(), "not at once");
+        assert!(clock.is_cluster_time_wrong() && clock.correction(now).is_none(), "the correction waits");
         (now, _) = run(&mut clock, NO_OFFSET, now, 3);
         let offset = clock.correction(now).unwrap();
         assert!((offset.0 + behind_ms).abs() < 10, "{offset:?}");
@@ -378,7 +384,7 @@ mod tests {
 
     #[test]
     fn small_differences_are_slewed() {
-        let mut clock = led(10 * HOUR_MS);
+        let mut clock = leader_clock(10 * HOUR_MS);
         // Cluster time is 3 s ahead.
         let (now, notices) = run(&mut clock, TimeOffset(3_000), at(10 * HOUR_MS, 1_000), 1_000);
         assert_eq!((notices, clock.correction(now)), (vec![], None));
@@ -394,7 +400,7 @@ mod tests {
         let start = at(10 * HOUR_MS, 0);
         clock.record_peer_clock(NodeId(2), 20 * HOUR_MS, start);
         assert_eq!(clock.resume(0, NO_OFFSET, &others(), start), Some(0), "the cluster is new");
-        assert_eq!(clock.log_time_ms(start), Some(10 * HOUR_MS), "the earlier one");
+        assert_eq!(clock.log_time_ms(start), Some(10 * HOUR_MS), "the earlier clock counts");
         let (now, notices) = run(&mut clock, NO_OFFSET, start, 60);
         assert!(matches!(notices[..], [Notice::ClockWrong { .. }]));
         assert_eq!(clock.correction(now), None);
@@ -410,7 +416,11 @@ mod tests {
         clock.update_from_peer(2 * HOUR_MS - 1_000, at(50 * HOUR_MS, 110));
         assert_eq!(clock.log_time_ms(at(50 * HOUR_MS, 200)), Some(2 * HOUR_MS + 100));
         clock.update_from_peer(2 * HOUR_MS + 1_000, at(50 * HOUR_MS, 200));
-        assert_eq!(clock.log_time_ms(at(50 * HOUR_MS, 200)), Some(2 * HOUR_MS + 1_000), "others were late");
+        assert_eq!(
+            clock.log_time_ms(at(50 * HOUR_MS, 200)),
+            Some(2 * HOUR_MS + 1_000),
+            "the latest time wins"
+        );
     }
 
     #[test]
@@ -430,7 +440,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_a_whole_cluster_was_down_counts() {
+    fn log_time_includes_the_downtime_of_the_whole_cluster() {
         let (mut clock, start) = (Clock::new(5_000), at(50 * HOUR_MS, 7_000));
         clock.tick(NO_OFFSET, &others(), start);
         let offset = TimeOffset(HOUR_MS.cast_signed());

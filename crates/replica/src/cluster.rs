@@ -21,21 +21,21 @@ impl<'a> Cluster<'a> {
         Self { own: raft.id(), leader: raft.leader(), membership: raft.membership(), peers }
     }
 
-    /// Whether this is the own server or a connected one.
-    pub(crate) fn is_here(&self, id: NodeId) -> bool {
+    /// Whether `id` is this server or a connected one.
+    pub(crate) fn is_reachable(&self, id: NodeId) -> bool {
         id == self.own || self.peers.is_connected(id)
     }
 
     /// The leader, if commands can be forwarded to it. A leader whose connection closed has most likely stopped, so
     /// new requests wait for the next one.
-    pub(crate) fn leader_in_reach(&self) -> Option<NodeId> {
-        self.leader.filter(|id| self.is_here(*id))
+    pub(crate) fn reachable_leader(&self) -> Option<NodeId> {
+        self.leader.filter(|id| self.is_reachable(*id))
     }
 
     /// The reason to report while there is no leader.
     pub(crate) fn no_leader(&self) -> Reason {
         let voters = &self.membership.voters;
-        let votes = |id: &&NodeId| self.is_here(**id) && !self.peers.is_new(**id);
+        let votes = |id: &&NodeId| self.is_reachable(**id) && !self.peers.is_new(**id);
         let connected = voters.iter().filter(votes).count();
         let needed = voters.len() / 2 + 1;
         if connected < needed {
@@ -48,7 +48,7 @@ impl<'a> Cluster<'a> {
     /// Whether a majority of these voters is connected. Consensus only knows which servers have not replied for a
     /// while, not which connections are closed.
     pub(crate) fn check_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeRefusal> {
-        let fit = voters.iter().filter(|id| self.is_here(**id)).count();
+        let fit = voters.iter().filter(|id| self.is_reachable(**id)).count();
         if 2 * fit <= voters.len() && !voters.is_empty() {
             return Err(ChangeRefusal::NoQuorum { fit, voters: voters.len() });
         }

@@ -21,7 +21,7 @@ pub struct CompactionConfig {
     pub max_bytes: u64,
 }
 
-/// See [`CompactionConfig::max_bytes`].
+/// By default, the log may take the free disk space divided by this; see [`CompactionConfig::max_bytes`].
 const DISK_SHARE: u64 = 4;
 /// The maximum size until the disk space is measured.
 const UNMEASURED_BYTES: u64 = 512 << 20;
@@ -80,7 +80,7 @@ impl LogSize {
         size
     }
 
-    fn now(&self) -> Extent {
+    fn current(&self) -> Extent {
         self.end - self.base
     }
 
@@ -116,20 +116,20 @@ impl LogSize {
     }
 
     /// The last mark up to `limit` after which enough remains.
-    fn place(&self, limit: LogIndex, is_enough: impl Fn(Extent) -> bool) -> Option<LogIndex> {
+    fn last_mark(&self, limit: LogIndex, is_enough: impl Fn(Extent) -> bool) -> Option<LogIndex> {
         let fits = |mark: &&(LogIndex, Extent)| mark.0 <= limit && is_enough(self.end - mark.1);
         self.marks.iter().rev().find(fits).map(|mark| mark.0)
     }
 
     /// The size of the entries after a mark; with `None`, of all entries.
-    fn bytes_after(&self, place: Option<LogIndex>) -> u64 {
-        let mark = place.and_then(|place| self.marks.iter().find(|mark| mark.0 == place));
+    fn bytes_after(&self, index: Option<LogIndex>) -> u64 {
+        let mark = index.and_then(|index| self.marks.iter().find(|mark| mark.0 == index));
         self.end.bytes - mark.map_or(self.base.bytes, |mark| mark.1.bytes)
     }
 
     /// The first mark after which the log takes no more than `disk_bytes`.
-    fn within(&self, disk_bytes: u64) -> LogIndex {
-        if self.now().disk_bytes <= disk_bytes {
+    fn first_mark_within(&self, disk_bytes: u64) -> LogIndex {
+        if self.current().disk_bytes <= disk_bytes {
             return self.base_index;
         }
         let at = self.marks.partition_point(|mark| (self.end - mark.1).disk_bytes > disk_bytes);
@@ -149,7 +149,7 @@ pub(crate) struct Compaction {
     /// The maximum size on disk, if other members need entries or if entries are small.
     max_bytes: u64,
     /// Whether the log is larger than usual, because the last compaction kept entries for other members.
-    keeps: bool,
+    is_extended: bool,
     /// The log must be compacted up to this entry, because it is corrupted on disk.
     corrupted: Option<LogIndex>,
     /// Whether the disk is nearly full.
@@ -165,7 +165,7 @@ impl Compaction {
             persisting: false,
             next: Extent::default(),
             max_bytes: max_bytes.max(config.start_bytes),
-            keeps: false,
+            is_extended: false,
             corrupted: None,
             space_low: false,
         }
@@ -198,7 +198,7 @@ impl Compaction {
 
     /// The size of the log on disk.
     pub(crate) fn log_bytes(&self) -> u64 {
-        self.size.now().disk_bytes
+        self.size.current().disk_bytes
     }
 
     /// The maximum size of the log on disk.
@@ -206,19 +206,19 @@ impl Compaction {
         self.max_bytes
     }
 
-    /// Whether the log keeps entries for a member that has applied this much, which would otherwise need a snapshot.
+    /// Whether the log keeps extra entries for a member at `applied`, which would otherwise need a snapshot.
     pub(crate) fn keeps_for(&self, applied: LogIndex) -> bool {
-        self.keeps && self.compaction_index(LogIndex(u64::MAX)).is_some_and(|tail| applied < tail)
+        self.is_extended && self.compaction_index(LogIndex(u64::MAX)).is_some_and(|tail| applied < tail)
     }
 
     /// Handles a change of `needed`, the applied indexes of the members for which entries are kept. If they need much
     /// less than the log keeps, it is compacted soon, even without new writes.
     pub(crate) fn reconsider(&mut self, applied: LogIndex, needed: &[LogIndex]) {
-        if !self.keeps || self.persisting {
+        if !self.is_extended || self.persisting {
             return;
         }
-        let place = self.compaction_index(self.limit(applied, needed));
-        if self.size.now().bytes - self.size.bytes_after(place) >= self.config.start_bytes / 4 {
+        let index = self.compaction_index(self.limit(applied, needed));
+        if self.size.current().bytes - self.size.bytes_after(index) >= self.config.start_bytes / 4 {
             self.next = Extent::default();
         }
     }
@@ -228,12 +228,12 @@ impl Compaction {
         if self.space_low {
             return durable;
         }
-        // The rest is for writes until the next compaction.
-        let first = self.size.within(self.max_bytes - self.max_bytes / 8);
+        // An eighth of the maximum stays free for writes until the next compaction.
+        let first = self.size.first_mark_within(self.max_bytes - self.max_bytes / 8);
         let kept = needed.iter().filter_map(|applied| match *applied {
-            // It copies the state or is about to, and will need the entries after that.
+            // The member is copying a snapshot or is about to, and will need the entries after it.
             applied if applied == LogIndex(0) || applied < self.size.base_index => Some(first),
-            // Too much was written since, so it needs a snapshot anyway.
+            // The member lags too much, so it needs a snapshot anyway.
             applied if applied < first => None,
             applied => Some(applied),
         });
@@ -247,7 +247,7 @@ impl Compaction {
             true => size.disk_bytes >= tail_bytes.min(LOW_BYTES),
             false => size.bytes >= tail_bytes || size.disk_bytes >= self.max_bytes / 4,
         };
-        self.size.place(limit, is_tail)
+        self.size.last_mark(limit, is_tail)
     }
 
     /// The growth after which to check the log again while the disk is nearly full, in bytes.
@@ -267,7 +267,7 @@ impl Compaction {
 
     /// Whether to make the state machine durable now, so that the log can be compacted. `applied` is its last entry.
     pub(crate) fn begins(&mut self, applied: LogIndex) -> bool {
-        let (size, end, next) = (self.size.now(), self.size.end, self.next);
+        let (size, end, next) = (self.size.current(), self.size.end, self.next);
         let large = size.bytes >= self.config.start_bytes && end.bytes >= next.bytes;
         let full = size.disk_bytes >= self.disk_start_bytes() && end.disk_bytes >= next.disk_bytes;
         let corrupted = self.corrupted.is_some_and(|last| last <= applied);
@@ -281,17 +281,17 @@ impl Compaction {
     pub(crate) fn persisted(&mut self, durable: LogIndex, needed: &[LogIndex]) -> Option<LogIndex> {
         self.persisting = false;
         let CompactionConfig { start_bytes, tail_bytes, .. } = self.config;
-        let place = self.compaction_index(self.limit(durable, needed));
-        let is_kept = place < self.compaction_index(durable);
-        self.keeps = is_kept && self.size.bytes_after(place) > start_bytes;
-        // If little was compacted, do not try again at once. While entries are kept for others, write tables as often
-        // as usual.
-        let step = if self.keeps { start_bytes.saturating_sub(tail_bytes) } else { start_bytes / 4 };
+        let index = self.compaction_index(self.limit(durable, needed));
+        let is_kept = index < self.compaction_index(durable);
+        self.is_extended = is_kept && self.size.bytes_after(index) > start_bytes;
+        // If little was compacted, do not try again at once. While entries are kept for others, the state machine is
+        // made durable only as often as usual.
+        let step = if self.is_extended { start_bytes.saturating_sub(tail_bytes) } else { start_bytes / 4 };
         let disk_step = if self.space_low { self.low_step_bytes() } else { self.max_bytes / 16 };
         let end = self.size.end;
         self.next = Extent { bytes: end.bytes + step, disk_bytes: end.disk_bytes + disk_step };
         // Members cannot get corrupted entries from this server, so they need a snapshot.
-        place.max(self.corrupted.take_if(|last| *last <= durable))
+        index.max(self.corrupted.take_if(|last| *last <= durable))
     }
 }
 
@@ -312,7 +312,7 @@ mod tests {
         Write { entries: (from..=to).map(entry).collect(), ..Write::default() }
     }
 
-    fn cut(to: u64) -> Write {
+    fn compacted_to(to: u64) -> Write {
         let position = LogPosition { term: Term(1), index: LogIndex(to) };
         let membership = Membership::default();
         let base = Base { position, membership, durable: LogIndex(to), state: StateId(0) };
@@ -339,16 +339,16 @@ mod tests {
         assert!(!compaction.begins(LogIndex(0)));
         compaction.wrote(&append(10, 12));
         assert!(compaction.begins(LogIndex(0)));
-        assert!(!compaction.begins(LogIndex(0)), "once at a time");
+        assert!(!compaction.begins(LogIndex(0)), "one compaction at a time");
         assert_eq!(compaction.persisted(LogIndex(11), &[LogIndex(12)]), Some(LogIndex(10)));
-        compaction.wrote(&cut(10));
+        compaction.wrote(&compacted_to(10));
         assert!(!compaction.begins(LogIndex(0)));
         compaction.wrote(&append(13, 20));
         assert!(compaction.begins(LogIndex(0)));
         assert_eq!(
             compaction.persisted(LogIndex(15), &[LogIndex(20)]),
             Some(LogIndex(15)),
-            "what is durable"
+            "only durable entries are compacted"
         );
     }
 
@@ -356,20 +356,20 @@ mod tests {
     #[test]
     fn entries_that_members_need_are_kept_up_to_the_limit() {
         let cases: [(&str, u64, &[u64], u64); 9] = [
-            ("nobody else is there", 40, &[], 38),
-            ("all have everything", 40, &[40, 40], 38),
-            ("one lags, or was there a moment ago", 40, &[20, 40], 20),
-            ("what is not durable stays in any case", 15, &[20], 15),
-            ("too much was written since one was there", 40, &[10], 38),
-            ("another one still finds what it needs", 40, &[10, 20], 20),
-            ("one copies the state", 40, &[0, 40], 14),
-            ("one is about to", 40, &[3, 40], 14),
+            ("no other members", 40, &[], 38),
+            ("all members are up to date", 40, &[40, 40], 38),
+            ("one lags, or just went offline", 40, &[20, 40], 20),
+            ("entries that are not durable always stay", 15, &[20], 15),
+            ("one lags beyond the limit", 40, &[10], 38),
+            ("one lags beyond the limit, one within it", 40, &[10, 20], 20),
+            ("one is copying a snapshot", 40, &[0, 40], 14),
+            ("one is about to copy a snapshot", 40, &[3, 40], 14),
             ("one copies, and one lags less", 40, &[0, 30], 14),
         ];
         for (case, durable, needed, to) in cases {
             let mut compaction = compaction();
             compaction.wrote(&append(1, 40));
-            compaction.wrote(&cut(5));
+            compaction.wrote(&compacted_to(5));
             assert!(compaction.begins(LogIndex(0)), "{case}");
             let needed: Vec<_> = needed.iter().copied().map(LogIndex).collect();
             assert_eq!(compaction.persisted(LogIndex(durable), &needed), Some(LogIndex(to)), "{case}");
@@ -377,29 +377,33 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_kept_is_compacted_at_its_limit_and_once_nobody_needs_it() {
+    fn entries_kept_for_members_are_compacted_at_the_limit_or_once_unneeded() {
         let mut compaction = compaction();
         compaction.wrote(&append(1, 12));
         assert!(compaction.begins(LogIndex(0)));
         assert_eq!(compaction.persisted(LogIndex(12), &[LogIndex(1)]), Some(LogIndex(1)));
-        compaction.wrote(&cut(1));
+        compaction.wrote(&compacted_to(1));
         assert!(compaction.keeps_for(LogIndex(1)) && !compaction.keeps_for(LogIndex(12)));
         compaction.wrote(&append(13, 19));
-        assert!(!compaction.begins(LogIndex(0)), "tables are written as often as usual");
+        assert!(!compaction.begins(LogIndex(0)), "the state is persisted only as often as usual");
         compaction.wrote(&append(20, 20));
         assert!(compaction.begins(LogIndex(0)));
         assert_eq!(compaction.persisted(LogIndex(20), &[LogIndex(1)]), None);
         compaction.reconsider(LogIndex(20), &[LogIndex(2)]);
-        assert!(!compaction.begins(LogIndex(0)), "it is still needed");
+        assert!(!compaction.begins(LogIndex(0)), "a member still needs the entries");
         compaction.reconsider(LogIndex(20), &[LogIndex(20)]);
-        assert!(compaction.begins(LogIndex(0)), "nobody needs it, though nothing is written");
+        assert!(compaction.begins(LogIndex(0)), "unneeded entries are compacted without new writes");
         assert_eq!(compaction.persisted(LogIndex(20), &[LogIndex(1)]), None);
         compaction.wrote(&append(21, 28));
         assert!(compaction.begins(LogIndex(0)));
         assert_eq!(compaction.persisted(LogIndex(28), &[LogIndex(2)]), Some(LogIndex(2)));
         compaction.wrote(&append(29, 30));
         assert!(compaction.begins(LogIndex(0)), "the limit is near");
-        assert_eq!(compaction.persisted(LogIndex(30), &[LogIndex(2)]), Some(LogIndex(28)), "too much");
+        assert_eq!(
+            compaction.persisted(LogIndex(30), &[LogIndex(2)]),
+            Some(LogIndex(28)),
+            "the member lags beyond the limit"
+        );
     }
 
     #[test]
@@ -419,7 +423,7 @@ mod tests {
 
     /// Each of these writes takes a whole block.
     #[test]
-    fn small_entries_take_no_more_of_the_disk_than_they_leave() {
+    fn a_log_of_small_entries_is_compacted_once_it_outgrows_the_free_space() {
         let mut compaction = compaction();
         for index in 1..=300 {
             let entry = Entry { term: Term(1), index: LogIndex(index), payload: Payload::Noop };
@@ -431,7 +435,7 @@ mod tests {
         compaction.measured(spare(1_100_000));
         assert!(compaction.begins(LogIndex(300)));
         assert_eq!(compaction.persisted(LogIndex(300), &[LogIndex(300)]), Some(LogIndex(231)));
-        compaction.wrote(&cut(231));
+        compaction.wrote(&compacted_to(231));
         assert!(!compaction.begins(LogIndex(300)));
     }
 
@@ -462,15 +466,15 @@ mod tests {
         assert_eq!(
             compaction.persisted(LogIndex(6), &[LogIndex(0)]),
             Some(LogIndex(4)),
-            "it waits for nobody"
+            "no entries are kept for members"
         );
-        compaction.wrote(&cut(4));
+        compaction.wrote(&compacted_to(4));
         compaction.measured(low());
-        assert!(!compaction.begins(LogIndex(6)), "there is no more to cut");
+        assert!(!compaction.begins(LogIndex(6)), "nothing is left to compact");
         compaction.wrote(&append(7, 9));
         assert!(compaction.begins(LogIndex(9)));
         assert_eq!(compaction.persisted(LogIndex(9), &[LogIndex(9)]), Some(LogIndex(7)));
-        compaction.wrote(&cut(7));
+        compaction.wrote(&compacted_to(7));
         compaction.measured(spare(1 << 40));
         compaction.wrote(&append(10, 14));
         assert!(!compaction.begins(LogIndex(14)), "there is room again");
@@ -482,27 +486,27 @@ mod tests {
         compaction.wrote(&append(1, 8));
         compaction.corrupted(LogIndex(7));
         compaction.corrupted(LogIndex(5));
-        assert!(!compaction.begins(LogIndex(4)), "there is nothing to be made durable yet");
+        assert!(!compaction.begins(LogIndex(4)), "the corrupted entries are not applied yet");
         assert!(compaction.begins(LogIndex(6)));
         assert_eq!(
             compaction.persisted(LogIndex(4), &[LogIndex(8)]),
             Some(LogIndex(4)),
-            "that was under way before"
+            "the corrupted entries are not durable yet"
         );
         assert!(compaction.begins(LogIndex(6)));
         assert_eq!(
             compaction.persisted(LogIndex(6), &[LogIndex(2)]),
             Some(LogIndex(5)),
-            "without waiting for others"
+            "they are compacted even if a member needs them"
         );
-        assert!(!compaction.begins(LogIndex(8)), "that is done");
+        assert!(!compaction.begins(LogIndex(8)), "the corrupted entries are already compacted");
         compaction.wrote(&append(9, 12));
         compaction.corrupted(LogIndex(6));
         assert!(compaction.begins(LogIndex(12)));
         assert_eq!(
             compaction.persisted(LogIndex(12), &[LogIndex(12)]),
             Some(LogIndex(10)),
-            "more is due anyway"
+            "the regular compaction goes further"
         );
     }
 
@@ -513,7 +517,7 @@ mod tests {
         compaction.wrote(&Write { truncate_to: Some(LogIndex(4)), ..append(5, 6) });
         assert!(compaction.begins(LogIndex(0)));
         assert_eq!(compaction.persisted(LogIndex(6), &[LogIndex(6)]), Some(LogIndex(4)));
-        compaction.wrote(&cut(40));
+        compaction.wrote(&compacted_to(40));
         compaction.wrote(&append(41, 60));
         assert!(compaction.begins(LogIndex(0)));
         assert_eq!(compaction.persisted(LogIndex(60), &[LogIndex(60)]), Some(LogIndex(58)));

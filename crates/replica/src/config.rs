@@ -26,8 +26,8 @@ pub struct ReplicaConfig {
     /// load. With two large batches, one is on the network while the followers sync the other. One, or more than two,
     /// were slower in `raftmap bench`.
     pub batches_max: usize,
-    /// With this many concurrent requests, requests wait up to 2 ms for others to share a batch. With 64 clients of
-    /// the Redis protocol, this gave about a quarter more `SET` per second.
+    /// With at least this many concurrent requests, each waits up to 2 ms for others to share a batch. With 64
+    /// clients of the Redis protocol, this gave about a quarter more `SET` per second.
     pub concurrent_requests_min: usize,
     /// The maximum size of keys and values in a batch.
     pub batch_bytes_max: usize,

@@ -36,10 +36,10 @@ mod tests {
     #[test]
     fn an_outdated_copy_is_cancelled_once() {
         let mut copying = Copying::default();
-        assert!(!copying.offered(LogIndex(9)), "it is not known where it ends");
+        assert!(!copying.offered(LogIndex(9)), "the snapshot's last index is not known yet");
         copying.begun(LogIndex(9));
         assert_eq!([5, 9, 10, 11].map(|base| copying.offered(LogIndex(base))), [false, false, true, false]);
         assert!(!copying.ended());
-        assert!(copying.ended(), "the next one");
+        assert!(copying.ended(), "the next copy is not outdated");
     }
 }

@@ -23,13 +23,13 @@ pub struct StateDigest {
 /// The result of comparing the servers' states at one index.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Verdict {
-    /// No server has another state.
+    /// No server is known to have a different state, but no quorum has confirmed this one.
     Open,
     /// A quorum has this server's state.
     Agreed,
     /// Servers have different states, and more digests are needed to decide.
     Disputed,
-    /// These servers form a quorum with another state.
+    /// These servers form a quorum with a different state.
     Outvoted(BTreeSet<NodeId>),
     /// The servers with another state have discarded it.
     Settled,
@@ -43,12 +43,12 @@ const DIGESTS_MAX: usize = 256;
 
 /// The digests of one server's state.
 #[derive(Debug, Default)]
-struct Points {
+struct DigestHistory {
     running: BTreeMap<LogIndex, u128>,
     content: BTreeMap<LogIndex, u128>,
 }
 
-impl Points {
+impl DigestHistory {
     fn of(&self, kind: DigestKind) -> &BTreeMap<LogIndex, u128> {
         match kind {
             DigestKind::Running => &self.running,
@@ -57,13 +57,13 @@ impl Points {
     }
 
     fn add(&mut self, kind: DigestKind, StateDigest { index, digest }: StateDigest) {
-        let points = match kind {
+        let history = match kind {
             DigestKind::Running => &mut self.running,
             DigestKind::Content => &mut self.content,
         };
-        points.insert(index, digest);
-        if points.len() > DIGESTS_MAX {
-            points.pop_first();
+        history.insert(index, digest);
+        if history.len() > DIGESTS_MAX {
+            history.pop_first();
         }
     }
 
@@ -75,9 +75,9 @@ impl Points {
 /// The digests of all servers.
 #[derive(Debug, Default)]
 pub(crate) struct Digests {
-    own: Points,
+    own: DigestHistory,
     /// By server. `None` if it reported that it has no valid state.
-    others: BTreeMap<NodeId, Option<Points>>,
+    others: BTreeMap<NodeId, Option<DigestHistory>>,
 }
 
 impl Digests {
@@ -89,7 +89,7 @@ impl Digests {
         self.others.entry(of).or_default().get_or_insert_default().add(kind, digest);
     }
 
-    /// Records that another server has no valid state, which also makes its earlier digests void.
+    /// Records that another server has no valid state, which also invalidates its earlier digests.
     pub(crate) fn add_stateless(&mut self, of: NodeId) {
         self.others.insert(of, None);
     }
@@ -101,7 +101,7 @@ impl Digests {
 
     /// Removes this server's digests, because another state replaces its own.
     pub(crate) fn forget_own(&mut self) {
-        self.own = Points::default();
+        self.own = DigestHistory::default();
     }
 
     /// Whether another server has reported a valid state.
@@ -130,25 +130,26 @@ impl Digests {
         index: LogIndex,
     ) -> Verdict {
         let Some(own) = self.own.get(kind, index) else { return Verdict::Open };
-        let said = |id: NodeId| match id == own_id {
+        let digest_of = |id: NodeId| match id == own_id {
             true => Some(own),
             false => self.others.get(&id)?.as_ref()?.get(kind, index),
         };
-        if membership.is_quorum(|id| said(id) == Some(own)) {
+        if membership.is_quorum(|id| digest_of(id) == Some(own)) {
             return Verdict::Agreed;
         }
         let voters = membership.voters.iter().chain(&membership.voters_outgoing).copied();
-        if voters.clone().all(|id| said(id).is_none_or(|digest| digest == own)) {
+        if voters.clone().all(|id| digest_of(id).is_none_or(|digest| digest == own)) {
             return Verdict::Open;
         }
         let voters: BTreeSet<NodeId> = voters.collect();
-        let digests: BTreeSet<u128> = voters.iter().filter_map(|id| said(*id)).chain([own]).collect();
-        let has = |id: NodeId, digest: u128| said(id) == Some(digest);
+        let digests: BTreeSet<u128> = voters.iter().filter_map(|id| digest_of(*id)).chain([own]).collect();
+        let has = |id: NodeId, digest: u128| digest_of(id) == Some(digest);
         if let Some(digest) = digests.iter().find(|digest| membership.is_quorum(|id| has(id, **digest))) {
             return Verdict::Outvoted(voters.into_iter().filter(|id| has(*id, *digest)).collect());
         }
-        let may_speak = |id: NodeId| said(id).is_none() && connected(id) && !self.is_stateless(id);
-        let may_win = |digest: &u128| membership.is_quorum(|id| has(id, *digest) || may_speak(id));
+        let may_still_report =
+            |id: NodeId| digest_of(id).is_none() && connected(id) && !self.is_stateless(id);
+        let may_win = |digest: &u128| membership.is_quorum(|id| has(id, *digest) || may_still_report(id));
         if digests.iter().any(may_win) { Verdict::Disputed } else { Verdict::Split }
     }
 
@@ -176,7 +177,7 @@ impl Digests {
     /// Whether another server had the same state as this one at `index` or later.
     fn agrees_since(&self, other: NodeId, kind: DigestKind, index: LogIndex) -> bool {
         let agrees = |(index, digest): (&LogIndex, &u128)| {
-            self.others.get(&other).and_then(|points| points.as_ref()?.get(kind, *index)) == Some(*digest)
+            self.others.get(&other).and_then(|history| history.as_ref()?.get(kind, *index)) == Some(*digest)
         };
         self.own.of(kind).range(index..).any(agrees)
     }
@@ -188,12 +189,12 @@ mod tests {
 
     const AT: LogIndex = LogIndex(7);
 
-    /// The verdict of server 1, whose digest is 1, in a cluster of this size. `said` has the others' digests; 0: none
-    /// yet, 9: no valid state.
-    fn verdict(voters: u64, said: &[u128], connected: &[u64]) -> Verdict {
+    /// The verdict of server 1, whose digest is 1, in a cluster of this size. `reported` has the others' digests; 0:
+    /// none yet, 9: no valid state.
+    fn verdict(voters: u64, reported: &[u128], connected: &[u64]) -> Verdict {
         let mut digests = Digests::default();
         digests.add_own(DigestKind::Running, StateDigest { index: AT, digest: 1 });
-        for (id, digest) in (2..).zip(said) {
+        for (id, digest) in (2..).zip(reported) {
             match digest {
                 0 => {}
                 9 => digests.add_stateless(NodeId(id)),
@@ -212,14 +213,14 @@ mod tests {
     }
 
     #[test]
-    fn a_majority_decides_and_nothing_less() {
+    fn only_a_majority_decides() {
         assert_eq!(verdict(3, &[0, 0], &[2, 3]), Verdict::Open);
         assert_eq!(verdict(3, &[1, 0], &[2, 3]), Verdict::Agreed);
         assert_eq!(verdict(3, &[1, 2], &[2, 3]), Verdict::Agreed);
         assert_eq!(verdict(3, &[2, 2], &[2, 3]), outvoted(&[2, 3]));
         assert_eq!(verdict(3, &[2, 0], &[2, 3]), Verdict::Disputed);
-        assert_eq!(verdict(3, &[2, 0], &[2]), Verdict::Split, "the third is away");
-        assert_eq!(verdict(3, &[2, 9], &[2, 3]), Verdict::Split, "the third has no state of its own");
+        assert_eq!(verdict(3, &[2, 0], &[2]), Verdict::Split, "the third is offline");
+        assert_eq!(verdict(3, &[2, 9], &[2, 3]), Verdict::Split, "the third has no valid state");
         assert_eq!(verdict(3, &[2, 3], &[2, 3]), Verdict::Split);
         assert_eq!(verdict(2, &[2], &[2]), Verdict::Split);
         assert_eq!(verdict(4, &[1, 2, 2], &[2, 3, 4]), Verdict::Split, "half is no majority");
@@ -242,20 +243,20 @@ mod tests {
         }
         assert_eq!([digests.own.running.len(), digests.own.content.len()], [DIGESTS_MAX, DIGESTS_MAX]);
         assert_eq!(judge(&digests, LogIndex(1000)), Verdict::Disputed);
-        assert_eq!(judge(&digests, LogIndex(1)), Verdict::Open, "forgotten");
-        assert_eq!(judge(&digests, LogIndex(1001)), Verdict::Open, "not there yet");
+        assert_eq!(judge(&digests, LogIndex(1)), Verdict::Open, "old digests are dropped");
+        assert_eq!(judge(&digests, LogIndex(1001)), Verdict::Open, "this server has not applied that index");
         digests.forget(NodeId(2));
         assert_eq!(judge(&digests, LogIndex(1000)), Verdict::Open);
     }
 
     #[test]
     fn a_dispute_ends_when_all_that_have_a_state_agree() {
-        let rest = |said: &[Option<(u64, u128)>]| {
+        let verdict_after = |reports: &[Option<(u64, u128)>]| {
             let mut digests = Digests::default();
             let at = |index, digest| StateDigest { index: LogIndex(index), digest };
             [at(7, 1), at(9, 3)].into_iter().for_each(|own| digests.add_own(DigestKind::Running, own));
-            for (id, said) in (2..).map(NodeId).zip(said) {
-                match said {
+            for (id, report) in (2..).map(NodeId).zip(reports) {
+                match report {
                     None => {}
                     Some((0, _)) => digests.add_stateless(id),
                     Some((index, digest)) => digests.add(id, DigestKind::Running, at(*index, *digest)),
@@ -264,16 +265,32 @@ mod tests {
             let membership = Membership::of_voters((1..=4).map(NodeId));
             digests.judge_previous_dispute(NodeId(1), &membership, DigestKind::Running, AT)
         };
-        let (gave_up, agrees) = (Some((0, 0)), Some((7, 1)));
-        assert_eq!(rest(&[agrees, gave_up, gave_up]), Verdict::Settled);
-        assert_eq!(rest(&[Some((9, 3)), gave_up, gave_up]), Verdict::Settled, "it has since");
-        assert_eq!(rest(&[Some((6, 1)), gave_up, gave_up]), Verdict::Open, "that was before");
-        assert_eq!(rest(&[agrees, gave_up, None]), Verdict::Open, "perhaps it was this one");
-        assert_eq!(rest(&[gave_up, gave_up, gave_up]), Verdict::Split, "one alone may be wrong");
+        let (stateless, agrees) = (Some((0, 0)), Some((7, 1)));
+        assert_eq!(verdict_after(&[agrees, stateless, stateless]), Verdict::Settled);
+        assert_eq!(
+            verdict_after(&[Some((9, 3)), stateless, stateless]),
+            Verdict::Settled,
+            "agrees at a later index"
+        );
+        assert_eq!(
+            verdict_after(&[Some((6, 1)), stateless, stateless]),
+            Verdict::Open,
+            "agreed only at an earlier index"
+        );
+        assert_eq!(
+            verdict_after(&[agrees, stateless, None]),
+            Verdict::Open,
+            "the missing server may disagree"
+        );
+        assert_eq!(
+            verdict_after(&[stateless, stateless, stateless]),
+            Verdict::Split,
+            "no server confirms this state"
+        );
     }
 
     #[test]
-    fn a_learner_does_not_count_and_may_be_outvoted() {
+    fn a_learner_does_not_count_but_may_differ_from_the_majority() {
         let mut digests = Digests::default();
         let at = |digest| StateDigest { index: AT, digest };
         digests.add_own(DigestKind::Running, at(1));

@@ -192,7 +192,7 @@ pub enum Effect {
     /// [`Event::SnapshotReady`] or [`Event::SnapshotFailed`]. There is at most one copy at a time; it may take long.
     FetchSnapshot {
         from: NodeId,
-        /// The last entry that it must have applied at least.
+        /// The minimum applied index of the snapshot.
         at_least: LogIndex,
     },
     /// Cancel [`Effect::FetchSnapshot`]. Then report [`Event::SnapshotFailed`], or [`Event::SnapshotReady`] if the
@@ -382,17 +382,17 @@ mod tests {
     /// Scenario 26.
     #[test]
     fn entries_to_send_may_be_removed_while_they_are_read() {
-        let cuts = [
+        let removals = [
             LogError::NotInLog { index: LogIndex(7), last: LogIndex(6) },
             LogError::Compacted { index: LogIndex(7), first: LogIndex(8) },
         ];
-        for cut in cuts {
+        for removal in removals {
             let send = FetchPurpose::Send { to: NodeId(2), term: Term(1) };
-            let fetched = Event::fetched(send, Err(cut.clone()));
+            let fetched = Event::fetched(send, Err(removal.clone()));
             assert!(matches!(fetched, Ok(Event::Fetched { entries, .. }) if entries.is_empty()));
-            assert!(Event::fetched(FetchPurpose::Apply, Err(cut)).is_err());
+            assert!(Event::fetched(FetchPurpose::Apply, Err(removal)).is_err());
         }
-        let broken = LogError::Invariant("as planned".to_owned());
+        let broken = LogError::Invariant("injected by the test".to_owned());
         assert!(Event::fetched(FetchPurpose::Send { to: NodeId(2), term: Term(1) }, Err(broken)).is_err());
     }
 }

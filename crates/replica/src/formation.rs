@@ -11,7 +11,7 @@
 //!   later.
 //!
 //! A server that has stored this list never accepts another one. So no second cluster can form while one member of
-//! the first still has its data, whichever disks are lost and whenever.
+//! the first still has its data, no matter which disks are lost or when.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -77,12 +77,12 @@ impl fmt::Display for Unformed {
 }
 
 /// A list of servers with a verb, such as "servers 2 and 3 are".
-fn describe(ids: &[NodeId], one_does: &str, many_do: &str) -> String {
+fn describe(ids: &[NodeId], singular_verb: &str, plural_verb: &str) -> String {
     match ids {
-        [one] => format!("server {one} {one_does}"),
+        [one] => format!("server {one} {singular_verb}"),
         [first @ .., last] => {
             let first: Vec<String> = first.iter().map(ToString::to_string).collect();
-            format!("servers {} and {last} {many_do}", first.join(", "))
+            format!("servers {} and {last} {plural_verb}", first.join(", "))
         }
         [] => String::new(),
     }
@@ -160,7 +160,7 @@ impl Formation {
         let own = peers.own_id();
         let stage = match standing {
             Standing::New { initial_members } => Stage::New { initial_members },
-            Standing::Alone => Stage::Joined(seen(&[own].into(), peers)),
+            Standing::Alone => Stage::Joined(record_if_all_connected(&[own].into(), peers)),
             Standing::Joined(founders) => Stage::Joined(founders),
         };
         Self {
@@ -197,7 +197,7 @@ impl Formation {
         is_due
     }
 
-    /// The number of following ticks that only count time.
+    /// The number of upcoming ticks that cause no action.
     pub(crate) fn quiet_ticks(&self) -> u32 {
         if self.is_new() { self.repeat_ticks.saturating_sub(self.ticks + 1) } else { u32::MAX }
     }
@@ -205,7 +205,9 @@ impl Formation {
     /// The message for the other servers.
     pub(crate) fn message(&self, peers: &Peers) -> FormationMessage {
         match &self.stage {
-            Stage::New { initial_members } => FormationMessage::New(seen(initial_members, peers)),
+            Stage::New { initial_members } => {
+                FormationMessage::New(record_if_all_connected(initial_members, peers))
+            }
             Stage::Storing(founders) => FormationMessage::New(Some(founders.clone())),
             Stage::Joined(founders) => FormationMessage::Joined(founders.clone()),
         }
@@ -236,7 +238,8 @@ impl Formation {
 
     /// The data directories that this server and all other initial members see.
     fn agreed(&self, initial_members: &BTreeSet<NodeId>, peers: &Peers) -> Option<FormationRecord> {
-        let own = seen(initial_members, peers).filter(|own| own.incarnations.contains_key(&self.own))?;
+        let own = record_if_all_connected(initial_members, peers)
+            .filter(|own| own.incarnations.contains_key(&self.own))?;
         let agrees = |id: &NodeId| {
             *id == self.own
                 || matches!(self.messages.get(id), Some(FormationMessage::New(Some(theirs))) if *theirs == own)
@@ -308,7 +311,7 @@ impl Formation {
 }
 
 /// The data directories of the initial members, if all of them are connected.
-fn seen(initial_members: &BTreeSet<NodeId>, peers: &Peers) -> Option<FormationRecord> {
+fn record_if_all_connected(initial_members: &BTreeSet<NodeId>, peers: &Peers) -> Option<FormationRecord> {
     let incarnations = initial_members.iter().map(|id| Some((*id, peers.incarnation_of(*id)?)));
     let levels = initial_members.iter().filter_map(|id| peers.level_of(*id));
     Some(FormationRecord { level: levels.min()?, incarnations: incarnations.collect::<Option<_>>()? })
@@ -354,10 +357,10 @@ mod tests {
             self.formation.forget(NodeId(id));
             self.peers
                 .connect(member(id, incarnation), 5, &StateView::default())
-                .expect("nothing is known against it");
+                .expect("the server is accepted");
         }
 
-        fn hear(&mut self, from: u64, message: FormationMessage) -> Option<FormationRecord> {
+        fn receive_from(&mut self, from: u64, message: FormationMessage) -> Option<FormationRecord> {
             self.formation.receive(NodeId(from), message);
             self.formation.agreed_founders(&self.peers)
         }
@@ -372,13 +375,13 @@ mod tests {
         let mut server = Server::new(1, 10);
         server.connect(2, 20);
         assert_eq!(server.formation.message(&server.peers), FormationMessage::New(None));
-        assert_eq!(server.hear(2, FormationMessage::New(None)), None);
+        assert_eq!(server.receive_from(2, FormationMessage::New(None)), None);
         let unformed = Unformed { missing: vec![NodeId(3)], apart: vec![NodeId(2)], joined: Vec::new() };
         assert_eq!(server.formation.unformed(&server.peers), Some(unformed));
         server.connect(3, 30);
         assert_eq!(server.formation.message(&server.peers), sees([10, 20, 30]));
-        assert_eq!(server.hear(3, sees([10, 20, 30])), None, "server 2 has not seen all of them");
-        assert_eq!(server.hear(2, sees([10, 20, 30])), Some(founders([10, 20, 30])));
+        assert_eq!(server.receive_from(3, sees([10, 20, 30])), None, "server 2 has not seen all of them");
+        assert_eq!(server.receive_from(2, sees([10, 20, 30])), Some(founders([10, 20, 30])));
         assert!(server.formation.is_new(), "it is not stored yet");
         assert_eq!(server.formation.stored(), Some(0));
         assert!(!server.formation.is_new());
@@ -412,10 +415,10 @@ mod tests {
         let mut server = Server::new(1, 10);
         server.connect(2, 20);
         server.connect(3, 30);
-        assert_eq!(server.hear(2, sees([10, 20, 30])), None);
+        assert_eq!(server.receive_from(2, sees([10, 20, 30])), None);
         server.connect(3, 31);
-        assert_eq!(server.hear(3, sees([10, 20, 31])), None, "server 2 still lists the lost disk");
-        assert_eq!(server.hear(2, sees([10, 20, 31])), Some(founders([10, 20, 31])));
+        assert_eq!(server.receive_from(3, sees([10, 20, 31])), None, "server 2 still lists the lost disk");
+        assert_eq!(server.receive_from(2, sees([10, 20, 31])), Some(founders([10, 20, 31])));
     }
 
     #[test]
@@ -423,9 +426,9 @@ mod tests {
         let mut server = Server::new(1, 11);
         server.connect(2, 21);
         server.connect(3, 30);
-        assert_eq!(server.hear(2, sees([11, 21, 30])), None);
+        assert_eq!(server.receive_from(2, sees([11, 21, 30])), None);
         for known in [None, Some(founders([10, 20, 30]))] {
-            assert_eq!(server.hear(3, FormationMessage::Joined(known)), None);
+            assert_eq!(server.receive_from(3, FormationMessage::Joined(known)), None);
         }
         let unformed = server.formation.unformed(&server.peers).unwrap();
         assert_eq!(unformed, Unformed { joined: vec![NodeId(3)], ..Unformed::default() });
@@ -436,13 +439,13 @@ mod tests {
         for (incarnation, joins) in [(10, true), (11, false)] {
             let mut server = Server::new(1, incarnation);
             server.connect(2, 20);
-            let heard = server.hear(2, FormationMessage::Joined(Some(founders([10, 20, 30]))));
-            assert_eq!(heard.is_some(), joins);
+            let record = server.receive_from(2, FormationMessage::Joined(Some(founders([10, 20, 30]))));
+            assert_eq!(record.is_some(), joins);
         }
         let mut server = Server::new(1, 10);
         server.connect(2, 21);
-        let heard = server.hear(2, FormationMessage::Joined(Some(founders([10, 20, 30]))));
-        assert_eq!(heard, None, "the sender is not among them itself");
+        let record = server.receive_from(2, FormationMessage::Joined(Some(founders([10, 20, 30]))));
+        assert_eq!(record, None, "the list does not contain the sender");
     }
 
     #[test]

@@ -10,7 +10,7 @@ const WAITING_MAX: usize = 32;
 /// The maximum wait, since clients may have stopped. It takes 1 to 2 ms, as the clock counts whole milliseconds.
 const WAIT_MS: u64 = 2;
 
-/// The wait of requests of one kind.
+/// Tracks how long the requests of one kind, reads or writes, have waited.
 #[derive(Debug)]
 pub(crate) struct Gathering {
     /// With fewer concurrent requests, none waits.

@@ -21,7 +21,7 @@ impl Gossip {
     }
 
     /// Sends the digests with the next heartbeat, because there are new ones.
-    pub(crate) fn hurry(&mut self) {
+    pub(crate) fn send_soon(&mut self) {
         self.sent = LogIndex(0);
     }
 
@@ -35,7 +35,7 @@ impl Gossip {
         is_due
     }
 
-    /// The number of following ticks that only count time.
+    /// The number of upcoming ticks that cause no action.
     pub(crate) fn quiet_ticks(&self, applied: LogIndex) -> u32 {
         self.interval_ticks(applied).saturating_sub(self.ticks + 1)
     }
@@ -54,7 +54,7 @@ mod tests {
         let mut gossip = Gossip::new(3);
         let mut wait = |applied, is_new| {
             if is_new {
-                gossip.hurry();
+                gossip.send_soon();
             }
             let quiet = gossip.quiet_ticks(LogIndex(applied));
             let ticks = (1..).find(|_| gossip.tick(LogIndex(applied)));

@@ -107,11 +107,11 @@ pub(crate) struct StateCheck {
     /// The digest of all rows at the last scan.
     scan: Option<StateDigest>,
     /// The last scan at which a quorum agreed.
-    sound_at: LogIndex,
+    verified_at: LogIndex,
 }
 
 impl StateCheck {
-    /// `health` is that at the start: good, quarantined or lost.
+    /// `health` is the initial health: good, quarantined or lost.
     pub(crate) fn new(health: StateHealth) -> Self {
         Self {
             usable: match health {
@@ -125,7 +125,7 @@ impl StateCheck {
             copying: false,
             installing: false,
             scan: None,
-            sound_at: LogIndex(0),
+            verified_at: LogIndex(0),
         }
     }
 
@@ -136,15 +136,15 @@ impl StateCheck {
             Usable::Quarantined(_) => StateHealth::Quarantined,
             Usable::Lost => StateHealth::Lost,
             Usable::Yes if found(|verdict| *verdict == Verdict::Split) => StateHealth::StatesDiffer,
-            Usable::Yes if applied < log_base => StateHealth::Outdated { disputed: found(is_open) },
-            Usable::Yes if found(is_open) => StateHealth::Disputed,
+            Usable::Yes if applied < log_base => StateHealth::Outdated { disputed: found(is_unresolved) },
+            Usable::Yes if found(is_unresolved) => StateHealth::Disputed,
             Usable::Yes => StateHealth::Good,
         }
     }
 
     /// Whether a scan found different rows, and it is not yet known which ones are right.
     pub(crate) fn are_rows_disputed(&self) -> bool {
-        self.compared.get(&DigestKind::Content).is_some_and(|(_, verdict)| is_open(verdict))
+        self.compared.get(&DigestKind::Content).is_some_and(|(_, verdict)| is_unresolved(verdict))
     }
 
     /// A batch without messages, with the digests of this state if it is used.
@@ -175,7 +175,7 @@ impl StateCheck {
         for (kind, digest) in running.into_iter().chain([(DigestKind::Content, batch.scan)]) {
             let Some(digest) = digest else { continue };
             self.digests.add(from, kind, digest);
-            // Even if the digest is not new, since the members may have changed.
+            // Compare even a known digest, since the members may have changed.
             self.compare(kind, digest.index, cluster, &mut notices);
             if self.digests.contradicts(from, kind, digest.index) && self.contradicting.insert(from) {
                 notices.push(Notice::Diverged { peer: from, index: digest.index });
@@ -253,7 +253,7 @@ impl StateCheck {
     /// Repeats comparisons without a clear result, since members, connections and states may have changed.
     pub(crate) fn tick(&mut self, cluster: Cluster<'_>) -> Vec<Notice> {
         let mut notices = Vec::new();
-        let open = self.compared.iter().filter(|(_, (_, verdict))| is_open(verdict));
+        let open = self.compared.iter().filter(|(_, (_, verdict))| is_unresolved(verdict));
         for (kind, index) in open.map(|(kind, (index, _))| (*kind, *index)).collect::<Vec<_>>() {
             self.compare(kind, index, cluster, &mut notices);
         }
@@ -277,14 +277,14 @@ impl StateCheck {
         }
     }
 
-    /// Whether `id` may become leader in place of this server: it has a state, and not the one for which this server
-    /// was quarantined.
+    /// Whether `id` may become leader in place of this server: it has a valid state and, if a quorum disagreed with
+    /// this server, belongs to that quorum.
     pub(crate) fn may_become_leader(&self, id: NodeId) -> bool {
-        let is_sound = match &self.usable {
+        let is_trusted = match &self.usable {
             Usable::Quarantined(quorum) => quorum.is_empty() || quorum.contains(&id),
             Usable::Yes | Usable::Lost => true,
         };
-        is_sound && !self.digests.is_stateless(id)
+        is_trusted && !self.digests.is_stateless(id)
     }
 
     pub(crate) fn snapshot_requested(&mut self) {
@@ -310,7 +310,9 @@ impl StateCheck {
         let Cluster { own, membership, peers, .. } = cluster;
         let (digests, before) = (&self.digests, self.compared.get(&kind));
         let mut verdict = digests.judge(own, membership, |id| peers.is_connected(id), kind, index);
-        if verdict == Verdict::Open && before.is_some_and(|(at, verdict)| *at == index && is_open(verdict)) {
+        if verdict == Verdict::Open
+            && before.is_some_and(|(at, verdict)| *at == index && is_unresolved(verdict))
+        {
             verdict = digests.judge_previous_dispute(own, membership, kind, index);
         }
         if let Verdict::Outvoted(by) = verdict {
@@ -318,8 +320,8 @@ impl StateCheck {
             return self.quarantine(by, notices);
         }
         let is_newest = before.is_none_or(|(at, _)| index >= *at);
-        if verdict == Verdict::Agreed && kind == DigestKind::Content && index > self.sound_at {
-            self.sound_at = index;
+        if verdict == Verdict::Agreed && kind == DigestKind::Content && index > self.verified_at {
+            self.verified_at = index;
             notices.push(Notice::StateVerified { index });
         }
         if verdict != Verdict::Open && is_newest {
@@ -354,7 +356,7 @@ impl StateCheck {
     }
 }
 
-fn is_open(verdict: &Verdict) -> bool {
+fn is_unresolved(verdict: &Verdict) -> bool {
     matches!(verdict, Verdict::Disputed | Verdict::Split)
 }
 
@@ -377,7 +379,7 @@ mod tests {
             let member = |id| Member { node_id: NodeId(id), incarnation: 1, founding_hash: 1 };
             let mut peers = Peers::new(member(1), 1);
             for id in 2..=count {
-                peers.connect(member(id), 1, &StateView::default()).expect("nothing is known against it");
+                peers.connect(member(id), 1, &StateView::default()).expect("the server is accepted");
             }
             Self(Membership::of_voters((1..=count).map(NodeId)), peers)
         }
@@ -388,10 +390,10 @@ mod tests {
 
         /// The health after the others, starting with server 2, have sent these digests for index 7. 0: no valid
         /// state.
-        fn judge(&self, said: &[u128]) -> (StateCheck, Vec<Notice>) {
+        fn judge(&self, reported: &[u128]) -> (StateCheck, Vec<Notice>) {
             let mut check = StateCheck::new(StateHealth::Good);
             let mut notices = check.applied(&view(AT, 1), self.led_by(None));
-            for (id, digest) in (2..).zip(said) {
+            for (id, digest) in (2..).zip(reported) {
                 let applied = if *digest == 0 { LogIndex(0) } else { AT };
                 let batch = PeerBatch { applied, digest: *digest, ..PeerBatch::default() };
                 notices.extend(check.receive_digests(NodeId(id), &batch, self.led_by(None)));
@@ -442,13 +444,13 @@ mod tests {
             (&[2, 3], StateHealth::StatesDiffer, vec![Notice::StatesDiffer]),
             (&[2, 0], StateHealth::StatesDiffer, vec![Notice::StatesDiffer]),
         ];
-        for (said, health, expected) in table {
-            let (check, notices) = Servers::new(3).judge(said);
-            assert_eq!(check.health(AT, LogIndex(0)), health, "{said:?}");
-            assert_eq!(notices, expected, "{said:?}");
+        for (reported, health, expected) in table {
+            let (check, notices) = Servers::new(3).judge(reported);
+            assert_eq!(check.health(AT, LogIndex(0)), health, "{reported:?}");
+            assert_eq!(notices, expected, "{reported:?}");
         }
-        for (said, disputed) in [(1, false), (2, true)] {
-            let (check, _) = Servers::new(3).judge(&[said]);
+        for (reported, disputed) in [(1, false), (2, true)] {
+            let (check, _) = Servers::new(3).judge(&[reported]);
             assert_eq!(check.health(AT, AT.next()), StateHealth::Outdated { disputed });
         }
     }
@@ -471,7 +473,7 @@ mod tests {
         assert_eq!(check.own_digests(&copied).digest, 5);
     }
 
-    /// The state is outvoted at a milestone. Later digests are not compared.
+    /// The state differs from the majority's at a milestone. Later digests are not compared.
     #[test]
     fn a_state_is_quarantined_once() {
         let servers = Servers::new(3);
@@ -503,21 +505,21 @@ mod tests {
     fn a_snapshot_comes_from_the_quorum_that_has_another_state() {
         let mut servers = Servers::new(5);
         let (good, _) = servers.judge(&[]);
-        let (outvoted, _) = servers.judge(&[2, 2, 2, 1]);
+        let (minority, _) = servers.judge(&[2, 2, 2, 1]);
         servers.1.disconnect(NodeId(2));
         let asked = |check: &StateCheck, leader, id| {
             check.snapshot_source(NodeId(id), servers.led_by(leader)).map(|source| source.0)
         };
         assert_eq!([2, 3, 5].map(|id| asked(&good, None, id)), [None, Some(3), Some(5)]);
-        assert_eq!([2, 3, 5].map(|id| asked(&outvoted, None, id)), [None, Some(3), Some(3)]);
-        assert_eq!(asked(&outvoted, Some(2), 2), Some(2), "the leader may be about to connect");
-        assert_eq!([2, 5].map(|id| outvoted.may_become_leader(NodeId(id))), [true, false]);
+        assert_eq!([2, 3, 5].map(|id| asked(&minority, None, id)), [None, Some(3), Some(3)]);
+        assert_eq!(asked(&minority, Some(2), 2), Some(2), "the leader may be about to connect");
+        assert_eq!([2, 5].map(|id| minority.may_become_leader(NodeId(id))), [true, false]);
     }
 
     #[test]
     fn the_last_state_is_not_quarantined() {
-        let fails = |servers: &Servers, said: &[u128]| {
-            let (mut check, _) = servers.judge(said);
+        let fails = |servers: &Servers, reported: &[u128]| {
+            let (mut check, _) = servers.judge(reported);
             let failed = check.scan_failed(AT, "a checksum".to_owned(), servers.led_by(None));
             (failed.is_err(), check.health(AT, LogIndex(0)))
         };

@@ -14,7 +14,7 @@ pub(crate) struct LeaderWatch {
     is_new: bool,
     /// Since when there is no leader.
     absent_since_ms: Option<u64>,
-    /// Whether requests find a leader or wait for the next one.
+    /// Whether there is a leader, or requests still wait for the next one.
     expected: bool,
 }
 
@@ -23,24 +23,24 @@ impl LeaderWatch {
         Self { wait_ms, is_new: false, absent_since_ms: None, expected: false }
     }
 
-    /// Whether new requests find a leader or wait for the next one.
+    /// Whether there is a leader, or requests still wait for the next one.
     pub(crate) fn is_expected(&self) -> bool {
         self.expected
     }
 
-    /// Called when a leader is in reach.
+    /// Called when a leader is reachable.
     pub(crate) fn found(&mut self) {
         self.expected = true;
     }
 
     /// Counts a tick. `is_new` tells whether this server does not belong to a cluster yet. Returns whether waiting
     /// requests must fail now.
-    pub(crate) fn tick(&mut self, now: Now, in_reach: bool, is_new: bool) -> bool {
+    pub(crate) fn tick(&mut self, now: Now, has_leader: bool, is_new: bool) -> bool {
         let has_joined = std::mem::replace(&mut self.is_new, is_new) && !is_new;
-        if in_reach || has_joined {
+        if has_leader || has_joined {
             self.absent_since_ms = None;
         }
-        if in_reach {
+        if has_leader {
             return false;
         }
         let wait_ms = if is_new { FORMATION_WAITS * self.wait_ms } else { self.wait_ms };
@@ -58,19 +58,19 @@ mod tests {
     #[test]
     fn requests_wait_through_an_election_and_no_longer() {
         let mut watch = LeaderWatch::new(100);
-        let mut tick = |monotonic_ms, in_reach| {
-            if in_reach {
+        let mut tick = |monotonic_ms, has_leader| {
+            if has_leader {
                 watch.found();
             }
-            let gives_up = watch.tick(Now { wall_ms: 0, monotonic_ms }, in_reach, false);
+            let gives_up = watch.tick(Now { wall_ms: 0, monotonic_ms }, has_leader, false);
             (gives_up, watch.is_expected())
         };
-        assert_eq!(tick(0, false), (false, false), "there was none yet");
+        assert_eq!(tick(0, false), (false, false), "there was no leader yet");
         assert_eq!(tick(50, true), (false, true));
         assert_eq!(tick(1_000, false), (false, true), "the wait begins now");
         assert_eq!(tick(1_099, false), (false, true));
         assert_eq!(tick(1_100, false), (true, false));
-        assert_eq!(tick(1_200, false), (true, false), "what came meanwhile fails at the next tick");
+        assert_eq!(tick(1_200, false), (true, false), "later requests fail at the next tick");
         assert_eq!(tick(1_300, true), (false, true));
         assert_eq!(tick(1_400, false), (false, true));
     }

@@ -13,6 +13,7 @@
 //! The driver passes everything that has happened to the replica, then carries out its effects in order. In
 //! production the driver is a thread with real disks, sockets and clocks; in the simulator it is a loop with
 //! simulated ones. The driver makes no decisions.
+//!
 //! **Terms.**
 //!
 //! | Term | Meaning |
@@ -30,6 +31,7 @@
 //! concerns, and turns their decisions into effects. `replica/serving.rs` has the path of a request,
 //! `replica/leading.rs` the tasks of a leader, and `replica/log_time.rs` how a new leader continues log time. Each part
 //! owns its data and has its own tests:
+//!
 //! | part | decides |
 //! |---|---|
 //! | `health.rs`, `digests.rs` | whether this server's state is valid, and what it may be used for |

@@ -61,7 +61,7 @@ pub(crate) fn add(
         _ => {}
     }
     if votes || next.learners.contains(&id) {
-        // A learner keeps the voter that it will replace if only its addresses change.
+        // If only the addresses of a learner change, it still replaces the same voter.
         introduction.replaces = replaces.or(replaced_by(id, view));
         return Ok(Addition::Addresses(introduction));
     }
@@ -134,10 +134,11 @@ mod tests {
     }
 
     #[test]
-    fn a_server_is_added_as_a_learner_or_only_moves() {
+    fn a_server_is_added_as_a_learner_or_only_changes_its_addresses() {
         let (membership, view) = cluster();
-        let learner =
-            |said: Introduction, learners: &[u64]| Ok(Addition::Learner(said, next(&[1, 2, 3], learners)));
+        let learner = |server: Introduction, learners: &[u64]| {
+            Ok(Addition::Learner(server, next(&[1, 2, 3], learners)))
+        };
         let cases = [
             ((6, None), learner(introduction(6, None), &[4, 5, 6])),
             ((6, Some(3)), learner(introduction(6, Some(3)), &[4, 5, 6])),

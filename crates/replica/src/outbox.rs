@@ -29,7 +29,7 @@ impl Outbox {
     }
 
     /// Sends a batch to `to` even if there is no message for it, since the other fields of a batch matter too.
-    pub(crate) fn send_head(&mut self, to: NodeId) {
+    pub(crate) fn send_even_if_empty(&mut self, to: NodeId) {
         self.messages.entry(to).or_default();
     }
 

@@ -185,8 +185,8 @@ impl Peers {
         true
     }
 
-    /// Whether `to` may receive a message: it must support all entries in it. A server that has not sent its identity
-    /// yet may already be connected.
+    /// Whether `to` may receive a message: it must support all entries in it. A connection may exist before the
+    /// server has sent its identity and level.
     pub(crate) fn delivery(&self, to: NodeId, message: &Message) -> Delivery {
         let peer = self.connected.get(&to).map(|peer| peer.level);
         let level = peer.unwrap_or(LEVEL_FIRST);
@@ -203,16 +203,22 @@ impl Peers {
     /// Why this server must exit, if it must. A removed leader continues until another one is elected, since it still
     /// has to inform the others and transfer leadership (dissertation, section 4.2.2).
     pub(crate) fn objection_to_self(&self, view: &StateView, leader: Option<NodeId>) -> Option<Objection> {
-        self.objection_now(&self.own, view, leader)
+        self.objection_given_leader(&self.own, view, leader)
     }
 
     /// The connected servers that must be refused after new entries were applied or the leader changed.
     pub(crate) fn unfit(&self, view: &StateView, leader: Option<NodeId>) -> Vec<(NodeId, Objection)> {
-        let unfit = |(id, peer): (&NodeId, &Peer)| Some((*id, self.objection_now(peer, view, leader)?));
+        let unfit =
+            |(id, peer): (&NodeId, &Peer)| Some((*id, self.objection_given_leader(peer, view, leader)?));
         self.connected.iter().filter_map(unfit).collect()
     }
 
-    fn objection_now(&self, peer: &Peer, view: &StateView, leader: Option<NodeId>) -> Option<Objection> {
+    fn objection_given_leader(
+        &self,
+        peer: &Peer,
+        view: &StateView,
+        leader: Option<NodeId>,
+    ) -> Option<Objection> {
         let leads = leader == Some(peer.member.node_id);
         self.objection_to(peer, view).filter(|objection| !(objection.kind == RefusalKind::Removed && leads))
     }
@@ -354,7 +360,7 @@ mod tests {
     }
 
     #[test]
-    fn a_raise_is_sent_only_to_servers_that_understand_it() {
+    fn a_level_raise_is_sent_only_to_servers_that_support_it() {
         let message = |body: Body| {
             let command = Command { stamped_time_ms: Some(1), trace: None, body }.encode();
             let entry = Entry { term: Term(1), index: LogIndex(1), payload: Payload::Command(command) };
@@ -364,7 +370,7 @@ mod tests {
         };
         let mut peers = Peers::new(member(1), OWN_LEVEL);
         peers.connect(member(2), OWN_LEVEL, &view()).expect("it is a member");
-        peers.connect(member(4), 2, &view()).expect("it understands the level that is applied");
+        peers.connect(member(4), 2, &view()).expect("it supports the applied level");
         let (raise, time) = (message(Body::RaiseLevel(3)), message(Body::Time));
         assert!([2, 4, 5].iter().all(|id| peers.delivery(NodeId(*id), &time) == Delivery::Send));
         assert_eq!(peers.delivery(NodeId(2), &raise), Delivery::Send);
@@ -377,7 +383,7 @@ mod tests {
         let mut peers = Peers::new(member(1), OWN_LEVEL);
         let membership = Membership::of_voters([1, 2, 4].map(NodeId));
         for id in [2, 4, 5] {
-            peers.connect(member(id), OWN_LEVEL, &view()).expect("nothing is known against it");
+            peers.connect(member(id), OWN_LEVEL, &view()).expect("the server is accepted");
         }
         let mut view = view();
         let mut recorded = Vec::new();

@@ -6,7 +6,7 @@ use raftmap_raft::{Ctx, LogIndex};
 use raftmap_state::{Body, Command, TraceContext};
 
 /// The minimum size of a batch that is proposed while another one is uncommitted. Smaller ones wait for more
-/// commands, since a batch costs the servers as much time as some 15 commands.
+/// commands, since a batch costs the servers as much time as about 15 commands.
 const OVERLAPPING_COMMANDS_MIN: usize = 64;
 const OVERLAPPING_BYTES_MIN: usize = 256 << 10;
 
@@ -58,9 +58,9 @@ impl Queue {
 
     /// Removes and returns all requests.
     pub(crate) fn drain(&mut self) -> Vec<Ctx> {
-        let commands = std::mem::take(self);
-        let reads = commands.reads.into_iter().map(|read| read.0);
-        commands.commands.into_iter().map(|(ctx, _)| ctx).chain(reads).collect()
+        let queue = std::mem::take(self);
+        let reads = queue.reads.into_iter().map(|read| read.0);
+        queue.commands.into_iter().map(|(ctx, _)| ctx).chain(reads).collect()
     }
 }
 

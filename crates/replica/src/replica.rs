@@ -177,7 +177,7 @@ impl Replica {
         for action in self.raft.take_actions() {
             self.act(action);
         }
-        if self.cluster().leader_in_reach().is_some() {
+        if self.cluster().reachable_leader().is_some() {
             self.leader_watch.found();
         }
         let health = self.health();
@@ -195,8 +195,8 @@ impl Replica {
         self.outbox.take(&PeerBatch { clock_ms, log_time_ms, ..self.state.own_digests(&self.view) })
     }
 
-    /// The number of following ticks that only count time if nothing else happens; see [`Raft::quiet_ticks`]. 0 while
-    /// a request is pending or a key may expire, because these deadlines are not counted in ticks.
+    /// The number of upcoming ticks that cause no action unless another event arrives; see [`Raft::quiet_ticks`]. 0
+    /// while a request is pending or a key may expire, because these deadlines are not counted in ticks.
     pub fn quiet_ticks(&self) -> u32 {
         let (leads, health) = (self.raft.is_leader(), self.health());
         let expires = leads && self.view.next_deadline_ms.is_some();
@@ -250,7 +250,7 @@ impl Replica {
         self.raft.id()
     }
 
-    /// The conditions for which transactions wait and none is being tried. The simulator checks that none of them holds
+    /// The conditions of waiting transactions that could be tried next. The simulator checks that none of them holds
     /// at a leader that has processed the last applied entries.
     pub fn untried_conditions(&self, now: Now) -> Vec<(&MapName, &[Condition])> {
         // Without log time, a leader cannot propose anything.
@@ -313,8 +313,8 @@ impl Replica {
         for (ctx, failure) in self.requests.overdue(now.monotonic_ms, applied, leader) {
             self.respond(ctx, Err(failure));
         }
-        let in_reach = self.cluster().leader_in_reach().is_some();
-        if self.leader_watch.tick(now, in_reach, self.formation.is_new()) {
+        let has_leader = self.cluster().reachable_leader().is_some();
+        if self.leader_watch.tick(now, has_leader, self.formation.is_new()) {
             self.fail_queued(&Failure::not_applied(self.cluster().no_leader(), None));
             self.fail_waits_at_leader();
         }
@@ -331,7 +331,7 @@ impl Replica {
             }
         }
         if self.gossip.tick(self.view.applied) {
-            self.peers.ids().for_each(|peer| self.outbox.send_head(peer));
+            self.peers.ids().for_each(|peer| self.outbox.send_even_if_empty(peer));
         }
         // A removed leader stays connected until another one is elected, so check again.
         if self.peers.any_removed(&self.view) {
@@ -432,7 +432,7 @@ impl Replica {
     }
 
     fn scanned(&mut self, digest: StateDigest) {
-        self.gossip.hurry();
+        self.gossip.send_soon();
         let notices = self.state.scanned(digest, Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
     }

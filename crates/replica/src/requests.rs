@@ -260,12 +260,12 @@ impl Requests {
         self.forwarded_where(|to| Some(to) != node)
     }
 
-    fn forwarded_where(&self, is_there: impl Fn(NodeId) -> bool) -> Vec<Ctx> {
-        let is_one = |ctx: &Ctx| {
+    fn forwarded_where(&self, is_target: impl Fn(NodeId) -> bool) -> Vec<Ctx> {
+        let was_forwarded = |ctx: &Ctx| {
             let stage = self.get(*ctx).map(|pending| pending.stage);
-            matches!(stage, Some(Stage::Forwarded { to, .. }) if is_there(to))
+            matches!(stage, Some(Stage::Forwarded { to, .. }) if is_target(to))
         };
-        self.forwarded.values().copied().filter(is_one).collect()
+        self.forwarded.values().copied().filter(was_forwarded).collect()
     }
 
     /// The requests that need this server's state, with their failures if it is unusable: reads, and writes that this
@@ -327,14 +327,14 @@ mod tests {
         let (mut requests, all) = one_in_each_stage();
         assert_eq!(requests.overdue(1_000, LogIndex(8), None), []);
         assert_eq!(requests.overdue(1_001, LogIndex(8), None).len(), 1);
-        let mut ends = Vec::new();
+        let mut outcomes = Vec::new();
         for (ctx, Failure { reason, outcome, .. }) in requests.overdue(2_000, LogIndex(8), None) {
             assert!(requests.end(ctx).is_some());
-            ends.push((ctx, reason, outcome));
+            outcomes.push((ctx, reason, outcome));
         }
         let [queued, proposed, forwarded, confirming, awaiting] = all;
         assert_eq!(
-            ends,
+            outcomes,
             [
                 (queued, Reason::Deadline, Outcome::NotApplied),
                 (proposed, Reason::Deadline, Outcome::Unknown),
@@ -350,13 +350,13 @@ mod tests {
     fn reads_and_proposals_fail_without_a_state() {
         let (requests, [_, proposed, _, confirming, awaiting]) = one_in_each_stage();
         let failures = requests.failures_without_state(Reason::Quarantined, Some(LEADER));
-        let ends: Vec<_> = failures.iter().map(|(ctx, failure)| (*ctx, failure.outcome)).collect();
+        let outcomes: Vec<_> = failures.iter().map(|(ctx, failure)| (*ctx, failure.outcome)).collect();
         let expected = [
             (proposed, Outcome::Unknown),
             (confirming, Outcome::NotApplied),
             (awaiting, Outcome::NotApplied),
         ];
-        assert_eq!(ends, expected);
+        assert_eq!(outcomes, expected);
     }
 
     #[test]

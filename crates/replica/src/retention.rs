@@ -38,7 +38,7 @@ impl Retention {
 
     /// The members among `others` for which the log keeps entries, with the last entry that each has applied. Members
     /// that have not reported since the start count as if they had reported 0 then.
-    pub(crate) fn places(&self, others: &BTreeSet<NodeId>) -> BTreeMap<NodeId, LogIndex> {
+    pub(crate) fn applied_indexes(&self, others: &BTreeSet<NodeId>) -> BTreeMap<NodeId, LogIndex> {
         let initial = Report { at_tick: 0, applied: LogIndex(0) };
         let reports = others.iter().map(|id| (*id, self.reports.get(id).copied().unwrap_or(initial)));
         let recent = reports.filter(|(_, report)| self.tick - report.at_tick < self.retention_ticks);
@@ -54,23 +54,23 @@ mod tests {
     fn the_log_is_kept_for_members_that_were_heard_from_lately() {
         let mut retention = Retention::new(10);
         let others = BTreeSet::from([NodeId(2), NodeId(3)]);
-        let places = |retention: &Retention| {
-            let places = retention.places(&others).into_iter();
-            places.map(|(id, applied)| (id.0, applied.0)).collect::<Vec<_>>()
+        let applied_indexes = |retention: &Retention| {
+            let applied_indexes = retention.applied_indexes(&others).into_iter();
+            applied_indexes.map(|(id, applied)| (id.0, applied.0)).collect::<Vec<_>>()
         };
         let after = |retention: &mut Retention, ticks| (0..ticks).for_each(|_| retention.tick());
-        assert_eq!(places(&retention), [(2, 0), (3, 0)], "both may come back");
+        assert_eq!(applied_indexes(&retention), [(2, 0), (3, 0)], "both may come back");
         after(&mut retention, 9);
         retention.record_applied(NodeId(2), LogIndex(7));
         retention.record_applied(NodeId(4), LogIndex(1));
-        assert_eq!(places(&retention), [(2, 7), (3, 0)], "server 4 is no member");
+        assert_eq!(applied_indexes(&retention), [(2, 7), (3, 0)], "server 4 is no member");
         after(&mut retention, 1);
-        assert_eq!(places(&retention), [(2, 7)], "server 3 was not heard from at all");
+        assert_eq!(applied_indexes(&retention), [(2, 7)], "server 3 was not heard from at all");
         after(&mut retention, 8);
-        assert_eq!(places(&retention), [(2, 7)]);
+        assert_eq!(applied_indexes(&retention), [(2, 7)]);
         after(&mut retention, 1);
-        assert_eq!(places(&retention), [], "server 2 is gone");
+        assert_eq!(applied_indexes(&retention), [], "server 2 is gone");
         retention.record_applied(NodeId(2), LogIndex(0));
-        assert_eq!(places(&retention), [(2, 0)], "it is back, and copies the state");
+        assert_eq!(applied_indexes(&retention), [(2, 0)], "server 2 is back and copies a snapshot");
     }
 }

@@ -123,8 +123,8 @@ pub fn restore<D: Disk>(
         }
         hard_state = log.flag_damaged(applied.index)?;
     }
-    let had_one = state == FoundState::Missing && last > LogIndex(0);
-    if had_one && !alone && !hard_state.damaged {
+    let lost_state_record = state == FoundState::Missing && last > LogIndex(0);
+    if lost_state_record && !alone && !hard_state.damaged {
         hard_state = log.flag_damaged(last)?;
     }
     // A new server must not vote or count for quorums, like one with a damaged disk.

@@ -16,7 +16,7 @@ pub struct Ticks {
     every: Duration,
     /// When the next tick is due.
     next: Duration,
-    /// The number of ticks from `next` on that only count time.
+    /// The number of ticks from `next` on that cause no action.
     quiet: u32,
 }
 
@@ -25,7 +25,8 @@ impl Ticks {
         Self { every, next: now + every, quiet: 0 }
     }
 
-    /// When the next tick matters if nothing else happens. `quiet` is [`crate::Replica::quiet_ticks`].
+    /// When the next tick that causes an action is due, if nothing else happens. `quiet` is
+    /// [`crate::Replica::quiet_ticks`].
     pub fn due(&mut self, quiet: u32) -> Duration {
         self.quiet = quiet.min(QUIET_TICKS_MAX);
         self.next + self.every * self.quiet
@@ -67,7 +68,7 @@ mod tests {
     #[test]
     fn quiet_ticks_are_returned_after_a_sleep() {
         let mut ticks = Ticks::new(ms(50), ms(0));
-        assert_eq!(ticks.due(4), ms(250), "four quiet ones, and the one that is not");
+        assert_eq!(ticks.due(4), ms(250), "four quiet ticks, then one that causes an action");
         assert_eq!(ticks.caught_up(ms(130)), 2);
         assert!(!ticks.is_due(ms(130)));
         assert_eq!(ticks.due(2), ms(250));

@@ -200,7 +200,7 @@ impl Waits {
         self.here.insert(ctx);
     }
 
-    /// Lets a transaction wait at the leader, which also ends the wait in time.
+    /// Lets a transaction wait at the leader, which then enforces its timeout.
     pub(crate) fn move_to_leader(&mut self, ctx: Ctx) {
         if let Some(wait) = self.all.get_mut(&ctx) {
             wait.place = Place::AtLeader;

@@ -2,8 +2,8 @@
 //!
 //! First the history is restricted to a few keys ([`project`]). Then operations are removed as long as the rest is not
 //! linearizable (delta debugging: Zeller and Hildebrandt 2002). Removing an operation can itself break a linearizable
-//! history: a read needs the write that it returned. So only operations are removed that a linearizable history could do
-//! without: reads, and writes that nothing in the rest depends on ([`removal`]).
+//! history: a read needs the write that it returned. So it removes only operations that a linearizable history does
+//! not need: reads, and writes that nothing in the rest depends on ([`removal`]).
 
 mod project;
 mod removal;
@@ -24,7 +24,7 @@ const KEYS_ALONE_MAX: usize = 16;
 /// An operation, or the part of it that concerns some keys.
 #[derive(Clone, Debug)]
 pub(crate) struct Part {
-    /// The operation's place in the history.
+    /// The operation's index in the history.
     pub(crate) source: usize,
     pub(crate) operation: Operation,
 }
@@ -107,11 +107,12 @@ fn restrict_keys(
     }
 }
 
-/// Removes operations that `may` be removed, in smaller and smaller chunks, as long as the rest is not linearizable.
+/// Removes the operations for which `is_removable` holds, in smaller and smaller chunks, as long as the rest is not
+/// linearizable.
 fn remove_while_contradictory(
     smallest: &mut Smallest,
     budget: &mut Budget,
-    may: impl Fn(&Part, &[Part]) -> bool,
+    is_removable: impl Fn(&Part, &[Part]) -> bool,
 ) {
     let mut chunk = smallest.parts.len();
     while chunk > 0 {
@@ -121,7 +122,7 @@ fn remove_while_contradictory(
             let mut rest = smallest.parts.clone();
             for place in (from..to).rev() {
                 let part = rest.remove(place);
-                if !may(&part, &rest) {
+                if !is_removable(&part, &rest) {
                     rest.insert(place, part);
                 }
             }

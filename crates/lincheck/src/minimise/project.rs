@@ -21,8 +21,10 @@ pub(super) fn project(history: &[Operation], keys: &Keys<'_>) -> Option<Vec<Part
     for (source, operation) in history.iter().enumerate() {
         let projected = match &operation.outcome {
             Outcome::NotApplied => continue,
-            Outcome::Unknown => unknown(&operation.request, keys)?.map(|request| (request, Outcome::Unknown)),
-            Outcome::Done(response) => done(&operation.request, response, keys),
+            Outcome::Unknown => {
+                project_unknown(&operation.request, keys)?.map(|request| (request, Outcome::Unknown))
+            }
+            Outcome::Done(response) => project_done(&operation.request, response, keys),
         };
         if let Some((request, outcome)) = projected {
             let operation = Operation { request, outcome, ..*operation };
@@ -33,9 +35,9 @@ pub(super) fn project(history: &[Operation], keys: &Keys<'_>) -> Option<Vec<Part
 }
 
 /// The part of a request of unknown outcome, if it has one. The outer `None`: a transaction also depends on other keys.
-fn unknown(request: &Request, keys: &Keys<'_>) -> Option<Option<Request>> {
+fn project_unknown(request: &Request, keys: &Keys<'_>) -> Option<Option<Request>> {
     let Request::Txn { conditions, then, otherwise } = request else {
-        return Some(plain(request, keys));
+        return Some(project_put_or_delete(request, keys));
     };
     let mut inside = conditions
         .iter()
@@ -47,7 +49,7 @@ fn unknown(request: &Request, keys: &Keys<'_>) -> Option<Option<Request>> {
 }
 
 /// The part of a put or delete.
-fn plain(request: &Request, keys: &Keys<'_>) -> Option<Request> {
+fn project_put_or_delete(request: &Request, keys: &Keys<'_>) -> Option<Request> {
     match request {
         Request::Put { entries } => {
             let entries: Vec<_> = entries.iter().filter(|(key, _)| keys.contains(key)).cloned().collect();
@@ -61,7 +63,7 @@ fn plain(request: &Request, keys: &Keys<'_>) -> Option<Request> {
     }
 }
 
-fn done(request: &Request, response: &Response, keys: &Keys<'_>) -> Option<(Request, Outcome)> {
+fn project_done(request: &Request, response: &Response, keys: &Keys<'_>) -> Option<(Request, Outcome)> {
     match (request, response) {
         (Request::Get { keys: read }, Response::Got { revision, records }) => {
             let found = read.iter().zip(records).filter(|(key, _)| keys.contains(key));
@@ -81,10 +83,10 @@ fn done(request: &Request, response: &Response, keys: &Keys<'_>) -> Option<(Requ
             get(read.into_iter().map(|key| (key.clone(), find(key))), *revision)
         }
         (Request::Delete { keys: deleted }, Response::Deleted { revision, existed }) => {
-            let part = plain(request, keys)?;
+            let part = project_put_or_delete(request, keys)?;
             let Request::Delete { keys: inside } = &part else { return None };
             let (all, some) = (deleted.len() as u64, inside.len() as u64);
-            // How many of some keys existed is certain only if all of them did, or none.
+            // For a subset of the keys, the count is known only if all keys existed, or none.
             let existed = match *existed {
                 0 => Some(0),
                 existed if all == some => Some(existed),
@@ -95,7 +97,7 @@ fn done(request: &Request, response: &Response, keys: &Keys<'_>) -> Option<(Requ
             Some((part, existed.map_or(Outcome::Unknown, done)))
         }
         (Request::Txn { .. }, Response::Txn { .. }) => txn(request, response, keys),
-        _ => plain(request, keys).map(|part| (part, Outcome::Done(response.clone()))),
+        _ => project_put_or_delete(request, keys).map(|part| (part, Outcome::Done(response.clone()))),
     }
 }
 
@@ -109,22 +111,24 @@ fn txn(request: &Request, response: &Response, keys: &Keys<'_>) -> Option<(Reque
     let Request::Txn { conditions, then, otherwise } = request else { return None };
     let Response::Txn { revision, succeeded, results } = response else { return None };
     let (revision, succeeded) = (*revision, *succeeded);
-    let held: Vec<_> = conditions.iter().filter(|condition| keys.contains(&condition.key)).cloned().collect();
+    let kept_conditions: Vec<_> =
+        conditions.iter().filter(|condition| keys.contains(&condition.key)).cloned().collect();
     let (steps, results): (Vec<Step>, Vec<Option<Record>>) = if succeeded { then } else { otherwise }
         .iter()
         .zip(results)
         .filter(|(step, _)| keys.contains(key_of(step)))
         .map(|(step, result)| (step.clone(), result.clone()))
         .unzip();
-    if held.is_empty() && steps.is_empty() {
+    if kept_conditions.is_empty() && steps.is_empty() {
         return None;
     }
-    // Another condition can be the one that failed. Then the rest is a transaction without conditions.
-    let (conditions, then, otherwise, succeeded) = match (succeeded, held.len() == conditions.len()) {
-        (true, _) => (held, steps, Vec::new(), true),
-        (false, true) => (held, Vec::new(), steps, false),
-        (false, false) => (Vec::new(), steps, Vec::new(), true),
-    };
+    // The condition that failed may be on another key. Then the rest is a transaction without conditions.
+    let (conditions, then, otherwise, succeeded) =
+        match (succeeded, kept_conditions.len() == conditions.len()) {
+            (true, _) => (kept_conditions, steps, Vec::new(), true),
+            (false, true) => (kept_conditions, Vec::new(), steps, false),
+            (false, false) => (Vec::new(), steps, Vec::new(), true),
+        };
     let outcome = Outcome::Done(Response::Txn { revision, succeeded, results });
     Some((Request::Txn { conditions, then, otherwise }, outcome))
 }

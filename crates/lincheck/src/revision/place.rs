@@ -1,10 +1,10 @@
 //! The search for the slots of writes of unknown outcome.
 //!
 //! A replay without these writes stops at the first response that does not fit. If the history is linearizable, then an
-//! unplaced write was the last one to some key of this response. So the search tries each such write, in each slot between
-//! the last known write to the key and the response, the highest slot first. Of equivalent slots it tries one. If nothing
-//! is left to try, the search returns to the latest choice that contributed to the conflict (conflict-directed
-//! backjumping: Prosser 1993).
+//! unplaced write was the last write to some key of this response. So the search tries each such write, in each slot
+//! between the last known write to the key and the response, the highest slot first. Of equivalent slots it tries
+//! one. If nothing is left to try, the search returns to the latest choice that contributed to the conflict
+//! (conflict-directed backjumping: Prosser 1993).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -54,8 +54,8 @@ impl Need {
 struct Choice {
     /// The placements that have not been tried. The best one is last.
     left: Vec<Placement>,
-    /// Whether `left` had writes with conditions, too. They are tried after all others.
-    is_wide: bool,
+    /// Whether writes with conditions were added to `left`. They are tried after all others.
+    includes_conditional: bool,
     taken: Option<Placement>,
     /// Earlier choices that contributed to the conflict.
     causes: BTreeSet<usize>,
@@ -82,12 +82,12 @@ pub(super) struct Search<'a> {
     /// Whether equivalent slots were left out.
     skipped: bool,
     /// Whether two chosen writes may have competed for a slot.
-    crowded: bool,
+    slots_contested: bool,
     steps_max: u64,
 }
 
 /// The result of a search.
-pub(super) struct End {
+pub(super) struct SearchResult {
     pub(super) finding: Finding,
     /// Whether the search failed, but might succeed with equivalent slots.
     pub(super) must_try_every_slot: bool,
@@ -108,25 +108,25 @@ impl<'a> Search<'a> {
             used: context.unknowns.forced.iter().map(|placement| (placement.op, None)).collect(),
             writers: HashMap::new(),
             skipped: false,
-            crowded: false,
+            slots_contested: false,
             steps_max,
         }
     }
 
-    pub(super) fn run(mut self) -> End {
+    pub(super) fn run(mut self) -> SearchResult {
         let mut first_conflict = None;
         let mut widen = false;
         loop {
             let conflict = self.replay.run(self.steps_max).err();
-            if self.is_spent() {
+            if self.is_out_of_steps() {
                 let reason = format!(
                     "no place was found for the writes of unknown outcome within {} steps",
                     self.steps_max
                 );
-                return End { finding: Finding::Undecided(reason), must_try_every_slot: false };
+                return SearchResult { finding: Finding::Undecided(reason), must_try_every_slot: false };
             }
             let Some(conflict) = conflict else {
-                return End { finding: Finding::Linearizable, must_try_every_slot: false };
+                return SearchResult { finding: Finding::Linearizable, must_try_every_slot: false };
             };
             if first_conflict.is_none() {
                 first_conflict = Some(self.contradiction(&conflict));
@@ -139,19 +139,19 @@ impl<'a> Search<'a> {
                 Next::Placed => widen = false,
                 Next::Widen => widen = true,
                 // The limit cut the list of placements short, so the next iteration returns "undecided".
-                Next::Exhausted if self.is_spent() => {}
+                Next::Exhausted if self.is_out_of_steps() => {}
                 Next::Exhausted => {
                     let contradiction = first_conflict.expect("the first conflict was kept");
-                    return End {
+                    return SearchResult {
                         finding: Finding::Not(contradiction),
-                        must_try_every_slot: self.skipped && self.crowded && !self.context.every_slot,
+                        must_try_every_slot: self.skipped && self.slots_contested && !self.context.every_slot,
                     };
                 }
             }
         }
     }
 
-    fn is_spent(&self) -> bool {
+    fn is_out_of_steps(&self) -> bool {
         self.replay.steps >= self.steps_max
     }
 
@@ -163,7 +163,7 @@ impl<'a> Search<'a> {
                 self.take(number, placement);
                 return Next::Placed;
             }
-            if !self.choices[number].is_wide {
+            if !self.choices[number].includes_conditional {
                 return Next::Widen;
             }
             let causes = self.choices.pop().map(|failed| failed.causes).unwrap_or_default();
@@ -183,7 +183,7 @@ impl<'a> Search<'a> {
         for key in self.keys_of(placement) {
             let writers = self.writers.entry(key).or_default();
             *writers += 1;
-            self.crowded |= *writers > 1;
+            self.slots_contested |= *writers > 1;
         }
         self.replay.place(placement);
     }
@@ -228,16 +228,16 @@ impl<'a> Search<'a> {
         for key in keys {
             // A chosen write in a high slot leaves little room for writes that must follow it.
             let writer = self.choice_at(self.replay.written(key));
-            self.crowded |= writer.is_some();
+            self.slots_contested |= writer.is_some();
             causes.extend(writer);
         }
         let mut found = Vec::new();
         let unknowns = self.context.unknowns;
         for need in needs {
-            let has_width = |group: &&Group| {
+            let is_selected = |group: &&Group| {
                 self.program.conditions(self.program.op(group.members[0])).is_empty() != wide
             };
-            let groups: Vec<&Group> = unknowns.writers(need.key).filter(has_width).collect();
+            let groups: Vec<&Group> = unknowns.writers(need.key).filter(is_selected).collect();
             for group in groups {
                 found.push(self.placements(group, need, conflict, &mut causes));
             }
@@ -250,7 +250,7 @@ impl<'a> Search<'a> {
         let choice = self.choices.last_mut().expect("the conflict has a choice");
         choice.left.extend(found.into_iter().flatten().rev());
         choice.causes.extend(causes);
-        choice.is_wide = wide;
+        choice.includes_conditional = wide;
     }
 
     fn choice_at(&self, slot: u64) -> Option<usize> {
@@ -319,7 +319,7 @@ impl<'a> Search<'a> {
                 let slots = Slots::find(self.context, group, &range, &self.replay.placed, &self.used);
                 self.replay.steps += slots.steps;
                 self.skipped |= slots.skipped;
-                self.crowded |= !slots.causes.is_empty();
+                self.slots_contested |= !slots.causes.is_empty();
                 causes.extend(slots.causes);
                 slots.found
             }
@@ -347,7 +347,7 @@ impl<'a> Search<'a> {
         let occupant =
             self.replay.placed.get(&slot).map(|occupant| self.used.get(&occupant.op).copied().flatten());
         if let Some(choice) = occupant.flatten() {
-            self.crowded = true;
+            self.slots_contested = true;
             causes.insert(choice);
         }
         let context = self.context;

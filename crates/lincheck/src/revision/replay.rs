@@ -163,8 +163,8 @@ impl<'a> Replay<'a> {
                 return Err(Mismatch::Saw { key: step.key, saw, holds });
             }
         }
-        let cut_off = range.limit > 0 && found.len() == range.limit;
-        match expected.next().filter(|_| !cut_off) {
+        let reached_limit = range.limit > 0 && found.len() == range.limit;
+        match expected.next().filter(|_| !reached_limit) {
             Some(missed) => Err(Mismatch::Saw { key: missed, saw: None, holds: self.cell(missed) }),
             None => Ok(()),
         }

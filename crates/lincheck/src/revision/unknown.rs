@@ -1,4 +1,4 @@
-//! Writes of unknown outcome, and the slots that responses show.
+//! Writes of unknown outcome, and the slots that responses reveal.
 
 use std::collections::{BTreeMap, HashMap, HashSet};
 
@@ -16,7 +16,7 @@ pub(super) struct Group {
     pub(super) members: Vec<OpId>,
 }
 
-/// The records in responses that have the revision of one slot.
+/// The records in responses whose revision is that of one slot.
 type Sighting = Vec<(KeyId, ValueId)>;
 
 /// A write of unknown outcome in a slot, with the branch that ran.
@@ -31,7 +31,7 @@ pub(super) struct Unknowns {
     groups: Vec<Group>,
     /// The groups that write a key.
     by_key: HashMap<KeyId, Vec<usize>>,
-    /// By slot.
+    /// The records that responses contain for each slot.
     pub(super) seen: BTreeMap<u64, Sighting>,
     /// The placements without an alternative.
     pub(super) forced: Vec<Placement>,
@@ -65,7 +65,7 @@ impl Unknowns {
         self.by_key.get(&key).into_iter().flatten().map(|number| &self.groups[*number])
     }
 
-    /// Whether a write in `slot` would set all records that responses have of this revision.
+    /// Whether a write in `slot` would set all records with this revision in the responses.
     pub(super) fn fits(&self, program: &Program, op: OpId, branch: bool, slot: u64) -> bool {
         self.seen.get(&slot).is_none_or(|sighting| {
             sighting.iter().all(|(key, value)| {
@@ -75,8 +75,8 @@ impl Unknowns {
         })
     }
 
-    /// Places the writes that alone explain a sighting. This can leave only one explanation for another sighting, so it
-    /// repeats until nothing changes.
+    /// Places each write that is the only explanation for a sighting. This can leave only one explanation for another
+    /// sighting, so it repeats until nothing changes.
     fn force(&mut self, program: &Program, timeline: &Timeline) -> Result<(), Contradiction> {
         let mut used = HashSet::new();
         let mut open: Vec<u64> = self.seen.keys().copied().collect();

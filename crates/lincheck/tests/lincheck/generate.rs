@@ -71,9 +71,9 @@ impl Executor {
 
     fn operation(&mut self, number: u64) -> Operation {
         // Moments are 10 apart, so that calls and returns are seldom at the same time.
-        let reach = 10 * self.shape.overlap;
-        let moment = reach + 10 * number;
-        let (call, end) = (moment - self.rng.u64(..=reach), moment + self.rng.u64(..=reach));
+        let max_offset = 10 * self.shape.overlap;
+        let moment = max_offset + 10 * number;
+        let (call, end) = (moment - self.rng.u64(..=max_offset), moment + self.rng.u64(..=max_offset));
         let client = self.rng.u64(..self.shape.clients);
         let request = self.request();
         while self.percent(self.shape.other_entries) {
@@ -214,8 +214,8 @@ impl Executor {
 
 /// Changes a response, or the time of a call or return.
 pub fn corrupt(history: &mut [Operation], rng: &mut Rng) {
-    let mut records: Vec<Record> = history.iter().flat_map(shown).collect();
-    records.extend(history.iter().flat_map(written));
+    let mut records: Vec<Record> = history.iter().flat_map(returned_records).collect();
+    records.extend(history.iter().flat_map(written_records));
     let done: Vec<usize> =
         (0..history.len()).filter(|at| matches!(history[*at].outcome, Outcome::Done(_))).collect();
     let Some(at) = rng.choice(done) else { return };
@@ -232,7 +232,7 @@ pub fn corrupt(history: &mut [Operation], rng: &mut Rng) {
         }
         _ => {}
     }
-    let other = |rng: &mut Rng, record: &mut Option<Record>| {
+    let replace_record = |rng: &mut Rng, record: &mut Option<Record>| {
         *record = match rng.u32(..4) {
             0 => None,
             1 => record.clone().map(|record| Record { revision: (record.revision + 1).max(1), ..record }),
@@ -245,7 +245,7 @@ pub fn corrupt(history: &mut [Operation], rng: &mut Rng) {
     match response {
         Response::Got { revision, records } => match rng.usize(..=records.len()) {
             0 => nudge(rng, revision),
-            place => other(rng, &mut records[place - 1]),
+            place => replace_record(rng, &mut records[place - 1]),
         },
         Response::Put { revision } => nudge(rng, revision),
         Response::Deleted { revision, existed } => {
@@ -258,7 +258,7 @@ pub fn corrupt(history: &mut [Operation], rng: &mut Rng) {
         Response::Txn { revision, succeeded, results } => match rng.usize(..results.len() + 2) {
             0 => nudge(rng, revision),
             1 => *succeeded = !*succeeded,
-            place => other(rng, &mut results[place - 2]),
+            place => replace_record(rng, &mut results[place - 2]),
         },
         Response::Scanned { revision, records } => match rng.usize(..=records.len()) {
             0 => nudge(rng, revision),
@@ -267,7 +267,7 @@ pub fn corrupt(history: &mut [Operation], rng: &mut Rng) {
             }
             place => {
                 let mut record = Some(records[place - 1].1.clone());
-                other(rng, &mut record);
+                replace_record(rng, &mut record);
                 match record {
                     Some(record) => records[place - 1].1 = record,
                     None => drop(records.remove(place - 1)),
@@ -277,7 +277,7 @@ pub fn corrupt(history: &mut [Operation], rng: &mut Rng) {
     }
 }
 
-fn shown(operation: &Operation) -> Vec<Record> {
+fn returned_records(operation: &Operation) -> Vec<Record> {
     match &operation.outcome {
         Outcome::Done(Response::Got { records, .. } | Response::Txn { results: records, .. }) => {
             records.iter().flatten().cloned().collect()
@@ -289,7 +289,7 @@ fn shown(operation: &Operation) -> Vec<Record> {
     }
 }
 
-fn written(operation: &Operation) -> Vec<Record> {
+fn written_records(operation: &Operation) -> Vec<Record> {
     match (&operation.request, &operation.outcome) {
         (Request::Put { entries }, Outcome::Done(Response::Put { revision })) => {
             entries.iter().map(|(_, value)| Record { value: value.clone(), revision: *revision }).collect()

@@ -1,5 +1,5 @@
 //! A brute-force reference checker, which shares no code with the real one. It tries every order of the operations,
-//! with and without each write of unknown outcome. It is fast enough for some dozens of operations.
+//! with and without each write of unknown outcome. It is fast enough for a few dozen operations.
 
 use std::collections::{BTreeMap, BTreeSet, HashSet};
 

@@ -38,24 +38,24 @@ fn check(options: &[&str], contents: &[&[u8]]) -> Checked {
     program.output().unwrap().into()
 }
 
-fn right() -> String {
+fn linearizable_history() -> String {
     format!("{PUT}\n{READ}\n")
 }
 
-fn wrong() -> String {
+fn stale_read_history() -> String {
     format!("{PUT}\n{READ}\n{STALE}\n")
 }
 
 #[test]
 fn a_linearizable_history_exits_with_0() {
-    let checked = check(&[], &[right().as_bytes()]);
+    let checked = check(&[], &[linearizable_history().as_bytes()]);
     assert_eq!(checked.code, Some(0), "{}", checked.stderr);
     assert!(checked.stdout.starts_with("0.jsonl: linearizable: 2 operations"), "{}", checked.stdout);
 }
 
 #[test]
 fn a_wrong_history_exits_with_1_and_is_drawn() {
-    let checked = check(&[], &[wrong().as_bytes()]);
+    let checked = check(&[], &[stale_read_history().as_bytes()]);
     assert_eq!(checked.code, Some(1), "{}", checked.stderr);
     assert!(checked.stdout.starts_with("0.jsonl: not linearizable"), "{}", checked.stdout);
     assert!(checked.stdout.contains("#2  client 3  get \"k\" → nothing"), "{}", checked.stdout);
@@ -70,7 +70,7 @@ fn standard_input_is_checked() {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    child.stdin.take().unwrap().write_all(wrong().as_bytes()).unwrap();
+    child.stdin.take().unwrap().write_all(stale_read_history().as_bytes()).unwrap();
     let checked = Checked::from(child.wait_with_output().unwrap());
     assert_eq!(checked.code, Some(1), "{}", checked.stderr);
 }
@@ -102,30 +102,38 @@ fn an_invalid_file_exits_with_2_and_the_reason() {
 
 #[test]
 fn a_byte_order_mark_and_other_line_ends_are_accepted() {
-    let text = format!("\u{feff}\r\n{}", wrong().replace('\n', "\r\n\r\n"));
+    let text = format!("\u{feff}\r\n{}", stale_read_history().replace('\n', "\r\n\r\n"));
     assert_eq!(check(&[], &[text.as_bytes()]).code, Some(1));
-    let text = format!("\u{feff}{}", right());
+    let text = format!("\u{feff}{}", linearizable_history());
     let checked = check(&[], &[text.as_bytes()]);
     assert_eq!(checked.code, Some(0), "{}", checked.stderr);
 }
 
 #[test]
 fn an_undecided_history_exits_with_2() {
-    let checked = check(&["--steps", "1"], &[right().as_bytes()]);
+    let checked = check(&["--steps", "1"], &[linearizable_history().as_bytes()]);
     assert_eq!(checked.code, Some(2));
     assert!(checked.stdout.contains("undecided") && checked.stdout.contains("--steps"), "{}", checked.stdout);
 }
 
 #[test]
-fn the_former_option_for_memory_is_accepted_with_a_warning() {
-    let checked = check(&["--configurations", "1000"], &[right().as_bytes()]);
+fn the_obsolete_configurations_option_is_accepted_with_a_warning() {
+    let checked = check(&["--configurations", "1000"], &[linearizable_history().as_bytes()]);
     assert_eq!(checked.code, Some(0), "{}", checked.stderr);
     assert!(checked.stderr.contains("--configurations has no effect"), "{}", checked.stderr);
 }
 
 #[test]
 fn one_wrong_history_among_others_exits_with_1() {
-    let checked = check(&[], &[right().as_bytes(), wrong().as_bytes(), b"?", right().as_bytes()]);
+    let checked = check(
+        &[],
+        &[
+            linearizable_history().as_bytes(),
+            stale_read_history().as_bytes(),
+            b"?",
+            linearizable_history().as_bytes(),
+        ],
+    );
     assert_eq!(checked.code, Some(1));
     assert_eq!(checked.stdout.matches(": linearizable").count(), 2, "{}", checked.stdout);
     assert!(checked.stderr.starts_with("2.jsonl: line 1, column 1"), "{}", checked.stderr);

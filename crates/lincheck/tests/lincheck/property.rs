@@ -1,4 +1,5 @@
-//! Random histories. Those of a correct map pass, and corrupted ones get the verdict of the independent judge.
+//! Random histories. Those of a correct map pass, and corrupted ones get the verdict of the brute-force reference
+//! checker.
 
 use proptest::prelude::*;
 use raftmap_lincheck::{Operation, Options, Verdict, check};

@@ -18,7 +18,7 @@ impl AlignedBuffer {
         if self.memory.len() < len + Self::ALIGNMENT {
             self.memory = vec![0; len.next_power_of_two() + Self::ALIGNMENT];
             self.start = self.memory.as_ptr().align_offset(Self::ALIGNMENT);
-            assert!(self.start < Self::ALIGNMENT, "an offset of bytes is always found");
+            assert!(self.start < Self::ALIGNMENT, "a byte pointer can always be aligned");
         }
         self.len = len;
     }

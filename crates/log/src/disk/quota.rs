@@ -38,7 +38,8 @@ fn source_of(mounts: &str, major: u32, minor: u32) -> Option<&str> {
     mount.split_once(" - ")?.1.split(' ').nth(1)
 }
 
-/// The space below the lower limit; 0 means no limit. Above the soft limit, writes fail after some days.
+/// The space that is left under the lower of the two limits; a limit of 0 means none. Above the soft limit, writes
+/// fail after some days.
 fn left_bytes(limits: [u64; 2], used_bytes: u64) -> Option<u64> {
     let limit = limits.into_iter().filter(|limit| *limit > 0).min()?;
     Some(limit.saturating_mul(UNIT_BYTES).saturating_sub(used_bytes))
@@ -49,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_lower_limit_counts_and_zero_is_none() {
+    fn the_lower_limit_counts_and_zero_means_no_limit() {
         assert_eq!(left_bytes([0, 0], 5_000), None);
         assert_eq!(left_bytes([10, 0], 5_000), Some(5_240));
         assert_eq!(left_bytes([10, 6], 5_000), Some(1_144));

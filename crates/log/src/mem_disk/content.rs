@@ -42,7 +42,7 @@ impl Content {
         self.len
     }
 
-    fn seen(&self, number: u64) -> Option<&Block> {
+    fn visible_block(&self, number: u64) -> Option<&Block> {
         self.cache.get(&number).or_else(|| self.disk.get(&number))
     }
 
@@ -50,7 +50,7 @@ impl Content {
     pub(super) fn read(&self, bytes: &mut [u8], offset: u64) -> io::Result<()> {
         self.check_blocks(offset, bytes.len(), |number| self.cache.contains_key(&number))?;
         for_blocks(offset, bytes.len(), |number, within, part| {
-            copy(self.seen(number), within, &mut bytes[part]);
+            copy(self.visible_block(number), within, &mut bytes[part]);
         });
         Ok(())
     }
@@ -78,7 +78,7 @@ impl Content {
     /// Writes to the page cache.
     pub(super) fn write(&mut self, bytes: &[u8], offset: u64, effect: WriteEffect) {
         for_blocks(offset, bytes.len(), |number, within, part| {
-            let mut block = self.seen(number).cloned().unwrap_or_else(zeroes);
+            let mut block = self.visible_block(number).cloned().unwrap_or_else(zeroes);
             block[within..within + part.len()].copy_from_slice(&bytes[part]);
             if let WriteEffect::Misdirected(distance) = effect {
                 self.disk.insert(number.saturating_add_signed(distance), block.clone());

@@ -34,14 +34,14 @@ impl Change {
 /// All names, as programs see them and as they are on the disk.
 #[derive(Debug, Default)]
 pub(super) struct Names {
-    seen: BTreeMap<PathBuf, Node>,
+    visible: BTreeMap<PathBuf, Node>,
     durable: BTreeMap<PathBuf, Node>,
     unsynced: Vec<Change>,
 }
 
 impl Names {
     pub(super) fn get(&self, path: &Path) -> io::Result<Node> {
-        self.seen.get(path).copied().ok_or(io::ErrorKind::NotFound.into())
+        self.visible.get(path).copied().ok_or(io::ErrorKind::NotFound.into())
     }
 
     pub(super) fn file(&self, path: &Path) -> io::Result<u64> {
@@ -53,11 +53,11 @@ impl Names {
 
     /// Adds a name. Its directory must exist; the root always does.
     pub(super) fn add(&mut self, path: &Path, node: Node) -> io::Result<()> {
-        if self.seen.contains_key(path) {
+        if self.visible.contains_key(path) {
             return Err(io::ErrorKind::AlreadyExists.into());
         }
         self.check_folder_of(path)?;
-        self.seen.insert(path.to_owned(), node);
+        self.visible.insert(path.to_owned(), node);
         self.unsynced.push(Change::Add(path.to_owned(), node));
         Ok(())
     }
@@ -73,15 +73,15 @@ impl Names {
     pub(super) fn rename(&mut self, from: &Path, to: &Path) -> io::Result<()> {
         let node = Node::File(self.file(from)?);
         self.check_folder_of(to)?;
-        self.seen.remove(from);
-        self.seen.insert(to.to_owned(), node);
+        self.visible.remove(from);
+        self.visible.insert(to.to_owned(), node);
         self.unsynced.push(Change::Rename(from.to_owned(), to.to_owned(), node));
         Ok(())
     }
 
     pub(super) fn remove(&mut self, path: &Path) -> io::Result<()> {
         self.file(path)?;
-        self.seen.remove(path);
+        self.visible.remove(path);
         self.unsynced.push(Change::Remove(path.to_owned()));
         Ok(())
     }
@@ -91,7 +91,7 @@ impl Names {
             return Err(io::ErrorKind::NotADirectory.into());
         }
         let name = |path: &PathBuf| path.file_name().map(|name| name.to_string_lossy().into_owned());
-        Ok(self.seen.keys().filter(|path| path.parent() == Some(dir)).filter_map(name).collect())
+        Ok(self.visible.keys().filter(|path| path.parent() == Some(dir)).filter_map(name).collect())
     }
 
     /// Makes the changes in a directory durable.
@@ -110,19 +110,19 @@ impl Names {
                 self.persist(change);
             }
         }
-        let folders_there = |durable: &BTreeMap<PathBuf, Node>, path: &Path| {
+        let parents_exist = |durable: &BTreeMap<PathBuf, Node>, path: &Path| {
             path.ancestors()
                 .skip(1)
                 .filter(|folder| folder.parent().is_some())
                 .all(|folder| durable.contains_key(folder))
         };
         let durable = &self.durable;
-        self.seen = durable
+        self.visible = durable
             .iter()
-            .filter(|(path, _)| folders_there(durable, path))
+            .filter(|(path, _)| parents_exist(durable, path))
             .map(|(path, node)| (path.clone(), *node))
             .collect();
-        self.durable = self.seen.clone();
+        self.durable = self.visible.clone();
     }
 
     fn persist(&mut self, change: Change) {
@@ -143,8 +143,8 @@ impl Names {
     }
 
     /// All files that programs see.
-    pub(super) fn seen_files(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
-        self.seen.iter().filter_map(|(path, node)| match node {
+    pub(super) fn visible_files(&self) -> impl Iterator<Item = (&PathBuf, u64)> {
+        self.visible.iter().filter_map(|(path, node)| match node {
             Node::File(number) => Some((path, *number)),
             Node::Folder => None,
         })
@@ -156,6 +156,6 @@ impl Names {
             Node::File(number) => Some(*number),
             Node::Folder => None,
         };
-        self.seen.values().chain(self.durable.values()).filter_map(number).collect()
+        self.visible.values().chain(self.durable.values()).filter_map(number).collect()
     }
 }

@@ -1,7 +1,7 @@
 //! Behavior of the log on every disk: in memory, on a file system, and on one that refuses O_DIRECT.
 
-use crate::common::places::Place;
-use crate::common::{self, append, entry, identity, indexes, large, term, tiny};
+use crate::common::places::TestDir;
+use crate::common::{self, append, entry, identity, indexes, large, term, tiny_options};
 use raftmap_log::{Disk, InitError, Log, LogError, LogOptions, OpenError, Repair, TermRun};
 use raftmap_raft::{HardState, LogIndex, LogPosition, Membership, NodeId, Payload, Term, Write, WriteId};
 
@@ -17,14 +17,14 @@ on_every_disk! {
     init_refuses_a_directory_that_is_not_empty
     a_missing_directory_is_refused
     a_reader_reads_while_the_log_is_written
-    segments_prepared_elsewhere_are_used
+    segments_prepared_on_another_thread_are_used
     other_segment_sizes_do_not_disturb_older_segments
     a_prepared_segment_that_became_too_small_is_not_used
     invalid_writes_are_not_written
 }
 
-fn a_new_log_is_empty<D: Disk>(place: &Place<D>) {
-    Log::init(&place.disk, &place.data(), &identity(3), &tiny()).unwrap();
+fn a_new_log_is_empty<D: Disk>(place: &TestDir<D>) {
+    Log::init(&place.disk, &place.data(), &identity(3), &tiny_options()).unwrap();
     let (log, recovered) = place.open();
     assert_eq!(recovered.identity, identity(3));
     assert_eq!(recovered.hard_state, HardState::default());
@@ -35,7 +35,7 @@ fn a_new_log_is_empty<D: Disk>(place: &Place<D>) {
     assert!(matches!(nothing, Err(LogError::NotInLog { index: LogIndex(1), last: LogIndex(0) })));
 }
 
-fn entries_survive_a_restart<D: Disk>(place: &Place<D>) {
+fn entries_survive_a_restart<D: Disk>(place: &TestDir<D>) {
     let written = vec![entry(1, 1, "a"), large(2, 1, 9000), entry(3, 2, "")];
     let mut log = place.init();
     assert_eq!(log.write(&[term(1, 2), append(2, written.clone())]).unwrap(), WriteId(2));
@@ -49,7 +49,7 @@ fn entries_survive_a_restart<D: Disk>(place: &Place<D>) {
     assert_eq!(common::entries(&log), written);
 }
 
-fn entries_of_many_segments_are_read_by_range<D: Disk>(place: &Place<D>) {
+fn entries_of_many_segments_are_read_by_range<D: Disk>(place: &TestDir<D>) {
     let written: Vec<_> =
         (1..=60).map(|index| large(index, 1, 40 * usize::try_from(index).unwrap())).collect();
     let mut log = place.init();
@@ -77,10 +77,13 @@ fn entries_of_many_segments_are_read_by_range<D: Disk>(place: &Place<D>) {
         reader.entries(LogIndex(1), LogIndex(61), 1),
         Err(LogError::NotInLog { index: LogIndex(61), .. })
     ));
-    assert!(reader.entries(LogIndex(1), LogIndex(60), 1).is_ok(), "asking for too much is not final");
+    assert!(
+        reader.entries(LogIndex(1), LogIndex(60), 1).is_ok(),
+        "the log still works after an out-of-range read"
+    );
 }
 
-fn a_truncation_and_the_new_entries_survive_a_restart<D: Disk>(place: &Place<D>) {
+fn a_truncation_and_the_new_entries_survive_a_restart<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     log.write(&[term(1, 1), append(2, (1..=5).map(|index| entry(index, 1, "old")).collect())]).unwrap();
     let truncation =
@@ -108,7 +111,7 @@ fn a_truncation_and_the_new_entries_survive_a_restart<D: Disk>(place: &Place<D>)
     assert_eq!(indexes(&log), [0; 0]);
 }
 
-fn the_newest_hard_state_survives_a_restart<D: Disk>(place: &Place<D>) {
+fn the_newest_hard_state_survives_a_restart<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     for id in 1..=5 {
         let hard_state = HardState { term: Term(id), vote: Some(NodeId(id)), damaged: id == 4 };
@@ -121,7 +124,7 @@ fn the_newest_hard_state_survives_a_restart<D: Disk>(place: &Place<D>) {
     }
 }
 
-fn memberships_are_found_and_rolled_back_by_a_truncation<D: Disk>(place: &Place<D>) {
+fn memberships_are_found_and_rolled_back_by_a_truncation<D: Disk>(place: &TestDir<D>) {
     let of = |voters: &[u64]| Membership::of_voters(voters.iter().map(|id| NodeId(*id)));
     let member_entry = |index, voters: &[u64]| raftmap_raft::Entry {
         term: Term(1),
@@ -140,7 +143,7 @@ fn memberships_are_found_and_rolled_back_by_a_truncation<D: Disk>(place: &Place<
     assert_eq!(place.open().1.memberships, [(LogIndex(1), of(&[1]))]);
 }
 
-fn a_mark_is_written_once<D: Disk>(place: &Place<D>) {
+fn a_mark_is_written_once<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     assert!(!log.needs_mark());
     for id in 1..=20 {
@@ -160,26 +163,26 @@ fn a_mark_is_written_once<D: Disk>(place: &Place<D>) {
     assert_eq!(segments.iter().filter(|name| name.starts_with("segment-")).count(), 5);
 }
 
-fn a_second_open_is_refused_until_the_first_is_closed<D: Disk>(place: &Place<D>) {
+fn a_second_open_is_refused_until_the_first_is_closed<D: Disk>(place: &TestDir<D>) {
     let log = place.init();
-    let second = Log::open(place.disk.clone(), &place.data(), &tiny());
+    let second = Log::open(place.disk.clone(), &place.data(), &tiny_options());
     assert!(matches!(second.map(drop), Err(OpenError::Locked(_))));
     drop(log);
     let (mut log, _) = place.open();
     let preparation = log.prepare().unwrap().unwrap();
     drop(log);
-    let second = Log::open(place.disk.clone(), &place.data(), &tiny());
+    let second = Log::open(place.disk.clone(), &place.data(), &tiny_options());
     assert!(matches!(second.map(drop), Err(OpenError::Locked(_))), "a segment is still being created");
     preparation.run().unwrap();
     place.open();
 }
 
-fn init_refuses_a_directory_that_is_not_empty<D: Disk>(place: &Place<D>) {
-    let init = || Log::init(&place.disk, &place.data(), &identity(3), &tiny());
+fn init_refuses_a_directory_that_is_not_empty<D: Disk>(place: &TestDir<D>) {
+    let init = || Log::init(&place.disk, &place.data(), &identity(3), &tiny_options());
     place.disk.create_dir(&place.data()).unwrap();
     place.disk.create(&place.data().join("thesis.txt"), 1).unwrap();
     assert!(matches!(init(), Err(InitError::NotEmpty { found, .. }) if found == "thesis.txt"));
-    let open = Log::open(place.disk.clone(), &place.data(), &tiny());
+    let open = Log::open(place.disk.clone(), &place.data(), &tiny_options());
     assert!(matches!(open.map(drop), Err(OpenError::NotInitialised(_))));
     place.disk.remove(&place.data().join("thesis.txt")).unwrap();
     init().unwrap();
@@ -187,12 +190,12 @@ fn init_refuses_a_directory_that_is_not_empty<D: Disk>(place: &Place<D>) {
     place.open();
 }
 
-fn a_missing_directory_is_refused<D: Disk>(place: &Place<D>) {
-    let open = Log::open(place.disk.clone(), &place.data(), &tiny());
+fn a_missing_directory_is_refused<D: Disk>(place: &TestDir<D>) {
+    let open = Log::open(place.disk.clone(), &place.data(), &tiny_options());
     assert!(matches!(open.map(drop), Err(OpenError::NotInitialised(path)) if path == place.data()));
 }
 
-fn a_reader_reads_while_the_log_is_written<D: Disk>(place: &Place<D>) {
+fn a_reader_reads_while_the_log_is_written<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     log.write(&[Write { entries: vec![entry(1, 1, "1")], ..term(1, 1) }]).unwrap();
     let reader = log.reader();
@@ -216,7 +219,7 @@ fn a_reader_reads_while_the_log_is_written<D: Disk>(place: &Place<D>) {
     });
 }
 
-fn segments_prepared_elsewhere_are_used<D: Disk>(place: &Place<D>) {
+fn segments_prepared_on_another_thread_are_used<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     log.write(&[term(1, 1)]).unwrap();
     let mut made = 0;
@@ -224,7 +227,7 @@ fn segments_prepared_elsewhere_are_used<D: Disk>(place: &Place<D>) {
         if let Some(preparation) = log.prepare().unwrap() {
             made += 1;
             match made % 3 {
-                // Finished before it is needed, while the log waits for it, or never.
+                // The preparation finishes before it is needed, while the log waits for it, or never.
                 0 => preparation.run().unwrap(),
                 1 => drop(std::thread::spawn(|| preparation.run().unwrap())),
                 _ => drop(preparation),
@@ -233,7 +236,7 @@ fn segments_prepared_elsewhere_are_used<D: Disk>(place: &Place<D>) {
         log.write(&[append(index + 1, vec![entry(index, 1, "a")])]).unwrap();
     }
     assert!(made > 10, "{made}");
-    let waits_for_a_late_preparation = loop {
+    let late_preparation = loop {
         if let Some(preparation) = log.prepare().unwrap() {
             break std::thread::spawn(|| preparation.run().unwrap());
         }
@@ -244,21 +247,21 @@ fn segments_prepared_elsewhere_are_used<D: Disk>(place: &Place<D>) {
     for index in last + 1..=last + 20 {
         log.write(&[append(index + 1, vec![entry(index, 1, "a")])]).unwrap();
     }
-    waits_for_a_late_preparation.join().unwrap();
+    late_preparation.join().unwrap();
     drop(log);
     let (log, recovered) = place.open();
     assert_eq!(recovered.repair, Repair::Clean);
     assert_eq!(indexes(&log), (1..=last + 20).collect::<Vec<_>>());
 }
 
-fn other_segment_sizes_do_not_disturb_older_segments<D: Disk>(place: &Place<D>) {
+fn other_segment_sizes_do_not_disturb_older_segments<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     log.write(&[term(1, 1)]).unwrap();
     log.prepare().unwrap().unwrap().run().unwrap();
     drop(log);
     let mut index = 0;
     for blocks in [64, 6, 9, 30] {
-        let options = LogOptions { segment_bytes: blocks * common::BLOCK, ..tiny() };
+        let options = LogOptions { segment_bytes: blocks * common::BLOCK, ..tiny_options() };
         let (mut log, recovered) = Log::open(place.disk.clone(), &place.data(), &options).unwrap();
         assert_eq!(recovered.repair, Repair::Clean);
         assert_eq!(recovered.last.index, LogIndex(index));
@@ -273,9 +276,9 @@ fn other_segment_sizes_do_not_disturb_older_segments<D: Disk>(place: &Place<D>) 
     assert_eq!(indexes(&place.open().0), (1..=index).collect::<Vec<_>>());
 }
 
-fn a_prepared_segment_that_became_too_small_is_not_used<D: Disk>(place: &Place<D>) {
+fn a_prepared_segment_that_became_too_small_is_not_used<D: Disk>(place: &TestDir<D>) {
     let open = |blocks: u64, entry_bytes_max| {
-        let options = LogOptions { segment_bytes: blocks * common::BLOCK, entry_bytes_max, ..tiny() };
+        let options = LogOptions { segment_bytes: blocks * common::BLOCK, entry_bytes_max, ..tiny_options() };
         let (mut log, recovered) = Log::open(place.disk.clone(), &place.data(), &options).unwrap();
         assert_eq!(recovered.repair, Repair::Clean);
         if let Some(preparation) = log.prepare().unwrap() {
@@ -284,7 +287,7 @@ fn a_prepared_segment_that_became_too_small_is_not_used<D: Disk>(place: &Place<D
         log
     };
     // First the segment in use is empty and too small, then the next one.
-    let small = LogOptions { segment_bytes: 2 * common::BLOCK, entry_bytes_max: 4000, ..tiny() };
+    let small = LogOptions { segment_bytes: 2 * common::BLOCK, entry_bytes_max: 4000, ..tiny_options() };
     Log::init(&place.disk, &place.data(), &identity(3), &small).unwrap();
     let mut log = open(8, 20_000);
     log.write(&[Write { entries: vec![large(1, 1, 20_000)], ..term(1, 1) }]).unwrap();
@@ -297,7 +300,7 @@ fn a_prepared_segment_that_became_too_small_is_not_used<D: Disk>(place: &Place<D
 }
 
 /// Includes scenario 22, a repeated write ID, and scenario 3, a vote that changes within a term.
-fn invalid_writes_are_not_written<D: Disk>(place: &Place<D>) {
+fn invalid_writes_are_not_written<D: Disk>(place: &TestDir<D>) {
     drop(place.init());
     let vote = |term, vote| HardState { term: Term(term), vote: Some(NodeId(vote)), damaged: false };
     let start = Write {
@@ -332,7 +335,10 @@ fn invalid_writes_are_not_written<D: Disk>(place: &Place<D>) {
         assert_eq!(recovered.last.index, LogIndex(2), "before {what}");
         let good = append(1, vec![entry(3, 2, "x")]);
         assert!(matches!(log.write(&[append(1, vec![]), write]), Err(LogError::Invariant(_))), "{what}");
-        assert!(matches!(log.write(&[good]), Err(LogError::Invariant(_))), "final after {what}");
+        assert!(
+            matches!(log.write(&[good]), Err(LogError::Invariant(_))),
+            "the log stays failed after {what}"
+        );
     }
     assert_eq!(indexes(&place.open().0), [1, 2]);
 }

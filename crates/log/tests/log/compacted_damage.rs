@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 
 use crate::common::history::{Content, Writer};
 use crate::common::{
-    self, BLOCK, append, base, blocks, dir, entries, entry, fresh, large, mem_disk, rebase, reopen, segment,
-    segments, term,
+    self, BLOCK, append, base, blocks, dir, entries, entry, large, mem_disk, new_log, rebase, reopen,
+    segment, segments, term,
 };
 use proptest::prelude::*;
 use raftmap_log::mem_disk::Fault;
@@ -21,7 +21,7 @@ struct History {
     /// The content after each step; the last one is the current content.
     steps: Vec<Content>,
     /// The blocks with the record of the newest base: segment and place.
-    of_base: Vec<(u64, u64)>,
+    base_blocks: Vec<(u64, u64)>,
 }
 
 impl History {
@@ -47,7 +47,8 @@ impl History {
         let is_base = write.base.is_some();
         log.write(&[write]).unwrap();
         if is_base {
-            self.of_base = blocks(disk).into_iter().filter(|block| !blocks_before.contains(block)).collect();
+            self.base_blocks =
+                blocks(disk).into_iter().filter(|block| !blocks_before.contains(block)).collect();
         }
     }
 }
@@ -67,7 +68,7 @@ const SHAPES: [Shape; 3] = [Shape::Compacted, Shape::Waiting, Shape::Installed];
 
 /// A log over several segments with two bases, and a mark at its end.
 fn written(disk: &MemDisk, shape: Shape) -> History {
-    let mut log = fresh(disk);
+    let mut log = new_log(disk);
     let mut history = History::default();
     history.write(&mut log, disk, term(1, 1));
     let mut id = 1;
@@ -140,7 +141,7 @@ fn check(disk: &MemDisk, history: &History, context: &str) -> Recovered {
 
 /// Ways to damage a block.
 const CORRUPTIONS: [&str; 4] =
-    ["rotten", "lost", "misplaced in its segment", "misplaced from another segment"];
+    ["corrupted", "lost", "misplaced in its segment", "misplaced from another segment"];
 
 fn corrupt(disk: &MemDisk, how: &str, (number, block): (u64, u64), rng: &mut fastrand::Rng) {
     let at = |number: u64, block: u64| {
@@ -148,7 +149,7 @@ fn corrupt(disk: &MemDisk, how: &str, (number, block): (u64, u64), rng: &mut fas
         disk.disk_bytes(&segment(number)).unwrap()[begin..][..4096].to_vec()
     };
     let content = match how {
-        "rotten" => {
+        "corrupted" => {
             return disk.flip_bit(&segment(number), block * BLOCK * 8 + rng.u64(..BLOCK * 8)).unwrap();
         }
         "lost" => vec![0; 4096],
@@ -177,7 +178,7 @@ fn every_block_of_a_compacted_log_is_damaged_in_turn() {
                 let disk = disk.restart();
                 let recovered = check(&disk, &history, &context);
                 let lost_mark =
-                    Some(&at) == all.last() && how != "rotten" && recovered.repair == Repair::Clean;
+                    Some(&at) == all.last() && how != "corrupted" && recovered.repair == Repair::Clean;
                 if !lost_mark {
                     let damage = damage(&recovered.repair);
                     // A batch that is lost at the boundary of two segments is detected in the other segment.
@@ -188,7 +189,7 @@ fn every_block_of_a_compacted_log_is_damaged_in_turn() {
                     );
                 }
                 let kept = recovered.base.as_ref() == history.newest_base();
-                assert!(kept || history.of_base.contains(&at), "{context}: {:?}", recovered.base);
+                assert!(kept || history.base_blocks.contains(&at), "{context}: {:?}", recovered.base);
                 *outcomes.entry((kept, recovered.last.index > LogIndex(0))).or_insert(0) += 1;
             }
         }
@@ -260,7 +261,7 @@ fn missing_segments_are_found_if_they_are_needed() {
 /// must exist unless its own record is damaged, and in the end nothing is left to repair.
 #[test]
 fn a_repair_that_restarts_the_log_can_be_interrupted_anywhere() {
-    let mut cut_short = 0;
+    let mut interruptions = 0;
     for shape in SHAPES {
         let first = mem_disk(1);
         let history = written(&first, shape);
@@ -280,7 +281,7 @@ fn a_repair_that_restarts_the_log_can_be_interrupted_anywhere() {
                 disk = disk.restart();
                 let mut after = operation;
                 let mut crashes = 0;
-                let context = format!("{shape:?}: block {at:?}, cut short at {operation}");
+                let context = format!("{shape:?}: block {at:?}, interrupted at {operation}");
                 loop {
                     let fault = if rng.bool() { Fault::PowerCut } else { Fault::Kill };
                     disk.set_fault(disk.operations() + after, fault);
@@ -303,15 +304,15 @@ fn a_repair_that_restarts_the_log_can_be_interrupted_anywhere() {
                 );
                 assert!(recovered.hard_state.damaged || recovered.last == history.last().last(), "{context}");
                 let kept = recovered.base.as_ref() == history.newest_base();
-                assert!(kept || history.of_base.contains(&at), "{context}: {:?}", recovered.base);
-                cut_short += crashes;
+                assert!(kept || history.base_blocks.contains(&at), "{context}: {:?}", recovered.base);
+                interruptions += crashes;
                 if crashes == 0 {
                     break;
                 }
             }
         }
     }
-    assert!(cut_short > 1000, "{cut_short}");
+    assert!(interruptions > 1000, "{interruptions}");
 }
 
 /// A base in a torn batch was never acknowledged, so the log starts where it did before.
@@ -320,7 +321,7 @@ fn a_base_in_a_torn_tail_does_not_count() {
     let mut seen = [0; 2];
     for seed in 0..40 {
         let disk = mem_disk(seed);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         let entries = (1..=4).map(|index| entry(index, 1, "a")).collect();
         log.write(&[Write { entries, base: None, ..term(1, 1) }]).unwrap();
         log.write(&[rebase(2, base(2, 1))]).unwrap();
@@ -336,7 +337,7 @@ fn a_base_in_a_torn_tail_does_not_count() {
         seen[usize::from(matches!(recovered.repair, Repair::TornTailCut { .. }))] += 1;
         assert_eq!(recovered.base, Some(expected));
         let next = log.last().index.next().0;
-        log.write(&[append(1, vec![entry(next, 1, "goes on")])]).unwrap();
+        log.write(&[append(1, vec![entry(next, 1, "next")])]).unwrap();
     }
     assert!(seen.iter().all(|count| *count > 5), "{seen:?}");
 }
@@ -367,13 +368,13 @@ fn run(disk: &MemDisk, seed: u64) -> (History, Vec<(u64, usize)>, Term) {
 }
 
 /// Loses or misdirects each write of a script in turn, while the base moves and segments are removed.
-fn lying_disk(fault: Fault) -> BTreeMap<&'static str, u64> {
+fn inject_silent_fault(fault: Fault) -> BTreeMap<&'static str, u64> {
     let mut outcomes = BTreeMap::new();
     for seed in 0..30 {
         let begin = || {
             let options = MemDiskOptions { seed, direct_reads: seed % 2 == 0, ..MemDiskOptions::default() };
             let disk = MemDisk::new(options);
-            drop(fresh(&disk));
+            drop(new_log(&disk));
             disk.restart()
         };
         let disk = begin();
@@ -382,21 +383,21 @@ fn lying_disk(fault: Fault) -> BTreeMap<&'static str, u64> {
         for operation in begin().operations()..operations {
             let disk = begin();
             disk.set_fault(operation, fault);
-            let (history, began, of_term) = run(&disk, seed);
+            let (history, began, last_term) = run(&disk, seed);
             disk.cut_power();
             let context = format!("seed {seed}, operation {operation}");
             let disk = disk.restart();
             let (log, recovered) = reopen(&disk).unwrap_or_else(|error| panic!("{context}: {error}"));
             let found = Content::of(&log, &recovered);
             let context = format!("{context}: {:?}", recovered.repair);
-            assert_eq!(recovered.hard_state.term, of_term, "{context}");
+            assert_eq!(recovered.hard_state.term, last_term, "{context}");
             let outcome = match recovered.repair {
                 Repair::Damaged(_) => {
                     assert!(recovered.hard_state.damaged, "{context}");
                     assert!(history.allows(&found), "{context}: {found:?}");
                     "damaged"
                 }
-                Repair::Clean if found == *history.last() => "all there",
+                Repair::Clean if found == *history.last() => "complete",
                 Repair::Clean => {
                     let (last_began, steps) = *began.last().unwrap();
                     assert!(operation >= last_began && history.steps[steps..].contains(&found), "{context}");
@@ -416,14 +417,14 @@ fn lying_disk(fault: Fault) -> BTreeMap<&'static str, u64> {
 
 #[test]
 fn a_lost_write_never_moves_the_base() {
-    let outcomes = lying_disk(Fault::LostWrite);
-    assert!(outcomes["damaged"] > 200 && outcomes["all there"] > 100, "{outcomes:?}");
+    let outcomes = inject_silent_fault(Fault::LostWrite);
+    assert!(outcomes["damaged"] > 200 && outcomes["complete"] > 100, "{outcomes:?}");
 }
 
 #[test]
 fn a_misdirected_write_never_moves_the_base() {
     for distance in [1, -1, 3] {
-        let outcomes = lying_disk(Fault::MisdirectedWrite(distance));
+        let outcomes = inject_silent_fault(Fault::MisdirectedWrite(distance));
         assert!(outcomes["damaged"] > 200, "{distance}: {outcomes:?}");
     }
 }
@@ -433,9 +434,9 @@ fn a_misdirected_write_never_moves_the_base() {
 fn a_base_tells_whether_a_node_is_the_only_member() {
     let of = |ids: &[u64]| Membership::of_voters(ids.iter().map(|id| NodeId(*id)));
     let cases = [(3, of(&[1]), true), (1, of(&[1, 2, 3]), false), (3, of(&[2]), false)];
-    for (founders, members, alone) in cases {
+    for (initial_members, members, alone) in cases {
         let disk = mem_disk(0);
-        let mut log = common::fresh_of(&disk, founders, &common::tiny());
+        let mut log = common::new_log_with(&disk, initial_members, &common::tiny_options());
         for index in 1..=3 {
             log.write(&[Write { entries: vec![entry(index, 1, "a")], ..term(index, 1) }]).unwrap();
         }
@@ -443,7 +444,7 @@ fn a_base_tells_whether_a_node_is_the_only_member() {
         log.write(&[append(5, vec![entry(4, 1, "a")])]).unwrap();
         drop(log);
         let newest = Base { membership: members, ..base(2, 1) };
-        // After the base, and before it.
+        // Corrupts a block after the base record, then one before it.
         for place in [4, 1] {
             disk.flip_bit(&segment(1), place * BLOCK * 8 + 300).unwrap();
             let opened = reopen(&disk.restart()).map(|(_, recovered)| recovered);
@@ -461,9 +462,9 @@ fn a_base_tells_whether_a_node_is_the_only_member() {
             }
         }
         if alone {
-            let options = LogOptions { accept_loss: true, ..common::tiny() };
+            let options = LogOptions { accept_loss: true, ..common::tiny_options() };
             let (log, recovered) = Log::open(disk.restart(), &dir(), &options).unwrap();
-            assert!(!recovered.hard_state.damaged, "no leader could ever clear it");
+            assert!(!recovered.hard_state.damaged, "no leader could ever clear the flag");
             assert_eq!((recovered.base, entries(&log)), (Some(newest), vec![]));
         }
     }
@@ -473,7 +474,7 @@ fn a_base_tells_whether_a_node_is_the_only_member() {
 #[test]
 fn a_log_restarts_with_any_segment_size() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     for index in 1..=3 {
         log.write(&[Write { entries: vec![entry(index, 1, "a")], ..term(index, 1) }]).unwrap();
     }
@@ -481,16 +482,15 @@ fn a_log_restarts_with_any_segment_size() {
     log.write(&[rebase(4, large_base.clone())]).unwrap();
     drop(log);
     disk.flip_bit(&segment(1), 300).unwrap();
-    let options = LogOptions { segment_bytes: 2 * BLOCK, entry_bytes_max: 4000, ..common::tiny() };
+    let options = LogOptions { segment_bytes: 2 * BLOCK, entry_bytes_max: 4000, ..common::tiny_options() };
     let (mut log, recovered) = Log::open(disk.restart(), &dir(), &options).unwrap();
     assert_eq!((&recovered.base, recovered.last.index), (&Some(large_base.clone()), LogIndex(2)));
     assert_eq!(damage(&recovered.repair).first_lost, LogIndex(3));
-    log.write(&[Write { id: WriteId(1), entries: vec![entry(3, 1, "goes on")], ..Write::default() }])
-        .unwrap();
+    log.write(&[Write { id: WriteId(1), entries: vec![entry(3, 1, "next")], ..Write::default() }]).unwrap();
     drop(log);
     let (log, recovered) = reopen(&disk.restart()).unwrap();
     assert_eq!((recovered.repair, recovered.base), (Repair::Clean, Some(large_base)));
-    assert_eq!(entries(&log), [entry(3, 1, "goes on")]);
+    assert_eq!(entries(&log), [entry(3, 1, "next")]);
 }
 
 proptest! {

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 
 use crate::common::history::Content;
-use crate::common::places::Place;
+use crate::common::places::TestDir;
 use crate::common::{self, append, base, cut, entries, entry, indexes, large, rebase, segment, term};
 use raftmap_log::{Disk, Log, LogError, MemDisk, OpenError, Repair, SegmentUse, Space, TermRun};
 use raftmap_raft::{Base, Entry, LogIndex, LogPosition, Membership, NodeId, Payload, Term, Write, WriteId};
@@ -13,8 +13,8 @@ use raftmap_raft::{Base, Entry, LogIndex, LogPosition, Membership, NodeId, Paylo
 on_every_disk! {
     entries_after_a_base_survive_a_restart
     /// Scenario 36: a conflicting entry at the snapshot's index is removed by the installation.
-    a_snapshot_that_the_log_contradicts_empties_it
-    a_snapshot_that_the_log_does_not_reach_empties_it
+    a_snapshot_that_conflicts_with_the_log_empties_it
+    a_snapshot_beyond_the_end_of_the_log_empties_it
     a_base_at_the_end_leaves_an_empty_log
     an_invalid_state_is_never_complete_and_removes_no_entry
     the_parts_of_a_write_take_effect_in_their_order
@@ -22,7 +22,7 @@ on_every_disk! {
     a_membership_after_the_base_still_rolls_back
     segments_before_the_base_are_removed_and_their_numbers_never_used_again
     segments_of_a_dropped_cut_are_returned_again
-    a_log_that_is_compacted_for_long_stays_small
+    a_log_that_is_compacted_regularly_stays_small
     a_directory_is_locked_until_its_segments_are_removed
     entries_and_their_base_record_may_be_in_any_order
     invalid_bases_are_not_written
@@ -30,7 +30,7 @@ on_every_disk! {
 
 /// Ten entries of 5000 bytes, each in a batch of two blocks, so that four fill a segment. Their terms are 1 and, from
 /// entry 6 on, 2.
-fn log_of_ten<D: Disk>(place: &Place<D>) -> Log<D> {
+fn log_of_ten<D: Disk>(place: &TestDir<D>) -> Log<D> {
     let mut log = place.init();
     log.write(&[term(1, 2)]).unwrap();
     for index in 1..=10 {
@@ -43,12 +43,12 @@ fn position(term: u64, index: u64) -> LogPosition {
     LogPosition { term: Term(term), index: LogIndex(index) }
 }
 
-fn segments<D: Disk>(place: &Place<D>) -> Vec<String> {
+fn segments<D: Disk>(place: &TestDir<D>) -> Vec<String> {
     let names = place.disk.list(&place.data().join("group-1")).unwrap();
     names.into_iter().filter(|name| name.starts_with("segment-")).collect()
 }
 
-fn entries_after_a_base_survive_a_restart<D: Disk>(place: &Place<D>) {
+fn entries_after_a_base_survive_a_restart<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     let new = Base { durable: LogIndex(6), ..base(4, 1) };
     log.write(&[rebase(12, new.clone()), append(13, vec![entry(11, 2, "more")])]).unwrap();
@@ -82,35 +82,39 @@ fn entries_after_a_base_survive_a_restart<D: Disk>(place: &Place<D>) {
             reader.entries(LogIndex(0), LogIndex(9), 1),
             Err(LogError::NotInLog { index: LogIndex(0), .. })
         ));
-        assert_eq!(reader.entries(LogIndex(5), LogIndex(5), 1).unwrap(), [large(5, 1, 5000)], "not final");
+        assert_eq!(
+            reader.entries(LogIndex(5), LogIndex(5), 1).unwrap(),
+            [large(5, 1, 5000)],
+            "the log still works"
+        );
     }
 }
 
-fn a_snapshot_that_the_log_contradicts_empties_it<D: Disk>(place: &Place<D>) {
-    emptied(place, 4, 2);
+fn a_snapshot_that_conflicts_with_the_log_empties_it<D: Disk>(place: &TestDir<D>) {
+    check_snapshot_empties_log(place, 4, 2);
 }
 
-fn a_snapshot_that_the_log_does_not_reach_empties_it<D: Disk>(place: &Place<D>) {
-    emptied(place, 25, 2);
+fn a_snapshot_beyond_the_end_of_the_log_empties_it<D: Disk>(place: &TestDir<D>) {
+    check_snapshot_empties_log(place, 25, 2);
 }
 
-fn emptied<D: Disk>(place: &Place<D>, index: u64, of_term: u64) {
+fn check_snapshot_empties_log<D: Disk>(place: &TestDir<D>, index: u64, base_term: u64) {
     let mut log = log_of_ten(place);
-    log.write(&[rebase(12, base(index, of_term))]).unwrap();
-    assert_eq!((log.last(), entries(&log)), (position(of_term, index), vec![]));
+    log.write(&[rebase(12, base(index, base_term))]).unwrap();
+    assert_eq!((log.last(), entries(&log)), (position(base_term, index), vec![]));
     assert_eq!(cut(&mut log), [1, 2]);
     drop(log);
     let (mut log, recovered) = place.open();
-    assert_eq!((recovered.repair, recovered.base), (Repair::Clean, Some(base(index, of_term))));
-    assert_eq!((recovered.last, recovered.terms), (position(of_term, index), vec![]));
-    log.write(&[append(1, vec![entry(index + 1, 2, "goes on")])]).unwrap();
+    assert_eq!((recovered.repair, recovered.base), (Repair::Clean, Some(base(index, base_term))));
+    assert_eq!((recovered.last, recovered.terms), (position(base_term, index), vec![]));
+    log.write(&[append(1, vec![entry(index + 1, 2, "next")])]).unwrap();
     drop(log);
     let (log, recovered) = place.open();
-    assert_eq!(entries(&log), [entry(index + 1, 2, "goes on")]);
+    assert_eq!(entries(&log), [entry(index + 1, 2, "next")]);
     assert_eq!(recovered.terms, [TermRun { first: LogIndex(index + 1), term: Term(2) }]);
 }
 
-fn a_base_at_the_end_leaves_an_empty_log<D: Disk>(place: &Place<D>) {
+fn a_base_at_the_end_leaves_an_empty_log<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(10, 2))]).unwrap();
     assert_eq!((log.last(), entries(&log)), (position(2, 10), vec![]));
@@ -126,7 +130,7 @@ fn a_base_at_the_end_leaves_an_empty_log<D: Disk>(place: &Place<D>) {
     assert_eq!(place.open().1.last, position(2, 10));
 }
 
-fn an_invalid_state_is_never_complete_and_removes_no_entry<D: Disk>(place: &Place<D>) {
+fn an_invalid_state_is_never_complete_and_removes_no_entry<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     let kept = entries(&log);
     let invalid = |index, term| Base { durable: Base::STATE_INVALID, ..base(index, term) };
@@ -150,7 +154,7 @@ fn an_invalid_state_is_never_complete_and_removes_no_entry<D: Disk>(place: &Plac
     assert!(place.open().1.is_state_complete(LogIndex(8)));
 }
 
-fn the_parts_of_a_write_take_effect_in_their_order<D: Disk>(place: &Place<D>) {
+fn the_parts_of_a_write_take_effect_in_their_order<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     let before = Content { base: None, entries: entries(&log) };
     let write = Write {
@@ -172,7 +176,7 @@ fn the_parts_of_a_write_take_effect_in_their_order<D: Disk>(place: &Place<D>) {
     assert_eq!(recovered.hard_state.term, Term(3));
 }
 
-fn a_membership_after_the_base_still_rolls_back<D: Disk>(place: &Place<D>) {
+fn a_membership_after_the_base_still_rolls_back<D: Disk>(place: &TestDir<D>) {
     let of = |voters: &[u64]| Membership::of_voters(voters.iter().map(|id| NodeId(*id)));
     let member_entry = |index, voters: &[u64]| Entry {
         term: Term(1),
@@ -195,7 +199,7 @@ fn a_membership_after_the_base_still_rolls_back<D: Disk>(place: &Place<D>) {
     assert_eq!((recovered.base, recovered.memberships), (Some(of_base), vec![]));
 }
 
-fn segments_before_the_base_are_removed_and_their_numbers_never_used_again<D: Disk>(place: &Place<D>) {
+fn segments_before_the_base_are_removed_and_their_numbers_never_used_again<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     let uses = |log: &Log<D>| {
         log.segments().iter().map(|of| (of.number, of.first.map(|at| at.0))).collect::<Vec<_>>()
@@ -224,7 +228,7 @@ fn segments_before_the_base_are_removed_and_their_numbers_never_used_again<D: Di
     assert_eq!(indexes(&place.open().0), (31..=40).collect::<Vec<_>>());
 }
 
-fn segments_of_a_dropped_cut_are_returned_again<D: Disk>(place: &Place<D>) {
+fn segments_of_a_dropped_cut_are_returned_again<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(5, 1))]).unwrap();
     let first = log.cut().unwrap().unwrap();
@@ -243,7 +247,7 @@ fn segments_of_a_dropped_cut_are_returned_again<D: Disk>(place: &Place<D>) {
     assert_eq!(segments(place), ["segment-000000000003"]);
 }
 
-fn a_log_that_is_compacted_for_long_stays_small<D: Disk>(place: &Place<D>) {
+fn a_log_that_is_compacted_regularly_stays_small<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     log.write(&[term(1, 1)]).unwrap();
     let mut most = 0;
@@ -269,12 +273,12 @@ fn a_log_that_is_compacted_for_long_stays_small<D: Disk>(place: &Place<D>) {
     assert_eq!(indexes(&log), (194..=200).collect::<Vec<_>>());
 }
 
-fn a_directory_is_locked_until_its_segments_are_removed<D: Disk>(place: &Place<D>) {
+fn a_directory_is_locked_until_its_segments_are_removed<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(9, 2))]).unwrap();
     let cut = log.cut().unwrap().unwrap();
     drop(log);
-    let second = Log::open(place.disk.clone(), &place.data(), &common::tiny());
+    let second = Log::open(place.disk.clone(), &place.data(), &common::tiny_options());
     assert!(matches!(second.map(drop), Err(OpenError::Locked(_))));
     cut.run().unwrap();
     assert_eq!(indexes(&place.open().0), [10]);
@@ -282,7 +286,7 @@ fn a_directory_is_locked_until_its_segments_are_removed<D: Disk>(place: &Place<D
 
 /// The record of the base is in a later segment than the first remaining entry. Both segments are needed, and all
 /// between them.
-fn entries_and_their_base_record_may_be_in_any_order<D: Disk>(place: &Place<D>) {
+fn entries_and_their_base_record_may_be_in_any_order<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     log.write(&[append(12, vec![large(11, 2, 5000), large(12, 2, 5000)])]).unwrap();
     log.write(&[rebase(13, base(2, 1))]).unwrap();
@@ -296,14 +300,14 @@ fn entries_and_their_base_record_may_be_in_any_order<D: Disk>(place: &Place<D>) 
     assert_eq!(cut(&mut log), [2, 3]);
     log.write(&[again(17), append(18, vec![large(6, 3, 18_000)])]).unwrap();
     assert_eq!(log.segments()[0].first, None);
-    assert_eq!(cut(&mut log), [0; 0], "the base's record");
+    assert_eq!(cut(&mut log), [0; 0], "the segment with the base record is still needed");
     drop(log);
     let (log, recovered) = place.open();
     assert_eq!((recovered.repair, recovered.base), (Repair::Clean, Some(base(4, 1))));
     assert_eq!(entries(&log), [large(5, 3, 18_000), large(6, 3, 18_000)]);
 }
 
-fn invalid_bases_are_not_written<D: Disk>(place: &Place<D>) {
+fn invalid_bases_are_not_written<D: Disk>(place: &TestDir<D>) {
     let mut log = log_of_ten(place);
     log.write(&[rebase(12, base(5, 1))]).unwrap();
     drop(log);
@@ -314,7 +318,7 @@ fn invalid_bases_are_not_written<D: Disk>(place: &Place<D>) {
         ("a term that goes back", rebase(2, Base { position: position(0, 7), ..base(7, 2) })),
         ("a base before the first entry", rebase(2, base(0, 0))),
         ("a term that the hard state has not reached", rebase(2, base(12, 3))),
-        ("a state with less than the base", rebase(2, Base { durable: LogIndex(6), ..base(7, 2) })),
+        ("a durable index before the base", rebase(2, Base { durable: LogIndex(6), ..base(7, 2) })),
         ("too many members", rebase(2, Base { membership: members, ..base(7, 2) })),
         ("a truncation to before the base", Write { truncate_to: Some(LogIndex(4)), ..append(2, vec![]) }),
         ("a gap", Write { entries: vec![entry(22, 2, "")], ..rebase(2, base(20, 2)) }),
@@ -326,18 +330,21 @@ fn invalid_bases_are_not_written<D: Disk>(place: &Place<D>) {
         assert_eq!((recovered.base, recovered.last), (Some(base(5, 1)), position(2, 10)), "before {what}");
         assert!(matches!(log.write(&[append(1, vec![]), write]), Err(LogError::Invariant(_))), "{what}");
         let good = append(1, vec![entry(11, 2, "x")]);
-        assert!(matches!(log.write(&[good]), Err(LogError::Invariant(_))), "final after {what}");
+        assert!(
+            matches!(log.write(&[good]), Err(LogError::Invariant(_))),
+            "the log stays failed after {what}"
+        );
     }
 }
 
 /// A step to run when a reader opens a segment in the middle of a range.
-type Meanwhile = Box<dyn FnOnce() + Send>;
+type Hook = Box<dyn FnOnce() + Send>;
 
 /// A disk that runs a step before or after a segment is opened.
 #[derive(Clone)]
 struct Hooked {
     disk: MemDisk,
-    meanwhile: Arc<Mutex<Option<(PathBuf, Meanwhile)>>>,
+    hook: Arc<Mutex<Option<(PathBuf, Hook)>>>,
     opens_first: bool,
 }
 
@@ -346,7 +353,7 @@ impl Disk for Hooked {
     type Lock = <MemDisk as Disk>::Lock;
 
     fn open(&self, path: &Path) -> io::Result<Self::File> {
-        let due = self.meanwhile.lock().unwrap().take_if(|(at, _)| at == path);
+        let due = self.hook.lock().unwrap().take_if(|(at, _)| at == path);
         let opened = self.opens_first.then(|| self.disk.open(path));
         if let Some((_, step)) = due {
             step();
@@ -394,7 +401,7 @@ impl Disk for Hooked {
 /// Entries are removed while a reader reads them. The reader must return an error for compacted entries, or the new
 /// entries at these indexes. Neither it nor the log may fail.
 #[test]
-fn a_reader_is_overtaken_in_the_middle_of_a_range() {
+fn entries_are_compacted_in_the_middle_of_a_read() {
     let moved = |log: &mut Log<Hooked>| log.write(&[rebase(20, base(8, 2))]).unwrap();
     let emptied = |log: &mut Log<Hooked>| log.write(&[rebase(20, base(3, 2))]).unwrap();
     let replaced = |log: &mut Log<Hooked>| {
@@ -402,28 +409,32 @@ fn a_reader_is_overtaken_in_the_middle_of_a_range() {
         let anew = Write { truncate_to: Some(LogIndex(4)), entries: new, ..term(20, 3) };
         log.write(&[anew, rebase(21, base(4, 1))]).unwrap()
     };
-    overtaken(moved, 3, Some(9));
-    overtaken(emptied, 3, Some(4));
-    overtaken(replaced, 5, None);
+    read_during_compaction(moved, 3, Some(9));
+    read_during_compaction(emptied, 3, Some(4));
+    read_during_compaction(replaced, 5, None);
 }
 
-/// Reads entries from `from` on. When the second segment is opened, runs `step` and the removal of segments that it
-/// allows.
-fn overtaken(step: impl FnOnce(&mut Log<Hooked>) -> WriteId + Send + 'static, from: u64, first: Option<u64>) {
-    let disk = Hooked { disk: common::mem_disk(0), meanwhile: Arc::default(), opens_first: false };
-    let place = Place::of(disk.clone(), "/".into());
+/// Reads entries from `from` on. When the second segment is opened, runs `step` and removes the segments that are
+/// then unnecessary. `first` is the first index in the expected error; `None`: the read succeeds.
+fn read_during_compaction(
+    step: impl FnOnce(&mut Log<Hooked>) -> WriteId + Send + 'static,
+    from: u64,
+    first: Option<u64>,
+) {
+    let disk = Hooked { disk: common::mem_disk(0), hook: Arc::default(), opens_first: false };
+    let place = TestDir::of(disk.clone(), "/".into());
     let log = Arc::new(Mutex::new(log_of_ten(&place)));
     // When the base moves, the first segment is open and the second is not.
     let mut reader = log.lock().unwrap().reader();
     let steps = log.clone();
-    let meanwhile: Meanwhile = Box::new(move || {
+    let hook: Hook = Box::new(move || {
         let mut log = steps.lock().unwrap();
         step(&mut log);
         assert!(cut(&mut log).contains(&2));
     });
-    *disk.meanwhile.lock().unwrap() = Some((segment(2), meanwhile));
+    *disk.hook.lock().unwrap() = Some((segment(2), hook));
     let read = reader.entries(LogIndex(from), LogIndex(10), usize::MAX);
-    assert!(disk.meanwhile.lock().unwrap().is_none(), "it happened");
+    assert!(disk.hook.lock().unwrap().is_none(), "the hook ran");
     match (read, first) {
         (Err(LogError::Compacted { index, first }), Some(expected)) => {
             assert_eq!((index, first), (LogIndex(from), LogIndex(expected)));
@@ -433,17 +444,17 @@ fn overtaken(step: impl FnOnce(&mut Log<Hooked>) -> WriteId + Send + 'static, fr
     }
     let mut log = log.lock().unwrap();
     let last = log.last();
-    log.write(&[append(30, vec![entry(last.index.next().0, last.term.0, "goes on")])]).unwrap();
+    log.write(&[append(30, vec![entry(last.index.next().0, last.term.0, "next")])]).unwrap();
 }
 
 /// Segments that a reader has open are not reused, so it reads complete entries while the log continues.
 #[test]
 fn a_segment_is_not_overwritten_while_it_is_read() {
-    let disk = Hooked { disk: common::mem_disk(0), meanwhile: Arc::default(), opens_first: true };
-    let log = Arc::new(Mutex::new(log_of_ten(&Place::of(disk.clone(), "/".into()))));
+    let disk = Hooked { disk: common::mem_disk(0), hook: Arc::default(), opens_first: true };
+    let log = Arc::new(Mutex::new(log_of_ten(&TestDir::of(disk.clone(), "/".into()))));
     let mut reader = log.lock().unwrap().reader();
     let writer = log.clone();
-    let meanwhile: Meanwhile = Box::new(move || {
+    let hook: Hook = Box::new(move || {
         let mut log = writer.lock().unwrap();
         log.write(&[rebase(20, base(10, 2))]).unwrap();
         assert_eq!(cut(&mut log), [1, 2]);
@@ -451,9 +462,9 @@ fn a_segment_is_not_overwritten_while_it_is_read() {
             log.write(&[append(10 + index, vec![large(index, 2, 5000)])]).unwrap();
         }
     });
-    *disk.meanwhile.lock().unwrap() = Some((segment(2), meanwhile));
+    *disk.hook.lock().unwrap() = Some((segment(2), hook));
     let read = reader.entries(LogIndex(5), LogIndex(8), usize::MAX).unwrap();
-    assert!(disk.meanwhile.lock().unwrap().is_none(), "it happened");
+    assert!(disk.hook.lock().unwrap().is_none(), "the hook ran");
     assert_eq!(read, (5..=8).map(|index| large(index, 1 + index / 6, 5000)).collect::<Vec<_>>());
     let mut log = log.lock().unwrap();
     log.write(&[rebase(30, base(16, 2))]).unwrap();
@@ -484,8 +495,8 @@ fn a_reader_survives_the_removal_of_segments() {
     std::thread::scope(|scope| {
         let reading = scope.spawn(move || {
             let mut reader = reader;
-            let mut overtaken = 0;
-            while overtaken < 20 && std::time::Instant::now() < deadline {
+            let mut compacted_reads = 0;
+            while compacted_reads < 20 && std::time::Instant::now() < deadline {
                 let (from, last) = (reader.first_index(), reader.last_index());
                 if last < from {
                     continue;
@@ -494,13 +505,13 @@ fn a_reader_survives_the_removal_of_segments() {
                     Ok(read) => assert!(read.iter().map(|entry| entry.index.0).eq(from.0..=last.0)),
                     Err(LogError::Compacted { index, first }) => {
                         assert!(index == from && index < first);
-                        overtaken += 1;
+                        compacted_reads += 1;
                     }
                     Err(LogError::NotInLog { index, .. }) => assert!(index >= from),
                     Err(error) => panic!("{error}"),
                 }
             }
-            overtaken
+            compacted_reads
         });
         let mut id = 1;
         while !reading.is_finished() {

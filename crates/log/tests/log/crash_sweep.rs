@@ -5,7 +5,7 @@
 use std::io::ErrorKind;
 
 use crate::common::history::{Content, Writer};
-use crate::common::{self, dir, identity, tiny};
+use crate::common::{self, dir, identity, tiny_options};
 use raftmap_log::mem_disk::Fault;
 use raftmap_log::{InitError, Log, MemDisk, MemDiskOptions, OpenError, Recovered, Repair};
 use raftmap_raft::{HardState, Term, Write, WriteId};
@@ -59,7 +59,7 @@ impl Model {
         self.possible.clear();
     }
 
-    fn found(&mut self, state: State, context: &str) {
+    fn check_recovered(&mut self, state: State, context: &str) {
         let allowed = state == self.acknowledged || self.possible.contains(&state);
         assert!(allowed, "{context}: found {state:?}\nmust be {self:?}");
         self.acknowledged = state;
@@ -93,7 +93,7 @@ fn script(rng: &mut fastrand::Rng, steps: usize) -> Vec<Step> {
 
 /// Runs a script until it ends or the disk fails. Returns whether it ended.
 fn run(disk: &MemDisk, script: &[Step], model: &mut Model) -> bool {
-    let Ok((mut log, _)) = Log::open(disk.clone(), &dir(), &tiny()) else { return false };
+    let Ok((mut log, _)) = Log::open(disk.clone(), &dir(), &tiny_options()) else { return false };
     for step in script {
         let done = match step {
             Step::Write(writes) => {
@@ -118,7 +118,9 @@ fn run(disk: &MemDisk, script: &[Step], model: &mut Model) -> bool {
             },
             Step::Reopen => {
                 drop(log);
-                let Ok((opened, recovered)) = Log::open(disk.clone(), &dir(), &tiny()) else { return false };
+                let Ok((opened, recovered)) = Log::open(disk.clone(), &dir(), &tiny_options()) else {
+                    return false;
+                };
                 assert_eq!(recovered.repair, Repair::Clean);
                 log = opened;
                 Ok(())
@@ -144,7 +146,7 @@ fn open_through_crashes(
             let fault = if rng.bool() { Fault::PowerCut } else { Fault::Kill };
             disk.set_fault(disk.operations() + rng.u64(..40), fault);
         }
-        match Log::open(disk.clone(), &dir(), &tiny()) {
+        match Log::open(disk.clone(), &dir(), &tiny_options()) {
             Ok((log, recovered)) => {
                 disk.clear_faults();
                 assert!(!matches!(recovered.repair, Repair::Damaged(_)), "{context}: {:?}", recovered.repair);
@@ -163,7 +165,7 @@ fn sweep(seed: u64, options: &MemDiskOptions, fault: Fault, power_fails_too: boo
     let whole = script(&mut fastrand::Rng::with_seed(seed), 14);
     let begin = || {
         let disk = MemDisk::new(options.clone());
-        Log::init(&disk, &dir(), &identity(3), &tiny()).unwrap();
+        Log::init(&disk, &dir(), &identity(3), &tiny_options()).unwrap();
         disk
     };
     let disk = begin();
@@ -184,13 +186,13 @@ fn sweep(seed: u64, options: &MemDiskOptions, fault: Fault, power_fails_too: boo
         disk.clear_faults();
         disk = disk.restart();
         let (mut log, mut recovered) = open_through_crashes(&mut disk, &mut rng, &context);
-        model.found(State::of(&log, &recovered), &context);
+        model.check_recovered(State::of(&log, &recovered), &context);
         if rng.bool() {
-            // Everything that the start counted is durable.
+            // Everything that recovery returned must be durable.
             disk.cut_power();
             disk = disk.restart();
             (log, recovered) = open_through_crashes(&mut disk, &mut rng, &context);
-            model.found(State::of(&log, &recovered), &context);
+            model.check_recovered(State::of(&log, &recovered), &context);
         }
         // New entries can follow and are durable, too. Segments that are still to be removed are returned again.
         let mut next = Write { id: WriteId(1), ..Write::default() };
@@ -201,13 +203,13 @@ fn sweep(seed: u64, options: &MemDiskOptions, fault: Fault, power_fails_too: boo
         model.acknowledge();
         common::cut(&mut log);
         assert_eq!(common::cut(&mut log), [0; 0], "{context}");
-        let there: u64 = log.segments().iter().map(|segment| segment.bytes).sum();
-        assert_eq!(log.bytes(), there, "{context}: nothing is left that is not needed");
+        let segment_bytes: u64 = log.segments().iter().map(|segment| segment.bytes).sum();
+        assert_eq!(log.bytes(), segment_bytes, "{context}: no unnecessary segment remains");
         drop(log);
         disk.cut_power();
         disk = disk.restart();
         let (log, recovered) = open_through_crashes(&mut disk, &mut rng, &context);
-        model.found(State::of(&log, &recovered), &context);
+        model.check_recovered(State::of(&log, &recovered), &context);
         assert_eq!(recovered.segments, log.segments(), "{context}");
     }
     operations - first
@@ -256,7 +258,7 @@ fn every_operation_fails_and_the_process_starts_again_without_direct_reads() {
 }
 
 #[test]
-fn every_operation_fails_and_power_too() {
+fn every_operation_fails_and_then_power_fails() {
     sweep_all(&MemDiskOptions::default(), Fault::Error(ErrorKind::StorageFull), true);
 }
 
@@ -268,18 +270,18 @@ fn every_write_is_short() {
 
 /// An interrupted `init` leaves an empty directory, one that is marked as incomplete, or a complete one.
 #[test]
-fn init_is_cut_short_at_every_operation() {
+fn init_is_interrupted_at_every_operation() {
     let mut seen = [0; 3];
     for seed in 0..40 {
         for operation in 0.. {
             let disk = common::mem_disk(seed);
             let fault = if seed % 2 == 0 { Fault::PowerCut } else { Fault::Kill };
             disk.set_fault(operation, fault);
-            let init = Log::init(&disk, &dir(), &identity(3), &tiny());
+            let init = Log::init(&disk, &dir(), &identity(3), &tiny_options());
             let done = init.is_ok();
             disk.clear_faults();
             let disk = disk.restart();
-            match Log::open(disk.clone(), &dir(), &tiny()) {
+            match Log::open(disk.clone(), &dir(), &tiny_options()) {
                 Ok((mut log, recovered)) => {
                     seen[0] += 1;
                     assert_eq!(State::of(&log, &recovered), State::default());
@@ -287,17 +289,17 @@ fn init_is_cut_short_at_every_operation() {
                     log.write(&[Write { id: WriteId(1), hard_state: Some(hard_state), ..Write::default() }])
                         .unwrap();
                     disk.cut_power();
-                    let (_, recovered) = Log::open(disk.restart(), &dir(), &tiny()).unwrap();
+                    let (_, recovered) = Log::open(disk.restart(), &dir(), &tiny_options()).unwrap();
                     assert_eq!(recovered.hard_state, hard_state);
                 }
                 Err(OpenError::InitCutShort(_)) => {
                     seen[1] += 1;
-                    let again = Log::init(&disk, &dir(), &identity(3), &tiny());
+                    let again = Log::init(&disk, &dir(), &identity(3), &tiny_options());
                     assert!(matches!(again, Err(InitError::CutShort(_))), "{again:?}");
                 }
                 Err(OpenError::NotInitialised(_)) => {
                     seen[2] += 1;
-                    Log::init(&disk, &dir(), &identity(3), &tiny()).unwrap();
+                    Log::init(&disk, &dir(), &identity(3), &tiny_options()).unwrap();
                 }
                 Err(error) => panic!("{error}"),
             }

@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::path::Path;
 
 use crate::common::{
-    self, BLOCK, append, blocks, dir, entries, entry, fresh, identity, large, mem_disk, reopen, segment,
-    segments, term, tiny,
+    self, BLOCK, append, blocks, dir, entries, entry, identity, large, mem_disk, new_log, reopen, segment,
+    segments, term, tiny_options,
 };
 use proptest::prelude::*;
 use raftmap_log::mem_disk::Fault;
@@ -18,7 +18,7 @@ use raftmap_raft::{Entry, HardState, LogIndex, NodeId, Term, Write, WriteId};
 /// Writes batches of one to three blocks, with truncations, over several segments. Returns the log and its content
 /// after each step.
 fn written(disk: &MemDisk) -> (Log<MemDisk>, Vec<Vec<Entry>>) {
-    let mut log = fresh(disk);
+    let mut log = new_log(disk);
     let mut states = vec![];
     for id in 1..=16 {
         let last = log.last().index.0;
@@ -65,9 +65,9 @@ fn a_flipped_bit_in_any_block_is_reported_with_its_place() {
             assert_eq!(damage.reason, DamageReason::Checksum, "{context}");
             assert!(recovered.hard_state.damaged, "{context}");
             assert_eq!(recovered.hard_state.term, Term(16), "{context}");
-            let there = entries(&log);
-            assert!(states.contains(&there) && Some(&there) != states.last(), "{context}");
-            assert!(damage.first_lost <= LogIndex(there.len() as u64 + 1), "{context}");
+            let remaining = entries(&log);
+            assert!(states.contains(&remaining) && Some(&remaining) != states.last(), "{context}");
+            assert!(damage.first_lost <= LogIndex(remaining.len() as u64 + 1), "{context}");
             if (number, block) < (segments(&disk).len() as u64, 0) {
                 assert!(damage.reached.is_some(), "{context}: later batches can be read");
             }
@@ -80,7 +80,7 @@ fn a_flipped_bit_in_any_block_is_reported_with_its_place() {
             assert_eq!((again.repair, again.hard_state.damaged), (Repair::Clean, true), "{context}");
             assert_eq!(again.reached, recovered.reached, "{context}");
             assert!(again.reached >= damage.reached, "{context}");
-            assert_eq!(entries(&log), there, "{context}");
+            assert_eq!(entries(&log), remaining, "{context}");
         }
     }
 }
@@ -127,14 +127,14 @@ fn run(disk: &MemDisk, seed: u64) -> Vec<Step> {
 
 /// Loses or misdirects each write of a script in turn. Afterwards everything exists, or the log reports damage, or it
 /// is the accepted exception: the whole write of the very last batch, without a mark after it.
-fn lying_disk(fault: Fault) -> BTreeMap<&'static str, u64> {
+fn inject_silent_fault(fault: Fault) -> BTreeMap<&'static str, u64> {
     let mut outcomes = BTreeMap::new();
     for seed in 0..25 {
         for fallback in [false, true] {
             let options = MemDiskOptions { seed, direct_reads: !fallback, ..MemDiskOptions::default() };
             let begin = || {
                 let disk = MemDisk::new(options.clone());
-                Log::init(&disk, &dir(), &identity(3), &tiny()).unwrap();
+                Log::init(&disk, &dir(), &identity(3), &tiny_options()).unwrap();
                 disk
             };
             let disk = begin();
@@ -146,19 +146,19 @@ fn lying_disk(fault: Fault) -> BTreeMap<&'static str, u64> {
                 disk.cut_power();
                 let (log, recovered) = reopen(&disk.restart()).unwrap();
                 let last = steps.last().unwrap();
-                let there = entries(&log);
+                let remaining = entries(&log);
                 let context = format!("seed {seed}, operation {operation}: {:?}", recovered.repair);
                 assert_eq!(recovered.hard_state.term, last.hard_state.term, "{context}");
                 let outcome = match recovered.repair {
                     Repair::Damaged(_) => {
                         assert!(recovered.hard_state.damaged, "{context}");
-                        assert!(steps.iter().any(|step| step.logs.contains(&there)), "{context}");
+                        assert!(steps.iter().any(|step| step.logs.contains(&remaining)), "{context}");
                         "damaged"
                     }
-                    _ if Some(&there) == last.logs.last() => "all there",
+                    _ if Some(&remaining) == last.logs.last() => "complete",
                     Repair::Clean => {
-                        assert!(operation >= last.operations && last.logs.contains(&there), "{context}");
-                        "accepted corner"
+                        assert!(operation >= last.operations && last.logs.contains(&remaining), "{context}");
+                        "last batch lost"
                     }
                     Repair::TornTailCut { .. } => panic!("{context}"),
                 };
@@ -171,14 +171,14 @@ fn lying_disk(fault: Fault) -> BTreeMap<&'static str, u64> {
 
 #[test]
 fn a_lost_write_is_found_by_the_chain_or_by_the_mark() {
-    let outcomes = lying_disk(Fault::LostWrite);
-    assert!(outcomes["damaged"] > 300 && outcomes["accepted corner"] > 5, "{outcomes:?}");
+    let outcomes = inject_silent_fault(Fault::LostWrite);
+    assert!(outcomes["damaged"] > 300 && outcomes["last batch lost"] > 5, "{outcomes:?}");
 }
 
 #[test]
 fn a_misdirected_write_is_found() {
     for distance in [1, -1, 2, -3] {
-        let outcomes = lying_disk(Fault::MisdirectedWrite(distance));
+        let outcomes = inject_silent_fault(Fault::MisdirectedWrite(distance));
         assert!(outcomes["damaged"] > 300, "{distance}: {outcomes:?}");
     }
 }
@@ -188,7 +188,7 @@ fn a_misdirected_write_is_found() {
 fn a_lost_last_batch_is_found_only_after_its_mark() {
     let run = |mark: bool| {
         let disk = mem_disk(0);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[Write { entries: vec![entry(1, 1, "a")], ..term(1, 1) }]).unwrap();
         disk.set_fault(disk.operations(), Fault::LostWrite);
         log.write(&[append(2, vec![entry(2, 1, "acknowledged")])]).unwrap();
@@ -200,7 +200,7 @@ fn a_lost_last_batch_is_found_only_after_its_mark() {
         assert_eq!(entries(&log), [entry(1, 1, "a")]);
         recovered.repair
     };
-    assert_eq!(run(false), Repair::Clean, "as if it had never been");
+    assert_eq!(run(false), Repair::Clean, "without a mark, the loss is not detected");
     let found = damage(run(true));
     assert_eq!((found.segment, found.offset), (1, BLOCK));
     assert_eq!((found.first_lost, found.reason), (LogIndex(2), DamageReason::Missing));
@@ -229,12 +229,12 @@ fn a_bad_sector_is_damage_and_does_not_stop_the_node() {
     }
 }
 
-/// A disk without any readable block has failed; the log did not lose everything.
+/// If no block can be read, the disk has failed. That does not count as the loss of all entries.
 #[test]
 fn a_disk_that_cannot_read_is_an_error() {
     for path in [segment(1), common::hard_state_file()] {
         let disk = mem_disk(0);
-        drop(fresh(&disk));
+        drop(new_log(&disk));
         for block in 0..8 {
             disk.make_bad_sector(&path, block * BLOCK).unwrap();
         }
@@ -247,7 +247,7 @@ fn a_disk_that_cannot_read_is_an_error() {
 #[test]
 fn a_lost_batch_in_the_middle_is_reported() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     for index in 1..=3 {
         log.write(&[append(1 + index, vec![entry(index, 1, "a")])]).unwrap();
@@ -269,7 +269,7 @@ fn a_lost_batch_in_the_middle_is_reported() {
 #[test]
 fn the_first_lost_entry_may_precede_the_damage() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     let five = (1..=5).map(|index| entry(index, 1, "old")).collect();
     log.write(&[Write { entries: five, ..term(1, 1) }]).unwrap();
     log.write(&[append(2, vec![entry(6, 1, "old")])]).unwrap();
@@ -287,7 +287,7 @@ fn the_first_lost_entry_may_precede_the_damage() {
 /// set.
 #[test]
 fn the_flag_is_durable_before_anything_is_cut() {
-    let mut cut_short = 0;
+    let mut interruptions = 0;
     for seed in 0..4 {
         for (number, block) in [(1, 1), (2, 0), (3, 4)] {
             for operation in 0.. {
@@ -302,31 +302,31 @@ fn the_flag_is_durable_before_anything_is_cut() {
                 disk.clear_faults();
                 let done = first.is_ok();
                 if !done {
-                    cut_short += 1;
+                    interruptions += 1;
                     disk = disk.restart();
                     let (log, recovered) = reopen(&disk).unwrap();
-                    assert!(recovered.hard_state.damaged, "cut short at {operation}");
-                    assert!(states.contains(&entries(&log)), "cut short at {operation}");
+                    assert!(recovered.hard_state.damaged, "interrupted at {operation}");
+                    assert!(states.contains(&entries(&log)), "interrupted at {operation}");
                 }
                 disk.cut_power();
                 let (mut log, recovered) = reopen(&disk.restart()).unwrap();
                 assert_eq!(recovered.repair, Repair::Clean);
                 assert!(recovered.hard_state.damaged);
                 let index = log.last().index.next().0;
-                log.write(&[append(1, vec![entry(index, 16, "goes on")])]).unwrap();
+                log.write(&[append(1, vec![entry(index, 16, "next")])]).unwrap();
                 if done {
                     break;
                 }
             }
         }
     }
-    assert!(cut_short > 200, "{cut_short}");
+    assert!(interruptions > 200, "{interruptions}");
 }
 
 #[test]
 fn a_single_node_starts_damaged_only_if_the_loss_is_accepted() {
     let disk = mem_disk(0);
-    let mut log = common::fresh_of(&disk, 1, &tiny());
+    let mut log = common::new_log_with(&disk, 1, &tiny_options());
     for id in 1..=3 {
         log.write(&[Write { entries: vec![entry(id, 1, "a")], ..term(id, 1) }]).unwrap();
     }
@@ -338,10 +338,10 @@ fn a_single_node_starts_damaged_only_if_the_loss_is_accepted() {
         assert!(matches!(&refused, OpenError::SingleNodeDamaged(damage) if damage.offset == BLOCK));
         assert!(refused.to_string().contains("--accept-loss"), "{refused}");
     }
-    let options = LogOptions { accept_loss: true, ..tiny() };
+    let options = LogOptions { accept_loss: true, ..tiny_options() };
     let (log, recovered) = Log::open(disk.clone(), &dir(), &options).unwrap();
     assert_eq!(damage(recovered.repair).first_lost, LogIndex(2));
-    assert!(!recovered.hard_state.damaged, "no leader could ever clear it");
+    assert!(!recovered.hard_state.damaged, "no leader could ever clear the flag");
     assert_eq!(entries(&log).len(), 1);
     drop(log);
     assert_eq!(reopen(&disk).unwrap().1.repair, Repair::Clean);
@@ -353,7 +353,7 @@ fn a_torn_tail_is_cut_and_the_log_starts() {
     let mut torn = 0;
     for seed in 0..20 {
         let disk = mem_disk(seed);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[Write { entries: vec![entry(1, 1, "a")], ..term(1, 1) }]).unwrap();
         // Interrupts the sync of four blocks.
         disk.set_fault(disk.operations() + 1, Fault::PowerCut);
@@ -368,7 +368,7 @@ fn a_torn_tail_is_cut_and_the_log_starts() {
             assert_eq!(blocks(&disk), [(1, 0)]);
             assert_eq!(entries(&log), [entry(1, 1, "a")]);
         }
-        log.write(&[append(1, vec![entry(log.last().index.next().0, 1, "goes on")])]).unwrap();
+        log.write(&[append(1, vec![entry(log.last().index.next().0, 1, "next")])]).unwrap();
     }
     assert!(torn > 10, "{torn}");
 }
@@ -377,7 +377,7 @@ fn a_torn_tail_is_cut_and_the_log_starts() {
 #[test]
 fn a_corrupted_block_in_the_last_batch_is_damage() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[Write { entries: vec![large(1, 1, 14_000)], ..term(1, 1) }]).unwrap();
     drop(log);
     disk.set_disk_bytes(&segment(1), 0, &[0; 4096]).unwrap();
@@ -387,11 +387,10 @@ fn a_corrupted_block_in_the_last_batch_is_damage() {
     assert_eq!((damage.offset, damage.reason), (2 * BLOCK, DamageReason::Checksum));
 }
 
-/// At most 16 copies of torn tails are kept.
 #[test]
-fn the_number_of_copies_of_torn_tails_is_limited() {
+fn at_most_16_copies_of_torn_tails_are_kept() {
     let disk = mem_disk(0);
-    drop(fresh(&disk));
+    drop(new_log(&disk));
     let mut disk = disk;
     let mut cut = 0;
     for id in 1.. {
@@ -424,7 +423,7 @@ fn a_newer_format_version_is_refused() {
         [(segment(1), 0), (segment(1), BLOCK), (segment(1), 5 * BLOCK), (common::hard_state_file(), BLOCK)]
     {
         let disk = mem_disk(0);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[Write { entries: vec![large(1, 1, 5000)], ..term(1, 1) }]).unwrap();
         drop(log);
         let at = usize::try_from(offset).unwrap();
@@ -461,8 +460,8 @@ fn files_that_do_not_belong_together_are_found() {
 
     // Another node of the same cluster, with the same entries.
     let other = mem_disk(1);
-    let stranger = raftmap_log::Identity::new(0xC1, NodeId(2), 78, vec![common::member(2)]).unwrap();
-    Log::init(&other, &dir(), &stranger, &tiny()).unwrap();
+    let other_node = raftmap_log::Identity::new(0xC1, NodeId(2), 78, vec![common::member(2)]).unwrap();
+    Log::init(&other, &dir(), &other_node, &tiny_options()).unwrap();
     let (mut log, _) = reopen(&other).unwrap();
     log.write(&[Write { entries: vec![entry(1, 1, "a")], ..term(1, 1) }]).unwrap();
     let disk = begin();
@@ -484,14 +483,14 @@ fn files_that_do_not_belong_together_are_found() {
 fn a_batch_of_another_history_breaks_the_chain() {
     let history = |text: &str| {
         let disk = mem_disk(0);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[term(1, 1)]).unwrap();
         for index in 1..=2 {
             log.write(&[append(1 + index, vec![entry(index, 1, &text.repeat(5000))])]).unwrap();
         }
         disk
     };
-    for (place, shown, reason) in [
+    for (place, reported_place, reason) in [
         (2, 2, DamageReason::Chain),
         // Only the head of the last batch has a checksum of the rest.
         (3, 2, DamageReason::Inconsistent),
@@ -502,7 +501,7 @@ fn a_batch_of_another_history_breaks_the_chain() {
         disk.set_disk_bytes(&segment(1), at as u64, foreign).unwrap();
         let (log, recovered) = reopen(&disk.restart()).unwrap();
         let damage = damage(recovered.repair);
-        assert_eq!((damage.offset, damage.reason), (shown * BLOCK, reason));
+        assert_eq!((damage.offset, damage.reason), (reported_place * BLOCK, reason));
         assert_eq!(entries(&log), [entry(1, 1, &"a".repeat(5000))]);
     }
 }
@@ -514,7 +513,7 @@ fn a_device_that_tears_blocks_loses_nothing_without_an_error() {
     for seed in 0..300 {
         let options = MemDiskOptions { seed, atomic_bytes: 512, ..MemDiskOptions::default() };
         let disk = MemDisk::new(options);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[Write { entries: vec![entry(1, 1, "a")], ..term(1, 1) }]).unwrap();
         disk.set_fault(disk.operations() + seed % 6, Fault::PowerCut);
         let new = Write { entries: vec![large(2, 2, 6000)], ..term(2, 2) };
@@ -544,9 +543,9 @@ proptest! {
         let offset = offset.min(8 * BLOCK - bytes.len() as u64);
         disk.set_disk_bytes(&segment(number), offset, &bytes).unwrap();
         let (log, recovered) = reopen(&disk.restart()).unwrap();
-        let there = entries(&log);
-        prop_assert!(states.contains(&there));
-        prop_assert!(recovered.hard_state.damaged || Some(&there) == states.last());
+        let remaining = entries(&log);
+        prop_assert!(states.contains(&remaining));
+        prop_assert!(recovered.hard_state.damaged || Some(&remaining) == states.last());
     }
 }
 
@@ -555,10 +554,10 @@ proptest! {
 fn corruption_is_found_on_a_real_disk() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let open = || Log::open(raftmap_log::RealDisk, &data, &tiny()).unwrap();
-    Log::init(&raftmap_log::RealDisk, &data, &identity(3), &tiny()).unwrap();
+    let open = || Log::open(raftmap_log::RealDisk, &data, &tiny_options()).unwrap();
+    Log::init(&raftmap_log::RealDisk, &data, &identity(3), &tiny_options()).unwrap();
     let mode = std::os::unix::fs::MetadataExt::mode(&std::fs::metadata(&data).unwrap());
-    assert_eq!(mode & 0o777, 0o700, "it is for the server's user alone");
+    assert_eq!(mode & 0o777, 0o700, "only the server's user has access");
     let (mut log, _) = open();
     for id in 1..=9 {
         log.write(&[Write { entries: vec![entry(id, 1, "a")], ..term(id, 1) }]).unwrap();
@@ -580,8 +579,8 @@ fn corruption_is_found_on_a_real_disk() {
 fn a_torn_tail_is_cut_on_a_real_disk() {
     let folder = tempfile::tempdir().unwrap();
     let data = folder.path().join("data");
-    let open = || Log::open(raftmap_log::RealDisk, &data, &tiny()).unwrap();
-    Log::init(&raftmap_log::RealDisk, &data, &identity(3), &tiny()).unwrap();
+    let open = || Log::open(raftmap_log::RealDisk, &data, &tiny_options()).unwrap();
+    Log::init(&raftmap_log::RealDisk, &data, &identity(3), &tiny_options()).unwrap();
     let (mut log, _) = open();
     log.write(&[Write { entries: vec![entry(1, 1, "a")], ..term(1, 1) }]).unwrap();
     log.write(&[append(2, vec![large(2, 1, 14_000)])]).unwrap();

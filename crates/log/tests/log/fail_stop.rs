@@ -3,17 +3,17 @@
 use std::io::ErrorKind;
 
 use crate::common::{
-    self, BLOCK, append, base, entries, entry, fresh, large, mem_disk, rebase, reopen, segment, term,
+    self, BLOCK, append, base, entries, entry, large, mem_disk, new_log, rebase, reopen, segment, term,
 };
 use raftmap_log::mem_disk::Fault;
 use raftmap_log::{LogError, MemDisk, MemDiskOptions, Repair};
 use raftmap_raft::{LogIndex, Write};
 
-/// The operations of an append: one write and one sync. Of a new hard state: two of each. Of an idle node: none.
+/// An append takes one write and one sync, a new hard state two of each, and an idle node none.
 #[test]
 fn an_append_is_one_write_and_one_sync() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     let cost = |step: &mut dyn FnMut()| {
         let before = disk.operations();
         step();
@@ -32,13 +32,13 @@ fn an_append_is_one_write_and_one_sync() {
     assert_eq!(entries(&log).len(), 4);
 }
 
-/// The operations of a compaction, for a log of any length: one write and one sync for the base, and one name change
+/// For a log of any length, a compaction takes one write and one sync for the base, and one name change
 /// and one directory sync for each segment. No blocks are read or written.
 #[test]
 fn a_compaction_needs_the_same_operations_for_any_length() {
     let cost = |batches: u64, entries: u64| {
         let disk = mem_disk(0);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[term(1, 1)]).unwrap();
         for batch in 0..batches {
             let new = (1..=entries).map(|nth| large(batch * entries + nth, 1, 4000 / 64)).collect();
@@ -65,7 +65,7 @@ fn a_failed_removal_fails_the_log() {
     let mut unreadable = 0;
     for nth in 0..7 {
         let disk = mem_disk(nth);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         for index in 1..=20 {
             log.write(&[Write { entries: vec![entry(index, 1, "a")], ..term(index, 1) }]).unwrap();
         }
@@ -91,16 +91,16 @@ fn after_a_failed_sync_nothing_is_written_any_more() {
     for kind in [ErrorKind::Other, ErrorKind::StorageFull] {
         for nth in 0..4 {
             let disk = mem_disk(nth);
-            let mut log = fresh(&disk);
+            let mut log = new_log(&disk);
             log.write(&[Write { entries: vec![entry(1, 1, "a")], ..term(1, 1) }]).unwrap();
-            // Write and sync of the two slots, or of the batch.
+            // Fails the write or the sync of the batch (0, 1), or of the second slot of the hard state (2, 3).
             disk.set_fault(disk.operations() + nth, Fault::Error(kind));
             let next = if nth < 2 { append(2, vec![entry(2, 1, "b")]) } else { term(2, 2) };
             let error = log.write(std::slice::from_ref(&next)).unwrap_err();
             assert!(matches!(&error, LogError::Io { source, .. } if source.kind() == kind), "{error}");
             let operations = disk.operations();
             let again = log.write(&[next]).unwrap_err();
-            assert_eq!(again.to_string(), error.to_string(), "the first error");
+            assert_eq!(again.to_string(), error.to_string(), "the first error is returned again");
             assert!(log.mark().is_err() && log.prepare().is_err() && log.space(0).is_err());
             assert!(log.reader().entries(LogIndex(1), LogIndex(1), 1).is_err());
             assert_eq!(disk.operations(), operations, "nothing reaches the disk any more");
@@ -112,7 +112,7 @@ fn after_a_failed_sync_nothing_is_written_any_more() {
 fn a_full_disk_fails_the_log() {
     let options = MemDiskOptions { capacity_bytes: 150_000, ..MemDiskOptions::default() };
     let disk = MemDisk::new(options);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     let free = log.space(0).unwrap();
     assert_eq!(free.total_bytes, 150_000);
     assert!(free.is_below(free.free_bytes + 1) && !free.is_below(free.free_bytes));
@@ -135,7 +135,7 @@ fn a_full_disk_fails_the_log() {
 #[test]
 fn a_reader_reports_what_it_cannot_read() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     for index in 1..=3 {
         log.write(&[append(1 + index, vec![entry(index, 1, "a")])]).unwrap();
@@ -144,5 +144,5 @@ fn a_reader_reports_what_it_cannot_read() {
     disk.flip_bit(&segment(1), BLOCK * 8 + 400).unwrap();
     let error = reader.entries(LogIndex(1), LogIndex(3), usize::MAX).unwrap_err();
     assert!(matches!(error, LogError::Damaged { segment: 1, offset: BLOCK, .. }), "{error}");
-    assert!(log.write(&[append(9, vec![])]).is_err(), "the node must end");
+    assert!(log.write(&[append(9, vec![])]).is_err(), "the log has failed");
 }

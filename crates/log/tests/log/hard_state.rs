@@ -2,7 +2,7 @@
 
 use std::io::ErrorKind;
 
-use crate::common::{self, BLOCK, append, entries, entry, fresh, mem_disk, reopen, term};
+use crate::common::{self, BLOCK, append, entries, entry, mem_disk, new_log, reopen, term};
 use raftmap_log::mem_disk::Fault;
 use raftmap_log::{MemDisk, MemDiskOptions, OpenError};
 use raftmap_raft::{HardState, NodeId, Term, Write, WriteId};
@@ -11,25 +11,26 @@ use raftmap_raft::{HardState, NodeId, Term, Write, WriteId};
 /// term and vote are stored together (scenario 2).
 #[test]
 fn a_term_is_durable_before_its_first_entry() {
-    let mut cut_between = 0;
+    let mut term_without_entry = 0;
     for seed in 0..30 {
         for operation in 0..6 {
             let disk = mem_disk(seed);
-            let mut log = fresh(&disk);
+            let mut log = new_log(&disk);
             disk.set_fault(disk.operations() + operation, Fault::PowerCut);
             let hard_state = HardState { term: Term(3), vote: Some(NodeId(2)), damaged: false };
             let write =
                 Write { hard_state: Some(hard_state), entries: vec![entry(1, 3, "a")], ..append(1, vec![]) };
             log.write(&[write]).unwrap_err();
             let (log, recovered) = reopen(&disk.restart()).unwrap();
-            let there = entries(&log).len();
+            let entry_count = entries(&log).len();
             assert!(
-                recovered.hard_state == hard_state || (recovered.hard_state, there) == Default::default()
+                recovered.hard_state == hard_state
+                    || (recovered.hard_state, entry_count) == Default::default()
             );
-            cut_between += u32::from(recovered.hard_state == hard_state && there == 0);
+            term_without_entry += u32::from(recovered.hard_state == hard_state && entry_count == 0);
         }
     }
-    assert!(cut_between > 10);
+    assert!(term_without_entry > 10);
 }
 
 #[test]
@@ -38,7 +39,7 @@ fn one_corrupted_slot_of_the_hard_state_is_repaired_but_not_both() {
     let hard_state = HardState { term: Term(7), vote: Some(NodeId(2)), damaged: false };
     let begin = || {
         let disk = mem_disk(0);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[Write { id: WriteId(1), hard_state: Some(hard_state), ..Write::default() }]).unwrap();
         drop(log);
         disk
@@ -68,7 +69,7 @@ fn one_corrupted_slot_of_the_hard_state_is_repaired_but_not_both() {
 fn a_hard_state_behind_the_log_is_refused() {
     let path = common::hard_state_file();
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     let old = disk.disk_bytes(&path).unwrap();
     log.write(&[Write { entries: vec![entry(1, 5, "a")], ..term(2, 5) }]).unwrap();
@@ -85,7 +86,7 @@ fn both_slots_are_repaired_after_a_failed_sync_without_direct_reads() {
     for seed in 0..20 {
         let options = MemDiskOptions { seed, direct_reads: false, ..MemDiskOptions::default() };
         let disk = MemDisk::new(options);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         disk.set_fault(disk.operations() + 3, Fault::Error(ErrorKind::Other));
         log.write(&[term(1, 1)]).unwrap_err();
         let slots = |disk: &MemDisk| {
@@ -109,12 +110,12 @@ fn both_slots_are_repaired_after_a_failed_sync_without_direct_reads() {
 fn the_flag_is_cleared_after_the_entries_that_it_waited_for() {
     for operation in 0.. {
         let disk = mem_disk(operation);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         let damaged = HardState { term: Term(1), vote: None, damaged: true };
         log.write(&[Write { id: WriteId(1), hard_state: Some(damaged), ..Write::default() }]).unwrap();
         disk.set_fault(disk.operations() + operation, Fault::PowerCut);
-        let whole = HardState { damaged: false, ..damaged };
-        let clear = Write { id: WriteId(3), hard_state: Some(whole), ..Write::default() };
+        let repaired = HardState { damaged: false, ..damaged };
+        let clear = Write { id: WriteId(3), hard_state: Some(repaired), ..Write::default() };
         let done = log.write(&[append(2, vec![entry(1, 1, "re-sent")]), clear]).is_ok();
         disk.clear_faults();
         disk.cut_power();

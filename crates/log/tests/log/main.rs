@@ -1,6 +1,6 @@
 //! The log on a simulated disk, and on a real one.
 
-// Clippy allows it in test functions, not in what they share.
+// Clippy only allows this in test functions, not in their helpers.
 #![allow(clippy::unwrap_used)]
 
 #[macro_use]

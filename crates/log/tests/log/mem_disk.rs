@@ -65,7 +65,10 @@ fn a_kill_loses_nothing_but_the_handles() {
     assert!(disk.is_down() && file.sync_data().is_err() && disk.open(path()).is_err());
     let next = disk.restart();
     assert_eq!(read(&next, 1), [1; 4096]);
-    assert!(file.write_at(&[2; 4096], 0).is_err() && disk.list(Path::new("/")).is_err(), "of the last life");
+    assert!(
+        file.write_at(&[2; 4096], 0).is_err() && disk.list(Path::new("/")).is_err(),
+        "handles of the killed process fail"
+    );
     let lock = next.lock(path()).unwrap();
     assert_eq!(next.lock(path()).map(drop).unwrap_err().kind(), ErrorKind::WouldBlock);
     let third = next.restart();
@@ -145,7 +148,7 @@ fn names_are_lost_until_their_folder_is_synced() {
         disk.cut_power();
         let disk = disk.restart();
         let (a, b) = (disk.list(Path::new("/a")).unwrap(), disk.list(Path::new("/b")).unwrap());
-        assert_eq!(a.contains(&"old".to_owned()), b.is_empty(), "a rename is one step");
+        assert_eq!(a.contains(&"old".to_owned()), b.is_empty(), "a rename is atomic");
         seen.insert((a, b));
     }
     assert_eq!(seen.len(), 8, "each of the three changes is lost or kept");

@@ -6,8 +6,8 @@ use std::path::Path;
 use std::time::Duration;
 
 use crate::common::{
-    BLOCK, append, base, cut, dir, entries, fresh, fresh_of, generation, indexes, kept, large, mem_disk,
-    rebase, reopen, segment, segments, term, tiny,
+    BLOCK, append, base, cut, dir, entries, generation, indexes, kept, large, mem_disk, new_log,
+    new_log_with, rebase, reopen, segment, segments, term, tiny_options,
 };
 use raftmap_log::mem_disk::Fault;
 use raftmap_log::{
@@ -45,7 +45,7 @@ fn scrub(log: &Log<MemDisk>) -> ScrubStep {
 #[test]
 fn an_old_segment_gets_the_next_number_and_keeps_its_blocks() {
     let disk = mem_disk(0);
-    let mut log = compacted(fresh(&disk));
+    let mut log = compacted(new_log(&disk));
     assert_eq!(cut(&mut log), [1, 2, 3]);
     assert_eq!((segments(&disk), kept(&disk)), (vec![4], vec![2, 3]), "the first one existed at the start");
     let preparation = log.prepare().unwrap().unwrap();
@@ -58,14 +58,14 @@ fn an_old_segment_gets_the_next_number_and_keeps_its_blocks() {
     assert_eq!(generations, [5, 5, 5, 5, 3, 3, 3, 3]);
     assert_eq!(scrub(&log), ScrubStep::Sound);
     drop(log);
-    let examined = examine(&disk, &dir(), &tiny()).unwrap().log.unwrap();
+    let examined = examine(&disk, &dir(), &tiny_options()).unwrap().log.unwrap();
     assert_eq!((examined.end, examined.segments), (LogEnd::Whole, 2));
 
     disk.cut_power();
     let disk = disk.restart();
     let (mut log, recovered) = reopen(&disk).unwrap();
     assert_eq!((recovered.repair, indexes(&log)), (Repair::Clean, vec![13, 14, 15, 16, 17]));
-    assert_eq!(kept(&disk), [0; 0], "a start removes what waited");
+    assert_eq!(kept(&disk), [0; 0], "a start removes the kept segments");
     write(&mut log, 18..=30);
     compact(&mut log);
     assert_eq!((cut(&mut log), kept(&disk)), (vec![4, 5, 6, 7], vec![6, 7]));
@@ -74,7 +74,7 @@ fn an_old_segment_gets_the_next_number_and_keeps_its_blocks() {
 #[test]
 fn four_old_segments_are_kept_and_no_more() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     write(&mut log, 1..=40);
     compact(&mut log);
@@ -88,13 +88,13 @@ fn four_old_segments_are_kept_and_no_more() {
 }
 
 #[test]
-fn a_segment_of_another_length_is_not_used_again() {
+fn a_segment_of_another_length_is_not_reused() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     write(&mut log, 1..=12);
     drop(log);
-    let options = LogOptions { segment_bytes: 10 * BLOCK, ..tiny() };
+    let options = LogOptions { segment_bytes: 10 * BLOCK, ..tiny_options() };
     let (mut log, _) = Log::open(disk.clone(), &dir(), &options).unwrap();
     write(&mut log, 13..=22);
     compact(&mut log);
@@ -106,7 +106,7 @@ fn a_segment_of_another_length_is_not_used_again() {
 #[test]
 fn nothing_is_kept_while_the_disk_is_nearly_full() {
     let disk = MemDisk::new(MemDiskOptions { capacity_bytes: 100 * BLOCK, ..MemDiskOptions::default() });
-    let mut log = compacted(fresh_of(&disk, 3, &tiny()));
+    let mut log = compacted(new_log_with(&disk, 3, &tiny_options()));
     cut(&mut log);
     log.space(20 * BLOCK).unwrap();
     assert_eq!(kept(&disk), [2, 3]);
@@ -119,9 +119,9 @@ fn nothing_is_kept_while_the_disk_is_nearly_full() {
 }
 
 #[test]
-fn a_segment_that_a_scrub_reads_is_not_used_again() {
+fn a_segment_that_a_scrub_reads_is_not_reused() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     write(&mut log, 1..=12);
     let mut scrub = log.scrubber().scrub();
@@ -134,11 +134,12 @@ fn a_segment_that_a_scrub_reads_is_not_used_again() {
     assert_eq!((cut(&mut log), kept(&disk)), (vec![4, 5], vec![4, 5]));
 }
 
-/// After the end of the log, the next start would mistake the corrupted block for a lost batch.
+/// In a reused segment, the corrupted block would be after the end of the log, and the next start would mistake it
+/// for a lost batch.
 #[test]
 fn a_corrupted_segment_is_not_reused() {
     let disk = mem_disk(0);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     log.write(&[term(1, 1)]).unwrap();
     write(&mut log, 1..=12);
     disk.flip_bit(&segment(2), 5 * BLOCK * 8).unwrap();
@@ -152,8 +153,8 @@ fn a_corrupted_segment_is_not_reused() {
 fn a_recently_written_segment_is_reused_without_verification() {
     for (minutes, operations) in [(60, 0), (0, 3)] {
         let disk = mem_disk(0);
-        let options = LogOptions { sound_for: Duration::from_secs(60 * minutes), ..tiny() };
-        let mut log = compacted(fresh_of(&disk, 3, &options));
+        let options = LogOptions { sound_for: Duration::from_secs(60 * minutes), ..tiny_options() };
+        let mut log = compacted(new_log_with(&disk, 3, &options));
         let before = disk.operations();
         assert_eq!((cut(&mut log), kept(&disk)), (vec![1, 2, 3], vec![2, 3]));
         // The first one is removed, the others are renamed, and the directory is synced each time.
@@ -163,7 +164,7 @@ fn a_recently_written_segment_is_reused_without_verification() {
 
 /// Compacts the log, prepares a segment, and writes to two reused ones. Returns the last durable entry, and whether
 /// there was no error.
-fn use_again(log: &mut Log<MemDisk>) -> (u64, bool) {
+fn reuse_segments(log: &mut Log<MemDisk>) -> (u64, bool) {
     let mut last = 12;
     let mut steps = || -> Result<(), LogError> {
         log.cut()?.unwrap().run()?;
@@ -191,17 +192,17 @@ fn reuse_is_interrupted_at_every_operation() {
             let context = format!("seed {seed}, {fault:?} at {operation}");
             let options = MemDiskOptions { seed, direct_reads: seed % 2 == 0, ..MemDiskOptions::default() };
             let disk = MemDisk::new(options);
-            let mut log = compacted(fresh(&disk));
+            let mut log = compacted(new_log(&disk));
             disk.set_fault(disk.operations() + operation, fault);
-            let (durable, done) = use_again(&mut log);
+            let (durable, done) = reuse_segments(&mut log);
             drop(log);
             disk.clear_faults();
             if seed % 4 == 0 {
                 disk.cut_power();
             }
             let disk = disk.restart();
-            let there = segments(&disk);
-            assert!(there.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{context}: a gap in {there:?}");
+            let on_disk = segments(&disk);
+            assert!(on_disk.windows(2).all(|pair| pair[0] + 1 == pair[1]), "{context}: a gap in {on_disk:?}");
 
             let (mut log, recovered) = reopen(&disk).unwrap();
             assert!(!matches!(recovered.repair, Repair::Damaged(_)), "{context}: {:?}", recovered.repair);
@@ -229,7 +230,7 @@ fn a_torn_batch_over_old_blocks_is_removed() {
     let mut torn = 0;
     for seed in 0..20 {
         let disk = mem_disk(seed);
-        let mut log = compacted(fresh(&disk));
+        let mut log = compacted(new_log(&disk));
         cut(&mut log);
         write(&mut log, 13..=16);
         // Interrupts the sync of four blocks.
@@ -256,7 +257,7 @@ fn a_torn_batch_over_old_blocks_is_removed() {
 fn a_corrupted_block_after_the_end_is_damage_in_new_and_reused_segments() {
     for (last, number) in [(13, 4), (17, 5)] {
         let disk = mem_disk(0);
-        let mut log = compacted(fresh(&disk));
+        let mut log = compacted(new_log(&disk));
         cut(&mut log);
         write(&mut log, 13..=last);
         drop(log);
@@ -265,7 +266,7 @@ fn a_corrupted_block_after_the_end_is_damage_in_new_and_reused_segments() {
         let Repair::Damaged(damage) = recovered.repair else { panic!("{:?}", recovered.repair) };
         let found = (damage.segment, damage.offset, damage.reason);
         assert_eq!(found, (number, 6 * BLOCK, DamageReason::Checksum));
-        assert_eq!(indexes(&log), (13..=last).collect::<Vec<_>>(), "it costs no entry");
+        assert_eq!(indexes(&log), (13..=last).collect::<Vec<_>>(), "no entry is lost");
     }
 }
 
@@ -273,7 +274,7 @@ fn a_corrupted_block_after_the_end_is_damage_in_new_and_reused_segments() {
 #[test]
 fn a_corrupted_old_block_in_a_full_segment_is_not_damage() {
     let disk = mem_disk(0);
-    let mut log = compacted(fresh(&disk));
+    let mut log = compacted(new_log(&disk));
     cut(&mut log);
     write(&mut log, 13..=18);
     // The fifth segment has two free blocks, and this needs three.

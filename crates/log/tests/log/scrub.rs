@@ -1,9 +1,9 @@
 //! Verification of a log while it is in use.
 
-use crate::common::places::Place;
+use crate::common::places::TestDir;
 use crate::common::{
-    self, append, base, cut, entries, entry, fresh, identity, large, mem_disk, rebase, reopen, segment, term,
-    tiny,
+    self, append, base, cut, entries, entry, identity, large, mem_disk, new_log, rebase, reopen, segment,
+    term, tiny_options,
 };
 use raftmap_log::mem_disk::Fault;
 use raftmap_log::{DamageReason, Disk, Log, LogOptions, MemDisk, Repair, Rot, ScrubStep, Scrubber};
@@ -26,7 +26,7 @@ fn scrub<D: Disk>(scrubber: &Scrubber<D>) -> ScrubStep {
     }
 }
 
-fn rot<D: Disk>(scrubber: &Scrubber<D>) -> Rot {
+fn find_corruption<D: Disk>(scrubber: &Scrubber<D>) -> Rot {
     match scrub(scrubber) {
         ScrubStep::Rotten(rot) => rot,
         step => panic!("{step:?}"),
@@ -41,7 +41,7 @@ fn write_ten<D: Disk>(log: &mut Log<D>) {
     }
 }
 
-fn a_log_is_valid_wherever_it_starts_and_ends<D: Disk>(place: &Place<D>) {
+fn a_log_is_valid_wherever_it_starts_and_ends<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
     assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "an empty log");
     write_ten(&mut log);
@@ -63,15 +63,16 @@ fn a_log_is_valid_wherever_it_starts_and_ends<D: Disk>(place: &Place<D>) {
     }
     log.write(&[rebase(34, base(29, 1))]).unwrap();
     assert!(!cut(&mut log).is_empty());
-    let ends = std::iter::repeat_with(|| running.advance().unwrap().1).find(|step| *step != ScrubStep::More);
-    assert_eq!(ends, Some(ScrubStep::Sound), "what it was about to read was removed meanwhile");
+    let result =
+        std::iter::repeat_with(|| running.advance().unwrap().1).find(|step| *step != ScrubStep::More);
+    assert_eq!(result, Some(ScrubStep::Sound), "its segments were removed during the pass");
 }
 
 /// Covers all kinds of blocks: entries, bases, truncations and marks.
 #[test]
-fn a_bit_that_flipped_is_found_in_every_block() {
+fn a_flipped_bit_is_found_in_every_block() {
     let written = |disk: &MemDisk| {
-        let mut log = fresh(disk);
+        let mut log = new_log(disk);
         write_ten(&mut log);
         log.mark().unwrap();
         log.write(&[raftmap_raft::Write {
@@ -98,7 +99,7 @@ fn a_bit_that_flipped_is_found_in_every_block() {
             let log = written(&disk);
             disk.flip_bit(&segment(number), block * BLOCK_BITS + 77 * (block + 1)).unwrap();
             let last = [4, 8, 10][usize::try_from(number).unwrap() - 1];
-            let found = rot(&log.scrubber());
+            let found = find_corruption(&log.scrubber());
             assert_eq!((found.segment, found.last), (number, LogIndex(last)), "block {block}");
             assert_eq!((found.offset, found.reason), (block * 4096, DamageReason::Checksum), "block {block}");
         }
@@ -107,10 +108,10 @@ fn a_bit_that_flipped_is_found_in_every_block() {
 
 #[test]
 fn a_write_that_the_disk_lost_is_found_while_the_log_is_in_use() {
-    // Segments are created with the fifth and the ninth entry, so another operation would fail there.
+    // Skips entries 5 and 9: they create a segment, so the fault would hit another operation.
     for lost in [1, 2, 3, 4, 6, 7, 8, 10] {
         let disk = mem_disk(lost);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         log.write(&[term(1, 1)]).unwrap();
         for index in 1..=10 {
             if index == lost {
@@ -119,7 +120,7 @@ fn a_write_that_the_disk_lost_is_found_while_the_log_is_in_use() {
             log.write(&[append(1 + index, vec![large(index, 1, 5000)])]).unwrap();
         }
         disk.drop_caches();
-        let found = rot(&log.scrubber());
+        let found = find_corruption(&log.scrubber());
         assert_eq!(found.reason, DamageReason::Missing, "write {lost}");
         // At the end of a segment, the loss is only visible in the next one.
         let segment = (lost - 1) / 4 + 1 + u64::from(lost % 4 == 0);
@@ -130,28 +131,28 @@ fn a_write_that_the_disk_lost_is_found_while_the_log_is_in_use() {
 #[test]
 fn an_unreadable_sector_is_corruption_and_does_not_fail_the_log() {
     let disk = mem_disk(3);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     write_ten(&mut log);
     disk.make_bad_sector(&segment(2), 3 * 4096).unwrap();
-    let found = rot(&log.scrubber());
+    let found = find_corruption(&log.scrubber());
     assert_eq!((found.segment, found.offset, found.reason), (2, 3 * 4096, DamageReason::Checksum));
-    log.write(&[append(12, vec![entry(11, 1, "it goes on")])]).unwrap();
+    log.write(&[append(12, vec![entry(11, 1, "next")])]).unwrap();
 }
 
 #[test]
 fn unreadable_parts_and_missing_segments_are_corruption() {
     let disk = mem_disk(4);
-    let mut log = fresh(&disk);
+    let mut log = new_log(&disk);
     write_ten(&mut log);
     for block in 0..8 {
         disk.make_bad_sector(&segment(1), block * 4096).unwrap();
     }
-    let found = rot(&log.scrubber());
+    let found = find_corruption(&log.scrubber());
     assert_eq!((found.segment, found.offset, found.reason), (1, 0, DamageReason::Checksum));
     disk.remove(&segment(1)).unwrap();
-    let found = rot(&log.scrubber());
+    let found = find_corruption(&log.scrubber());
     assert_eq!((found.segment, found.last, found.reason), (1, LogIndex(4), DamageReason::Missing));
-    log.write(&[append(12, vec![entry(11, 1, "it goes on")])]).unwrap();
+    log.write(&[append(12, vec![entry(11, 1, "next")])]).unwrap();
 }
 
 /// This also holds for corruption in the current segment, since the log continues in a new one.
@@ -159,17 +160,17 @@ fn unreadable_parts_and_missing_segments_are_corruption() {
 fn a_log_compacted_past_its_corruption_is_valid_for_the_next_start() {
     for number in [2, 3] {
         let disk = mem_disk(number);
-        let mut log = fresh(&disk);
+        let mut log = new_log(&disk);
         write_ten(&mut log);
         disk.flip_bit(&segment(number), 5 * 8).unwrap();
         let scrubber = log.scrubber();
-        let found = rot(&scrubber);
-        log.write(&[append(12, vec![entry(11, 1, "behind it")])]).unwrap();
-        assert_eq!(rot(&scrubber), found, "it stays until the log is compacted past it");
+        let found = find_corruption(&scrubber);
+        log.write(&[append(12, vec![entry(11, 1, "next")])]).unwrap();
+        assert_eq!(find_corruption(&scrubber), found, "it stays until the log is compacted past it");
         log.write(&[rebase(13, base(found.last.0, 1))]).unwrap();
         cut(&mut log);
         assert_eq!(scrub(&scrubber), ScrubStep::Sound);
-        assert_eq!(entries(&log).last(), Some(&entry(11, 1, "behind it")));
+        assert_eq!(entries(&log).last(), Some(&entry(11, 1, "next")));
         drop((log, scrubber));
         let (log, recovered) = reopen(&disk).unwrap();
         assert_eq!(recovered.repair, Repair::Clean, "segment {number}");
@@ -181,7 +182,7 @@ fn a_log_compacted_past_its_corruption_is_valid_for_the_next_start() {
 #[test]
 fn a_scrub_during_writes_finds_no_corruption() {
     let disk = MemDisk::new(raftmap_log::MemDiskOptions::default());
-    let options = LogOptions { segment_bytes: 32 * 4096, ..tiny() };
+    let options = LogOptions { segment_bytes: 32 * 4096, ..tiny_options() };
     Log::init(&disk, &common::dir(), &identity(3), &options).unwrap();
     let mut log = Log::open(disk, &common::dir(), &options).unwrap().0;
     log.write(&[term(1, 1)]).unwrap();

@@ -66,7 +66,7 @@ impl Core {
     pub(crate) fn compact(&mut self, to: LogIndex, durable: LogIndex) {
         assert!(
             to <= durable && durable <= self.applied,
-            "{to} durable to {durable}: {} applied",
+            "compaction to {to} is out of range: {durable} durable, {} applied",
             self.applied
         );
         // A damaged log may lack the entries to compact. An invalid state machine does not hold them.

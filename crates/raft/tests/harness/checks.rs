@@ -26,7 +26,7 @@ pub(crate) struct Checks {
     /// The last index whose proposal was answered.
     acknowledged: LogIndex,
     /// Whether a disk lost entries without its node noticing.
-    disks_lie: bool,
+    has_unnoticed_loss: bool,
     initial_membership: Membership,
 }
 
@@ -71,8 +71,8 @@ impl Checks {
     }
 
     /// From now on, a follower may lack acknowledged entries without knowing.
-    pub(crate) fn a_disk_lied(&mut self) {
-        self.disks_lie = true;
+    pub(crate) fn note_unnoticed_loss(&mut self) {
+        self.has_unnoticed_loss = true;
     }
 
     /// The number of pending requests.
@@ -97,16 +97,16 @@ impl Checks {
     /// Checks an action that `node` is about to carry out.
     pub(crate) fn action(&mut self, node: &Node, action: &Action) {
         match action {
-            Action::Write(write) => self.writes(node, write),
-            Action::Send { to, message } => promise_is_durable(node, *to, message),
-            Action::Apply { entries, proposals } => self.applies(node, entries, proposals),
-            Action::ReadReady { ctx, index } => self.reads(*ctx, *index),
-            Action::Failed { ctx, reason: _, outcome } => self.fails(*ctx, *outcome),
-            Action::Event(Event::Leading { term, votes: _ }) => self.leads(node, *term),
+            Action::Write(write) => self.check_write(node, write),
+            Action::Send { to, message } => check_promise_is_durable(node, *to, message),
+            Action::Apply { entries, proposals } => self.check_apply(node, entries, proposals),
+            Action::ReadReady { ctx, index } => self.check_read(*ctx, *index),
+            Action::Failed { ctx, reason: _, outcome } => self.check_failure(*ctx, *outcome),
+            Action::Event(Event::Leading { term, votes: _ }) => self.check_new_leader(node, *term),
             Action::Event(Event::AcknowledgedLost { by, acknowledged }) => {
-                assert!(self.disks_lie, "n{by} is wrongly reported to have lost {acknowledged}");
+                assert!(self.has_unnoticed_loss, "n{by} is wrongly reported to have lost {acknowledged}");
             }
-            Action::Install { state, position } => self.installs(node, *state, *position),
+            Action::Install { state, position } => self.check_install(node, *state, *position),
             Action::Fetch { .. }
             | Action::FetchSnapshot { .. }
             | Action::Discard { .. }
@@ -115,7 +115,7 @@ impl Checks {
     }
 
     /// Log matching (section 5.3): an index and a term identify an entry and all entries before it.
-    fn writes(&mut self, node: &Node, write: &Write) {
+    fn check_write(&mut self, node: &Node, write: &Write) {
         let raft = node.raft.as_ref().unwrap();
         let before = |entry: &Entry| {
             let index = entry.index.previous();
@@ -143,12 +143,17 @@ impl Checks {
     }
 
     /// Scenario 37: a snapshot undoes no applied entry, and the log on disk records its ID before it is installed.
-    fn installs(&mut self, node: &Node, state: StateId, position: LogPosition) {
-        assert!(position.index >= node.applied, "n{} installs {position:?} and had applied more", node.id);
+    fn check_install(&mut self, node: &Node, state: StateId, position: LogPosition) {
+        assert!(position.index >= node.applied, "n{} installs {position:?} but has applied more", node.id);
         assert!(node.applying.is_none(), "n{} installs while it applies (scenario 38)", node.id);
-        assert_eq!(node.disk.state().0, state, "n{} installs what its log does not name", node.id);
-        let committed = self.committed.get(place(position.index)).map(|committed| committed.term);
-        assert_eq!(committed, Some(position.term), "n{} installs what is not committed", node.id);
+        assert_eq!(
+            node.disk.state().0,
+            state,
+            "n{} installs a snapshot that its log does not record",
+            node.id
+        );
+        let committed = self.committed.get(offset_of(position.index)).map(|committed| committed.term);
+        assert_eq!(committed, Some(position.term), "n{} installs an uncommitted snapshot", node.id);
     }
 
     fn check_log_matching(&mut self, before: LogPosition, entry: &Entry) {
@@ -157,10 +162,10 @@ impl Checks {
     }
 
     /// State machine safety (section 5.4.3). Each proposal is answered once, by its own entry.
-    fn applies(&mut self, node: &Node, entries: &[Entry], proposals: &[(LogIndex, Ctx)]) {
+    fn check_apply(&mut self, node: &Node, entries: &[Entry], proposals: &[(LogIndex, Ctx)]) {
         let mut expected = node.applied.next();
         for entry in entries {
-            assert_eq!(entry.index, expected, "n{} leaves out entries, or applies them twice", node.id);
+            assert_eq!(entry.index, expected, "n{} skips entries or applies them twice", node.id);
             expected = expected.next();
             if let Payload::Command(command) = &entry.payload {
                 assert!(
@@ -168,16 +173,17 @@ impl Checks {
                     "{command:?} is applied, but was reported as not applied"
                 );
             }
-            match self.applied.get(place(entry.index)) {
+            match self.applied.get(offset_of(entry.index)) {
                 Some(known) => assert_eq!(known, entry, "state machines diverge at {}", entry.index),
                 None => self.applied.push(entry.clone()),
             }
-            assert!(node.disk.holds(entry.position()), "n{} applies what it may lose", node.id);
-            let committed = self.committed.get(place(entry.index)).map(|committed| committed.term);
-            assert_eq!(committed, Some(entry.term), "n{} applies what is not committed", node.id);
+            assert!(node.disk.holds(entry.position()), "n{} applies an entry that is not durable", node.id);
+            let committed = self.committed.get(offset_of(entry.index)).map(|committed| committed.term);
+            assert_eq!(committed, Some(entry.term), "n{} applies an uncommitted entry", node.id);
         }
         for (index, ctx) in proposals {
-            let entry = entries.iter().find(|entry| entry.index == *index).expect("an entry of these");
+            let entry =
+                entries.iter().find(|entry| entry.index == *index).expect("the proposal is in the batch");
             let at = match self.waiting.remove(ctx) {
                 Some(Request::Proposal { node: at, command }) => {
                     assert_eq!(
@@ -188,26 +194,32 @@ impl Checks {
                     at
                 }
                 Some(Request::Change { node: at }) => {
-                    assert!(matches!(entry.payload, Payload::Membership(_)), "c{ctx} was to change members");
+                    assert!(
+                        matches!(entry.payload, Payload::Membership(_)),
+                        "c{ctx} is not a membership change"
+                    );
                     at
                 }
                 _ => panic!("c{ctx} does not wait for an entry"),
             };
-            assert_eq!(at, node.id, "c{ctx} is answered elsewhere");
+            assert_eq!(at, node.id, "c{ctx} is answered by another node");
             self.acknowledged = self.acknowledged.max(*index);
         }
     }
 
     /// Linearizability: a read sees everything that was acknowledged before it started.
-    fn reads(&mut self, ctx: Ctx, index: LogIndex) {
+    fn check_read(&mut self, ctx: Ctx, index: LogIndex) {
         let Some(Request::Read { node: _, not_before }) = self.waiting.remove(&ctx) else {
-            panic!("c{ctx} is not a read that waits");
+            panic!("c{ctx} is not a pending read");
         };
-        assert!(index >= not_before, "c{ctx} reads at {index}, {not_before} was acknowledged before: stale");
+        assert!(
+            index >= not_before,
+            "c{ctx} is stale: it reads at {index}, but {not_before} was acknowledged"
+        );
         assert!(index <= self.committed(), "c{ctx} reads at {index}, which is not committed");
     }
 
-    fn fails(&mut self, ctx: Ctx, outcome: Outcome) {
+    fn check_failure(&mut self, ctx: Ctx, outcome: Outcome) {
         match self.waiting.remove(&ctx).unwrap_or_else(|| panic!("c{ctx} ends twice")) {
             Request::Proposal { command, .. } if outcome == Outcome::NotApplied => {
                 let applied =
@@ -221,7 +233,7 @@ impl Checks {
     }
 
     /// Election safety (section 5.2) and leader completeness (section 5.4).
-    fn leads(&mut self, node: &Node, term: Term) {
+    fn check_new_leader(&mut self, node: &Node, term: Term) {
         let leader = *self.leaders.entry(term).or_insert(node.id);
         assert_eq!(leader, node.id, "two leaders in term {term}");
         let raft = node.raft.as_ref().unwrap();
@@ -233,8 +245,8 @@ impl Checks {
         }
     }
 
-    /// Checks after a step of `id` that its committed entries are committed, and durable on a quorum.
-    pub(crate) fn commits(&mut self, nodes: &BTreeMap<NodeId, Node>, id: NodeId) {
+    /// Checks after a step of `id` that its committed entries match those of the others and are durable on a quorum.
+    pub(crate) fn check_commits(&mut self, nodes: &BTreeMap<NodeId, Node>, id: NodeId) {
         let raft = nodes[&id].raft.as_ref().unwrap();
         let status = raft.status();
         if status.damaged {
@@ -242,8 +254,8 @@ impl Checks {
         }
         for index in (1..=status.commit.0).map(LogIndex).skip(already_checked(&self.committed, status.commit))
         {
-            let term = raft.term_at(index).expect("what is committed is in the log");
-            match self.committed.get(place(index)) {
+            let term = raft.term_at(index).expect("committed entries are in the log");
+            match self.committed.get(offset_of(index)) {
                 Some(known) => assert_eq!(known.term, term, "n{id} commits another entry at {index}"),
                 None => {
                     let position = LogPosition { index, term };
@@ -270,12 +282,12 @@ fn already_checked(committed: &[Committed], commit: LogIndex) -> usize {
     committed.len().min(usize::try_from(commit.0).unwrap()).saturating_sub(1)
 }
 
-fn place(index: LogIndex) -> usize {
+fn offset_of(index: LogIndex) -> usize {
     usize::try_from(index.0 - 1).unwrap()
 }
 
 /// Scenarios 1 and 21: a message that depends on a write is sent only after that is durable.
-fn promise_is_durable(node: &Node, to: NodeId, message: &Message) {
+fn check_promise_is_durable(node: &Node, to: NodeId, message: &Message) {
     let (disk, raft) = (&node.disk, node.raft.as_ref().unwrap());
     let voted = |vote: Option<NodeId>| {
         let state = disk.hard_state();

@@ -9,7 +9,7 @@ use raftmap_raft::{
 
 use super::checks::Checks;
 use super::draw::{self, Trace};
-use super::node::{Asked, Fetch, Node};
+use super::node::{Fetch, Node, SnapshotRequest};
 
 #[derive(Debug)]
 pub(crate) struct Cluster {
@@ -21,8 +21,8 @@ pub(crate) struct Cluster {
     pub(crate) checks: Checks,
     pub(crate) trace: Trace,
     /// The initial voters.
-    founders: Vec<NodeId>,
-    ctxs: u64,
+    initial_voters: Vec<NodeId>,
+    last_ctx: u64,
 }
 
 #[derive(Clone, Debug)]
@@ -43,8 +43,8 @@ impl Cluster {
             cut: BTreeSet::new(),
             checks: Checks::new((1..=voters).map(NodeId)),
             trace: Trace::default(),
-            founders: (1..=voters).map(NodeId).collect(),
-            ctxs: 0,
+            initial_voters: (1..=voters).map(NodeId).collect(),
+            last_ctx: 0,
         };
         for id in cluster.ids() {
             cluster.start(id);
@@ -92,8 +92,8 @@ impl Cluster {
     /// Carries out actions until there are none, except for work that is held back.
     fn settle(&mut self, id: NodeId) {
         loop {
-            let actions = self.node(id).raft.as_mut().expect("it is up").take_actions();
-            self.checks.commits(&self.nodes, id);
+            let actions = self.node(id).raft.as_mut().expect("the node is running").take_actions();
+            self.checks.check_commits(&self.nodes, id);
             for action in actions {
                 self.carry_out(id, action);
             }
@@ -116,12 +116,12 @@ impl Cluster {
                 node.fetches.push_back(Fetch { purpose, from, to, max_bytes });
             }
             Action::FetchSnapshot { from, at_least } => {
-                assert!(node.asked.is_none(), "n{id} asks for two snapshots");
-                node.asked = Some(Asked { from, at_least, taken: None });
+                assert!(node.snapshot_request.is_none(), "n{id} asks for two snapshots");
+                node.snapshot_request = Some(SnapshotRequest { from, at_least, taken: None });
             }
             Action::Install { state, .. } => {
                 let held = node.snapshots.iter().find(|snapshot| snapshot.state == state);
-                node.applying = Some(held.expect("it is held here").position.index);
+                node.applying = Some(held.expect("the node has this snapshot").position.index);
             }
             Action::Discard { state } => node.snapshots.retain(|snapshot| snapshot.state != state),
             Action::Send { .. } | Action::ReadReady { .. } | Action::Failed { .. } | Action::Event(_) => {}
@@ -139,24 +139,27 @@ impl Cluster {
 
     /// Takes the requested snapshot at its source. The next step delivers it.
     fn snapshot_step(&mut self, id: NodeId) -> bool {
-        let Some(Asked { from, at_least, taken }) = self.node(id).asked.take() else { return false };
+        let Some(SnapshotRequest { from, at_least, taken }) = self.node(id).snapshot_request.take() else {
+            return false;
+        };
         if let Some(snapshot) = taken {
             let node = self.node(id);
             node.snapshots.push(snapshot.clone());
-            node.raft.as_mut().expect("it is up").step(Input::SnapshotReady(snapshot));
+            node.raft.as_mut().expect("the node is running").step(Input::SnapshotReady(snapshot));
             return true;
         }
         let source = &self.nodes[&from];
-        let whole = source.raft.as_ref().is_some_and(|raft| !raft.is_state_lost());
-        if !whole || source.applied < at_least || self.cut.contains(&(from, id)) {
+        let has_state = source.raft.as_ref().is_some_and(|raft| !raft.is_state_lost());
+        if !has_state || source.applied < at_least || self.cut.contains(&(from, id)) {
             self.trace.line(|| format!("n{id} gets no snapshot of n{from}"));
-            self.node(id).raft.as_mut().expect("it is up").step(Input::SnapshotFailed);
+            self.node(id).raft.as_mut().expect("the node is running").step(Input::SnapshotFailed);
             return true;
         }
         let (position, membership) = self.checks.state_at(source.applied);
         let node = self.node(id);
         let state = StateId(node.state.0 + 1);
-        node.asked = Some(Asked { from, at_least, taken: Some(Snapshot { position, membership, state }) });
+        node.snapshot_request =
+            Some(SnapshotRequest { from, at_least, taken: Some(Snapshot { position, membership, state }) });
         true
     }
 
@@ -181,15 +184,15 @@ impl Cluster {
     pub(crate) fn lose_state(&mut self, id: NodeId) {
         let node = self.node(id);
         assert!(node.raft.is_none(), "n{id} is up");
-        let named = node.disk.state().0;
-        node.snapshots.retain(|snapshot| snapshot.state != named);
-        (node.applied, node.durable, node.state) = (LogIndex(0), LogIndex(0), named);
+        let recorded = node.disk.state().0;
+        node.snapshots.retain(|snapshot| snapshot.state != recorded);
+        (node.applied, node.durable, node.state) = (LogIndex(0), LogIndex(0), recorded);
     }
 
     fn sync_step(&mut self, id: NodeId, count: usize) -> bool {
         let node = self.node(id);
         let Some(synced) = node.disk.sync(count) else { return false };
-        node.raft.as_mut().expect("it is up").step(Input::Persisted(synced));
+        node.raft.as_mut().expect("the node is running").step(Input::Persisted(synced));
         self.trace.line(|| format!("n{id} synced {synced}"));
         true
     }
@@ -199,7 +202,7 @@ impl Cluster {
         let Some(applied) = node.applying.take() else { return false };
         node.applied = applied;
         node.install_recorded_snapshot();
-        node.raft.as_mut().expect("it is up").step(Input::Applied(applied));
+        node.raft.as_mut().expect("the node is running").step(Input::Applied(applied));
         true
     }
 
@@ -208,15 +211,15 @@ impl Cluster {
         let Some(Fetch { purpose, from, to, max_bytes }) = node.fetches.pop_front() else { return false };
         let entries = node.disk.read(from, to, max_bytes);
         if entries.is_empty() {
-            let overtaken =
+            let term_is_over =
                 matches!(purpose, FetchPurpose::Send { term, .. } if term < node.disk.hard_state().term);
             let compacted = matches!(purpose, FetchPurpose::Send { .. }) && from <= node.disk.base().index;
             assert!(
-                overtaken || compacted,
-                "n{id} has not on disk what it wants to read: {purpose:?} from {from}"
+                term_is_over || compacted,
+                "n{id} reads entries that are not on its disk: {purpose:?} from {from}"
             );
         }
-        node.raft.as_mut().expect("it is up").step(Input::Fetched { purpose, entries });
+        node.raft.as_mut().expect("the node is running").step(Input::Fetched { purpose, entries });
         true
     }
 
@@ -269,8 +272,8 @@ impl Cluster {
     }
 
     fn next_ctx(&mut self) -> Ctx {
-        self.ctxs += 1;
-        Ctx(self.ctxs)
+        self.last_ctx += 1;
+        Ctx(self.last_ctx)
     }
 
     /// Takes a message off the network and passes it to its receiver, if that is running.
@@ -281,7 +284,7 @@ impl Cluster {
             let name = draw::name(&message.body);
             format!("n{to} ← n{from} {name}{}", if up { "" } else { " (down)" })
         });
-        message.validate().expect("a message of a member");
+        message.validate().expect("members send valid messages");
         self.step(to, Input::Receive { from, message });
     }
 
@@ -296,9 +299,9 @@ impl Cluster {
     }
 
     pub(crate) fn start(&mut self, id: NodeId) {
-        let founders = self.founders.clone();
+        let initial_voters = self.initial_voters.clone();
         let node = self.node(id);
-        node.start(&founders);
+        node.start(&initial_voters);
         let (disk, applied) = (&self.nodes[&id].disk, self.nodes[&id].applied);
         self.checks.restored(disk.base(), disk.entries());
         self.trace.line(|| {
@@ -312,7 +315,7 @@ impl Cluster {
     pub(crate) fn damage(&mut self, id: NodeId, index: LogIndex, noticed: bool) {
         self.node(id).disk.damage(index, noticed);
         if !noticed {
-            self.checks.a_disk_lied();
+            self.checks.note_unnoticed_loss();
         }
     }
 

@@ -62,7 +62,7 @@ pub(crate) enum Command {
     Lost(u64, u64),
     /// Lets time pass at a node or, with 0, at all nodes in turn.
     Tick(u64, u64),
-    /// Proposes commands before the node acts.
+    /// Proposes commands as one batch.
     Propose(u64, Vec<(String, String)>),
     /// Changes the voters and learners at a leader.
     Members {

@@ -1,4 +1,4 @@
-//! The disk of a node: an ordered stream of writes, the first of which are synced. A crash loses unsynced writes, and
+//! The disk of a node: an ordered stream of writes, of which a prefix is synced. A crash loses unsynced writes, and
 //! damage loses synced ones. The hard state is stored separately and is never lost.
 
 use std::collections::VecDeque;
@@ -72,7 +72,7 @@ impl Disk {
     }
 
     /// Loses the record with the entry at `index` and all later ones. If the node notices, the damaged flag is
-    /// durable before anything is removed. The base of the log is also known from any later record of it.
+    /// durable before anything is removed. The latest base record survives.
     pub(crate) fn damage(&mut self, index: LogIndex, noticed: bool) {
         let holds = |record: &Record| record.entries.iter().any(|entry| entry.index == index);
         let Some(lost) = self.records.iter().rposition(holds).filter(|_| index > self.base().index) else {
@@ -169,31 +169,31 @@ impl Disk {
 }
 
 impl Content {
-    fn begins_behind(&self) -> LogIndex {
+    fn base_index(&self) -> LogIndex {
         self.base.as_ref().map_or(LogIndex(0), |base| base.position.index)
     }
 
     fn at(&self, index: LogIndex) -> Option<&Entry> {
-        let behind = index.0.checked_sub(self.begins_behind().0 + 1)?;
-        self.entries.get(usize::try_from(behind).unwrap())
+        let offset = index.0.checked_sub(self.base_index().0 + 1)?;
+        self.entries.get(usize::try_from(offset).unwrap())
     }
 
     fn replay(&mut self, record: &Record) {
         let Record { truncate_to, base, entries } = record;
         if let Some(to) = truncate_to {
-            assert!(*to >= self.begins_behind(), "a cut before where the log begins");
+            assert!(*to >= self.base_index(), "truncation before the base of the log");
             self.entries.retain(|entry| entry.index <= *to);
         }
         if let Some(base) = base {
-            assert!(base.position.index >= self.begins_behind(), "the beginning moves down");
-            let begins_at = self.base.as_ref().map(|base| base.position).unwrap_or_default();
-            let kept = begins_at == base.position
+            assert!(base.position.index >= self.base_index(), "the base of the log moves backwards");
+            let old_base = self.base.as_ref().map(|base| base.position).unwrap_or_default();
+            let kept = old_base == base.position
                 || self.at(base.position.index).is_some_and(|entry| entry.term == base.position.term);
             self.entries.retain(|entry| kept && entry.index > base.position.index);
             self.base = Some(base.clone());
         }
         for entry in entries {
-            let last = self.entries.last().map_or(self.begins_behind(), |last| last.index);
+            let last = self.entries.last().map_or(self.base_index(), |last| last.index);
             assert_eq!(entry.index, last.next(), "a gap in the log on disk");
             self.entries.push(entry.clone());
         }

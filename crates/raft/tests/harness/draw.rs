@@ -42,22 +42,22 @@ pub(crate) fn payload(payload: &Payload) -> String {
 
 fn members(Membership { voters, voters_outgoing, learners }: &Membership) -> String {
     let ids = |ids: &BTreeSet<NodeId>| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ");
-    let mut drawn = format!("voters {}", ids(voters));
+    let mut text = format!("voters {}", ids(voters));
     if !voters_outgoing.is_empty() {
-        drawn += &format!(" before {}", ids(voters_outgoing));
+        text += &format!(" before {}", ids(voters_outgoing));
     }
     if !learners.is_empty() {
-        drawn += &format!(" learners {}", ids(learners));
+        text += &format!(" learners {}", ids(learners));
     }
-    drawn
+    text
 }
 
 pub(crate) fn entries(entries: &[Entry]) -> String {
-    let drawn: Vec<_> = entries
+    let text: Vec<_> = entries
         .iter()
         .map(|entry| format!("{} {}", position(entry.position()), payload(&entry.payload)))
         .collect();
-    format!("[{}]", drawn.join(", "))
+    format!("[{}]", text.join(", "))
 }
 
 pub(crate) fn hard_state(HardState { term, vote, damaged }: HardState) -> String {
@@ -163,7 +163,7 @@ pub(crate) fn action(id: NodeId, action: &Action) -> String {
             };
             format!("n{id} c{ctx} failed: {}, {outcome}", fail_reason(*reason))
         }
-        Action::Event(happened) => format!("n{id} {}", event(happened)),
+        Action::Event(reported) => format!("n{id} {}", event(reported)),
     }
 }
 
@@ -233,7 +233,7 @@ fn event(event: &Event) -> String {
 pub(crate) fn status(status: &Status) -> String {
     let vote = status.vote.map_or("none".into(), |vote| format!("n{vote}"));
     let leader = status.leader.map_or("none".into(), |leader| format!("n{leader}"));
-    let mut drawn = format!(
+    let mut text = format!(
         "n{} {} t{} vote {vote} leader {leader} last {} durable {} commit {} applied {}{}",
         status.id,
         status.role,
@@ -245,13 +245,13 @@ pub(crate) fn status(status: &Status) -> String {
         if status.damaged { " DAMAGED" } else { "" },
     );
     if status.base.index > LogIndex(0) {
-        drawn += &format!(" starts after {}", position(status.base));
+        text += &format!(" starts after {}", position(status.base));
     }
     if status.state_lost {
-        drawn += if status.state_invalid { " STATE INVALID" } else { " STATE LOST" };
+        text += if status.state_invalid { " STATE INVALID" } else { " STATE LOST" };
     }
     for follower in &status.followers {
-        drawn += &format!(
+        text += &format!(
             "\n  n{} matched {} next {}{}{}{}",
             follower.id,
             follower.matched,
@@ -261,5 +261,5 @@ pub(crate) fn status(status: &Status) -> String {
             if follower.needs_snapshot { " needs a snapshot" } else { "" },
         );
     }
-    drawn
+    text
 }

@@ -21,7 +21,7 @@ pub(crate) struct Node {
     pub(crate) durable: LogIndex,
     pub(crate) state: StateId,
     /// The requested snapshot.
-    pub(crate) asked: Option<Asked>,
+    pub(crate) snapshot_request: Option<SnapshotRequest>,
     /// Snapshots that are stored beside the state machine.
     pub(crate) snapshots: Vec<Snapshot>,
     /// The last of the entries that are being applied.
@@ -42,7 +42,7 @@ pub(crate) struct Held {
 
 /// A requested snapshot.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct SnapshotRequest {
     pub(crate) from: NodeId,
     pub(crate) at_least: LogIndex,
     /// The snapshot, once its source has taken it. It arrives later.
@@ -69,7 +69,7 @@ impl Node {
             applied: LogIndex(0),
             durable: LogIndex(0),
             state: StateId(0),
-            asked: None,
+            snapshot_request: None,
             snapshots: Vec::new(),
             applying: None,
             fetches: VecDeque::new(),
@@ -115,7 +115,7 @@ impl Node {
         self.disk.crash(kept);
         self.applied = applied.min(self.applied).max(self.durable);
         self.applying = None;
-        self.asked = None;
+        self.snapshot_request = None;
         self.fetches.clear();
     }
 }

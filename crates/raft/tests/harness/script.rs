@@ -36,15 +36,15 @@ impl Runner for Script {
             return Ok(String::new());
         }
         let cluster = self.cluster.as_mut().ok_or("no cluster yet")?;
-        let answer = run(cluster, &mut self.delayed, command)?;
+        let output = run(cluster, &mut self.delayed, command)?;
         let mut lines = cluster.trace.take();
-        lines.extend(answer);
+        lines.extend(output);
         Ok(lines.join("\n"))
     }
 }
 
 fn config(command: &Command) -> Config {
-    let usual = Config {
+    let defaults = Config {
         election_ticks: 10,
         heartbeat_ticks: 3,
         disk_stall_ticks: 15,
@@ -65,19 +65,19 @@ fn config(command: &Command) -> Config {
         lag,
     } = command
     else {
-        return usual;
+        return defaults;
     };
     Config {
-        max_inflight_messages: window.unwrap_or(usual.max_inflight_messages),
-        max_inflight_bytes: window_bytes.unwrap_or(usual.max_inflight_bytes),
-        max_append_bytes: append_bytes.unwrap_or(usual.max_append_bytes),
-        max_uncommitted_bytes: uncommitted_bytes.unwrap_or(usual.max_uncommitted_bytes),
-        max_command_bytes: command_bytes.unwrap_or(usual.max_command_bytes),
-        cache_bytes: cache_bytes.unwrap_or(usual.cache_bytes),
-        max_apply_bytes: apply_bytes.unwrap_or(usual.max_apply_bytes),
-        max_reads: reads.unwrap_or(usual.max_reads),
-        max_follower_lag: lag.unwrap_or(usual.max_follower_lag),
-        ..usual
+        max_inflight_messages: window.unwrap_or(defaults.max_inflight_messages),
+        max_inflight_bytes: window_bytes.unwrap_or(defaults.max_inflight_bytes),
+        max_append_bytes: append_bytes.unwrap_or(defaults.max_append_bytes),
+        max_uncommitted_bytes: uncommitted_bytes.unwrap_or(defaults.max_uncommitted_bytes),
+        max_command_bytes: command_bytes.unwrap_or(defaults.max_command_bytes),
+        cache_bytes: cache_bytes.unwrap_or(defaults.cache_bytes),
+        max_apply_bytes: apply_bytes.unwrap_or(defaults.max_apply_bytes),
+        max_reads: reads.unwrap_or(defaults.max_reads),
+        max_follower_lag: lag.unwrap_or(defaults.max_follower_lag),
+        ..defaults
     }
 }
 
@@ -284,9 +284,9 @@ fn draw_log(cluster: &Cluster, id: NodeId) -> String {
     let commit = if raft.status().damaged { LogIndex(0) } else { raft.status().commit };
     let from = raft.base().index.next();
     let terms = (from.0..).map(LogIndex).map_while(|index| raft.term_at(index).map(|term| (index, term)));
-    let drawn: Vec<_> = terms
+    let cells: Vec<_> = terms
         .map(|(index, term)| if index <= commit { format!("[{term}]") } else { format!(" {term} ") })
         .collect();
-    let gone = if from == LogIndex(1) { String::new() } else { format!("({}) ", raft.base().index) };
-    format!("n{id} {gone}{}", drawn.concat()).trim_end().to_owned()
+    let compacted = if from == LogIndex(1) { String::new() } else { format!("({}) ", raft.base().index) };
+    format!("n{id} {compacted}{}", cells.concat()).trim_end().to_owned()
 }

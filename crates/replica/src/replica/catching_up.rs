@@ -20,14 +20,14 @@ impl Replica {
     fn log_needed(&self) -> BTreeMap<NodeId, LogIndex> {
         let mut others = self.raft.membership().all();
         others.remove(&self.raft.id());
-        self.retention.places(&others)
+        self.retention.applied_indexes(&others)
     }
 
     /// Compacts the log up to where the state machine is durable, except for entries that other members need.
     pub(super) fn state_persisted(&mut self, durable: LogIndex) {
         let needed = self.log_needed();
-        let places: Vec<_> = needed.values().copied().collect();
-        let to = self.compaction.persisted(durable, &places);
+        let applied_indexes: Vec<_> = needed.values().copied().collect();
+        let to = self.compaction.persisted(durable, &applied_indexes);
         let is_kept =
             |(id, applied): (&NodeId, &LogIndex)| self.compaction.keeps_for(*applied).then_some(*id);
         let kept_for: Vec<_> = needed.iter().filter_map(is_kept).collect();
@@ -52,7 +52,7 @@ impl Replica {
         self.outbox.notice(Notice::LogCorrupted { last, reason });
     }
 
-    /// Handles that the leader has compacted its log up to `base`. If a snapshot that ends earlier is being copied,
+    /// Called when the leader has compacted its log up to `base`. If a snapshot that ends earlier is being copied,
     /// the copy is cancelled.
     pub(super) fn check_offered_snapshot(&mut self, from: NodeId, base: LogPosition) {
         let lacks_base = self.raft.term_at(base.index) != Some(base.term);

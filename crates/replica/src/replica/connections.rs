@@ -1,4 +1,4 @@
-//! Which servers this one is connected to: whom it refuses, who refuses it, and how a new cluster forms.
+//! Connections to other servers, refusals in both directions, and the formation of a new cluster.
 
 use raftmap_raft::{Input, LogIndex, NodeId};
 use raftmap_state::Member;
@@ -14,7 +14,7 @@ impl Replica {
     pub(super) fn peer_connected(&mut self, member: Member, level: u8) {
         self.state.connected(member.node_id);
         // The server has not received what was sent on an earlier connection.
-        self.gossip.hurry();
+        self.gossip.send_soon();
         self.formation.forget(member.node_id);
         if let Err(objection) = self.peers.connect(member, level, &self.view) {
             return self.refuse_peer(member.node_id, objection);
@@ -41,14 +41,14 @@ impl Replica {
         self.outbox.effect(Effect::RefusePeer { peer, reason, kind });
     }
 
-    /// Handles that another server refuses this one, which exits if the refusal is final. If two servers each claim
+    /// Handles a refusal by another server. This server exits if the refusal is final. If two servers each claim
     /// that the other one has lost its data, there are two clusters, and an operator must decide which one to keep.
     pub(super) fn refused(&mut self, reason: String, kind: RefusalKind) {
         match kind {
             // The transport has logged this. The other server may be the one that is wrong.
             RefusalKind::Unfit => {}
             RefusalKind::DataLost { applied, .. }
-                if self.peers.is_own_recorded(&self.view) && !self.founded_again_alone(applied) =>
+                if self.peers.is_own_recorded(&self.view) && !self.formed_new_cluster_alone(applied) =>
             {
                 self.outbox.notice(Notice::DataLossDisputed { reason });
             }
@@ -56,9 +56,9 @@ impl Replica {
         }
     }
 
-    /// Whether this server lost its disk and then founded the cluster again on its own. `applied` is the progress of
+    /// Whether this server lost its disk and then formed a new cluster on its own. `applied` is the progress of
     /// the server that refuses it.
-    fn founded_again_alone(&self, applied: LogIndex) -> bool {
+    fn formed_new_cluster_alone(&self, applied: LogIndex) -> bool {
         self.raft.membership().all().len() == 1 && self.view.applied < applied
     }
 
@@ -105,7 +105,7 @@ impl Replica {
         self.send_formation();
     }
 
-    /// Whether a new cluster has not reached the feature level yet that all initial members support.
+    /// Whether a new cluster is still below the feature level that all initial members support.
     pub(crate) fn is_below_founding_level(&self) -> bool {
         self.view.level < self.founding_level()
     }

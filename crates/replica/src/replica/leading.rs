@@ -127,7 +127,7 @@ impl Replica {
             return Some(LeaderTask::Propose(Body::Scan));
         }
         self.health().check_read().ok()?;
-        // Before the other tasks, since requests wait for it.
+        // This comes before the remaining tasks, since requests wait for it.
         if let Some(level) = self.next_level() {
             return Some(LeaderTask::Propose(Body::RaiseLevel(level)));
         }

@@ -21,7 +21,7 @@ impl Replica {
         own.into_iter().chain(of_cluster).for_each(|notice| self.outbox.notice(notice));
     }
 
-    /// Handles the log time of another server; 0 if that does not know it.
+    /// Handles the log time of another server; 0 if that server does not know it.
     pub(super) fn receive_log_time(&mut self, now: Now, from: NodeId, log_time_ms: u64) {
         let leader = self.raft.leader();
         let is_old_version = || self.peers.level_of(from).is_some_and(|level| level < LEVEL_OF_TIME_OFFSETS);

@@ -127,7 +127,7 @@ impl Replica {
         }
         self.gathering_reads.end();
         self.gathering_writes.end();
-        if let Some(leader) = self.cluster().leader_in_reach() {
+        if let Some(leader) = self.cluster().reachable_leader() {
             self.submit_reads();
             // The format of forwarded commands depends on the feature level.
             if !self.is_below_founding_level() {

@@ -31,11 +31,11 @@ impl Replica {
     }
 
     /// The server at which transactions wait: the leader or, if its version does not support that, this one. `None`
-    /// if there is no leader in reach.
-    fn waiting_server(&self) -> Option<NodeId> {
-        let leader = self.cluster().leader_in_reach()?;
-        let understands = self.peers.level_of(leader).is_some_and(|level| level >= LEVEL_OF_WAITS);
-        Some(if understands { leader } else { self.raft.id() })
+    /// if there is no reachable leader.
+    fn server_for_waits(&self) -> Option<NodeId> {
+        let leader = self.cluster().reachable_leader()?;
+        let supports_waits = self.peers.level_of(leader).is_some_and(|level| level >= LEVEL_OF_WAITS);
+        Some(if supports_waits { leader } else { self.raft.id() })
     }
 
     /// Moves waiting transactions to the server where they must wait, and tries those whose conditions hold. Runs
@@ -48,21 +48,21 @@ impl Replica {
             self.requests.set_stage(ctx, Stage::Queued);
             self.admit_command(ctx, wait.body, wait.trace);
         }
-        let home = self.waiting_server();
-        if home == Some(self.raft.id()) {
+        let wait_server = self.server_for_waits();
+        if wait_server == Some(self.raft.id()) {
             self.waits.unplaced().into_iter().for_each(|ctx| self.waits.wait_here(ctx));
             self.try_waits(now);
         } else {
             self.waits.waiting_here().into_iter().for_each(|ctx| self.leave_local_wait(ctx));
             // A leader that refused transactions has lost leadership, and the next one will be known soon.
-            if let Some(leader) = home.filter(|_| !self.leader_refused_waits) {
+            if let Some(leader) = wait_server.filter(|_| !self.leader_refused_waits) {
                 self.forward_waits(now, leader);
             }
         }
     }
 
-    /// Handles that a transaction can no longer wait on this server. If another server forwarded it, that server must
-    /// bring it to the next leader.
+    /// Called when a transaction can no longer wait on this server. If another server forwarded it, that server must
+    /// send it to the next leader.
     fn leave_local_wait(&mut self, ctx: Ctx) {
         match self.requests.get(ctx).map(|pending| pending.origin) {
             Some(Origin::Client) => {
@@ -84,8 +84,8 @@ impl Replica {
     fn try_waits(&mut self, now: Now) {
         let leads = self.raft.is_leader();
         // After a leadership transfer, the next leader tries them.
-        let is_handing_over = leads && self.raft.transfer_target().is_some();
-        if self.is_level_due() || is_handing_over || !self.health().is_usable() {
+        let is_transferring = leads && self.raft.transfer_target().is_some();
+        if self.is_level_due() || is_transferring || !self.health().is_usable() {
             return;
         }
         if leads && !self.knows_log_time(now) {
@@ -108,7 +108,7 @@ impl Replica {
             self.refuse(ctx, reason);
         } else if leads {
             self.propose(now, ctx, body, trace);
-        } else if let Some(leader) = self.cluster().leader_in_reach() {
+        } else if let Some(leader) = self.cluster().reachable_leader() {
             self.forward(now, ctx, leader, body, trace, 0);
         }
     }
@@ -140,7 +140,8 @@ impl Replica {
         }
     }
 
-    /// Whether a transaction continues to wait after this failure. If so, prepares that.
+    /// Whether a transaction continues to wait after this failure. If so, returns it to waiting, or refuses it during
+    /// a shutdown.
     pub(super) fn keeps_waiting(&mut self, ctx: Ctx, failure: &Failure) -> bool {
         let Some(wait) = self.waits.get(ctx) else { return false };
         let is_tagged = is_tagged(&wait.body);
@@ -202,7 +203,7 @@ impl Replica {
         }
     }
 
-    /// Handles a lost connection. The other server brings its clients' transactions to a leader again, so they end
+    /// Handles a lost connection. The other server forwards its clients' transactions to a leader again, so they end
     /// here. This server does the same with its own transactions that waited there.
     pub(super) fn drop_waits_of(&mut self, peer: NodeId) {
         self.waits.of_peer(peer).into_iter().for_each(|ctx| self.cancel(ctx));
@@ -214,7 +215,8 @@ impl Replica {
         }
     }
 
-    /// Fails the transactions that wait at a leader, after so long without one that this server may be cut off.
+    /// Fails the transactions that wait at a leader, once this server has had no leader for so long that it may be
+    /// cut off.
     pub(super) fn fail_waits_at_leader(&mut self) {
         for ctx in self.waits.all() {
             if self.waits.is_at_leader(ctx) {

@@ -4,7 +4,7 @@ use raftmap_raft::NodeId;
 use raftmap_replica::{Event, Notice};
 use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record};
 
-use crate::common::{Cluster, End, put_for};
+use crate::common::{Cluster, Completion, put_with_ttl};
 
 const HOUR_MS: i64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
@@ -20,9 +20,9 @@ fn cluster(ahead_ms: [i64; 3]) -> Cluster {
 
 fn put(cluster: &mut Cluster, key: &str, ttl_ms: u64) {
     let leader = cluster.elect();
-    let write = cluster.request(leader, 10_000, put_for(key, "v", Some(ttl_ms)));
+    let write = cluster.request(leader, 10_000, put_with_ttl(key, "v", Some(ttl_ms)));
     cluster.until("the write is complete", |cluster| cluster.ended.contains_key(&write));
-    assert!(matches!(cluster.end_of(write), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(write), Completion::Answered(_)));
 }
 
 fn get(cluster: &mut Cluster, key: &'static str) -> Option<Record> {
@@ -32,12 +32,12 @@ fn get(cluster: &mut Cluster, key: &'static str) -> Option<Record> {
 }
 
 /// Checks that a key exists until it expires, and only slightly longer.
-fn assert_keys_live(cluster: &mut Cluster, because: &str) {
+fn assert_keys_expire_on_time(cluster: &mut Cluster, situation: &str) {
     put(cluster, "short", 5_000);
     cluster.pass(4_500);
-    assert!(get(cluster, "short").is_some(), "{because}: gone too early");
+    assert!(get(cluster, "short").is_some(), "{situation}: gone too early");
     cluster.pass(2_500);
-    assert!(get(cluster, "short").is_none(), "{because}: still there");
+    assert!(get(cluster, "short").is_none(), "{situation}: still there");
 }
 
 /// The difference between the expiry that clients see and the real one, in milliseconds.
@@ -54,11 +54,15 @@ fn a_jump_of_the_leaders_clock_does_not_change_expiry() {
         put(&mut cluster, "long", 60_000);
         let leader = cluster.elect();
         cluster.ahead_ms.insert(leader, jump_ms);
-        assert_keys_live(&mut cluster, "while it is wrong");
+        assert_keys_expire_on_time(&mut cluster, "while the leader's clock is wrong");
         assert!(error_ms(&mut cluster) < 1_000);
-        let is_told =
+        let reports_skew =
             |notice: &Notice| matches!(notice, Notice::ClockWrong { skew_ms } if *skew_ms == jump_ms);
-        assert!(cluster.nodes[&leader].notices.iter().any(is_told), "{:?}", cluster.nodes[&leader].notices);
+        assert!(
+            cluster.nodes[&leader].notices.iter().any(reports_skew),
+            "{:?}",
+            cluster.nodes[&leader].notices
+        );
         assert!(cluster.nodes[&leader].replica.status().clock.wrong_skew_ms().is_some());
         // Another server becomes leader, and then this one again.
         let other = leader % 3 + 1;
@@ -66,9 +70,9 @@ fn a_jump_of_the_leaders_clock_does_not_change_expiry() {
         cluster.until("another leader", |cluster| cluster.leader() == Some(other));
         cluster.event(other, Event::HandOver { to: Some(NodeId(leader)) });
         cluster.until("the first leader", |cluster| cluster.leader() == Some(leader));
-        assert_keys_live(&mut cluster, "after a change of the leader");
+        assert_keys_expire_on_time(&mut cluster, "after a change of the leader");
         cluster.ahead_ms.clear();
-        assert_keys_live(&mut cluster, "after it was set right");
+        assert_keys_expire_on_time(&mut cluster, "after the clock was corrected");
         assert!(get(&mut cluster, "long").is_some());
         assert!(error_ms(&mut cluster) < 1_000);
         cluster.pass(60_000);
@@ -83,7 +87,7 @@ fn cluster_time_is_corrected_after_all_clocks_were_wrong() {
         put(&mut cluster, "long", 60_000);
         cluster.pass(1_000);
         cluster.ahead_ms.clear();
-        assert_keys_live(&mut cluster, "right after that");
+        assert_keys_expire_on_time(&mut cluster, "right after the clocks were corrected");
         assert!(error_ms(&mut cluster) < 1_000);
         assert!(get(&mut cluster, "long").is_some());
         let leader = cluster.elect();
@@ -100,7 +104,7 @@ fn cluster_time_follows_the_clock_of_a_single_server_without_changing_expiries()
     put(&mut cluster, "long", 60_000);
     for ahead_ms in [HOUR_MS, 0, -YEAR_MS, 0] {
         cluster.ahead_ms.insert(1, ahead_ms);
-        assert_keys_live(&mut cluster, "its clock was set");
+        assert_keys_expire_on_time(&mut cluster, "after the clock was changed");
         assert!(get(&mut cluster, "long").is_some());
     }
     assert!(error_ms(&mut cluster) < 1_000);
@@ -118,7 +122,7 @@ fn a_server_that_kept_running_knows_log_time_after_a_restart_of_the_others() {
             cluster.ahead_ms.insert(id, YEAR_MS);
             cluster.restart_with(id, LEVEL);
         }
-        assert_keys_live(&mut cluster, "most servers are new, and their clocks are wrong");
+        assert_keys_expire_on_time(&mut cluster, "most servers restarted with wrong clocks");
         assert!(get(&mut cluster, "long").is_some());
         cluster.pass(60_000);
         assert!(get(&mut cluster, "long").is_none());
@@ -136,7 +140,7 @@ fn time_passes_while_all_servers_are_down() {
     cluster.pass(3_000);
     assert!(get(&mut cluster, "short").is_none());
     assert!(get(&mut cluster, "long").is_some());
-    assert_keys_live(&mut cluster, "all have restarted");
+    assert_keys_expire_on_time(&mut cluster, "all have restarted");
 }
 
 /// Below this level, the times that clients see cannot be corrected.
@@ -148,7 +152,7 @@ fn keys_expire_in_time_below_the_level_of_clock_corrections() {
     cluster.ahead_ms = (1..=3).map(|id| (id, HOUR_MS)).collect();
     put(&mut cluster, "long", 60_000);
     cluster.ahead_ms.clear();
-    assert_keys_live(&mut cluster, "all clocks were set back");
+    assert_keys_expire_on_time(&mut cluster, "all clocks were set back");
     assert!(get(&mut cluster, "long").is_some());
     assert!(error_ms(&mut cluster) > 3_000_000);
     (1..=3).for_each(|id| cluster.restart_with(id, LEVEL));

@@ -22,7 +22,7 @@ fn a_corrupted_log_is_compacted_once_the_state_is_durable() {
         let last = LogIndex(applied.0 + 2);
         cluster.event(id, Event::LogCorrupted { last, reason: "a block".to_owned() });
         cluster.settle();
-        assert_eq!(status(&cluster, id).base.index, LogIndex(0), "the state does not hold it yet");
+        assert_eq!(status(&cluster, id).base.index, LogIndex(0), "the entries are not applied yet");
         assert!(
             cluster.nodes[&id].notices.iter().any(|notice| matches!(notice, Notice::LogCorrupted { .. }))
         );
@@ -30,7 +30,7 @@ fn a_corrupted_log_is_compacted_once_the_state_is_durable() {
     for number in 0..3 {
         cluster.put(leader, "k", &number.to_string());
     }
-    cluster.until("both logs begin behind it", |cluster| {
+    cluster.until("both logs start after the corruption", |cluster| {
         [leader, follower].iter().all(|id| status(cluster, *id).base.index.0 == applied.0 + 2)
     });
     let followers = status(&cluster, leader).followers;
@@ -43,8 +43,8 @@ fn a_log_that_has_grown_is_compacted_up_to_what_a_connected_follower_needs() {
     let compaction = CompactionConfig { start_bytes: 4_000, tail_bytes: 500, max_bytes: 800_000 };
     let mut cluster = Cluster::with(3, |config| ReplicaConfig { compaction, ..config });
     let leader = cluster.elect();
-    let behind = (1..=3).find(|id| *id != leader).unwrap();
-    cluster.nodes.get_mut(&behind).unwrap().slow_disk = true;
+    let lagging = (1..=3).find(|id| *id != leader).unwrap();
+    cluster.nodes.get_mut(&lagging).unwrap().slow_disk = true;
     let base = |cluster: &Cluster, id: u64| cluster.nodes[&id].replica.status().raft.base.index;
     let write = |cluster: &mut Cluster, count: u64| {
         for number in 0..count {
@@ -54,14 +54,17 @@ fn a_log_that_has_grown_is_compacted_up_to_what_a_connected_follower_needs() {
     };
     let held = cluster.nodes[&leader].replica.status().raft.last.index;
     write(&mut cluster, 60);
-    assert!(base(&cluster, leader) <= held, "{} needs what is behind {held}", behind);
-    let other = (1..=3).find(|id| *id != leader && *id != behind).unwrap();
-    assert!(base(&cluster, other) <= held, "it may come to lead");
-    cluster.sync(behind);
+    assert!(base(&cluster, leader) <= held, "{} needs the entries after {held}", lagging);
+    let other = (1..=3).find(|id| *id != leader && *id != lagging).unwrap();
+    assert!(base(&cluster, other) <= held, "a follower keeps them too: it may become leader");
+    cluster.sync(lagging);
     write(&mut cluster, 40);
     let status = cluster.nodes[&leader].replica.status().raft;
     assert!(status.base.index > held && status.base.index < status.applied, "{status:?}");
     assert!(status.followers.iter().all(|follower| !follower.needs_snapshot), "{status:?}");
     write(&mut cluster, 300);
-    assert!(base(&cluster, leader) > status.base.index, "at its limit a log waits for nobody");
+    assert!(
+        base(&cluster, leader) > status.base.index,
+        "at its limit, the log is compacted even if a follower lags"
+    );
 }

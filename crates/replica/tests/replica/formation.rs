@@ -1,11 +1,11 @@
-//! A new cluster forms once, with all its initial members. Servers with empty disks never outvote the one with the
-//! data.
+//! A new cluster forms once, with all its initial members. Servers with empty disks never form a majority against the
+//! one with the data.
 
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_replica::{Event, Joined, Notice, Reason, RequestKind};
 use raftmap_state::{Answer, LEVEL, SessionId};
 
-use crate::common::{Cluster, End, Server, introduction};
+use crate::common::{Cluster, Completion, Server, introduction};
 
 /// Longer than any automatic step takes.
 const LONG_MS: u64 = 10_000;
@@ -13,17 +13,17 @@ const LONG_MS: u64 = 10_000;
 /// Random session IDs are greater than this.
 const RANDOM_IDS_FROM: u64 = 1 << 63;
 
-fn meet_all(cluster: &mut Cluster, id: u64) {
+fn connect_to_all(cluster: &mut Cluster, id: u64) {
     for other in cluster.nodes.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
-        cluster.meet(id, other);
+        cluster.connect_both_ways(id, other);
     }
 }
 
 /// Three new servers that have formed a cluster.
 fn formed() -> Cluster {
     let mut cluster = Cluster::unconnected(3);
-    meet_all(&mut cluster, 1);
-    cluster.meet(2, 3);
+    connect_to_all(&mut cluster, 1);
+    cluster.connect_both_ways(2, 3);
     cluster.settle();
     cluster
 }
@@ -38,19 +38,19 @@ fn stop_server(cluster: &mut Cluster, id: u64) {
 #[test]
 fn the_first_formation_needs_all_three_servers() {
     let mut cluster = Cluster::unconnected(3);
-    cluster.meet(1, 2);
+    cluster.connect_both_ways(1, 2);
     cluster.pass(LONG_MS);
     assert_eq!(cluster.leader(), None, "the third one may have data");
     let unformed = cluster.nodes[&1].replica.status().unformed.unwrap();
     assert_eq!(unformed.missing, [NodeId(3)]);
     let stale = cluster.read_with(1, "a", false, LogIndex(0));
     cluster.settle();
-    assert_eq!(cluster.failure_of(stale).reason, Reason::New, "it does not say that there is no such key");
+    assert_eq!(cluster.failure_of(stale).reason, Reason::New, "a new server must not report a missing key");
 
-    cluster.meet(1, 3);
+    cluster.connect_both_ways(1, 3);
     cluster.pass(LONG_MS);
     assert_eq!(cluster.leader(), None, "servers 2 and 3 do not see each other");
-    cluster.meet(2, 3);
+    cluster.connect_both_ways(2, 3);
     let leader = cluster.elect();
     assert!(cluster.nodes.values().all(|server| server.notices.contains(&Notice::Joined(Joined::Formed))));
     stop_server(&mut cluster, leader);
@@ -63,11 +63,11 @@ fn servers_that_lose_their_disks_exit_and_never_form_a_majority() {
     let leader = cluster.elect();
     let put = cluster.put(leader, "a", "1");
     cluster.settle();
-    assert!(matches!(cluster.end_of(put), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(put), Completion::Answered(_)));
     cluster.pass(LONG_MS);
     for wiped in [1, 2] {
-        cluster.put_new(wiped, 3, 1);
-        meet_all(&mut cluster, wiped);
+        cluster.start_empty(wiped, 3, 1);
+        connect_to_all(&mut cluster, wiped);
         cluster.pass(LONG_MS);
         let server = &cluster.nodes[&wiped];
         let reason = server.stopped.as_ref().expect("it exits");
@@ -83,8 +83,8 @@ fn servers_that_lose_their_disks_exit_and_never_form_a_majority() {
 #[test]
 fn a_disk_lost_right_after_the_formation_does_not_count_as_new() {
     let mut cluster = Cluster::unconnected(3);
-    meet_all(&mut cluster, 1);
-    cluster.meet(2, 3);
+    connect_to_all(&mut cluster, 1);
+    cluster.connect_both_ways(2, 3);
     // Server 3's view reaches the others, but it receives nothing any more.
     for (from, to, batch) in cluster.sent_by(3) {
         cluster.event(to.0, Event::Peer { from, batch });
@@ -92,8 +92,8 @@ fn a_disk_lost_right_after_the_formation_does_not_count_as_new() {
     cluster.settle_without(3);
     assert!(cluster.nodes[&1].founders.is_some() && cluster.nodes[&2].founders.is_some());
     assert_eq!(cluster.nodes[&3].founders, None);
-    cluster.put_new(2, 3, 1);
-    cluster.meet(1, 2);
+    cluster.start_empty(2, 3, 1);
+    cluster.connect_both_ways(1, 2);
     cluster.settle_without(3);
     assert!(cluster.nodes[&2].stopped.is_some());
     stop_server(&mut cluster, 2);
@@ -102,18 +102,18 @@ fn a_disk_lost_right_after_the_formation_does_not_count_as_new() {
     assert!(cluster.nodes[&3].founders.is_some());
 }
 
-/// An older version founded the cluster, or the server with the data does not know the initial members' data
+/// An older version formed the cluster, or the server with the data does not know the initial members' data
 /// directories.
 #[test]
 fn new_servers_wait_for_a_leader_while_one_has_data() {
     let mut cluster = Cluster::new(3);
     cluster.elect();
     for wiped in [1, 2] {
-        cluster.put_new(wiped, 3, 1);
+        cluster.start_empty(wiped, 3, 1);
     }
     cluster.nodes.get_mut(&3).unwrap().restart_without_state();
-    meet_all(&mut cluster, 3);
-    cluster.meet(1, 2);
+    connect_to_all(&mut cluster, 3);
+    cluster.connect_both_ways(1, 2);
     cluster.pass(LONG_MS);
     assert_eq!(cluster.leader(), None);
     let unformed = cluster.nodes[&1].replica.status().unformed.unwrap();
@@ -125,27 +125,30 @@ fn a_server_that_starts_later_is_accepted_by_a_leader() {
     let mut cluster = Cluster::new(3);
     stop_server(&mut cluster, 3);
     cluster.elect();
-    cluster.put_new(3, 3, 0);
-    meet_all(&mut cluster, 3);
-    cluster.until("it is repaired", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
+    cluster.start_empty(3, 3, 0);
+    connect_to_all(&mut cluster, 3);
+    cluster.until("server 3 is repaired", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
     assert_eq!(cluster.nodes[&3].replica.status().unformed, None);
     assert!(cluster.nodes[&3].notices.contains(&Notice::Joined(Joined::Accepted)));
 }
 
 /// It restarted with an empty disk as the only initial member, so it could not ask another server.
 #[test]
-fn a_server_that_founded_its_cluster_again_alone_exits_once_refused() {
+fn a_server_that_formed_a_new_cluster_alone_exits_once_refused() {
     let mut cluster = Cluster::new(1);
     cluster.elect();
     cluster.request(1, LONG_MS, RequestKind::AddMember(introduction(2, None)));
     cluster.settle();
     cluster.join(2);
-    cluster.until("it votes", |cluster| cluster.nodes[&1].replica.status().membership.is_voter(NodeId(2)));
+    cluster.until("server 2 is a voter", |cluster| {
+        cluster.nodes[&1].replica.status().membership.is_voter(NodeId(2))
+    });
     cluster.settle();
-    cluster.put_new(1, 1, 1);
-    cluster.until("it leads itself", |cluster| cluster.nodes[&1].replica.status().raft.leader.is_some());
+    cluster.start_empty(1, 1, 1);
+    cluster
+        .until("server 1 elects itself", |cluster| cluster.nodes[&1].replica.status().raft.leader.is_some());
     assert_eq!(cluster.nodes[&1].stopped, None);
-    cluster.meet(1, 2);
+    cluster.connect_both_ways(1, 2);
     cluster.settle();
     assert_eq!(cluster.nodes[&1].replace_by, Some(NodeId(3)));
     assert_eq!(cluster.nodes[&2].stopped, None);
@@ -159,18 +162,18 @@ fn servers_of_two_formations_refuse_each_other_and_continue() {
     cluster.elect();
     let old = cluster.nodes.remove(&3).unwrap();
     for id in 1..=3 {
-        cluster.put_new(id, 3, 1);
+        cluster.start_empty(id, 3, 1);
     }
-    meet_all(&mut cluster, 1);
-    cluster.meet(2, 3);
+    connect_to_all(&mut cluster, 1);
+    cluster.connect_both_ways(2, 3);
     cluster.elect();
     stop_server(&mut cluster, 3);
     cluster.nodes.insert(3, old);
-    meet_all(&mut cluster, 3);
+    connect_to_all(&mut cluster, 3);
     cluster.pass(LONG_MS);
     assert!(cluster.nodes.values().all(|server| server.stopped.is_none()));
-    let contradicted = |notice: &Notice| matches!(notice, Notice::DataLossDisputed { .. });
-    assert!(cluster.nodes.values().all(|server| server.notices.iter().any(contradicted)));
+    let is_dispute = |notice: &Notice| matches!(notice, Notice::DataLossDisputed { .. });
+    assert!(cluster.nodes.values().all(|server| server.notices.iter().any(is_dispute)));
 }
 
 /// The first requests wait for the feature level. With a lower one they would get other session IDs.
@@ -191,10 +194,10 @@ fn a_new_cluster_starts_at_the_level_of_its_initial_members() {
     });
     cluster.pass(LONG_MS);
     for opened in [first, other].into_iter().filter(|ctx| cluster.ended.contains_key(ctx)) {
-        let End::Answered(Answer::SessionOpened(session)) = cluster.end_of(opened) else {
-            panic!("{:?}", cluster.end_of(opened))
+        let Completion::Answered(Answer::SessionOpened(session)) = cluster.completion_of(opened) else {
+            panic!("{:?}", cluster.completion_of(opened))
         };
-        assert!(session.session_id.0 > RANDOM_IDS_FROM, "it is not one of an earlier level");
+        assert!(session.session_id.0 > RANDOM_IDS_FROM, "the session ID must be random");
     }
     assert!(cluster.nodes.values().all(|server| server.replica.is_ready()));
 }

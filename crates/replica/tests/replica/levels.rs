@@ -3,7 +3,7 @@
 
 use std::num::NonZeroU64;
 
-use crate::common::{self, Cluster, End, introduction, member};
+use crate::common::{self, Cluster, Completion, introduction, member};
 use bytes::Bytes;
 use raftmap_raft::{NodeId, Payload};
 use raftmap_replica::{
@@ -14,14 +14,14 @@ use raftmap_state::{
     Write, WriteRequest,
 };
 
-/// Longer than anything that happens automatically takes.
+/// Longer than any automatic step takes.
 const LONG_MS: u64 = 10_000;
 
 /// Three servers whose versions support these levels.
 fn cluster(levels: [u8; 3]) -> Cluster {
     Cluster::with(3, |config| {
-        let place = usize::try_from(config.raft.id.0).unwrap() - 1;
-        ReplicaConfig { level: levels[place], ..config }
+        let position = usize::try_from(config.raft.id.0).unwrap() - 1;
+        ReplicaConfig { level: levels[position], ..config }
     })
 }
 
@@ -75,15 +75,18 @@ fn a_single_server_raises_the_level() {
 }
 
 #[test]
-fn one_old_version_keeps_the_level_until_it_is_replaced() {
+fn one_old_version_holds_back_the_level_until_it_is_upgraded() {
     for old in 1..=3u64 {
-        let mut levels_ = [LEVEL; 3];
-        levels_[usize::try_from(old).unwrap() - 1] = LEVEL_FIRST;
-        let mut cluster = cluster(levels_);
-        let leader = elect_one_of(&mut cluster, LEVEL, levels_);
+        let mut supported = [LEVEL; 3];
+        supported[usize::try_from(old).unwrap() - 1] = LEVEL_FIRST;
+        let mut cluster = cluster(supported);
+        let leader = elect_one_of(&mut cluster, LEVEL, supported);
         let write = cluster.put(leader, "a", "1");
         cluster.pass(LONG_MS);
-        assert!(matches!(cluster.end_of(write), End::Answered(_)), "mixed programs serve");
+        assert!(
+            matches!(cluster.completion_of(write), Completion::Answered(_)),
+            "a cluster of mixed versions serves writes"
+        );
         assert_eq!(levels(&cluster), [LEVEL_FIRST; 3]);
         assert!((1..=3).all(|id| raises(&cluster, id) == 0));
 
@@ -96,9 +99,9 @@ fn one_old_version_keeps_the_level_until_it_is_replaced() {
 /// A leader with an old version does not know feature levels. The next leader raises the level.
 #[test]
 fn the_leader_may_be_upgraded_last() {
-    let levels_ = [LEVEL, LEVEL, LEVEL_FIRST];
-    let mut cluster = cluster(levels_);
-    let leader = elect_one_of(&mut cluster, LEVEL_FIRST, levels_);
+    let supported = [LEVEL, LEVEL, LEVEL_FIRST];
+    let mut cluster = cluster(supported);
+    let leader = elect_one_of(&mut cluster, LEVEL_FIRST, supported);
     cluster.pass(LONG_MS);
     assert_eq!(levels(&cluster), [LEVEL_FIRST; 3]);
     cluster.restart_with(leader, LEVEL);
@@ -106,7 +109,7 @@ fn the_leader_may_be_upgraded_last() {
 }
 
 #[test]
-fn an_unreachable_member_keeps_the_level() {
+fn an_unreachable_member_holds_back_the_level() {
     let mut cluster = cluster([LEVEL; 3]);
     for id in [1, 2] {
         cluster.event(id, Event::PeerLost(NodeId(3)));
@@ -130,7 +133,7 @@ fn traces(cluster: &Cluster, id: u64) -> Vec<TraceContext> {
     cluster.nodes[&id].log.iter().filter_map(|entry| trace(&entry.payload)).collect()
 }
 
-/// For clients of the leader and of a follower. Below the level, requests are carried out without a trace.
+/// Covers clients of the leader and of a follower. Below the level, requests are carried out without a trace.
 #[test]
 fn traces_are_stored_once_all_members_support_them() {
     let mut cluster = cluster([LEVEL, LEVEL, LEVEL_FIRST]);
@@ -143,7 +146,7 @@ fn traces_are_stored_once_all_members_support_them() {
     let put = |cluster: &mut Cluster, id, number| {
         let written = cluster.request_traced(id, LONG_MS, common::put("a", "1"), Some(trace(number)));
         cluster.settle();
-        assert!(matches!(cluster.end_of(written), End::Answered(Answer::Put(_))));
+        assert!(matches!(cluster.completion_of(written), Completion::Answered(Answer::Put(_))));
     };
     put(&mut cluster, leader, 1);
     put(&mut cluster, follower, 2);
@@ -158,7 +161,7 @@ fn traces_are_stored_once_all_members_support_them() {
     }
 }
 
-/// For clients of the leader and of a follower. Below the level, the ID is the index of an entry.
+/// Covers clients of the leader and of a follower. Below the level, the ID is the index of an entry.
 #[test]
 fn sessions_get_their_random_ids_once_all_members_support_them() {
     let mut cluster = cluster([LEVEL, LEVEL, LEVEL_FIRST]);
@@ -168,8 +171,8 @@ fn sessions_get_their_random_ids_once_all_members_support_them() {
         let kind = RequestKind::OpenSession(SessionId::drawn(random));
         let opened = cluster.request(id, LONG_MS, kind);
         cluster.settle();
-        match cluster.end_of(opened) {
-            End::Answered(Answer::SessionOpened(opened)) => opened.session_id,
+        match cluster.completion_of(opened) {
+            Completion::Answered(Answer::SessionOpened(opened)) => opened.session_id,
             other => panic!("{other:?}"),
         }
     };
@@ -182,12 +185,12 @@ fn sessions_get_their_random_ids_once_all_members_support_them() {
 }
 
 #[test]
-fn a_learner_counts_too() {
+fn a_learner_holds_back_the_level_too() {
     let mut cluster = cluster([LEVEL, LEVEL, LEVEL_FIRST]);
     let leader = elect_one_of(&mut cluster, LEVEL, [LEVEL, LEVEL, LEVEL_FIRST]);
     let added = cluster.request(leader, LONG_MS, RequestKind::AddMember(introduction(4, None)));
     cluster.settle();
-    assert_eq!(*cluster.end_of(added), End::Answered(Answer::Done));
+    assert_eq!(*cluster.completion_of(added), Completion::Answered(Answer::Done));
     // It is a learner, but has not started yet.
     cluster.restart_with(3, LEVEL);
     cluster.pass(LONG_MS);
@@ -259,9 +262,9 @@ fn a_pending_raise_is_not_sent_to_old_versions() {
 
 #[test]
 fn forwarded_commands_above_the_level_are_refused() {
-    let levels_ = [LEVEL, LEVEL, LEVEL_FIRST];
-    let mut cluster = cluster(levels_);
-    let leader = elect_one_of(&mut cluster, LEVEL, levels_);
+    let supported = [LEVEL, LEVEL, LEVEL_FIRST];
+    let mut cluster = cluster(supported);
+    let leader = elect_one_of(&mut cluster, LEVEL, supported);
     let command = Command { stamped_time_ms: None, trace: None, body: Body::RaiseLevel(LEVEL) }.encode();
     let forward =
         PeerMessage::Forward(Forward { sequence: 1 << 60, timeout_ms: LONG_MS, wait_ms: 0, command });
@@ -290,9 +293,9 @@ fn forwarded_commands_above_the_level_are_refused() {
 /// Clients of the leader and of a follower cannot write entries that a server does not support.
 #[test]
 fn new_commands_are_refused_until_all_members_support_them() {
-    let levels_ = [LEVEL, LEVEL, LEVEL_FIRST];
-    let mut cluster = cluster(levels_);
-    let leader = elect_one_of(&mut cluster, LEVEL, levels_);
+    let supported = [LEVEL, LEVEL, LEVEL_FIRST];
+    let mut cluster = cluster(supported);
+    let leader = elect_one_of(&mut cluster, LEVEL, supported);
     let add = Operation::Add(AddEntry { key: Bytes::from_static(b"n"), amount: 1 });
     let request = WriteRequest::Txn(Txn { then: vec![add], ..Txn::default() });
     let write = RequestKind::Write(Write {
@@ -304,12 +307,14 @@ fn new_commands_are_refused_until_all_members_support_them() {
     for id in [leader, 3 - leader] {
         let ctx = cluster.request(id, 10_000, write.clone());
         cluster.pass(1_000);
-        let End::Failed(failure) = cluster.end_of(ctx) else { panic!("server {id} accepts it") };
+        let Completion::Failed(failure) = cluster.completion_of(ctx) else {
+            panic!("server {id} accepts it")
+        };
         assert_eq!(failure.reason, Reason::Unsupported);
     }
     cluster.restart_with(3, LEVEL);
     cluster.until("the level to rise", raised);
     let ctx = cluster.request(leader, 10_000, write);
     cluster.pass(1_000);
-    assert!(matches!(cluster.end_of(ctx), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(ctx), Completion::Answered(_)));
 }

@@ -1,6 +1,6 @@
-//! Adding, moving and removing members, and refusing servers.
+//! Adding and removing members, changing their addresses, and refusing servers.
 
-use crate::common::{Cluster, ELECTION_TICKS, End, TICK_MS, connected, introduction, member};
+use crate::common::{Cluster, Completion, ELECTION_TICKS, TICK_MS, connected, introduction, member};
 use raftmap_raft::{ChangeRefusal, Ctx, Membership, NodeId};
 use raftmap_replica::{Event, Reason, RequestKind};
 use raftmap_state::{Answer, Introduction, Member};
@@ -49,47 +49,48 @@ fn members_are_recorded_and_a_wiped_one_is_refused() {
 fn a_removal_ends_once_the_server_is_no_longer_a_member() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let [other, out]: [u64; 2] = (1..=3).filter(|id| *id != leader).collect::<Vec<_>>().try_into().unwrap();
-    let elsewhere = cluster.request(other, 10_000, RequestKind::RemoveMember(NodeId(out)));
+    let [other, removed]: [u64; 2] =
+        (1..=3).filter(|id| *id != leader).collect::<Vec<_>>().try_into().unwrap();
+    let elsewhere = cluster.request(other, 10_000, RequestKind::RemoveMember(NodeId(removed)));
     let foreign = cluster.request(leader, 10_000, RequestKind::RemoveMember(NodeId(9)));
-    let changed = cluster.request(leader, 10_000, RequestKind::RemoveMember(NodeId(out)));
+    let changed = cluster.request(leader, 10_000, RequestKind::RemoveMember(NodeId(removed)));
     cluster.settle();
     assert_eq!(cluster.failure_of(elsewhere).reason, Reason::NoLeader);
     assert_eq!(cluster.failure_of(foreign).reason, Reason::NotAMember { id: NodeId(9) });
-    assert_eq!(*cluster.end_of(changed), End::Answered(Answer::Done));
-    for id in [leader, other, out] {
+    assert_eq!(*cluster.completion_of(changed), Completion::Answered(Answer::Done));
+    for id in [leader, other, removed] {
         let status = cluster.nodes[&id].replica.status();
         assert_eq!(status.membership.voters.len(), 2, "server {id}: {:?}", status.membership);
         let membership = cluster.nodes[&id].worker.machine().membership();
         assert!(membership.is_some_and(|(_, membership)| !membership.is_joint()), "server {id}");
     }
-    let stopped = cluster.nodes[&out].stopped.clone().expect("who is removed ends, and says why");
+    let stopped = cluster.nodes[&removed].stopped.clone().expect("a removed server exits with a reason");
     assert!(stopped.contains("was removed"), "{stopped}");
-    let again = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(out, None)));
+    let again = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(removed, None)));
     cluster.settle();
-    assert_eq!(cluster.failure_of(again).reason, Reason::MemberRemoved { id: NodeId(out) });
+    assert_eq!(cluster.failure_of(again).reason, Reason::MemberRemoved { id: NodeId(removed) });
 }
 
 #[test]
 fn a_new_server_is_a_learner_until_it_has_caught_up_and_replaces_another() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let out = (1..=3).find(|id| *id != leader).unwrap();
+    let removed = (1..=3).find(|id| *id != leader).unwrap();
     let unknown = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(4, Some(9))));
-    let added = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(4, Some(out))));
+    let added = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(4, Some(removed))));
     cluster.settle();
     assert_eq!(cluster.failure_of(unknown).reason, Reason::NotAMember { id: NodeId(9) });
-    assert_eq!(*cluster.end_of(added), End::Answered(Answer::Done));
+    assert_eq!(*cluster.completion_of(added), Completion::Answered(Answer::Done));
     let membership = |cluster: &Cluster| cluster.nodes[&leader].replica.status().membership;
-    assert_eq!(membership(&cluster).learners, [NodeId(4)].into(), "it is not there yet");
+    assert_eq!(membership(&cluster).learners, [NodeId(4)].into(), "server 4 has not started yet");
 
     cluster.join(4);
-    cluster.until("it votes", |cluster| membership(cluster).is_voter(NodeId(4)));
+    cluster.until("server 4 is a voter", |cluster| membership(cluster).is_voter(NodeId(4)));
     cluster.settle();
-    let voters = (1..=4).filter(|id| *id != out).map(NodeId).collect();
+    let voters = (1..=4).filter(|id| *id != removed).map(NodeId).collect();
     assert_eq!(membership(&cluster), Membership { voters, ..Membership::default() });
-    assert!(cluster.nodes[&out].stopped.is_some(), "whose place was taken ends");
-    assert_eq!(cluster.nodes[&4].located, [introduction(4, Some(out))]);
+    assert!(cluster.nodes[&removed].stopped.is_some(), "the replaced server exits");
+    assert_eq!(cluster.nodes[&4].located, [introduction(4, Some(removed))]);
     let known = cluster.nodes[&4].worker.view();
     assert!(known.members.iter().any(|member| member.node_id == NodeId(4)), "{:?}", known.members);
 }
@@ -101,7 +102,7 @@ fn adding_a_member_again_only_changes_its_addresses() {
     let before = cluster.nodes[&leader].replica.status().membership;
     let moved = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(2, None)));
     cluster.settle();
-    assert_eq!(*cluster.end_of(moved), End::Answered(Answer::Done));
+    assert_eq!(*cluster.completion_of(moved), Completion::Answered(Answer::Done));
     for (id, node) in &cluster.nodes {
         assert_eq!(node.worker.view().introductions, [introduction(2, None)], "server {id}");
         assert_eq!(node.replica.status().membership, before, "server {id}");
@@ -112,18 +113,18 @@ fn adding_a_member_again_only_changes_its_addresses() {
 fn messages_of_a_refused_server_are_ignored() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let [wiped, away]: [u64; 2] = others(&cluster, leader).try_into().unwrap();
+    let [wiped, offline]: [u64; 2] = others(&cluster, leader).try_into().unwrap();
     cluster.until("all are recorded", |cluster| {
         cluster.nodes.values().all(|server| server.worker.view().members.len() == 3)
     });
-    cluster.isolate(away);
+    cluster.isolate(offline);
     cluster.event(leader, connected(Member { incarnation: 1, ..member(wiped) }));
     let put = cluster.put(leader, "a", "1");
     cluster.settle();
-    assert!(!cluster.ended.contains_key(&put), "a server that is refused makes no quorum");
+    assert!(!cluster.ended.contains_key(&put), "a refused server does not count for a quorum");
     cluster.connect(leader, wiped);
     cluster.until("the write is complete", |cluster| cluster.ended.contains_key(&put));
-    assert!(matches!(cluster.end_of(put), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(put), Completion::Answered(_)));
 }
 
 /// The same IDs in another cluster are other servers, which were never removed here.
@@ -131,10 +132,10 @@ fn messages_of_a_refused_server_are_ignored() {
 fn a_server_of_another_cluster_is_refused_for_that_reason_first() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let out = others(&cluster, leader)[0];
-    remove(&mut cluster, leader, out);
+    let removed = others(&cluster, leader)[0];
+    remove(&mut cluster, leader, removed);
     cluster.settle();
-    cluster.event(leader, connected(Member { founding_hash: 8, ..member(out) }));
+    cluster.event(leader, connected(Member { founding_hash: 8, ..member(removed) }));
     cluster.settle();
     let refused = cluster.nodes[&leader].refused.last().unwrap();
     assert!(refused.1.contains("created with other initial members"), "{refused:?}");
@@ -166,10 +167,10 @@ fn a_voter_cannot_replace_another_but_may_repeat_its_request() {
 
     add(&mut cluster, leader, introduction(4, Some(other)));
     cluster.join(4);
-    cluster.until("it has taken the place", |cluster| cluster.nodes[&other].stopped.is_some());
+    cluster.until("the replaced server exits", |cluster| cluster.nodes[&other].stopped.is_some());
     let again = add(&mut cluster, leader, introduction(4, Some(other)));
     cluster.settle();
-    assert_eq!(*cluster.end_of(again), End::Answered(Answer::Done));
+    assert_eq!(*cluster.completion_of(again), Completion::Answered(Answer::Done));
 }
 
 /// A request to change the addresses may omit the server to replace, which the cluster still remembers.
@@ -177,12 +178,12 @@ fn a_voter_cannot_replace_another_but_may_repeat_its_request() {
 fn a_learner_with_new_addresses_still_replaces_its_voter() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let out = others(&cluster, leader)[0];
-    add(&mut cluster, leader, introduction(4, Some(out)));
+    let removed = others(&cluster, leader)[0];
+    add(&mut cluster, leader, introduction(4, Some(removed)));
     cluster.settle();
     add(&mut cluster, leader, introduction(4, None));
     cluster.join(4);
-    cluster.until("whose place was taken ends", |cluster| cluster.nodes[&out].stopped.is_some());
+    cluster.until("the replaced server exits", |cluster| cluster.nodes[&removed].stopped.is_some());
     assert!(cluster.nodes[&leader].replica.status().membership.is_voter(NodeId(4)));
 }
 
@@ -199,7 +200,7 @@ fn a_learner_becomes_a_voter_only_after_its_first_write() {
     assert_eq!(membership(&cluster).learners, [NodeId(4)].into());
     cluster.nodes.get_mut(&4).unwrap().slow_disk = false;
     cluster.sync(4);
-    cluster.until("it votes", |cluster| membership(cluster).is_voter(NodeId(4)));
+    cluster.until("server 4 is a voter", |cluster| membership(cluster).is_voter(NodeId(4)));
 }
 
 /// Dissertation, section 4.2.2; scenario 35.
@@ -209,12 +210,12 @@ fn a_removed_leader_transfers_leadership_before_it_exits() {
     let leader = cluster.elect();
     let removed_ms = cluster.now.monotonic_ms;
     remove(&mut cluster, leader, leader);
-    cluster.until("it ends", |cluster| cluster.nodes[&leader].stopped.is_some());
+    cluster.until("the removed leader exits", |cluster| cluster.nodes[&leader].stopped.is_some());
     let successor = cluster.leader().unwrap();
-    assert_ne!(successor, leader, "another one leads by then");
+    assert_ne!(successor, leader, "another server leads by then");
     let election_ms = u64::from(ELECTION_TICKS) * TICK_MS;
-    assert!(cluster.now.monotonic_ms - removed_ms < election_ms, "nobody waited for an election");
+    assert!(cluster.now.monotonic_ms - removed_ms < election_ms, "no election timeout passed");
     let put = cluster.put(successor, "a", "1");
     cluster.settle();
-    assert!(matches!(cluster.end_of(put), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(put), Completion::Answered(_)));
 }

@@ -1,6 +1,6 @@
 //! The repair of a server whose state differs from the majority's.
 
-use crate::common::{Cluster, End, states_differ};
+use crate::common::{Cluster, Completion, states_differ};
 use bytes::Bytes;
 use raftmap_raft::{Base, LogIndex, NodeId, Outcome};
 use raftmap_replica::{DigestKind, Event, Notice, PeerBatch, Reason, RequestKind, StateDigest, StateHealth};
@@ -14,12 +14,12 @@ fn elected(count: u64) -> (Cluster, u64, Vec<u64>) {
     (cluster, leader, followers)
 }
 
-fn misapplies(cluster: &mut Cluster, id: u64) {
+fn misapply_next_write(cluster: &mut Cluster, id: u64) {
     cluster.nodes.get_mut(&id).unwrap().misapplies = true;
 }
 
-fn value(text: &str) -> End {
-    End::Read(Some(Bytes::copy_from_slice(text.as_bytes())))
+fn value(text: &str) -> Completion {
+    Completion::Read(Some(Bytes::copy_from_slice(text.as_bytes())))
 }
 
 fn was_quarantined(cluster: &Cluster, id: u64) -> bool {
@@ -41,10 +41,10 @@ fn digests(cluster: &Cluster) -> Vec<(LogIndex, u128)> {
 /// A follower applied an entry with another result. It is quarantined, continues to vote, and is repaired
 /// automatically.
 #[test]
-fn a_follower_that_is_outvoted_is_quarantined_and_replaced() {
+fn a_follower_that_differs_from_the_majority_is_quarantined_and_repaired() {
     let (mut cluster, leader, followers) = elected(3);
     let wrong = followers[0];
-    misapplies(&mut cluster, wrong);
+    misapply_next_write(&mut cluster, wrong);
     // It gets no snapshot yet.
     cluster.nodes.values_mut().for_each(|server| server.serves.snapshots = false);
     cluster.put(leader, "k", "right");
@@ -66,7 +66,7 @@ fn a_follower_that_is_outvoted_is_quarantined_and_replaced() {
     cluster.isolate(followers[1]);
     let put = cluster.put(leader, "k", "later");
     cluster.settle();
-    assert!(matches!(cluster.end_of(put), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(put), Completion::Answered(_)));
     let applied = cluster.nodes[&wrong].worker.view().applied;
     assert!(applied < cluster.nodes[&leader].worker.view().applied, "nothing more is applied to it");
     // After a restart, its state would still count as wrong.
@@ -80,7 +80,7 @@ fn a_follower_that_is_outvoted_is_quarantined_and_replaced() {
     assert!(!cluster.nodes[&wrong].bases.last().unwrap().is_state_invalid());
     let read = cluster.read(wrong, "k");
     cluster.pass(200);
-    assert_eq!(cluster.end_of(read), &value("later"));
+    assert_eq!(cluster.completion_of(read), &value("later"));
     assert!(digests(&cluster).iter().all(|each| *each == digests(&cluster)[0]));
 }
 
@@ -88,23 +88,23 @@ fn a_follower_that_is_outvoted_is_quarantined_and_replaced() {
 #[test]
 fn a_quarantined_leader_transfers_leadership_and_answers_nothing() {
     let (mut cluster, leader, _) = elected(3);
-    misapplies(&mut cluster, leader);
+    misapply_next_write(&mut cluster, leader);
     cluster.put(leader, "k", "right");
     cluster.until("it is quarantined", |cluster| was_quarantined(cluster, leader));
     cluster.until("it is replaced", |cluster| is_replaced(cluster, leader));
-    let now = cluster.elect();
-    assert_ne!(now, leader);
-    assert!(cluster.nodes[&leader].sources.iter().all(|from| *from == now));
+    let successor = cluster.elect();
+    assert_ne!(successor, leader);
+    assert!(cluster.nodes[&leader].sources.iter().all(|from| *from == successor));
     let read = cluster.read(leader, "k");
     cluster.pass(200);
-    assert_eq!(cluster.end_of(read), &value("right"));
+    assert_eq!(cluster.completion_of(read), &value("right"));
 }
 
 /// The proposals of a leader that is quarantined may still be applied, but it cannot know their results.
 #[test]
 fn proposals_of_a_quarantined_leader_have_an_unknown_outcome() {
     let (mut cluster, leader, followers) = elected(3);
-    misapplies(&mut cluster, leader);
+    misapply_next_write(&mut cluster, leader);
     cluster.put(leader, "k", "right");
     cluster.settle();
     // It is quarantined while a write and a read are pending.
@@ -127,10 +127,10 @@ fn proposals_of_a_quarantined_leader_have_an_unknown_outcome() {
 fn requests_are_refused_until_a_majority_has_the_same_state() {
     let (mut cluster, leader, followers) = elected(3);
     for id in &followers {
-        misapplies(&mut cluster, *id);
+        misapply_next_write(&mut cluster, *id);
     }
     cluster.put(leader, "k", "right");
-    cluster.until("all say that they differ", |cluster| cluster.nodes.values().all(states_differ));
+    cluster.until("all servers report a state mismatch", |cluster| cluster.nodes.values().all(states_differ));
     for id in [leader, followers[0]] {
         let requests = [
             cluster.put(id, "k", "more"),
@@ -150,30 +150,31 @@ fn requests_are_refused_until_a_majority_has_the_same_state() {
     // The operator decides that the leader's state is right, and continues with that server alone.
     for follower in followers {
         let removed = cluster.request(leader, 10_000, RequestKind::RemoveMember(NodeId(follower)));
-        cluster.until("a server is gone", |cluster| cluster.ended.contains_key(&removed));
-        assert_eq!(*cluster.end_of(removed), End::Answered(Answer::Done));
+        cluster.until("the server is removed", |cluster| cluster.ended.contains_key(&removed));
+        assert_eq!(*cluster.completion_of(removed), Completion::Answered(Answer::Done));
     }
-    cluster.until("the state is decided", |cluster| !states_differ(&cluster.nodes[&leader]));
+    cluster.until("the state mismatch is resolved", |cluster| !states_differ(&cluster.nodes[&leader]));
     let read = cluster.read(leader, "k");
     cluster.pass(200);
-    assert_eq!(cluster.end_of(read), &value("right"));
+    assert_eq!(cluster.completion_of(read), &value("right"));
 }
 
 /// With two servers, it is impossible to determine which state is right.
 #[test]
 fn two_servers_with_different_states_both_refuse_requests() {
     let (mut cluster, leader, followers) = elected(2);
-    misapplies(&mut cluster, followers[0]);
+    misapply_next_write(&mut cluster, followers[0]);
     cluster.put(leader, "k", "right");
-    cluster.until("both say so", |cluster| cluster.nodes.values().all(states_differ));
+    cluster
+        .until("both servers report a state mismatch", |cluster| cluster.nodes.values().all(states_differ));
 }
 
 /// While the third server is offline, one against one is no majority. When it returns, it decides.
 #[test]
-fn the_returning_server_decides() {
+fn a_returning_server_breaks_the_tie() {
     let (mut cluster, leader, followers) = elected(3);
     let (wrong, offline) = (followers[0], followers[1]);
-    misapplies(&mut cluster, wrong);
+    misapply_next_write(&mut cluster, wrong);
     cluster.isolate(offline);
     for id in [leader, wrong] {
         cluster.event(id, Event::PeerLost(NodeId(offline)));
@@ -230,20 +231,20 @@ fn a_disputed_state_is_reported_and_not_copied() {
     cluster.put(leader, "k", "1");
     cluster.settle();
     let view = cluster.nodes[&leader].worker.view();
-    let says = |id: u64, digest| {
+    let digest_from = |id: u64, digest| {
         let batch = PeerBatch { applied: view.applied, digest, ..PeerBatch::default() };
         Event::Peer { from: NodeId(id), batch }
     };
     // The second follower has not sent a digest of this index on its new connection.
     cluster.connect(leader, followers[1]);
     cluster.isolate(leader);
-    cluster.event(leader, says(followers[0], 1));
+    cluster.event(leader, digest_from(followers[0], 1));
     cluster.settle();
     let server = &cluster.nodes[&leader];
     assert!(server.serves.reads && !server.serves.snapshots);
     let expected = Notice::Diverged { peer: NodeId(followers[0]), index: view.applied };
     assert!(server.notices.contains(&expected));
-    cluster.event(leader, says(followers[1], view.digest));
+    cluster.event(leader, digest_from(followers[1], view.digest));
     cluster.settle();
     assert!(cluster.nodes[&leader].serves.snapshots);
 }
@@ -256,21 +257,21 @@ fn a_dispute_ends_when_the_other_server_is_quarantined() {
     cluster.put(leader, "k", "1");
     cluster.settle();
     let view = cluster.nodes[&leader].worker.view();
-    let says = |id: u64, digest| {
+    let digest_from = |id: u64, digest| {
         let batch = PeerBatch { applied: view.applied, digest, ..PeerBatch::default() };
         Event::Peer { from: NodeId(id), batch }
     };
-    let has_none = |id: u64| Event::Peer { from: NodeId(id), batch: PeerBatch::default() };
+    let no_state_from = |id: u64| Event::Peer { from: NodeId(id), batch: PeerBatch::default() };
     // These two have not sent a digest of this index on their new connections.
     followers[1..].iter().for_each(|id| cluster.connect(leader, *id));
     cluster.isolate(leader);
-    cluster.event(leader, says(followers[0], 1));
-    cluster.event(leader, says(followers[1], view.digest));
-    cluster.event(leader, has_none(followers[0]));
+    cluster.event(leader, digest_from(followers[0], 1));
+    cluster.event(leader, digest_from(followers[1], view.digest));
+    cluster.event(leader, no_state_from(followers[0]));
     cluster.pass(1000);
-    assert!(!cluster.nodes[&leader].serves.snapshots, "the last one may contradict, too");
-    cluster.event(leader, has_none(followers[2]));
-    cluster.until("it gives snapshots", |cluster| cluster.nodes[&leader].serves.snapshots);
+    assert!(!cluster.nodes[&leader].serves.snapshots, "the last follower may disagree too");
+    cluster.event(leader, no_state_from(followers[2]));
+    cluster.until("the leader serves snapshots", |cluster| cluster.nodes[&leader].serves.snapshots);
 }
 
 /// Without a leader, a quarantined server asks others for a snapshot. A server that is not known to have the
@@ -278,22 +279,22 @@ fn a_dispute_ends_when_the_other_server_is_quarantined() {
 #[test]
 fn a_quarantined_server_fetches_its_snapshot_from_the_connected_majority() {
     let (mut cluster, leader, followers) = elected(5);
-    let (wrong, offline, sound) = (followers[0], followers[1], [leader, followers[2], followers[3]]);
+    let (wrong, offline, majority) = (followers[0], followers[1], [leader, followers[2], followers[3]]);
     cluster.isolate(offline);
-    misapplies(&mut cluster, wrong);
+    misapply_next_write(&mut cluster, wrong);
     cluster.nodes.values_mut().for_each(|server| server.serves.snapshots = false);
     cluster.put(leader, "k", "right");
     cluster.until("it is quarantined", |cluster| was_quarantined(cluster, wrong));
     cluster.nodes.keys().copied().collect::<Vec<_>>().into_iter().for_each(|id| cluster.isolate(id));
     cluster.pass(5_000);
     cluster.nodes.get_mut(&wrong).unwrap().sources.clear();
-    sound.into_iter().for_each(|id| cluster.event(wrong, Event::PeerLost(NodeId(id))));
+    majority.into_iter().for_each(|id| cluster.event(wrong, Event::PeerLost(NodeId(id))));
     cluster.pass(10_000);
     assert_eq!(cluster.nodes[&wrong].sources, []);
-    cluster.connect(wrong, sound[1]);
+    cluster.connect(wrong, majority[1]);
     cluster.pass(10_000);
     let sources = &cluster.nodes[&wrong].sources;
-    assert!(!sources.is_empty() && sources.iter().all(|from| *from == sound[1]), "{sources:?}");
+    assert!(!sources.is_empty() && sources.iter().all(|from| *from == majority[1]), "{sources:?}");
 }
 
 /// Servers that apply entries in different batches compare their states at milestones.

@@ -2,7 +2,9 @@
 
 use std::num::NonZeroU64;
 
-use crate::common::{Cluster, ELECTION_TICKS, End, HEARTBEAT_TICKS, TICK_MS, change, put, put_for};
+use crate::common::{
+    Cluster, Completion, ELECTION_TICKS, HEARTBEAT_TICKS, TICK_MS, change, put, put_with_ttl,
+};
 use bytes::Bytes;
 use raftmap_raft::{Config, LogIndex, NodeId, Outcome, Term};
 use raftmap_replica::{
@@ -11,8 +13,8 @@ use raftmap_replica::{
 use raftmap_state::{Answer, Delete, DiskSpace, Put, PutAnswer, PutEntry, WriteRequest};
 
 fn read_value(cluster: &Cluster, ctx: raftmap_raft::Ctx) -> Option<&[u8]> {
-    match cluster.end_of(ctx) {
-        End::Read(value) => value.as_deref(),
+    match cluster.completion_of(ctx) {
+        Completion::Read(value) => value.as_deref(),
         other => panic!("not read: {other:?}"),
     }
 }
@@ -27,7 +29,7 @@ fn a_write_succeeds_and_is_visible_at_every_server() {
     let leader = cluster.elect();
     let write = cluster.put(leader, "k", "v");
     cluster.settle();
-    assert!(matches!(cluster.end_of(write), End::Answered(Answer::Put(_))));
+    assert!(matches!(cluster.completion_of(write), Completion::Answered(Answer::Put(_))));
     for id in 1..=3 {
         let read = cluster.read(id, "k");
         cluster.settle();
@@ -38,7 +40,7 @@ fn a_write_succeeds_and_is_visible_at_every_server() {
 
 /// An idle leader only acts at its heartbeats, and an idle follower only at its election timeout.
 #[test]
-fn ticks_are_quiet_where_nothing_waits() {
+fn ticks_are_quiet_while_no_request_is_pending() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     cluster.pass(3_000);
@@ -59,10 +61,10 @@ fn ticks_are_quiet_where_nothing_waits() {
 fn remaining_requests_are_sent_after_a_short_wait() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    let crowd: Vec<_> =
+    let concurrent: Vec<_> =
         (0..20).flat_map(|_| [cluster.put(leader, "k", "v"), cluster.read(leader, "k")]).collect();
     cluster.settle();
-    assert!(crowd.iter().all(|ctx| cluster.ended.contains_key(ctx)));
+    assert!(concurrent.iter().all(|ctx| cluster.ended.contains_key(ctx)));
     assert_eq!(cluster.nodes[&leader].replica.wake_at_ms(), None);
 
     let last = [cluster.put(leader, "k", "w"), cluster.read(leader, "k")];
@@ -81,7 +83,9 @@ fn a_follower_forwards_a_write_and_gets_the_response() {
     let follower = others(&cluster, leader)[0];
     let write = cluster.put(follower, "k", "v");
     cluster.settle();
-    let End::Answered(Answer::Put(response)) = cluster.end_of(write) else { panic!("no response") };
+    let Completion::Answered(Answer::Put(response)) = cluster.completion_of(write) else {
+        panic!("no response")
+    };
     let log = &cluster.nodes[&leader].log;
     assert_eq!(Some(response.revision), log.last().map(|entry| entry.index));
 }
@@ -117,21 +121,21 @@ fn a_command_is_forwarded_at_most_once() {
     let now = cluster.now;
     for effect in cluster.nodes.get_mut(&a).unwrap().replica.take_effects(now) {
         if let Effect::Send { batch, .. } = effect {
-            cluster.wire.push_back((NodeId(a), NodeId(b), batch));
+            cluster.network.push_back((NodeId(a), NodeId(b), batch));
         }
     }
     cluster.settle();
-    let sent_on = cluster.nodes[&leader].log.iter().filter(|entry| entry.index.0 > 4).count();
-    assert_eq!(sent_on, 0, "a server that does not lead must not pass on what was passed to it");
-    assert!(!cluster.ended.contains_key(&write), "the response came from another server");
+    let forwarded_again = cluster.nodes[&leader].log.iter().filter(|entry| entry.index.0 > 4).count();
+    assert_eq!(forwarded_again, 0, "a follower must not forward a forwarded command");
+    assert!(!cluster.ended.contains_key(&write), "only the leader's reply counts");
 }
 
 /// The leader replies to a request of a server's previous run over the connection of the next one.
 #[test]
 fn a_reply_to_a_previous_run_is_ignored_after_a_restart() {
-    let passed_on = |life: u64| {
+    let forward_in_run = |run: u64| {
         let mut cluster = Cluster::with(3, |mut config| {
-            config.raft.seed |= life << 32;
+            config.raft.seed |= run << 32;
             config
         });
         let leader = cluster.elect();
@@ -145,11 +149,11 @@ fn a_reply_to_a_previous_run_is_ignored_after_a_restart() {
         });
         (cluster, leader, follower, write, batch.unwrap())
     };
-    let (_, _, _, _, earlier) = passed_on(1);
+    let (_, _, _, _, earlier) = forward_in_run(1);
     let Some(PeerMessage::Forward(Forward { sequence, .. })) = earlier.messages.first() else {
-        panic!("nothing was passed on")
+        panic!("nothing was forwarded")
     };
-    let (mut cluster, leader, follower, write, batch) = passed_on(2);
+    let (mut cluster, leader, follower, write, batch) = forward_in_run(2);
     let result = Ok(Answer::Put(PutAnswer { revision: LogIndex(1), previous: Vec::new() }));
     let reply = PeerMessage::ForwardReply(ForwardReply { sequence: *sequence, result });
     let late = PeerBatch { messages: vec![reply], ..batch.clone() };
@@ -158,7 +162,7 @@ fn a_reply_to_a_previous_run_is_ignored_after_a_restart() {
     assert!(!cluster.ended.contains_key(&write), "it received the response to another write");
     cluster.event(leader, Event::Peer { from: NodeId(follower), batch });
     cluster.settle();
-    assert!(matches!(cluster.end_of(write), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(write), Completion::Answered(_)));
 }
 
 /// Scenario 46, and the other possible outcomes of a write.
@@ -221,7 +225,7 @@ fn requests_without_a_leader_wait_and_then_fail_with_the_reason() {
     let write = cluster.request(1, 60_000, put("k", "v"));
     cluster.pass(1_000);
     assert!(!cluster.ended.contains_key(&write), "an election may yet succeed");
-    cluster.until("it has failed", |cluster| cluster.ended.contains_key(&write));
+    cluster.until("the write has failed", |cluster| cluster.ended.contains_key(&write));
     assert_eq!(cluster.failure_of(write).reason, Reason::NoQuorum { connected: 1, voters: 3, needed: 2 });
     assert_eq!(cluster.failure_of(write).outcome, Outcome::NotApplied);
 }
@@ -236,10 +240,18 @@ fn waiting_requests_continue_once_there_is_a_leader() {
         early.iter().chain(&reads).all(|ctx| cluster.ended.contains_key(ctx))
     });
     for write in early {
-        assert!(matches!(cluster.end_of(write), End::Answered(_)), "{:?}", cluster.end_of(write));
+        assert!(
+            matches!(cluster.completion_of(write), Completion::Answered(_)),
+            "{:?}",
+            cluster.completion_of(write)
+        );
     }
     for read in reads {
-        assert!(matches!(cluster.end_of(read), End::Read(_)), "{:?}", cluster.end_of(read));
+        assert!(
+            matches!(cluster.completion_of(read), Completion::Read(_)),
+            "{:?}",
+            cluster.completion_of(read)
+        );
     }
 }
 
@@ -255,7 +267,11 @@ fn requests_wait_while_the_connection_to_the_leader_is_lost() {
     cluster.settle();
     assert!(!cluster.ended.contains_key(&put), "it waits for the next leader");
     cluster.until("the next leader responds", |cluster| cluster.ended.contains_key(&put));
-    assert!(matches!(cluster.end_of(put), End::Answered(_)), "{:?}", cluster.end_of(put));
+    assert!(
+        matches!(cluster.completion_of(put), Completion::Answered(_)),
+        "{:?}",
+        cluster.completion_of(put)
+    );
 
     let next = cluster.elect();
     let follower = others(&cluster, next).into_iter().find(|id| *id != leader).unwrap();
@@ -264,7 +280,7 @@ fn requests_wait_while_the_connection_to_the_leader_is_lost() {
     let put = cluster.put(follower, "a", "1");
     cluster.settle();
     assert!(!cluster.ended.contains_key(&put));
-    cluster.until("it gives up", |cluster| cluster.ended.contains_key(&put));
+    cluster.until("the write fails", |cluster| cluster.ended.contains_key(&put));
     assert_eq!(cluster.failure_of(put).outcome, Outcome::NotApplied);
 }
 
@@ -284,11 +300,11 @@ fn a_server_is_ready_while_requests_succeed_or_wait_for_a_leader() {
     cluster.until("the others have a leader", |cluster| {
         assert!(
             rest.iter().all(|id| ready(cluster, *id)),
-            "what arrives meanwhile waits, and gets a response"
+            "the followers stay ready, since requests wait for the next leader"
         );
         rest.contains(&cluster.leader().unwrap_or(old))
     });
-    cluster.until("it gives up", |cluster| !ready(cluster, old));
+    cluster.until("the old leader is unready", |cluster| !ready(cluster, old));
     let write = cluster.request(old, 60_000, put("k", "v"));
     cluster.pass(2 * TICK_MS);
     assert_eq!(cluster.failure_of(write).outcome, Outcome::NotApplied);
@@ -309,14 +325,13 @@ fn a_read_survives_a_change_of_leader() {
     let follower = others(&cluster, old)[0];
     let write = cluster.put(old, "k", "v");
     cluster.settle();
-    assert!(matches!(cluster.end_of(write), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(write), Completion::Answered(_)));
     cluster.isolate(old);
     let read = cluster.request_read(follower, "k", 60_000);
     cluster.until("the read is complete", |cluster| cluster.ended.contains_key(&read));
     assert_eq!(read_value(&cluster, read), Some(&b"v"[..]));
 }
 
-/// An isolated leader serves no stale reads.
 #[test]
 fn an_isolated_leader_serves_no_linearizable_reads() {
     let mut cluster = Cluster::new(3);
@@ -388,8 +403,8 @@ fn proposals_wait_while_a_batch_is_uncommitted() {
         }
         cluster.nodes[&leader].log.len() - before
     };
-    assert_eq!(proposed_after(&mut cluster, 64), 1, "63 wait for the first");
-    assert_eq!(proposed_after(&mut cluster, 1), 65, "64 do not");
+    assert_eq!(proposed_after(&mut cluster, 64), 1, "63 queued writes wait for the first batch");
+    assert_eq!(proposed_after(&mut cluster, 1), 65, "64 queued writes form a second batch");
     assert_eq!(proposed_after(&mut cluster, 70), 65, "there are no more than two batches");
     for _ in 0..4 {
         for id in 1..=3 {
@@ -398,7 +413,7 @@ fn proposals_wait_while_a_batch_is_uncommitted() {
     }
     assert_eq!(cluster.nodes[&leader].log.len(), before + writes.len());
     assert_eq!(cluster.nodes[&leader].unsynced.len(), 0);
-    assert!(writes.iter().all(|write| matches!(cluster.end_of(*write), End::Answered(_))));
+    assert!(writes.iter().all(|write| matches!(cluster.completion_of(*write), Completion::Answered(_))));
 }
 
 #[test]
@@ -415,7 +430,7 @@ fn a_full_queue_refuses_writes_and_reports_its_limit() {
     assert_eq!(cluster.failure_of(refused).outcome, Outcome::NotApplied);
 }
 
-/// The given space is free on a server's disk, of which 257 MiB are reserved.
+/// A measurement of `free_bytes` on a disk that requires 257 MiB of free space.
 fn measured(free_bytes: u64) -> Event {
     Event::Space(DiskSpace { free_bytes, reserve_bytes: 256 << 20, upkeep_bytes: 1 << 20 })
 }
@@ -431,11 +446,14 @@ fn a_nearly_full_disk_refuses_puts_and_accepts_deletes() {
     cluster.settle();
     let expected = Reason::DiskFull { free_bytes: 1 << 20, reserve_bytes: 257 << 20 };
     assert_eq!(cluster.failure_of(refused).reason, expected);
-    assert!(matches!(cluster.end_of(delete), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(delete), Completion::Answered(_)));
     cluster.event(leader, measured(1 << 30));
     let again = cluster.put(leader, "k", "v");
     cluster.settle();
-    assert!(matches!(cluster.end_of(again), End::Answered(_)), "it clears by itself");
+    assert!(
+        matches!(cluster.completion_of(again), Completion::Answered(_)),
+        "puts succeed once there is space"
+    );
 }
 
 #[test]
@@ -444,9 +462,9 @@ fn only_the_leader_checks_the_disk_space() {
     let leader = cluster.elect();
     let follower = *cluster.nodes.keys().find(|id| **id != leader).unwrap();
     cluster.event(follower, measured(1 << 20));
-    let taken = cluster.put(follower, "k", "v");
+    let accepted = cluster.put(follower, "k", "v");
     cluster.settle();
-    assert!(matches!(cluster.end_of(taken), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(accepted), Completion::Answered(_)));
     cluster.event(leader, measured(1 << 20));
     let refused = cluster.put(follower, "k", "v");
     cluster.settle();
@@ -467,11 +485,15 @@ fn keys_that_expire_together_are_removed_within_one_tick() {
     let put = Put { entries: (0..3_000).map(entry).collect(), return_previous: false };
     let write = cluster.request(leader, 10_000, change(WriteRequest::Put(put)));
     cluster.settle();
-    assert!(matches!(cluster.end_of(write), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(write), Completion::Answered(_)));
     let applied = |cluster: &Cluster| cluster.nodes[&leader].worker.machine().applied().index;
     let before = applied(&cluster);
-    cluster.until("the first are removed", |cluster| applied(cluster) > before);
-    assert_eq!(cluster.nodes[&leader].worker.machine().next_deadline_ms(), None, "and all others");
+    cluster.until("the first keys are removed", |cluster| applied(cluster) > before);
+    assert_eq!(
+        cluster.nodes[&leader].worker.machine().next_deadline_ms(),
+        None,
+        "all other keys are removed too"
+    );
 }
 
 #[test]
@@ -479,21 +501,21 @@ fn an_idle_cluster_writes_nothing_until_something_expires() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     cluster.pass(2_000);
-    let write = cluster.request(leader, 10_000, put_for("k", "v", Some(5_000)));
+    let write = cluster.request(leader, 10_000, put_with_ttl("k", "v", Some(5_000)));
     cluster.settle();
-    assert!(matches!(cluster.end_of(write), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(write), Completion::Answered(_)));
     let writes = |cluster: &Cluster| cluster.nodes.values().map(|server| server.writes).sum::<usize>();
     let before = writes(&cluster);
     cluster.pass(4_000);
     assert_eq!(writes(&cluster), before, "nothing to write");
     cluster.pass(2_000);
-    assert!(writes(&cluster) > before, "a time entry");
+    assert!(writes(&cluster) > before, "the expiry writes a time entry");
     let read = cluster.read(leader, "k");
     cluster.settle();
     assert_eq!(read_value(&cluster, read), None);
     let after = writes(&cluster);
     cluster.pass(10_000);
-    assert_eq!(writes(&cluster), after, "and nothing again");
+    assert_eq!(writes(&cluster), after, "nothing is written after the expiry");
 }
 
 #[test]
@@ -504,7 +526,7 @@ fn a_server_that_shuts_down_refuses_new_requests_and_completes_pending_ones() {
     cluster.event(leader, Event::ShutDown);
     let after = cluster.put(leader, "b", "1");
     cluster.settle();
-    assert!(matches!(cluster.end_of(before), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(before), Completion::Answered(_)));
     assert_eq!(cluster.failure_of(after).reason, Reason::ShuttingDown);
 }
 
@@ -514,7 +536,7 @@ fn a_leader_that_leads_again_does_not_wait_for_batches_that_were_replaced() {
     let old = cluster.elect();
     cluster.isolate(old);
     let lost: Vec<_> = (0..10).map(|n| cluster.put(old, &format!("lost{n}"), "v")).collect();
-    cluster.until("the old leader has given up", |cluster| {
+    cluster.until("the old leader has failed its writes", |cluster| {
         lost.iter().all(|write| cluster.ended.contains_key(write))
     });
     cluster.cut.clear();
@@ -528,26 +550,26 @@ fn a_leader_that_leads_again_does_not_wait_for_batches_that_were_replaced() {
         cluster.until("another leader", |cluster| cluster.leader().is_some_and(|id| id != leader));
         cluster.cut.clear();
     }
-    assert_eq!(cluster.elect(), old, "fifty elections");
+    assert_eq!(cluster.elect(), old, "the old leader wins one of fifty elections");
     let write = cluster.put(old, "k", "v");
     cluster.settle();
-    assert!(matches!(cluster.end_of(write), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(write), Completion::Answered(_)));
 }
 
 #[test]
 fn a_server_with_a_foreign_state_exits_once_its_log_is_repaired() {
-    for (applied_term, ends) in [(Term(0), false), (Term(9), true)] {
+    for (applied_term, exits) in [(Term(0), false), (Term(9), true)] {
         let mut cluster = Cluster::new(3);
         cluster.replace_by_damaged(3, applied_term);
         for other in [1, 2] {
             cluster.connect(3, other);
         }
         cluster.elect();
-        cluster.until("server 3 is whole", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
+        cluster.until("server 3 is repaired", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
         let stopped = &cluster.nodes[&3].stopped;
         assert_eq!(
             stopped.as_ref().is_some_and(|reason| reason.contains("do not belong together")),
-            ends,
+            exits,
             "{stopped:?}"
         );
     }

@@ -1,7 +1,7 @@
 //! Scans: all servers hash all rows at the same log entry. A server whose rows differ from the majority's fetches a
 //! snapshot.
 
-use crate::common::{self, Cluster, End, states_differ};
+use crate::common::{self, Cluster, Completion, states_differ};
 use bytes::Bytes;
 use raftmap_raft::{Base, Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_replica::{
@@ -21,11 +21,11 @@ fn scanned(count: u64) -> (Cluster, u64, Vec<u64>) {
     (cluster, leader, followers)
 }
 
-/// Writes the key's value.
+/// Sets `k` to `right`, and waits until all servers have applied it.
 fn put(cluster: &mut Cluster, leader: u64) {
     let put = cluster.put(leader, "k", "right");
     cluster.settle();
-    assert!(matches!(cluster.end_of(put), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(put), Completion::Answered(_)));
     cluster.until("all have applied it", |cluster| {
         let applied = |id: u64| cluster.nodes[&id].worker.view().applied;
         cluster.nodes.keys().all(|id| applied(*id) == applied(leader))
@@ -40,7 +40,7 @@ fn notices<'a>(
     cluster.nodes[&id].notices.iter().filter(move |notice| wanted(notice))
 }
 
-fn is_sound(cluster: &Cluster, id: u64) -> usize {
+fn verified_scans(cluster: &Cluster, id: u64) -> usize {
     notices(cluster, id, |notice| matches!(notice, Notice::StateVerified { .. })).count()
 }
 
@@ -54,20 +54,20 @@ fn is_replaced(cluster: &Cluster, id: u64) -> bool {
     notices(cluster, id, |notice| matches!(notice, Notice::StateReplaced { .. })).next().is_some()
 }
 
-fn read_of(cluster: &mut Cluster, id: u64) -> End {
+fn read_key(cluster: &mut Cluster, id: u64) -> Completion {
     let read = cluster.read(id, "k");
     cluster.until("a read is complete", |cluster| cluster.ended.contains_key(&read));
-    cluster.end_of(read).clone()
+    cluster.completion_of(read).clone()
 }
 
-fn right() -> End {
-    End::Read(Some(Bytes::from_static(b"right")))
+fn right_value() -> Completion {
+    Completion::Read(Some(Bytes::from_static(b"right")))
 }
 
 #[test]
 fn scans_repeat_and_report_that_a_majority_agrees() {
     let (mut cluster, _, _) = scanned(3);
-    cluster.until("two scans", |cluster| cluster.nodes.keys().all(|id| is_sound(cluster, *id) >= 2));
+    cluster.until("two scans", |cluster| cluster.nodes.keys().all(|id| verified_scans(cluster, *id) >= 2));
     let times: Vec<Option<u64>> =
         cluster.nodes.values().map(|server| server.worker.view().scanned_ms).collect();
     assert!(times[0].is_some() && times.iter().all(|time| *time == times[0]), "{times:?}");
@@ -75,7 +75,7 @@ fn scans_repeat_and_report_that_a_majority_agrees() {
     cluster.pass(SCAN_EVERY_MS / 2);
     assert!(
         cluster.nodes.values().all(|server| server.notices.len() <= scans + 1),
-        "not more often than they are to"
+        "scans run no more often than configured"
     );
 }
 
@@ -83,17 +83,17 @@ fn scans_repeat_and_report_that_a_majority_agrees() {
 fn corrupted_rows_are_found_and_repaired_without_writes() {
     let (mut cluster, leader, followers) = scanned(3);
     for wrong in [followers[0], leader] {
-        cluster.nodes.get_mut(&wrong).unwrap().rot("k");
-        cluster.until("it is found", |cluster| was_quarantined(cluster, wrong));
+        cluster.nodes.get_mut(&wrong).unwrap().corrupt("k");
+        cluster.until("the corruption is found", |cluster| was_quarantined(cluster, wrong));
         cluster.until("it is replaced", |cluster| is_replaced(cluster, wrong));
-        assert_eq!(read_of(&mut cluster, wrong), right());
+        assert_eq!(read_key(&mut cluster, wrong), right_value());
     }
     assert!(!was_quarantined(&cluster, followers[1]));
 }
 
 /// A scan covers the state at its own entry, even in the middle of a batch. Otherwise digests could not be compared.
 #[test]
-fn a_scan_in_the_middle_of_a_batch_is_of_its_entry() {
+fn a_scan_in_the_middle_of_a_batch_covers_the_state_at_its_entry() {
     let command =
         |body: Body| Payload::Command(Command { stamped_time_ms: Some(5), trace: None, body }.encode());
     let entry = |index, payload| Entry { term: Term(1), index: LogIndex(index), payload };
@@ -109,7 +109,7 @@ fn a_scan_in_the_middle_of_a_batch_is_of_its_entry() {
         for batch in batches {
             worker.apply(batch).unwrap();
         }
-        let mut scan = worker.take_scan().expect("there was one");
+        let mut scan = worker.take_scan().expect("a scan was requested");
         assert!(worker.take_scan().is_none());
         (scan.at().index, scan.advance(u64::MAX).unwrap().unwrap())
     };
@@ -138,7 +138,7 @@ fn rows_that_cannot_be_read_are_replaced() {
     let wrong = followers[0];
     cluster.event(wrong, Event::ScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() });
     cluster.until("it is replaced", |cluster| is_replaced(cluster, wrong));
-    assert_eq!(read_of(&mut cluster, wrong), right());
+    assert_eq!(read_key(&mut cluster, wrong), right_value());
 }
 
 #[test]
@@ -146,7 +146,7 @@ fn a_single_server_with_unreadable_rows_exits_with_advice() {
     let (mut cluster, leader, _) = scanned(1);
     cluster.event(leader, Event::ScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() });
     cluster.settle();
-    let stopped = cluster.nodes[&leader].stopped.clone().expect("it ends");
+    let stopped = cluster.nodes[&leader].stopped.clone().expect("the server exits");
     assert!(stopped.contains("restore a backup") && stopped.contains("a checksum is wrong"), "{stopped}");
 }
 
@@ -163,7 +163,7 @@ fn the_last_valid_state_is_kept() {
     assert!(followers.iter().all(|id| cluster.nodes[id].replica.status().state == StateHealth::Quarantined));
     cluster.event(leader, Event::ScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() });
     cluster.settle();
-    let stopped = cluster.nodes[&leader].stopped.clone().expect("it ends");
+    let stopped = cluster.nodes[&leader].stopped.clone().expect("the server exits");
     assert!(stopped.contains("no server with a copy is connected"), "{stopped}");
     assert!(!cluster.nodes[&leader].bases.last().is_some_and(Base::is_state_invalid));
 }
@@ -173,32 +173,32 @@ fn the_last_valid_state_is_kept() {
 fn a_scan_of_a_replaced_state_is_ignored() {
     let (mut cluster, _, followers) = scanned(3);
     let wrong = followers[0];
-    cluster.nodes.get_mut(&wrong).unwrap().rot("k");
+    cluster.nodes.get_mut(&wrong).unwrap().corrupt("k");
     cluster.nodes.values_mut().for_each(|server| server.serves.snapshots = false);
-    cluster.until("it is found", |cluster| was_quarantined(cluster, wrong));
+    cluster.until("the corruption is found", |cluster| was_quarantined(cluster, wrong));
     let index = cluster.nodes[&wrong].worker.view().applied;
-    let quarantines = cluster.nodes[&wrong].notices.len();
+    let notices_before = cluster.nodes[&wrong].notices.len();
     cluster.event(wrong, Event::Scanned(StateDigest { index, digest: 7 }));
     cluster.event(wrong, Event::ScanFailed { index, reason: "it is gone".to_owned() });
     cluster.settle();
-    assert_eq!(cluster.nodes[&wrong].notices.len(), quarantines);
+    assert_eq!(cluster.nodes[&wrong].notices.len(), notices_before);
 }
 
 #[test]
 fn scans_keep_their_interval_when_all_clocks_are_set_back() {
     let (mut cluster, leader, _) = scanned(3);
-    cluster.until("a scan", |cluster| is_sound(cluster, leader) == 1);
+    cluster.until("a scan", |cluster| verified_scans(cluster, leader) == 1);
     cluster.now.wall_ms -= 500_000;
-    let before = is_sound(&cluster, leader);
+    let before = verified_scans(&cluster, leader);
     cluster.pass(10 * SCAN_EVERY_MS);
-    let scans = is_sound(&cluster, leader) - before;
+    let scans = verified_scans(&cluster, leader) - before;
     assert!((5..=11).contains(&scans), "{scans} scans");
 }
 
 /// The third server skipped a scan, so it is unknown which of the others is right. They scan again long before the
 /// next regular scan.
 #[test]
-fn rows_in_dispute_are_scanned_again_soon() {
+fn mismatched_rows_are_scanned_again_soon() {
     let count = 3;
     let day_ms = 24 * 60 * 60 * 1_000;
     let mut cluster = Cluster::with(count, |config| ReplicaConfig { scan_every_ms: Some(day_ms), ..config });
@@ -206,7 +206,7 @@ fn rows_in_dispute_are_scanned_again_soon() {
     put(&mut cluster, leader);
     let wrong = cluster.nodes.keys().copied().find(|id| *id != leader).unwrap();
     let third = cluster.nodes.keys().copied().find(|id| ![leader, wrong].contains(id)).unwrap();
-    cluster.nodes.get_mut(&wrong).unwrap().rot("k");
+    cluster.nodes.get_mut(&wrong).unwrap().corrupt("k");
     cluster.nodes.get_mut(&third).unwrap().scans = false;
     cluster.pass(1_000);
     // A day passes.
@@ -218,20 +218,21 @@ fn rows_in_dispute_are_scanned_again_soon() {
     assert!(!was_quarantined(&cluster, wrong));
     cluster.nodes.get_mut(&third).unwrap().scans = true;
     cluster.pass(61_000);
-    cluster.until("it is found", |cluster| was_quarantined(cluster, wrong));
+    cluster.until("the corruption is found", |cluster| was_quarantined(cluster, wrong));
     let put = cluster.request(leader, 10_000, common::put("k", "later"));
     cluster.settle();
-    assert!(matches!(cluster.end_of(put), End::Answered(Answer::Put(_))));
+    assert!(matches!(cluster.completion_of(put), Completion::Answered(Answer::Put(_))));
 }
 
 #[test]
 fn two_servers_with_different_rows_both_refuse_requests() {
     let (mut cluster, leader, followers) = scanned(2);
-    cluster.nodes.get_mut(&followers[0]).unwrap().rot("k");
-    cluster.until("both say so", |cluster| cluster.nodes.values().all(states_differ));
+    cluster.nodes.get_mut(&followers[0]).unwrap().corrupt("k");
+    cluster
+        .until("both servers report a state mismatch", |cluster| cluster.nodes.values().all(states_differ));
     // The operator decides that the leader's state is right.
     let removed = cluster.request(leader, 10_000, RequestKind::RemoveMember(NodeId(followers[0])));
-    cluster.until("the state is decided", |cluster| !states_differ(&cluster.nodes[&leader]));
+    cluster.until("the state mismatch is resolved", |cluster| !states_differ(&cluster.nodes[&leader]));
     assert!(cluster.ended.contains_key(&removed));
-    assert_eq!(read_of(&mut cluster, leader), right());
+    assert_eq!(read_key(&mut cluster, leader), right_value());
 }

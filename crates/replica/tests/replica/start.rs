@@ -101,7 +101,7 @@ fn a_log_that_records_a_missing_state_machine_is_damaged() {
     assert!(open(&disk).1.hard_state.damaged);
     let (_, mut log, recovered) = log_of_three(1, false);
     let alone = restore(&mut log, &recovered, FoundState::Missing).unwrap();
-    assert!(!alone.hard_state.damaged, "its log has everything");
+    assert!(!alone.hard_state.damaged, "a single server's log has all entries");
 }
 
 fn log_compacted_to_two(members: u64) -> (Log<MemDisk>, Recovered) {
@@ -118,7 +118,7 @@ fn log_compacted_to_two(members: u64) -> (Log<MemDisk>, Recovered) {
 }
 
 #[test]
-fn a_state_machine_with_less_than_it_had_made_durable_is_lost() {
+fn a_state_machine_that_lacks_durable_entries_counts_as_lost() {
     let (mut log, recovered) = log_compacted_to_two(3);
     assert!(!recovered.is_state_complete(LogIndex(2)) && recovered.is_state_complete(LogIndex(3)));
     let restored = restore(&mut log, &recovered, FoundState::There(LogPosition::default())).unwrap();

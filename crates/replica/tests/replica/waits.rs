@@ -8,7 +8,7 @@ use raftmap_state::{
     SessionTag, Txn, TxnAnswer, Write, WriteRequest,
 };
 
-use crate::common::{Cluster, End, change, put, put_for};
+use crate::common::{Cluster, Completion, change, put, put_with_ttl};
 
 const LONG_MS: u64 = 50_000;
 
@@ -47,16 +47,16 @@ fn delete(key: &str) -> RequestKind {
     change(WriteRequest::Delete(Delete { keys, return_previous: false }))
 }
 
-/// Makes a write at the leader, and stops as soon as it is complete.
-fn make(cluster: &mut Cluster, leader: u64, kind: RequestKind) {
+/// Sends a write to the leader, and checks that it succeeds without time passing.
+fn write_at(cluster: &mut Cluster, leader: u64, kind: RequestKind) {
     let ctx = cluster.request(leader, LONG_MS, kind);
     cluster.settle();
-    assert!(matches!(cluster.end_of(ctx), End::Answered(_)));
+    assert!(matches!(cluster.completion_of(ctx), Completion::Answered(_)));
 }
 
 fn response(cluster: &Cluster, ctx: Ctx) -> &TxnAnswer {
-    match cluster.end_of(ctx) {
-        End::Answered(Answer::Txn(response)) => response,
+    match cluster.completion_of(ctx) {
+        Completion::Answered(Answer::Txn(response)) => response,
         other => panic!("{other:?}"),
     }
 }
@@ -81,9 +81,9 @@ fn conditions_that_hold_for_a_moment_are_not_missed() {
         while !both.iter().any(|ctx| cluster.ended.contains_key(ctx)) {
             cluster.turn();
         }
-        make(&mut cluster, leader, put("light", "stop"));
+        write_at(&mut cluster, leader, put("light", "stop"));
         assert!(response(&cluster, waiting).succeeded, "round {round}");
-        assert_eq!(cluster.nodes[&leader].log.len(), before + 4, "nothing is written for who only waits");
+        assert_eq!(cluster.nodes[&leader].log.len(), before + 4, "waiting adds no log entries");
         assert_eq!(waits(&cluster), [0; 3]);
     }
 }
@@ -91,14 +91,14 @@ fn conditions_that_hold_for_a_moment_are_not_missed() {
 #[test]
 fn waiting_transactions_that_take_a_key_run_in_turn_and_others_at_once() {
     let (mut cluster, leader) = start();
-    make(&mut cluster, leader, put("lock", "1"));
+    write_at(&mut cluster, leader, put("lock", "1"));
     let free = || Expected::Exists(false);
     let takers: Vec<_> =
         (0..6).map(|n| wait_at(&mut cluster, 1 + n % 3, when("lock", free(), "lock"), LONG_MS)).collect();
     let others = [1, 2, 3].map(|id| wait_at(&mut cluster, id, when("lock", free(), "seen"), LONG_MS));
     for (turn, taker) in takers.iter().enumerate() {
-        assert!(!cluster.ended.contains_key(taker), "turn {turn} has not come");
-        make(&mut cluster, leader, delete("lock"));
+        assert!(!cluster.ended.contains_key(taker), "transaction {turn} ran too early");
+        write_at(&mut cluster, leader, delete("lock"));
         assert!(response(&cluster, *taker).succeeded);
         assert_eq!(cluster.ended.keys().filter(|ctx| takers.contains(ctx)).count(), turn + 1);
     }
@@ -108,9 +108,9 @@ fn waiting_transactions_that_take_a_key_run_in_turn_and_others_at_once() {
 #[test]
 fn a_wait_returns_false_at_its_timeout() {
     let (mut cluster, leader) = start();
-    let there = || when("key", Expected::Exists(true), "seen");
-    let waiting = [1, 2, 3].map(|id| wait_at(&mut cluster, id, there(), 500));
-    assert!(cluster.nodes[&leader].replica.wake_at_ms().is_some(), "it is woken in time");
+    let when_key_exists = || when("key", Expected::Exists(true), "seen");
+    let waiting = [1, 2, 3].map(|id| wait_at(&mut cluster, id, when_key_exists(), 500));
+    assert!(cluster.nodes[&leader].replica.wake_at_ms().is_some(), "the leader wakes up for the timeout");
     cluster.pass(400);
     assert!(!waiting.iter().any(|ctx| cluster.ended.contains_key(ctx)));
     cluster.pass(200);
@@ -118,15 +118,15 @@ fn a_wait_returns_false_at_its_timeout() {
     assert_eq!(waits(&cluster), [0; 3]);
 }
 
-/// Its row is removed later, since an entry removes a limited number.
+/// The key's row is removed later, since one entry removes a limited number of rows.
 #[test]
 fn a_key_expires_in_time_even_if_many_others_expire_first() {
     let (mut cluster, leader) = start();
     for number in 0..2_000 {
-        cluster.request(leader, LONG_MS, put_for(&format!("many{number}"), "1", Some(5_000)));
+        cluster.request(leader, LONG_MS, put_with_ttl(&format!("many{number}"), "1", Some(5_000)));
     }
-    // The last one of those that expire at the same time.
-    make(&mut cluster, leader, put_for("the lock", "1", Some(5_000)));
+    // This is the last of the keys that expire at the same time.
+    write_at(&mut cluster, leader, put_with_ttl("the lock", "1", Some(5_000)));
     let waiting = wait_at(&mut cluster, leader, when("the lock", Expected::Exists(false), "taken"), LONG_MS);
     cluster.pass(4_900);
     let before = cluster.nodes[&leader].log.len();
@@ -139,7 +139,7 @@ fn a_key_expires_in_time_even_if_many_others_expire_first() {
 fn a_repeated_transaction_is_answered_at_once_on_every_server() {
     let (mut cluster, leader) = start();
     let session_id = SessionId::drawn(7);
-    make(&mut cluster, leader, RequestKind::OpenSession(session_id));
+    write_at(&mut cluster, leader, RequestKind::OpenSession(session_id));
     let tagged = |sequence| {
         let session = Some(SessionTag { session_id, sequence, acknowledged_below: 1 });
         Write { session, ..when("lock", Expected::Exists(false), "lock") }
@@ -151,23 +151,26 @@ fn a_repeated_transaction_is_answered_at_once_on_every_server() {
     }
     // Both attempts are waiting when one of them succeeds.
     let both = [1, 2].map(|id| wait_at(&mut cluster, id, tagged(2), LONG_MS));
-    make(&mut cluster, leader, delete("lock"));
+    write_at(&mut cluster, leader, delete("lock"));
     assert_eq!(response(&cluster, both[0]), response(&cluster, both[1]));
     let unknown = SessionTag { session_id: SessionId::drawn(8), sequence: 1, acknowledged_below: 1 };
     let late = wait_at(&mut cluster, 3, Write { session: Some(unknown), ..tagged(1) }, LONG_MS);
-    assert!(matches!(cluster.failure_of(late).reason, Reason::Refused(_)), "it need not wait for that");
+    assert!(
+        matches!(cluster.failure_of(late).reason, Reason::Refused(_)),
+        "an unknown session fails at once"
+    );
 }
 
 #[test]
 fn waiting_transactions_continue_at_the_next_leader() {
     let (mut cluster, old) = start();
-    let there = || when("key", Expected::Exists(true), "seen");
-    let waiting = [1, 2, 3].map(|id| wait_at(&mut cluster, id, there(), LONG_MS));
+    let when_key_exists = || when("key", Expected::Exists(true), "seen");
+    let waiting = [1, 2, 3].map(|id| wait_at(&mut cluster, id, when_key_exists(), LONG_MS));
     cluster.event(old, Event::HandOver { to: None });
-    cluster.until("another one leads", |cluster| cluster.leader().is_some_and(|leader| leader != old));
+    cluster.until("another server leads", |cluster| cluster.leader().is_some_and(|leader| leader != old));
     let leader = cluster.elect();
     cluster.pass(100);
-    make(&mut cluster, leader, put("key", "1"));
+    write_at(&mut cluster, leader, put("key", "1"));
     assert!(waiting.iter().all(|ctx| response(&cluster, *ctx).succeeded));
     assert_eq!(waits(&cluster), [0; 3]);
 }
@@ -183,7 +186,7 @@ fn waits_at_an_isolated_server_fail_soon() {
         let waiting = cluster.request(id, 2 * LONG_MS, RequestKind::Await { write, wait_ms: LONG_MS });
         cluster.isolate(id);
         let began_ms = cluster.now.monotonic_ms;
-        cluster.until("it has ended", is_ended(waiting));
+        cluster.until("the wait has ended", is_ended(waiting));
         let took_ms = cluster.now.monotonic_ms - began_ms;
         assert!(took_ms < 4_000, "it took {took_ms} ms");
         let failure = cluster.failure_of(waiting);
@@ -200,7 +203,7 @@ fn waits_at_an_isolated_server_fail_soon() {
 fn waits_end_with_their_client_or_connection() {
     let (mut cluster, leader) = start();
     let follower = leader % 3 + 1;
-    make(&mut cluster, leader, put("lock", "1"));
+    write_at(&mut cluster, leader, put("lock", "1"));
     let take = || when("lock", Expected::Exists(false), "lock");
     for id in [leader, follower] {
         let waiting = wait_at(&mut cluster, id, take(), LONG_MS);
@@ -213,8 +216,8 @@ fn waits_end_with_their_client_or_connection() {
     cluster.event(leader, Event::PeerLost(NodeId(follower)));
     assert_eq!(cluster.nodes[&leader].replica.status().waits, 0);
     let before = cluster.nodes[&leader].log.len();
-    make(&mut cluster, leader, delete("lock"));
-    assert_eq!(cluster.nodes[&leader].log.len(), before + 1, "nobody takes it");
+    write_at(&mut cluster, leader, delete("lock"));
+    assert_eq!(cluster.nodes[&leader].log.len(), before + 1, "no transaction takes the lock");
 }
 
 #[test]
@@ -225,13 +228,13 @@ fn transactions_wait_at_their_own_servers_while_the_leader_is_older() {
     });
     cluster.elect();
     cluster.event(1, Event::HandOver { to: None });
-    cluster.until("an older one leads", |cluster| cluster.leader().is_some_and(|leader| leader != 1));
+    cluster.until("an older version leads", |cluster| cluster.leader().is_some_and(|leader| leader != 1));
     let leader = cluster.elect();
     cluster.pass(1_000);
-    make(&mut cluster, leader, put("lock", "1"));
+    write_at(&mut cluster, leader, put("lock", "1"));
     let waiting = wait_at(&mut cluster, 1, when("lock", Expected::Exists(false), "lock"), LONG_MS);
     assert_eq!(cluster.nodes[&leader].replica.status().waits, 0);
-    make(&mut cluster, leader, delete("lock"));
-    cluster.until("it is taken", is_ended(waiting));
+    write_at(&mut cluster, leader, delete("lock"));
+    cluster.until("the lock is taken", is_ended(waiting));
     assert!(response(&cluster, waiting).succeeded);
 }

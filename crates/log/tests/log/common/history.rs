@@ -99,8 +99,7 @@ impl Writer {
         write
     }
 
-    /// A compaction up to an entry of `log`, or a snapshot of entries that the log does not have or has in another
-    /// form.
+    /// A compaction up to an entry of `log`, or a snapshot of entries that the log lacks or has with another term.
     fn base(&self, log: &Content, rng: &mut fastrand::Rng) -> Base {
         let term = self.hard_state.term.0;
         let last = log.last().index.0;

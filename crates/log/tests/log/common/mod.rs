@@ -31,7 +31,7 @@ pub(crate) fn identity(members: u64) -> Identity {
 }
 
 /// Segments of 8 blocks, so that tests need many of them.
-pub(crate) fn tiny() -> LogOptions {
+pub(crate) fn tiny_options() -> LogOptions {
     let sound_for = Duration::ZERO;
     LogOptions { segment_bytes: 8 * BLOCK, entry_bytes_max: 20_000, sound_for, ..LogOptions::default() }
 }
@@ -87,17 +87,17 @@ pub(crate) fn blocks(disk: &MemDisk) -> Vec<(u64, u64)> {
 }
 
 /// Creates and opens a data directory of node 1 of three.
-pub(crate) fn fresh(disk: &MemDisk) -> Log<MemDisk> {
-    fresh_of(disk, 3, &tiny())
+pub(crate) fn new_log(disk: &MemDisk) -> Log<MemDisk> {
+    new_log_with(disk, 3, &tiny_options())
 }
 
-pub(crate) fn fresh_of(disk: &MemDisk, members: u64, options: &LogOptions) -> Log<MemDisk> {
+pub(crate) fn new_log_with(disk: &MemDisk, members: u64, options: &LogOptions) -> Log<MemDisk> {
     Log::init(disk, &dir(), &identity(members), options).unwrap();
     Log::open(disk.clone(), &dir(), options).unwrap().0
 }
 
 pub(crate) fn reopen(disk: &MemDisk) -> Result<(Log<MemDisk>, Recovered), OpenError> {
-    Log::open(disk.clone(), &dir(), &tiny())
+    Log::open(disk.clone(), &dir(), &tiny_options())
 }
 
 pub(crate) fn entry(index: u64, term: u64, text: &str) -> Entry {

@@ -5,13 +5,13 @@ use std::path::{Path, PathBuf};
 use raftmap_log::{Disk, Log, RealDisk, Recovered};
 
 /// A disk with an empty directory.
-pub(crate) struct Place<D> {
+pub(crate) struct TestDir<D> {
     pub(crate) disk: D,
     dir: PathBuf,
     _folder: Option<tempfile::TempDir>,
 }
 
-impl<D: Disk> Place<D> {
+impl<D: Disk> TestDir<D> {
     pub(crate) fn of(disk: D, dir: PathBuf) -> Self {
         Self { disk, dir, _folder: None }
     }
@@ -21,12 +21,12 @@ impl<D: Disk> Place<D> {
     }
 
     pub(crate) fn init(&self) -> Log<D> {
-        Log::init(&self.disk, &self.data(), &super::identity(3), &super::tiny()).unwrap();
+        Log::init(&self.disk, &self.data(), &super::identity(3), &super::tiny_options()).unwrap();
         self.open().0
     }
 
     pub(crate) fn open(&self) -> (Log<D>, Recovered) {
-        Log::open(self.disk.clone(), &self.data(), &super::tiny()).unwrap()
+        Log::open(self.disk.clone(), &self.data(), &super::tiny_options()).unwrap()
     }
 }
 
@@ -46,16 +46,16 @@ macro_rules! on_every_disk {
     };
 }
 
-pub(crate) fn memory(direct_reads: bool) -> Place<raftmap_log::MemDisk> {
+pub(crate) fn memory(direct_reads: bool) -> TestDir<raftmap_log::MemDisk> {
     let options = raftmap_log::MemDiskOptions { direct_reads, ..Default::default() };
-    Place { disk: raftmap_log::MemDisk::new(options), dir: "/".into(), _folder: None }
+    TestDir { disk: raftmap_log::MemDisk::new(options), dir: "/".into(), _folder: None }
 }
 
-pub(crate) fn real(folder: Option<&Path>) -> Place<RealDisk> {
+pub(crate) fn real(folder: Option<&Path>) -> TestDir<RealDisk> {
     let folder = match folder.filter(|folder| folder.is_dir()) {
         Some(folder) => tempfile::tempdir_in(folder),
         None => tempfile::tempdir(),
     }
     .unwrap();
-    Place { disk: RealDisk, dir: folder.path().to_owned(), _folder: Some(folder) }
+    TestDir { disk: RealDisk, dir: folder.path().to_owned(), _folder: Some(folder) }
 }

@@ -6,18 +6,18 @@ use raftmap_raft::{Config, Ctx, HardState, LogIndex, Membership, NodeId, Restore
 use raftmap_replica::{Event, LogSize, Now, PeerBatch, Replica, ReplicaConfig, Standing, StateView};
 use raftmap_state::{LEVEL, Member};
 
-use super::{ELECTION_TICKS, End, Server, TICK_MS, member};
+use super::{Completion, ELECTION_TICKS, Server, TICK_MS, member};
 
 pub(crate) struct Cluster {
     pub(crate) nodes: BTreeMap<u64, Server>,
     pub(crate) now: Now,
     /// The batches in flight, oldest first.
-    pub(crate) wire: VecDeque<(NodeId, NodeId, PeerBatch)>,
+    pub(crate) network: VecDeque<(NodeId, NodeId, PeerBatch)>,
     /// How far the wall clocks of some servers are ahead of `now`, in milliseconds.
     pub(crate) ahead_ms: BTreeMap<u64, i64>,
     /// Pairs of servers without a connection.
     pub(crate) cut: BTreeSet<(u64, u64)>,
-    pub(crate) ended: BTreeMap<Ctx, End>,
+    pub(crate) ended: BTreeMap<Ctx, Completion>,
     pub(super) next_ctx: u64,
 }
 
@@ -30,8 +30,8 @@ impl Cluster {
         let voters = Membership::of_voters((1..=count).map(NodeId));
         let nodes = (1..=count).map(|id| (id, Server::new(id, &voters, &adjust))).collect();
         let now = Now { wall_ms: 1_000_000, monotonic_ms: 0 };
-        let (wire, cut, ended) = (VecDeque::new(), BTreeSet::new(), BTreeMap::new());
-        let mut cluster = Self { nodes, now, ahead_ms: BTreeMap::new(), wire, cut, ended, next_ctx: 1 };
+        let (network, cut, ended) = (VecDeque::new(), BTreeSet::new(), BTreeMap::new());
+        let mut cluster = Self { nodes, now, ahead_ms: BTreeMap::new(), network, cut, ended, next_ctx: 1 };
         for (a, b) in (1..=count).flat_map(|a| (1..=count).map(move |b| (a, b))).filter(|(a, b)| a != b) {
             cluster.connect(a, b);
         }
@@ -52,12 +52,13 @@ impl Cluster {
     /// Creates new servers that are not connected.
     pub(crate) fn unconnected(count: u64) -> Self {
         let mut cluster = Self::with(0, |config| config);
-        (1..=count).for_each(|id| cluster.put_new(id, count, 0));
+        (1..=count).for_each(|id| cluster.start_empty(id, count, 0));
         cluster
     }
 
-    /// Replaces a server, if it exists, by one with an empty disk. The others lose their connections to it.
-    pub(crate) fn put_new(&mut self, id: u64, count: u64, wiped: u128) {
+    /// Replaces a server, if it exists, by one with an empty disk. The others lose their connections to it. `count`
+    /// is the number of initial members; each value of `wiped` gives another incarnation.
+    pub(crate) fn start_empty(&mut self, id: u64, count: u64, wiped: u128) {
         let initial_members = (1..=count).map(NodeId);
         let standing = match count {
             1 => Standing::Alone,
@@ -72,7 +73,7 @@ impl Cluster {
     }
 
     /// Connects two servers in both directions.
-    pub(crate) fn meet(&mut self, a: u64, b: u64) {
+    pub(crate) fn connect_both_ways(&mut self, a: u64, b: u64) {
         self.connect(a, b);
         self.connect(b, a);
     }
@@ -133,7 +134,7 @@ impl Cluster {
         for id in self.nodes.keys().copied().collect::<Vec<_>>() {
             busy |= self.run(id);
         }
-        while let Some((from, to, batch)) = self.wire.pop_front() {
+        while let Some((from, to, batch)) = self.network.pop_front() {
             busy = true;
             if self.nodes.contains_key(&to.0) && !self.is_cut(from.0, to.0) {
                 self.event(to.0, Event::Peer { from, batch });
@@ -145,7 +146,7 @@ impl Cluster {
     /// Takes the batches that a server has to send now.
     pub(crate) fn sent_by(&mut self, id: u64) -> VecDeque<(NodeId, NodeId, PeerBatch)> {
         self.run(id);
-        std::mem::take(&mut self.wire)
+        std::mem::take(&mut self.network)
     }
 
     /// Like [`Self::settle`], but this server does nothing and loses all messages to it.
@@ -178,7 +179,7 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass until `done` returns true, which must happen.
+    /// Lets time pass until `done` returns true. Panics after a simulated minute.
     pub(crate) fn until(&mut self, what: &str, done: impl Fn(&Self) -> bool) {
         for _ in 0..3_000 {
             if done(self) {
@@ -186,10 +187,10 @@ impl Cluster {
             }
             self.pass(TICK_MS);
         }
-        panic!("a minute has passed without: {what}");
+        panic!("timed out after a minute, waiting for: {what}");
     }
 
-    /// The leader of the latest term, once all connected servers follow it.
+    /// Waits until the leader of the latest term has applied its whole log, and returns its ID.
     pub(crate) fn elect(&mut self) -> u64 {
         self.until("a leader that has applied an entry of its own", |cluster| cluster.leader().is_some());
         self.leader().unwrap()

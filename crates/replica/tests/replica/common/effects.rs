@@ -4,7 +4,7 @@ use raftmap_raft::{GroupId, LogIndex, NodeId, Snapshot, StateId};
 use raftmap_replica::{Effect, Event, RefusalKind, StateDigest};
 use raftmap_state::{Get, MemoryEngine, MemoryIngest, SnapshotInstall, StateMachine};
 
-use super::{Cluster, End};
+use super::{Cluster, Completion};
 
 impl Cluster {
     /// Carries out the effects of a server. Returns whether there were any.
@@ -21,7 +21,7 @@ impl Cluster {
             let server = self.nodes.get_mut(&id).unwrap();
             match effect {
                 Effect::Write(write) => server.write(write),
-                Effect::Send { to, batch } => self.wire.push_back((NodeId(id), to, batch)),
+                Effect::Send { to, batch } => self.network.push_back((NodeId(id), to, batch)),
                 Effect::Apply(mut entries) => {
                     server.misapply(&mut entries);
                     let applied = server.worker.apply(&entries).unwrap();
@@ -44,7 +44,7 @@ impl Cluster {
                     server.events.push_back(Event::StatePersisted(position.index));
                 }
                 Effect::FetchSnapshot { from, at_least } => self.fetch_snapshot(id, from.0, at_least),
-                // It is complete at once.
+                // Copies complete at once, so there is nothing to cancel.
                 Effect::CancelSnapshot => {}
                 Effect::Install { state, .. } => {
                     let machine = server.snapshots.remove(&state).unwrap();
@@ -59,14 +59,14 @@ impl Cluster {
                     server.events.push_back(Event::Fetched { purpose, entries });
                 }
                 Effect::Answer { ctx, result } => {
-                    self.end(ctx, result.map_or_else(End::Failed, End::Answered));
+                    self.end(ctx, result.map_or_else(Completion::Failed, Completion::Answered));
                 }
                 Effect::Read { ctx } => {
                     let key = server.reads.remove(&ctx).unwrap();
                     let got =
                         server.worker.machine().reader().get(&Get { keys: vec![key] }, 1 << 20).unwrap();
                     let value = got.records[0].as_ref().map(|record| record.value.clone());
-                    self.end(ctx, End::Read(value));
+                    self.end(ctx, Completion::Read(value));
                 }
                 Effect::RefusePeer { peer, reason, kind } => {
                     server.refused.push((peer, reason.clone()));

@@ -10,7 +10,7 @@ use raftmap_replica::Event;
 use raftmap_state::{Introduction, LEVEL, Member};
 
 pub(crate) use self::cluster::Cluster;
-pub(crate) use self::requests::{End, change, put, put_for};
+pub(crate) use self::requests::{Completion, change, put, put_with_ttl};
 pub(crate) use self::server::{Server, states_differ};
 
 /// The length of a tick, in milliseconds.

@@ -9,7 +9,7 @@ use super::Cluster;
 
 /// The result of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum End {
+pub(crate) enum Completion {
     Answered(Answer),
     Failed(Failure),
     /// A read: the value of the requested key.
@@ -67,18 +67,18 @@ impl Cluster {
         ctx
     }
 
-    pub(crate) fn end_of(&self, ctx: Ctx) -> &End {
+    pub(crate) fn completion_of(&self, ctx: Ctx) -> &Completion {
         self.ended.get(&ctx).unwrap_or_else(|| panic!("request {ctx} has not ended"))
     }
 
     pub(crate) fn failure_of(&self, ctx: Ctx) -> &Failure {
-        match self.end_of(ctx) {
-            End::Failed(failure) => failure,
+        match self.completion_of(ctx) {
+            Completion::Failed(failure) => failure,
             other => panic!("request {ctx} did not fail: {other:?}"),
         }
     }
 
-    pub(super) fn end(&mut self, ctx: Ctx, end: End) {
+    pub(super) fn end(&mut self, ctx: Ctx, end: Completion) {
         let earlier = self.ended.insert(ctx, end);
         assert!(earlier.is_none(), "request {ctx} ended twice");
     }
@@ -95,10 +95,10 @@ pub(crate) fn change(request: WriteRequest) -> RequestKind {
 }
 
 pub(crate) fn put(key: &str, value: &str) -> RequestKind {
-    put_for(key, value, None)
+    put_with_ttl(key, value, None)
 }
 
-pub(crate) fn put_for(key: &str, value: &str, ttl_ms: Option<u64>) -> RequestKind {
+pub(crate) fn put_with_ttl(key: &str, value: &str, ttl_ms: Option<u64>) -> RequestKind {
     let entry = PutEntry {
         key: Bytes::copy_from_slice(key.as_bytes()),
         value: Bytes::copy_from_slice(value.as_bytes()),

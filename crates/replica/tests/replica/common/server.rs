@@ -136,14 +136,14 @@ impl Server {
     }
 
     /// Corrupts a row of the map: changes the last byte of the key's record.
-    pub(crate) fn rot(&mut self, key: &str) {
+    pub(crate) fn corrupt(&mut self, key: &str) {
         let row_key = Bytes::from([&[2], key.as_bytes()].concat());
-        let mut value = self.engine.snapshot().get(&row_key).unwrap().expect("the key is there").to_vec();
+        let mut value = self.engine.snapshot().get(&row_key).unwrap().expect("the key exists").to_vec();
         *value.last_mut().unwrap() ^= 1;
         self.engine.commit(vec![(row_key, Some(value.into()))]).unwrap();
     }
 
-    /// Replaces a value that the client wanted by another one.
+    /// If `misapplies` is set, replaces the value of the next put by a wrong one.
     pub(super) fn misapply(&mut self, entries: &mut [Entry]) {
         for entry in entries.iter_mut().filter(|_| self.misapplies) {
             let Payload::Command(bytes) = &entry.payload else { continue };
