@@ -1,4 +1,4 @@
-//! Arguments in the order in which people type them, and errors about them in plain words.
+//! Reorders command-line arguments for clap, and rewords its errors.
 
 use std::ffi::{OsStr, OsString};
 
@@ -16,13 +16,13 @@ pub(crate) fn options_last(
     while command.has_subcommands()
         && let Some(argument) = arguments.next()
     {
-        if let Some(below) = command.find_subcommand(&argument) {
-            command = below;
+        if let Some(subcommand) = command.find_subcommand(&argument) {
+            command = subcommand;
             ordered.push(argument);
             continue;
         }
         let Some(takes_value) = takes_value(command, &argument) else {
-            // This is help, or an error that clap reports.
+            // This is `--help` or an invalid argument, which clap handles.
             ordered.push(argument);
             break;
         };
@@ -38,20 +38,20 @@ pub(crate) fn options_last(
     ordered
 }
 
-/// Whether the value of an option is the next argument. `None` if no command below `command` has the option.
+/// Whether the value of an option is the next argument. `None` if no subcommand of `command` has the option.
 fn takes_value(command: &Command, argument: &OsStr) -> Option<bool> {
     let option = argument.to_str()?.strip_prefix("--")?;
     let (name, has_value) = option.split_once('=').map_or((option, false), |(name, _)| (name, true));
-    command.get_subcommands().find_map(|below| {
-        let own = below.get_arguments().find(|arg| arg.get_long() == Some(name));
+    command.get_subcommands().find_map(|subcommand| {
+        let own = subcommand.get_arguments().find(|arg| arg.get_long() == Some(name));
         match own {
             Some(arg) => Some(arg.get_action().takes_values() && !has_value),
-            None => takes_value(below, argument),
+            None => takes_value(subcommand, argument),
         }
     })
 }
 
-/// The text of an error about arguments, with what Rust's parsers say of numbers in plain words.
+/// Formats a clap error, and replaces the messages of Rust's number parsers with plainer ones.
 pub(crate) fn error_text(error: &clap::Error) -> String {
     let text = error.render().to_string();
     if error.kind() != ErrorKind::ValueValidation {
@@ -97,7 +97,7 @@ mod tests {
         }
     }
 
-    /// Otherwise, it would depend on the command which argument is the value.
+    /// `options_last` must tell whether an option takes a value before it knows the command.
     #[test]
     fn an_option_takes_a_value_in_all_commands_or_in_none() {
         fn walk(command: &Command, known: &mut BTreeMap<String, bool>) {
@@ -108,7 +108,7 @@ mod tests {
                     assert_eq!(first, takes, "--{long} of {}", command.get_name());
                 }
             }
-            command.get_subcommands().for_each(|below| walk(below, known));
+            command.get_subcommands().for_each(|subcommand| walk(subcommand, known));
         }
         walk(&definition(), &mut BTreeMap::new());
     }

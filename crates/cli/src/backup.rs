@@ -52,7 +52,7 @@ pub(crate) struct Backup {
     connect: ConnectArgs,
 }
 
-/// How often the command starts a backup, each time at any server, before it gives up.
+/// The maximum number of attempts. Each one may use another server.
 const ATTEMPTS_MAX: u32 = 5;
 
 impl Backup {
@@ -63,7 +63,7 @@ impl Backup {
             let client = self.connect.cluster_client().await?;
             let mut attempt = 1;
             loop {
-                match take(&client, &mut out).await {
+                match attempt_backup(&client, &mut out).await {
                     Err(Stop::Retry(reason)) if attempt < ATTEMPTS_MAX && out.restart()? => {
                         attempt += 1;
                         note!("raftmap: {reason}; starting again");
@@ -125,7 +125,7 @@ impl<E: Into<Failure>> From<E> for Stop {
     }
 }
 
-async fn take(client: &Client, out: &mut Sink) -> Result<BackupSummary, Stop> {
+async fn attempt_backup(client: &Client, out: &mut Sink) -> Result<BackupSummary, Stop> {
     // Until a server has started the backup, the client itself retries.
     let mut backup = client.backup().await.map_err(|error| Stop::Failed(backup_failed(error)))?;
     let bar = progress_bar(backup.bytes_expected(), "received");
@@ -161,11 +161,11 @@ fn backup_failed(error: Error) -> Failure {
 }
 
 /// A progress bar for about `bytes` bytes. Hidden if standard error is not a terminal.
-pub(super) fn progress_bar(bytes: u64, done: &str) -> ProgressBar {
+pub(super) fn progress_bar(bytes: u64, verb: &str) -> ProgressBar {
     if !stderr().is_terminal() {
         return ProgressBar::hidden();
     }
-    let template = format!("{{bar:40}} {{bytes}} of about {{total_bytes}} {done}, {{bytes_per_sec}}");
+    let template = format!("{{bar:40}} {{bytes}} of about {{total_bytes}} {verb}, {{bytes_per_sec}}");
     let style = ProgressStyle::with_template(&template);
     ProgressBar::new(bytes).with_style(style.expect("the template is well-formed"))
 }

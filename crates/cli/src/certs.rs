@@ -84,18 +84,18 @@ impl Certs {
         }
         let lifetime = Duration::from_secs(self.days * DAY_SECS);
         let authority = Authority::open_or_create(&self.out, self.cluster)?;
-        let mut made = Vec::new();
+        let mut created = Vec::new();
         for (role, hosts) in &roles {
             let paths = authority.issue_to(&self.out, role, hosts, lifetime)?;
             if self.json {
                 let holder = role.to_string();
-                made.push(json!({ "holder": holder, "certificate": paths.certificate, "key": paths.key }));
+                created.push(json!({ "holder": holder, "certificate": paths.certificate, "key": paths.key }));
             } else {
                 output::line(&format!("{role}: {}, {}", paths.certificate.display(), paths.key.display()))?;
             }
         }
         if self.json {
-            return output::json(&json!({ "folder": self.out, "made": made }));
+            return output::json(&json!({ "folder": self.out, "made": created }));
         }
         let folder = self.out.display();
         output::line(&format!(

@@ -47,7 +47,7 @@ impl Check {
             output::json(&as_json(&report))?;
         } else {
             for part in &report.parts {
-                output::line(&format!("{:<13}  {:<10}  {}", part.name, shown(part.finding), part.text))?;
+                output::line(&format!("{:<13}  {:<10}  {}", part.name, text_label(part.finding), part.text))?;
             }
         }
         match report.is_whole() {
@@ -65,7 +65,7 @@ pub(super) fn failure(error: StoppedError) -> Failure {
     Failure::Failed(format!("{error}{hint}"))
 }
 
-fn shown(finding: Finding) -> &'static str {
+fn text_label(finding: Finding) -> &'static str {
     match finding {
         Finding::Whole => "ok",
         Finding::Repairable => "repairable",
@@ -73,8 +73,8 @@ fn shown(finding: Finding) -> &'static str {
     }
 }
 
-/// The word in JSON, which scripts compare.
-fn word(finding: Finding) -> &'static str {
+/// Scripts compare these labels, so they must not change.
+fn json_label(finding: Finding) -> &'static str {
     match finding {
         Finding::Whole => "whole",
         Finding::Repairable => "repairable",
@@ -86,7 +86,7 @@ fn as_json(report: &CheckReport) -> serde_json::Value {
     let parts = report
         .parts
         .iter()
-        .map(|part| json!({ "part": part.name, "finding": word(part.finding), "text": part.text }));
+        .map(|part| json!({ "part": part.name, "finding": json_label(part.finding), "text": part.text }));
     json!({
         "whole": report.is_whole(),
         "applied_index": report.content.map(|(index, _)| index.0),

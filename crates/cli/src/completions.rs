@@ -69,7 +69,7 @@ impl ManPages {
             return output::bytes(&page(command).map_err(failed)?);
         };
         fs::create_dir_all(folder).map_err(|error| Failure::io("create", folder, &error))?;
-        for command in all(&raftmap) {
+        for command in with_subcommands(&raftmap) {
             let path = folder.join(format!("{}.1", command.get_display_name().unwrap_or(command.get_name())));
             let mut file = OutFile::create(&path, true)?.with_mode(0o644)?;
             file.write(&page(command).map_err(failed)?)?;
@@ -80,9 +80,9 @@ impl ManPages {
 }
 
 /// A command and all its subcommands except `help`.
-fn all(command: &Command) -> Vec<&Command> {
+fn with_subcommands(command: &Command) -> Vec<&Command> {
     let subcommands = command.get_subcommands().filter(|command| command.get_name() != "help");
-    std::iter::once(command).chain(subcommands.flat_map(all)).collect()
+    std::iter::once(command).chain(subcommands.flat_map(with_subcommands)).collect()
 }
 
 /// The manual page of a command.
@@ -97,8 +97,8 @@ fn page(command: &Command) -> io::Result<Vec<u8>> {
     if command.get_subcommands().any(|command| command.get_name() != "help") {
         man.render_subcommands_section(&mut text)?;
     }
-    let end = command.get_after_help().map(ToString::to_string).unwrap_or_default();
-    if let Some((codes, examples)) = end.split_once("\n\n") {
+    let after_help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+    if let Some((codes, examples)) = after_help.split_once("\n\n") {
         text.extend_from_slice(section("EXIT STATUS", codes).as_bytes());
         text.extend_from_slice(section("EXAMPLES", examples).as_bytes());
     }

@@ -60,7 +60,7 @@ impl Config {
 impl Check {
     fn run(self) -> Result<(), Failure> {
         let serve = settings::with_variables(Serve::augment_args(Command::new("serve")));
-        let (serve, of_file) = settings::with_file(serve, &self.file)?;
+        let (serve, names_in_file) = settings::with_file(serve, &self.file)?;
         let invalid = |error: clap::Error| {
             let message = error.to_string();
             Failure::Usage(
@@ -73,7 +73,7 @@ impl Check {
             )
         };
         let matches = serve.clone().try_get_matches_from(["serve"]).map_err(invalid)?;
-        let settings = effective_settings(&serve, &matches, &of_file);
+        let settings = effective_settings(&serve, &matches, &names_in_file);
         if !self.json {
             output::line(output::aligned(&table(&settings)).trim_end())?;
         }
@@ -100,7 +100,7 @@ struct Setting {
     from: Option<String>,
 }
 
-fn effective_settings(serve: &Command, matches: &ArgMatches, of_file: &[String]) -> Vec<Setting> {
+fn effective_settings(serve: &Command, matches: &ArgMatches, names_in_file: &[String]) -> Vec<Setting> {
     let setting = |arg: &Arg| {
         let long = arg.get_long().filter(|_| arg.get_id() != settings::FILE)?;
         let id = arg.get_id().as_str();
@@ -108,7 +108,7 @@ fn effective_settings(serve: &Command, matches: &ArgMatches, of_file: &[String])
             matches.get_raw(id).into_iter().flatten().map(|value| value.to_string_lossy()).collect();
         let from = match matches.value_source(id) {
             Some(ValueSource::EnvVariable) => arg.get_env().map(|name| name.to_string_lossy().into_owned()),
-            Some(_) if of_file.iter().any(|name| name == long) => Some("the file".to_owned()),
+            Some(_) if names_in_file.iter().any(|name| name == long) => Some("the file".to_owned()),
             _ => None,
         };
         let value = (!values.is_empty()).then(|| values.join(","));
@@ -118,9 +118,9 @@ fn effective_settings(serve: &Command, matches: &ArgMatches, of_file: &[String])
 }
 
 fn table(settings: &[Setting]) -> Vec<[String; 3]> {
-    let or_none = |text: &Option<String>| text.clone().unwrap_or_else(|| "–".to_owned());
+    let or_dash = |text: &Option<String>| text.clone().unwrap_or_else(|| "–".to_owned());
     let rows = settings
         .iter()
-        .map(|setting| [setting.name.clone(), or_none(&setting.value), or_none(&setting.from)]);
+        .map(|setting| [setting.name.clone(), or_dash(&setting.value), or_dash(&setting.from)]);
     std::iter::once(["SETTING", "VALUE", "FROM"].map(str::to_owned)).chain(rows).collect()
 }

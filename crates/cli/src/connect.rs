@@ -56,7 +56,7 @@ pub(crate) struct ConnectArgs {
     cert: Option<PathBuf>,
 
     /// Private key, instead of DIR/NAME.key
-    // With an id of its own, because commands have a KEY argument.
+    // The ID `key` would collide with the KEY argument of commands.
     #[arg(id = "tls_key", long = "key", env = "RAFTMAP_KEY", value_name = "FILE", requires = "cert")]
     key: Option<PathBuf>,
 
@@ -68,7 +68,7 @@ pub(crate) struct ConnectArgs {
     #[arg(long, env = "RAFTMAP_INSECURE", value_parser = BoolishValueParser::new())]
     insecure: bool,
 
-    // The variable is read separately: commands for the whole cluster ignore it, but refuse the option.
+    // clap does not read RAFTMAP_MAP, because cluster-wide commands ignore the variable but reject the option.
     /// Map to use instead of the default one [env: RAFTMAP_MAP]
     #[arg(long, value_name = "NAME")]
     map: Option<String>,
@@ -92,13 +92,13 @@ impl ConnectArgs {
         Ok(self.connected().await?.map(map))
     }
 
-    /// Connects to the cluster, for a command that concerns all of it.
+    /// Connects to the cluster, for a cluster-wide command.
     pub(crate) async fn cluster_client(&self) -> Result<Client, Failure> {
         self.refuse_map()?;
         self.connected().await
     }
 
-    /// Refuses `--map`, for a command that concerns the whole cluster.
+    /// Rejects `--map`, for a cluster-wide command.
     pub(crate) fn refuse_map(&self) -> Result<(), Failure> {
         match &self.map {
             Some(_) => Err(Failure::Usage("--map has no effect here: remove it".to_owned())),
@@ -112,16 +112,16 @@ impl ConnectArgs {
     }
 
     /// Runs a command's requests. If no server responded, the failure includes the status of each server.
-    pub(crate) fn block_on<T>(&self, part: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-        block_on(self.with_explanation(part))
+    pub(crate) fn block_on<T>(&self, future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+        block_on(self.with_explanation(future))
     }
 
     /// Like [`Self::block_on`], for a caller that has a runtime.
     pub(crate) async fn with_explanation<T>(
         &self,
-        part: impl Future<Output = Result<T, Failure>>,
+        future: impl Future<Output = Result<T, Failure>>,
     ) -> Result<T, Failure> {
-        match part.await {
+        match future.await {
             Err(Failure::Unanswered { message, maybe_applied }) => {
                 // If the options are invalid, too, the original failure matters more.
                 let explained = match (self.endpoints(), self.security()) {
@@ -145,7 +145,7 @@ impl ConnectArgs {
     /// The endpoints, of which there is at least one.
     pub(crate) fn endpoints(&self) -> Result<&[String], Failure> {
         let servers = self.servers.get_or_init(|| {
-            self.endpoints.iter().flat_map(|part| text::listed(part)).map(str::to_owned).collect()
+            self.endpoints.iter().flat_map(|list| text::listed(list)).map(str::to_owned).collect()
         });
         if servers.is_empty() {
             let message = "no servers given: set --endpoints HOST:PORT,... or RAFTMAP_ENDPOINTS";
@@ -201,19 +201,19 @@ impl ConnectArgs {
                 return Err(Failure::Usage(format!("RAFTMAP_TOKEN: {}", TokenError::Form)));
             }
         };
-        // Below the token, `raftmap token` prints what to do with its hash.
+        // The text may be the whole output of `raftmap token`, in which instructions follow the token.
         let first = text::listed(&text).next().unwrap_or_default();
         let token: Token = first.parse().map_err(|error: TokenError| {
-            let place =
+            let source =
                 self.token_file.as_ref().map_or("RAFTMAP_TOKEN".into(), |path| path.to_string_lossy());
-            Failure::Usage(format!("{place}: {error}"))
+            Failure::Usage(format!("{source}: {error}"))
         })?;
         Ok(Some(token.secret_text().to_owned()))
     }
 
     fn read(&self, path: &Path) -> Result<Vec<u8>, Failure> {
         text::read_file(path).map_err(|error| {
-            let names = self.certs.as_deref().map(holders).unwrap_or_default();
+            let names = self.certs.as_deref().map(certificate_names).unwrap_or_default();
             let hint = match error.kind() {
                 io::ErrorKind::NotFound if !names.is_empty() => {
                     format!(
@@ -228,8 +228,8 @@ impl ConnectArgs {
     }
 }
 
-/// For each option about credentials: the options whose environment variables it overrides, in addition to its own
-/// variable.
+/// If a credential option is on the command line, the environment variables of the options listed with it are ignored,
+/// like its own variable.
 const OVERRIDES: [(&str, &[&str]); 6] = [
     ("certs", &["ca", "cert", "tls_key", "insecure"]),
     ("name", &["cert", "tls_key", "insecure"]),
@@ -242,62 +242,66 @@ const OVERRIDES: [(&str, &[&str]); 6] = [
 /// Removes the environment variables that the command line overrides. For example, `--as NAME` selects that certificate
 /// even if RAFTMAP_CERT is set.
 pub(crate) fn without_overridden_variables(command: Command, arguments: &[OsString]) -> Command {
-    fn typed(matches: &ArgMatches, id: &str) -> bool {
-        let is_typed = matches.ids().any(|known| known == id)
+    fn is_on_command_line(matches: &ArgMatches, id: &str) -> bool {
+        let is_given = matches.ids().any(|known| known == id)
             && matches.value_source(id) == Some(ValueSource::CommandLine);
-        is_typed || matches.subcommand().is_some_and(|(_, matches)| typed(matches, id))
+        is_given || matches.subcommand().is_some_and(|(_, matches)| is_on_command_line(matches, id))
     }
-    fn without(command: Command, ids: &[&str]) -> Command {
+    fn without_variables(command: Command, ids: &[&str]) -> Command {
         let reset =
             |arg: Arg| if ids.contains(&arg.get_id().as_str()) { arg.env(Resettable::Reset) } else { arg };
-        command.mut_args(reset).mut_subcommands(|below| without(below, ids))
+        command.mut_args(reset).mut_subcommands(|subcommand| without_variables(subcommand, ids))
     }
     let Ok(matches) = command.clone().ignore_errors(true).try_get_matches_from(arguments) else {
         return command;
     };
-    let overridden = OVERRIDES.iter().filter(|(id, _)| typed(&matches, id)).flat_map(|(_, ids)| *ids);
-    let overridden: Vec<&str> = overridden.copied().filter(|id| !typed(&matches, id)).collect();
-    without(command, &overridden)
+    let overridden =
+        OVERRIDES.iter().filter(|(id, _)| is_on_command_line(&matches, id)).flat_map(|(_, ids)| *ids);
+    let overridden: Vec<&str> = overridden.copied().filter(|id| !is_on_command_line(&matches, id)).collect();
+    without_variables(command, &overridden)
 }
 
 /// The names of the clients and operators whose keys are in a certificate folder.
-fn holders(folder: &Path) -> Vec<String> {
+fn certificate_names(folder: &Path) -> Vec<String> {
     let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
     let stem = |name: OsString| name.to_str().and_then(|name| name.strip_suffix(".key").map(str::to_owned));
-    let mut holders: Vec<String> =
+    let mut certificate_names: Vec<String> =
         names.filter_map(stem).filter(|stem| stem != "ca" && !stem.starts_with("node-")).collect();
-    holders.sort();
-    holders
+    certificate_names.sort();
+    certificate_names
 }
 
 /// Runs a command's asynchronous part on this thread.
-pub(crate) fn block_on<T>(part: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     let runtime = Builder::new_current_thread().enable_all().build();
     let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start: {error}")))?;
-    runtime.block_on(part)
+    runtime.block_on(future)
 }
 
 /// Runs a command's asynchronous part on all cores.
-pub(crate) fn block_on_all_cores<T>(part: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    block_on_threads(thread::available_parallelism().map_or(1, NonZeroUsize::get), part)
+pub(crate) fn block_on_all_cores<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    block_on_threads(thread::available_parallelism().map_or(1, NonZeroUsize::get), future)
 }
 
 /// Runs a command's asynchronous part on half of the cores. This is for programs that share the machine: a server,
 /// whose log, state and replica have threads of their own, and the clients of a benchmark. With more threads, the cost
 /// of needless wake-ups exceeds the benefit.
 pub(crate) fn block_on_half_of_the_cores<T>(
-    part: impl Future<Output = Result<T, Failure>>,
+    future: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    block_on_threads(thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)), part)
+    block_on_threads(thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)), future)
 }
 
-/// Runs `part` on this thread, and the tasks that it spawns on this many others.
-fn block_on_threads<T>(threads: usize, part: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+/// Runs `future` on this thread, and the tasks that it spawns on `threads` worker threads.
+fn block_on_threads<T>(
+    threads: usize,
+    future: impl Future<Output = Result<T, Failure>>,
+) -> Result<T, Failure> {
     let failed = |error| Failure::Failed(format!("cannot start: {error}"));
     if threads > 1 {
         let runtime = Builder::new_multi_thread().worker_threads(threads).enable_all().build();
         let runtime = runtime.map_err(failed)?;
-        let result = runtime.block_on(part);
+        let result = runtime.block_on(future);
         // Remaining tasks are not waited for: a hanging disk must not keep a server from exiting.
         runtime.shutdown_background();
         return result;
@@ -311,5 +315,5 @@ fn block_on_threads<T>(threads: usize, part: impl Future<Output = Result<T, Fail
         runtime.shutdown_background();
     };
     thread::Builder::new().name("raftmap-tasks".to_owned()).spawn(run).map_err(failed)?;
-    handle.block_on(part)
+    handle.block_on(future)
 }

@@ -68,12 +68,12 @@ impl Request for Del {
         }
         let keys: Result<Vec<_>, _> = self.keys.iter().map(|key| self.encoding.decode("KEY", key)).collect();
         let keys = keys?;
-        let named = keys.len();
+        let requested = keys.len();
         let deleted = to.client().await?.delete_many(keys).await?;
         let printed = match self.json {
             true => output::json(&json!({ "revision": deleted.revision, "deleted": deleted.deleted })),
             false => output::line(&format!(
-                "deleted {} of {named}, revision {}",
+                "deleted {} of {requested}, revision {}",
                 deleted.deleted, deleted.revision
             )),
         };

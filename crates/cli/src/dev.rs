@@ -57,8 +57,8 @@ const DEFAULT_PORT: u16 = 7000;
 const REDIS_PORT: u16 = 6379;
 const ID: NodeId = NodeId(1);
 const CLUSTER: &str = "dev";
-const OTHER_PORT: &str = ", or set another --port";
-const OTHER_REDIS_PORT: &str = ", or set another --redis-port";
+const PORT_HINT: &str = ", or set another --port";
+const REDIS_PORT_HINT: &str = ", or set another --redis-port";
 /// How long running requests may take to complete at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -87,15 +87,15 @@ impl Dev {
         let config = NodeConfig::new(data, peer_listen, None);
         let node = Node::start(config).await?;
         let config = ClientPortConfig { serves_browsers: false, ..ClientPortConfig::default() };
-        // All clients are on this machine.
-        let config_of_redis =
+        // All clients are on this machine, so one address may use all connections.
+        let redis_config =
             ClientPortConfig { connections_per_address_max: config.connections_max, ..config.clone() };
-        let reception = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &config_of_redis);
-        let listener_of_redis = match self.redis_port {
-            Some(port) => bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), OTHER_REDIS_PORT).await?,
+        let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &redis_config);
+        let redis_listener = match self.redis_port {
+            Some(port) => bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), REDIS_PORT_HINT).await?,
             None => bind_or_any(REDIS_PORT).await?,
         };
-        let redis = RedisPort::open(listener_of_redis, reception, &node).map_err(failed)?;
+        let redis = RedisPort::open(redis_listener, acceptor, &node).map_err(failed)?;
         let served = Arc::new(node.clone());
         let client_port =
             ClientPort::open(listener, Security::Plaintext, Admission::Everyone, config, served);
@@ -128,8 +128,9 @@ impl Dev {
             let own = own_entry(&identity)?;
             let parse =
                 |text: &str| text.parse::<SocketAddr>().ok().filter(|address| address.ip().is_loopback());
-            let is_alone = identity.founding_members().len() == 1;
-            let addresses = parse(&own.client_address).zip(parse(&own.peer_address)).filter(|_| is_alone);
+            let is_single_server = identity.founding_members().len() == 1;
+            let addresses =
+                parse(&own.client_address).zip(parse(&own.peer_address)).filter(|_| is_single_server);
             let Some((client, peer)) = addresses else {
                 return Err(Failure::Usage(format!(
                     "{} belongs to a server of a cluster: start it with `raftmap serve`",
@@ -146,7 +147,7 @@ impl Dev {
             return Ok((bind(client, "").await?, peer));
         }
         let listener = match self.port {
-            Some(port) => bind(address(port), OTHER_PORT).await?,
+            Some(port) => bind(address(port), PORT_HINT).await?,
             None => bind_or_any(DEFAULT_PORT).await?,
         };
         let unusable = |error| Failure::Failed(format!("cannot find a free port: {error}"));
@@ -154,7 +155,7 @@ impl Dev {
         let peer = free_loopback_addresses(1).map_err(unusable)?[0];
         let member =
             FoundingMember { node: ID, peer_address: peer.to_string(), client_address: client.to_string() };
-        let cluster = CLUSTER.parse().expect("it keeps the rules for names");
+        let cluster = CLUSTER.parse().expect("the constant is a valid cluster name");
         node::init(data, &cluster, ID, vec![member])?;
         Ok((listener, peer))
     }
@@ -178,7 +179,7 @@ async fn bind_or_any(port: u16) -> Result<TcpListener, Failure> {
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
     match TcpListener::bind(address(port)).await {
         Ok(listener) => Ok(listener),
-        Err(_) => bind(address(0), OTHER_PORT).await,
+        Err(_) => bind(address(0), PORT_HINT).await,
     }
 }
 

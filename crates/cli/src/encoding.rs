@@ -64,12 +64,12 @@ impl Encoding {
         let mut shown = String::with_capacity(bytes.len());
         for chunk in bytes.utf8_chunks() {
             let mut rest = chunk.valid();
-            while let Some(place) = rest.find(|letter: char| letter == '\\' || letter.is_control()) {
-                let (plain, escaped) = rest.split_at(place);
+            while let Some(index) = rest.find(|character: char| character == '\\' || character.is_control()) {
+                let (plain, escaped) = rest.split_at(index);
                 shown.push_str(plain);
-                let mut letters = escaped.chars();
-                shown.extend(letters.next().into_iter().flat_map(char::escape_default));
-                rest = letters.as_str();
+                let mut characters = escaped.chars();
+                shown.extend(characters.next().into_iter().flat_map(char::escape_default));
+                rest = characters.as_str();
             }
             shown.push_str(rest);
             for byte in chunk.invalid() {

@@ -30,7 +30,7 @@ Exit codes:
   6    damaged data directory (check, recover) or backup (restore)
   130  interrupted";
 
-/// The end of a command's `--help`: the exit codes, then its examples, which stay on the screen.
+/// The end of a command's `--help`: the exit codes, then the examples. These come last so that they stay on the screen.
 pub(crate) fn codes_and(examples: &str) -> String {
     format!("{TABLE}\n\n{examples}")
 }
@@ -90,8 +90,8 @@ impl Failure {
         }
     }
 
-    /// The same failure for a command that has already written something, or was still writing. It cannot claim that
-    /// nothing was applied.
+    /// Converts "not applied" to "outcome unknown", for a command that has already written something or was still
+    /// writing.
     pub(crate) fn after_a_write(self) -> Self {
         match self {
             Self::Failed(message) | Self::Unanswered { message, maybe_applied: false } => {
@@ -115,11 +115,11 @@ impl Failure {
 
     /// Prints the message and returns the exit code.
     pub(crate) fn report(&self) -> ExitCode {
-        ExitCode::from(self.say())
+        ExitCode::from(self.print())
     }
 
-    /// Like [`Self::report`], for a program that continues.
-    pub(crate) fn say(&self) -> u8 {
+    /// Like [`Self::report`], but returns the code as a number, for a caller that continues.
+    pub(crate) fn print(&self) -> u8 {
         if matches!(self, Self::ServerStopped { .. }) {
             exit_server(&self.to_string());
         }
@@ -172,7 +172,7 @@ pub(crate) fn exit_server(message: &str) -> ! {
     std::process::exit(i32::from(SERVER_STOPPED));
 }
 
-/// Replaces the terms of the TLS library for what users meet when they connect.
+/// Replaces common connection errors of the TLS library with plainer messages.
 fn in_plain_words(message: String) -> String {
     let no_tls_1_3 = "it does not speak TLS 1.3 (a proxy in front of it may be limited to TLS 1.2)";
     let terms = [
@@ -187,8 +187,8 @@ fn in_plain_words(message: String) -> String {
     terms.iter().fold(message, |message, (term, plain)| message.replace(term, plain))
 }
 
-/// What to do if a server cannot listen on a port that others know. It cannot just choose another one, because they
-/// would not find it.
+/// The hint for a server that cannot listen on its advertised port. It cannot choose another port, because others would
+/// not find it there.
 pub(super) fn port_hint(flag: &str) -> String {
     format!(
         "if another process uses the port, stop it; otherwise set {flag} to a local address with the same \
@@ -202,7 +202,7 @@ pub(crate) fn code_of(status: ExitStatus) -> u8 {
     code.and_then(|code| u8::try_from(code).ok()).unwrap_or(1)
 }
 
-/// Whether every server would reject the same request again.
+/// Whether the request itself is invalid, so that a retry would fail on every server.
 fn is_malformed(cause: &Cause) -> bool {
     matches!(
         cause.code,
@@ -232,8 +232,8 @@ impl From<SetupError> for Failure {
     }
 }
 
-/// The message for a client that a server rejected, instead of "no server answered". `reason` contains the code in the
-/// format of [`Cause`].
+/// If a server rejected the client, returns a failure that says so instead of "no server answered". `reason` contains
+/// the code in the format of [`Cause`].
 pub(super) fn refusal(reason: &str) -> Option<Failure> {
     let has_code = |code: Code| reason.contains(&format!("({code:?}"));
     let message = match () {
@@ -301,16 +301,19 @@ impl From<LocalClusterError> for Failure {
 mod tests {
     use super::*;
 
-    fn failure(of: fn(Box<Cause>) -> Error, code: Option<Code>) -> Failure {
+    fn failure(variant: fn(Box<Cause>) -> Error, code: Option<Code>) -> Failure {
         let cause = Cause { reason: "because".to_owned(), code, ..Cause::default() };
-        Failure::from(of(Box::new(cause)))
+        Failure::from(variant(Box::new(cause)))
     }
 
     #[test]
     fn the_exit_code_of_a_write_shows_its_outcome() {
         let down = failure(Error::NotApplied, None);
         assert_eq!(down.code(), 1);
-        assert!(matches!(down, Failure::Unanswered { .. }), "how each server is will be told: {down}");
+        assert!(
+            matches!(down, Failure::Unanswered { .. }),
+            "only Unanswered gets the status of each server: {down}"
+        );
         assert_eq!(failure(Error::NotApplied, Some(Code::NO_QUORUM)).code(), 1);
         assert_eq!(failure(Error::NotApplied, Some(Code::TOO_LARGE)).code(), 2);
         for code in [None, Some(Code::DEADLINE), Some(Code::INVALID)] {
@@ -332,7 +335,7 @@ mod tests {
     }
 
     #[test]
-    fn after_a_write_no_code_says_that_nothing_was_applied() {
+    fn a_failure_after_a_write_has_an_unknown_outcome() {
         let unanswered = Failure::Unanswered { message: String::new(), maybe_applied: false };
         for failure in [Failure::Failed(String::new()), unanswered, Failure::OutcomeUnknown(String::new())] {
             assert_eq!(failure.after_a_write().code(), 3);

@@ -80,9 +80,9 @@ pub(super) fn parse_id(text: &str) -> Result<NodeId, String> {
 }
 
 pub(super) fn parse_member(text: &str) -> Result<FoundingMember, String> {
-    let form = "use ID=PEER_ADDRESS,CLIENT_ADDRESS, for example 1=host1:7001,host1:7000";
-    let (id, addresses) = text.split_once('=').ok_or(form)?;
-    let (peer, client) = addresses.split_once(',').ok_or(form)?;
+    let syntax_error = "use ID=PEER_ADDRESS,CLIENT_ADDRESS, for example 1=host1:7001,host1:7000";
+    let (id, addresses) = text.split_once('=').ok_or(syntax_error)?;
+    let (peer, client) = addresses.split_once(',').ok_or(syntax_error)?;
     for address in [peer, client] {
         check_address(address)?;
     }
@@ -99,12 +99,12 @@ pub(super) fn parse_member(text: &str) -> Result<FoundingMember, String> {
 /// Other servers connect to this address. So it needs a host and a port, and must not be an unspecified address such as
 /// 0.0.0.0.
 fn check_address(address: &str) -> Result<(), String> {
-    let form = || format!("{address:?} is not host:port (write IPv6 addresses in brackets)");
-    let (host, port) = address.rsplit_once(':').ok_or_else(form)?;
-    let port: u16 = port.parse().map_err(|_| form())?;
+    let syntax_error = || format!("{address:?} is not host:port (write IPv6 addresses in brackets)");
+    let (host, port) = address.rsplit_once(':').ok_or_else(syntax_error)?;
+    let port: u16 = port.parse().map_err(|_| syntax_error())?;
     let bracketed = host.starts_with('[') && host.ends_with(']');
     if host.is_empty() || port == 0 || (host.contains(':') && !bracketed) || host.contains('/') {
-        return Err(form());
+        return Err(syntax_error());
     }
     if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
         return Err(format!("nobody can connect to {address}: use the server's host name or IP address"));
@@ -124,8 +124,8 @@ impl Init {
             return print_json(&self.data, &self.cluster, &identity);
         }
         let data = self.data.display();
-        let all = output::counted(members as u64, "member");
-        output::line(&format!("{data}: server {} of cluster {}, {all}", self.id, self.cluster))?;
+        let count = output::counted(members as u64, "member");
+        output::line(&format!("{data}: server {} of cluster {}, {count}", self.id, self.cluster))?;
         output::line(&format!(
             "checksum of the initial members: {:032x} (must be the same on all servers)",
             identity.founding_hash()
@@ -149,14 +149,14 @@ impl Init {
         }
         let client = Client::builder(self.join.clone(), self.security()?).connect().await?;
         let known = client.cluster_members().await?;
-        let founders: Vec<_> = known.initial_members.iter().map(member_of).collect();
-        let is_known = |member: &&Member| member.id != id.0 && !member.peer_address.is_empty();
-        let contacts = known.members.iter().filter(is_known).map(|member| FoundingMember {
+        let initial_members: Vec<_> = known.initial_members.iter().map(to_founding_member).collect();
+        let is_contact = |member: &&Member| member.id != id.0 && !member.peer_address.is_empty();
+        let contacts = known.members.iter().filter(is_contact).map(|member| FoundingMember {
             node: NodeId(member.id),
             peer_address: member.peer_address.clone(),
             client_address: member.client_address.clone(),
         });
-        if founders.iter().any(|founder| founder.node == id) {
+        if initial_members.iter().any(|initial| initial.node == id) {
             return Err(Failure::Failed(format!(
                 "ID {id} belongs to an initial member of the cluster, and IDs are never reused: choose a new one"
             )));
@@ -165,16 +165,16 @@ impl Init {
             &self.data,
             &self.cluster,
             own.clone(),
-            founders,
+            initial_members,
             restored_from(&known)?,
             contacts.collect(),
         )?;
         if self.json {
             return print_json(&self.data, &self.cluster, &identity);
         }
-        let (data, founding) = (self.data.display(), identity.founding_hash());
+        let (data, checksum) = (self.data.display(), identity.founding_hash());
         output::line(&format!("{data}: server {id}, to join cluster {}", self.cluster))?;
-        output::line(&format!("checksum of the initial members: {founding:032x} (from the cluster)"))?;
+        output::line(&format!("checksum of the initial members: {checksum:032x} (from the cluster)"))?;
         let certs = self.certs.as_deref().map_or("DIR".to_owned(), |folder| folder.display().to_string());
         output::line(&format!("next: raftmap serve --data {data} --certs {certs}"))?;
         output::line(&format!(
@@ -232,7 +232,7 @@ fn restored_from(known: &Members) -> Result<Option<RestoredFrom>, Failure> {
     Ok(Some(RestoredFrom { position, digest: u128::from_be_bytes(digest) }))
 }
 
-fn member_of(member: &MemberAddresses) -> FoundingMember {
+fn to_founding_member(member: &MemberAddresses) -> FoundingMember {
     FoundingMember {
         node: NodeId(member.id),
         peer_address: member.peer_address.clone(),

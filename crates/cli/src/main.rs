@@ -147,7 +147,7 @@ enum Command {
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    // Must precede any use of TLS. It only fails if a provider was installed before, which is just as good.
+    // Must precede any use of TLS. It fails only if a provider is already installed, which is harmless.
     let _installed = rustls::crypto::aws_lc_rs::default_provider().install_default();
     if lock::guard::is_guard() {
         return lock::guard::run();
@@ -248,15 +248,15 @@ mod tests {
 
     #[test]
     fn every_command_with_a_result_can_print_it_as_json() {
-        let without = ["serve", "dev", "top", "shell", "console", "lock", "completions", "man", "help"];
+        let without_json = ["serve", "dev", "top", "shell", "console", "lock", "completions", "man", "help"];
         fn leaves(command: &clap::Command) -> Vec<&clap::Command> {
-            let mut below = command.get_subcommands().peekable();
-            if below.peek().is_none() { vec![command] } else { below.flat_map(leaves).collect() }
+            let mut subcommands = command.get_subcommands().peekable();
+            if subcommands.peek().is_none() { vec![command] } else { subcommands.flat_map(leaves).collect() }
         }
         let raftmap = definition();
         for command in leaves(&raftmap) {
             let has_json = command.get_arguments().any(|arg| arg.get_long() == Some("json"));
-            assert_eq!(has_json, !without.contains(&command.get_name()), "{}", command.get_name());
+            assert_eq!(has_json, !without_json.contains(&command.get_name()), "{}", command.get_name());
         }
     }
 
@@ -264,13 +264,18 @@ mod tests {
     #[test]
     fn every_help_text_lists_the_connection_options_last() {
         let connect = connect::ConnectArgs::augment_args(clap::Command::new("connect"));
-        let of_connection: Vec<_> = connect.get_arguments().map(clap::Arg::get_id).collect();
-        fn walk(command: &clap::Command, of_connection: &[&clap::Id], seen: &mut usize) {
+        let connection_ids: Vec<_> = connect.get_arguments().map(clap::Arg::get_id).collect();
+        fn walk(command: &clap::Command, connection_ids: &[&clap::Id], seen: &mut usize) {
             let name = command.get_name();
             let connects = command.get_arguments().any(|arg| arg.get_help_heading() == Some("Cluster"));
             for arg in command.get_arguments().filter(|_| connects) {
-                let is_connections = arg.get_help_heading() == Some("Cluster");
-                assert_eq!(is_connections, of_connection.contains(&arg.get_id()), "{name}: {}", arg.get_id());
+                let is_in_cluster_section = arg.get_help_heading() == Some("Cluster");
+                assert_eq!(
+                    is_in_cluster_section,
+                    connection_ids.contains(&arg.get_id()),
+                    "{name}: {}",
+                    arg.get_id()
+                );
                 assert!(!arg.is_positional() || arg.get_help_heading().is_none(), "{name}: {}", arg.get_id());
             }
             let help = command.clone().render_long_help().to_string();
@@ -279,11 +284,11 @@ mod tests {
                 headings.filter(|line| !["Examples:", "Exit codes:"].contains(line)).collect();
             *seen += usize::from(connects);
             assert!(!connects || headings.last() == Some(&"Cluster:"), "{name}: {headings:?}");
-            command.get_subcommands().for_each(|below| walk(below, of_connection, seen));
+            command.get_subcommands().for_each(|subcommand| walk(subcommand, connection_ids, seen));
         }
         let (mut raftmap, mut seen) = (definition(), 0);
         raftmap.build();
-        walk(&raftmap, &of_connection, &mut seen);
+        walk(&raftmap, &connection_ids, &mut seen);
         assert!(seen > 15, "only {seen} commands connect");
     }
 
@@ -297,13 +302,13 @@ mod tests {
                 let help = command.render_long_help().to_string();
                 let about = command.get_about().unwrap().to_string();
                 let parts = [&about, "\nUsage: ", "\nOptions:\n", "\nExit codes:\n", "\nExamples:\n"];
-                let places: Vec<_> = parts.iter().map(|part| help.find(part)).collect();
+                let positions: Vec<_> = parts.iter().map(|part| help.find(part)).collect();
                 assert!(
-                    places[0] == Some(0) && places.is_sorted(),
-                    "{}: {places:?}\n{help}",
+                    positions[0] == Some(0) && positions.is_sorted(),
+                    "{}: {positions:?}\n{help}",
                     command.get_name()
                 );
-                assert!(!places.contains(&None), "{}: {places:?}\n{help}", command.get_name());
+                assert!(!positions.contains(&None), "{}: {positions:?}\n{help}", command.get_name());
             }
         }
     }

@@ -47,7 +47,7 @@ pub(crate) struct List {
 #[derive(Args)]
 pub(crate) struct DropMap {
     /// Name of the map
-    // With an id of its own, because the connection has a `name` option.
+    // The ID `name` would collide with the connection option `--as`.
     #[arg(id = "dropped", value_name = "NAME", required_unless_present = "default")]
     name: Option<String>,
 
@@ -90,7 +90,7 @@ impl Request for DropMap {
     async fn send(self, to: &Connection) -> Result<(), Failure> {
         let name = self.name.unwrap_or_default();
         if name.is_empty() && !self.default {
-            // Such as a variable of a script that is not set.
+            // An empty name is probably an unset variable in a script.
             return Err(Failure::Usage(
                 "the name is empty: to remove the default map, use --default".to_owned(),
             ));

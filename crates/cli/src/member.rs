@@ -72,7 +72,7 @@ struct Add {
     wait: Wait,
 
     #[command(flatten)]
-    form: Form,
+    output_format: OutputFormat,
 
     #[command(flatten)]
     connect: ConnectArgs,
@@ -85,7 +85,7 @@ struct Remove {
     id: NodeId,
 
     #[command(flatten)]
-    form: Form,
+    output_format: OutputFormat,
 
     #[command(flatten)]
     connect: ConnectArgs,
@@ -105,7 +105,7 @@ struct Replace {
     wait: Wait,
 
     #[command(flatten)]
-    form: Form,
+    output_format: OutputFormat,
 
     #[command(flatten)]
     connect: ConnectArgs,
@@ -118,7 +118,7 @@ struct Move {
     member: FoundingMember,
 
     #[command(flatten)]
-    form: Form,
+    output_format: OutputFormat,
 
     #[command(flatten)]
     connect: ConnectArgs,
@@ -126,13 +126,13 @@ struct Move {
 
 /// The output format of a change.
 #[derive(Args, Clone, Copy)]
-struct Form {
+struct OutputFormat {
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
 }
 
-impl Form {
+impl OutputFormat {
     fn print(self, text: &str, change: Value) -> Result<(), Failure> {
         if self.json { output::json(&change) } else { output::line(text) }
     }
@@ -152,22 +152,24 @@ struct Wait {
 /// How often to check whether the server has become a voter.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
-/// How long it may take until every running server knows of a change.
+/// The maximum time for a membership change to reach every running server.
 const PROPAGATION_TIMEOUT: Duration = Duration::from_secs(5);
 
 impl Member {
     pub(crate) fn run(self) -> Result<(), Failure> {
         match self.action {
             Action::List(list) => list.run(),
-            Action::Add(Add { member, wait, form, connect }) => {
-                block_on(add_server(&connect, member, None, &wait, form))
+            Action::Add(Add { member, wait, output_format, connect }) => {
+                block_on(add_server(&connect, member, None, &wait, output_format))
             }
-            Action::Replace(Replace { removed, member, wait, form, connect }) => {
-                block_on(add_server(&connect, member, Some(removed), &wait, form))
+            Action::Replace(Replace { removed, member, wait, output_format, connect }) => {
+                block_on(add_server(&connect, member, Some(removed), &wait, output_format))
             }
-            Action::Remove(Remove { id, form, connect }) => block_on(remove_server(&connect, id, form)),
-            Action::Move(Move { member, form, connect }) => {
-                block_on(change_addresses(&connect, member, form))
+            Action::Remove(Remove { id, output_format, connect }) => {
+                block_on(remove_server(&connect, id, output_format))
+            }
+            Action::Move(Move { member, output_format, connect }) => {
+                block_on(change_addresses(&connect, member, output_format))
             }
         }
     }
@@ -240,7 +242,7 @@ async fn add_server(
     member: FoundingMember,
     replaces: Option<NodeId>,
     wait: &Wait,
-    form: Form,
+    output_format: OutputFormat,
 ) -> Result<(), Failure> {
     let (id, client) = (member.node, connect.cluster_client().await?);
     let before = client.cluster_members().await?;
@@ -256,14 +258,14 @@ async fn add_server(
     let change = |role| json!({ "id": id.0, "role": role, "replaces": replaces.map(|removed| removed.0) });
     if wait.no_wait {
         let text = format!("server {id} is a learner; it becomes a voter when it has caught up");
-        return form.print(&text, change("learner"));
+        return output_format.print(&text, change("learner"));
     }
     wait_until_voter(&client, id, replaces, Duration::from_secs(wait.seconds)).await?;
     let text = match replaces {
         Some(removed) => format!("server {id} is a voter and replaces server {removed}"),
         None => format!("server {id} is a voter"),
     };
-    form.print(&text, change("voter"))
+    output_format.print(&text, change("voter"))
 }
 
 /// Waits until the server is a voter and the member that it replaces is removed. Prints the progress to standard error.
@@ -336,13 +338,21 @@ async fn progress(client: &Client, id: NodeId, replaces: Option<NodeId>) -> Resu
     }))
 }
 
-async fn remove_server(connect: &ConnectArgs, id: NodeId, form: Form) -> Result<(), Failure> {
+async fn remove_server(
+    connect: &ConnectArgs,
+    id: NodeId,
+    output_format: OutputFormat,
+) -> Result<(), Failure> {
     connect.cluster_client().await?.remove_member(id.0).await?;
     let text = format!("removed server {id}; its ID cannot be reused");
-    form.print(&text, json!({ "id": id.0, "role": null }))
+    output_format.print(&text, json!({ "id": id.0, "role": null }))
 }
 
-async fn change_addresses(connect: &ConnectArgs, member: FoundingMember, form: Form) -> Result<(), Failure> {
+async fn change_addresses(
+    connect: &ConnectArgs,
+    member: FoundingMember,
+    output_format: OutputFormat,
+) -> Result<(), Failure> {
     let (id, client) = (member.node, connect.cluster_client().await?);
     if find(&client.cluster_members().await?, id).is_none() {
         let message = format!("server {id} is not a member: add it with `raftmap member add`");
@@ -358,5 +368,5 @@ async fn change_addresses(connect: &ConnectArgs, member: FoundingMember, form: F
         "client_address": member.client_address,
     });
     client.add_member(addresses(member), None).await?;
-    form.print(&text, change)
+    output_format.print(&text, change)
 }

@@ -1,5 +1,4 @@
-//! Standard output. A reader may close it at any time (`raftmap scan
-//! head`), which is not an error.
+//! Standard output. A reader may close it at any time (`raftmap scan | head`), which is not an error.
 
 use std::io::{self, Write};
 use std::time::Duration;
@@ -22,14 +21,14 @@ pub(crate) fn line(text: &str) -> Result<(), Failure> {
     writeln!(out, "{text}").and_then(|()| out.flush()).map_err(failure)
 }
 
-/// Waits until the reader of standard output closes it. Files stay open.
+/// Waits until the reader of standard output closes it. Never returns if the output is a file.
 pub(crate) async fn closed() {
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-    // Errors are always reported, without being asked for.
+    let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
+    // `poll` always reports ERR and HUP, so no events are requested.
     let is_closed = || {
         let output = io::stdout();
         let mut polled = [PollFd::new(&output, PollFlags::empty())];
-        poll(&mut polled, Some(&now)).is_ok()
+        poll(&mut polled, Some(&no_wait)).is_ok()
             && polled[0].revents().intersects(PollFlags::ERR | PollFlags::HUP)
     };
     while !is_closed() {

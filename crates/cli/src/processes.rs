@@ -15,10 +15,10 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct Processes(Vec<OwnedFd>);
 
 impl Processes {
-    /// The process `first` and all its descendants at this moment.
-    pub(crate) fn of(first: Pid) -> Self {
+    /// The process `root` and all its descendants at this moment.
+    pub(crate) fn of(root: Pid) -> Self {
         let children = children();
-        let mut pids = vec![first];
+        let mut pids = vec![root];
         let mut seen = 0;
         while let Some(pid) = pids.get(seen) {
             pids.extend(children.get(pid).into_iter().flatten());
@@ -55,8 +55,8 @@ impl Processes {
 
 /// The descriptor becomes readable when the process exits, even before its exit status is collected.
 fn has_exited(process: &OwnedFd) -> bool {
-    let now = Timespec { tv_sec: 0, tv_nsec: 0 };
-    poll(&mut [PollFd::new(process, PollFlags::IN)], Some(&now)).is_ok_and(|ready| ready > 0)
+    let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
+    poll(&mut [PollFd::new(process, PollFlags::IN)], Some(&no_wait)).is_ok_and(|ready| ready > 0)
 }
 
 /// All processes of this machine, by parent.
@@ -88,14 +88,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_parent_is_found_after_any_process_name() {
+    fn the_parent_pid_is_parsed_whatever_the_process_name() {
         assert_eq!(parent("42 (a) S 9 (b)) S 7 42 42 0"), Pid::from_raw(7));
         assert_eq!(parent("1 (init) S 0 1"), None);
         assert_eq!(parent("nothing"), None);
     }
 
     #[tokio::test]
-    async fn all_processes_of_a_command_are_ended() {
+    async fn a_signal_reaches_all_descendants() {
         let mut command = Command::new("sh");
         command.args(["-c", "sleep 1000 & sh -c 'sleep 1000; true' & echo up; wait"]).stdout(Stdio::piped());
         let mut shell = command.spawn().unwrap();
@@ -109,9 +109,11 @@ mod tests {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
-        let processes = processes.await.expect("the shell, another one, and two that sleep");
+        let processes = processes.await.expect("two shells and two sleep processes start");
         processes.signal(Signal::TERM);
-        tokio::time::timeout(Duration::from_secs(60), processes.all_exited()).await.expect("all have ended");
+        tokio::time::timeout(Duration::from_secs(60), processes.all_exited())
+            .await
+            .expect("all processes exit");
         assert!(!shell.wait().unwrap().success());
     }
 }

@@ -71,9 +71,9 @@ impl Recover {
 
     fn show(&self) -> Result<(), Failure> {
         let scratch = env::temp_dir();
-        let look = |dir: &PathBuf| Survivor::look(dir, &scratch).map_err(super::check::failure);
-        let survivors = Survivors(self.dirs.iter().map(look).collect::<Result<_, _>>()?);
-        check_set(&survivors.0)?;
+        let inspect = |dir: &PathBuf| Survivor::look(dir, &scratch).map_err(super::check::failure);
+        let survivors = Survivors(self.dirs.iter().map(inspect).collect::<Result<_, _>>()?);
+        check_survivors(&survivors.0)?;
         match self.json {
             true => output::json(&as_json(&survivors)),
             false => output::line(text(&survivors).trim_end()),
@@ -123,16 +123,20 @@ fn failure(error: RecoverError) -> Failure {
 }
 
 /// The directories must belong to different servers of one cluster.
-fn check_set(survivors: &[Survivor]) -> Result<(), Failure> {
-    for (place, survivor) in survivors.iter().enumerate() {
-        for other in &survivors[..place] {
-            let (one, two) = (survivor.dir().display(), other.dir().display());
+fn check_survivors(survivors: &[Survivor]) -> Result<(), Failure> {
+    for (index, survivor) in survivors.iter().enumerate() {
+        for other in &survivors[..index] {
+            let (later_dir, earlier_dir) = (survivor.dir().display(), other.dir().display());
             if survivor.cluster() != other.cluster() {
-                return Err(Failure::Usage(format!("{two} and {one} belong to different clusters")));
+                return Err(Failure::Usage(format!(
+                    "{earlier_dir} and {later_dir} belong to different clusters"
+                )));
             }
             if survivor.node() == other.node() {
                 let id = survivor.node();
-                return Err(Failure::Usage(format!("{two} and {one} both belong to server {id}")));
+                return Err(Failure::Usage(format!(
+                    "{earlier_dir} and {later_dir} both belong to server {id}"
+                )));
             }
         }
     }
@@ -145,15 +149,16 @@ fn confirm(survivor: &Survivor, out: &Path) -> Result<(), Failure> {
         return Err(unconfirmed("confirmation required: without a terminal, use --yes"));
     }
     let last_entry = survivor.reaches.map_or_else(|| "nothing".to_owned(), |reaches| position(Some(reaches)));
-    let ask = format!(
+    let prompt = format!(
         "Server {} has all data up to {last_entry}.\nWrite it to {}, and fence {}, so that no server can start on it again? Type yes: ",
         survivor.node(),
         out.display(),
         survivor.dir().display()
     );
     let (mut err, mut answer) = (stderr().lock(), String::new());
-    let read =
-        write!(err, "{ask}").and_then(|()| err.flush()).and_then(|()| stdin().lock().read_line(&mut answer));
+    let read = write!(err, "{prompt}")
+        .and_then(|()| err.flush())
+        .and_then(|()| stdin().lock().read_line(&mut answer));
     match read {
         Ok(_) if answer.trim() == "yes" => Ok(()),
         _ => Err(unconfirmed("not confirmed")),
@@ -215,7 +220,7 @@ fn text(survivors: &Survivors) -> String {
     text
 }
 
-/// What to do next, and which writes that may lose.
+/// What to do next, and which writes may be lost.
 fn verdict(survivors: &Survivors) -> String {
     let missing = survivors.missing();
     if survivors.can_go_on() {

@@ -11,7 +11,7 @@ use tokio::sync::OnceCell;
 use super::connect::ConnectArgs;
 use super::exit::Failure;
 
-/// After this time, a waiting command says that it waits.
+/// After waiting this long, a command prints a notice.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// A request with its arguments, without the connection options.
@@ -19,7 +19,7 @@ pub(crate) trait Request: Args {
     /// Whether the request may change the map. If so, its outcome is unknown after an interruption.
     const WRITES: bool;
 
-    /// Whether it prints output while it runs, so that it need not say that it waits.
+    /// Whether it prints output while it runs, so that it needs no notice about waiting.
     const PRINTS_WHILE_RUNNING: bool = false;
 
     /// Sends the request and prints the result.
@@ -41,7 +41,7 @@ impl<R: Request> Once<R> {
         let connection = Connection::new(self.connect);
         let options = connection.options();
         options.block_on(async {
-            let say_that_it_waits = async {
+            let print_wait_notice = async {
                 tokio::time::sleep(SILENT_WAIT_MAX).await;
                 if !R::PRINTS_WHILE_RUNNING && io::stderr().is_terminal() {
                     note!("waiting for the cluster, up to {} s", options.timeout().as_secs());
@@ -51,7 +51,7 @@ impl<R: Request> Once<R> {
             tokio::select! {
                 biased;
                 sent = self.request.send(&connection) => sent,
-                () = say_that_it_waits => Ok(()),
+                () = print_wait_notice => Ok(()),
             }
         })
     }
@@ -71,7 +71,7 @@ impl Connection {
     }
 
     /// For the shell, which reads its commands from standard input.
-    pub(crate) fn of_shell(options: ConnectArgs) -> Self {
+    pub(crate) fn for_shell(options: ConnectArgs) -> Self {
         Self { is_shell: true, ..Self::new(options) }
     }
 

@@ -76,8 +76,8 @@ impl Restore {
         let (identity, summary) = restored.map_err(|error| Failure::of_restore(&file, error))?;
         let BackupSummary { header, keys, digest, .. } = summary;
         let revision = header.position.index;
-        let begins_at = identity.restored_from().map_or(revision, |from| from.position.index);
-        let generation = generation_of(begins_at);
+        let start_revision = identity.restored_from().map_or(revision, |from| from.position.index);
+        let generation = generation_of(start_revision);
         if as_json {
             return output::json(&json!({
                 "data": data,
@@ -94,7 +94,7 @@ impl Restore {
         output::line(&format!("{dir}: server {id} of cluster {cluster}, {count}"))?;
         let keys = output::counted(keys, "key");
         output::line(&format!("restored revision {revision} with {keys}, {}", describe(&header)))?;
-        output::line(&format!("new revisions are higher than {begins_at} (generation {generation})"))?;
+        output::line(&format!("new revisions are higher than {start_revision} (generation {generation})"))?;
         output::line(&format!(
             "checksum of the initial members and the backup: {:032x} (must be the same on all servers)",
             identity.founding_hash()

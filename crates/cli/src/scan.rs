@@ -5,7 +5,7 @@ use std::io::{self, BufWriter, Write};
 
 use bytes::Bytes;
 use clap::Args;
-use raftmap_client::{Client, Entry, Page, Pages, Scan as Call, Watch};
+use raftmap_client::{Client, Entry, Page, Pages, Scan as ScanRequest, Watch};
 
 use super::encoding::Encoding;
 use super::exit::{self, Failure};
@@ -92,7 +92,7 @@ impl RangeArgs {
 
 impl Range {
     /// A scan of this range, to be started by the caller.
-    pub(crate) fn scan<'a>(&self, client: &'a Client) -> Call<'a> {
+    pub(crate) fn scan<'a>(&self, client: &'a Client) -> ScanRequest<'a> {
         match &self.prefix {
             Some(prefix) => client.scan().prefix(prefix.clone()),
             None => client.scan().start(self.start.clone()).end(self.end.clone()),

@@ -37,8 +37,8 @@ pub(crate) fn with_variables(serve: Command) -> Command {
 
 /// Accepts the possible values of an option in upper case, too.
 pub(crate) fn ignoring_case(arg: Arg) -> Arg {
-    let has_words = arg.get_action().takes_values() && !arg.get_possible_values().is_empty();
-    if has_words { arg.ignore_case(true) } else { arg }
+    let has_possible_values = arg.get_action().takes_values() && !arg.get_possible_values().is_empty();
+    if has_possible_values { arg.ignore_case(true) } else { arg }
 }
 
 /// The settings file named by the arguments or the environment, if they run a server. Other errors in them are reported
@@ -54,22 +54,22 @@ pub(crate) fn file_of(raftmap: &Command, arguments: &[OsString]) -> Option<PathB
 /// If the file cannot be read or contains an invalid setting.
 pub(crate) fn with_file(mut serve: Command, path: &Path) -> Result<(Command, Vec<String>), Failure> {
     let text = text::read_text(path).map_err(|error| Failure::io("read", path, &error))?;
-    let line_at = |place: usize| text[..place.min(text.len())].matches('\n').count();
+    let line_at = |offset: usize| text[..offset.min(text.len())].matches('\n').count();
     let table: BTreeMap<Spanned<String>, toml::Value> = toml::from_str(&text).map_err(|error| {
         let line = text.lines().nth(line_at(error.span().map_or(0, |span| span.start)));
         let hint = line.and_then(lookalike).map_or_else(String::new, |hint| format!("\n{hint}"));
         Failure::Usage(format!("{}: {}{hint}", path.display(), error.to_string().trim_end()))
     })?;
-    // In the order of the file.
+    // Errors are reported in the order of the file.
     let mut table: Vec<_> = table.into_iter().collect();
     table.sort_by_key(|(name, _)| name.span().start);
     let mut names = Vec::new();
-    for (written, value) in table {
-        let (line, written) = (1 + line_at(written.span().start), written.into_inner());
+    for (raw_name, value) in table {
+        let (line, raw_name) = (1 + line_at(raw_name.span().start), raw_name.into_inner());
         let invalid =
-            |reason: String| Failure::Usage(format!("{}, line {line}: {written}: {reason}", path.display()));
+            |reason: String| Failure::Usage(format!("{}, line {line}: {raw_name}: {reason}", path.display()));
         // Accept upper case and underscores, as in environment variables.
-        let name = written.to_lowercase().replace('_', "-");
+        let name = raw_name.to_lowercase().replace('_', "-");
         let arg = serve.get_arguments().find(|arg| arg.get_long() == Some(&name) && arg.get_id() != FILE);
         let arg = arg.ok_or_else(|| invalid("unknown setting; see `raftmap serve --help`".to_owned()))?;
         if names.contains(&name) {
@@ -78,7 +78,7 @@ pub(crate) fn with_file(mut serve: Command, path: &Path) -> Result<(Command, Vec
         let id = arg.get_id().clone();
         let mut text = text_of(&value, is_flag(arg)).map_err(invalid)?;
         if let Some(reason) = rejection(&serve, arg, &text) {
-            // Surrounding white space can only be intended in paths, which accept it.
+            // Try again without surrounding white space. Paths, where it may be intended, are never rejected for it.
             if text.trim() == text || rejection(&serve, arg, text.trim()).is_some() {
                 return Err(invalid(reason));
             }
@@ -112,8 +112,8 @@ fn rejection(serve: &Command, arg: &Arg, text: &str) -> Option<String> {
     }
     let name = format!("--{}={text}", arg.get_long().unwrap_or_default());
     // The values in the environment are checked separately.
-    let alone = serve.clone().mut_args(|arg| arg.env(Resettable::Reset));
-    let error = alone.try_get_matches_from(["serve".to_owned(), name]).err()?;
+    let without_env = serve.clone().mut_args(|arg| arg.env(Resettable::Reset));
+    let error = without_env.try_get_matches_from(["serve".to_owned(), name]).err()?;
     // Errors about other options, such as missing ones, do not concern this value.
     let concerns_value = matches!(error.kind(), ErrorKind::ValueValidation | ErrorKind::InvalidValue);
     let message = error_text(&error);
@@ -125,7 +125,7 @@ fn is_flag(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::SetTrue)
 }
 
-/// clap needs texts with a static lifetime. Few are created, and only once.
+/// clap needs strings with a static lifetime. Few are created, and only once.
 fn leak(text: String) -> &'static str {
     Box::leak(text.into_boxed_str())
 }

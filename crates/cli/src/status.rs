@@ -33,9 +33,10 @@ pub(crate) struct Status {
 }
 
 /// Certificates that expire within this time get a note: 30 days, as in the log.
-const CERTIFICATE_NOTED_MS: u64 = 30 * 86_400_000;
+const CERTIFICATE_WARNING_MS: u64 = 30 * 86_400_000;
 
-/// A server that can return its status does so immediately. All servers are queried at the same time.
+/// The timeout is short, because a working server returns its status immediately, and all servers are queried
+/// concurrently.
 const TIMEOUT_MAX: Duration = Duration::from_secs(2);
 
 impl Request for Status {
@@ -61,12 +62,12 @@ impl Request for Status {
                 Err(refusal.unwrap_or_else(|| Failure::Failed("no server answered".to_owned())))
             }
             None => {
-                let (voters, answer) = view.voters();
+                let (voters, responding) = view.voters();
                 Err(Failure::Failed(format!(
-                    "no leader: a majority must run and be connected, which is {} of {voters} servers, and {answer} \
+                    "no leader: a majority must run and be connected, which is {} of {voters} servers, and {responding} \
                      {}; an election takes about a second",
                     voters / 2 + 1,
-                    if answer == 1 { "responds" } else { "respond" }
+                    if responding == 1 { "responds" } else { "respond" }
                 )))
             }
         }
@@ -191,7 +192,7 @@ impl Row {
             reached_by_leader: member.by_leader.as_ref().map(|status| status.reachable),
             damaged: member.damaged(),
             version: own.map(|status| status.version.clone()),
-            feature_level_understood: own.map(understood),
+            feature_level_understood: own.map(supported_level),
             uptime_ms: own.map(|status| status.uptime_ms),
             certificate_left_ms: own.map(|status| status.certificate_left_ms).filter(|left| *left > 0),
             disk_free_bytes: measured.map(|status| status.disk_free_bytes),
@@ -265,7 +266,7 @@ fn own_statuses(view: &ClusterView) -> impl Iterator<Item = &MemberStatus> {
 }
 
 /// The highest feature level that a server's version supports. Versions that report none support the first one.
-fn understood(status: &MemberStatus) -> u32 {
+fn supported_level(status: &MemberStatus) -> u32 {
     status.feature_level_understood.max(u32::from(LEVEL_FIRST))
 }
 
@@ -299,8 +300,8 @@ pub(crate) fn notes(member: &MemberView, view: &ClusterView) -> Vec<String> {
     }
     notes.extend(reported_problem(member, view));
     notes.extend(member.own.iter().flat_map(replication_notes));
-    let newest = own_statuses(view).map(understood).max();
-    if member.own.as_ref().map(understood) < newest && member.own.is_some() {
+    let newest = own_statuses(view).map(supported_level).max();
+    if member.own.as_ref().map(supported_level) < newest && member.own.is_some() {
         notes.push(
             "runs an older version: the feature level rises when all servers run the new one".to_owned(),
         );
@@ -325,7 +326,7 @@ pub(crate) fn notes(member: &MemberView, view: &ClusterView) -> Vec<String> {
     match member.own.as_ref().map_or(0, |status| status.certificate_left_ms) {
         0 => {}
         1 => notes.push("its certificate or CA certificate has expired".to_owned()),
-        left if left <= CERTIFICATE_NOTED_MS => {
+        left if left <= CERTIFICATE_WARNING_MS => {
             notes.push(format!("its certificate or CA certificate expires in {}", uptime(left)));
         }
         _ => {}
@@ -334,7 +335,7 @@ pub(crate) fn notes(member: &MemberView, view: &ClusterView) -> Vec<String> {
     notes
 }
 
-/// Why a member does not respond to requests, or why the others cannot connect to it, as reported by the servers.
+/// Why a member cannot serve requests, or why the others cannot connect to it, as reported by the servers.
 fn reported_problem(member: &MemberView, view: &ClusterView) -> Option<String> {
     let own = member.own.as_ref();
     if own.is_some_and(|own| own.state_lost || own.states_differ) {

@@ -6,7 +6,7 @@ use std::path::Path;
 
 use raftmap::text;
 
-/// The highest limit for values on any server is 64 MiB, which is less than this in base64.
+/// Enough for the base64 encoding of a 64 MiB value, the largest that any server accepts.
 pub(crate) const LINE_BYTES_MAX: usize = 96 << 20;
 
 /// More than the size of any certificate, token or settings file. Reading stops here if the path is a device or a disk
@@ -48,8 +48,9 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
 
 /// Splits a list. Parts can be separated by commas, semicolons or white space, and can be in quotes.
 pub(crate) fn listed(list: &str) -> impl Iterator<Item = &str> {
-    let is_separator = |letter: char| {
-        letter.is_whitespace() || matches!(letter, ',' | ';' | '\u{feff}' | '"' | '\'' | '“' | '”' | '„')
+    let is_separator = |character: char| {
+        character.is_whitespace()
+            || matches!(character, ',' | ';' | '\u{feff}' | '"' | '\'' | '“' | '”' | '„')
     };
     list.split(is_separator).filter(|part| !part.is_empty())
 }
@@ -59,7 +60,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_have_no_line_breaks_and_end_at_the_limit() {
+    fn read_line_strips_line_breaks_and_stops_at_the_limit() {
         let mut text = &b"a\r\n\nb\r"[..];
         let lines: Vec<_> = std::iter::from_fn(|| read_line(&mut text).unwrap()).collect();
         assert_eq!(lines, [&b"a"[..], b"", b"b\r"]);

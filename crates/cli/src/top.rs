@@ -49,14 +49,14 @@ impl Top {
             let message = "`raftmap top` needs a terminal: without one, use `raftmap status --json`";
             return Err(Failure::Usage(message.to_owned()));
         }
-        let every = Duration::from_millis(self.every_ms);
+        let interval = Duration::from_millis(self.every_ms);
         block_on(async {
             let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));
             let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
             let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
             let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
-            let watch = Watch::start(&endpoints, security, every);
-            // The losing branch is dropped, which restores the terminal.
+            let watch = Watch::start(&endpoints, security, interval);
+            // A signal drops the view's future, which restores the terminal.
             tokio::select! {
                 quit = watch_until_quit(watch, Terminal::take()?) => quit,
                 _ = terminate.recv() => Err(Failure::Interrupted),
@@ -68,7 +68,7 @@ impl Top {
 }
 
 async fn watch_until_quit(mut watch: Watch, mut terminal: Terminal) -> Result<(), Failure> {
-    let (mut history, done_to) = (History::new(Instant::now()), BTreeMap::new());
+    let (mut history, last_action) = (History::new(Instant::now()), BTreeMap::new());
     let mut frames = tokio::time::interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
     loop {
@@ -87,8 +87,8 @@ async fn watch_until_quit(mut watch: Watch, mut terminal: Terminal) -> Result<()
             age: history.age(now),
             history: &history,
             selected: None,
-            done_to: &done_to,
-            promise: None,
+            last_action: &last_action,
+            write_counts: None,
             latency: None,
             keys: &KEYS,
             overlay: None,

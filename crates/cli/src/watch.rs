@@ -99,19 +99,19 @@ impl Request for Watch {
             watch = watch.messages();
         }
         let mut watching = watch.await.map_err(Failure::of_read)?;
-        let (mut left, mut is_start) = (self.limit.unwrap_or(u64::MAX), after == 0);
+        let (mut lines_left, mut is_start) = (self.limit.unwrap_or(u64::MAX), after == 0);
         let mut last_failure = None;
         let mut closed = pin!(output::closed());
         let mut outages = pin!(report_outages(client, range.first_key()));
-        while left > 0 {
+        while lines_left > 0 {
             let changes = tokio::select! {
                 biased;
-                changes = watching.next_changes() => changes.map_err(|error| ended(error, watching.revision()))?,
+                changes = watching.next_changes() => changes.map_err(|error| watch_failed(error, watching.revision()))?,
                 () = &mut closed, if self.command.is_empty() => return Err(Failure::OutputClosed),
                 never = &mut outages => match never {},
             };
             let Some(changes) = changes else { break };
-            let lines = self.lines(&changes, std::mem::take(&mut is_start), &mut left);
+            let lines = self.lines(&changes, std::mem::take(&mut is_start), &mut lines_left);
             if self.command.is_empty() {
                 output::bytes(&lines.concat())?;
                 continue;
@@ -124,8 +124,8 @@ impl Request for Watch {
     }
 }
 
-/// The failure of a watch that no server continues.
-fn ended(error: Error, revision: u64) -> Failure {
+/// The failure of a watch that cannot resume on any server, with a hint on how to continue it.
+fn watch_failed(error: Error, revision: u64) -> Failure {
     let hint = format!("To continue after the last change, use --after {revision}.");
     match Failure::of_read(error) {
         Failure::Unanswered { message, maybe_applied } => {
@@ -136,7 +136,8 @@ fn ended(error: Error, revision: u64) -> Failure {
     }
 }
 
-/// Says when the cluster stops responding, and when it responds again. A watch without changes is just as silent.
+/// Reports when the cluster stops responding, and when it responds again. Otherwise an outage would look like a period
+/// without changes.
 async fn report_outages(client: &Client, key: Bytes) -> Infallible {
     let mut is_cut_off = false;
     loop {
@@ -172,13 +173,13 @@ impl Watch {
     }
 
     /// The lines to print, up to the limit.
-    fn lines(&self, changes: &Changes, is_first: bool, left: &mut u64) -> Vec<Vec<u8>> {
+    fn lines(&self, changes: &Changes, is_first: bool, lines_left: &mut u64) -> Vec<Vec<u8>> {
         let mut lines = Vec::new();
         if changes.reset && !is_first {
             lines.push(if self.json { "{\"change\":\"reset\"}\n" } else { "reset\n" }.into());
         }
-        for change in changes.changes.iter().take(usize::try_from(*left).unwrap_or(usize::MAX)) {
-            *left -= 1;
+        for change in changes.changes.iter().take(usize::try_from(*lines_left).unwrap_or(usize::MAX)) {
+            *lines_left -= 1;
             let line = if self.json { self.to_json(change).to_string() } else { self.to_line(change) };
             lines.push(format!("{line}\n").into());
         }
@@ -211,7 +212,7 @@ impl Watch {
 
     fn to_json(&self, change: &Change) -> Value {
         let mut object = Map::new();
-        object.insert("change".to_owned(), json!(name(change.kind)));
+        object.insert("change".to_owned(), json!(kind_name(change.kind)));
         match &change.entry {
             Some(entry) => {
                 let Value::Object(entry) = self.encoding.entry(entry, !self.keys_only) else {
@@ -221,13 +222,13 @@ impl Watch {
             }
             None => self.encoding.add(&mut object, "key", &change.key),
         }
-        // The revision of the change, which for an extension is not that of the entry.
+        // `at` is the revision of the change. It differs from the entry's revision if only the expiry changed.
         object.insert("at".to_owned(), json!(change.revision));
         Value::Object(object)
     }
 
     fn to_line(&self, change: &Change) -> String {
-        let line = format!("{}\t{}", name(change.kind), self.encoding.show(&change.key));
+        let line = format!("{}\t{}", kind_name(change.kind), self.encoding.show(&change.key));
         match &change.entry {
             Some(entry) if !self.keys_only => format!("{line}\t{}", self.encoding.show(&entry.value)),
             _ => line,
@@ -235,7 +236,7 @@ impl Watch {
     }
 }
 
-fn name(kind: ChangeKind) -> &'static str {
+fn kind_name(kind: ChangeKind) -> &'static str {
     match kind {
         ChangeKind::Put => "put",
         ChangeKind::Extended => "extended",

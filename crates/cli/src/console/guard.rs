@@ -40,13 +40,13 @@ pub(super) fn check_call(request: &Parts, token: &str) -> Result<(), Refusal> {
     check_page(request)?;
     let headers = &request.headers;
     let host = single_header(headers, &header::HOST).unwrap_or_default();
-    let is_own = |origin: &str| origin.strip_prefix("http://") == Some(host);
+    let is_own_origin = |origin: &str| origin.strip_prefix("http://") == Some(host);
     let site = HeaderName::from_static("sec-fetch-site");
-    let is_from_here = (!headers.contains_key(header::ORIGIN)
-        || single_header(headers, &header::ORIGIN).is_some_and(is_own))
+    let is_same_origin = (!headers.contains_key(header::ORIGIN)
+        || single_header(headers, &header::ORIGIN).is_some_and(is_own_origin))
         && (!headers.contains_key(&site)
             || matches!(single_header(headers, &site), Some("same-origin" | "none")));
-    if !is_from_here {
+    if !is_same_origin {
         return Err(ANOTHER_SITE);
     }
     let given =
@@ -75,7 +75,7 @@ mod tests {
 
     use super::*;
 
-    const RIGHT: [(&str, &str); 4] = [
+    const VALID_HEADERS: [(&str, &str); 4] = [
         ("host", "127.0.0.1:7080"),
         ("origin", "http://127.0.0.1:7080"),
         ("sec-fetch-site", "same-origin"),
@@ -90,8 +90,8 @@ mod tests {
 
     #[test]
     fn calls_from_the_printed_address_are_allowed() {
-        assert_eq!(check(&RIGHT), Ok(()));
-        assert_eq!(check(&[RIGHT[0], RIGHT[3]]), Ok(()), "a program says nothing of a site");
+        assert_eq!(check(&VALID_HEADERS), Ok(()));
+        assert_eq!(check(&[VALID_HEADERS[0], VALID_HEADERS[3]]), Ok(()), "only browsers send origin headers");
     }
 
     #[test]
@@ -107,10 +107,14 @@ mod tests {
             ("authorization", "Bearer secret2", NO_TOKEN),
             ("authorization", "secret", NO_TOKEN),
         ] {
-            let headers = RIGHT.map(|header| if header.0 == name { (name, value) } else { header });
+            let headers = VALID_HEADERS.map(|header| if header.0 == name { (name, value) } else { header });
             assert_eq!(check(&headers), Err(refusal), "{name}: {value}");
         }
-        assert_eq!(check(&RIGHT[..3]), Err(NO_TOKEN));
-        assert_eq!(check(&[&RIGHT[..], &RIGHT[1..2]].concat()), Err(ANOTHER_SITE), "two origins");
+        assert_eq!(check(&VALID_HEADERS[..3]), Err(NO_TOKEN));
+        assert_eq!(
+            check(&[&VALID_HEADERS[..], &VALID_HEADERS[1..2]].concat()),
+            Err(ANOTHER_SITE),
+            "two origins"
+        );
     }
 }

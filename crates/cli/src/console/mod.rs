@@ -69,10 +69,10 @@ impl Console {
 /// The browser opens a temporary file that redirects to the address. Passing the address itself would expose the token,
 /// because all users can read the arguments of a process. The file must exist until the browser has read it.
 pub(crate) fn open_browser(url: &str) -> Option<NamedTempFile> {
-    let has_screen = ["DISPLAY", "WAYLAND_DISPLAY"]
+    let has_display = ["DISPLAY", "WAYLAND_DISPLAY"]
         .iter()
         .any(|name| std::env::var_os(name).is_some_and(|value| value != OsStr::new("")));
-    if !has_screen {
+    if !has_display {
         return None;
     }
     let mut page = tempfile::Builder::new().prefix("raftmap-console-").suffix(".html").tempfile().ok()?;

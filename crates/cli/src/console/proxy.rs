@@ -30,7 +30,7 @@ use super::guard::{self, Refusal};
 /// More than the largest request that any server accepts, in base64.
 const REQUEST_BYTES_MAX: usize = 96 << 20;
 
-/// Browsers send the header of a request at once.
+/// The timeout for reading the headers of a request. Browsers send them without delay.
 const HEAD_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The open port. It closes when this is dropped.
@@ -46,7 +46,7 @@ struct ProxyState {
     endpoints: Vec<String>,
     security: Security,
     /// The index of the endpoint in use.
-    place: AtomicUsize,
+    endpoint_index: AtomicUsize,
     connection: Mutex<Option<Arc<HttpConnection>>>,
 }
 
@@ -62,8 +62,8 @@ impl ConsoleProxy {
         getrandom::fill(&mut random)
             .map_err(|error| Failure::Failed(format!("cannot read random numbers: {error}")))?;
         let token = BASE64URL_NOPAD.encode(&random);
-        let (place, connection) = (AtomicUsize::new(0), Mutex::new(None));
-        let state = Arc::new(ProxyState { token, endpoints, security, place, connection });
+        let (endpoint_index, connection) = (AtomicUsize::new(0), Mutex::new(None));
+        let state = Arc::new(ProxyState { token, endpoints, security, endpoint_index, connection });
         let accepting = tokio::spawn(accept(listener, Arc::clone(&state)));
         Ok(Self { address, state, _accepting: AbortOnDropHandle::new(accepting) })
     }
@@ -90,20 +90,20 @@ async fn accept(listener: TcpListener, state: Arc<ProxyState>) {
 }
 
 async fn serve(stream: TcpStream, state: Arc<ProxyState>) {
-    let answer = service_fn(|request| {
+    let service = service_fn(|request| {
         let state = Arc::clone(&state);
-        async move { Ok::<_, Infallible>(state.answer(request).await) }
+        async move { Ok::<_, Infallible>(state.respond(request).await) }
     });
     let served = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEAD_TIMEOUT)
-        .serve_connection(TokioIo::new(stream), answer);
+        .serve_connection(TokioIo::new(stream), service);
     // The browser may disconnect at any time.
     let _disconnected = served.await;
 }
 
 impl ProxyState {
-    async fn answer(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
+    async fn respond(&self, request: Request<Incoming>) -> Response<Full<Bytes>> {
         let (parts, body) = request.into_parts();
         if let Err(refusal) = guard::check_page(&parts) {
             return refused(refusal);
@@ -136,7 +136,7 @@ impl ProxyState {
             // The next call uses another server. This call may have been processed, so the page decides whether to
             // repeat it.
             *self.connection.lock().await = None;
-            self.place.fetch_add(1, Ordering::Relaxed);
+            self.endpoint_index.fetch_add(1, Ordering::Relaxed);
         }
         let mut response = response?;
         let content_type = response.headers().get(header::CONTENT_TYPE).cloned();
@@ -153,7 +153,8 @@ impl ProxyState {
         }
         let mut reasons = Vec::new();
         for _ in &self.endpoints {
-            let endpoint = &self.endpoints[self.place.load(Ordering::Relaxed) % self.endpoints.len()];
+            let endpoint =
+                &self.endpoints[self.endpoint_index.load(Ordering::Relaxed) % self.endpoints.len()];
             match HttpConnection::open(endpoint, &self.security).await {
                 Ok(opened) => return Ok(Arc::clone(connection.insert(Arc::new(opened)))),
                 Err(error) => {
@@ -162,7 +163,7 @@ impl ProxyState {
                     reasons.push(format!("{endpoint}: {reason}"));
                 }
             }
-            self.place.fetch_add(1, Ordering::Relaxed);
+            self.endpoint_index.fetch_add(1, Ordering::Relaxed);
         }
         Err(reasons.join("\n"))
     }
@@ -179,7 +180,7 @@ fn refused(Refusal { status, code, reason }: Refusal) -> Response<Full<Bytes>> {
     error(status, code, reason)
 }
 
-/// An error in the format of a server.
+/// An error response in the format that servers use.
 fn error(status: StatusCode, code: &str, message: &str) -> Response<Full<Bytes>> {
     let body = json!({ "code": code, "message": message }).to_string();
     let mut response = Response::new(Full::new(body.into()));

@@ -67,7 +67,7 @@ mod tests {
         let folder = root.path().join("demo");
         let first = DemoFolder::create(&folder).unwrap();
         fs::write(folder.join("old"), "").unwrap();
-        assert!(DemoFolder::create(&folder).is_err(), "the first one still runs");
+        assert!(DemoFolder::create(&folder).is_err(), "the first demo still holds the lock");
         assert!(folder.join("old").exists());
         drop(first);
         let second = DemoFolder::create(&folder).unwrap();

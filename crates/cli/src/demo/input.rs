@@ -13,7 +13,7 @@ const WORDS: &str = include_str!("words.txt");
 /// With fewer lines, the demo could not kill the leader halfway.
 const LINES_MIN: usize = 10;
 const LINES_MAX: usize = 1_000_000;
-/// The default limit of servers.
+/// The default limit of a server for the size of a value.
 const LINE_BYTES_MAX: usize = 1 << 20;
 
 /// One line of the input. Its key contains its number.
@@ -24,7 +24,7 @@ pub(super) struct Line {
 }
 
 /// Reads the lines of a file.
-pub(super) fn of_file(path: &Path) -> Result<Vec<Line>, Failure> {
+pub(super) fn from_file(path: &Path) -> Result<Vec<Line>, Failure> {
     let content = Bytes::from(fs::read(path).map_err(|error| Failure::io("read", path, &error))?);
     let lines: Vec<Line> = content
         .split(|byte| *byte == b'\n')
@@ -41,14 +41,14 @@ pub(super) fn of_file(path: &Path) -> Result<Vec<Line>, Failure> {
         return invalid(format!("has {} lines, but the demo needs {LINES_MIN} to {LINES_MAX}", lines.len()));
     }
     match lines.iter().position(|line| line.value.len() > LINE_BYTES_MAX) {
-        Some(place) => invalid(format!("line {} is longer than {LINE_BYTES_MAX} bytes", place + 1)),
+        Some(index) => invalid(format!("line {} is longer than {LINE_BYTES_MAX} bytes", index + 1)),
         None => Ok(lines),
     }
 }
 
 /// Combines every adjective with every noun: 10,000 lines.
-pub(super) fn of_words() -> Vec<Line> {
-    let (adjectives, nouns) = WORDS.split_once("--").expect("the lists are divided");
+pub(super) fn from_word_lists() -> Vec<Line> {
+    let (adjectives, nouns) = WORDS.split_once("--").expect("words.txt has a separator between its lists");
     let pairs = adjectives
         .split_whitespace()
         .flat_map(|adjective| nouns.split_whitespace().map(move |noun| format!("{adjective} {noun}")));
@@ -67,7 +67,7 @@ mod tests {
 
     #[test]
     fn the_word_lists_give_ten_thousand_different_lines() {
-        let lines = of_words();
+        let lines = from_word_lists();
         assert_eq!(lines.len(), 10_000);
         assert_eq!(lines[0], Line { key: "line-0000001".into(), value: "able acorn".into() });
         let values: HashSet<_> = lines.iter().map(|line| &line.value).collect();
@@ -80,10 +80,10 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("input");
         fs::write(&path, "a\n\nb\r\n".to_owned() + &"c\n".repeat(9)).unwrap();
-        let values: Vec<_> = of_file(&path).unwrap().into_iter().take(4).map(|line| line.value).collect();
+        let values: Vec<_> = from_file(&path).unwrap().into_iter().take(4).map(|line| line.value).collect();
         assert_eq!(values, ["a", "", "b\r", "c"]);
 
         fs::write(&path, "too\nshort\n").unwrap();
-        assert!(matches!(of_file(&path), Err(Failure::Usage(_))));
+        assert!(matches!(from_file(&path), Err(Failure::Usage(_))));
     }
 }

@@ -1,4 +1,5 @@
-//! The interactive demo: a cluster under load, whose servers can be killed, paused, isolated and revived with keys.
+//! The interactive demo: a cluster under load, whose servers the user kills, pauses, isolates and revives from the
+//! keyboard.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -14,7 +15,7 @@ use tokio::time::MissedTickBehavior;
 
 use super::super::exit::Failure;
 use super::super::live::history::{History, Kind};
-use super::super::live::screen::{Latency, Overlay, Promise, Screen, grouped};
+use super::super::live::screen::{Latency, Overlay, Screen, WriteCounts, grouped};
 use super::super::live::terminal::{Input, Terminal};
 use super::super::output;
 use super::load::Load;
@@ -70,7 +71,7 @@ failure. If two fail, writes wait until one is back, and no
 acknowledged write is lost.";
 
 /// The result of a background job.
-enum Finished {
+enum JobResult {
     /// The data directory of a new server was created.
     Prepared(NodeId, Result<(), String>),
     /// A new server was added to the cluster.
@@ -79,8 +80,8 @@ enum Finished {
 
 /// An overlay that covers the screen.
 enum OpenOverlay {
-    Help { up: Cell<usize> },
-    Log { server: u64, lines: Vec<String>, up: Cell<usize> },
+    Help { scrolled_up: Cell<usize> },
+    Log { server: u64, lines: Vec<String>, scrolled_up: Cell<usize> },
 }
 
 struct Live {
@@ -91,13 +92,14 @@ struct Live {
     watch: Watch,
     history: History,
     selected: u64,
-    done_to: BTreeMap<u64, &'static str>,
-    /// When a server was last disrupted, unless the gap that it caused has been reported.
+    /// The state of each server that is not running normally, such as "killed" or "joining".
+    last_action: BTreeMap<u64, &'static str>,
+    /// When a server was last disrupted. `None` once the resulting gap in writes has been reported.
     disrupted_at: Option<Instant>,
-    jobs: JoinSet<Finished>,
+    jobs: JoinSet<JobResult>,
     open_overlay: Option<OpenOverlay>,
     next_second: Instant,
-    /// A gap between acknowledgements below this is normal.
+    /// Gaps between acknowledgements that are shorter than this are normal.
     usual_gap: Duration,
 }
 
@@ -108,7 +110,7 @@ enum Next {
 
 pub(super) async fn run(demo: &Demo, plan: LocalPlan, lines: Vec<super::input::Line>) -> Result<(), Failure> {
     let mut live = Live::start(demo, plan, lines).await?;
-    for line in live.commands_elsewhere() {
+    for line in live.usage_hints() {
         output::line(&line)?;
     }
     live.show().await?;
@@ -141,7 +143,7 @@ impl Live {
             watch,
             history: History::new(now),
             selected,
-            done_to: BTreeMap::new(),
+            last_action: BTreeMap::new(),
             disrupted_at: None,
             jobs: JoinSet::new(),
             open_overlay: None,
@@ -157,15 +159,15 @@ impl Live {
         loop {
             tokio::select! {
                 _ = frames.tick() => {}
-                Some(finished) = self.jobs.join_next() => {
+                Some(job_result) = self.jobs.join_next() => {
                     let failed = |error| Failure::Failed(format!("adding a server failed: {error}"));
-                    self.finish(finished.map_err(failed)?);
+                    self.finish_job(job_result.map_err(failed)?);
                 }
                 input = terminal.next() => match input {
                     None => return Ok(()),
                     Some(Input::Interrupt) => return Err(Failure::Interrupted),
                     Some(Input::Resized) => {}
-                    Some(Input::Key(key)) => if let Next::Quit = self.key(key) { return Ok(()) },
+                    Some(Input::Key(key)) => if let Next::Quit = self.handle_key(key) { return Ok(()) },
                 },
             }
             self.update();
@@ -178,7 +180,7 @@ impl Live {
         let now = Instant::now();
         self.history.update(now, self.watch.view());
         if now >= self.next_second {
-            self.load.results().turn_second();
+            self.load.results().finish_second();
             self.next_second = now + Duration::from_secs(1);
         }
         let (last_ack, gap) = self.load.results().gap();
@@ -191,8 +193,8 @@ impl Live {
         let ids: Vec<u64> = self.cluster.ids().into_iter().map(|id| id.0).collect();
         for id in &ids {
             // If a server has stopped on its own, its log contains the reason.
-            if !self.cluster.is_running(NodeId(*id)) && !self.done_to.contains_key(id) {
-                self.done_to.insert(*id, "stopped");
+            if !self.cluster.is_running(NodeId(*id)) && !self.last_action.contains_key(id) {
+                self.last_action.insert(*id, "stopped");
             }
         }
         if !ids.contains(&self.selected) {
@@ -202,7 +204,7 @@ impl Live {
 
     fn screen<T>(&self, now: Instant, draw: impl FnOnce(Screen<'_>) -> T) -> T {
         let results = self.load.results();
-        let promise = Promise {
+        let write_counts = WriteCounts {
             acked: results.acked() as u64,
             verified: results.verified() as u64,
             lost: results.lost() as u64,
@@ -214,23 +216,26 @@ impl Live {
             p99s: &results.p99s,
         };
         let overlay = self.open_overlay.as_ref().map(|open_overlay| match open_overlay {
-            OpenOverlay::Help { up } => Overlay {
+            OpenOverlay::Help { scrolled_up } => Overlay {
                 title: "help".to_owned(),
-                lines: HELP.lines().map(str::to_owned).chain(self.commands_elsewhere()).collect(),
-                up,
+                lines: HELP.lines().map(str::to_owned).chain(self.usage_hints()).collect(),
+                scrolled_up,
                 hint: SCROLL,
             },
-            OpenOverlay::Log { server, lines, up } => {
-                Overlay { title: format!("log of server {server}"), lines: lines.clone(), up, hint: SCROLL }
-            }
+            OpenOverlay::Log { server, lines, scrolled_up } => Overlay {
+                title: format!("log of server {server}"),
+                lines: lines.clone(),
+                scrolled_up,
+                hint: SCROLL,
+            },
         });
         draw(Screen {
             title: "raftmap demo",
             age: self.history.age(now),
             history: &self.history,
             selected: Some(self.selected),
-            done_to: &self.done_to,
-            promise: Some(promise),
+            last_action: &self.last_action,
+            write_counts: Some(write_counts),
             latency: Some(latency),
             keys: &KEYS,
             overlay,
@@ -238,7 +243,7 @@ impl Live {
     }
 
     /// The commands to use the cluster from another terminal.
-    fn commands_elsewhere(&self) -> Vec<String> {
+    fn usage_hints(&self) -> Vec<String> {
         let (endpoints, certs) = (self.cluster.endpoints().join(","), self.cluster.certs_dir());
         let certs = std::path::absolute(&certs).unwrap_or(certs);
         let raftmap = [
@@ -254,17 +259,17 @@ impl Live {
 
     /// The isolated servers.
     fn isolated(&self) -> Vec<NodeId> {
-        let isolated = self.done_to.iter().filter(|(_, done)| **done == ISOLATED);
+        let isolated = self.last_action.iter().filter(|(_, action)| **action == ISOLATED);
         isolated.map(|(id, _)| NodeId(*id)).collect()
     }
 
-    fn key(&mut self, key: KeyCode) -> Next {
+    fn handle_key(&mut self, key: KeyCode) -> Next {
         if self.open_overlay.is_some() {
-            self.overlay_key(key);
+            self.handle_overlay_key(key);
             return Next::Continue;
         }
         let (now, id) = (Instant::now(), NodeId(self.selected));
-        let is_joining = self.done_to.get(&id.0) == Some(&JOINING);
+        let is_joining = self.last_action.get(&id.0) == Some(&JOINING);
         match key {
             KeyCode::Char('k' | 'p' | 'd' | 'x' | 'r') if is_joining => {
                 self.history.note(now, Kind::Bad, format!("server {id} is still being created"));
@@ -272,16 +277,16 @@ impl Live {
             KeyCode::Char('q') => return Next::Quit,
             KeyCode::Char('?' | 'h') | KeyCode::F(1) => {
                 // Start at the top.
-                self.open_overlay = Some(OpenOverlay::Help { up: Cell::new(usize::MAX) });
+                self.open_overlay = Some(OpenOverlay::Help { scrolled_up: Cell::new(usize::MAX) });
             }
             KeyCode::Char('l') => {
                 let text = self.cluster.log_text(id);
                 let lines: Vec<String> = text.lines().map(str::to_owned).collect();
                 let lines = lines[lines.len().saturating_sub(LOG_LINES)..].to_vec();
-                self.open_overlay = Some(OpenOverlay::Log { server: id.0, lines, up: Cell::new(0) });
+                self.open_overlay = Some(OpenOverlay::Log { server: id.0, lines, scrolled_up: Cell::new(0) });
             }
-            KeyCode::Up => self.choose(-1),
-            KeyCode::Down => self.choose(1),
+            KeyCode::Up => self.move_selection(-1),
+            KeyCode::Down => self.move_selection(1),
             KeyCode::Char('L') => {
                 self.selected = self.history.view().leader.map_or(self.selected, |leader| leader.0)
             }
@@ -314,33 +319,37 @@ impl Live {
         Next::Continue
     }
 
-    fn overlay_key(&mut self, key: KeyCode) {
-        let Some(OpenOverlay::Help { up } | OpenOverlay::Log { up, .. }) = &self.open_overlay else { return };
-        up.set(match key {
-            KeyCode::Up => up.get().saturating_add(1),
-            KeyCode::PageUp => up.get().saturating_add(10),
-            KeyCode::Down => up.get().saturating_sub(1),
-            KeyCode::PageDown => up.get().saturating_sub(10),
+    fn handle_overlay_key(&mut self, key: KeyCode) {
+        let Some(OpenOverlay::Help { scrolled_up } | OpenOverlay::Log { scrolled_up, .. }) =
+            &self.open_overlay
+        else {
+            return;
+        };
+        scrolled_up.set(match key {
+            KeyCode::Up => scrolled_up.get().saturating_add(1),
+            KeyCode::PageUp => scrolled_up.get().saturating_add(10),
+            KeyCode::Down => scrolled_up.get().saturating_sub(1),
+            KeyCode::PageDown => scrolled_up.get().saturating_sub(10),
             KeyCode::Home => usize::MAX,
             KeyCode::End => 0,
             _ => return self.open_overlay = None,
         });
     }
 
-    fn choose(&mut self, step: isize) {
+    fn move_selection(&mut self, step: isize) {
         let ids = self.cluster.ids();
-        let place = ids.iter().position(|id| id.0 == self.selected).unwrap_or_default();
-        let next = place.saturating_add_signed(step).min(ids.len().saturating_sub(1));
+        let index = ids.iter().position(|id| id.0 == self.selected).unwrap_or_default();
+        let next = index.saturating_add_signed(step).min(ids.len().saturating_sub(1));
         self.selected = ids.get(next).map_or(self.selected, |id| id.0);
     }
 
     /// Records that a server was disrupted, or why that failed.
-    fn disrupt(&mut self, now: Instant, id: NodeId, done: &'static str, result: Result<(), String>) {
+    fn disrupt(&mut self, now: Instant, id: NodeId, action: &'static str, result: Result<(), String>) {
         match result {
             Ok(()) => {
                 let leads = if self.history.view().leader == Some(id) { ", the leader," } else { "" };
-                self.history.note(now, Kind::Done, format!("server {id}{leads} is {done}"));
-                self.done_to.insert(id.0, done);
+                self.history.note(now, Kind::Done, format!("server {id}{leads} is {action}"));
+                self.last_action.insert(id.0, action);
                 self.load.reset_gap();
                 self.disrupted_at = Some(now);
             }
@@ -349,7 +358,7 @@ impl Live {
     }
 
     fn revive(&mut self, now: Instant, id: NodeId) {
-        if self.done_to.remove(&id.0).is_none() {
+        if self.last_action.remove(&id.0).is_none() {
             self.history.note(now, Kind::Bad, format!("server {id} is running already"));
             return;
         }
@@ -374,7 +383,7 @@ impl Live {
         match self.cluster.prepare_join(|member| network.add(member)) {
             Ok((id, init)) => {
                 self.history.note(now, Kind::Done, format!("server {id} is being created"));
-                self.done_to.insert(id.0, JOINING);
+                self.last_action.insert(id.0, JOINING);
                 // The new server's links to isolated servers are open, so isolate those again.
                 self.isolated().into_iter().for_each(|id| self.network.isolate(id));
                 let mut init = tokio::process::Command::from(init);
@@ -384,18 +393,18 @@ impl Live {
                         Ok(output) => Err(String::from_utf8_lossy(&output.stderr).trim().to_owned()),
                         Err(error) => Err(error.to_string()),
                     };
-                    Finished::Prepared(id, result)
+                    JobResult::Prepared(id, result)
                 });
             }
             Err(error) => self.history.note(now, Kind::Bad, error.to_string()),
         }
     }
 
-    fn finish(&mut self, finished: Finished) {
+    fn finish_job(&mut self, job_result: JobResult) {
         let now = Instant::now();
-        match finished {
-            Finished::Prepared(id, Ok(())) => {
-                self.done_to.remove(&id.0);
+        match job_result {
+            JobResult::Prepared(id, Ok(())) => {
+                self.last_action.remove(&id.0);
                 if let Err(error) = self
                     .cluster
                     .spawn(id, |_| {})
@@ -405,21 +414,21 @@ impl Live {
                     self.history.note(now, Kind::Bad, error);
                 }
             }
-            Finished::Added(id, Ok(())) => {
+            JobResult::Added(id, Ok(())) => {
                 self.history.note(
                     now,
                     Kind::Good,
                     format!("server {id} is a learner, and becomes a voter when it has caught up"),
                 );
             }
-            Finished::Prepared(id, Err(error)) => {
+            JobResult::Prepared(id, Err(error)) => {
                 self.history.note(now, Kind::Bad, format!("cannot create server {id}: {error}"));
-                self.done_to.remove(&id.0);
+                self.last_action.remove(&id.0);
                 self.network.forget(id);
                 // It has not been started, so this cannot fail.
                 let _result = self.cluster.leave(id);
             }
-            Finished::Added(id, Err(error)) => {
+            JobResult::Added(id, Err(error)) => {
                 self.history.note(now, Kind::Bad, format!("cannot add server {id}: {error}"));
             }
         }
@@ -438,7 +447,7 @@ impl Live {
                 let operator = operator.connect().await.map_err(|error| error.to_string())?;
                 operator.add_member(address, None).await.map_err(|error| error.to_string())
             });
-            Finished::Added(id, added)
+            JobResult::Added(id, added)
         });
         Ok(())
     }
@@ -451,7 +460,7 @@ impl Live {
             match self.cluster.is_running(id) {
                 true => self.cluster.resume(id)?,
                 // A server without a data directory cannot start.
-                false if self.done_to.get(&id.0) == Some(&JOINING) => {}
+                false if self.last_action.get(&id.0) == Some(&JOINING) => {}
                 false => self.cluster.start(id).await?,
             }
         }

@@ -1,4 +1,4 @@
-//! The load of the interactive demo. It writes continuously, and reads back every acknowledged write, again and again.
+//! The load of the interactive demo. It writes continuously, and repeatedly reads back every acknowledged write.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -12,7 +12,7 @@ use tokio::task::JoinSet;
 use tokio::time::{MissedTickBehavior, interval_at};
 use tokio_util::sync::CancellationToken;
 
-use super::super::live::history::keep;
+use super::super::live::history::push_bounded;
 use super::input::Line;
 
 /// The maximum number of keys in one read.
@@ -22,7 +22,7 @@ const READ_BYTES: usize = 1 << 20;
 /// The pause between two reads, unless many writes have not been read back yet.
 const READ_PAUSE: Duration = Duration::from_millis(100);
 /// For how many seconds latencies are kept.
-const SECONDS_MAX: usize = 120;
+const HISTORY_SECONDS: usize = 120;
 
 /// Continuous writes and their results.
 pub(super) struct Load {
@@ -43,7 +43,7 @@ struct Shared {
 pub(super) struct Results {
     /// The numbers of the acknowledged writes, in order of acknowledgement.
     acked: Vec<u64>,
-    /// How many of `acked`, from the first, were read back at least once.
+    /// The length of the prefix of `acked` that was read back at least once.
     read: usize,
     /// Acknowledged writes that were missing or wrong when they were read back.
     lost: BTreeSet<u64>,
@@ -121,8 +121,8 @@ impl Shared {
     /// The key and value of a write.
     fn line(&self, number: u64) -> (Bytes, Bytes) {
         let count = self.lines.len() as u64;
-        let place = usize::try_from(number % count).expect("below a length");
-        (format!("live-{number:09}").into(), self.lines[place].value.clone())
+        let index = usize::try_from(number % count).expect("the remainder is less than the number of lines");
+        (format!("live-{number:09}").into(), self.lines[index].value.clone())
     }
 
     async fn write(self: Arc<Self>, first: tokio::time::Instant, period: Duration) {
@@ -229,10 +229,10 @@ impl Results {
     }
 
     /// Ends a second: updates the latency percentiles and resets the histogram.
-    pub(super) fn turn_second(&mut self) {
+    pub(super) fn finish_second(&mut self) {
         self.p50_us = self.latency.value_at_quantile(0.5);
         self.p99_us = self.latency.value_at_quantile(0.99);
-        keep(&mut self.p99s, SECONDS_MAX, self.p99_us);
+        push_bounded(&mut self.p99s, HISTORY_SECONDS, self.p99_us);
         self.latency.reset();
     }
 
@@ -300,7 +300,7 @@ mod tests {
             (results.longest_gap, results.gap().1),
             (Duration::from_millis(40), Duration::from_millis(5))
         );
-        results.turn_second();
+        results.finish_second();
         assert!((1_900..2_100).contains(&results.p50_us), "{}", results.p50_us);
         results.read = 4;
         assert!(results.is_complete());

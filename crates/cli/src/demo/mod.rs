@@ -93,13 +93,13 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The minimum interval between progress lines.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(2);
 
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 impl Demo {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let lines = match &self.input {
-            Some(path) => input::of_file(path)?,
-            None => input::of_words(),
+            Some(path) => input::from_file(path)?,
+            None => input::from_word_lists(),
         };
         let folder = folder::DemoFolder::create(&self.folder)?;
         let result = self.show(&lines);
@@ -122,7 +122,7 @@ impl Demo {
                     false => self.run_scenario(lines).await,
                 }
             };
-            // The losing branch is dropped, which stops all servers and restores the terminal.
+            // A signal drops the demo's future, which stops all servers and restores the terminal.
             tokio::select! {
                 result = result => result,
                 _ = terminate.recv() => Err(Failure::Interrupted),
@@ -184,15 +184,15 @@ impl Demo {
         log.line(&format!("writing {} lines, {} at a time", lines.len(), self.writers))?;
         let mut scenario = Scenario::new(lines.len(), ports);
         let mut tally = Tally::new(lines.len());
-        // As separate tasks, so that the times of acknowledgements are exact even while this loop waits.
+        // Each write is a separate task, so that the times of acknowledgements are exact even while this loop waits.
         let writes = lines
             .iter()
             .enumerate()
-            .map(|(place, line)| tokio::spawn(write(client.clone(), place, line.clone())));
+            .map(|(index, line)| tokio::spawn(write(client.clone(), index, line.clone())));
         let mut writes = stream::iter(writes).buffer_unordered(usize::from(self.writers));
         while let Some(written) = writes.next().await {
             match written.map_err(|error| Failure::Failed(format!("a writer failed: {error}")))? {
-                (place, Ok(at)) => tally.ack(place, at),
+                (index, Ok(at)) => tally.ack(index, at),
                 (_, Err(reason)) => tally.failed.push(reason),
             }
             log.progress(|| format!("{} lines acknowledged", tally.acked()))?;
@@ -210,7 +210,7 @@ impl Demo {
     }
 }
 
-/// The failures of the demo: the leader is killed after half of the lines, and restarted after three quarters.
+/// The faults that the demo injects: the leader is killed after half of the lines, and restarted after three quarters.
 struct Scenario<'a> {
     ports: &'a RedisPorts,
     half: usize,
@@ -284,10 +284,10 @@ fn describe_servers(cluster: &mut LocalCluster) -> Result<String, Failure> {
     Ok(servers.join(", "))
 }
 
-/// Writes one line. Returns when it was acknowledged.
-async fn write(client: Client, place: usize, line: Line) -> (usize, Result<Instant, String>) {
+/// Writes one line. Returns its index, and the time of the acknowledgement or the error.
+async fn write(client: Client, index: usize, line: Line) -> (usize, Result<Instant, String>) {
     let written = client.put(line.key, line.value).await;
-    (place, written.map(|_| Instant::now()).map_err(|error| error.to_string()))
+    (index, written.map(|_| Instant::now()).map_err(|error| error.to_string()))
 }
 
 /// Waits until all servers have applied the same entries, and compares their states.
@@ -310,26 +310,26 @@ async fn wait_until_caught_up(cluster: &LocalCluster, server: NodeId) -> Result<
                 applied[0]
             ));
         }
-        tokio::time::sleep(POLL).await;
+        tokio::time::sleep(POLL_INTERVAL).await;
     }
     Err(Failure::Failed(format!("server {server} has not caught up after {} s", TIMEOUT.as_secs())))
 }
 
 async fn read_back(client: &Client, lines: &[Line], mut tally: Tally) -> Result<Tally, Failure> {
-    let mut place = 0;
-    while place < lines.len() {
+    let mut index = 0;
+    while index < lines.len() {
         let mut bytes = 0;
         let fits = |line: &&Line| {
             bytes += line.value.len();
             bytes <= READ_BYTES
         };
-        let count = lines[place..].iter().take(READ_KEYS).take_while(fits).count().max(1);
-        let batch = &lines[place..place + count];
+        let count = lines[index..].iter().take(READ_KEYS).take_while(fits).count().max(1);
+        let batch = &lines[index..index + count];
         let values =
             client.get_many(batch.iter().map(|line| line.key.clone())).await.map_err(Failure::of_read)?;
         for (line, entry) in batch.iter().zip(values.entries) {
-            tally.check(place, &line.value, entry.as_ref().map(|entry| &entry.value));
-            place += 1;
+            tally.check(index, &line.value, entry.as_ref().map(|entry| &entry.value));
+            index += 1;
         }
     }
     Ok(tally)

@@ -1,4 +1,4 @@
-//! The Redis ports of the servers, and a Redis client that counts while the leader is killed.
+//! The Redis ports of the servers, and a Redis client that increments a counter while the leader is killed.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -55,22 +55,22 @@ impl RedisPorts {
         self.0.values().map(|address| format!("redis-cli -p {} incr visits", address.port()))
     }
 
-    /// Starts a client that counts.
+    /// Starts a client that increments a counter.
     pub(super) fn count(&self) -> Counter {
         let stop = Arc::new(AtomicBool::new(false));
-        let (addresses, is_over): (Vec<_>, _) = (self.0.values().copied().collect(), Arc::clone(&stop));
-        Counter { stop, counting: tokio::task::spawn_blocking(move || count(&addresses, &is_over)) }
+        let (addresses, task_stop): (Vec<_>, _) = (self.0.values().copied().collect(), Arc::clone(&stop));
+        Counter { stop, counting: tokio::task::spawn_blocking(move || count(&addresses, &task_stop)) }
     }
 }
 
-/// A running Redis client that counts.
+/// A running Redis client that increments a counter.
 pub(super) struct Counter {
     stop: Arc<AtomicBool>,
-    counting: JoinHandle<Counted>,
+    counting: JoinHandle<CounterResults>,
 }
 
 #[derive(Debug, Default)]
-struct Counted {
+struct CounterResults {
     /// The numbers that the client received.
     numbers: Vec<u64>,
     /// Commands without a response. They may or may not have been applied.
@@ -81,10 +81,10 @@ impl Counter {
     /// Stops the client, and returns the result as text.
     pub(super) async fn finish(mut self) -> Result<String, Failure> {
         self.stop.store(true, Ordering::Relaxed);
-        let counted = (&mut self.counting).await;
-        let counted =
-            counted.map_err(|error| Failure::Failed(format!("the Redis client failed: {error}")))?;
-        counted.check().map_err(Failure::Failed)
+        let results = (&mut self.counting).await;
+        let results =
+            results.map_err(|error| Failure::Failed(format!("the Redis client failed: {error}")))?;
+        results.check().map_err(Failure::Failed)
     }
 }
 
@@ -95,21 +95,21 @@ impl Drop for Counter {
 }
 
 /// Sends each command to the next server, on a new connection, as `redis-cli` does.
-fn count(addresses: &[SocketAddr], stop: &AtomicBool) -> Counted {
-    let mut counted = Counted::default();
+fn count(addresses: &[SocketAddr], stop: &AtomicBool) -> CounterResults {
+    let mut results = CounterResults::default();
     for address in addresses.iter().cycle() {
         if stop.load(Ordering::Relaxed) {
             break;
         }
         match increment(*address) {
-            Ok(number) => counted.numbers.push(number),
+            Ok(number) => results.numbers.push(number),
             // Not applied: the server was down, or there was no leader.
             Err(error) if error.is_connection_refusal() || error.code().is_some() => {}
-            Err(_) => counted.unknown += 1,
+            Err(_) => results.unknown += 1,
         }
         sleep(PAUSE);
     }
-    counted
+    results
 }
 
 fn increment(address: SocketAddr) -> RedisResult<u64> {
@@ -119,7 +119,7 @@ fn increment(address: SocketAddr) -> RedisResult<u64> {
     redis::cmd("INCR").arg("visits").query(&mut redis)
 }
 
-impl Counted {
+impl CounterResults {
     fn check(&self) -> Result<String, String> {
         let (known, last) = (self.numbers.len() as u64, self.numbers.last().copied().unwrap_or(0));
         if !self.numbers.is_sorted_by(|a, b| a < b) || !(known..=known + self.unknown).contains(&last) {
@@ -134,13 +134,13 @@ mod tests {
     use super::*;
 
     fn check(numbers: &[u64], unknown: u64) -> Result<String, String> {
-        Counted { numbers: numbers.to_vec(), unknown }.check()
+        CounterResults { numbers: numbers.to_vec(), unknown }.check()
     }
 
     #[test]
-    fn lost_and_doubled_increments_are_detected() {
+    fn lost_and_duplicate_increments_are_detected() {
         assert!(check(&[1, 2, 3], 0).unwrap().contains("counted to 3"));
-        assert!(check(&[1, 3], 1).is_ok(), "the second one had no answer");
+        assert!(check(&[1, 3], 1).is_ok(), "the second increment got no response");
         for (numbers, unknown) in [(&[1, 2, 2][..], 0), (&[1, 3], 0), (&[1, 2, 1], 5), (&[1, 4], 1)] {
             assert!(check(numbers, unknown).is_err(), "{numbers:?}");
         }

@@ -24,18 +24,18 @@ impl Tally {
     }
 
     /// Records that the write of a line was acknowledged.
-    pub(super) fn ack(&mut self, place: usize, at: Instant) {
-        self.acked[place] = true;
+    pub(super) fn ack(&mut self, index: usize, at: Instant) {
+        self.acked[index] = true;
         self.acked_at.push(at);
     }
 
     /// Compares a line that was read back. A line that was not acknowledged may be missing, but must not have another
     /// value.
-    pub(super) fn check(&mut self, place: usize, expected: &Bytes, found: Option<&Bytes>) {
+    pub(super) fn check(&mut self, index: usize, expected: &Bytes, found: Option<&Bytes>) {
         match found {
             Some(found) if found != expected => self.wrong += 1,
-            Some(_) => self.verified += usize::from(self.acked[place]),
-            None => self.lost += usize::from(self.acked[place]),
+            Some(_) => self.verified += usize::from(self.acked[index]),
+            None => self.lost += usize::from(self.acked[index]),
         }
     }
 
@@ -95,14 +95,14 @@ mod tests {
     fn tally() -> Tally {
         let mut tally = Tally::new(4);
         let began = Instant::now();
-        for (place, ms) in [(1, 10), (0, 0), (2, 45)] {
-            tally.ack(place, began + Duration::from_millis(ms));
+        for (index, ms) in [(1, 10), (0, 0), (2, 45)] {
+            tally.ack(index, began + Duration::from_millis(ms));
         }
         tally
     }
 
     #[test]
-    fn the_longest_gap_is_between_neighbours_in_time() {
+    fn the_longest_gap_is_between_consecutive_acknowledgements() {
         assert_eq!(tally().longest_gap(), Duration::from_millis(35));
         assert_eq!(Tally::new(1).longest_gap(), Duration::ZERO);
     }
@@ -123,8 +123,8 @@ mod tests {
     fn unacknowledged_lines_are_neither_lost_nor_verified() {
         for found in [None, Some(&VALUE)] {
             let mut tally = tally();
-            for place in 0..3 {
-                tally.check(place, &VALUE, Some(&VALUE));
+            for index in 0..3 {
+                tally.check(index, &VALUE, Some(&VALUE));
             }
             tally.check(3, &VALUE, found);
             assert_eq!(tally.summary(), "acked 3 · verified 3 · lost 0 · longest gap 35 ms");

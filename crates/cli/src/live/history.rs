@@ -8,13 +8,13 @@ use raftmap::survey::{ClusterView, MemberView};
 use super::super::status;
 
 /// For how many seconds rates are kept.
-const SECONDS_MAX: usize = 120;
+const HISTORY_SECONDS: usize = 120;
 /// How many events are kept.
 const EVENTS_MAX: usize = 200;
 /// The shortest time over which a rate is measured.
 const SECOND: Duration = Duration::from_secs(1);
 
-/// An event.
+/// A line in the list of events.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Event {
     /// Time since the start.
@@ -41,8 +41,9 @@ pub(crate) struct History {
     view: ClusterView,
     /// The last known condition of each member, as text.
     conditions: BTreeMap<u64, String>,
+    /// The ID and term of the leader in the previous view.
     last_leader: Option<(u64, u64)>,
-    counted: Counted,
+    counters: Counters,
     /// Requests per second of all servers together. The latest second is last.
     pub(crate) writes: VecDeque<u64>,
     pub(crate) reads: VecDeque<u64>,
@@ -52,8 +53,9 @@ pub(crate) struct History {
 
 /// The request counters of the servers at the last measurement.
 #[derive(Debug)]
-struct Counted {
+struct Counters {
     at: Instant,
+    /// The writes and reads of each server.
     by_server: BTreeMap<u64, (u64, u64)>,
 }
 
@@ -64,7 +66,7 @@ impl History {
             view: ClusterView::default(),
             conditions: BTreeMap::new(),
             last_leader: None,
-            counted: Counted { at: now, by_server: BTreeMap::new() },
+            counters: Counters { at: now, by_server: BTreeMap::new() },
             writes: VecDeque::new(),
             reads: VecDeque::new(),
             events: VecDeque::new(),
@@ -84,19 +86,19 @@ impl History {
     /// Adds an event.
     pub(crate) fn note(&mut self, now: Instant, kind: Kind, text: String) {
         let event = Event { at: self.age(now), kind, text };
-        keep(&mut self.events, EVENTS_MAX, event);
+        push_bounded(&mut self.events, EVENTS_MAX, event);
     }
 
     /// Updates the history with a new view of the cluster.
     pub(crate) fn update(&mut self, now: Instant, view: ClusterView) {
-        self.count(now, &view);
+        self.update_rates(now, &view);
         self.compare_members(now, &view);
         self.compare_leader(now, &view);
         self.view = view;
     }
 
-    fn count(&mut self, now: Instant, view: &ClusterView) {
-        let elapsed = now.saturating_duration_since(self.counted.at);
+    fn update_rates(&mut self, now: Instant, view: &ClusterView) {
+        let elapsed = now.saturating_duration_since(self.counters.at);
         if elapsed < SECOND {
             return;
         }
@@ -104,31 +106,34 @@ impl History {
         let by_server: BTreeMap<u64, (u64, u64)> =
             own.map(|own| (own.id, (own.writes_answered, own.reads_answered))).collect();
         let (mut writes, mut reads) = (0, 0);
-        for (id, now) in &by_server {
+        for (id, current) in &by_server {
             // A new server's counter has no previous value to compare with. A counter that is lower than before was
             // reset by a restart.
-            let Some(before) = self.counted.by_server.get(id) else { continue };
-            let since = |now: u64, before: u64| if now < before { now } else { now - before };
-            writes += since(now.0, before.0);
-            reads += since(now.1, before.1);
+            let Some(before) = self.counters.by_server.get(id) else { continue };
+            let since = |current: u64, before: u64| if current < before { current } else { current - before };
+            writes += since(current.0, before.0);
+            reads += since(current.1, before.1);
         }
-        keep(&mut self.writes, SECONDS_MAX, per_second(writes, elapsed));
-        keep(&mut self.reads, SECONDS_MAX, per_second(reads, elapsed));
-        self.counted.at = now;
+        push_bounded(&mut self.writes, HISTORY_SECONDS, per_second(writes, elapsed));
+        push_bounded(&mut self.reads, HISTORY_SECONDS, per_second(reads, elapsed));
+        self.counters.at = now;
         // Keep the counters of servers that do not respond at the moment, to compare with later.
-        self.counted.by_server.extend(by_server);
+        self.counters.by_server.extend(by_server);
     }
 
     fn compare_members(&mut self, now: Instant, view: &ClusterView) {
-        let first_look = self.conditions.is_empty();
+        let is_first_view = self.conditions.is_empty();
         for member in &view.members {
-            let (id, is) = (member.id.0, condition(member, view));
-            let was = self.conditions.insert(id, is.clone());
-            match was {
-                None if !first_look => self.note(now, Kind::Good, format!("server {id} is a member: {is}")),
-                Some(was) if was != is => {
-                    let kind = if is == HEALTHY || is == "learner" { Kind::Good } else { Kind::Bad };
-                    self.note(now, kind, format!("server {id}: {is}"));
+            let (id, current) = (member.id.0, condition(member, view));
+            let previous = self.conditions.insert(id, current.clone());
+            match previous {
+                None if !is_first_view => {
+                    self.note(now, Kind::Good, format!("server {id} is a member: {current}"))
+                }
+                Some(previous) if previous != current => {
+                    let kind =
+                        if current == HEALTHY || current == "learner" { Kind::Good } else { Kind::Bad };
+                    self.note(now, kind, format!("server {id}: {current}"));
                 }
                 _ => {}
             }
@@ -176,7 +181,7 @@ impl History {
 /// The condition of a member without problems.
 const HEALTHY: &str = "responds";
 
-/// The condition of a member in a few words, which change only if the condition does.
+/// The condition of a member in a few words. Details are left out, because each change of the text becomes an event.
 fn condition(member: &MemberView, view: &ClusterView) -> String {
     match &member.own {
         None => "does not respond".to_owned(),
@@ -202,11 +207,11 @@ fn per_second(count: u64, elapsed: Duration) -> u64 {
 }
 
 /// Appends an item, and drops the oldest one if there are more than `max`.
-pub(crate) fn keep<T>(all: &mut VecDeque<T>, max: usize, one: T) {
-    if all.len() == max {
-        all.pop_front();
+pub(crate) fn push_bounded<T>(items: &mut VecDeque<T>, max: usize, item: T) {
+    if items.len() == max {
+        items.pop_front();
     }
-    all.push_back(one);
+    items.push_back(item);
 }
 
 #[cfg(test)]

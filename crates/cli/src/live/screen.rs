@@ -25,11 +25,11 @@ pub(crate) struct Screen<'a> {
     pub(crate) title: &'a str,
     pub(crate) age: Duration,
     pub(crate) history: &'a History,
-    /// The server that keys act on.
+    /// The server that keyboard commands apply to.
     pub(crate) selected: Option<u64>,
     /// The last action on each server, in a word.
-    pub(crate) done_to: &'a BTreeMap<u64, &'static str>,
-    pub(crate) promise: Option<Promise>,
+    pub(crate) last_action: &'a BTreeMap<u64, &'static str>,
+    pub(crate) write_counts: Option<WriteCounts>,
     pub(crate) latency: Option<Latency<'a>>,
     /// The available keys and their actions.
     pub(crate) keys: &'a [(&'a str, &'a str)],
@@ -38,7 +38,7 @@ pub(crate) struct Screen<'a> {
 
 /// The results of the demo's writes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Promise {
+pub(crate) struct WriteCounts {
     pub(crate) acked: u64,
     pub(crate) verified: u64,
     pub(crate) lost: u64,
@@ -60,16 +60,19 @@ pub(crate) struct Overlay<'a> {
     pub(crate) title: String,
     pub(crate) lines: Vec<String>,
     /// How many lines the text is scrolled up from its end. Drawing limits this to the length of the text.
-    pub(crate) up: &'a Cell<usize>,
+    pub(crate) scrolled_up: &'a Cell<usize>,
     pub(crate) hint: &'a str,
 }
 
 impl Screen<'_> {
     pub(crate) fn draw(&self, frame: &mut Frame) {
         let width = frame.area().width;
-        let servers = Servers { view: self.history.view(), selected: self.selected, done_to: self.done_to };
-        let (title, promise) = (self.title_line(), self.promise.map(Promise::line));
-        let is_wide = promise.as_ref().is_none_or(|promise| title.width() + promise.width() < width.into());
+        let servers =
+            Servers { view: self.history.view(), selected: self.selected, last_action: self.last_action };
+        let (title, write_counts) = (self.title_line(), self.write_counts.map(WriteCounts::line));
+        let is_wide = write_counts
+            .as_ref()
+            .is_none_or(|write_counts| title.width() + write_counts.width() < width.into());
         let [head, table, graphs, events, foot] = Layout::vertical([
             Constraint::Length(if is_wide { 1 } else { 2 }),
             Constraint::Length(servers.height(width)),
@@ -79,10 +82,10 @@ impl Screen<'_> {
         ])
         .areas(frame.area());
         frame.render_widget(title, head);
-        if let Some(promise) = promise {
+        if let Some(write_counts) = write_counts {
             let below =
                 Rect { y: head.y + head.height.saturating_sub(1), height: head.height.min(1), ..head };
-            frame.render_widget(promise.alignment(Alignment::Right), below);
+            frame.render_widget(write_counts.alignment(Alignment::Right), below);
         }
         servers.draw(frame, table);
         self.draw_graphs(frame, graphs);
@@ -140,7 +143,7 @@ impl Screen<'_> {
         let block = framed(" events ");
         let room = usize::from(block.inner(area).height);
         let width = usize::from(block.inner(area).width);
-        // The latest events, as many as fit.
+        // If not all events fit, the latest ones are shown.
         let mut lines: Vec<Line> =
             self.history.events.iter().rev().flat_map(|it| event(it, width)).take(room).collect();
         lines.reverse();
@@ -163,7 +166,7 @@ impl Latency<'_> {
     }
 }
 
-impl Promise {
+impl WriteCounts {
     fn line(self) -> Line<'static> {
         let bold = Style::new().add_modifier(Modifier::BOLD);
         let lost = match self.lost {
@@ -193,8 +196,8 @@ impl Overlay<'_> {
         let block = framed(format!(" {} ", self.title))
             .title_bottom(Line::from(format!(" {} ", self.hint)).right_aligned());
         let room = usize::from(block.inner(area).height).min(rows.len());
-        self.up.set(self.up.get().min(rows.len() - room));
-        let end = rows.len() - self.up.get();
+        self.scrolled_up.set(self.scrolled_up.get().min(rows.len() - room));
+        let end = rows.len() - self.scrolled_up.get();
         let lines: Vec<Line> =
             rows[end - room..end].iter().map(|line| Line::from(format!(" {line}"))).collect();
         frame.render_widget(Clear, area);
@@ -212,7 +215,7 @@ fn event(event: &Event, width: usize) -> Vec<Line<'static>> {
     let time = format!(" {:8.2} s  ", event.at.as_secs_f64());
     let indent = " ".repeat(time.len() + 2);
     let texts = wrapped(&event.text, width.saturating_sub(indent.len()));
-    let line = |(place, text): (usize, String)| match place {
+    let line = |(index, text): (usize, String)| match index {
         0 => Line::from(vec![
             Span::styled(time.clone(), Style::new().add_modifier(Modifier::DIM)),
             Span::styled(format!("{sign} "), Style::new().fg(colour).add_modifier(Modifier::BOLD)),
@@ -226,7 +229,7 @@ fn event(event: &Event, width: usize) -> Vec<Line<'static>> {
 fn keys<'a>(keys: &'a [(&'a str, &'a str)]) -> Line<'a> {
     let key = Style::new().add_modifier(Modifier::REVERSED);
     let spans =
-        keys.iter().flat_map(|(name, does)| [Span::styled(*name, key), Span::raw(format!(" {does}  "))]);
+        keys.iter().flat_map(|(name, action)| [Span::styled(*name, key), Span::raw(format!(" {action}  "))]);
     Line::from(spans.collect::<Vec<_>>())
 }
 
@@ -251,8 +254,8 @@ pub(super) fn micros(us: u64) -> String {
 pub(crate) fn grouped(number: u64) -> String {
     let digits = number.to_string();
     let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
+    for (index, digit) in digits.chars().enumerate() {
+        if index > 0 && (digits.len() - index).is_multiple_of(3) {
             text.push(',');
         }
         text.push(digit);
@@ -301,14 +304,14 @@ mod tests {
 
     fn drawn(width: u16, height: u16, overlay: Option<Overlay<'_>>) -> String {
         let history = history();
-        let (done_to, p99s) = (BTreeMap::from([(3, "stalled (disk)")]), VecDeque::from([1, 2, 3]));
+        let (last_action, p99s) = (BTreeMap::from([(3, "stalled (disk)")]), VecDeque::from([1, 2, 3]));
         let screen = Screen {
             title: "raftmap demo",
             age: Duration::from_secs(61),
             history: &history,
             selected: Some(2),
-            done_to: &done_to,
-            promise: Some(Promise { acked: 1_234_567, verified: 1_234_000, lost: 0 }),
+            last_action: &last_action,
+            write_counts: Some(WriteCounts { acked: 1_234_567, verified: 1_234_000, lost: 0 }),
             latency: Some(Latency {
                 p50_us: 800,
                 p99_us: 4_100,
@@ -345,7 +348,7 @@ mod tests {
         }
     }
 
-    /// The default size of most terminals.
+    /// 80 by 24 is the default size of most terminals.
     #[test]
     fn nothing_important_is_cut_off_in_a_small_window() {
         let text = drawn(80, 24, None);
@@ -378,19 +381,24 @@ mod tests {
             drawn(
                 width,
                 height,
-                Some(Overlay { title: "log".to_owned(), lines, up: &Cell::new(3), hint: "esc: close" }),
+                Some(Overlay {
+                    title: "log".to_owned(),
+                    lines,
+                    scrolled_up: &Cell::new(3),
+                    hint: "esc: close",
+                }),
             );
         }
     }
 
     #[test]
     fn an_overlay_can_be_scrolled_up_from_its_end() {
-        let overlay = |up: &Cell<usize>| {
+        let overlay = |scrolled_up: &Cell<usize>| {
             let lines = (0..50).map(|n| format!("line {n}.")).collect();
             drawn(
                 100,
                 20,
-                Some(Overlay { title: "log of server 2".to_owned(), lines, up, hint: "esc: close" }),
+                Some(Overlay { title: "log of server 2".to_owned(), lines, scrolled_up, hint: "esc: close" }),
             )
         };
         let text = overlay(&Cell::new(0));
@@ -398,10 +406,10 @@ mod tests {
             text.contains("log of server 2") && text.contains("line 49.") && !text.contains("line 3."),
             "{text}"
         );
-        let up = Cell::new(1000);
-        let text = overlay(&up);
+        let scrolled_up = Cell::new(1000);
+        let text = overlay(&scrolled_up);
         assert!(text.contains("line 0.") && !text.contains("line 49."), "{text}");
-        assert!(up.get() < 50, "the next key to go down is seen: {}", up.get());
+        assert!(scrolled_up.get() < 50, "drawing must limit the scroll position: {}", scrolled_up.get());
     }
 
     #[test]

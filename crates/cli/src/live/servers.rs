@@ -31,14 +31,14 @@ const COLUMNS: [(&str, u16); 11] = [
     ("UP", 6),
 ];
 
-/// Columns to leave out on a narrow terminal, the first ones first.
+/// Columns to leave out on a narrow terminal, in this order.
 const OPTIONAL_COLUMNS: [&str; 8] = ["APPLIED", "COMMIT", "MEMORY", "LOG", "UP", "TERM", "SYNC P99", "LAG"];
 
 /// The contents of the table.
 pub(super) struct Servers<'a> {
     pub(super) view: &'a ClusterView,
     pub(super) selected: Option<u64>,
-    pub(super) done_to: &'a BTreeMap<u64, &'static str>,
+    pub(super) last_action: &'a BTreeMap<u64, &'static str>,
 }
 
 impl Servers<'_> {
@@ -61,8 +61,8 @@ impl Servers<'_> {
     }
 
     fn notes(&self, member: &MemberView, room: usize) -> Vec<String> {
-        let text = match (&member.own, self.done_to.get(&member.id.0)) {
-            (Some(_), Some(done)) => (*done).to_owned(),
+        let text = match (&member.own, self.last_action.get(&member.id.0)) {
+            (Some(_), Some(action)) => (*action).to_owned(),
             // Leave out the address in brackets: it is the known address of the server.
             (None, _) => member
                 .silence
@@ -83,13 +83,13 @@ impl Servers<'_> {
     }
 
     fn row(&self, member: &MemberView, columns: &[usize], room: usize) -> Row<'static> {
-        let done_to = self.done_to.get(&member.id.0).copied();
+        let last_action = self.last_action.get(&member.id.0).copied();
         let is_selected = self.selected == Some(member.id.0);
         let number = |number: Option<u64>| number.map_or_else(|| "–".to_owned(), grouped);
         let own = member.own.as_ref();
         let leads = self.view.leader == Some(member.id);
         let (sign, role, colour) = match own {
-            None => ("✖", done_to.unwrap_or("no answer"), Color::Red),
+            None => ("✖", last_action.unwrap_or("no answer"), Color::Red),
             Some(_) if leads => ("●", "leader", Color::Green),
             Some(own) => ("○", status::role(own), Color::Cyan),
         };

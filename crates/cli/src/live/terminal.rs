@@ -90,8 +90,8 @@ impl Terminal {
 impl Drop for Terminal {
     fn drop(&mut self) {
         self.stop.store(true, Ordering::Release);
-        // The thread stops within a moment, so that it takes no input from the next program. If the terminal is gone,
-        // the thread may hang.
+        // Wait for the thread, so that it takes no input from the next program. The wait is limited, because the thread
+        // may hang if the terminal is gone.
         let deadline = Instant::now() + 3 * POLL_INTERVAL;
         while self.reader.as_ref().is_some_and(|reader| !reader.is_finished()) && Instant::now() < deadline {
             std::thread::sleep(POLL_INTERVAL / 20);

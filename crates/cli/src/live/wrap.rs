@@ -11,17 +11,17 @@ pub(super) fn wrapped(text: &str, width: usize) -> Vec<String> {
             lines.push(String::new());
             used = 0;
         }
-        for letter in word.chars() {
+        for character in word.chars() {
             if used == width {
                 // A space at the end of a line is invisible.
-                if letter == ' ' {
+                if character == ' ' {
                     continue;
                 }
                 lines.push(String::new());
                 used = 0;
             }
             if let Some(line) = lines.last_mut() {
-                line.push(letter);
+                line.push(character);
                 used += 1;
             }
         }

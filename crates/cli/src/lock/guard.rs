@@ -1,4 +1,4 @@
-//! The guard of a locked command: a process that ends the command if `raftmap lock` is killed, or is stopped for so long
+//! The guard: a watchdog process that terminates the command if `raftmap lock` is killed, or is stopped for so long
 //! that others can take the lock.
 
 use std::io;
@@ -20,14 +20,14 @@ use crate::processes::Processes;
 /// The name under which this program runs as a guard. `ps` shows it.
 const NAME: &str = "raftmap-lock-guard";
 
-/// The message after the command has exited. All others are the command's PID, then each time the milliseconds until it
-/// must be killed.
+/// The last message, sent after the command has exited. The first message is the command's PID. Each one in between is
+/// the number of milliseconds until the command must be killed.
 const DONE: u64 = 0;
 
 /// How often to kill processes that have not exited yet.
 const KILL_INTERVAL: Duration = Duration::from_secs(1);
 
-/// A running guard. If this is dropped without [`Self::finish`], the guard ends the command.
+/// A running guard. If this is dropped without [`Self::finish`], the guard terminates the command.
 pub(super) struct Guard {
     process: Child,
     messages: ChildStdin,
@@ -37,24 +37,24 @@ impl Guard {
     pub(super) fn start() -> io::Result<Self> {
         let mut guard = Command::new("/proc/self/exe");
         guard.arg0(NAME).stdin(Stdio::piped()).stdout(Stdio::null()).stderr(Stdio::null());
-        // Outside of the terminal's foreground job, whose signals do not concern it.
+        // In its own process group, the guard does not receive the terminal's signals to the foreground job.
         let mut process = guard.process_group(0).spawn()?;
         let messages = process.stdin.take().ok_or_else(|| io::Error::other("the guard has no input"))?;
         Ok(Self { process, messages })
     }
 
-    /// Guards the command `pid`, which must be killed after `left` unless the guard is told otherwise.
-    pub(super) async fn watch(&mut self, pid: u32, left: Duration) {
+    /// Guards the command `pid`, which must be killed after `time_left` unless [`Self::extend`] is called.
+    pub(super) async fn watch(&mut self, pid: u32, time_left: Duration) {
         self.send(u64::from(pid)).await;
-        self.extend(left).await;
+        self.extend(time_left).await;
     }
 
     /// Sets the time after which the command must be killed.
-    pub(super) async fn extend(&mut self, left: Duration) {
-        self.send(u64::try_from(left.as_millis()).unwrap_or(u64::MAX).max(1)).await;
+    pub(super) async fn extend(&mut self, time_left: Duration) {
+        self.send(u64::try_from(time_left.as_millis()).unwrap_or(u64::MAX).max(1)).await;
     }
 
-    /// Ends the guard after the command has exited.
+    /// Stops the guard after the command has exited.
     pub(super) async fn finish(mut self) {
         self.send(DONE).await;
         let _status = self.process.wait().await;
@@ -73,7 +73,7 @@ pub(crate) fn is_guard() -> bool {
 
 /// Runs this process as a guard.
 pub(crate) fn run() -> ExitCode {
-    // A supervisor may send signals to all processes of a service.
+    // The guard must survive signals that a supervisor sends to all processes of a service.
     let _blocked = SigSet::all().thread_block();
     match block_on(async { guard().await.map_err(|error| Failure::Failed(error.to_string())) }) {
         Ok(()) => ExitCode::SUCCESS,
@@ -90,9 +90,9 @@ async fn guard() -> io::Result<()> {
     loop {
         // Messages are written as a whole, so none is lost when the other branch is taken.
         tokio::select! {
-            left = messages.read_u64_le() => match left {
+            time_left = messages.read_u64_le() => match time_left {
                 Ok(DONE) => return Ok(()),
-                Ok(left) => kill_at = Moment::now() + Duration::from_millis(left),
+                Ok(time_left) => kill_at = Moment::now() + Duration::from_millis(time_left),
                 Err(_) => break,
             },
             () = kill_at.reached() => {

@@ -12,7 +12,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
-use raftmap_client::{Client, Code, Lock as Held, LockRequest, Moment};
+use raftmap_client::{Client, Code, Lock as HeldLock, LockRequest, Moment};
 use rustix::process::{Pid, Signal};
 use tokio::process::{Child, Command};
 
@@ -32,14 +32,13 @@ Examples:
   In the crontab of several machines: one of them runs the job, even if it is short and their clocks differ:
     0 3 * * * raftmap lock cron/report --wait-ms 0 --hold-ms 60000 -E 0 -- ./report.sh";
 
-/// A command must exit within this fraction of the lease time after the lock was lost. Others can take the lock after a
-/// third of it.
+/// After the lock is lost, the command has `ttl / EXIT_FRACTION` to exit. Others can take the lock after `ttl / 3`.
 const EXIT_FRACTION: u32 = 4;
-/// The command is killed this fraction of the lease time before others can take the lock.
+/// The command is killed at least `ttl / KILL_MARGIN_FRACTION` before others can take the lock.
 const KILL_MARGIN_FRACTION: u32 = 12;
-/// How often the lock tells its guard of a renewal, within a lease time.
+/// How many times per TTL the guard's deadline is extended.
 const GUARD_FRACTION: u32 = 12;
-/// After this time, a command that waits at a terminal names the holder of the lock.
+/// After waiting this long, `raftmap lock` prints the holder of the lock if it runs in a terminal.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
 
 /// Run a command while holding a lock
@@ -93,67 +92,68 @@ pub(crate) struct Lock {
     connect: ConnectArgs,
 }
 
-/// How the command has ended.
-struct Ended {
+/// How the command exited.
+struct Outcome {
     status: ExitStatus,
-    /// Whether that was because the lock is lost.
+    /// Whether it was terminated because the lock was lost.
     is_lost: bool,
 }
 
 impl Lock {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let ended = signals::block().map_err(failed_to_start).and_then(|blocked| self.run_locked(blocked));
-        let code = match &ended {
-            Ok(Ended { status, is_lost: false }) if status.success() => return Ok(()),
-            Ok(Ended { status, is_lost: false }) => return Err(Failure::Reported(exit::code_of(*status))),
-            Ok(Ended { status, is_lost: true }) => {
+        let outcome = signals::block().map_err(failed_to_start).and_then(|blocked| self.run_locked(blocked));
+        let code = match &outcome {
+            Ok(Outcome { status, is_lost: false }) if status.success() => return Ok(()),
+            Ok(Outcome { status, is_lost: false }) => return Err(Failure::Reported(exit::code_of(*status))),
+            Ok(Outcome { status, is_lost: true }) => {
                 self.error_exit_code.unwrap_or_else(|| exit::code_of(*status))
             }
-            // Where this is no failure, cron must not send a mail about it.
+            // With `-E 0`, a conflict is not a failure. Print nothing, because cron would mail the output.
             Err(Failure::NotAsExpected(_)) if self.conflict_exit_code == 0 => 0,
             Err(failure @ Failure::NotAsExpected(_)) => {
-                failure.say();
+                failure.print();
                 self.conflict_exit_code
             }
             Err(failure) => {
-                let code = failure.say();
+                let code = failure.print();
                 self.error_exit_code.unwrap_or(code)
             }
         };
         if code == 0 { Ok(()) } else { Err(Failure::Reported(code)) }
     }
 
-    fn run_locked(&self, blocked: Blocked) -> Result<Ended, Failure> {
+    fn run_locked(&self, blocked: Blocked) -> Result<Outcome, Failure> {
         self.connect.block_on(async {
             let mut signals = Signals::new(blocked).map_err(failed_to_start)?;
             let lock = tokio::select! {
                 lock = self.acquire() => lock?,
-                error = signals.obey() => return Err(failed_to_start(error)),
+                error = signals.exit_on_signal() => return Err(failed_to_start(error)),
             };
-            let taken = Moment::now();
-            let ended = self.run_command(&lock, &mut signals).await;
-            let hold = Duration::from_millis(self.hold_ms).saturating_sub(taken.elapsed());
-            // If no server can be reached, the lock expires. A command that cannot run here may run elsewhere.
-            let _expires = match hold.is_zero() || ended.is_err() {
+            let acquired_at = Moment::now();
+            let outcome = self.run_command(&lock, &mut signals).await;
+            let hold = Duration::from_millis(self.hold_ms).saturating_sub(acquired_at.elapsed());
+            // If no server can be reached, the lock expires. If the command could not run, the lock is released at
+            // once, so that another machine can run it.
+            let _expires = match hold.is_zero() || outcome.is_err() {
                 true => lock.release().await,
                 false => lock.release_after(hold).await,
             };
-            ended
+            outcome
         })
     }
 
-    async fn acquire(&self) -> Result<Held, Failure> {
+    async fn acquire(&self) -> Result<HeldLock, Failure> {
         let client = self.connect.client().await?;
         let key = self.encoding.decode("KEY", &self.key)?;
         let value = match &self.value {
             Some(value) => self.encoding.decode("--value", value)?,
-            None => this_process().into(),
+            None => default_lock_value().into(),
         };
         let request = client.lock(key.clone()).ttl(Duration::from_millis(self.ttl_ms)).value(value);
         let lock = tokio::select! {
             biased;
             lock = self.take(request) => lock?,
-            never = self.say_who_has_it(&client, &key) => match never {},
+            never = self.report_holder(&client, &key) => match never {},
         };
         match lock {
             Some(lock) => Ok(lock),
@@ -165,12 +165,12 @@ impl Lock {
     }
 
     /// Takes the lock. Returns `None` if another program has it.
-    async fn take(&self, request: LockRequest<'_>) -> Result<Option<Held>, Failure> {
+    async fn take(&self, request: LockRequest<'_>) -> Result<Option<HeldLock>, Failure> {
         match self.wait_ms {
             Some(0) => Ok(request.try_acquire().await?),
             Some(wait_ms) => match request.wait(Duration::from_millis(wait_ms)).acquire().await {
-                // The deadline passed while another program held the lock. Otherwise an attempt failed or no server
-                // could be reached.
+                // A deadline error with no attempts means that another program held the lock. With attempts, one of
+                // them failed or no server could be reached.
                 Err(error) if error.cause().code == Some(Code::DEADLINE) && error.cause().attempts == 0 => {
                     Ok(None)
                 }
@@ -180,8 +180,8 @@ impl Lock {
         }
     }
 
-    /// Names the holder of the lock at a terminal, while the lock is not free.
-    async fn say_who_has_it(&self, client: &Client, key: &Bytes) -> Infallible {
+    /// Prints the holder of the lock to a terminal if the wait takes long. Never returns.
+    async fn report_holder(&self, client: &Client, key: &Bytes) -> Infallible {
         tokio::time::sleep(SILENT_WAIT_MAX).await;
         if io::stderr().is_terminal() {
             let holder = self.holder(client, key).await;
@@ -190,19 +190,19 @@ impl Lock {
         std::future::pending().await
     }
 
-    /// The holder of the lock, as far as the key says.
+    /// Returns " by HOLDER" with the value of the lock's key, or an empty string if it cannot be read.
     async fn holder(&self, client: &Client, key: &Bytes) -> String {
         let entry = client.get(key.clone()).await.ok().flatten();
         entry.map_or_else(String::new, |entry| format!(" by {}", self.encoding.show(&entry.value)))
     }
 
-    /// Runs the command until it exits. If the lock is lost, ends the command and all processes that it started.
-    async fn run_command(&self, lock: &Held, signals: &mut Signals) -> Result<Ended, Failure> {
+    /// Runs the command until it exits. If the lock is lost, terminates the command and all processes that it started.
+    async fn run_command(&self, lock: &HeldLock, signals: &mut Signals) -> Result<Outcome, Failure> {
         let failed =
             |error: io::Error| Failure::Failed(format!("cannot run {}: {error}", self.command[0].display()));
         let ttl = Duration::from_millis(self.ttl_ms);
         let kill_in = || lock.expires().left().saturating_sub(ttl / KILL_MARGIN_FRACTION);
-        // Before the command, which would otherwise run unguarded for longer.
+        // Start the guard first, so that the command runs unguarded as briefly as possible.
         let mut guard = Guard::start().map_err(failed_to_start)?;
         let mut child = Command::new(&self.command[0])
             .args(&self.command[1..])
@@ -211,28 +211,28 @@ impl Lock {
             .spawn()
             .map_err(failed)?;
         guard.watch(child.id().unwrap_or_default(), kill_in()).await;
-        let mut inform_at = Moment::now() + ttl / GUARD_FRACTION;
-        let mut processes = Started::default();
+        let mut extend_guard_at = Moment::now() + ttl / GUARD_FRACTION;
+        let mut processes = CommandProcesses::default();
         let mut status = None;
         let mut kill_at = None;
         loop {
             tokio::select! {
-                ended = child.wait(), if status.is_none() => {
-                    let ended = ended.map_err(failed)?;
-                    processes.command_ended(ended);
-                    status = Some(ended);
+                exit_status = child.wait(), if status.is_none() => {
+                    let exit_status = exit_status.map_err(failed)?;
+                    processes.command_exited(exit_status);
+                    status = Some(exit_status);
                 }
                 () = processes.all_exited(), if status.is_some() => break,
                 received = signals.next() => processes.pass_on(&child, received),
-                () = inform_at.reached(), if kill_at.is_none() => {
+                () = extend_guard_at.reached(), if kill_at.is_none() => {
                     guard.extend(kill_in()).await;
-                    inform_at = Moment::now() + ttl / GUARD_FRACTION;
+                    extend_guard_at = Moment::now() + ttl / GUARD_FRACTION;
                 }
                 () = lock.lost(), if kill_at.is_none() => {
                     processes.signal_all(&child, Signal::TERM);
                     // After a suspension, others may already be able to take the lock.
-                    let last = lock.expires() - ttl / KILL_MARGIN_FRACTION;
-                    kill_at = Some(last.min(Moment::now() + ttl / EXIT_FRACTION));
+                    let deadline = lock.expires() - ttl / KILL_MARGIN_FRACTION;
+                    kill_at = Some(deadline.min(Moment::now() + ttl / EXIT_FRACTION));
                 }
                 () = kill_at.unwrap_or_else(Moment::now).reached(), if kill_at.is_some() => {
                     processes.signal_all(&child, Signal::KILL);
@@ -243,10 +243,10 @@ impl Lock {
         guard.finish().await;
         let is_lost = kill_at.is_some();
         if is_lost {
-            // Only after the command has exited: writing to standard error may block, which must not delay ending it.
+            // This is printed only now, because a blocked standard error must not delay terminating the command.
             note!("raftmap: the command was ended because the lock is lost");
         }
-        Ok(Ended { status: status.unwrap_or_default(), is_lost })
+        Ok(Outcome { status: status.unwrap_or_default(), is_lost })
     }
 }
 
@@ -254,8 +254,8 @@ fn failed_to_start(error: io::Error) -> Failure {
     Failure::Failed(format!("cannot start: {error}"))
 }
 
-/// Names this process for those who wait for its lock.
-fn this_process() -> String {
+/// Identifies this process to programs that wait for the lock.
+fn default_lock_value() -> String {
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = if host.trim().is_empty() { "a host without a name" } else { host.trim() };
     format!("{host}, PID {}", std::process::id())
@@ -263,13 +263,13 @@ fn this_process() -> String {
 
 /// The processes that the command has started, as of the last signal.
 #[derive(Default)]
-struct Started {
+struct CommandProcesses {
     processes: Option<Processes>,
-    /// Whether they must end before the lock is released.
-    must_end: bool,
+    /// Whether they must exit before the lock is released.
+    must_exit: bool,
 }
 
-impl Started {
+impl CommandProcesses {
     /// Passes a signal on to the command, and SIGTERM also to all processes that it started.
     fn pass_on(&mut self, child: &Child, received: Received) {
         let signal = Signal::from_named_raw(received.signal as i32);
@@ -278,7 +278,7 @@ impl Started {
             return self.signal_all(child, signal);
         }
         self.processes = Some(Processes::of(pid));
-        if !received.is_of_terminal {
+        if !received.is_from_terminal {
             Processes::one(pid).signal(signal);
         }
     }
@@ -289,17 +289,18 @@ impl Started {
         if let Some(pid) = pid_of(child) {
             self.processes = Some(Processes::of(pid));
         }
-        self.must_end = true;
+        self.must_exit = true;
         if let Some(processes) = &self.processes {
             processes.signal(signal);
         }
     }
 
-    /// If a signal has ended the command, also ends what it started: nobody waits for that any more.
-    fn command_ended(&mut self, status: ExitStatus) {
+    /// If a signal terminated the command, also terminates its known descendants, because no process waits for them any
+    /// more.
+    fn command_exited(&mut self, status: ExitStatus) {
         use std::os::unix::process::ExitStatusExt;
-        if !self.must_end && status.signal().is_some() {
-            self.must_end = true;
+        if !self.must_exit && status.signal().is_some() {
+            self.must_exit = true;
             if let Some(processes) = &self.processes {
                 processes.signal(Signal::TERM);
             }
@@ -307,7 +308,7 @@ impl Started {
     }
 
     async fn all_exited(&self) {
-        if let Some(processes) = self.processes.as_ref().filter(|_| self.must_end) {
+        if let Some(processes) = self.processes.as_ref().filter(|_| self.must_exit) {
             processes.all_exited().await;
         }
     }

@@ -1,5 +1,5 @@
-//! The signals that `raftmap lock` receives. They are blocked and read one by one, because a handler does not know
-//! whether a terminal sent them, and so the command has them, too.
+//! The signals that `raftmap lock` receives. They are blocked and read from a signalfd, which unlike a handler shows
+//! whether a terminal sent them. In that case, the command has already received them, too.
 
 use std::io;
 use std::thread;
@@ -10,7 +10,7 @@ use nix::sys::signalfd::{SfdFlags, SignalFd};
 use tokio::sync::mpsc;
 
 /// Signals that concern this process alone: they report its own faults and children, or stop it.
-const OWN: [Signal; 13] = [
+const NOT_FORWARDED: [Signal; 13] = [
     Signal::SIGKILL,
     Signal::SIGSTOP,
     Signal::SIGTSTP,
@@ -26,8 +26,8 @@ const OWN: [Signal; 13] = [
     Signal::SIGSYS,
 ];
 
-/// Signals that do not end a program that waits for a lock. Programs use some of them to reopen their log files.
-const HARMLESS: [Signal; 5] =
+/// Signals that are ignored while waiting for the lock. Programs use some of them to reopen their log files.
+const NOT_FATAL: [Signal; 5] =
     [Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCONT, Signal::SIGURG, Signal::SIGWINCH];
 
 /// Blocked signals.
@@ -36,7 +36,9 @@ pub(super) struct Blocked(SigSet);
 /// Blocks all signals that can be passed on, in this thread and those that it will start.
 pub(super) fn block() -> io::Result<Blocked> {
     let mut signals = SigSet::empty();
-    Signal::iterator().filter(|signal| !OWN.contains(signal)).for_each(|signal| signals.add(signal));
+    Signal::iterator()
+        .filter(|signal| !NOT_FORWARDED.contains(signal))
+        .for_each(|signal| signals.add(signal));
     signals.thread_block()?;
     Ok(Blocked(signals))
 }
@@ -46,7 +48,7 @@ pub(super) fn block() -> io::Result<Blocked> {
 pub(super) struct Received {
     pub(super) signal: Signal,
     /// Whether a terminal sent it to all processes of its foreground job.
-    pub(super) is_of_terminal: bool,
+    pub(super) is_from_terminal: bool,
 }
 
 /// The signals as they arrive.
@@ -59,12 +61,12 @@ impl Signals {
     pub(super) fn new(blocked: Blocked) -> io::Result<Self> {
         let signals = SignalFd::with_flags(&blocked.0, SfdFlags::SFD_CLOEXEC)?;
         let (sender, received) = mpsc::unbounded_channel();
-        // It ends with the process.
+        // The thread is never joined, and runs until the process exits.
         thread::Builder::new().name("raftmap-signals".to_owned()).spawn(move || {
             while let Ok(Some(read)) = signals.read_signal() {
                 let number = i32::try_from(read.ssi_signo).unwrap_or_default();
                 let Ok(signal) = Signal::try_from(number) else { continue };
-                if sender.send(Received { signal, is_of_terminal: read.ssi_code == SI_KERNEL }).is_err() {
+                if sender.send(Received { signal, is_from_terminal: read.ssi_code == SI_KERNEL }).is_err() {
                     return;
                 }
             }
@@ -80,11 +82,11 @@ impl Signals {
         }
     }
 
-    /// Ends this process when a signal arrives that would have ended it, as if the signals were not blocked.
-    pub(super) async fn obey(&mut self) -> io::Error {
+    /// Terminates this process when a fatal signal arrives, as if it were not blocked. Returns only if that fails.
+    pub(super) async fn exit_on_signal(&mut self) -> io::Error {
         loop {
             let signal = self.next().await.signal;
-            if !HARMLESS.contains(&signal) {
+            if !NOT_FATAL.contains(&signal) {
                 let raised = self.blocked.0.thread_unblock().and_then(|()| raise(signal));
                 return raised
                     .err()

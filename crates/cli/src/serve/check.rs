@@ -7,7 +7,7 @@ use raftmap::observe::logs;
 use raftmap::users::Remarks;
 use raftmap_log::Identity;
 
-use super::place::{listen_address, own_entry, read_identity};
+use super::addresses::{listen_address, own_entry, read_identity};
 use super::security::Checked;
 use super::{Failure, Serve};
 
@@ -31,13 +31,13 @@ impl Serve {
         Ok((format!("valid: the data directory belongs to server {}", identity.node()), remarks))
     }
 
-    /// Makes the checks that every node makes. Returns warnings, which at a start the node itself logs.
+    /// Validates the node's configuration. Returns warnings; at startup, the node logs them itself.
     pub(super) fn check_node(&self) -> Result<Vec<String>, Failure> {
         let node = self.node_config((Ipv4Addr::UNSPECIFIED, 0).into(), None);
         node.check().map_err(|error| Failure::Usage(error.to_string()))
     }
 
-    /// Checks the settings that concern this program alone. Returns warnings.
+    /// Checks the settings that are not part of the node's configuration. Returns warnings.
     pub(super) fn check_settings(&self) -> Result<Vec<String>, Failure> {
         logs::check(&self.log).map_err(|error| Failure::Usage(error.to_string()))?;
         let files = [("ready-file", &self.ready_file), ("audit-log", self.security.audit_log())];
@@ -61,8 +61,8 @@ impl Serve {
             ("redis-sentinel-listen", self.redis_sentinel_listen),
         ];
         let all: Vec<_> = all.into_iter().filter_map(|(name, address)| Some((name, address?))).collect();
-        for (at, (name, address)) in all.iter().enumerate() {
-            if let Some((other, _)) = all[..at].iter().find(|(_, other)| overlap(*address, *other)) {
+        for (index, (name, address)) in all.iter().enumerate() {
+            if let Some((other, _)) = all[..index].iter().find(|(_, other)| overlap(*address, *other)) {
                 return Err(Failure::Usage(format!(
                     "{name} and {other} use the same port {}: choose another one for {name}",
                     address.port()
@@ -90,7 +90,8 @@ impl Serve {
     }
 }
 
-/// Checks that the folder of a file exists. If not, that is no usage error, because the volume may not be mounted yet.
+/// Checks that the folder of a file exists. A missing folder is not a usage error, because the volume may not be
+/// mounted yet.
 fn check_folder(name: &str, path: &Path) -> Result<(), Failure> {
     let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
     if folder.is_dir() {

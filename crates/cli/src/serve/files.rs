@@ -4,15 +4,15 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The files and sockets that a server needs besides its client connections: up to 900 tables of the state machine (the
 /// engine's cache), the log, the connections to other servers, and the listening ports.
-const OWN_FILES: u64 = 1280;
+const RESERVED_FILES: u64 = 1280;
 
 /// The maximum number of client connections for each of `ports` ports. This is the requested number, unless the limit
 /// of open files is too low. Raises the soft limit as far as necessary and possible. A server without free file
 /// descriptors could not write its state, and would exit.
 pub(super) fn connections_max(requested: usize, ports: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
-    let all = requested.saturating_mul(ports);
-    let needed = OWN_FILES.saturating_add(all as u64);
+    let total = requested.saturating_mul(ports);
+    let needed = RESERVED_FILES.saturating_add(total as u64);
     let mut open_files = limit.current.unwrap_or(u64::MAX);
     if let Some(raised) = raised(limit, needed) {
         match setrlimit(Resource::Nofile, Rlimit { current: Some(raised), maximum: limit.maximum }) {
@@ -20,7 +20,7 @@ pub(super) fn connections_max(requested: usize, ports: usize) -> usize {
             Err(error) => tracing::warn!(%error, open_files, "cannot raise the limit of open files"),
         }
     }
-    let connections_max = (allowed_connections(all, open_files) / ports).max(1);
+    let connections_max = (allowed_connections(total, open_files) / ports).max(1);
     if connections_max < requested {
         tracing::warn!(
             possible = connections_max,
@@ -44,7 +44,7 @@ fn raised(limit: Rlimit, needed: u64) -> Option<u64> {
 /// How many client connections the limit allows besides the server's own files. A server with little data needs fewer
 /// files, so at least a quarter is for clients.
 fn allowed_connections(requested: usize, open_files: u64) -> usize {
-    let free_files = open_files.saturating_sub(OWN_FILES).max(open_files / 4).max(1);
+    let free_files = open_files.saturating_sub(RESERVED_FILES).max(open_files / 4).max(1);
     usize::try_from(free_files).unwrap_or(usize::MAX).min(requested)
 }
 

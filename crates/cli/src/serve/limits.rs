@@ -79,7 +79,7 @@ pub(super) struct LimitArgs {
 }
 
 impl LimitArgs {
-    /// How many connections one address may have, of `connections_max`.
+    /// How many of the `connections_max` connections may come from one address.
     pub(super) fn connections_per_address_max(&self, connections_max: usize) -> usize {
         self.connections_per_address_max.map_or_else(|| connections_max.div_ceil(2), NonZeroUsize::get)
     }
@@ -91,19 +91,19 @@ impl LimitArgs {
 
     /// Warnings about settings that have no effect because of another limit.
     pub(super) fn remarks(&self) -> Vec<String> {
-        let (all, each) =
+        let (total, per_address) =
             (self.connections_max, self.connections_per_address_max.map_or(1, NonZeroUsize::get));
         let mut remarks = Vec::new();
-        if all == 0 {
+        if total == 0 {
             remarks.push("connections-max is 0, and counts as 1: set it to the number of clients".to_owned());
-        } else if each > all {
+        } else if per_address > total {
             remarks.push(format!(
-                "connections-per-address-max is {each}, more than connections-max, and counts as that: {all}"
+                "connections-per-address-max is {per_address}, more than connections-max, and counts as that: {total}"
             ));
         }
-        if self.requests_max < all {
+        if self.requests_max < total {
             remarks.push(format!(
-                "requests-max is {}, less than connections-max, which is {all}: requests are rejected when all clients send one at a time; \
+                "requests-max is {}, less than connections-max, which is {total}: requests are rejected when all clients send one at a time; \
                  raise requests-max",
                 self.requests_max
             ));

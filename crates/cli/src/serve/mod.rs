@@ -1,9 +1,9 @@
 //! `raftmap serve`: one server of a cluster.
 
+mod addresses;
 mod check;
 mod files;
 mod limits;
-mod place;
 mod security;
 mod stop;
 mod traces;
@@ -31,9 +31,9 @@ use raftmap_redis::RedisPort;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
+use self::addresses::{bind_for_clients, bind_for_metrics, bind_for_redis};
+pub(crate) use self::addresses::{own_entry, read_identity};
 use self::limits::{LimitArgs, TimingArgs};
-use self::place::{bind_for_clients, bind_for_metrics, bind_for_redis};
-pub(crate) use self::place::{own_entry, read_identity};
 use self::security::SecurityArgs;
 use self::stop::Stop;
 use self::traces::{TraceArgs, Traces};
@@ -150,8 +150,7 @@ impl Serve {
         let identity = read_identity(&self.data)?;
         self.accept_loss_warning(&identity).iter().for_each(|warning| tracing::warn!("{warning}"));
         let stop = Stop::listen(self.stop_with_stdin)?;
-        // As a task of its own: the server must be able to exit even while something takes long, for example opening
-        // its data.
+        // This is a separate task, so that the server can exit even during a slow step, such as opening its data.
         let stop = tokio::spawn(stop.wait(self.timing.shutdown_timeout()));
         self.remove_ready_file()?;
         let server = Server::open(&self, &identity).await?;
@@ -207,7 +206,7 @@ impl Serve {
             "redis_sentinel": server.sentinel.as_ref().map(RedisPort::address),
             "pid": std::process::id(),
         });
-        // On a thread of its own: the file may be a pipe that nobody reads, which must not block the server.
+        // A separate thread writes the file, because a pipe without a reader must not block the server.
         let write = move || {
             let mut file = OutFile::create(&path, true)?;
             file.write(format!("{ready}\n").as_bytes())?;
@@ -312,26 +311,26 @@ impl Server {
         let node = Node::start(config).await?;
         let unusable = |error: io::Error| Failure::Failed(format!("cannot use a port: {error}"));
         let config = serve.client_port_config(connections_max, audit, traces.tracer.clone());
-        let of_redis = ClientPortConfig {
+        let redis_config = ClientPortConfig {
             connections_per_address_max: serve.limits.redis_connections_per_address_max(connections_max),
             ..config.clone()
         };
-        let reception = |listener: &TcpListener| {
+        let acceptor = |listener: &TcpListener| {
             let secured = security::for_redis(listener, &client_port_security, &admission);
-            secured.map(|(security, admission)| ConnectionAcceptor::new(security, admission, &of_redis))
+            secured.map(|(security, admission)| ConnectionAcceptor::new(security, admission, &redis_config))
         };
         let redis = match redis_listener {
             Some(listener) => {
-                let reception = reception(&listener).map_err(unusable)?;
-                Some(RedisPort::open(listener, reception, &node).map_err(unusable)?)
+                let acceptor = acceptor(&listener).map_err(unusable)?;
+                Some(RedisPort::open(listener, acceptor, &node).map_err(unusable)?)
             }
             None => None,
         };
         let sentinel = match (sentinel_listener, &redis) {
             (Some(listener), Some(redis)) => {
-                let reception = reception(&listener).map_err(unusable)?;
+                let acceptor = acceptor(&listener).map_err(unusable)?;
                 let port = redis.address().port();
-                Some(RedisPort::open_sentinel(listener, reception, &node, port).map_err(unusable)?)
+                Some(RedisPort::open_sentinel(listener, acceptor, &node, port).map_err(unusable)?)
             }
             _ => None,
         };
@@ -363,7 +362,7 @@ impl Server {
         })
     }
 
-    /// Shuts down gracefully: first the requests, then the node.
+    /// Shuts the ports and the node down gracefully. Running requests have `timeout` to finish.
     async fn close(self, timeout: Duration) {
         let redis = async {
             join_all(self.redis.into_iter().chain(self.sentinel).map(RedisPort::close)).await;
@@ -373,7 +372,7 @@ impl Server {
     }
 }
 
-/// Returns whether the node can serve requests.
+/// Returns a probe that checks whether the node can serve requests.
 fn readiness(node: &Node) -> Readiness {
     let node = node.clone();
     Arc::new(move || {

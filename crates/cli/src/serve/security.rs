@@ -145,14 +145,14 @@ impl SecurityArgs {
     pub(super) fn remarks_on_users(&self) -> Result<Remarks, Failure> {
         let Some(path) = &self.users else { return Ok(Remarks::default()) };
         let users = Users::load(path).map_err(unusable_users)?;
-        let of_file = |text: &String| format!("{}: {text}", path.display());
+        let with_path = |text: &String| format!("{}: {text}", path.display());
         let count = output::counted(users.count() as u64, "user");
         let found =
             format!("{count}; fingerprint {}: it must be the same on all servers", users.fingerprint());
         let Remarks { notes, warnings } = users.remarks();
         Ok(Remarks {
-            notes: [&found].into_iter().chain(notes).map(of_file).collect(),
-            warnings: warnings.iter().map(of_file).collect(),
+            notes: [&found].into_iter().chain(notes).map(with_path).collect(),
+            warnings: warnings.iter().map(with_path).collect(),
         })
     }
 
@@ -228,19 +228,22 @@ impl Checked {
             ),
             (Some(_), Some(_), _) => {}
         }
-        warnings.extend(self.files.iter().flat_map(exposed));
+        warnings.extend(self.files.iter().flat_map(permission_warnings));
         remarks
     }
 }
 
-/// Warns of files that every account on this machine can read or change, although access depends on them.
-fn exposed(files: &TlsFiles) -> Vec<String> {
-    let warning = |(path, others, may, chmod): (&PathBuf, u32, &str, &str)| {
+/// Warns if every account on this machine can read the private key, or change it or a certificate.
+fn permission_warnings(files: &TlsFiles) -> Vec<String> {
+    let warning = |(path, mask, access, chmod): (&PathBuf, u32, &str, &str)| {
         // A file that cannot be read is reported elsewhere.
         let mode = fs::metadata(path).ok()?.permissions().mode();
-        let exposed = mode & others != 0;
-        exposed.then(|| {
-            format!("every account on this machine can {may} {}: run `chmod {chmod}` on it", path.display())
+        let is_exposed = mode & mask != 0;
+        is_exposed.then(|| {
+            format!(
+                "every account on this machine can {access} {}: run `chmod {chmod}` on it",
+                path.display()
+            )
         })
     };
     [
@@ -275,9 +278,9 @@ mod tests {
             certificate: file("node-1.pem", certificates),
             key: file("node-1.key", key),
         };
-        assert_eq!(exposed(&files(0o644, 0o640)), Vec::<String>::new());
-        let warnings = exposed(&files(0o644, 0o644));
+        assert_eq!(permission_warnings(&files(0o644, 0o640)), Vec::<String>::new());
+        let warnings = permission_warnings(&files(0o644, 0o644));
         assert!(warnings.len() == 1 && warnings[0].contains("node-1.key: run `chmod o-rw`"), "{warnings:?}");
-        assert_eq!(exposed(&files(0o666, 0o600)).len(), 2);
+        assert_eq!(permission_warnings(&files(0o666, 0o600)).len(), 2);
     }
 }

@@ -75,7 +75,7 @@ impl Stop {
                 _ = self.interrupt.recv() => return "SIGINT",
                 () = self.stdin_ended.notified() => return "standard input was closed",
                 _ = self.hangup.recv() => {
-                    // Once it is closed, standard input is not a terminal any more.
+                    // Once the terminal is closed, standard input is not a terminal any more.
                     if self.in_terminal && !io::stdin().is_terminal() {
                         return "the terminal was closed";
                     }

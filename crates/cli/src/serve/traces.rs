@@ -14,7 +14,7 @@ pub(super) struct TraceArgs {
     traces_to: Option<Collector>,
 
     /// Share of requests to trace, from 0 to 1; requests that the client traces are always included
-    #[arg(long, value_name = "SHARE", default_value_t = 0.01, value_parser = share)]
+    #[arg(long, value_name = "SHARE", default_value_t = 0.01, value_parser = parse_share)]
     traces_ratio: f64,
 }
 
@@ -49,7 +49,7 @@ impl Traces {
     }
 }
 
-fn share(text: &str) -> Result<f64, String> {
+fn parse_share(text: &str) -> Result<f64, String> {
     match text.parse() {
         Ok(share) if (0.0..=1.0).contains(&share) => Ok(share),
         _ => Err("use a number from 0 (none) to 1 (all), for example 0.01".to_owned()),

@@ -64,10 +64,10 @@ pub(super) struct Commands {
 
 impl Commands {
     pub(super) fn new(options: ConnectArgs) -> Result<Self, Failure> {
-        // With a thread of its own, the runtime keeps the connection alive while this thread waits for a line.
+        // The runtime's worker thread keeps the connection alive while this thread waits for a line.
         let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build();
         let runtime = runtime.map_err(|error| Failure::Failed(format!("cannot start: {error}")))?;
-        Ok(Self { connection: Connection::of_shell(options), runtime })
+        Ok(Self { connection: Connection::for_shell(options), runtime })
     }
 
     pub(super) fn options(&self) -> &ConnectArgs {
@@ -175,7 +175,7 @@ mod tests {
         for line in ["get k", "  raftmap get k # the first", "get 'k'", "get -- k"] {
             assert!(matches!(parse(line.as_bytes()), Ok(Some(Command::Get(_)))), "{line}");
         }
-        for (line, is_it) in [
+        for (line, is_expected) in [
             ("put \"a b\" '' --ttl-ms 5", (|it| matches!(it, Command::Put(_))) as fn(&Command) -> bool),
             ("del a b --hex", |it| matches!(it, Command::Del(_))),
             ("cas k v --absent --json", |it| matches!(it, Command::Cas(_))),
@@ -187,7 +187,7 @@ mod tests {
             ("members", |it| matches!(it, Command::Members(_))),
             ("exit", |it| matches!(it, Command::Quit)),
         ] {
-            assert!(parse(line.as_bytes()).unwrap().as_ref().is_some_and(is_it), "{line}");
+            assert!(parse(line.as_bytes()).unwrap().as_ref().is_some_and(is_expected), "{line}");
         }
         for line in ["", "   ", "# nothing", "help", "help put", "get --help"] {
             assert!(matches!(parse(line.as_bytes()), Ok(None)), "{line}");

@@ -29,7 +29,7 @@ enum Expected {
     Words(Vec<String>),
     /// A key.
     Key,
-    /// Anything.
+    /// A value for which there are no suggestions.
     Anything,
 }
 
@@ -42,19 +42,19 @@ impl<'a> Completion<'a> {
 
     /// Keys that start with `prefix` and can be typed. They are read from any server and may be outdated.
     fn keys(&self, prefix: &str) -> Vec<String> {
-        let ask = async {
+        let fetch = async {
             let scan = self.commands.client().await.ok()?.scan().prefix(prefix.to_owned());
             let scan = scan.keys_only().stale().limit(KEYS_MAX).timeout(KEYS_TIMEOUT);
             let (mut pages, mut keys) = (scan.await.ok()?, Vec::new());
             while let Some(page) = pages.next_page().await.ok()? {
                 let texts = page.entries.iter().filter_map(|entry| std::str::from_utf8(&entry.key).ok());
-                let typed = texts.filter(|key| !key.contains(char::is_control) && !key.starts_with('-'));
-                keys.extend(typed.map(str::to_owned));
+                let typeable = texts.filter(|key| !key.contains(char::is_control) && !key.starts_with('-'));
+                keys.extend(typeable.map(str::to_owned));
             }
             Some(keys)
         };
-        let in_time = async { tokio::time::timeout(KEYS_TIMEOUT, ask).await };
-        self.commands.runtime().block_on(in_time).ok().flatten().unwrap_or_default()
+        let with_timeout = async { tokio::time::timeout(KEYS_TIMEOUT, fetch).await };
+        self.commands.runtime().block_on(with_timeout).ok().flatten().unwrap_or_default()
     }
 }
 
@@ -100,14 +100,14 @@ fn pairs(suggestions: Vec<String>) -> Vec<Pair> {
 /// The start of the word at the end of `before`, or the end if that is between words.
 fn word_start(before: &str) -> usize {
     let (mut start, mut quote, mut is_escaped) = (None, None, false);
-    for (at, letter) in before.char_indices() {
-        let is_separator = quote.is_none() && !is_escaped && letter.is_ascii_whitespace();
+    for (at, character) in before.char_indices() {
+        let is_separator = quote.is_none() && !is_escaped && character.is_ascii_whitespace();
         start = if is_separator { None } else { start.or(Some(at)) };
-        match letter {
+        match character {
             _ if is_escaped => is_escaped = false,
             '\\' if quote != Some('\'') => is_escaped = true,
-            '\'' | '"' if quote.is_none() => quote = Some(letter),
-            letter if quote == Some(letter) => quote = None,
+            '\'' | '"' if quote.is_none() => quote = Some(character),
+            character if quote == Some(character) => quote = None,
             _ => {}
         }
     }
@@ -140,12 +140,12 @@ fn expected(definition: &Command, before: &[String], word: &str) -> Expected {
         }
         match argument.strip_prefix("--") {
             Some("") => is_after_separator = true,
-            Some(long) if !is_after_separator => option = option_of(command, long),
+            Some(long) if !is_after_separator => option = option_with_value(command, long),
             _ => values += 1,
         }
     }
     if let Some(option) = option {
-        return of_arg(option, arguments);
+        return expected_for(option, arguments);
     }
     if word.starts_with('-') && !is_after_separator {
         let long = |arg: &Arg| arg.get_long().map(|long| format!("--{long}"));
@@ -155,16 +155,16 @@ fn expected(definition: &Command, before: &[String], word: &str) -> Expected {
     let is_repeatable = |arg: &&Arg| matches!(arg.get_action(), ArgAction::Append);
     let positional =
         positionals.nth(values).or_else(|| command.get_positionals().last().filter(is_repeatable));
-    positional.map_or(Expected::Anything, |arg| of_arg(arg, arguments))
+    positional.map_or(Expected::Anything, |arg| expected_for(arg, arguments))
 }
 
 /// The option `--long` if it takes a value.
-fn option_of<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
+fn option_with_value<'a>(command: &'a Command, long: &str) -> Option<&'a Arg> {
     let mut options = command.get_arguments();
     options.find(|arg| arg.get_long() == Some(long) && arg.get_action().takes_values())
 }
 
-fn of_arg(arg: &Arg, arguments: &[String]) -> Expected {
+fn expected_for(arg: &Arg, arguments: &[String]) -> Expected {
     let is_plain = !arguments.iter().any(|argument| argument == "--hex" || argument == "--base64");
     let is_key = |name: &str| name == "KEY" || name == "PREFIX";
     let names = arg.get_value_names().unwrap_or_default();
@@ -175,7 +175,7 @@ fn of_arg(arg: &Arg, arguments: &[String]) -> Expected {
 mod tests {
     use super::*;
 
-    fn at(before: &str) -> Expected {
+    fn expected_after(before: &str) -> Expected {
         let mut definition = Commands::definition();
         definition.build();
         let start = word_start(before);
@@ -211,24 +211,24 @@ mod tests {
     #[test]
     fn commands_options_and_keys_are_suggested_where_they_are_valid() {
         for line in ["", "g", "help ", "raftmap "] {
-            let suggestions = words(at(line));
+            let suggestions = words(expected_after(line));
             assert!(
                 ["get", "members", "quit", "help"]
                     .iter()
                     .all(|name| suggestions.contains(&(*name).to_owned()))
             );
         }
-        let suggestions = words(at("scan --"));
+        let suggestions = words(expected_after("scan --"));
         assert!(
             suggestions.contains(&"--reverse".to_owned()) && !suggestions.contains(&"--absent".to_owned())
         );
         for line in
             ["get ", "get --json us", "del a ", "cas ", "scan us", "scan --start ", "put ", "get -- -a"]
         {
-            assert_eq!(at(line), Expected::Key, "{line}");
+            assert_eq!(expected_after(line), Expected::Key, "{line}");
         }
         for line in ["put k ", "get k ", "scan --limit ", "get --hex ", "put k --file ", "gut "] {
-            assert_eq!(at(line), Expected::Anything, "{line}");
+            assert_eq!(expected_after(line), Expected::Anything, "{line}");
         }
     }
 

@@ -30,7 +30,7 @@ const HISTORY_LINES_MAX: usize = 1000;
 
 /// Reads and runs lines until the end of the input.
 pub(super) fn run(commands: &Commands, no_history: bool) -> Result<(), Failure> {
-    let cluster = cluster(commands.options())?;
+    let cluster = cluster_name(commands.options())?;
     commands.runtime().block_on(commands.options().with_explanation(greet(commands, &cluster)))?;
     let mut interrupts = {
         let _runtime = commands.runtime().enter();
@@ -39,7 +39,7 @@ pub(super) fn run(commands: &Commands, no_history: bool) -> Result<(), Failure> 
     exit_on_signals(commands)?;
 
     let mut editor = editor(commands).map_err(|error| terminal_closed(&error))?;
-    let history = if no_history { None } else { history(&mut editor) };
+    let history = if no_history { None } else { open_history(&mut editor) };
     let prompt = format!("{cluster}> ");
     loop {
         let line = match editor.readline(&prompt) {
@@ -58,12 +58,12 @@ pub(super) fn run(commands: &Commands, no_history: bool) -> Result<(), Failure> 
             interrupts.recv().await;
         };
         let mut interrupted = pin!(interrupted);
-        for line in pasted(&line) {
+        for line in split_pasted(&line) {
             match commands.run(line.as_bytes(), interrupted.as_mut()) {
                 Ok(Next::Line) => {}
                 Ok(Next::End) => return Ok(()),
                 Err(failure) => {
-                    failure.say();
+                    failure.print();
                     break;
                 }
             }
@@ -72,13 +72,13 @@ pub(super) fn run(commands: &Commands, no_history: bool) -> Result<(), Failure> 
 }
 
 /// Splits pasted text into lines. A line break within quotes belongs to the quoted text.
-fn pasted(text: &str) -> Vec<String> {
+fn split_pasted(text: &str) -> Vec<String> {
     let mut lines: Vec<String> = Vec::new();
     for line in text.split('\n') {
         match lines.last_mut() {
-            Some(open) if shlex::split(open).is_none() => {
-                open.push('\n');
-                open.push_str(line);
+            Some(unclosed) if shlex::split(unclosed).is_none() => {
+                unclosed.push('\n');
+                unclosed.push_str(line);
             }
             _ => lines.push(line.to_owned()),
         }
@@ -100,7 +100,7 @@ fn terminal_closed(error: &ReadlineError) -> Failure {
 }
 
 /// The name of the cluster in the prompt: the name in the client certificate, or else the first endpoint.
-fn cluster(options: &ConnectArgs) -> Result<String, Failure> {
+fn cluster_name(options: &ConnectArgs) -> Result<String, Failure> {
     if let Security::Tls(tls) = options.security()?
         && let Some(own) = tls.identity
         && let Ok(certificate) = CertificateDer::from_pem_slice(&own.certificate)
@@ -136,7 +136,7 @@ fn exit_on_signals(commands: &Commands) -> Result<(), Failure> {
         // Fails only if the terminal is gone, which then needs no restoring.
         let _failed = tcsetattr(stdin(), OptionalActions::Now, &before);
         let _failed = writeln!(io::stderr());
-        std::process::exit(i32::from(Failure::Interrupted.say()));
+        std::process::exit(i32::from(Failure::Interrupted.print()));
     });
     Ok(())
 }
@@ -155,7 +155,7 @@ fn editor(commands: &Commands) -> rustyline::Result<LineEditor<'_>> {
 }
 
 /// Loads the history and returns its path. If that fails, the shell works without a history.
-fn history(editor: &mut LineEditor) -> Option<PathBuf> {
+fn open_history(editor: &mut LineEditor) -> Option<PathBuf> {
     let path = history_path()?;
     let failed = |error: &dyn std::fmt::Display| {
         note!("raftmap: cannot use the history {}: {error}", path.display());
@@ -186,8 +186,8 @@ mod tests {
 
     #[test]
     fn pasted_text_is_split_at_line_breaks_outside_of_quotes() {
-        assert_eq!(pasted("get a"), ["get a"]);
-        assert_eq!(pasted("put a 1\nput b 'x\ny'\nget a"), ["put a 1", "put b 'x\ny'", "get a"]);
-        assert_eq!(pasted("put a 'x\ny"), ["put a 'x\ny"]);
+        assert_eq!(split_pasted("get a"), ["get a"]);
+        assert_eq!(split_pasted("put a 1\nput b 'x\ny'\nget a"), ["put a 1", "put b 'x\ny'", "get a"]);
+        assert_eq!(split_pasted("put a 'x\ny"), ["put a 'x\ny"]);
     }
 }

@@ -22,7 +22,7 @@ pub(super) fn run(commands: &Commands, keep_going: bool) -> Result<(), Failure> 
             let failure = Failure::Usage(format!(
                 "line {number} is longer than {LINE_BYTES_MAX} bytes; it and the following lines were not run"
             ));
-            let code = failure.say();
+            let code = failure.print();
             return Err(Failure::Reported(first_code.unwrap_or(code)));
         }
         if number == 1 && Utf16::of(&line).is_some() {
@@ -34,7 +34,7 @@ pub(super) fn run(commands: &Commands, keep_going: bool) -> Result<(), Failure> 
             Ok(Next::Line) => continue,
             Ok(Next::End) => break,
             Err(Failure::OutputClosed) => {
-                // An error, unlike for other commands, because the remaining lines were not run.
+                // Unlike for other commands, this is an error, because the remaining lines were not run.
                 note!(
                     "raftmap: standard output was closed at line {number}; the following lines were not run"
                 );
@@ -42,7 +42,7 @@ pub(super) fn run(commands: &Commands, keep_going: bool) -> Result<(), Failure> 
             }
             Err(failure) => failure,
         };
-        let code = failure.say();
+        let code = failure.print();
         if !keep_going {
             note!(
                 "raftmap: failed at line {number}; the following lines were not run (to run them all, use --keep-going)"

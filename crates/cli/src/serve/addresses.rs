@@ -1,4 +1,4 @@
-//! The owner of a data directory, and the addresses to listen on.
+//! Derives the listen addresses from the identity file of a data directory, and binds them.
 
 use std::fs::{self, File};
 use std::io::{self, Read};
@@ -28,9 +28,10 @@ pub(crate) fn read_identity(data: &Path) -> Result<Identity, Failure> {
     }
 }
 
-/// More than a thousand members need.
+/// Enough for more than a thousand members.
 const IDENTITY_BYTES_MAX: u64 = 1 << 20;
 
+/// This server's entry in the member list of its identity file.
 pub(crate) fn own_entry(identity: &Identity) -> Result<&FoundingMember, Failure> {
     identity.own().ok_or_else(|| {
         Failure::Failed(format!(
@@ -58,8 +59,8 @@ pub(super) fn listen_address<'a>(
     })?;
     // The name may not resolve yet, for example that of a new pod. The server starts anyway.
     let resolved = resolve(advertised);
-    let own_name = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
-    let mut ip = address_for_name(host, &resolved, own_name.trim(), has_ipv6());
+    let local_hostname = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
+    let mut ip = address_for_name(host, &resolved, local_hostname.trim(), has_ipv6());
     // A hosts file may map only the machine's own name to loopback. If other members have other addresses, they must be
     // able to connect.
     if ip.is_loopback() && !all.all(|address| is_loopback(&resolve(address))) {
@@ -94,10 +95,10 @@ fn is_loopback(resolved: &[IpAddr]) -> bool {
 /// on all addresses, because the name may resolve to another one later. This includes the machine's own name: many
 /// systems resolve it to a loopback address locally (Debian: 127.0.1.1), while other machines know it by another
 /// address.
-fn address_for_name(host: &str, resolved: &[IpAddr], own_name: &str, has_ipv6: bool) -> IpAddr {
+fn address_for_name(host: &str, resolved: &[IpAddr], local_hostname: &str, has_ipv6: bool) -> IpAddr {
     let first_label = |name: &str| name.split('.').next().unwrap_or_default().to_ascii_lowercase();
     let is_localhost = host.split('.').any(|label| label.eq_ignore_ascii_case("localhost"));
-    let is_other_name = !resolved.is_empty() && first_label(host) != first_label(own_name);
+    let is_other_name = !resolved.is_empty() && first_label(host) != first_label(local_hostname);
     if resolved.iter().all(IpAddr::is_loopback) && (is_localhost || is_other_name) {
         // Prefer IPv4, because people who do not use the name write 127.0.0.1.
         let found = resolved.iter().find(|ip| ip.is_ipv4()).or(resolved.first());
@@ -109,7 +110,7 @@ fn address_for_name(host: &str, resolved: &[IpAddr], own_name: &str, has_ipv6: b
 /// The unspecified address for the address families in `resolved`, or for both if it is empty.
 fn all_addresses(resolved: &[IpAddr], has_ipv6: bool) -> IpAddr {
     let needs_ipv6 = resolved.is_empty() || resolved.iter().any(IpAddr::is_ipv6);
-    // It also accepts IPv4 connections.
+    // A socket on `[::]` also accepts IPv4 connections.
     if needs_ipv6 && has_ipv6 { Ipv6Addr::UNSPECIFIED.into() } else { Ipv4Addr::UNSPECIFIED.into() }
 }
 
@@ -131,13 +132,14 @@ pub(super) async fn bind_for_clients(address: SocketAddr) -> Result<TcpListener,
     bind(address, port_hint("--client-listen")).await
 }
 
-/// Binds the metrics port. Unlike for the client port, servers and clients do not need to know it.
+/// Binds the metrics port. It is not an advertised address, so users may choose another one.
 pub(super) async fn bind_for_metrics(address: SocketAddr) -> Result<TcpListener, Failure> {
     let address = without_missing_ipv6(address, has_ipv6());
     bind(address, "choose another address with --metrics-listen".to_owned()).await
 }
 
-/// Binds a port for Redis clients, which `option` sets. Users tell Redis clients this address.
+/// Binds a port for Redis clients, which `option` sets. Users give this address to their Redis clients, so they may
+/// choose another one.
 pub(super) async fn bind_for_redis(address: SocketAddr, option: &str) -> Result<TcpListener, Failure> {
     let address = without_missing_ipv6(address, has_ipv6());
     bind(address, format!("choose another address with {option}")).await
@@ -172,11 +174,11 @@ mod tests {
 
     #[test]
     fn the_listen_address_follows_from_what_a_name_resolves_to() {
-        let place = |host: &str, resolved: &[&str]| {
+        let listen_ip = |host: &str, resolved: &[&str]| {
             let resolved: Vec<IpAddr> = resolved.iter().map(|ip| ip.parse().unwrap()).collect();
             address_for_name(host, &resolved, "host1", true).to_string()
         };
-        for (host, resolved, listened) in [
+        for (host, resolved, expected) in [
             ("localhost", &["::1", "127.0.0.1"][..], "127.0.0.1"),
             ("localhost", &[], "127.0.0.1"),
             ("localhost.localdomain", &["127.0.0.1"], "127.0.0.1"),
@@ -191,14 +193,14 @@ mod tests {
             ("db1", &["127.0.0.1", "10.0.0.1"], "0.0.0.0"),
             ("unknown", &[], "::"),
         ] {
-            assert_eq!(place(host, resolved), listened, "{host} {resolved:?}");
+            assert_eq!(listen_ip(host, resolved), expected, "{host} {resolved:?}");
         }
         let both = ["2001:db8::1".parse().unwrap(), "10.0.0.1".parse().unwrap()];
         assert_eq!(address_for_name("db1", &both, "host1", false).to_string(), "0.0.0.0");
     }
 
     #[test]
-    fn all_addresses_means_the_available_families() {
+    fn the_unspecified_address_falls_back_to_ipv4_without_ipv6() {
         let all: SocketAddr = "[::]:7000".parse().unwrap();
         assert_eq!(without_missing_ipv6(all, true), all);
         assert_eq!(without_missing_ipv6(all, false).to_string(), "0.0.0.0:7000");
