@@ -83,7 +83,7 @@ pub async fn run(arguments: ClientArguments) -> Result<(), Box<dyn std::error::E
                 rng: Rng::with_seed(arguments.seed.wrapping_add(number)),
                 prefix: arguments.prefix.clone(),
                 keys: arguments.keys,
-                values: 0,
+                values_written: 0,
                 seen: None,
                 history: Vec::new(),
             }
@@ -110,8 +110,8 @@ struct Worker {
     rng: Rng,
     prefix: String,
     keys: u32,
-    /// The number of values written so far, since each value is used once.
-    values: u64,
+    /// The number of values written so far. It is part of each value, to make it unique.
+    values_written: u64,
     /// A record that this worker has read, for conditions that are likely to hold.
     seen: Option<(Bytes, Record)>,
     history: Vec<Operation>,
@@ -120,7 +120,7 @@ struct Worker {
 impl Worker {
     async fn run(mut self, stop: Arc<AtomicBool>) -> Vec<Operation> {
         while !stop.load(Ordering::Relaxed) {
-            let request = self.draw();
+            let request = self.random_request();
             let call = now();
             let outcome = send(&self.client, &request).await;
             let end = Some(now());
@@ -136,7 +136,7 @@ impl Worker {
         Bytes::from(format!("{}{:03}", self.prefix, self.rng.u32(..self.keys)))
     }
 
-    fn some_keys(&mut self) -> Vec<Bytes> {
+    fn random_keys(&mut self) -> Vec<Bytes> {
         let mut keys: Vec<Bytes> = (0..self.rng.usize(1..=3)).map(|_| self.key()).collect();
         keys.sort_unstable();
         keys.dedup();
@@ -144,25 +144,25 @@ impl Worker {
     }
 
     fn value(&mut self) -> Bytes {
-        self.values += 1;
+        self.values_written += 1;
         let padding = if self.rng.u32(..16) == 0 { LARGE_BYTES } else { 0 };
-        Bytes::from(format!("{}.{}{}", self.number, self.values, ".".repeat(padding)))
+        Bytes::from(format!("{}.{}{}", self.number, self.values_written, ".".repeat(padding)))
     }
 
-    fn draw(&mut self) -> Request {
+    fn random_request(&mut self) -> Request {
         match self.rng.u32(..100) {
-            0..35 => Request::Get { keys: self.some_keys() },
+            0..35 => Request::Get { keys: self.random_keys() },
             35..65 => {
-                let keys = self.some_keys();
+                let keys = self.random_keys();
                 Request::Put { entries: keys.into_iter().map(|key| (key, self.value())).collect() }
             }
-            65..73 => Request::Delete { keys: self.some_keys() },
-            73..95 => self.draw_txn(),
-            _ => range(&self.prefix),
+            65..73 => Request::Delete { keys: self.random_keys() },
+            73..95 => self.random_txn(),
+            _ => scan_request(&self.prefix),
         }
     }
 
-    fn draw_txn(&mut self) -> Request {
+    fn random_txn(&mut self) -> Request {
         let (key, expected) = match (self.rng.u32(..4), self.seen.clone()) {
             (0, Some((key, seen))) => (key, history::Expected::Value(seen.value)),
             (1 | 2, Some((key, seen))) => (key, history::Expected::Revision(seen.revision)),
@@ -186,7 +186,7 @@ impl Worker {
 }
 
 /// A scan of all keys with this prefix, whose last byte is not 255.
-pub(crate) fn range(prefix: &str) -> Request {
+pub(crate) fn scan_request(prefix: &str) -> Request {
     let mut end = prefix.as_bytes().to_vec();
     end.last_mut().into_iter().for_each(|last| *last += 1);
     Request::Scan { start: Bytes::copy_from_slice(prefix.as_bytes()), end: Bytes::from(end), limit: 0 }
@@ -215,7 +215,7 @@ async fn try_send(client: &Client, request: &Request) -> Result<Response, Error>
         Request::Txn { conditions, then, otherwise } => {
             let mut txn = client.txn();
             for Condition { key, expected } in conditions {
-                txn = txn.when(key, expectation(expected));
+                txn = txn.when(key, to_client_expected(expected));
             }
             for step in then {
                 txn = txn.then(operation(step));
@@ -224,8 +224,9 @@ async fn try_send(client: &Client, request: &Request) -> Result<Response, Error>
                 txn = txn.otherwise(operation(step));
             }
             let response = txn.await?;
-            let saw = |result: raftmap_client::OperationResult| result.entry.or(result.previous).map(record);
-            let results = response.results.into_iter().map(saw).collect();
+            let seen_record =
+                |result: raftmap_client::OperationResult| result.entry.or(result.previous).map(record);
+            let results = response.results.into_iter().map(seen_record).collect();
             Response::Txn { revision: response.revision, succeeded: response.succeeded, results }
         }
         Request::Scan { start, end, .. } => {
@@ -244,7 +245,7 @@ pub(crate) fn record(entry: Entry) -> Record {
     Record { value: entry.value, revision: entry.revision }
 }
 
-fn expectation(expected: history::Expected) -> Expected {
+fn to_client_expected(expected: history::Expected) -> Expected {
     match expected {
         history::Expected::Exists(true) => Expected::Present,
         history::Expected::Exists(false) => Expected::Absent,

@@ -25,7 +25,7 @@ const INCREMENT_TIME_MAX: Duration = Duration::from_millis(30);
 #[derive(Debug, Default)]
 struct Results {
     /// The fencing token and the new value of each increment.
-    counted: Vec<(u64, u64)>,
+    increments: Vec<(u64, u64)>,
     /// The number of increments of unknown outcome.
     unknown: u64,
 }
@@ -51,7 +51,7 @@ impl Counters {
                     let Ok(lock) = client.lock(lock.clone()).ttl(TTL).wait(WAIT).acquire().await else {
                         continue;
                     };
-                    let _failed = count(&client, &lock, &key, &mut results, &mut rng).await;
+                    let _failed = increment(&client, &lock, &key, &mut results, &mut rng).await;
                     let _expires = lock.release().await;
                 }
                 results
@@ -64,14 +64,14 @@ impl Counters {
     pub(crate) async fn finish(self) -> Result<u64, Failure> {
         self.stop.store(true, Ordering::Relaxed);
         let results = self.programs.join_all().await;
-        check(&results, last(&self.client, &self.key).await?).map_err(Failure::Lock)
+        check(&results, read_final_value(&self.client, &self.key).await?).map_err(Failure::Lock)
     }
 }
 
 /// Reads the counter at the end of a round.
-pub(crate) async fn last(client: &Client, key: &str) -> Result<u64, Failure> {
-    let last = read(client, key).await;
-    last.map_err(|error| Failure::Client(format!("cannot read {key}: {error}")))
+pub(crate) async fn read_final_value(client: &Client, key: &str) -> Result<u64, Failure> {
+    let final_value = read(client, key).await;
+    final_value.map_err(|error| Failure::Client(format!("cannot read {key}: {error}")))
 }
 
 /// The value of the key, or 0.
@@ -83,7 +83,7 @@ async fn read(client: &Client, key: &str) -> Result<u64, Error> {
 
 /// Increments the counter a few times, until the first failure. An increment of unknown outcome can still be applied,
 /// but only while the lock is held.
-async fn count(
+async fn increment(
     client: &Client,
     lock: &Lock,
     key: &str,
@@ -95,7 +95,7 @@ async fn count(
         tokio::time::sleep(INCREMENT_TIME_MAX.mul_f64(rng.f64())).await;
         let write = Operation::put(key.to_owned(), next.to_string());
         match lock.txn().then(write).await {
-            Ok(response) if response.succeeded => results.counted.push((lock.token(), next)),
+            Ok(response) if response.succeeded => results.increments.push((lock.token(), next)),
             Ok(_) => return Ok(()),
             Err(error) => {
                 results.unknown += u64::from(error.maybe_applied());
@@ -108,21 +108,22 @@ async fn count(
 
 /// Checks that each value was written once, that later lock holders wrote higher values, and that the last value is the
 /// number of increments.
-fn check(results: &[Results], last: u64) -> Result<u64, String> {
-    let mut counted: Vec<(u64, u64)> =
-        results.iter().flat_map(|results| results.counted.iter().copied()).collect();
-    counted.sort_unstable();
-    for pair in counted.windows(2) {
-        let [(earlier, was), (later, is)] = pair else { continue };
-        if is <= was {
+fn check(results: &[Results], final_value: u64) -> Result<u64, String> {
+    let mut increments: Vec<(u64, u64)> =
+        results.iter().flat_map(|results| results.increments.iter().copied()).collect();
+    increments.sort_unstable();
+    for pair in increments.windows(2) {
+        let [(earlier, earlier_value), (later, later_value)] = pair else { continue };
+        if later_value <= earlier_value {
             return Err(format!(
-                "the holder with token {later} wrote {is}, but the one with token {earlier} had written {was}"
+                "the holder with token {later} wrote {later_value}, but the one with token {earlier} had written {earlier_value}"
             ));
         }
     }
-    let (known, unknown) = (counted.len() as u64, results.iter().map(|results| results.unknown).sum::<u64>());
-    if !(known..=known + unknown).contains(&last) {
-        return Err(format!("{known} to {} were counted, but the count is {last}", known + unknown));
+    let (known, unknown) =
+        (increments.len() as u64, results.iter().map(|results| results.unknown).sum::<u64>());
+    if !(known..=known + unknown).contains(&final_value) {
+        return Err(format!("{known} to {} were counted, but the count is {final_value}", known + unknown));
     }
     Ok(known)
 }
@@ -131,20 +132,20 @@ fn check(results: &[Results], last: u64) -> Result<u64, String> {
 mod tests {
     use super::*;
 
-    fn results(counted: &[(u64, u64)], unknown: u64) -> Results {
-        Results { counted: counted.to_vec(), unknown }
+    fn results(increments: &[(u64, u64)], unknown: u64) -> Results {
+        Results { increments: increments.to_vec(), unknown }
     }
 
     #[test]
-    fn a_count_without_gaps_is_right() {
+    fn a_count_without_gaps_is_accepted() {
         assert_eq!(check(&[results(&[(5, 1), (5, 2), (20, 4)], 0), results(&[(9, 3)], 0)], 4), Ok(4));
     }
 
     #[test]
-    fn a_write_of_unknown_outcome_counts_or_not() {
-        let counted = |last| check(&[results(&[(5, 1)], 1)], last);
-        assert_eq!((counted(1), counted(2)), (Ok(1), Ok(1)));
-        assert_eq!(counted(3), Err("1 to 2 were counted, but the count is 3".to_owned()));
+    fn an_increment_of_unknown_outcome_may_or_may_not_count() {
+        let check_with = |final_value| check(&[results(&[(5, 1)], 1)], final_value);
+        assert_eq!((check_with(1), check_with(2)), (Ok(1), Ok(1)));
+        assert_eq!(check_with(3), Err("1 to 2 were counted, but the count is 3".to_owned()));
     }
 
     #[test]
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lost_write_is_found() {
+    fn a_lost_write_is_detected() {
         assert_eq!(
             check(&[results(&[(5, 1), (5, 2)], 0)], 1),
             Err("2 to 2 were counted, but the count is 1".into())

@@ -23,7 +23,7 @@ pub enum Failure {
         /// The last line of the server's log.
         last_line: String,
     },
-    /// A removed server exited with another code than it should.
+    /// A removed server exited with the wrong code, or did not log the reason.
     #[error("server {id} was removed, but exited with {status}; its last log line: {last_line}")]
     WrongExit {
         id: NodeId,

@@ -1,6 +1,6 @@
 //! Tests real servers with fault injection. Servers are killed, paused, isolated and slowed down, lose power, and get a
-//! wrong time. Meanwhile, client processes read, write, watch, share a lock, and count with Redis commands.
-//! [`raftmap_lincheck`] checks their history.
+//! wrong time. Meanwhile, client processes read, write, watch, share a lock, and increment a counter with Redis
+//! commands. [`raftmap_lincheck`] checks their history.
 //!
 //! [`torture`] runs rounds of faults. [`soak`] runs a constant load for a long time, and measures the servers'
 //! resources. Other tests use [`Shim`], too.

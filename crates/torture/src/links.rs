@@ -67,8 +67,8 @@ impl Links {
         Ok(())
     }
 
-    /// The proxies, for faults that need them.
-    pub(crate) fn proxies(&self, act: impl FnOnce(&Network)) {
+    /// Calls `act` with the proxies, for faults that need them. Does nothing with network namespaces.
+    pub(crate) fn with_proxies(&self, act: impl FnOnce(&Network)) {
         if let Self::Proxies(network) = self {
             act(network);
         }

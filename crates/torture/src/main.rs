@@ -136,7 +136,7 @@ fn block_on<T>(future: impl Future<Output = Result<T>>) -> Result<T> {
 /// Returns whether the servers kept all guarantees.
 fn run(arguments: &RunArguments) -> Result<bool> {
     if rustix::process::geteuid().is_root() && std::env::var_os(UNSHARED).is_none() && can_unshare() {
-        return Err(unshared(arguments.namespaces).into());
+        return Err(exec_in_namespaces(arguments.namespaces).into());
     }
     let mut supported = SupportedFaults::detect(arguments.namespaces);
     if arguments.soak.is_some() {
@@ -150,9 +150,9 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         supported.missing(*class).is_none() && (arguments.soak.is_none() || *class != Class::Members)
     };
     let (classes, mut skipped): (Vec<Class>, Vec<Class>) = requested.into_iter().partition(is_supported);
-    let (always, more): (Vec<Class>, Vec<Class>) =
+    let (always, skipped_always): (Vec<Class>, Vec<Class>) =
         arguments.always.iter().partition(|class| is_supported(class));
-    skipped.extend(more);
+    skipped.extend(skipped_always);
     for class in &skipped {
         eprintln!("SKIPPED: {class}: requires {}", supported.missing(*class).unwrap_or("rounds"));
     }
@@ -160,15 +160,15 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         let names: Vec<String> = skipped.iter().map(Class::to_string).collect();
         return Err(Failure::Unsupported(names.join(", ")).into());
     }
-    let kept = match &arguments.folder {
+    let temp_dir = match &arguments.folder {
         Some(folder) => {
             std::fs::create_dir(folder).map_err(|error| format!("{}: {error}", folder.display()))?;
             None
         }
         None => Some(tempfile::Builder::new().prefix("raftmap-torture-").tempdir_in(".")?),
     };
-    let folder = kept.as_ref().map(|kept| kept.path().to_owned()).or(arguments.folder.clone());
-    let folder = folder.expect("one of the two").canonicalize()?;
+    let folder = temp_dir.as_ref().map(|temp_dir| temp_dir.path().to_owned()).or(arguments.folder.clone());
+    let folder = folder.expect("the folder is either given or temporary").canonicalize()?;
     let client_program = std::env::current_exe()?;
     let server_program = arguments.server.clone().unwrap_or_else(|| client_program.with_file_name("raftmap"));
     if !server_program.is_file() {
@@ -211,12 +211,12 @@ fn run(arguments: &RunArguments) -> Result<bool> {
             Ok(true)
         }
         Err(failure) => {
-            let folder = kept.map_or(folder, tempfile::TempDir::keep);
-            let everything = format!("all files are in {}", folder.display());
+            let folder = temp_dir.map_or(folder, tempfile::TempDir::keep);
+            let location = format!("all files are in {}", folder.display());
             if !failure.is_broken_guarantee() {
-                return Err(format!("{failure}\n{everything}").into());
+                return Err(format!("{failure}\n{location}").into());
             }
-            println!("\na guarantee is broken, or a server failed:\n{failure}\n\n{everything}");
+            println!("\na guarantee is broken, or a server failed:\n{failure}\n\n{location}");
             Ok(false)
         }
     }
@@ -237,7 +237,7 @@ fn can_unshare() -> bool {
 
 /// Runs this program again in its own mount and network namespaces, which disappear when it exits. Returns only if that
 /// fails.
-fn unshared(network: bool) -> std::io::Error {
+fn exec_in_namespaces(network: bool) -> std::io::Error {
     let Ok(program) = std::env::current_exe() else { return std::io::ErrorKind::NotFound.into() };
     let mut command = Command::new("unshare");
     command
@@ -294,8 +294,8 @@ fn print_soak(report: &SoakReport) {
     let times: Vec<u64> = times.into_iter().collect();
     let step = (times.len() / SOAK_ROWS).max(1);
     for usage in &report.usage {
-        let place = times.binary_search(&usage.at).unwrap_or(0);
-        if place.is_multiple_of(step) || place + 1 == times.len() {
+        let index = times.binary_search(&usage.at).unwrap_or(0);
+        if index.is_multiple_of(step) || index + 1 == times.len() {
             println!(
                 "{:>7} {:>7} {:>7} {:>11} {:>9} {:>11}",
                 usage.at, usage.server, usage.up_seconds, usage.memory_mib, usage.disk_mib, usage.open_files

@@ -21,7 +21,8 @@ use crate::error::{Failure, machine_error};
 use crate::nemesis::pick;
 use crate::rig::Rig;
 
-/// The possible numbers of members. A change moves towards one of them, or replaces a member.
+/// Cluster sizes to choose from. A change adds or removes a member to approach the chosen size, or replaces one if the
+/// cluster has that size.
 const SIZES: [usize; 8] = [1, 2, 3, 3, 4, 4, 5, 5];
 
 /// The maximum number of servers that are removed in one round. With this limit, a server that is down meanwhile still
@@ -37,7 +38,7 @@ const SETTLE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The delay before a change of unknown outcome is requested again.
 const RETRY_DELAY: Duration = Duration::from_millis(200);
 
-const POLL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Change {
@@ -71,7 +72,7 @@ impl Change {
         }
     }
 
-    fn past(self) -> &'static str {
+    fn past_tense(self) -> &'static str {
         match self {
             Self::Add(_) => "added",
             Self::Remove(_) => "removed",
@@ -108,9 +109,9 @@ struct ActiveChange {
     step: Step,
 }
 
-/// The end of a step.
+/// The result of a step.
 #[derive(Debug)]
-pub(crate) enum Progress {
+pub(crate) enum StepResult {
     Init(io::Result<Output>),
     Change(io::Result<ChangeResult>),
 }
@@ -127,7 +128,7 @@ pub(crate) struct Operator {
     replacements: BTreeSet<NodeId>,
     /// Servers that were removed in this round.
     gone: BTreeSet<NodeId>,
-    /// Random numbers for each planned change, which is drawn when it starts.
+    /// A random generator for each planned change. The change itself is chosen when it starts.
     planned: Vec<Rng>,
     active: Option<ActiveChange>,
     /// The number of changes by result.
@@ -148,20 +149,20 @@ impl Operator {
         }
     }
 
-    /// Plans some changes, which depend on `random`.
-    pub(crate) fn plan_changes(&mut self, random: u64) {
-        let mut rng = Rng::with_seed(random);
+    /// Plans one to three random changes.
+    pub(crate) fn plan_changes(&mut self, seed: u64) {
+        let mut rng = Rng::with_seed(seed);
         for _ in 0..rng.u32(1..=3) {
             self.planned.push(rng.fork());
         }
     }
 
     /// Waits for the end of the current step. Cancel-safe.
-    pub(crate) async fn progress(&mut self) -> Progress {
+    pub(crate) async fn wait_for_step(&mut self) -> StepResult {
         match self.active.as_mut().map(|active| &mut active.step) {
-            Some(Step::Init(task)) => Progress::Init(task.await.unwrap_or_else(|panic| Err(panic.into()))),
+            Some(Step::Init(task)) => StepResult::Init(task.await.unwrap_or_else(|panic| Err(panic.into()))),
             Some(Step::Change(task)) => {
-                Progress::Change(task.await.unwrap_or_else(|panic| Err(panic.into())))
+                StepResult::Change(task.await.unwrap_or_else(|panic| Err(panic.into())))
             }
             None => std::future::pending().await,
         }
@@ -202,19 +203,23 @@ impl Operator {
     }
 
     /// Continues a change after the end of a step. Returns a line for the report.
-    pub(crate) fn advance(&mut self, rig: &mut Rig, progress: Progress) -> Result<Option<String>, Failure> {
+    pub(crate) fn advance(
+        &mut self,
+        rig: &mut Rig,
+        step_result: StepResult,
+    ) -> Result<Option<String>, Failure> {
         let Some(ActiveChange { change, wait, .. }) = self.active.take() else { return Ok(None) };
-        match progress {
-            Progress::Init(output) => {
+        match step_result {
+            StepResult::Init(output) => {
                 let output = output.map_err(machine_error("create a data directory"))?;
                 if output.status.success() {
                     change.added().map_or(Ok(()), |id| rig.start_new(id))?;
                     self.request(rig, change, wait)?;
                     return Ok(None);
                 }
-                self.finish_change(rig, change, ChangeResult::Rejected(why(&output))).map(Some)
+                self.finish_change(rig, change, ChangeResult::Rejected(error_message(&output))).map(Some)
             }
-            Progress::Change(result) => {
+            StepResult::Change(result) => {
                 let result = result.map_err(machine_error("run a command"))?;
                 self.finish_change(rig, change, result).map(Some)
             }
@@ -239,16 +244,16 @@ impl Operator {
         match result {
             ChangeResult::Done => {
                 self.record(change);
-                *self.counts.entry(change.past()).or_default() += 1;
+                *self.counts.entry(change.past_tense()).or_default() += 1;
                 Ok(change.to_string())
             }
-            ChangeResult::Rejected(why) => {
+            ChangeResult::Rejected(reason) => {
                 if let Some(removed) = change.removed() {
                     rig.leaving.remove(&removed);
                 }
                 change.added().map_or(Ok(()), |id| rig.discard(id))?;
                 *self.counts.entry("refused").or_default() += 1;
-                Ok(format!("{change} refused ({why})"))
+                Ok(format!("{change} refused ({reason})"))
             }
             ChangeResult::Failed(output) => Err(Failure::Members(format!("{change}: {output}"))),
         }
@@ -264,21 +269,21 @@ impl Operator {
         }
     }
 
-    /// Cancels the planned changes, and waits for the one in progress. All servers are running and connected.
+    /// Cancels the planned changes, and waits for the one in progress. All servers must be running and connected.
     pub(crate) async fn finish(&mut self, rig: &mut Rig) -> Result<Vec<String>, Failure> {
         self.planned.clear();
         let mut lines = Vec::new();
         let deadline = Instant::now() + SETTLE_TIMEOUT;
         while let Some(ActiveChange { change, .. }) = self.active {
             let left = deadline.saturating_duration_since(Instant::now());
-            let progress = timeout(left, self.progress()).await;
-            let progress = progress.map_err(|_| {
+            let step_result = timeout(left, self.wait_for_step()).await;
+            let step_result = step_result.map_err(|_| {
                 Failure::Members(format!(
                     "{change}: not finished after {} s without a fault",
                     SETTLE_TIMEOUT.as_secs()
                 ))
             })?;
-            lines.extend(self.advance(rig, progress)?);
+            lines.extend(self.advance(rig, step_result)?);
         }
         Ok(lines)
     }
@@ -298,7 +303,7 @@ impl Operator {
                         format!("the voters must be {:?}, but server {id} reports {seen:?}", self.members);
                     return Err(Failure::Members(text));
                 }
-                sleep(POLL).await;
+                sleep(POLL_INTERVAL).await;
             }
         }
         for id in std::mem::take(&mut self.gone) {
@@ -318,16 +323,16 @@ async fn voters_seen_by(rig: &Rig, id: NodeId) -> Result<Vec<(NodeId, bool)>, St
 
 /// The arguments of `raftmap member`.
 fn arguments(rig: &Rig, change: Change, wait: bool) -> Result<Vec<String>, LocalClusterError> {
-    let place = |id: NodeId| {
+    let member_argument = |id: NodeId| {
         let addresses = rig.cluster.addresses(id)?;
         Ok::<_, LocalClusterError>(format!("{id}={},{}", addresses.peer_address, addresses.client_address))
     };
     let mut arguments = vec!["member".to_owned()];
     match change {
-        Change::Add(id) => arguments.extend(["add".to_owned(), place(id)?]),
+        Change::Add(id) => arguments.extend(["add".to_owned(), member_argument(id)?]),
         Change::Remove(id) => arguments.extend(["remove".to_owned(), id.to_string()]),
         Change::Replace { gone, by } => {
-            arguments.extend(["replace".to_owned(), gone.to_string(), place(by)?]);
+            arguments.extend(["replace".to_owned(), gone.to_string(), member_argument(by)?]);
         }
     }
     if change.added().is_some() && !wait {
@@ -353,20 +358,20 @@ async fn request_change(program: PathBuf, arguments: Vec<String>) -> io::Result<
         let output = command.output().await?;
         match output.status.code() {
             Some(0) => return Ok(ChangeResult::Done),
-            Some(1 | 2) if !may_be_done => return Ok(ChangeResult::Rejected(why(&output))),
+            Some(1 | 2) if !may_be_done => return Ok(ChangeResult::Rejected(error_message(&output))),
             Some(1 | 2) => {}
             Some(3) => may_be_done = true,
-            _ => return Ok(ChangeResult::Failed(format!("{}: {}", output.status, why(&output)))),
+            _ => return Ok(ChangeResult::Failed(format!("{}: {}", output.status, error_message(&output)))),
         }
         sleep(RETRY_DELAY).await;
     }
 }
 
 /// The error message of a command.
-fn why(output: &Output) -> String {
+fn error_message(output: &Output) -> String {
     let output = String::from_utf8_lossy(&output.stderr);
-    let why = output.lines().find(|line| line.starts_with("raftmap: ")).or(output.lines().next_back());
-    why.unwrap_or_default().to_owned()
+    let reason = output.lines().find(|line| line.starts_with("raftmap: ")).or(output.lines().next_back());
+    reason.unwrap_or_default().to_owned()
 }
 
 #[cfg(test)]
@@ -375,7 +380,7 @@ mod tests {
 
     /// Simulates rounds in which every change succeeds.
     #[test]
-    fn members_are_one_to_five_and_changes_keep_their_limits() {
+    fn random_changes_keep_one_to_five_members_and_respect_the_removal_limits() {
         let mut rng = Rng::with_seed(7);
         let mut operator = Operator::new(PathBuf::new(), [1, 2, 3].map(NodeId).into());
         let (mut next, mut sizes, mut kinds) = (4, BTreeSet::new(), BTreeSet::new());
@@ -393,7 +398,7 @@ mod tests {
                 }
                 operator.record(change);
                 sizes.insert(operator.members.len());
-                kinds.insert(change.past());
+                kinds.insert(change.past_tense());
             }
             let gone = before.difference(&operator.members).count();
             assert!(gone <= REMOVED_MAX, "{before:?} {:?}", operator.members);

@@ -19,8 +19,8 @@ const PEER_PORT: u16 = 7001;
 const CLIENT_PORT: u16 = 7002;
 const METRICS_PORT: u16 = 7003;
 
-/// The prefix length of the network.
-const PREFIX: u8 = 16;
+/// The servers and this program share a /16 network.
+const PREFIX_LENGTH: u8 = 16;
 
 /// The namespaces of the servers.
 #[derive(Debug)]
@@ -28,7 +28,7 @@ pub(crate) struct Namespaces {
     program: PathBuf,
     /// The program that runs a command in the namespace.
     wrapper: PathBuf,
-    /// A process that keeps the namespace alive.
+    /// For each server, a process that keeps its namespace alive.
     keepers: Vec<(NodeId, Child)>,
 }
 
@@ -40,7 +40,7 @@ impl Namespaces {
     pub(crate) fn between(plan: &mut LocalPlan) -> io::Result<Self> {
         ip(&["link", "set", "lo", "up"])?;
         ip(&["link", "add", "rm-bridge", "type", "bridge"])?;
-        ip(&["address", "add", &format!("{}/{PREFIX}", own_address()), "dev", "rm-bridge"])?;
+        ip(&["address", "add", &format!("{}/{PREFIX_LENGTH}", own_address()), "dev", "rm-bridge"])?;
         ip(&["link", "set", "rm-bridge", "up"])?;
         fs::create_dir_all(&plan.folder)?;
         let wrapper = plan.folder.join("in-namespace.sh");
@@ -58,25 +58,25 @@ impl Namespaces {
         let id = member.id;
         self.keepers.push((id, keep_namespace()?));
         let keeper = self.keeper(id)?;
-        let near = format!("rm-{id}");
-        let far = ["peer", "name", "eth0", "netns", &keeper];
-        ip(&[&["link", "add", &near, "type", "veth"][..], &far[..]].concat())?;
-        ip(&["link", "set", &near, "master", "rm-bridge", "up"])?;
+        let host_end = format!("rm-{id}");
+        let namespace_end = ["peer", "name", "eth0", "netns", &keeper];
+        ip(&[&["link", "add", &host_end, "type", "veth"][..], &namespace_end[..]].concat())?;
+        ip(&["link", "set", &host_end, "master", "rm-bridge", "up"])?;
         let address = address(id)?;
-        self.within(id, &["ip", "address", "add", &format!("{address}/{PREFIX}"), "dev", "eth0"])?;
-        self.within(id, &["ip", "link", "set", "eth0", "up"])?;
-        self.within(id, &["ip", "link", "set", "lo", "up"])?;
-        self.within(id, &["nft", "add", "table", "ip", "torture"])?;
+        self.run_in(id, &["ip", "address", "add", &format!("{address}/{PREFIX_LENGTH}"), "dev", "eth0"])?;
+        self.run_in(id, &["ip", "link", "set", "eth0", "up"])?;
+        self.run_in(id, &["ip", "link", "set", "lo", "up"])?;
+        self.run_in(id, &["nft", "add", "table", "ip", "torture"])?;
         for (chain, hook) in [("in", "input"), ("out", "output")] {
             let rule = format!("add chain ip torture {chain} {{ type filter hook {hook} priority 0; }}");
-            self.within(id, &["nft", &rule])?;
+            self.run_in(id, &["nft", &rule])?;
         }
         member.peer_listen = SocketAddr::new(address, PEER_PORT);
         member.client_listen = SocketAddr::new(address, CLIENT_PORT);
         member.metrics_listen = SocketAddr::new(address, METRICS_PORT);
         member.peer_address = member.peer_listen.to_string();
         member.client_address = member.client_listen.to_string();
-        self.wrap()
+        self.write_wrapper()
     }
 
     /// Removes the namespace of a server.
@@ -84,26 +84,26 @@ impl Namespaces {
     /// # Errors
     /// Returns an error if a command fails.
     pub(crate) fn forget(&mut self, id: NodeId) -> io::Result<()> {
-        let place = self.keepers.iter().position(|(of, _)| *of == id);
-        let (_, mut keeper) = self.keepers.swap_remove(place.ok_or(io::ErrorKind::NotFound)?);
+        let index = self.keepers.iter().position(|(owner, _)| *owner == id);
+        let (_, mut keeper) = self.keepers.swap_remove(index.ok_or(io::ErrorKind::NotFound)?);
         keeper.kill()?;
         keeper.wait()?;
-        self.wrap()
+        self.write_wrapper()
     }
 
     fn keeper(&self, id: NodeId) -> io::Result<String> {
-        let found = self.keepers.iter().find(|(of, _)| *of == id);
+        let found = self.keepers.iter().find(|(owner, _)| *owner == id);
         found.map(|(_, keeper)| keeper.id().to_string()).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
-    fn within(&self, id: NodeId, command: &[&str]) -> io::Result<()> {
+    fn run_in(&self, id: NodeId, command: &[&str]) -> io::Result<()> {
         let namespace = format!("--net=/proc/{}/ns/net", self.keeper(id)?);
         run(Command::new("nsenter").arg(namespace).arg("--").args(command))
     }
 
     /// Writes a script that runs a server in its namespace, which it finds by the data directory in the arguments. The
     /// script uses `exec`, so the server keeps its process ID.
-    fn wrap(&self) -> io::Result<()> {
+    fn write_wrapper(&self) -> io::Result<()> {
         let mut script = "#!/bin/sh\ncase \"$*\" in\n".to_owned();
         for (id, keeper) in &self.keepers {
             let (keeper, program) = (keeper.id(), self.program.display());
@@ -122,8 +122,8 @@ impl Namespaces {
     pub(crate) fn isolate(&self, id: NodeId) -> io::Result<()> {
         for (other, _) in self.keepers.iter().filter(|(other, _)| *other != id) {
             let other = address(*other)?.to_string();
-            self.within(id, &["nft", "add", "rule", "ip", "torture", "in", "ip", "saddr", &other, "drop"])?;
-            self.within(id, &["nft", "add", "rule", "ip", "torture", "out", "ip", "daddr", &other, "drop"])?;
+            self.run_in(id, &["nft", "add", "rule", "ip", "torture", "in", "ip", "saddr", &other, "drop"])?;
+            self.run_in(id, &["nft", "add", "rule", "ip", "torture", "out", "ip", "daddr", &other, "drop"])?;
         }
         Ok(())
     }
@@ -131,14 +131,14 @@ impl Namespaces {
     /// Drops the messages from one server to another.
     pub(crate) fn mute(&self, from: NodeId, to: NodeId) -> io::Result<()> {
         let from = address(from)?.to_string();
-        self.within(to, &["nft", "add", "rule", "ip", "torture", "in", "ip", "saddr", &from, "drop"])
+        self.run_in(to, &["nft", "add", "rule", "ip", "torture", "in", "ip", "saddr", &from, "drop"])
     }
 
     /// Ends all faults.
     pub(crate) fn heal(&self) -> io::Result<()> {
         self.keepers
             .iter()
-            .try_for_each(|(id, _)| self.within(*id, &["nft", "flush", "table", "ip", "torture"]))
+            .try_for_each(|(id, _)| self.run_in(*id, &["nft", "flush", "table", "ip", "torture"]))
     }
 }
 
@@ -168,7 +168,7 @@ fn ip(arguments: &[&str]) -> io::Result<()> {
     run(Command::new("ip").args(arguments))
 }
 
-/// A process in its own network namespace, which is removed when the process exits.
+/// Starts a process in a new network namespace, which is removed when the process exits.
 fn keep_namespace() -> io::Result<Child> {
     const START_TIMEOUT: Duration = Duration::from_secs(10);
     let mut command = Command::new("unshare");

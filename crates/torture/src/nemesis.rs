@@ -1,4 +1,4 @@
-//! Draws the faults of a round.
+//! Chooses the random faults of a round.
 
 use std::fmt;
 use std::time::Duration;
@@ -63,23 +63,24 @@ pub(crate) struct Fault {
     /// The start, relative to that of the round.
     pub(crate) at: Duration,
     pub(crate) duration: Duration,
-    /// Determines everything else, such as the kind of a disk error.
+    /// A random number that determines the details, such as the kind of a disk error.
     pub(crate) random: u64,
 }
 
 /// Selects an element by a random number.
-pub(crate) fn pick<T: Copy>(number: u64, among: &[T]) -> T {
-    let place = number % among.len() as u64;
-    among[usize::try_from(place).expect("less than the length of a slice")]
+pub(crate) fn pick<T: Copy>(number: u64, choices: &[T]) -> T {
+    let index = number % choices.len() as u64;
+    choices[usize::try_from(index).expect("less than the length of a slice")]
 }
 
 impl Fault {
     pub(crate) fn draw(class: Class, rng: &mut Rng) -> Self {
-        let many = matches!(class, Class::Kill | Class::Power | Class::Pause | Class::Disconnect);
+        let may_affect_several =
+            matches!(class, Class::Kill | Class::Power | Class::Pause | Class::Disconnect);
         let target = match rng.u32(..6) {
             0 | 1 => Target::Leader,
-            2 if many => Target::All,
-            3 if many => Target::Some(2),
+            2 if may_affect_several => Target::All,
+            3 if may_affect_several => Target::Some(2),
             _ => Target::Some(1),
         };
         Self {

@@ -1,5 +1,5 @@
-//! Redis clients that increment a counter in the ways that libraries offer. They never retry, so each response must be
-//! correct.
+//! Redis clients that increment a counter with `INCR`, a Lua script, or `WATCH` and `MULTI`. They never retry, so each
+//! response must be correct.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -15,7 +15,7 @@ use raftmap_client::Client;
 use redis::{Connection, RedisError, RedisResult};
 use tokio::task::JoinSet;
 
-use crate::counters::last;
+use crate::counters::read_final_value;
 use crate::error::Failure;
 
 /// The additional arguments of the servers.
@@ -78,7 +78,7 @@ impl RedisCounters {
     pub(crate) async fn finish(self) -> Result<u64, Failure> {
         drop(self.stop);
         let results = self.programs.join_all().await;
-        check(&results, last(&self.client, &self.key).await?).map_err(Failure::Redis)
+        check(&results, read_final_value(&self.client, &self.key).await?).map_err(Failure::Redis)
     }
 }
 
@@ -128,7 +128,8 @@ fn connect(folder: &Path, rng: &mut Rng) -> RedisResult<Connection> {
     Ok(redis)
 }
 
-/// The new value. `None` if another program changed the counter at the same time.
+/// Increments the counter, and returns the new value. Returns `None` if another program changed the counter at the same
+/// time.
 fn add_one(redis: &mut Connection, key: &str, method: u8) -> Result<Option<u64>, RedisError> {
     match method {
         0 => redis::cmd("INCR").arg(key).query(redis).map(Some),
@@ -143,7 +144,7 @@ fn add_one(redis: &mut Connection, key: &str, method: u8) -> Result<Option<u64>,
 }
 
 /// Checks that each value was returned once, and that the last value is the number of increments.
-fn check(results: &[Results], last: u64) -> Result<u64, String> {
+fn check(results: &[Results], final_value: u64) -> Result<u64, String> {
     if let Some(response) = results.iter().flat_map(|results| &results.unexpected).next() {
         return Err(format!("an unexpected response: {response}"));
     }
@@ -155,8 +156,8 @@ fn check(results: &[Results], last: u64) -> Result<u64, String> {
         }
     }
     let possible = known + results.iter().map(|results| results.unknown).sum::<u64>();
-    if !(known..=possible).contains(&last) {
-        return Err(format!("{known} to {possible} were counted, but the count is {last}"));
+    if !(known..=possible).contains(&final_value) {
+        return Err(format!("{known} to {possible} were counted, but the count is {final_value}"));
     }
     Ok(known)
 }
@@ -170,20 +171,20 @@ mod tests {
     }
 
     #[test]
-    fn a_count_is_right_if_each_number_was_returned_once() {
+    fn a_count_is_accepted_if_each_number_was_returned_once() {
         assert_eq!(check(&[results(&[1, 3], 0), results(&[2, 4], 0)], 4), Ok(4));
-        let counted = |last| check(&[results(&[1, 3], 1)], last);
-        assert_eq!((counted(2), counted(3)), (Ok(2), Ok(2)));
+        let check_with = |final_value| check(&[results(&[1, 3], 1)], final_value);
+        assert_eq!((check_with(2), check_with(3)), (Ok(2), Ok(2)));
     }
 
     #[test]
     fn lost_and_repeated_increments_are_detected() {
         let lost = check(&[results(&[1, 2], 0), results(&[3], 0)], 2);
         assert_eq!(lost, Err("3 to 3 were counted, but the count is 2".to_owned()));
-        let doubled = check(&[results(&[1, 2], 0), results(&[2], 0)], 3);
-        assert_eq!(doubled, Err("two clients received the number 2".to_owned()));
-        let mut strange = results(&[1], 0);
-        strange.unexpected.push("ERR".to_owned());
-        assert_eq!(check(&[strange], 1), Err("an unexpected response: ERR".to_owned()));
+        let duplicate = check(&[results(&[1, 2], 0), results(&[2], 0)], 3);
+        assert_eq!(duplicate, Err("two clients received the number 2".to_owned()));
+        let mut with_error = results(&[1], 0);
+        with_error.unexpected.push("ERR".to_owned());
+        assert_eq!(check(&[with_error], 1), Err("an unexpected response: ERR".to_owned()));
     }
 }

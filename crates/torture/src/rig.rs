@@ -21,7 +21,7 @@ const SURVEY_TIMEOUT: Duration = Duration::from_millis(300);
 /// The maximum time until a server notices a failed disk: it checks the state machine once a second.
 const DETECTION_TIME: Duration = Duration::from_millis(1_500);
 
-/// A part of the last log line of a removed server.
+/// The last log line of a removed server contains this text.
 const REMOVED: &str = "was removed from the cluster";
 
 /// The exit code of a server that cannot continue.
@@ -36,8 +36,8 @@ pub(crate) struct Rig {
     pub(crate) killed: BTreeSet<NodeId>,
     /// Servers that may exit, since their disk fails or is full.
     pub(crate) may_exit: BTreeSet<NodeId>,
-    /// The number of servers that did.
-    pub(crate) ended: u64,
+    /// How many times a server exited for that reason.
+    pub(crate) exits: u64,
     /// Servers that are being removed. They may exit, and must log the reason.
     pub(crate) leaving: BTreeSet<NodeId>,
     /// A server whose data directory is being created.
@@ -45,7 +45,8 @@ pub(crate) struct Rig {
 }
 
 impl Rig {
-    /// Servers that have not been started yet.
+    /// Creates a rig whose servers have not been started yet. They count as killed, so that [`Self::recover`] starts
+    /// them.
     pub(crate) fn new(
         cluster: LocalCluster,
         links: Links,
@@ -59,7 +60,7 @@ impl Rig {
             shim,
             volumes,
             may_exit: BTreeSet::new(),
-            ended: 0,
+            exits: 0,
             leaving: BTreeSet::new(),
             joining: None,
         }
@@ -77,7 +78,7 @@ impl Rig {
         };
         let ids: Vec<NodeId> = ids.into_iter().filter(|id| present.contains(id)).collect();
         if fault.class == Class::Power {
-            self.hold_syncs(fault, &ids).await?;
+            self.block_syncs(fault, &ids).await?;
         }
         for id in &ids {
             self.inject_one(fault, *id)?;
@@ -96,7 +97,7 @@ impl Rig {
     }
 
     /// Blocks the syncs of these servers for a moment, so that a power failure has unsynced writes to lose.
-    async fn hold_syncs(&self, fault: &Fault, ids: &[NodeId]) -> Result<(), Failure> {
+    async fn block_syncs(&self, fault: &Fault, ids: &[NodeId]) -> Result<(), Failure> {
         const BLOCKED_MS: u64 = 60_000;
         for id in ids {
             self.set_fault(*id, SystemFault::Slow(BLOCKED_MS))?;
@@ -105,7 +106,7 @@ impl Rig {
         Ok(())
     }
 
-    /// Injects a fault of the network again, after another one ended all of them.
+    /// Injects a network fault again, because ending any network fault heals all links.
     pub(crate) fn reapply(&mut self, fault: &Fault, ids: &[NodeId]) -> Result<(), Failure> {
         if matches!(fault.class, Class::Partition | Class::OneWay | Class::SlowLinks) {
             self.remaining(ids).into_iter().try_for_each(|id| self.inject_one(fault, id))?;
@@ -137,9 +138,9 @@ impl Rig {
             }
             Class::SlowLinks => {
                 let delay = Duration::from_millis(20 + random % 300);
-                self.links.proxies(|network| network.slow(id, delay));
+                self.links.with_proxies(|network| network.slow(id, delay));
             }
-            Class::Disconnect => self.links.proxies(|network| network.cut(id)),
+            Class::Disconnect => self.links.with_proxies(|network| network.cut(id)),
             Class::SlowDisk => self.set_fault(id, SystemFault::Slow(pick(random, &[30, 300, 1_500])))?,
             Class::DiskError => {
                 self.may_exit.insert(id);
@@ -229,7 +230,7 @@ impl Rig {
     }
 
     /// Kills all servers, and discards their unsynced writes if possible.
-    pub(crate) fn down(&mut self) -> Result<(), Failure> {
+    pub(crate) fn power_off(&mut self) -> Result<(), Failure> {
         self.cluster.kill_all()?;
         let ids = self.cluster.ids();
         self.killed.extend(&ids);
@@ -247,7 +248,7 @@ impl Rig {
             if self.leaving.contains(&id) && last_line.contains(REMOVED) {
                 return Ok(());
             }
-            self.ended += 1;
+            self.exits += 1;
             if !self.may_exit.contains(&id) || last_line.contains("please report it") {
                 return Err(Failure::Unexpected { id, last_line });
             }
@@ -267,8 +268,8 @@ impl Rig {
         Ok(())
     }
 
-    fn set_fault(&self, id: NodeId, wrong: SystemFault) -> Result<(), Failure> {
-        let inject = |shim: &Shim| shim.inject(&id.to_string(), wrong);
+    fn set_fault(&self, id: NodeId, fault: SystemFault) -> Result<(), Failure> {
+        let inject = |shim: &Shim| shim.inject(&id.to_string(), fault);
         self.shim.as_ref().map_or(Ok(()), inject).map_err(machine_error("inject a fault"))
     }
 

@@ -25,9 +25,9 @@ static int path_of(const char *fault, char *path, size_t size) {
 static int is_enabled(const char *fault) {
     char path[4096];
     int before = errno;
-    int there = path_of(fault, path, sizeof path) && access(path, F_OK) == 0;
+    int exists = path_of(fault, path, sizeof path) && access(path, F_OK) == 0;
     errno = before;
-    return there;
+    return exists;
 }
 
 static long fault_value(const char *fault) {
@@ -77,36 +77,36 @@ ssize_t pwrite(int fd, const void *bytes, size_t count, off_t offset) {
 
 /* The offset of a clock. It is read far more often than it changes, so it is cached for 100 ms. Concurrent threads may
    both refresh it. */
-struct moved {
+struct clock_offset {
     const char *fault;
-    _Atomic long looked_at_ms, by_ms;
+    _Atomic long checked_at_ms, offset_ms;
 };
 
-static long moved_by_ms(struct moved *clock, int (*real)(clockid_t, struct timespec *)) {
+static long offset_ms_of(struct clock_offset *clock, int (*real)(clockid_t, struct timespec *)) {
     struct timespec now;
     if (real(CLOCK_MONOTONIC_COARSE, &now) == 0) {
         long now_ms = now.tv_sec * 1000 + now.tv_nsec / 1000000;
-        if (now_ms - clock->looked_at_ms >= 100) {
-            clock->looked_at_ms = now_ms;
-            clock->by_ms = fault_value(clock->fault);
+        if (now_ms - clock->checked_at_ms >= 100) {
+            clock->checked_at_ms = now_ms;
+            clock->offset_ms = fault_value(clock->fault);
         }
     }
-    return clock->by_ms;
+    return clock->offset_ms;
 }
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
-    static struct moved wall = {"clock", -1000, 0}, boot = {"suspended", -1000, 0};
-    static int (*_Atomic found)(clockid_t, struct timespec *);
-    int (*real)(clockid_t, struct timespec *) = found;
+    static struct clock_offset wall = {"clock", -1000, 0}, boot = {"suspended", -1000, 0};
+    static int (*_Atomic cached)(clockid_t, struct timespec *);
+    int (*real)(clockid_t, struct timespec *) = cached;
     if (real == NULL) {
-        found = real = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
+        cached = real = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
     }
     int result = real(clock, time);
-    struct moved *moved = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE ? &wall : clock == CLOCK_BOOTTIME ? &boot : NULL;
-    if (result == 0 && moved != NULL) {
-        long by = moved_by_ms(moved, real);
-        time->tv_sec += by / 1000;
-        time->tv_nsec += by % 1000 * 1000000;
+    struct clock_offset *offset = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE ? &wall : clock == CLOCK_BOOTTIME ? &boot : NULL;
+    if (result == 0 && offset != NULL) {
+        long shift_ms = offset_ms_of(offset, real);
+        time->tv_sec += shift_ms / 1000;
+        time->tv_nsec += shift_ms % 1000 * 1000000;
         if (time->tv_nsec < 0) {
             time->tv_sec -= 1;
             time->tv_nsec += 1000000000;

@@ -27,6 +27,7 @@ pub enum SystemFault {
 }
 
 impl SystemFault {
+    /// The name and content of the file that enables this fault; see `shim.c`.
     fn file(self) -> (&'static str, String) {
         match self {
             Self::Sync => ("fdatasync", String::new()),
@@ -50,7 +51,7 @@ impl Shim {
     /// Compiles the library into `folder`, which is created. Requires the C compiler `cc`.
     ///
     /// # Errors
-    /// Returns [`io::ErrorKind::NotFound`] if there is no compiler, and its output if it fails.
+    /// Returns [`io::ErrorKind::NotFound`] if there is no compiler, or the compiler's output if it fails.
     pub fn build(folder: &Path) -> io::Result<Self> {
         fs::create_dir_all(folder)?;
         let shim = Self { folder: folder.to_owned() };
@@ -70,7 +71,7 @@ impl Shim {
         self.folder.join("shim.so")
     }
 
-    fn faults(&self, name: &str) -> PathBuf {
+    fn fault_folder(&self, name: &str) -> PathBuf {
         self.folder.join(name)
     }
 
@@ -79,8 +80,8 @@ impl Shim {
     /// # Errors
     /// Returns an error if the folder for the process cannot be created.
     pub fn preload(&self, name: &str, command: &mut Command) -> io::Result<()> {
-        fs::create_dir_all(self.faults(name))?;
-        command.env("LD_PRELOAD", self.library()).env("FAULTS", self.faults(name));
+        fs::create_dir_all(self.fault_folder(name))?;
+        command.env("LD_PRELOAD", self.library()).env("FAULTS", self.fault_folder(name));
         Ok(())
     }
 
@@ -88,17 +89,17 @@ impl Shim {
     ///
     /// # Errors
     /// Returns an error if the process was not preloaded, or if the file for the fault cannot be written.
-    pub fn inject(&self, name: &str, wrong: SystemFault) -> io::Result<()> {
-        let (file, content) = wrong.file();
-        fs::write(self.faults(name).join(file), content)
+    pub fn inject(&self, name: &str, fault: SystemFault) -> io::Result<()> {
+        let (file, content) = fault.file();
+        fs::write(self.fault_folder(name).join(file), content)
     }
 
     /// Ends all faults of the process, if it was ever started.
     ///
     /// # Errors
-    /// Returns an error if the file for the faults cannot be written.
+    /// Returns an error if a fault's file cannot be removed.
     pub fn clear(&self, name: &str) -> io::Result<()> {
-        let folder = self.faults(name);
+        let folder = self.fault_folder(name);
         if !folder.exists() {
             return Ok(());
         }
@@ -113,7 +114,6 @@ impl Shim {
 mod tests {
     use super::*;
 
-    /// The wall clock, before and after, of a process whose clock is an hour late.
     #[test]
     fn a_process_sees_a_wrong_time_until_the_fault_ends() {
         let folder = tempfile::tempdir().unwrap();
@@ -131,11 +131,11 @@ mod tests {
             let text = String::from_utf8(date.output().unwrap().stdout).unwrap();
             text.trim().parse::<i64>().unwrap()
         };
-        let right = now();
+        let correct_time = now();
         shim.inject("date", SystemFault::Clock(-3_600_500)).unwrap();
-        let late = now();
-        assert!((3_000..4_000).contains(&(right - late)), "{right} {late}");
+        let shifted_time = now();
+        assert!((3_000..4_000).contains(&(correct_time - shifted_time)), "{correct_time} {shifted_time}");
         shim.clear("date").unwrap();
-        assert!(now() >= right);
+        assert!(now() >= correct_time);
     }
 }

@@ -25,12 +25,12 @@ use crate::torture::{Settings, create_rig};
 
 /// The number of concurrent writers. Each repeatedly writes its own keys, in order.
 const WRITERS: u32 = 256;
-const KEYS_OF_EACH: u32 = 250;
+const KEYS_PER_WRITER: u32 = 250;
 const VALUE_BYTES: usize = 128;
 /// How long the maximum load is measured.
 const PEAK_TIME: Duration = Duration::from_secs(10);
 /// The interval of the faults.
-const FAULT_EVERY: Duration = Duration::from_secs(10);
+const FAULT_INTERVAL: Duration = Duration::from_secs(10);
 /// The time without faults before the first measurement, and after the last one.
 const QUIET_TIME: Duration = Duration::from_secs(10);
 /// The delay after a failed write, so that servers that are down do not cause a busy loop.
@@ -78,7 +78,7 @@ pub struct SoakReport {
 /// Counters that all writers share.
 #[derive(Default)]
 struct Shared {
-    over: AtomicBool,
+    stop: AtomicBool,
     acknowledged: AtomicU64,
     failed: AtomicU64,
 }
@@ -131,7 +131,7 @@ async fn write<T>(
         tasks.spawn(writer.run(rate, Arc::clone(shared)));
     }
     let result = event.await;
-    shared.over.store(true, Ordering::Relaxed);
+    shared.stop.store(true, Ordering::Relaxed);
     let mut finished = Vec::new();
     while let Some(writer) = tasks.join_next().await {
         finished.push(writer.map_err(|panic| Failure::Client(panic.to_string()))?);
@@ -152,15 +152,15 @@ async fn inject_faults(
     let mut processes = Processes::default();
     sleep(QUIET_TIME).await;
     while began.elapsed() < time {
-        let next = Instant::now() + FAULT_EVERY;
+        let next = Instant::now() + FAULT_INTERVAL;
         processes.measure(rig, began, report)?;
         let fault = Fault::draw(settings.classes[rng.usize(..settings.classes.len())], &mut rng);
-        let struck = rig.inject(&fault).await?;
-        *report.faults.entry(fault.class).or_default() += struck.len() as u64;
+        let affected = rig.inject(&fault).await?;
+        *report.faults.entry(fault.class).or_default() += affected.len() as u64;
         sleep(fault.duration).await;
-        rig.end_fault(&fault, &struck)?;
+        rig.end_fault(&fault, &affected)?;
         rig.recover().await?;
-        report_line(format!("{:>5} s  {}", began.elapsed().as_secs(), fault.describe(&struck)));
+        report_line(format!("{:>5} s  {}", began.elapsed().as_secs(), fault.describe(&affected)));
         sleep_until(next).await;
     }
     sleep(QUIET_TIME).await;
@@ -169,7 +169,7 @@ async fn inject_faults(
     Ok(())
 }
 
-/// The start time of each process.
+/// The PID of each server, and when that process was first measured.
 #[derive(Default)]
 struct Processes(BTreeMap<NodeId, (u32, Instant)>);
 
@@ -177,9 +177,9 @@ impl Processes {
     fn measure(&mut self, rig: &mut Rig, began: Instant, report: &mut SoakReport) -> Result<(), Failure> {
         for id in rig.cluster.ids() {
             let pid = rig.cluster.pid(id)?;
-            let up = self.0.entry(id).or_insert((pid, Instant::now()));
-            if up.0 != pid {
-                *up = (pid, Instant::now());
+            let started = self.0.entry(id).or_insert((pid, Instant::now()));
+            if started.0 != pid {
+                *started = (pid, Instant::now());
             }
             let measured = measure(pid, &rig.cluster.data_dir(id));
             let [memory_kib, disk_bytes, open_files] =
@@ -187,7 +187,7 @@ impl Processes {
             report.usage.push(Usage {
                 at: began.elapsed().as_secs(),
                 server: id.0,
-                up_seconds: up.1.elapsed().as_secs(),
+                up_seconds: started.1.elapsed().as_secs(),
                 memory_mib: memory_kib >> 10,
                 disk_mib: disk_bytes >> 20,
                 open_files,
@@ -217,22 +217,22 @@ struct Writer {
 
 impl Writer {
     fn new(number: u32, client: Client) -> Self {
-        Self { number, client, next: 1, keys: vec![(0, 0); KEYS_OF_EACH as usize] }
+        Self { number, client, next: 1, keys: vec![(0, 0); KEYS_PER_WRITER as usize] }
     }
 
-    fn key(&self, place: usize) -> String {
-        format!("soak/{:03}/{place:05}", self.number)
+    fn key(&self, index: usize) -> String {
+        format!("soak/{:03}/{index:05}", self.number)
     }
 
     async fn run(mut self, rate: Option<u64>, shared: Arc<Shared>) -> Self {
-        let every =
+        let period =
             rate.map(|rate| Duration::from_secs(WRITERS.into()) / u32::try_from(rate).unwrap_or(u32::MAX));
-        let mut pace = every.map(interval);
+        let mut pace = period.map(interval);
         if let Some(pace) = &mut pace {
             // Missed writes are skipped, so that they do not accumulate during a fault.
             pace.set_missed_tick_behavior(MissedTickBehavior::Delay);
         }
-        while !shared.over.load(Ordering::Relaxed) {
+        while !shared.stop.load(Ordering::Relaxed) {
             if let Some(pace) = &mut pace {
                 pace.tick().await;
             }
@@ -248,11 +248,11 @@ impl Writer {
     }
 
     async fn write(&mut self) -> Result<(), Error> {
-        let (write, place) = (self.next, usize::try_from(self.next).unwrap_or(0) % self.keys.len());
+        let (write, index) = (self.next, usize::try_from(self.next).unwrap_or(0) % self.keys.len());
         self.next += 1;
-        self.keys[place].1 = write;
-        self.client.put(self.key(place), format!("{write:0VALUE_BYTES$}")).await?;
-        self.keys[place].0 = write;
+        self.keys[index].1 = write;
+        self.client.put(self.key(index), format!("{write:0VALUE_BYTES$}")).await?;
+        self.keys[index].0 = write;
         Ok(())
     }
 
@@ -260,9 +260,9 @@ impl Writer {
     /// keys.
     async fn verify(&self, client: &Client) -> Result<u64, Failure> {
         let deadline = Instant::now() + READ_TIMEOUT;
-        for (place, (acknowledged, tried)) in self.keys.iter().enumerate() {
+        for (index, (acknowledged, attempted)) in self.keys.iter().enumerate() {
             let found = loop {
-                match client.get(self.key(place)).await {
+                match client.get(self.key(index)).await {
                     Ok(found) => break found,
                     Err(error) if Instant::now() > deadline => {
                         return Err(Failure::Client(error.to_string()));
@@ -272,10 +272,10 @@ impl Writer {
             };
             let text = found.map(|entry| String::from_utf8_lossy(&entry.value).into_owned());
             let write = text.as_ref().map_or(Some(0), |text| text.parse::<u64>().ok());
-            if write.is_none_or(|write| write < *acknowledged || write > *tried) {
+            if write.is_none_or(|write| write < *acknowledged || write > *attempted) {
                 return Err(Failure::Lost {
-                    key: self.key(place),
-                    was: format!("write {acknowledged} or one up to {tried}"),
+                    key: self.key(index),
+                    was: format!("write {acknowledged} or one up to {attempted}"),
                     is: text.unwrap_or_else(|| "nothing".to_owned()),
                 });
             }

@@ -9,9 +9,9 @@ use crate::volumes;
 /// The supported faults.
 #[derive(Clone, Debug)]
 pub struct SupportedFaults {
-    /// Why the library for disk and clock faults cannot be preloaded.
+    /// What is missing to preload the library for disk and clock faults, if anything.
     no_shim: Option<String>,
-    /// Why disk images cannot be used.
+    /// What is missing to use disk images, if anything.
     no_volumes: Option<String>,
     /// Why there are no proxies between the servers.
     no_proxies: Option<String>,
@@ -27,7 +27,7 @@ impl SupportedFaults {
             Some("mkfs.xfs (the package xfsprogs)".to_owned())
         } else {
             tempfile::tempdir()
-                .and_then(|folder| volumes::try_out(folder.path()))
+                .and_then(|folder| volumes::probe(folder.path()))
                 .err()
                 .map(|error| error.to_string())
         };
@@ -35,7 +35,7 @@ impl SupportedFaults {
         Self { no_shim, no_volumes, no_proxies }
     }
 
-    /// Excludes disk images, which are small.
+    /// Excludes disk images, which are too small for a soak run.
     #[must_use]
     pub fn without_volumes(self) -> Self {
         Self { no_volumes: Some("disk images, which are too small for this".to_owned()), ..self }
@@ -62,6 +62,6 @@ impl SupportedFaults {
 }
 
 fn is_installed(program: &str) -> bool {
-    let tried = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
-    !matches!(tried, Err(error) if error.kind() == io::ErrorKind::NotFound)
+    let status = Command::new(program).arg("--version").stdout(Stdio::null()).stderr(Stdio::null()).status();
+    !matches!(status, Err(error) if error.kind() == io::ErrorKind::NotFound)
 }

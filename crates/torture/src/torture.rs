@@ -32,7 +32,7 @@ use crate::supported::SupportedFaults;
 use crate::volumes::Volumes;
 use crate::watcher::Watcher;
 
-/// Disks can be filled since little space is reserved, and servers often need snapshots since logs are short.
+/// Little space is reserved, so that disks can be filled. Logs are short, so that servers often need snapshots.
 const SERVE_ARGUMENTS: [&str; 6] = ["--space-reserve-mib", "64", "--log-mib", "1", "--log-max-mib", "1"];
 
 /// The time without faults at the start and end of a round.
@@ -78,7 +78,7 @@ pub struct Settings {
 /// The result of a run.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
-    /// The number of rounds, whose histories are all linearizable.
+    /// The number of completed rounds. All their histories are linearizable.
     pub rounds: u64,
     /// The duration in seconds.
     pub seconds: f64,
@@ -112,13 +112,13 @@ struct Run<'a> {
     operator: Operator,
     client: Client,
     /// Descriptions of the faults and changes of this round.
-    done: Vec<String>,
+    events: Vec<String>,
     /// The records at the end of each round. Nothing writes to these keys afterwards.
-    left: Vec<Records>,
+    final_records: Vec<Records>,
     report: Report,
 }
 
-/// Runs all rounds. Calls `report` with a line for each one.
+/// Runs all rounds. Calls `report_line` with a line for each one.
 ///
 /// # Errors
 /// Returns the first failure.
@@ -134,13 +134,13 @@ pub async fn torture(
         let round = run.report.rounds;
         let faults = draw(settings, round, &mut rng);
         let line = run.round(round, &faults, rng.u64(..)).await;
-        let done = std::mem::take(&mut run.done).join(", ");
-        let line = line.inspect_err(|_| report_line(format!("round {round}: {done} · FAILED")))?;
+        let events = std::mem::take(&mut run.events).join(", ");
+        let line = line.inspect_err(|_| report_line(format!("round {round}: {events} · FAILED")))?;
         run.report.rounds += 1;
-        report_line(format!("round {round}: {done} · {line}"));
+        report_line(format!("round {round}: {events} · {line}"));
     }
     run.read_all_again().await?;
-    run.report.ended = run.rig.ended;
+    run.report.ended = run.rig.exits;
     run.report.members = std::mem::take(&mut run.operator.counts);
     run.report.seconds = began.elapsed().as_secs_f64();
     Ok(run.report)
@@ -199,8 +199,8 @@ impl<'a> Run<'a> {
         start_all(&mut rig).await?;
         let client = rig.cluster.client().await?;
         let operator = Operator::new(settings.server_program.clone(), members);
-        let (left, done, report) = (Vec::new(), Vec::new(), Report::default());
-        Ok(Self { settings, rig, operator, client, done, left, report })
+        let (final_records, events, report) = (Vec::new(), Vec::new(), Report::default());
+        Ok(Self { settings, rig, operator, client, events, final_records, report })
     }
 
     async fn round(&mut self, round: u64, faults: &[Fault], seed: u64) -> Result<String, Failure> {
@@ -208,7 +208,7 @@ impl<'a> Run<'a> {
         let histories: Vec<PathBuf> = (0..self.settings.clients)
             .map(|number| self.settings.folder.join(format!("history-{number}.jsonl")))
             .collect();
-        // They share a connection pool, and so an up-to-date list of servers.
+        // The watcher and the counters share a client, and so its connections and its up-to-date list of servers.
         let shared_client = self.rig.cluster.client().await?;
         let watcher = Watcher::start(&shared_client, &prefix).await?;
         let counters_prefix = format!("{round:06}-");
@@ -221,12 +221,12 @@ impl<'a> Run<'a> {
             clients.push(self.start_client(number as u64 + 1, &prefix, seed, history)?);
         }
         for client in &mut clients {
-            connected(client).await?;
+            wait_until_connected(client).await?;
         }
         sleep(QUIET_TIME).await;
         self.inject_faults(faults).await?;
         self.rig.end_faults()?;
-        self.done.extend(self.operator.finish(&mut self.rig).await?);
+        self.events.extend(self.operator.finish(&mut self.rig).await?);
         self.rig.recover().await?;
         self.operator.settle(&mut self.rig).await?;
         // An idle client updates its list of members every 30 s. By then, all members that it knows may have been
@@ -237,7 +237,7 @@ impl<'a> Run<'a> {
             drop(client.stdin.take());
         }
         for client in clients {
-            end(client).await?;
+            wait_for_exit(client).await?;
         }
         self.report.under_lock += counters.finish().await?;
         if let Some(counters) = redis_counters {
@@ -246,12 +246,12 @@ impl<'a> Run<'a> {
         self.agree().await?;
         let mut history = read_histories(&histories).map_err(machine_error("read a history"))?;
         let acknowledged = self.report.acknowledged_writes;
-        let line = self.count(&history);
+        let line = self.count_outcomes(&history);
         if self.report.acknowledged_writes == acknowledged {
             return Err(Failure::Client("no write of the round was acknowledged".to_owned()));
         }
-        let (revision, left) = self.read(&prefix, &mut history).await?;
-        self.left.push(left);
+        let (revision, final_records) = self.read(&prefix, &mut history).await?;
+        self.final_records.push(final_records);
         let watched = watcher.finish(revision).await?;
         self.report.watched += watched.len() as u64;
         history.extend(watched);
@@ -291,13 +291,13 @@ impl<'a> Run<'a> {
             let next_begin = planned.peek().map(|fault| fault.at);
             let Some(next) = next_begin.into_iter().chain(next_end).min() else { return Ok(()) };
             tokio::select! {
-                progress = self.operator.progress() => {
-                    self.done.extend(self.operator.advance(&mut self.rig, progress)?);
+                step_result = self.operator.wait_for_step() => {
+                    self.events.extend(self.operator.advance(&mut self.rig, step_result)?);
                 }
                 () = sleep_until(began + next) => match planned.next_if(|fault| fault.at == next) {
                     Some(fault) => {
-                        let struck = self.inject(fault).await?;
-                        active.push((fault.at + fault.duration, fault, struck));
+                        let affected = self.inject(fault).await?;
+                        active.push((fault.at + fault.duration, fault, affected));
                     }
                     None => {
                         let (_, fault, ids) = active.remove(0);
@@ -319,13 +319,13 @@ impl<'a> Run<'a> {
             self.operator.plan_changes(fault.random);
             return Ok(Vec::new());
         }
-        let struck = self.rig.inject(fault).await?;
-        *count += struck.len() as u64;
-        self.done.push(fault.describe(&struck));
-        Ok(struck)
+        let affected = self.rig.inject(fault).await?;
+        *count += affected.len() as u64;
+        self.events.push(fault.describe(&affected));
+        Ok(affected)
     }
 
-    /// Injects the faults of the network again, after another one ended or a server was added.
+    /// Injects the active network faults again, after a fault ended or a server was added.
     fn reapply(&mut self, active: &[(Duration, &Fault, Vec<NodeId>)]) -> Result<(), Failure> {
         active.iter().try_for_each(|(_, fault, ids)| self.rig.reapply(fault, ids))
     }
@@ -336,7 +336,7 @@ impl<'a> Run<'a> {
         Ok(self.rig.cluster.agree(&ids).await?.applied)
     }
 
-    fn count(&mut self, history: &[Operation]) -> String {
+    fn count_outcomes(&mut self, history: &[Operation]) -> String {
         let mut unknown = 0;
         for operation in history {
             let is_write = !matches!(operation.request, Request::Get { .. } | Request::Scan { .. });
@@ -390,7 +390,7 @@ impl<'a> Run<'a> {
     /// Cuts the power of all servers while they are idle, and compares their disks.
     async fn inspect(&mut self) -> Result<(), Failure> {
         let applied = self.agree().await?;
-        self.rig.down()?;
+        self.rig.power_off()?;
         if let Some(volumes) = &self.rig.volumes {
             let copies = volumes.copies().map_err(machine_error("copy the disks"))?;
             let data_dirs: Vec<(NodeId, PathBuf)> = copies.dirs().to_vec();
@@ -403,16 +403,16 @@ impl<'a> Run<'a> {
 
     /// Reads the keys of all rounds again.
     async fn read_all_again(&mut self) -> Result<(), Failure> {
-        for (round, left) in self.left.iter().enumerate() {
+        for (round, final_records) in self.final_records.iter().enumerate() {
             let (_, now) = self.read(&format!("{round:06}/"), &mut Vec::new()).await?;
-            for (key, was) in left {
+            for (key, was) in final_records {
                 if now[key] != *was {
                     let text = |record: &Option<Record>| format!("{record:?}");
                     let name = String::from_utf8_lossy(key).into_owned();
                     return Err(Failure::Lost { key: name, was: text(was), is: text(&now[key]) });
                 }
             }
-            self.report.keys_read_again += left.len() as u64;
+            self.report.keys_read_again += final_records.len() as u64;
         }
         Ok(())
     }
@@ -426,7 +426,7 @@ async fn start_all(rig: &mut Rig) -> Result<(), Failure> {
 }
 
 /// Waits until a client process is connected.
-async fn connected(client: &mut Child) -> Result<(), Failure> {
+async fn wait_until_connected(client: &mut Child) -> Result<(), Failure> {
     let Some(out) = &mut client.stdout else { return Ok(()) };
     let mut line = [0; CONNECTED.len()];
     let read = timeout(CLIENT_TIMEOUT, out.read_exact(&mut line)).await;
@@ -436,7 +436,7 @@ async fn connected(client: &mut Child) -> Result<(), Failure> {
     }
 }
 
-async fn end(client: Child) -> Result<(), Failure> {
+async fn wait_for_exit(client: Child) -> Result<(), Failure> {
     let output = timeout(CLIENT_TIMEOUT, client.wait_with_output()).await;
     let output = output.map_err(|_| Failure::Client("it does not exit".to_owned()))?;
     let output = output.map_err(machine_error("wait for a client"))?;

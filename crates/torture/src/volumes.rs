@@ -18,7 +18,7 @@ use raftmap_raft::NodeId;
 const POOL_BYTES: u64 = 64 << 30;
 const IMAGE_BYTES: u64 = 4 << 30;
 /// The minimum size that `mkfs.xfs` accepts.
-const TRY_BYTES: u64 = 300 << 20;
+const PROBE_BYTES: u64 = 300 << 20;
 
 /// The disk images of a cluster. They are unmounted on drop, and the files are kept.
 #[derive(Debug)]
@@ -62,7 +62,7 @@ impl Volumes {
     /// Returns an error if a command fails.
     pub(crate) fn forget(&mut self, id: NodeId) -> io::Result<()> {
         run(Command::new("umount").arg(self.dir(id)?))?;
-        self.mounted.retain(|(of, _)| *of != id);
+        self.mounted.retain(|(owner, _)| *owner != id);
         fs::remove_file(self.image(id))
     }
 
@@ -71,7 +71,7 @@ impl Volumes {
     }
 
     fn dir(&self, id: NodeId) -> io::Result<&Path> {
-        let found = self.mounted.iter().find(|(of, _)| *of == id);
+        let found = self.mounted.iter().find(|(owner, _)| *owner == id);
         found.map(|(_, dir)| dir.as_path()).ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
@@ -111,7 +111,7 @@ impl Volumes {
         Ok(copies)
     }
 
-    /// Fills the disk of a server, except for a few bytes.
+    /// Fills the disk of a server, except for 1 MiB.
     ///
     /// # Errors
     /// Returns an error if a command fails.
@@ -125,10 +125,10 @@ impl Volumes {
         run(Command::new("fallocate").arg("-l").arg(bytes.to_string()).arg(dir.join(FILLER)))
     }
 
-    /// Frees the space again.
+    /// Frees the space that [`Self::fill`] took.
     ///
     /// # Errors
-    /// Returns an error if a command fails.
+    /// Returns an error if the filler file cannot be removed.
     pub(crate) fn empty(&self, id: NodeId) -> io::Result<()> {
         match fs::remove_file(self.dir(id)?.join(FILLER)) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
@@ -181,10 +181,10 @@ impl Drop for Volumes {
 ///
 /// # Errors
 /// Returns what is missing.
-pub(crate) fn try_out(folder: &Path) -> io::Result<()> {
+pub(crate) fn probe(folder: &Path) -> io::Result<()> {
     let (image, dir) = (folder.join("try.img"), folder.join("try"));
     fs::create_dir(&dir)?;
-    make_image(&image, TRY_BYTES, &["-m", "reflink=1"])?;
+    make_image(&image, PROBE_BYTES, &["-m", "reflink=1"])?;
     mount(&image, &dir)?;
     fs::write(dir.join("one"), "content")?;
     let copied = run(Command::new("cp").arg("--reflink=always").arg(dir.join("one")).arg(dir.join("two")));

@@ -11,7 +11,7 @@ use raftmap_lincheck::{Operation, Outcome, Record, Response};
 use tokio::task::JoinHandle;
 use tokio::time::timeout;
 
-use crate::client::{now, range, record};
+use crate::client::{now, record, scan_request};
 use crate::error::Failure;
 
 /// The time in which a watch must catch up with a read.
@@ -29,7 +29,7 @@ pub(crate) struct Watcher {
 impl Watcher {
     pub(crate) async fn start(client: &Client, prefix: &str) -> Result<Self, Failure> {
         let began = now();
-        let watching = client.watch().prefix(prefix.to_owned()).await.map_err(stopped)?;
+        let watching = client.watch().prefix(prefix.to_owned()).await.map_err(watch_failed)?;
         let until = Arc::new(AtomicU64::new(u64::MAX));
         let task = tokio::spawn(watch(watching, prefix.to_owned(), began, Arc::clone(&until)));
         Ok(Self { until, task })
@@ -45,11 +45,11 @@ impl Watcher {
                 "it has not reached revision {revision} in {CATCH_UP_TIMEOUT:?}"
             )));
         };
-        ended.map_err(|panic| Failure::Client(panic.to_string()))?.map_err(stopped)
+        ended.map_err(|panic| Failure::Client(panic.to_string()))?.map_err(watch_failed)
     }
 }
 
-fn stopped(error: Error) -> Failure {
+fn watch_failed(error: Error) -> Failure {
     Failure::Watch(error.to_string())
 }
 
@@ -65,21 +65,21 @@ async fn watch(
         let Ok(changes) = timeout(CHECK_INTERVAL, watching.next_changes()).await else { continue };
         let Some(changes) = changes? else { break };
         let revision = changes.revision;
-        take(&mut seen, changes);
+        apply_changes(&mut seen, changes);
         let records = seen.iter().map(|(key, record)| (Bytes::clone(key), Record::clone(record))).collect();
         scans.push(Operation {
             client: 0,
             // A watch can receive an old state, but only one that existed since the watch started.
             call: began,
             end: Some(now()),
-            request: range(&prefix),
+            request: scan_request(&prefix),
             outcome: Outcome::Done(Response::Scanned { revision, records }),
         });
     }
     Ok(scans)
 }
 
-fn take(seen: &mut BTreeMap<Bytes, Record>, changes: Changes) {
+fn apply_changes(seen: &mut BTreeMap<Bytes, Record>, changes: Changes) {
     if changes.reset {
         seen.clear();
     }
