@@ -32,13 +32,13 @@ impl Release {
     fn program(self, name: &str) -> PathBuf {
         let example = format!("released-{}-{name}", self.0);
         let profile = Path::new(env!("CARGO_BIN_EXE_raftmap")).parent().unwrap();
-        let built_by = match profile.file_name().unwrap().to_str().unwrap() {
+        let profile_name = match profile.file_name().unwrap().to_str().unwrap() {
             "debug" => "dev",
             name => name,
         };
         let mut cargo = Command::new(env!("CARGO"));
         // With only `--package`, cargo would build the dependencies again with other features.
-        cargo.args(["build", "--quiet", "--workspace", "--example", &example, "--profile", built_by]);
+        cargo.args(["build", "--quiet", "--workspace", "--example", &example, "--profile", profile_name]);
         run(cargo.arg("--target-dir").arg(profile.parent().unwrap()));
         profile.join("examples").join(example)
     }
@@ -100,7 +100,7 @@ fn every_metric_is_still_there() {
 
 /// This version and the release understand each other's messages.
 #[test]
-fn every_message_means_what_it_meant() {
+fn messages_are_compatible_with_every_release() {
     let now = pool(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../proto/proto"));
     for release in RELEASES {
         compare_messages(&pool(&release.path("proto")), &now);
@@ -110,24 +110,25 @@ fn every_message_means_what_it_meant() {
 fn compare_messages(then: &DescriptorPool, now: &DescriptorPool) {
     for message in then.all_messages() {
         let name = message.full_name();
-        let today = now.get_message_by_name(name).unwrap_or_else(|| panic!("{name} is gone"));
+        let today = now.get_message_by_name(name).unwrap_or_else(|| panic!("{name} was removed"));
         for field in message.fields() {
-            let found =
-                today.get_field(field.number()).unwrap_or_else(|| panic!("{} is gone", field.full_name()));
+            let found = today
+                .get_field(field.number())
+                .unwrap_or_else(|| panic!("{} was removed", field.full_name()));
             assert_eq!(shape(&found), shape(&field));
         }
-        assert_eq!(reserved_again(&message, &today), Vec::<String>::new());
+        assert_eq!(renumbered_fields(&message, &today), Vec::<String>::new());
     }
     for value in then.all_enums().flat_map(|numbers| numbers.values().collect::<Vec<_>>()) {
         let today = now.get_enum_by_name(value.parent_enum().full_name()).unwrap();
         let found =
-            today.get_value(value.number()).unwrap_or_else(|| panic!("{} is gone", value.full_name()));
+            today.get_value(value.number()).unwrap_or_else(|| panic!("{} was removed", value.full_name()));
         assert_eq!(found.name(), value.name());
     }
     for method in then.services().flat_map(|service| service.methods().collect::<Vec<_>>()) {
         let service = now.get_service_by_name(method.parent_service().full_name()).unwrap();
         let found = service.methods().find(|today| today.name() == method.name());
-        let found = found.unwrap_or_else(|| panic!("{} is gone", method.full_name()));
+        let found = found.unwrap_or_else(|| panic!("{} was removed", method.full_name()));
         assert_eq!(
             (found.input().full_name(), found.output().full_name()),
             (method.input().full_name(), method.output().full_name())
@@ -150,7 +151,7 @@ fn shape(field: &FieldDescriptor) -> (String, String, String) {
 }
 
 /// New fields must not use the name of an old field with another number, since JSON identifies fields by name.
-fn reserved_again(then: &MessageDescriptor, now: &MessageDescriptor) -> Vec<String> {
+fn renumbered_fields(then: &MessageDescriptor, now: &MessageDescriptor) -> Vec<String> {
     let moved = |field: &FieldDescriptor| {
         then.get_field_by_name(field.name()).is_some_and(|old| old.number() != field.number())
     };
@@ -158,12 +159,12 @@ fn reserved_again(then: &MessageDescriptor, now: &MessageDescriptor) -> Vec<Stri
 }
 
 /// The release's data: the data directories of servers 1, 3 and 4, their certificates, a backup, and an export.
-struct Left {
+struct Sample {
     folder: TempDir,
     servers: Vec<Child>,
 }
 
-impl Drop for Left {
+impl Drop for Sample {
     fn drop(&mut self) {
         for server in &mut self.servers {
             let _already_gone = server.kill();
@@ -172,7 +173,7 @@ impl Drop for Left {
     }
 }
 
-impl Left {
+impl Sample {
     fn unpack(release: Release) -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         run(Command::new("tar").arg("-xJf").arg(release.path("data.tar.xz")).arg("-C").arg(folder.path()));
@@ -230,23 +231,23 @@ const ENDPOINTS: &str = "127.0.0.1:41700,127.0.0.1:43700,127.0.0.1:44700";
 fn data_directories_of_releases_open_and_their_programs_work() {
     // One sample after another, since they use the same addresses.
     for release in RELEASES {
-        let mut left = Left::unpack(release);
+        let mut sample = Sample::unpack(release);
         for id in [1, 3, 4] {
-            left.serve(&["--data", &format!("data-{id}"), "--certs", "certs"]);
+            sample.serve(&["--data", &format!("data-{id}"), "--certs", "certs"]);
         }
-        left.check(ENDPOINTS, "certs");
+        sample.check(ENDPOINTS, "certs");
         let printed =
-            run(Command::new(release.program("client")).arg(ENDPOINTS).arg(left.path().join("certs")));
-        assert!(!printed.is_empty(), "{release:?}: the program has not come to its end");
+            run(Command::new(release.program("client")).arg(ENDPOINTS).arg(sample.path().join("certs")));
+        assert!(!printed.is_empty(), "{release:?}: the program did not finish");
     }
 }
 
 #[test]
 fn a_backup_is_restored_completely() {
     for release in RELEASES {
-        let mut left = Left::unpack(release);
+        let mut sample = Sample::unpack(release);
         let [peer, client] = raftmap::local_cluster::free_loopback_addresses(2).unwrap().try_into().unwrap();
-        run(raftmap(left.path()).args([
+        run(raftmap(sample.path()).args([
             "certs",
             "--cluster",
             "again",
@@ -257,12 +258,12 @@ fn a_backup_is_restored_completely() {
             "--server",
             "1=127.0.0.1",
         ]));
-        run(raftmap(left.path())
+        run(raftmap(sample.path())
             .args(["restore", "keep.backup", "--cluster", "again", "--data", "restored", "--id", "1"])
             .arg("--member")
             .arg(format!("1={peer},{client}")));
-        left.serve(&["--data", "restored", "--certs", "again"]);
-        left.check(&client.to_string(), "again");
+        sample.serve(&["--data", "restored", "--certs", "again"]);
+        sample.check(&client.to_string(), "again");
     }
 }
 

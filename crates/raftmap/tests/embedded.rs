@@ -134,17 +134,17 @@ async fn all_clients_of_a_node_share_a_session() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_continue_while_the_leader_shuts_down() {
-    let gone = Arc::new(AtomicBool::new(false));
+    let leader_stopped = Arc::new(AtomicBool::new(false));
     let mut cluster = Cluster::start(3).await;
     let leader = cluster.take_leader().await;
     // Each write increments a counter, so the sum reveals retries that were applied twice.
     let writers: Vec<_> = (cluster.nodes.iter().zip(["left", "right"]))
         .map(|(node, counter)| {
-            let (client, gone) = (node.client(), Arc::clone(&gone));
+            let (client, leader_stopped) = (node.client(), Arc::clone(&leader_stopped));
             tokio::spawn(async move {
                 client.put(counter, "0").timeout(LONG).await.unwrap();
                 for n in 1_u64.. {
-                    let last = gone.load(Ordering::Relaxed);
+                    let last = leader_stopped.load(Ordering::Relaxed);
                     let (before, after) = ((n - 1).to_string(), n.to_string());
                     let expected = Expected::Value(before.into());
                     let swap = client.compare_and_swap(counter, expected, after).timeout(LONG).await;
@@ -153,14 +153,14 @@ async fn calls_continue_while_the_leader_shuts_down() {
                         return n;
                     }
                 }
-                unreachable!("it does not count that far")
+                unreachable!("the counter does not reach u64::MAX")
             })
         })
         .collect();
     let client = cluster.nodes[0].client();
     while value(&client, "left").await.is_none_or(|count| count == b"0") {}
     leader.shut_down(LONG).await;
-    gone.store(true, Ordering::Relaxed);
+    leader_stopped.store(true, Ordering::Relaxed);
     for (writer, counter) in writers.into_iter().zip(["left", "right"]) {
         let count = timeout(LONG, writer).await.unwrap().unwrap();
         assert_eq!(value(&client, counter).await.unwrap(), count.to_string().into_bytes());
@@ -171,27 +171,30 @@ async fn calls_continue_while_the_leader_shuts_down() {
 /// A lagging server has fewer entries than its watcher has seen on another server, and must not return them again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watch_continues_once_its_server_has_caught_up() {
-    const A_MOMENT: Duration = Duration::from_millis(300);
+    const SHORT: Duration = Duration::from_millis(300);
     let cluster = Cluster::start(1).await;
     let node = &cluster.nodes[0];
     let client = node.client();
     // This is later than anything that a new cluster writes by itself.
     let seen = client.put("k", "old").await.unwrap().revision + 30;
-    let go_on = |remaining| {
+    let resume = |remaining| {
         let watch = Watch { from: WatchFrom::After(LogIndex(seen)), ..Watch::default() };
         let call = Call { request_id: String::new(), deadline: Instant::now() + remaining, trace: None };
         node.watch(WatchInput { watch, call })
     };
-    let failure = go_on(A_MOMENT).await.err().expect("it lacks what was seen");
+    let failure = resume(SHORT).await.err().expect("the watch must not start while the server lags");
     assert_eq!(failure.code, ServerCode::Behind);
 
-    let mut begins = Box::pin(go_on(LONG));
-    assert!(timeout(A_MOMENT, &mut begins).await.is_err(), "it lacks what was seen");
+    let mut pending_watch = Box::pin(resume(LONG));
+    assert!(
+        timeout(SHORT, &mut pending_watch).await.is_err(),
+        "the watch must not start while the server lags"
+    );
     while client.put("k", "seen").await.unwrap().revision < seen {}
-    let mut pages = begins.await.unwrap();
+    let mut pages = pending_watch.await.unwrap();
     let newest = client.put("k", "new").await.unwrap().revision;
     let page = pages.next(u64::MAX, LONG).await.unwrap();
-    assert!(!page.reset, "it has all changes");
+    assert!(!page.reset, "the watch must resume without a reset");
     assert!(page.changes.iter().all(|change| change.revision.0 > seen), "{page:?}");
     assert!(page.through.unwrap().0 >= newest);
     cluster.stop().await;
@@ -203,19 +206,19 @@ async fn a_watch_is_never_silently_stale() {
     let mut cluster = Cluster::start(3).await;
     let mirror = cluster.nodes[0].client().mirror("").await.unwrap();
     tokio::time::sleep(Duration::from_millis(4500)).await;
-    let hears = async {
+    let becomes_fresh = async {
         while mirror.age() > Duration::from_secs(3) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(LONG, hears).await.expect("the server says that nothing has changed");
+    timeout(LONG, becomes_fresh).await.expect("an up-to-date server must report that nothing has changed");
     drop(cluster.nodes.split_off(1));
-    let grows_old = async {
+    let becomes_stale = async {
         while mirror.age() < Duration::from_secs(4) {
             tokio::time::sleep(Duration::from_millis(10)).await;
         }
     };
-    timeout(LONG, grows_old).await.expect("the server cannot know that nothing has changed");
+    timeout(LONG, becomes_stale).await.expect("without a majority, the mirror must become stale");
 }
 
 /// The call must fail immediately, although its deadline is in an hour.

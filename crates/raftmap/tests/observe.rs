@@ -34,7 +34,7 @@ async fn ask(observation: &Observation, request: &str) -> String {
 #[tokio::test]
 async fn metrics_health_and_readiness_are_served() {
     let handle = raftmap::observe::metrics::init().unwrap();
-    assert!(raftmap::observe::metrics::init().is_err(), "once a process");
+    assert!(raftmap::observe::metrics::init().is_err(), "a second initialization must fail");
     let ready = Arc::new(AtomicBool::new(false));
     let readiness: Readiness = Arc::new({
         let ready = Arc::clone(&ready);
@@ -64,7 +64,7 @@ async fn metrics_health_and_readiness_are_served() {
 }
 
 #[tokio::test]
-async fn the_port_closes_with_its_owner() {
+async fn the_port_closes_on_drop() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let handle = PrometheusBuilder::new().build_recorder().handle();
     let observation = Observation::open(listener, handle, Arc::new(|| async { Ok(()) }.boxed())).unwrap();
@@ -107,10 +107,10 @@ impl Collecting {
     async fn respond(&self, status: &str, header: &str, body: &str) {
         let answering = async {
             let (mut stream, _) = self.listener.accept().await.unwrap();
-            let mut taken = Vec::new();
+            let mut received = Vec::new();
             // The end of the JSON with the spans.
-            while !taken.ends_with(b"}]}]}]}") {
-                assert!(stream.read_buf(&mut taken).await.unwrap() > 0, "a whole request comes");
+            while !received.ends_with(b"}]}]}]}") {
+                assert!(stream.read_buf(&mut received).await.unwrap() > 0, "the request is truncated");
             }
             let length = body.len();
             let response = format!("HTTP/1.1 {status}\r\n{header}content-length: {length}\r\n\r\n{body}");

@@ -70,7 +70,7 @@ fn rust_code_is_from_examples_that_run() {
         let code = trimmed_lines(block.lines.iter().map(String::as_str));
         sources
             .iter()
-            .any(|source| trimmed_lines(source.lines()).windows(code.len()).any(|some| some == code))
+            .any(|source| trimmed_lines(source.lines()).windows(code.len()).any(|lines| lines == code))
     };
     let mut count = 0;
     let mut missing = Vec::new();

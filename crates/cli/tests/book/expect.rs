@@ -17,7 +17,7 @@ enum Piece {
 }
 
 /// The words that precede a log index.
-const NAMES: [&str; 2] = ["revision", "sessionid"];
+const INDEX_LABELS: [&str; 2] = ["revision", "sessionid"];
 
 impl Indexes {
     /// Replaces the log indexes in a command by the real ones.
@@ -31,7 +31,7 @@ impl Indexes {
                 Piece::Text(text) => real.push_str(&text),
                 Piece::Any => real.push_str("..."),
                 Piece::Index(number) => match self.0.get(&number) {
-                    Some(came) => real.push_str(&came.to_string()),
+                    Some(actual) => real.push_str(&actual.to_string()),
                     None => return Err(format!("{number} has not been shown as a revision before")),
                 },
             }
@@ -39,8 +39,8 @@ impl Indexes {
         Ok(real)
     }
 
-    /// Compares lines, and learns new indexes from those that are equal and not only `like` the page's.
-    pub(crate) fn fit(&mut self, expected: &[String], came: &[&str], like: bool) -> bool {
+    /// Whether the actual lines match the expected ones. Records new indexes, unless the block is marked `like`.
+    pub(crate) fn fit(&mut self, expected: &[String], actual: &[&str], like: bool) -> bool {
         let shaped = |line: &str| if like { shape(line) } else { line.trim_end().to_owned() };
         let expected: Vec<_> = expected
             .iter()
@@ -49,22 +49,22 @@ impl Indexes {
                 _ => Some(pieces(&shaped(line))),
             })
             .collect();
-        let came: Vec<_> = came.iter().map(|line| shaped(line)).collect();
-        let fits = lines_fit(&expected, &came, self);
-        let is_fit = fits.is_some();
+        let actual: Vec<_> = actual.iter().map(|line| shaped(line)).collect();
+        let fits = lines_fit(&expected, &actual, self);
+        let is_match = fits.is_some();
         if let Some(indexes) = fits.filter(|_| !like) {
             *self = indexes;
         }
-        is_fit
+        is_match
     }
 }
 
-/// Both lists of lines. `None` in the expected one stands for any lines.
-fn lines_fit(expected: &[Option<Vec<Piece>>], came: &[String], indexes: &Indexes) -> Option<Indexes> {
-    match (expected.split_first(), came.split_first()) {
+/// Matches lines. Returns `indexes` and the newly found indexes. `None` in `expected` matches any number of lines.
+fn lines_fit(expected: &[Option<Vec<Piece>>], actual: &[String], indexes: &Indexes) -> Option<Indexes> {
+    match (expected.split_first(), actual.split_first()) {
         (None, None) => Some(indexes.clone()),
         (Some((None, rest)), _) => {
-            (0..=came.len()).find_map(|skipped| lines_fit(rest, &came[skipped..], indexes))
+            (0..=actual.len()).find_map(|skipped| lines_fit(rest, &actual[skipped..], indexes))
         }
         (Some((Some(line), rest)), Some((first, others))) => {
             line_fits(line, first, indexes).and_then(|indexes| lines_fit(rest, others, &indexes))
@@ -85,9 +85,9 @@ fn line_fits(pieces: &[Piece], text: &str, indexes: &Indexes) -> Option<Indexes>
         }
         Piece::Index(number) => {
             let digits = text.bytes().take_while(u8::is_ascii_digit).count();
-            let came = text[..digits].parse().ok()?;
+            let actual = text[..digits].parse().ok()?;
             let mut indexes = indexes.clone();
-            if *indexes.0.entry(*number).or_insert(came) != came || !indexes.is_in_order() {
+            if *indexes.0.entry(*number).or_insert(actual) != actual || !indexes.is_in_order() {
                 return None;
             }
             line_fits(rest, &text[digits..], &indexes)
@@ -102,11 +102,11 @@ impl Indexes {
     }
 }
 
-/// The real indexes by those of the page.
+/// Lists each index of the page with the real one.
 impl fmt::Display for Indexes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (number, came) in &self.0 {
-            writeln!(f, "revision {number} of the page is {came} here")?;
+        for (number, actual) in &self.0 {
+            writeln!(f, "revision {number} of the page is {actual} here")?;
         }
         Ok(())
     }
@@ -117,13 +117,13 @@ fn pieces(line: &str) -> Vec<Piece> {
     let mut text = String::new();
     let mut rest = line;
     while let Some(letter) = rest.chars().next() {
-        if let Some(behind) = rest.strip_prefix("...") {
+        if let Some(after) = rest.strip_prefix("...") {
             pieces.extend([Piece::Text(std::mem::take(&mut text)), Piece::Any]);
-            rest = behind;
+            rest = after;
             continue;
         }
         let digits = rest.bytes().take_while(u8::is_ascii_digit).count();
-        if digits > 0 && names_index(&text) {
+        if digits > 0 && precedes_index(&text) {
             let number = rest[..digits].parse().unwrap_or(u64::MAX);
             pieces.extend([Piece::Text(std::mem::take(&mut text)), Piece::Index(number)]);
             rest = &rest[digits..];
@@ -137,13 +137,13 @@ fn pieces(line: &str) -> Vec<Piece> {
 }
 
 /// Whether a number after `text` is a log index.
-fn names_index(text: &str) -> bool {
+fn precedes_index(text: &str) -> bool {
     let word = text.trim_end_matches([' ', ':', '"', '=', '\\']);
     let separated = word.len() < text.len() && text.len() - word.len() <= 6;
-    separated && NAMES.iter().any(|name| word.to_ascii_lowercase().ends_with(name))
+    separated && INDEX_LABELS.iter().any(|name| word.to_ascii_lowercase().ends_with(name))
 }
 
-/// A line without its numbers and hashes, and without the differences between servers that can have either role.
+/// Replaces the numbers, hashes and Raft roles in a line by placeholders.
 fn shape(line: &str) -> String {
     let words = line.split_whitespace().map(|word| {
         if matches!(word, "leader" | "follower" | "candidate" | "pre-candidate") {
@@ -162,17 +162,17 @@ fn shape(line: &str) -> String {
     words.collect::<Vec<_>>().join(" ")
 }
 
-/// Splits a word into long runs of hexadecimal digits, runs of decimal digits, and the rest. Each has its first
-/// character.
+/// Splits a word into long runs of hexadecimal digits, runs of decimal digits, and the rest. Returns each run
+/// with its first character.
 fn runs(word: &str) -> Vec<(char, &str)> {
     let mut runs = Vec::new();
     let mut rest = word;
     while let Some(first) = rest.chars().next() {
-        let long = |same: fn(char) -> bool| rest.find(|letter| !same(letter)).unwrap_or(rest.len());
-        let hex = long(|letter| letter.is_ascii_hexdigit());
+        let run_length = |same: fn(char) -> bool| rest.find(|letter| !same(letter)).unwrap_or(rest.len());
+        let hex = run_length(|letter| letter.is_ascii_hexdigit());
         let end = match first.is_ascii_digit() {
             _ if hex >= 16 => hex,
-            true => long(|letter| letter.is_ascii_digit()),
+            true => run_length(|letter| letter.is_ascii_digit()),
             false => first.len_utf8(),
         };
         runs.push((first, &rest[..end]));
@@ -185,14 +185,14 @@ fn runs(word: &str) -> Vec<(char, &str)> {
 mod tests {
     use super::*;
 
-    fn fit(indexes: &mut Indexes, expected: &str, came: &str, like: bool) -> bool {
+    fn fit(indexes: &mut Indexes, expected: &str, actual: &str, like: bool) -> bool {
         let expected: Vec<String> = expected.lines().map(str::to_owned).collect();
-        indexes.fit(&expected, &came.lines().collect::<Vec<_>>(), like)
+        indexes.fit(&expected, &actual.lines().collect::<Vec<_>>(), like)
     }
 
     #[test]
     fn output_equals_the_page_except_for_dots() {
-        let fits = |expected, came| fit(&mut Indexes::default(), expected, came, false);
+        let fits = |expected, actual| fit(&mut Indexes::default(), expected, actual, false);
         assert!(fits("hello", "hello  "));
         assert!(!fits("hello", "hell"));
         assert!(!fits("hello", "hello\nworld"));
@@ -209,8 +209,8 @@ mod tests {
         let mut indexes = Indexes::default();
         assert!(fit(&mut indexes, "revision 9", "revision 31", false));
         assert!(fit(&mut indexes, r#"{"revision":9,"value":"9"}"#, r#"{"revision":31,"value":"9"}"#, false));
-        assert!(!fit(&mut indexes, "revision 9", "revision 32", false), "another one");
-        assert!(!fit(&mut indexes, "revision 10", "revision 30", false), "the order");
+        assert!(!fit(&mut indexes, "revision 9", "revision 32", false), "revision 9 is already mapped to 31");
+        assert!(!fit(&mut indexes, "revision 10", "revision 30", false), "the order must be kept");
         assert!(fit(&mut indexes, r#"{"revision":"10"}"#, r#"{"revision":"40"}"#, false));
         assert_eq!(indexes.to_real("cas k v --revision 10").unwrap(), "cas k v --revision 40");
         assert_eq!(indexes.to_real(r#"{"revision":"9"} 9"#).unwrap(), r#"{"revision":"31"} 9"#);
@@ -219,7 +219,7 @@ mod tests {
 
     #[test]
     fn similar_output_differs_only_in_numbers_and_roles() {
-        let fits = |expected, came| fit(&mut Indexes::default(), expected, came, true);
+        let fits = |expected, actual| fit(&mut Indexes::default(), expected, actual, true);
         assert!(fits("1   127.0.0.1:7100  leader  1     9  5s", "1  127.0.0.1:7100  follower  2   12  17s"));
         assert!(fits(
             "members d5d473c41f9fd035dcc6269b23d73362, in 0.11 s",

@@ -84,13 +84,13 @@ fn check(book: &[String], page: &Page, target: &str) -> Result<(), &'static str>
 /// The targets of links outside of code, with their lines, except for other websites.
 fn links(text: &str) -> Vec<(usize, String)> {
     let mut links = Vec::new();
-    let mut inside = false;
+    let mut in_code_block = false;
     for (number, line) in (1..).zip(text.lines()) {
         if line.trim_start().starts_with("```") {
-            inside = !inside;
+            in_code_block = !in_code_block;
         }
         let prose: String = line.split('`').step_by(2).collect();
-        if inside || line.starts_with("    ") {
+        if in_code_block || line.starts_with("    ") {
             continue;
         }
         for rest in prose.split("](").skip(1) {

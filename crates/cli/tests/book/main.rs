@@ -2,7 +2,7 @@
 //!
 //! # Commands
 //!
-//! The test runs every page that `docs/SUMMARY.md` names, except [`RECORDS`]. Commands are in `console` blocks:
+//! The test runs every page that `docs/SUMMARY.md` names, except [`SKIPPED_PAGES`]. Commands are in `console` blocks:
 //!
 //! ~~~text
 //! ```console
@@ -15,15 +15,15 @@
 //! ~~~
 //!
 //! - A line that starts with `$ ` is a command. Lines that start with `> ` continue it. All commands of a page run in one bash, in
-//!   an empty directory, with the built `raftmap` first in `PATH` and without variables of raftmap. The test stops whatever they started.
+//!   an empty directory, with the built `raftmap` first in `PATH` and without `RAFTMAP_` variables. The test stops whatever they started.
 //! - The lines below a command are its output: standard output and standard error together. `(exit code N)` is its exit code if that
 //!   is not 0.
 //! - `...` matches any text within a line, and any lines if it is alone.
-//! - A number after `revision` or `sessionId` is a name for the actual number, in later commands, too.
-//! - A port from 7000 to 7999 after a host is a name for a free port of four digits. Other tests use ports from 10,000 on ([`raftmap::local_cluster`]).
+//! - A number after `revision` or `sessionId` is a placeholder for the actual number, in later commands, too.
+//! - A port from 7000 to 7999 after a host is a placeholder for a free port of four digits. Other tests use ports from 10,000 on ([`raftmap::local_cluster`]).
 //! - `cargo run --profile quick --` runs the `raftmap` that was built for the tests, and `--example NAME` an [example](examples).
 //!
-//! `console,like` ignores numbers, hashes, and which server leads. `console,norun` is not run, and counted in [`NOT_RUN`].
+//! `console,like` ignores numbers, hashes, and which server leads. `console,norun` is not run; it is counted in [`NORUN_BLOCKS`].
 //!
 //! A line `> The examples use the cluster from the [...](PAGE#ANCHOR)` runs the commands of that section before those
 //! of the page. Without `curl` or `redis-cli`, the test skips the commands that need it, and says so.
@@ -52,10 +52,10 @@ mod settings;
 use std::path::PathBuf;
 
 /// Pages whose commands need containers, or build and test the repository.
-const RECORDS: [&str; 2] = ["deploy/README.md", "testing.md"];
+const SKIPPED_PAGES: [&str; 2] = ["deploy/README.md", "testing.md"];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
-const NOT_RUN: usize = 5;
+const NORUN_BLOCKS: usize = 5;
 
 /// The repository.
 fn root() -> PathBuf {

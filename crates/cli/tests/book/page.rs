@@ -16,7 +16,7 @@ pub(crate) struct Page {
 
 /// A fenced block.
 pub(crate) struct Block {
-    /// The line of its fence, from 1.
+    /// The line number of its opening fence, starting at 1.
     pub(crate) line: usize,
     pub(crate) language: String,
     pub(crate) marks: Vec<String>,
@@ -27,7 +27,7 @@ pub(crate) struct Block {
 
 /// A command of a block, and its expected output.
 pub(crate) struct Step {
-    /// The line of the page, from 1.
+    /// The line number on the page, starting at 1.
     pub(crate) line: usize,
     pub(crate) command: String,
     pub(crate) output: Vec<String>,
@@ -39,7 +39,7 @@ pub(crate) fn pages() -> Vec<Page> {
     names().iter().map(|name| Page::read(name)).collect()
 }
 
-/// The same, with the files of other folders that some of them include, and the `README.md` of the repository.
+/// The pages in `SUMMARY.md`, the files that they include, and the `README.md` of the repository.
 pub(crate) fn everything() -> Vec<Page> {
     let other = pages().iter().filter_map(Page::includes).collect::<Vec<_>>();
     let names = names().into_iter().chain(other).chain(["../README.md".to_owned()]);
@@ -118,7 +118,7 @@ fn blocks(text: &str) -> Vec<Block> {
             headings.push((level, anchor(title)));
         }
     }
-    assert!(!inside, "a block without an end");
+    assert!(!inside, "a code block is not closed");
     blocks
 }
 

@@ -8,7 +8,7 @@ use std::sync::{LazyLock, Mutex};
 const FREE: std::ops::Range<u16> = 2000..7000;
 
 /// The ports that this process uses.
-static GIVEN: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
+static ALLOCATED: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
 
 /// Maps the ports of one page to free ones.
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub(crate) struct Ports(BTreeMap<u16, u16>);
 
 impl Ports {
     /// Replaces the page's ports in a command by free ones.
-    pub(crate) fn freed(&mut self, text: &str) -> String {
+    pub(crate) fn to_real(&mut self, text: &str) -> String {
         replace(text, |port| match port {
             7000..=7999 => Some(*self.0.entry(port).or_insert_with(free)),
             _ => None,
@@ -24,25 +24,25 @@ impl Ports {
     }
 
     /// Replaces the free ports in the output by those of the page.
-    pub(crate) fn of_page(&self, text: &str) -> String {
+    pub(crate) fn to_page(&self, text: &str) -> String {
         replace(text, |port| self.0.iter().find(|(_, free)| **free == port).map(|(page, _)| *page))
     }
 }
 
 /// Replaces numbers of four digits after a host and a colon, or after an option for a port.
-fn replace(text: &str, mut other: impl FnMut(u16) -> Option<u16>) -> String {
+fn replace(text: &str, mut map_port: impl FnMut(u16) -> Option<u16>) -> String {
     let mut replaced = String::new();
     let mut rest = text;
     while let Some(start) = rest.find(|next: char| next.is_ascii_digit()) {
-        let (before, behind) = rest.split_at(start);
+        let (before, after) = rest.split_at(start);
         replaced.push_str(before);
-        let digits = behind.bytes().take_while(u8::is_ascii_digit).count();
-        let port = behind[..digits].parse().ok().filter(|_| digits == 4 && is_before_a_port(&replaced));
-        match port.and_then(&mut other) {
+        let digits = after.bytes().take_while(u8::is_ascii_digit).count();
+        let port = after[..digits].parse().ok().filter(|_| digits == 4 && is_before_a_port(&replaced));
+        match port.and_then(&mut map_port) {
             Some(port) => replaced.push_str(&port.to_string()),
-            None => replaced.push_str(&behind[..digits]),
+            None => replaced.push_str(&after[..digits]),
         }
-        rest = &behind[digits..];
+        rest = &after[digits..];
     }
     replaced + rest
 }
@@ -53,22 +53,22 @@ fn is_before_a_port(text: &str) -> bool {
 }
 
 fn free() -> u16 {
-    let mut given = GIVEN.lock().unwrap();
+    let mut allocated = ALLOCATED.lock().unwrap();
     loop {
         let port = fastrand::u16(FREE);
-        if !given.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            given.insert(port);
+        if !allocated.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
+            allocated.insert(port);
             return port;
         }
     }
 }
 
 #[test]
-fn ports_of_pages_are_replaced_and_come_back() {
+fn ports_of_pages_are_replaced_and_restored() {
     let text = "--member 1=127.0.0.1:7101,127.0.0.1:7100 [::1]:7000 https://localhost:7100/raftmap.v1.Map/Get {\"a\":7100} 1:71000 b:80 \
                 --redis-port 7379 redis-cli -p 7379";
     let mut ports = Ports::default();
-    let free = ports.freed(text);
+    let free = ports.to_real(text);
     for kept in ["{\"a\":7100}", "1:71000", "b:80"] {
         assert!(free.contains(kept), "{free}");
     }
@@ -76,5 +76,5 @@ fn ports_of_pages_are_replaced_and_come_back() {
         assert!(!free.contains(gone), "{free}");
     }
     assert_eq!(ports.0.len(), 4);
-    assert_eq!(ports.of_page(&free), text);
+    assert_eq!(ports.to_page(&free), text);
 }

@@ -8,11 +8,11 @@ use crate::examples::with_program;
 use crate::expect::Indexes;
 use crate::page::{Block, Page, everything, pages};
 use crate::ports::Ports;
-use crate::session::{Came, Session};
-use crate::{NOT_RUN, RECORDS};
+use crate::session::{CommandResult, Session};
+use crate::{NORUN_BLOCKS, SKIPPED_PAGES};
 
 /// The number of pages that run concurrently. Each has its own servers.
-const AT_ONCE: usize = 3;
+const CONCURRENT_PAGES: usize = 3;
 
 /// A page whose commands are running.
 struct Running<'a> {
@@ -25,7 +25,7 @@ struct Running<'a> {
     /// Whether to print the output, if only one page runs.
     verbose: bool,
     /// The commands that were skipped.
-    left_out: Vec<String>,
+    skipped: Vec<String>,
 }
 
 /// Commands on the pages that other packages provide.
@@ -39,24 +39,24 @@ fn every_command_does_what_its_page_says() {
     let missing: Vec<_> = TOOLS.into_iter().filter(is_missing).collect();
     let is_run = |page: &&Page| {
         let name = page.name.trim_start_matches("../");
-        !RECORDS.contains(&name) && only.as_ref().is_none_or(|only| only == name)
+        !SKIPPED_PAGES.contains(&name) && only.as_ref().is_none_or(|only| only == name)
     };
     let waiting: Mutex<VecDeque<&Page>> = Mutex::new(pages.iter().filter(is_run).collect());
-    let (failures, left_out) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
+    let (failures, skipped) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
     std::thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
+        for _ in 0..CONCURRENT_PAGES {
             scope.spawn(|| {
                 while let Some(page) = { waiting.lock().unwrap().pop_front() } {
                     let mut running = Running::new(&pages, &missing, only.is_some());
                     if let Err(failure) = running.page(page) {
                         failures.lock().unwrap().push(failure);
                     }
-                    left_out.lock().unwrap().append(&mut running.left_out);
+                    skipped.lock().unwrap().append(&mut running.skipped);
                 }
             });
         }
     });
-    for line in left_out.into_inner().unwrap() {
+    for line in skipped.into_inner().unwrap() {
         println!("{line}");
     }
     let failures = failures.into_inner().unwrap();
@@ -66,14 +66,15 @@ fn every_command_does_what_its_page_says() {
 impl<'a> Running<'a> {
     fn new(pages: &'a [Page], missing: &'a [&'static str], verbose: bool) -> Self {
         let (ports, indexes) = (Ports::default(), Indexes::default());
-        Self { pages, session: Session::start(), ports, indexes, missing, verbose, left_out: Vec::new() }
+        Self { pages, session: Session::start(), ports, indexes, missing, verbose, skipped: Vec::new() }
     }
 
     fn page(&mut self, page: &Page) -> Result<(), String> {
         if let Some((before, anchor)) = &page.begins_with {
             let before = self.pages.iter().find(|each| each.name == *before);
-            let before =
-                before.ok_or_else(|| format!("docs/{}: it begins with a page that is none", page.name))?;
+            let before = before.ok_or_else(|| {
+                format!("docs/{}: the page with its setup commands does not exist", page.name)
+            })?;
             let in_section = |block: &&Block| block.sections.contains(anchor);
             let blocks: Vec<_> = before.blocks.iter().filter(in_section).collect();
             if blocks.is_empty() {
@@ -92,21 +93,21 @@ impl<'a> Running<'a> {
             return Ok(());
         }
         let steps = block.steps().map_err(|(line, reason)| format!("{}: {reason}", page.place(line)))?;
-        let mut is_whole = true;
+        let mut none_skipped = true;
         for step in steps {
             let at = page.place(step.line);
             if let Some(tool) = self.missing.iter().find(|tool| step.command.contains(&format!("{tool} "))) {
-                self.left_out.push(format!("SKIPPED, as there is no {tool}: {at}: {}", step.command));
-                is_whole = false;
+                self.skipped.push(format!("SKIPPED, as {tool} is not installed: {at}: {}", step.command));
+                none_skipped = false;
                 continue;
             }
             let command = with_program(&step.command).replace("cargo run --profile quick -- ", "raftmap ");
             let command = self.indexes.to_real(&command).map_err(|reason| format!("{at}: {reason}"))?;
             let began = Instant::now();
-            let came = self.session.run(&self.ports.freed(&command));
-            let Came { output, code } = came
+            let result = self.session.run(&self.ports.to_real(&command));
+            let CommandResult { output, code } = result
                 .map_err(|reason| format!("{at}: $ {}\n{reason}\n{}", step.command, self.session.logs()))?;
-            let output = self.ports.of_page(&output);
+            let output = self.ports.to_page(&output);
             let lines: Vec<&str> = output.trim_end().lines().collect();
             if self.verbose {
                 println!(
@@ -118,9 +119,9 @@ impl<'a> Running<'a> {
             }
             // The output may depend on a command that was skipped.
             let fits = code == step.code && self.indexes.fit(&step.output, &lines, block.is_marked("like"));
-            if is_whole && !fits {
+            if none_skipped && !fits {
                 return Err(format!(
-                    "{at}: $ {}\nexpected:\n{}came:\n{}{}{}",
+                    "{at}: $ {}\nexpected:\n{}actual:\n{}{}{}",
                     step.command,
                     as_text(step.output.iter().map(String::as_str), step.code),
                     as_text(lines, code),
@@ -144,23 +145,26 @@ fn as_text<'a>(lines: impl IntoIterator<Item = &'a str>, code: i32) -> String {
 #[test]
 fn the_number_of_skipped_blocks_is_known() {
     let mut not_run = Vec::new();
-    for page in pages().iter().filter(|page| !RECORDS.contains(&&*page.name)) {
+    for page in pages().iter().filter(|page| !SKIPPED_PAGES.contains(&&*page.name)) {
         for block in page.blocks.iter().filter(|block| block.has_commands()) {
             let at = page.place(block.line);
-            assert_eq!(block.language, "console", "{at}: commands stand in blocks of console, which are run");
+            assert_eq!(
+                block.language, "console",
+                "{at}: put commands in `console` blocks, so that they are run"
+            );
             for mark in &block.marks {
-                assert!(["like", "norun"].contains(&&**mark), "{at}: there is no mark {mark}");
+                assert!(["like", "norun"].contains(&&**mark), "{at}: unknown mark {mark}");
             }
             if block.is_marked("norun") {
                 not_run.push(format!("{at}: {}", block.lines[0]));
             }
         }
     }
-    println!("not run, as their pages are records: {}", RECORDS.join(", "));
+    println!("pages that are not run: {}", SKIPPED_PAGES.join(", "));
     println!("not run:\n{}", not_run.join("\n"));
     assert_eq!(
         not_run.len(),
-        NOT_RUN,
-        "blocks marked norun; NOT_RUN in book/main.rs says how many there are"
+        NORUN_BLOCKS,
+        "the number of `norun` blocks differs from NORUN_BLOCKS in book/main.rs"
     );
 }

@@ -18,7 +18,7 @@ const TEST_TIMEOUT: Duration = Duration::from_secs(120);
 const MARK: &str = "\u{1e}exit ";
 
 /// The result of a command.
-pub(crate) struct Came {
+pub(crate) struct CommandResult {
     pub(crate) output: String,
     pub(crate) code: i32,
 }
@@ -73,12 +73,12 @@ impl Session {
     ///
     /// # Errors
     /// Returns what happened if the command does not finish.
-    pub(crate) fn run(&mut self, command: &str) -> Result<Came, String> {
+    pub(crate) fn run(&mut self, command: &str) -> Result<CommandResult, String> {
         self.commands += 1;
         let file = self.commands_folder().join(self.commands.to_string());
         fs::write(&file, format!("{command}\n")).unwrap();
         let line = format!(". {} </dev/null; printf '\\n{MARK}%d\\n' $?\n", file.display());
-        self.input.write_all(line.as_bytes()).map_err(|error| format!("the shell is gone: {error}"))?;
+        self.input.write_all(line.as_bytes()).map_err(|error| format!("the shell has exited: {error}"))?;
         let deadline = Instant::now() + TEST_TIMEOUT;
         let mut bytes = Vec::new();
         loop {
@@ -89,14 +89,14 @@ impl Session {
                 end.and_then(|(output, rest)| Some((output, rest.split_once('\n')?.0)))
             {
                 let code = code.parse().map_err(|_| format!("no exit code: {code:?}"))?;
-                return Ok(Came { output: self.without_notices(output), code });
+                return Ok(CommandResult { output: self.without_notices(output), code });
             }
             match self.output.recv_timeout(deadline.saturating_duration_since(Instant::now())) {
                 Ok(more) => bytes.extend(more),
                 Err(RecvTimeoutError::Timeout) => {
-                    return Err(format!("it has not ended after {TEST_TIMEOUT:?}; so far: {text}"));
+                    return Err(format!("timed out after {TEST_TIMEOUT:?}; output so far: {text}"));
                 }
-                Err(RecvTimeoutError::Disconnected) => return Err(format!("the shell ended: {text}")),
+                Err(RecvTimeoutError::Disconnected) => return Err(format!("the shell exited: {text}")),
             }
         }
     }
@@ -109,8 +109,8 @@ impl Session {
     fn without_notices(&self, output: &str) -> String {
         let folder = self.commands_folder().display().to_string();
         let is_notice = |line: &str| {
-            let of_shell = line.starts_with("bash: line ") || line.starts_with(&folder);
-            of_shell && (line.contains(" Killed ") || line.contains(" Terminated "))
+            let from_shell = line.starts_with("bash: line ") || line.starts_with(&folder);
+            from_shell && (line.contains(" Killed ") || line.contains(" Terminated "))
         };
         output.lines().filter(|line| !is_notice(line)).map(|line| format!("{line}\n")).collect()
     }

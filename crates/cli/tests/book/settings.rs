@@ -28,14 +28,14 @@ fn the_page_of_settings_matches_the_program() {
     let page = fs::read_to_string(&path).unwrap();
     let (before, rest) = page.split_once(BEGIN).unwrap();
     let (_, after) = rest.split_once(END).unwrap();
-    let renewed = format!("{before}{BEGIN}{}{END}{after}", tables());
+    let updated = format!("{before}{BEGIN}{}{END}{after}", tables());
     if std::env::var_os("BOOK_RENEW").is_some() {
-        fs::write(&path, renewed).unwrap();
+        fs::write(&path, updated).unwrap();
         return;
     }
     assert!(
-        page == renewed,
-        "docs/{PAGE} is not what `raftmap serve --help` says any more. To renew it:\n    \
+        page == updated,
+        "docs/{PAGE} differs from `raftmap serve --help`. To update it:\n    \
          BOOK_RENEW=1 cargo test -p raftmap-cli --test book settings"
     );
 }

@@ -12,7 +12,7 @@ fn backup(one: &OneServer, out: &Path, more: &[&str]) -> Ended {
     run(command.arg(out).args(more))
 }
 
-/// A server of a new cluster with another name, which has only its certificates.
+/// A one-server cluster named `new`, with certificates but no data directory.
 pub(crate) fn new_cluster(folder: &Path) -> LocalCluster {
     let mut plan = LocalPlan::new(env!("CARGO_BIN_EXE_raftmap"), folder.join("new"), 1).unwrap();
     plan.cluster = "new".parse().unwrap();
@@ -36,7 +36,7 @@ pub(crate) fn start(cluster: &mut LocalCluster) {
     runtime.block_on(cluster.start_all()).unwrap();
 }
 
-/// A command for a cluster other than that of [`OneServer`].
+/// Runs a command against a cluster other than that of [`OneServer`].
 pub(crate) fn at(cluster: &LocalCluster, line: &str) -> Ended {
     let mut command = raftmap();
     command.args(line.split_whitespace());
@@ -50,10 +50,13 @@ fn a_restored_cluster_continues_the_revisions() {
     let put = one.run("put greeting hello --json").json();
     one.run("put brief candle --ttl-ms 3600000").text();
     let file = one.folder.path().join("map.backup");
-    let said = backup(&one, &file, &["--json"]).json();
-    let revision = said["revision"].as_u64().unwrap();
-    assert!(revision >= put["revision"].as_u64().unwrap(), "{said}");
-    assert_eq!((&said["keys"], &said["bytes"]), (&2.into(), &fs::metadata(&file).unwrap().len().into()));
+    let printed = backup(&one, &file, &["--json"]).json();
+    let revision = printed["revision"].as_u64().unwrap();
+    assert!(revision >= put["revision"].as_u64().unwrap(), "{printed}");
+    assert_eq!(
+        (&printed["keys"], &printed["bytes"]),
+        (&2.into(), &fs::metadata(&file).unwrap().len().into())
+    );
     assert!(!file.with_file_name("map.backup.partial").exists());
 
     let mut new = new_cluster(one.folder.path());
@@ -72,7 +75,7 @@ fn a_restored_cluster_continues_the_revisions() {
     assert_eq!((&entry["value"], &entry["revision"]), (&"hello".into(), &put["revision"]));
     assert_eq!(at(&new, "get brief").text(), "candle");
     let after = at(&new, "put greeting again --json").json();
-    assert_eq!(after["revision"].as_u64().unwrap() >> 40, 1, "no revision of the old cluster: {after}");
+    assert_eq!(after["revision"].as_u64().unwrap() >> 40, 1, "the revision must be in generation 1: {after}");
     // The certificates of one cluster are not valid for the other.
     let mut other_cluster = one.command(["get", "greeting", "--endpoints", &new.endpoints()[0]]);
     run(&mut other_cluster).failure(1);
@@ -83,8 +86,11 @@ fn a_backup_prints_its_size_and_replaces_files_only_with_force() {
     let one = OneServer::start();
     one.run("put k v").text();
     let file = one.folder.path().join("b");
-    let said = backup(&one, &file, &[]).text();
-    assert!(said.contains("1 key,") && said.contains("revision ") && said.contains("\nxxh3 "), "{said}");
+    let printed = backup(&one, &file, &[]).text();
+    assert!(
+        printed.contains("1 key,") && printed.contains("revision ") && printed.contains("\nxxh3 "),
+        "{printed}"
+    );
     let before = fs::read(&file).unwrap();
     let error = backup(&one, &file, &[]).failure(1);
     assert!(error.contains("exists already; --force"), "{error}");
@@ -126,13 +132,13 @@ fn a_corrupted_file_is_rejected_with_the_position() {
     let file = one.folder.path().join("b");
     backup(&one, &file, &[]).text();
     let new = new_cluster(one.folder.path());
-    let whole = fs::read(&file).unwrap();
-    let mut rotten = whole.clone();
-    let at = whole.len() - 150;
-    rotten[at] ^= 1;
+    let intact = fs::read(&file).unwrap();
+    let mut corrupted = intact.clone();
+    let at = intact.len() - 150;
+    corrupted[at] ^= 1;
     for (bytes, part) in [
-        (&rotten[..], "it is damaged in the part that starts at byte"),
-        (&whole[..whole.len() - 7], "it is incomplete"),
+        (&corrupted[..], "it is damaged in the part that starts at byte"),
+        (&intact[..intact.len() - 7], "it is incomplete"),
         (b"something else", "it is incomplete"),
         (&[7; 500][..], "it is not a raftmap backup"),
     ] {
@@ -141,7 +147,7 @@ fn a_corrupted_file_is_rejected_with_the_position() {
         assert!(error.contains(part) && error.contains("Nothing was restored"), "{error}");
         assert!(!new.data_dir(SERVER).exists());
     }
-    fs::write(&file, whole).unwrap();
+    fs::write(&file, intact).unwrap();
     restore(&file, &new, "new", &["--json"]).json();
     let again = restore(&file, &new, "new", &[]).failure(1);
     assert!(again.contains("already the data directory of server"), "{again}");

@@ -13,7 +13,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::support::{OneServer, SERVER, raftmap, run, wait_until, write};
 
-/// A port whose certificate was valid only in 2020, and the CA that signed it.
+/// Starts a TLS server whose certificate was valid only in 2020. Returns its address and its CA certificate.
 fn expired_server() -> (String, String) {
     let mut params = CertificateParams::default();
     params.is_ca = IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
@@ -96,15 +96,18 @@ fn client_and_server_report_an_expired_client_certificate() {
     let authority = Authority::open(&one.cluster.certs_dir(), one.cluster.plan().cluster.clone()).unwrap();
     let role = Role::Client("brief".to_owned());
     authority.issue_to(&one.cluster.certs_dir(), &role, &[], Duration::from_secs(1)).unwrap();
-    let mut said = String::new();
+    let mut error = String::new();
     wait_until("its certificate has expired", || {
         let ended = one.run("get nothing --as brief");
-        said = ended.err;
-        ended.code == Some(1) && said.contains("expired")
+        error = ended.err;
+        ended.code == Some(1) && error.contains("expired")
     });
-    assert_eq!(said.matches("the client certificate expired on 20").count(), 1, "{said}");
-    assert!(said.contains("; this machine's clock says 20") && said.contains("correct the clock"), "{said}");
-    wait_until("the server's log says so, too", || {
+    assert_eq!(error.matches("the client certificate expired on 20").count(), 1, "{error}");
+    assert!(
+        error.contains("; this machine's clock says 20") && error.contains("correct the clock"),
+        "{error}"
+    );
+    wait_until("the server logs the expired certificate", || {
         let log = one.cluster.log_text(SERVER);
         let line = log.lines().find(|line| line.contains("client certificate rejected"));
         line.is_some_and(|line| {

@@ -39,10 +39,10 @@ impl Running {
 
     /// Stops the command like Ctrl-C.
     fn interrupt(self) {
-        self.end_by(Signal::INT);
+        self.stop_with(Signal::INT);
     }
 
-    fn end_by(mut self, signal: Signal) {
+    fn stop_with(mut self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
         assert_eq!(wait_exit(&mut self.child).code(), Some(0), "{signal:?}");
     }
@@ -112,15 +112,15 @@ fn a_development_server_serves_local_programs_and_its_console() {
 #[test]
 fn a_stopped_development_server_leaves_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();
-    let left = || fs::read_dir(folder.path()).unwrap().count();
+    let file_count = || fs::read_dir(folder.path()).unwrap().count();
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let mut command = raftmap();
         command.args(["dev", "--port", "0"]).env("TMPDIR", folder.path());
         let mut dev = Running::start(command);
         let address = dev.wait_for("A server is ready at ");
-        assert!(left() > 0, "its data is elsewhere");
-        dev.end_by(signal);
-        assert_eq!(left(), 0, "{signal:?}");
+        assert!(file_count() > 0, "the data is not in TMPDIR");
+        dev.stop_with(signal);
+        assert_eq!(file_count(), 0, "{signal:?}");
         assert!(TcpStream::connect(address.split(". ").next().unwrap()).is_err(), "{signal:?}");
     }
 }
@@ -151,7 +151,7 @@ fn the_browser_opens_the_console_through_a_private_file() {
     assert!(Path::new(lines[1]).starts_with(&temporary) && Path::new(lines[1]).exists(), "{text}");
     assert!(!lines[1].contains("token") && lines[2].contains(&url), "{text}");
     console.interrupt();
-    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the file is left");
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the file was not removed");
 }
 
 #[test]
@@ -200,7 +200,7 @@ fn the_console_uses_the_certificate_of_the_command_line() {
     one.cluster.kill(NodeId(1)).unwrap();
     assert_eq!(status(), 503);
     runtime.block_on(one.cluster.start(NodeId(1))).unwrap();
-    wait_until("the console has found the server again", || {
+    wait_until("the console has reconnected", || {
         std::thread::sleep(Duration::from_millis(50));
         status() == 200
     });
@@ -208,7 +208,7 @@ fn the_console_uses_the_certificate_of_the_command_line() {
 }
 
 #[test]
-fn a_console_without_a_server_reports_that() {
+fn a_console_without_a_server_reports_the_connection_error() {
     let mut command = raftmap();
     command.args(["console", "--no-open", "--insecure", "--endpoints", "127.0.0.1:1"]);
     let error = run(&mut command).failure(1);

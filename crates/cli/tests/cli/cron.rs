@@ -10,7 +10,8 @@ use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 use crate::screen::Screen;
 use crate::support::{OneServer, run, wait_exit, wait_until};
 
-/// Starts a shell script under a lock, and waits until it has written its PID to `file`, after it has run `first`.
+/// Starts a shell under a lock. The shell runs `first`, writes its PID to `file`, and runs `script`. Returns the
+/// `raftmap lock` process and the shell's PID.
 fn start(one: &OneServer, file: &Path, first: &str, script: &str) -> (Child, Pid) {
     let script = format!("{first}; echo $$ > {0}.new && mv {0}.new {0}; {script}", file.display());
     let mut lock = one.command(["lock", "l", "--ttl-ms", "2000", "--"]);
@@ -40,9 +41,9 @@ fn signals_reach_the_command() {
     }
 }
 
-/// It is killed or stopped: the command and what it started end before another client has the lock.
+/// If `raftmap lock` is killed or stopped, the command and its children exit before another client gets the lock.
 #[test]
-fn no_command_runs_on_without_its_lock() {
+fn no_command_keeps_running_without_its_lock() {
     let one = OneServer::start();
     for (name, signal) in [("kill", Signal::KILL), ("stop", Signal::STOP)] {
         let file = one.folder.path().join(name);
@@ -88,11 +89,11 @@ fn a_short_job_runs_on_one_machine() {
         let ended = job("600000");
         assert_eq!((ended.code, ended.err.as_str()), (Some(0), ""));
     }
-    assert!(began.elapsed() < Duration::from_secs(60), "it waits until the lock is free");
+    assert!(began.elapsed() < Duration::from_secs(60), "the jobs must not wait for the lock");
     assert_eq!(fs::read_to_string(&ran).unwrap(), "once\n");
-    let left = one.run("get l --json").json()["expires_at_ms"].as_u64().unwrap();
+    let expires_at_ms = one.run("get l --json").json()["expires_at_ms"].as_u64().unwrap();
     let now = std::time::UNIX_EPOCH.elapsed().unwrap();
-    let left = Duration::from_millis(left).saturating_sub(now);
+    let left = Duration::from_millis(expires_at_ms).saturating_sub(now);
     assert!((Duration::from_secs(500)..=Duration::from_secs(600)).contains(&left), "{left:?}");
 }
 
@@ -111,7 +112,7 @@ fn exit_codes_of_the_lock_and_of_the_command_can_be_told_apart() {
 }
 
 #[test]
-fn at_a_terminal_it_says_who_has_the_lock() {
+fn on_a_terminal_the_lock_holder_is_shown() {
     let one = OneServer::start();
     one.run("put l ann").text();
     let environment = [
@@ -119,7 +120,7 @@ fn at_a_terminal_it_says_who_has_the_lock() {
         ("RAFTMAP_CERTS", one.cluster.certs_dir().display().to_string()),
     ];
     let lock = Screen::start_with(&["lock", "l", "--", "true"], &environment, |command| command);
-    wait_until("it says who has the lock", || lock.written().contains("waiting: l is locked by ann"));
+    wait_until("the lock holder is shown", || lock.written().contains("waiting: l is locked by ann"));
     one.run("del l").text();
     assert_eq!(lock.end().0, Some(0));
 }

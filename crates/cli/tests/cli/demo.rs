@@ -40,8 +40,11 @@ fn the_demo_kills_a_leader_and_loses_nothing_and_can_be_run_again() {
         }
         let pids = pids(&text);
         assert_eq!(pids.len(), 3, "{text}");
-        assert!(pids.into_iter().all(|pid| test_kill_process(pid).is_err()), "a server is left: {text}");
-        assert!(!folder.path().join("demo").exists(), "nothing is left");
+        assert!(
+            pids.into_iter().all(|pid| test_kill_process(pid).is_err()),
+            "a server is still running: {text}"
+        );
+        assert!(!folder.path().join("demo").exists(), "the folder was not removed");
     }
     run(demo(folder.path(), 100).arg("--keep")).text();
     assert!(folder.path().join("demo/server-1/server.log").exists());
@@ -64,7 +67,10 @@ fn an_interrupted_demo_leaves_no_server_behind() {
     assert_eq!(wait_exit(&mut demo).code(), Some(130));
     let pids = pids(&printed);
     assert_eq!(pids.len(), 3, "{printed}");
-    assert!(pids.into_iter().all(|pid| test_kill_process(pid).is_err()), "a server is left: {printed}");
+    assert!(
+        pids.into_iter().all(|pid| test_kill_process(pid).is_err()),
+        "a server is still running: {printed}"
+    );
 }
 
 #[test]
@@ -106,7 +112,7 @@ fn watchers_and_locks_are_measured() {
 }
 
 #[test]
-fn a_measurement_can_embed_its_servers_and_plots_every_second() {
+fn a_benchmark_can_embed_its_servers_and_plot_every_second() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = raftmap();
     command

@@ -22,5 +22,5 @@ fn examples_need_no_second_build_of_the_dependencies() {
     let (program, examples) = (dependencies("normal"), dependencies("normal,dev"));
     assert!(program.len() > 100, "{program:?}");
     let built_again: Vec<_> = program.difference(&examples).collect();
-    assert!(built_again.is_empty(), "with other features beside the examples: {built_again:#?}");
+    assert!(built_again.is_empty(), "the examples build these with other features: {built_again:#?}");
 }

@@ -1,4 +1,4 @@
-//! Files that people and other programs have: `raftmap import` reads them, or says what they are.
+//! Files from other programs: `raftmap import` reads them, or names their format in its error.
 
 use std::fs;
 
@@ -46,7 +46,7 @@ fn dumps_of_redis_are_imported() {
 }
 
 #[test]
-fn files_that_cannot_be_imported_are_named() {
+fn files_that_cannot_be_imported_are_rejected_with_the_reason() {
     let one = OneServer::start();
     one.run("put k 1").text();
     let backup = one.folder.path().join("map.backup");
@@ -67,13 +67,13 @@ fn files_that_cannot_be_imported_are_named() {
     assert_eq!(one.run("scan").text(), "k\t1\n");
 }
 
-/// Whatever is in a key or value, `--format tsv` and CSV files bring it back.
+/// TSV and CSV files preserve any key and value.
 #[test]
-fn exports_are_imported_as_they_were() {
+fn exports_are_imported_unchanged() {
     let one = OneServer::start();
     let values = ["\"12,5\"", "a\tb", "ends with a tab\t", "\"say \"\"hi\"\"\"", "", " x ", "=1+1"];
-    for (place, value) in values.iter().enumerate() {
-        run(&mut one.command(["put", &format!("\"k\" {place}"), "--", value])).text();
+    for (number, value) in values.iter().enumerate() {
+        run(&mut one.command(["put", &format!("\"k\" {number}"), "--", value])).text();
     }
     let scan =
         |one: &OneServer| one.run("scan --json").text().lines().map(without_revision).collect::<Vec<_>>();

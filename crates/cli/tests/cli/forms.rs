@@ -6,22 +6,22 @@ use std::path::Path;
 use crate::support::{OneServer, raftmap, run, run_with, write};
 
 /// A text in the forms in which it can be saved, with the name of each.
-fn saved(text: &str) -> Vec<(&'static str, Vec<u8>)> {
+fn saved_forms(text: &str) -> Vec<(&'static str, Vec<u8>)> {
     let marked = format!("\u{feff}{text}");
     let windows = marked.replace('\n', "\r\n");
     vec![
-        ("as it is", text.as_bytes().to_vec()),
-        ("with a mark", marked.clone().into_bytes()),
-        ("of Windows", windows.clone().into_bytes()),
+        ("unchanged", text.as_bytes().to_vec()),
+        ("with a byte order mark", marked.clone().into_bytes()),
+        ("with a byte order mark and CRLF", windows.clone().into_bytes()),
         ("with CR", text.replace('\n', "\r").into_bytes()),
         ("UTF-16, little-endian", windows.encode_utf16().flat_map(u16::to_le_bytes).collect()),
         ("UTF-16, big-endian", marked.encode_utf16().flat_map(u16::to_be_bytes).collect()),
-        ("without a last line end", text.trim_end().as_bytes().to_vec()),
+        ("without a final newline", text.trim_end().as_bytes().to_vec()),
         ("with empty rows", format!("\n{}\n  \n", text.replace('\n', "\n\n")).into_bytes()),
     ]
 }
 
-fn checked(folder: &Path, settings: &[u8]) -> crate::support::Ended {
+fn config_check(folder: &Path, settings: &[u8]) -> crate::support::Ended {
     run(raftmap().args(["config", "check"]).arg(write(folder, "raftmap.toml", settings)))
 }
 
@@ -30,16 +30,16 @@ fn settings_mean_the_same_however_they_are_saved_and_written() {
     let folder = tempfile::tempdir().unwrap();
     let clean = "data = \"none\"\ninsecure = true\nlog-mib = 128\nlog-format = \"json\"\n";
     // Messages quote words as they were written.
-    let checked = |settings: &[u8]| checked(folder.path(), settings).text().to_lowercase();
-    let expected = checked(clean.as_bytes());
-    for (form, bytes) in saved(clean) {
-        assert_eq!(checked(&bytes), expected, "{form}");
+    let config_check = |settings: &[u8]| config_check(folder.path(), settings).text().to_lowercase();
+    let expected = config_check(clean.as_bytes());
+    for (form, bytes) in saved_forms(clean) {
+        assert_eq!(config_check(&bytes), expected, "{form}");
     }
     for written in [
         "Data = \"none\"\nINSECURE = \"True\"\nlog_mib = 128\nlog-format = \"JSON \"\n",
         "\tdata\t=\t\"none\"  \ninsecure = true\t\nlog-mib = \" 128\"\nlog-format = 'json'",
     ] {
-        assert_eq!(checked(written.as_bytes()), expected, "{written}");
+        assert_eq!(config_check(written.as_bytes()), expected, "{written}");
     }
 }
 
@@ -53,7 +53,7 @@ fn invalid_settings_are_reported_with_file_line_and_cause() {
         (b"data = \"none\"\r\n\r\nlog-mb = 3", ["raftmap.toml, line 3", "unknown setting"]),
         (b"log-mib = 3\nLOG_MIB = 4", ["line 2", "set twice"]),
     ] {
-        let ended = checked(folder.path(), text);
+        let ended = config_check(folder.path(), text);
         assert!(matches!(ended.code, Some(1 | 2)), "{ended:?}");
         for part in ["raftmap.toml"].iter().chain(&parts) {
             assert!(ended.err.contains(part), "{part}: {}", ended.err);
@@ -83,7 +83,7 @@ fn tokens_and_endpoints_are_accepted_however_they_are_saved() {
         command.env("RAFTMAP_TOKEN_FILE", token).env("RAFTMAP_CA", one.cluster.certs_dir().join("ca.pem"));
         run(command.env("RAFTMAP_ENDPOINTS", endpoints).args(["get", "nothing"]))
     };
-    for (form, bytes) in saved(&printed) {
+    for (form, bytes) in saved_forms(&printed) {
         assert!(get(&bytes, endpoint).failure(4).contains("no such key"), "{form}");
     }
     for list in
@@ -111,7 +111,7 @@ fn imports_give_the_same_entries_however_they_are_saved() {
             "{\"header\":{},\n\"kvs\":[{\"key\":\"Z3LDtsOfZQ==\",\"value\":\"MTI=\"},{\"key\":\"dGVh\",\"value\":\"MTU=\"}]}\n",
         ),
     ] {
-        for (form, bytes) in saved(clean) {
+        for (form, bytes) in saved_forms(clean) {
             run(&mut one.command(["del", "größe", "tea"])).text();
             run(one.command(["import"]).arg(one.file(name, &bytes))).text();
             let found = run(&mut one.command(["scan", "--json"])).text();

@@ -20,7 +20,7 @@ fn is_used(folder: &Path) -> bool {
 }
 
 /// Increments a counter at each running server, like `redis-cli`.
-fn visit(ports: &[u16]) -> Vec<u64> {
+fn increment(ports: &[u16]) -> Vec<u64> {
     let servers = ports.iter().filter_map(|port| TcpStream::connect(("127.0.0.1", *port)).ok());
     let counted = servers.map(|mut server| {
         server.write_all(b"INCR visits\r\n").unwrap();
@@ -34,8 +34,8 @@ fn visit(ports: &[u16]) -> Vec<u64> {
 #[test]
 fn a_live_demo_loses_nothing_under_any_fault() {
     let folder = tempfile::tempdir().unwrap();
-    let place = folder.path().join("demo").display().to_string();
-    let demo = Screen::start(&["demo", "--folder", &place], &[]);
+    let demo_dir = folder.path().join("demo").display().to_string();
+    let demo = Screen::start(&["demo", "--folder", &demo_dir], &[]);
     demo.wait("three servers are shown", |text| {
         text.contains("● leader") && text.matches("○ follower").count() == 2
     });
@@ -48,35 +48,35 @@ fn a_live_demo_loses_nothing_under_any_fault() {
     let help = demo.text();
     let ports = help.split("redis-cli -p ").skip(1).map(|rest| rest.split(' ').next().unwrap());
     let ports: Vec<u16> = ports.map(|port| port.parse().unwrap()).collect();
-    assert_eq!(visit(&ports), [1, 2, 3]);
-    // Followed immediately by another key, this one would mean Alt.
+    assert_eq!(increment(&ports), [1, 2, 3]);
+    // Wait after Escape: if another key follows immediately, it means Alt.
     demo.press("\x1b");
     demo.wait("the help is closed", |text| !text.contains("A majority must run"));
     demo.press("Lk");
     demo.wait_for(", the leader, is killed");
     demo.wait_for("✖ killed");
-    demo.wait("another one is elected", |text| {
+    demo.wait("another leader is elected", |text| {
         text.matches("leads in term").count() >= 3 && text.contains("with the votes of")
     });
     demo.wait_for("longest gap between acknowledged writes");
-    assert_eq!(visit(&ports), [4, 5], "the killed one is gone, its count is not");
+    assert_eq!(increment(&ports), [4, 5], "the counter must survive the killed server");
     demo.press("r");
-    demo.wait("it follows", |text| text.matches("○ follower").count() == 2);
+    demo.wait("the restarted server is a follower", |text| text.matches("○ follower").count() == 2);
 
     // An isolated leader is not shown as leader any more.
     demo.press("Lx");
     demo.wait_for("is isolated");
-    demo.wait("the third one is elected", |text| text.matches("with the votes of").count() >= 3);
+    demo.wait("a third leader is elected", |text| text.matches("with the votes of").count() >= 3);
     demo.press("r");
     demo.press("p");
     demo.wait_for("is paused");
     demo.press("r");
 
     // A leader that cannot write is not shown as leader, and the others acknowledge writes.
-    demo.wait("three servers are there", |text| text.matches("○ follower").count() == 2);
+    demo.wait("there are two followers again", |text| text.matches("○ follower").count() == 2);
     demo.press("Ld");
     demo.wait_for("is stalled (disk)");
-    demo.wait("another one is elected, and writes continue", |text| {
+    demo.wait("another leader is elected, and writes continue", |text| {
         let stalled = text.rfind("is stalled (disk)");
         text.rfind("with the votes of") > stalled
             && text.rfind("longest gap between acknowledged writes") > stalled
@@ -91,31 +91,32 @@ fn a_live_demo_loses_nothing_under_any_fault() {
     wait_until("its log says that it is ready", || {
         demo.press("l");
         demo.wait_for("log of server 4");
-        let says = demo.text().contains("ready: accepting requests");
+        let is_ready = demo.text().contains("ready: accepting requests");
         demo.press("\x1b");
         demo.wait("the log is closed", |text| !text.contains("log of server 4"));
-        says
+        is_ready
     });
 
     assert!(is_used(folder.path()));
     demo.press("k");
     demo.wait_for("server 4 is killed");
     demo.press("q");
-    let (code, left) = demo.end();
-    assert_eq!(code, Some(0), "{left}");
-    let summary = left.lines().find(|line| line.starts_with("acked ")).unwrap_or_else(|| panic!("{left}"));
-    assert!(summary.contains(" · lost 0 · longest gap "), "{left}");
+    let (code, screen) = demo.end();
+    assert_eq!(code, Some(0), "{screen}");
+    let summary =
+        screen.lines().find(|line| line.starts_with("acked ")).unwrap_or_else(|| panic!("{screen}"));
+    assert!(summary.contains(" · lost 0 · longest gap "), "{screen}");
     let number =
         |word: &str| summary.split(word).nth(1).unwrap().split_whitespace().next().unwrap().to_owned();
-    assert_eq!(number("acked "), number("verified "), "{left}");
-    assert!(!is_used(folder.path()), "a server is left");
+    assert_eq!(number("acked "), number("verified "), "{screen}");
+    assert!(!is_used(folder.path()), "a server is still running");
 }
 
 #[test]
 fn an_interrupted_live_demo_restores_the_terminal_and_stops_its_servers() {
     let folder = tempfile::tempdir().unwrap();
-    let place = folder.path().join("demo").display().to_string();
-    let demo = Screen::start(&["demo", "--folder", &place], &[]);
+    let demo_dir = folder.path().join("demo").display().to_string();
+    let demo = Screen::start(&["demo", "--folder", &demo_dir], &[]);
     demo.wait_for("● leader");
     demo.press("\x03");
     assert_eq!(demo.end().0, Some(130));
@@ -127,8 +128,8 @@ fn plain_output_can_be_selected_on_a_terminal() {
     let folder = tempfile::tempdir().unwrap();
     let input = folder.path().join("input");
     fs::write(&input, "a line\n".repeat(500)).unwrap();
-    let (place, input) = (folder.path().join("demo").display().to_string(), input.display().to_string());
-    let demo = Screen::start(&["demo", "--plain", "--input", &input, "--folder", &place], &[]);
+    let (demo_dir, input) = (folder.path().join("demo").display().to_string(), input.display().to_string());
+    let demo = Screen::start(&["demo", "--plain", "--input", &input, "--folder", &demo_dir], &[]);
     demo.wait_for("acked 500 · verified 500 · lost 0");
     assert_eq!(demo.end().0, Some(0));
 }

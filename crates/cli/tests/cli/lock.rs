@@ -58,7 +58,7 @@ fn a_command_is_stopped_if_its_lock_expired_while_the_machine_was_suspended() {
     // More than one while the shell starts `sleep`.
     assert!(jobs() > 0);
     shim.inject("lock", SystemFault::Suspended(3_600_000)).unwrap();
-    wait_until("the command has ended", || jobs() == 0);
+    wait_until("the command has exited", || jobs() == 0);
     drop(unread);
     assert_eq!(wait_exit(&mut lock).code(), Some(137));
 }

@@ -54,7 +54,7 @@ fn the_json_output_is_stable() {
 }
 
 #[test]
-fn a_key_that_is_absent_or_not_as_expected_ends_with_4() {
+fn a_missing_key_or_a_failed_condition_exits_with_4() {
     let one = OneServer::start();
     assert!(one.run("get lock").failure(4).contains("no such key: lock"));
     assert!(one.run("cas lock me --absent").text().starts_with("revision "));
@@ -138,7 +138,7 @@ fn errors_state_whether_anything_was_applied_and_what_to_do() {
         error.contains("no server answered") && error.contains("Check that the servers are running"),
         "{error}"
     );
-    assert!(began.elapsed().as_millis() >= 500, "it was tried until the time was over");
+    assert!(began.elapsed().as_millis() >= 500, "the command must retry until the timeout");
     one.run("status --timeout-ms 500").failure(1);
 }
 
@@ -214,7 +214,7 @@ fn all_keys_with_a_prefix_are_counted_and_deleted() {
 }
 
 #[test]
-fn numbers_are_added_to_and_expiries_extended() {
+fn add_changes_a_number_and_extend_changes_an_expiry() {
     let one = OneServer::start();
     assert_eq!(one.run("add visits").text(), "1\n");
     assert_eq!(one.run("add visits -43").text(), "-42\n");

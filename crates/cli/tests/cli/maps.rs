@@ -23,13 +23,13 @@ fn commands_use_the_map_that_is_named() {
 }
 
 #[test]
-fn a_map_is_dropped_by_its_name_alone() {
+fn a_map_is_dropped_only_if_it_is_named_explicitly() {
     let one = OneServer::start();
     one.run("put a 1").text();
     one.run("put a 1 --map carts").text();
     assert!(one.run("map drop carts").text().starts_with("revision "));
     assert_eq!(one.run("map drop carts").text(), "the map has no keys\n");
-    // As a script does whose variable is not set.
+    // A script with an unset variable would pass an empty name.
     let refused = run(&mut one.command(["map", "drop", ""])).failure(2);
     assert!(refused.contains("--default"), "{refused}");
     assert_eq!(one.run("get a").text(), "1");
@@ -38,7 +38,7 @@ fn a_map_is_dropped_by_its_name_alone() {
     assert_eq!(one.run("map list").text(), "");
 }
 
-/// An option takes effect, or is refused.
+/// An option that has no effect is rejected, not ignored.
 #[test]
 fn commands_for_the_whole_cluster_refuse_a_map() {
     let one = OneServer::start();

@@ -22,8 +22,8 @@ fn an_added_server_is_not_reported_as_rejected_when_the_cluster_is_lost() {
     let first = lines.next().unwrap();
     assert!(first.starts_with("server 2 is a learner"), "{first}");
     one.cluster.kill(SERVER).unwrap();
-    let said: Vec<String> = lines.collect();
-    assert_eq!(wait_exit(&mut add).code(), Some(3), "{said:?}");
-    assert!(said.last().unwrap().contains("see `raftmap member list`"), "{said:?}");
-    assert!(!said.iter().any(|line| line.contains("not applied")), "{said:?}");
+    let messages: Vec<String> = lines.collect();
+    assert_eq!(wait_exit(&mut add).code(), Some(3), "{messages:?}");
+    assert!(messages.last().unwrap().contains("see `raftmap member list`"), "{messages:?}");
+    assert!(!messages.iter().any(|line| line.contains("not applied")), "{messages:?}");
 }

@@ -1,4 +1,4 @@
-//! Host names without a response from a name server: commands and servers still finish in time.
+//! If the name server does not respond, commands and servers still finish in time.
 
 use std::io;
 use std::net::UdpSocket;
@@ -15,7 +15,7 @@ use crate::support::{raftmap, run, wait_exit, wait_until, write};
 fn silent_name_server(address: &str) -> Option<UdpSocket> {
     match UdpSocket::bind((address, 53)) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            eprintln!("SKIPPED: only root can be a name server");
+            eprintln!("SKIPPED: only root can bind port 53");
             None
         }
         bound => Some(bound.unwrap()),
@@ -23,20 +23,20 @@ fn silent_name_server(address: &str) -> Option<UdpSocket> {
 }
 
 /// Runs `command` with only that name server. The system would wait for it for minutes.
-fn asking(address: &str, folder: &Path, command: &Command) -> Command {
+fn with_name_server(address: &str, folder: &Path, command: &Command) -> Command {
     let settings = format!("nameserver {address}\noptions timeout:30 attempts:5\n");
     let settings = write(folder, "resolv.conf", settings);
-    let mut asking = Command::new("unshare");
-    asking.args(["--mount", "--propagation", "private", "sh", "-c"]);
-    asking.arg("mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"").arg(settings);
-    asking.arg(command.get_program()).args(command.get_args());
+    let mut unshare = Command::new("unshare");
+    unshare.args(["--mount", "--propagation", "private", "sh", "-c"]);
+    unshare.arg("mount --bind \"$0\" /etc/resolv.conf && exec \"$@\"").arg(settings);
+    unshare.arg(command.get_program()).args(command.get_args());
     for (name, value) in command.get_envs() {
         match value {
-            Some(value) => asking.env(name, value),
-            None => asking.env_remove(name),
+            Some(value) => unshare.env(name, value),
+            None => unshare.env_remove(name),
         };
     }
-    asking
+    unshare
 }
 
 #[test]
@@ -54,7 +54,7 @@ fn a_command_finishes_in_time() {
         "--timeout-ms",
         "1000",
     ]);
-    let mut child = asking(SERVER, folder.path(), &get).spawn().unwrap();
+    let mut child = with_name_server(SERVER, folder.path(), &get).spawn().unwrap();
     assert_eq!(wait_exit(&mut child).code(), Some(1));
 }
 
@@ -74,7 +74,7 @@ fn a_server_starts_and_stops_in_time() {
     run(init.arg("--data").arg(&data)).text();
     let mut serve = raftmap();
     serve.args(["serve", "--insecure", "--data"]).arg(&data).arg("--ready-file").arg(&ready);
-    let mut serving = Serving(asking(SERVER, folder.path(), &serve).spawn().unwrap());
+    let mut serving = Serving(with_name_server(SERVER, folder.path(), &serve).spawn().unwrap());
     wait_until("the server runs", || ready.exists());
     kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
     assert!(wait_exit(&mut serving.0).success());

@@ -12,7 +12,8 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::serve::Serving;
 use crate::support::{OneServer, raftmap, run, wait_exit};
 
-/// The output of `command` with `--out LINK`, where the link leads to its standard output, a file that is not empty.
+/// Runs `command` with `--out LINK`, where `LINK` is a symlink to `/dev/stdout`, and standard output is a non-empty
+/// file. Returns what the command appended to that file.
 fn through_a_link(folder: &Path, mut command: Command) -> Vec<u8> {
     let (link, log) = (folder.join("link"), folder.join("log"));
     symlink("/dev/stdout", &link).unwrap();
@@ -21,7 +22,7 @@ fn through_a_link(folder: &Path, mut command: Command) -> Vec<u8> {
     let child =
         command.arg("--out").arg(&link).stdin(Stdio::null()).stdout(stdout.try_clone().unwrap()).spawn();
     assert!(wait_exit(&mut child.unwrap()).success());
-    assert_eq!(fs::read_link(&link).unwrap(), Path::new("/dev/stdout"), "the link is gone");
+    assert_eq!(fs::read_link(&link).unwrap(), Path::new("/dev/stdout"), "the link was replaced");
     fs::remove_file(link).unwrap();
     stdout.write_all(b"after\n").unwrap();
     let written = fs::read(log).unwrap();
@@ -65,7 +66,7 @@ fn a_server_reports_readiness_to_a_pipe_and_stops_even_if_it_is_not_read() {
             assert_eq!(printed["pid"], serving.0.id());
         } else {
             let get = ["get", "nothing", "--insecure", "--endpoints", &clients.to_string()];
-            assert_eq!(run(raftmap().args(get)).code, Some(4), "it serves");
+            assert_eq!(run(raftmap().args(get)).code, Some(4), "the server must respond");
         }
         kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
         assert!(wait_exit(&mut serving.0).success());

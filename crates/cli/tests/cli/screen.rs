@@ -30,7 +30,7 @@ impl Screen {
         Self::start_with(arguments, environment, |command| command)
     }
 
-    /// Starts a program whose output can be redirected.
+    /// Starts the program after `change` has adjusted the command, for example to redirect its output.
     pub(crate) fn start_with(
         arguments: &[&str],
         environment: &[(&str, String)],
@@ -81,12 +81,12 @@ impl Screen {
     }
 
     #[track_caller]
-    pub(crate) fn wait(&self, what: &str, is_so: impl Fn(&str) -> bool) {
+    pub(crate) fn wait(&self, what: &str, condition: impl Fn(&str) -> bool) {
         let mut text = String::new();
         let seen = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
             wait_until(what, || {
                 text = self.text();
-                is_so(&text)
+                condition(&text)
             });
         }));
         assert!(seen.is_ok(), "{what} was not seen:\n{text}");
@@ -102,7 +102,7 @@ impl Screen {
         self.reader.take().unwrap().join().unwrap();
         let terminal = self.terminal.lock().unwrap_or_else(PoisonError::into_inner);
         let screen = terminal.screen();
-        assert!(!screen.alternate_screen() && !screen.hide_cursor(), "the terminal is not as it was before");
+        assert!(!screen.alternate_screen() && !screen.hide_cursor(), "the terminal was not restored");
         (code, screen.contents())
     }
 }

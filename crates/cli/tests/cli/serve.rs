@@ -26,7 +26,7 @@ fn serve(command: &mut Command, ready: &Path) -> Serving {
     let child = command.arg("--ready-file").arg(ready).stderr(Stdio::piped()).spawn();
     let mut serving = Serving(child.unwrap());
     wait_until("the server is ready", || {
-        assert!(serving.0.try_wait().unwrap().is_none(), "the server has ended");
+        assert!(serving.0.try_wait().unwrap().is_none(), "the server has exited");
         ready.exists()
     });
     serving
@@ -64,10 +64,10 @@ fn the_steps_of_the_help_text_lead_to_a_running_server() {
     let pid = Pid::from_child(&serving.0);
     kill_process(pid, Signal::TERM).unwrap();
     assert!(wait_exit(&mut serving.0).success());
-    let mut said = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
+    let mut printed = String::new();
+    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
     for part in ["ready: accepting requests", "shutting down", "SIGTERM"] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(printed.contains(part), "{part}: {printed}");
     }
 }
 
@@ -128,7 +128,7 @@ fn a_port_in_use_is_reported_with_the_flag_to_change_it() {
         command.arg("--certs").arg(one.cluster.certs_dir()).args([flag, &address]);
         let error = run(&mut command).failure(1);
         assert!(error.contains(&format!("cannot listen on {address}")) && error.contains(flag), "{error}");
-        assert!(!ready.exists(), "it would say that this server is ready");
+        assert!(!ready.exists(), "the stale ready file must be removed");
     }
 }
 
@@ -147,9 +147,9 @@ fn insecure_servers_warn_and_answer_insecure_clients() {
     assert_eq!(run(&mut command).text(), "value");
     kill_process(Pid::from_child(&serving.0), Signal::INT).unwrap();
     assert!(wait_exit(&mut serving.0).success());
-    let mut said = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains("WARN") && said.contains("--insecure: no TLS"), "{said}");
+    let mut printed = String::new();
+    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    assert!(printed.contains("WARN") && printed.contains("--insecure: no TLS"), "{printed}");
 }
 
 #[test]
@@ -163,11 +163,11 @@ fn a_server_warns_of_open_access_and_readable_keys() {
     let (data, certs) = (one.cluster.data_dir(SERVER), one.cluster.certs_dir());
     std::fs::set_permissions(certs.join("node-1.key"), std::fs::Permissions::from_mode(0o644)).unwrap();
     let settings = one.file("raftmap.toml", format!("data = {data:?}\ncerts = {certs:?}\n"));
-    let said = run(raftmap().args(["config", "check"]).arg(settings)).text();
-    assert!(said.contains("note: no users file is in use"), "{said}");
+    let printed = run(raftmap().args(["config", "check"]).arg(settings)).text();
+    assert!(printed.contains("note: no users file is in use"), "{printed}");
     assert!(
-        said.contains("warning: every account") && said.contains("node-1.key: run `chmod o-rw`"),
-        "{said}"
+        printed.contains("warning: every account") && printed.contains("node-1.key: run `chmod o-rw`"),
+        "{printed}"
     );
 }
 
@@ -205,7 +205,7 @@ fn log_metrics_and_status_report_expiring_certificates() {
 
     let ready: serde_json::Value = serde_json::from_slice(&std::fs::read(&ready).unwrap()).unwrap();
     let metrics = || get(ready["metrics"].as_str().unwrap(), "/metrics");
-    wait_until("the metrics show it", || {
+    wait_until("the metrics show the expiry", || {
         metrics().contains("raftmap_certificate_expiry_timestamp_seconds{certificate=\"server\"}")
     });
     // Metrics for alerts exist before the event that they count.
@@ -214,16 +214,16 @@ fn log_metrics_and_status_report_expiring_certificates() {
         metrics_text.contains("raftmap_files_refused_total{what=\"certificates for clients\"} 0"),
         "{metrics_text}"
     );
-    wait_until("the status shows it", || {
+    wait_until("the status shows the expiry", || {
         let mut command = raftmap();
         command.args(["status", "--endpoints", ready["client"].as_str().unwrap(), "--certs"]).arg(&certs);
         String::from_utf8(run(&mut command).out).unwrap().contains("certificate expires in 23h")
     });
     kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
     assert!(wait_exit(&mut serving.0).success());
-    let mut said = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains("a certificate expires soon"), "{said}");
+    let mut printed = String::new();
+    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    assert!(printed.contains("a certificate expires soon"), "{printed}");
 }
 
 #[test]
@@ -234,7 +234,7 @@ fn metrics_and_health_are_served_at_the_monitoring_port() {
     let get = |path: &str| get(address, path);
     assert!(get("/healthz").starts_with("HTTP/1.1 200"));
     assert!(get("/metrics").contains("raftmap_requests_answered_total"));
-    wait_until("a server that leads is ready", || get("/readyz").starts_with("HTTP/1.1 200"));
+    wait_until("the leader is ready", || get("/readyz").starts_with("HTTP/1.1 200"));
 }
 
 #[test]
@@ -257,7 +257,7 @@ fn port_checks_do_not_fill_the_log() {
     for _ in 0..30 {
         drop(TcpStream::connect(member.client_listen).unwrap());
     }
-    wait_until("all are noticed", || {
+    wait_until("all connections are counted", || {
         let metrics = get(member.metrics_listen, "/metrics");
         let mut lines = metrics.lines();
         let refused = lines.find_map(|line| line.strip_prefix("raftmap_front_handshakes_refused_total "));
@@ -297,9 +297,9 @@ fn a_server_raises_its_limit_of_open_files_and_allows_no_more_clients_than_fit()
     assert_eq!(soft(&serving), 512);
     kill_process(Pid::from_child(&serving.0), Signal::TERM).unwrap();
     assert!(wait_exit(&mut serving.0).success());
-    let mut said = String::new();
-    serving.0.stderr.take().unwrap().read_to_string(&mut said).unwrap();
-    assert!(said.contains("fewer clients can connect") && said.contains("possible=128"), "{said}");
+    let mut printed = String::new();
+    serving.0.stderr.take().unwrap().read_to_string(&mut printed).unwrap();
+    assert!(printed.contains("fewer clients can connect") && printed.contains("possible=128"), "{printed}");
 }
 
 #[test]

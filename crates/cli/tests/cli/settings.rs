@@ -1,4 +1,4 @@
-//! The sources of a server's settings, and other uses of the definition of all arguments.
+//! The sources of a server's settings, shell completions, and manual pages.
 
 use std::process::Command;
 
@@ -89,22 +89,22 @@ fn settings_without_effect_are_reported_with_the_one_that_limits_them() {
 #[test]
 fn flags_override_the_configuration_file() {
     let folder = tempfile::tempdir().unwrap();
-    let place = |name: &str| folder.path().join(name).display().to_string();
+    let path = |name: &str| folder.path().join(name).display().to_string();
     let init = "init --cluster c --id 1 --member 1=127.0.0.1:1,127.0.0.1:2 --data";
-    run(raftmap().args(init.split(' ')).arg(place("data"))).text();
+    run(raftmap().args(init.split(' ')).arg(path("data"))).text();
     let settings = format!(
         "data = {:?}\ninsecure = true\nclient-listen = \"127.0.0.1:0\"\npeer-listen = \"127.0.0.1:0\"\nready-file = {:?}\n",
-        place("data"),
-        place("ready")
+        path("data"),
+        path("ready")
     );
     assert!(run(&mut check(folder.path(), &settings)).text().contains("belongs to server 1"));
 
     let file = write(folder.path(), "raftmap.toml", settings);
     let mut command = raftmap();
-    command.args(["serve", "--ready-file", &place("other")]).env("RAFTMAP_CONFIG", file);
+    command.args(["serve", "--ready-file", &path("other")]).env("RAFTMAP_CONFIG", file);
     let mut server =
         command.stderr(std::process::Stdio::null()).stdout(std::process::Stdio::null()).spawn().unwrap();
-    wait_until("it is ready", || folder.path().join("other").exists());
+    wait_until("the server is ready", || folder.path().join("other").exists());
     assert!(!folder.path().join("ready").exists());
     kill_process(Pid::from_child(&server), Signal::TERM).unwrap();
     assert_eq!(wait_exit(&mut server).code(), Some(0));

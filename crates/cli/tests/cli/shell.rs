@@ -10,20 +10,20 @@ use crate::screen::Screen;
 use crate::support::{OneServer, SERVER, raftmap, run, run_with};
 
 #[test]
-fn lines_are_the_commands_of_the_same_names() {
+fn lines_run_like_the_commands_of_the_program() {
     let one = OneServer::start();
     let lines = "put greeting 'hello world'\n\n# a comment\nraftmap get greeting\nput --hex ff00 61 --json\nscan\n\
         cas greeting hi --expect \"hello world\"\nget greeting --json\ndel greeting nothing\nquit\nget greeting\n";
     let text = run_with(&mut one.command(["shell"]), lines.as_bytes()).text();
-    let said: Vec<&str> = text.lines().collect();
-    assert!(said[0].starts_with("revision "), "{text}");
-    assert_eq!(said[1], "hello world");
-    assert!(said[2].contains("\"previous\":null"), "{text}");
-    assert_eq!(said[3..5], ["greeting\thello world", "\\xff\\u{0}\ta"]);
-    assert!(said[5].starts_with("revision "), "{text}");
-    assert!(said[6].contains("\"value\":\"hi\""), "{text}");
-    assert!(said[7].starts_with("deleted 1 of 2, revision "), "{text}");
-    assert_eq!(said.len(), 8, "nothing runs behind quit: {text}");
+    let printed: Vec<&str> = text.lines().collect();
+    assert!(printed[0].starts_with("revision "), "{text}");
+    assert_eq!(printed[1], "hello world");
+    assert!(printed[2].contains("\"previous\":null"), "{text}");
+    assert_eq!(printed[3..5], ["greeting\thello world", "\\xff\\u{0}\ta"]);
+    assert!(printed[5].starts_with("revision "), "{text}");
+    assert!(printed[6].contains("\"value\":\"hi\""), "{text}");
+    assert!(printed[7].starts_with("deleted 1 of 2, revision "), "{text}");
+    assert_eq!(printed.len(), 8, "nothing may run after quit: {text}");
 
     let both = run_with(&mut one.command(["shell"]), b"status\nmembers\nmembers --json\n").text();
     assert!(both.contains("server 1 leads in term ") && both.contains("ID  ROLE   PEERS"), "{both}");
@@ -71,7 +71,7 @@ fn a_byte_order_mark_before_the_first_command_is_ignored() {
 }
 
 #[test]
-fn a_line_without_an_end_is_refused() {
+fn an_endless_line_is_rejected() {
     let mut shell = raftmap();
     shell.args(["shell", "--keep-going", "--insecure", "--endpoints", "127.0.0.1:1"]);
     let ended = shell.stdin(fs::File::open("/dev/zero").unwrap()).output().unwrap();
@@ -96,7 +96,7 @@ fn on_terminal(one: &OneServer, state: &Path, arguments: &[&str]) -> Screen {
         ("RAFTMAP_CERTS", one.cluster.certs_dir().display().to_string()),
         ("XDG_STATE_HOME", state.display().to_string()),
     ];
-    // Needs a leader, so the shell is ready afterwards.
+    // This read waits for a leader, so the shell finds one when it starts.
     run(&mut one.command(["get", "nothing"])).failure(4);
     let shell = Screen::start(&[&["shell"], arguments].concat(), &environment);
     shell.wait_for("local: 1 server, server 1 leads");
@@ -109,7 +109,7 @@ fn history(state: &Path) -> PathBuf {
 }
 
 #[test]
-fn keys_commands_and_options_are_completed_and_lines_are_kept() {
+fn the_shell_completes_keys_commands_and_options_and_keeps_a_history() {
     let one = OneServer::start();
     let state = one.folder.path().join("state");
     one.run("put user:one ann").text();
@@ -137,8 +137,8 @@ fn keys_commands_and_options_are_completed_and_lines_are_kept() {
         text.matches("\"value\":\"ann\"").count() == 2
     });
     shell.press("\x04");
-    let (code, left) = shell.end();
-    assert_eq!(code, Some(0), "{left}");
+    let (code, screen) = shell.end();
+    assert_eq!(code, Some(0), "{screen}");
 
     let path = history(&state);
     let kept = fs::read_to_string(&path).unwrap();
@@ -175,15 +175,16 @@ fn ctrl_c_cancels_a_request_and_the_shell_continues() {
     shell.press("get a\r");
     shell.wait_for("local> get a\n1");
     one.cluster.pause(SERVER).unwrap();
-    for (line, said) in [("put a 2", "the write may have been applied"), ("get a", "raftmap: interrupted\n")]
+    for (line, printed) in
+        [("put a 2", "the write may have been applied"), ("get a", "raftmap: interrupted\n")]
     {
         shell.press(&format!("{line}\r"));
-        shell.wait("the line is taken", |text| text.trim_end().ends_with(&format!("local> {line}")));
+        shell.wait("the line is entered", |text| text.trim_end().ends_with(&format!("local> {line}")));
         // The key sends a signal only after the terminal has returned to normal mode, while the request is running.
-        crate::support::wait_until("it is broken off", || {
+        crate::support::wait_until("the request is canceled", || {
             shell.press("\x03");
             std::thread::sleep(std::time::Duration::from_millis(50));
-            shell.text().contains(said)
+            shell.text().contains(printed)
         });
     }
     one.cluster.resume(SERVER).unwrap();
@@ -200,13 +201,13 @@ fn lines_typed_during_a_command_run_after_it() {
     let shell = on_terminal(&one, &state, &["--timeout-ms", "60000"]);
     one.cluster.pause(SERVER).unwrap();
     shell.press("put a 1\r");
-    shell.wait("the line is taken", |text| text.trim_end().ends_with("local> put a 1"));
+    shell.wait("the line is entered", |text| text.trim_end().ends_with("local> put a 1"));
     // Some commands are typed and some pasted. Of the last one, only the beginning is typed.
     shell.press("put b 2\r");
     shell.press("get a\rscan --keys-only\rget ");
     one.cluster.resume(SERVER).unwrap();
     shell.wait_for("local> scan --keys-only\na\nb");
-    shell.wait("the beginning waits for its end", |text| text.trim_end().ends_with("local> get"));
+    shell.wait("the incomplete line is at the prompt", |text| text.trim_end().ends_with("local> get"));
     shell.press("b\r");
     shell.wait_for("local> get b\n2");
     shell.press("\x04");
@@ -220,6 +221,6 @@ fn a_stopped_shell_restores_the_terminal() {
     shell.press("get");
     shell.wait_for("local> get");
     kill_process(Pid::from_child(&shell.child), Signal::TERM).unwrap();
-    let (code, left) = shell.end();
-    assert_eq!(code, Some(130), "{left}");
+    let (code, screen) = shell.end();
+    assert_eq!(code, Some(130), "{screen}");
 }

@@ -51,16 +51,16 @@ fn flip(path: &Path, at: usize) {
 fn check_reads_a_directory_without_changing_it() {
     let (_one, data) = stopped(&[], 200);
     let before = files(&data);
-    let said = check(&data, &[]).text();
+    let report = check(&data, &[]).text();
     for part in ["identity", "hard state", "log ", "state machine", "201 keys", "log and state"] {
-        assert!(said.contains(part), "{part}: {said}");
+        assert!(report.contains(part), "{part}: {report}");
     }
-    assert!(!said.contains("DAMAGED") && !said.contains("repairable"), "{said}");
+    assert!(!report.contains("DAMAGED") && !report.contains("repairable"), "{report}");
     let json = check(&data, &["--json"]).json();
     assert_eq!(json["whole"], true);
     assert_eq!(json["content_digest"].as_str().unwrap().len(), 32);
     run(raftmap().arg("recover").arg(&data)).text();
-    assert!(files(&data) == before, "a look changed something");
+    assert!(files(&data) == before, "a read-only command changed the directory");
 }
 
 #[test]
@@ -69,28 +69,28 @@ fn each_damaged_part_is_reported() {
     let table =
         files(&data.join("state-0")).into_keys().find(|path| path.to_string_lossy().contains("/tables/"));
     let group = data.join("group-1");
-    for (path, byte, part, says) in [
+    for (path, byte, part, reason) in [
         (data.join("identity"), 120, "identity", "wrong checksum"),
         (group.join("segment-000000000001"), 4096 + 100, "log", "segment 1 is damaged at offset 4096"),
         (table.unwrap(), 60, "state machine", "hecksum"),
     ] {
-        let whole = fs::read(&path).unwrap();
+        let intact = fs::read(&path).unwrap();
         flip(&path, byte);
         let before = files(&data);
         let ended = check(&data, &[]);
         assert_eq!(ended.code, Some(6), "{path:?}: {ended:?}");
-        let said = String::from_utf8(ended.out).unwrap();
-        let line = said.lines().find(|line| line.contains("DAMAGED")).unwrap();
-        assert!(line.starts_with(part) && line.contains(says), "{path:?}: {said}");
-        assert!(files(&data) == before, "a look changed something");
-        fs::write(&path, whole).unwrap();
+        let report = String::from_utf8(ended.out).unwrap();
+        let line = report.lines().find(|line| line.contains("DAMAGED")).unwrap();
+        assert!(line.starts_with(part) && line.contains(reason), "{path:?}: {report}");
+        assert!(files(&data) == before, "a read-only command changed the directory");
+        fs::write(&path, intact).unwrap();
     }
     flip(&group.join("hard-state"), 20);
-    let said = check(&data, &[]).text();
-    assert!(said.contains("repairable") && said.contains("slot 1 is unreadable"), "{said}");
+    let report = check(&data, &[]).text();
+    assert!(report.contains("repairable") && report.contains("slot 1 is unreadable"), "{report}");
     flip(&group.join("hard-state"), 4096 + 20);
-    let said = String::from_utf8(check(&data, &[]).out).unwrap();
-    assert!(said.contains("the term and vote of this server are unreadable"), "{said}");
+    let report = String::from_utf8(check(&data, &[]).out).unwrap();
+    assert!(report.contains("the term and vote of this server are unreadable"), "{report}");
 }
 
 #[test]
@@ -98,15 +98,15 @@ fn a_missing_or_foreign_state_machine_is_reported() {
     let (_one, data) = stopped(&[], 10);
     let aside = data.with_file_name("aside");
     fs::rename(data.join("state-0"), &aside).unwrap();
-    let said = String::from_utf8(check(&data, &[]).out).unwrap();
-    assert!(said.contains("DAMAGED") && said.contains("state-0 does not exist"), "{said}");
+    let report = String::from_utf8(check(&data, &[]).out).unwrap();
+    assert!(report.contains("DAMAGED") && report.contains("state-0 does not exist"), "{report}");
     fs::rename(&aside, data.join("state-0")).unwrap();
-    // The log loses all its entries, and nothing reports it.
+    // A zeroed segment looks like an empty log. Only the comparison with the state machine shows the loss.
     let segment = data.join("group-1/segment-000000000001");
     let len = fs::metadata(&segment).unwrap().len();
     fs::write(&segment, vec![0; usize::try_from(len).unwrap()]).unwrap();
-    let said = String::from_utf8(check(&data, &[]).out).unwrap();
-    assert!(said.contains("log and state  DAMAGED") && said.contains("the log lost entries"), "{said}");
+    let report = String::from_utf8(check(&data, &[]).out).unwrap();
+    assert!(report.contains("log and state  DAMAGED") && report.contains("the log lost entries"), "{report}");
 }
 
 #[test]
@@ -126,8 +126,8 @@ fn a_directory_in_use_is_not_changed() {
 #[test]
 fn recover_saves_the_data_after_confirmation_and_disables_the_directory() {
     let (one, data) = stopped(&[], 10);
-    let said = run(raftmap().arg("recover").arg(&data)).text();
-    assert!(said.contains("A majority of the voters is available and intact"), "{said}");
+    let report = run(raftmap().arg("recover").arg(&data)).text();
+    assert!(report.contains("A majority of the voters is available and intact"), "{report}");
     let file = one.folder.path().join("saved");
     let recover = |more: &[&str]| run(raftmap().arg("recover").arg(&data).arg("--out").arg(&file).args(more));
     let before = files(&data);
@@ -135,9 +135,9 @@ fn recover_saves_the_data_after_confirmation_and_disables_the_directory() {
     assert!(error.contains("--yes") && error.contains("nothing was done"), "{error}");
     assert!(!file.exists() && files(&data) == before);
 
-    let said = recover(&["--yes"]).text();
-    assert!(said.contains("11 keys") && said.contains("is fenced"), "{said}");
-    assert_eq!(fs::read_dir(one.folder.path()).unwrap().count(), 3, "the shadow is gone");
+    let report = recover(&["--yes"]).text();
+    assert!(report.contains("11 keys") && report.contains("is fenced"), "{report}");
+    assert_eq!(fs::read_dir(one.folder.path()).unwrap().count(), 3, "the temporary copy must be removed");
     let mut serve = raftmap();
     serve.args(["serve", "--client-listen", "127.0.0.1:0", "--peer-listen", "127.0.0.1:0", "--data"]);
     serve.arg(&data).arg("--certs").arg(one.cluster.certs_dir());

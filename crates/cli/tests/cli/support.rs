@@ -73,10 +73,10 @@ pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits until the condition holds. `what` describes it.
 #[track_caller]
-pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
+pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TEST_TIMEOUT;
-    while !is_so() {
-        assert!(Instant::now() < deadline, "not after {TEST_TIMEOUT:?}: {what}");
+    while !condition() {
+        assert!(Instant::now() < deadline, "timed out after {TEST_TIMEOUT:?} waiting for: {what}");
         std::thread::sleep(Duration::from_millis(5));
     }
 }
@@ -85,7 +85,7 @@ pub(crate) fn wait_until(what: &str, mut is_so: impl FnMut() -> bool) {
 #[track_caller]
 pub(crate) fn wait_exit(child: &mut Child) -> ExitStatus {
     let mut status = None;
-    wait_until("the process has ended", || {
+    wait_until("the process has exited", || {
         status = child.try_wait().unwrap();
         status.is_some()
     });
@@ -142,13 +142,13 @@ impl OneServer {
         run(&mut self.command(line.split_whitespace()))
     }
 
-    /// A file in the test's folder.
+    /// Writes a file in the test's folder, and returns its path.
     pub(crate) fn file(&self, name: &str, content: impl AsRef<[u8]>) -> std::path::PathBuf {
         write(self.folder.path(), name, content)
     }
 }
 
-/// A file in a folder.
+/// Writes a file in `folder`, and returns its path.
 pub(crate) fn write(folder: &Path, name: &str, content: impl AsRef<[u8]>) -> std::path::PathBuf {
     let path = folder.join(name);
     std::fs::write(&path, content).unwrap();

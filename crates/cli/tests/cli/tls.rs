@@ -1,4 +1,4 @@
-//! What commands say of servers whose TLS is not that of raftmap.
+//! Error messages for servers with an incompatible TLS setup.
 
 use std::io::{Read, Write};
 use std::net::TcpListener;
@@ -33,7 +33,7 @@ fn tls_errors_are_in_plain_words() {
         for stream in server.incoming() {
             let mut stream = stream.unwrap();
             let _hello = stream.read(&mut [0; 4096]);
-            // The fatal alert `protocol_version`, as servers send it that have no TLS 1.3.
+            // The fatal alert `protocol_version`, which a server without TLS 1.3 sends.
             let _sent = stream.write_all(b"\x15\x03\x03\x00\x02\x02\x46");
         }
     });

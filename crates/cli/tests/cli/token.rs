@@ -14,7 +14,7 @@ fn a_token_goes_to_its_holder_and_its_hash_to_the_server() {
     assert!(printed.get("token").is_none(), "{printed}");
     assert_eq!(fs::metadata(&out).unwrap().permissions().mode() & 0o777, 0o600);
     let again = run(raftmap().args(["token", "till", "--out"]).arg(&out)).failure(1);
-    assert!(again.contains("till.token"), "what is there is not overwritten: {again}");
+    assert!(again.contains("till.token"), "an existing file must not be overwritten: {again}");
 
     let users = format!(
         "[roles.all]\nread=[\"\"]\nwrite=[\"\"]\n[users.client]\nroles=[]\n[users.till]\nroles=[\"all\"]\ntokens=[{}]",
@@ -30,7 +30,7 @@ fn a_token_goes_to_its_holder_and_its_hash_to_the_server() {
     };
     run(&mut as_till("put greeting hello")).text();
     assert_eq!(run(&mut as_till("get greeting")).text(), "hello");
-    // The holder of the certificate, which is used instead, is a user without permissions.
+    // Without the token, the command uses the certificate, whose user has no permissions.
     let error = server.run("get greeting").failure(1);
     assert!(error.contains("cannot read") && error.contains("DENIED"), "{error}");
 
@@ -73,7 +73,7 @@ fn credentials_on_the_command_line_override_the_environment() {
 }
 
 /// The output of `config check` for a server without TLS and with these users.
-fn checked(folder: &Path, users: &str) -> String {
+fn config_check(folder: &Path, users: &str) -> String {
     let users = write(folder, "users.toml", users);
     let settings = format!("data = {:?}\ninsecure = true\nusers = {users:?}\n", folder.join("none"));
     run(raftmap().args(["config", "check"]).arg(write(folder, "raftmap.toml", settings))).text()
@@ -85,33 +85,33 @@ fn the_suggested_users_file_is_valid_for_any_name() {
     let printed = run(raftmap().args(["token", "import.1"])).text();
     let (_, printed) = printed.split_once("Add to ").unwrap();
     let (table, tokens) = printed.split_once(" in the users file: ").unwrap();
-    let said = checked(folder.path(), &format!("{table}\nroles = []\n{tokens}"));
-    assert!(said.contains("users.toml: 1 user; fingerprint "), "{said}");
+    let report = config_check(folder.path(), &format!("{table}\nroles = []\n{tokens}"));
+    assert!(report.contains("users.toml: 1 user; fingerprint "), "{report}");
 }
 
 #[test]
 fn likely_mistakes_in_a_users_file_are_reported() {
     let folder = tempfile::tempdir().unwrap();
-    let said = checked(folder.path(), "");
-    assert!(said.contains("warning: ") && said.contains("the users file has no users"), "{said}");
-    let said = checked(folder.path(), "[roles.r]\nread = [\"a/*\"]\n[users.ann]\nroles = [\"r\"]");
-    assert!(said.contains("read \"a/*\" in role r"), "{said}");
+    let report = config_check(folder.path(), "");
+    assert!(report.contains("warning: ") && report.contains("the users file has no users"), "{report}");
+    let report = config_check(folder.path(), "[roles.r]\nread = [\"a/*\"]\n[users.ann]\nroles = [\"r\"]");
+    assert!(report.contains("read \"a/*\" in role r"), "{report}");
 }
 
 #[test]
 fn invalid_users_prevent_the_start_and_are_reported_by_config_check() {
     let folder = tempfile::tempdir().unwrap();
-    let place = |name: &str| folder.path().join(name).display().to_string();
+    let path = |name: &str| folder.path().join(name).display().to_string();
     let init = "init --cluster c --id 1 --member 1=127.0.0.1:1,127.0.0.1:2 --data";
-    run(raftmap().args(init.split(' ')).arg(place("data"))).text();
+    run(raftmap().args(init.split(' ')).arg(path("data"))).text();
     let users = write(folder.path(), "users.toml", "[users.ann]\nroles = [\"shop\"]");
-    let settings = format!("data = {:?}\ninsecure = true\nusers = {users:?}\n", place("data"));
+    let settings = format!("data = {:?}\ninsecure = true\nusers = {users:?}\n", path("data"));
     let file = write(folder.path(), "raftmap.toml", settings);
     let error = run(raftmap().args(["config", "check"]).arg(&file)).failure(1);
     assert!(error.contains("users.toml: line 1: user ann has the role shop"), "{error}");
     let error = run(raftmap().args(["serve", "--config"]).arg(&file)).failure(1);
     assert!(error.contains("there is no [roles.shop]"), "{error}");
     let error =
-        run(raftmap().args(["serve", "--client-auth", "optional", "--data"]).arg(place("data"))).failure(2);
+        run(raftmap().args(["serve", "--client-auth", "optional", "--data"]).arg(path("data"))).failure(2);
     assert!(error.contains("requires --users"), "{error}");
 }

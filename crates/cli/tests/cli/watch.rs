@@ -6,9 +6,9 @@ use std::process::Stdio;
 
 use crate::support::{OneServer, run, wait_exit, wait_until};
 
-/// `raftmap watch job/ | grep -m1 ready` ends with `grep`, although nothing changes any more.
+/// `raftmap watch job/ | grep -m1 ready` exits when `grep` does, even if no further change arrives.
 #[test]
-fn a_watch_ends_with_its_reader() {
+fn a_watch_exits_when_its_reader_does() {
     let one = OneServer::start();
     one.run("put job/1 ready").text();
     let mut watch =
@@ -65,14 +65,14 @@ fn one_key_alone_can_be_watched() {
 }
 
 #[test]
-fn a_revision_of_the_future_is_named() {
+fn a_future_revision_is_rejected() {
     let one = OneServer::start();
     let error = one.run("watch --after 1000000").failure(2);
     assert!(error.contains("revision 1000000 does not exist yet: the latest is "), "{error}");
 }
 
 #[test]
-fn a_watch_says_when_it_is_cut_off_and_when_it_continues() {
+fn a_watch_reports_when_it_is_disconnected_and_when_it_resumes() {
     let mut one = OneServer::start();
     let [out, file] = ["stdout", "stderr"].map(|name| one.folder.path().join(name));
     one.run("put a 0").text();
@@ -84,12 +84,13 @@ fn a_watch_says_when_it_is_cut_off_and_when_it_continues() {
         .spawn()
         .unwrap();
     wait_until("the watch has started", || fs::read_to_string(&out).unwrap().contains("put\ta\t0"));
-    let says = |text: &str| wait_until(text, || fs::read_to_string(&file).unwrap().contains(text));
+    let wait_for_message =
+        |text: &str| wait_until(text, || fs::read_to_string(&file).unwrap().contains(text));
     one.cluster.kill(crate::support::SERVER).unwrap();
-    says("the watch is cut off");
+    wait_for_message("the watch is cut off");
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     runtime.block_on(one.cluster.start_all()).unwrap();
-    says("the cluster responds again");
+    wait_for_message("the cluster responds again");
     one.run("put a 1").text();
     assert_eq!(wait_exit(&mut watch).code(), Some(0));
 }

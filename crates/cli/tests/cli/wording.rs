@@ -1,4 +1,4 @@
-//! What commands print for people: plain words, and nouns that fit their numbers.
+//! What commands print for people: plain words, with correct singular and plural.
 
 use crate::support::{raftmap, run};
 

@@ -14,7 +14,7 @@ use tokio::net::TcpStream;
 use crate::support::{TEST_TIMEOUT, World, until};
 
 /// Servers with a users file.
-struct Guarded {
+struct Secured {
     world: World,
     users: PathBuf,
     audit: PathBuf,
@@ -33,7 +33,7 @@ fn users(tokens: &[&Token]) -> String {
     )
 }
 
-impl Guarded {
+impl Secured {
     async fn start() -> Self {
         let till = Token::generate("till").unwrap();
         let (mut file, mut audit) = (PathBuf::new(), PathBuf::new());
@@ -56,14 +56,14 @@ impl Guarded {
         Self { world, users: file, audit, till }
     }
 
-    async fn try_by(&self, token: &Token) -> Result<Client, SetupError> {
+    async fn try_connect_with(&self, token: &Token) -> Result<Client, SetupError> {
         let ca = fs::read(self.world.certs_dir().join("ca.pem")).unwrap();
         let tls = Tls::with_token(ca, token.secret_text());
         Client::builder(self.world.endpoints(), tls).timeout(TEST_TIMEOUT).connect().await
     }
 
-    async fn by(&self, token: &Token) -> Client {
-        self.try_by(token).await.unwrap()
+    async fn connect_with(&self, token: &Token) -> Client {
+        self.try_connect_with(token).await.unwrap()
     }
 
     async fn operator(&self) -> Client {
@@ -84,7 +84,7 @@ impl Guarded {
     }
 }
 
-/// The message of a rejected call, which must not have been applied.
+/// The code and message of a rejected call, which must not have been applied.
 fn refused(result: Result<impl Sized, Error>) -> (Code, String) {
     match result.map(drop).unwrap_err() {
         Error::NotApplied(cause) => (cause.code.unwrap(), cause.reason),
@@ -100,12 +100,12 @@ fn denied(result: Result<impl Sized, Error>) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_user_does_what_its_roles_allow_and_nothing_else() {
-    let guarded = Guarded::start().await;
-    let operator = guarded.operator().await;
+    let secured = Secured::start().await;
+    let operator = secured.operator().await;
     operator.put("prices/tea", "3").await.unwrap();
     operator.put("stock/tea", "40").await.unwrap();
 
-    let till = guarded.by(&guarded.till).await;
+    let till = secured.connect_with(&secured.till).await;
     till.put("orders/1", "tea").await.unwrap();
     assert_eq!(till.get("prices/tea").await.unwrap().unwrap().value, "3");
     let swapped = till.compare_and_swap("orders/1", Expected::Value("tea".into()), "two teas").await.unwrap();
@@ -133,68 +133,71 @@ async fn a_user_does_what_its_roles_allow_and_nothing_else() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn permissions_change_for_running_servers_and_open_streams() {
-    let guarded = Guarded::start().await;
-    let till = guarded.by(&guarded.till).await;
+    let secured = Secured::start().await;
+    let till = secured.connect_with(&secured.till).await;
     till.put("orders/1", "tea").await.unwrap();
 
     // While a token is replaced, the old one and the new one are valid, and later only the new one.
     let next = Token::generate("till").unwrap();
-    guarded.replace_users(&users(&[&guarded.till, &next]));
-    until("the new token is good", async || {
-        guarded.try_by(&next).await.ok()?.put("orders/2", "x").await.ok()
+    secured.replace_users(&users(&[&secured.till, &next]));
+    until("the new token to be accepted", async || {
+        secured.try_connect_with(&next).await.ok()?.put("orders/2", "x").await.ok()
     })
     .await;
     till.put("orders/3", "x").await.unwrap();
 
-    guarded.replace_users("[users.till\n");
-    for id in guarded.world.ids() {
-        guarded.world.wait_for_log(id, 0, "the previous ones stay in use").await;
+    secured.replace_users("[users.till\n");
+    for id in secured.world.ids() {
+        secured.world.wait_for_log(id, 0, "the previous ones stay in use").await;
     }
     till.put("orders/4", "x").await.unwrap();
 
-    guarded.replace_users(&users(&[&next]));
+    secured.replace_users(&users(&[&next]));
     // On the existing stream, and on new connections.
-    until("the old token is refused", async || {
+    until("the old token to be rejected", async || {
         let error = till.put("orders/5", "x").await.err()?;
         (error.cause().code == Some(Code::UNAUTHENTICATED)).then_some(())
     })
     .await;
-    until("it is refused everywhere", async || guarded.try_by(&guarded.till).await.err()).await;
-    guarded.by(&next).await.put("orders/6", "x").await.unwrap();
+    until("the old token to be rejected on new connections", async || {
+        secured.try_connect_with(&secured.till).await.err()
+    })
+    .await;
+    secured.connect_with(&next).await.put("orders/6", "x").await.unwrap();
 
     // Changes of roles take effect, too.
-    guarded.replace_users(&users(&[&next]).replace("write = [\"orders/\"]", "write = []"));
-    let demoted = guarded.by(&next).await;
-    until("it may only read any more", async || demoted.put("orders/7", "x").await.err()).await;
+    secured.replace_users(&users(&[&next]).replace("write = [\"orders/\"]", "write = []"));
+    let demoted = secured.connect_with(&next).await;
+    until("the user to lose write permission", async || demoted.put("orders/7", "x").await.err()).await;
     assert!(demoted.get("orders/6").await.unwrap().is_some());
 
-    // An empty file would lock out all users, so it is rejected, and the log says so prominently.
-    guarded.replace_users("");
-    for id in guarded.world.ids() {
-        guarded.world.wait_for_log(id, 0, "the users file has no users").await;
+    // An empty file is valid and locks out all users, so the servers log a warning.
+    secured.replace_users("");
+    for id in secured.world.ids() {
+        secured.world.wait_for_log(id, 0, "the users file has no users").await;
     }
-    until("it may not read any more", async || demoted.get("orders/6").await.err()).await;
+    until("the user to lose read permission", async || demoted.get("orders/6").await.err()).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn clients_that_guess_passwords_are_rejected_and_others_are_served() {
-    let guarded = Guarded::start().await;
-    let till = guarded.by(&guarded.till).await;
+    let secured = Secured::start().await;
+    let till = secured.connect_with(&secured.till).await;
     for _ in 0..40 {
         let guess = Token::generate("till").unwrap();
-        let error = guarded.try_by(&guess).await.err().unwrap().to_string();
+        let error = secured.try_connect_with(&guess).await.err().unwrap().to_string();
         assert!(error.contains("the token of till is invalid"), "{error}");
         assert!(!error.contains(guess.secret_text()), "{error}");
     }
     let anonymous =
-        Tls { ca: fs::read(guarded.world.certs_dir().join("ca.pem")).unwrap(), identity: None, token: None };
+        Tls { ca: fs::read(secured.world.certs_dir().join("ca.pem")).unwrap(), identity: None, token: None };
     let error =
-        Client::builder(guarded.world.endpoints(), anonymous).connect().await.err().unwrap().to_string();
+        Client::builder(secured.world.endpoints(), anonymous).connect().await.err().unwrap().to_string();
     assert!(error.contains("authentication required"), "{error}");
     till.put("orders/1", "tea").await.unwrap();
-    until("each guess is in the audit log", async || {
+    until("each guess to be in the audit log", async || {
         let refused = |line: &&Value| line["event"] == "refused" && line["code"] == "UNAUTHENTICATED";
-        (guarded.audited().iter().filter(refused).count() >= 40).then_some(())
+        (secured.audited().iter().filter(refused).count() >= 40).then_some(())
     })
     .await;
 }
@@ -202,43 +205,43 @@ async fn clients_that_guess_passwords_are_rejected_and_others_are_served() {
 /// No file or output of a server contains a token, and the audit log records who did what.
 #[tokio::test(flavor = "multi_thread")]
 async fn secrets_do_not_leak_and_the_audit_log_has_the_users() {
-    let mut guarded = Guarded::start().await;
-    for id in guarded.world.ids() {
-        guarded.world.stop(id).await.unwrap();
-        guarded
+    let mut secured = Secured::start().await;
+    for id in secured.world.ids() {
+        secured.world.stop(id).await.unwrap();
+        secured
             .world
             .start_changed(&[id], |_, command| {
                 command.args(["--log", "debug"]);
             })
             .await;
     }
-    guarded.world.leader().await.unwrap();
-    let till = guarded.by(&guarded.till).await;
+    secured.world.leader().await.unwrap();
+    let till = secured.connect_with(&secured.till).await;
     till.put("orders/1", "tea").await.unwrap();
     let wrong = Token::generate("till").unwrap();
-    let message = guarded.try_by(&wrong).await.err().unwrap().to_string();
+    let message = secured.try_connect_with(&wrong).await.err().unwrap().to_string();
     let denial = denied(till.get("stock/tea").await);
-    let mut backup = guarded.operator().await.backup().await.unwrap();
+    let mut backup = secured.operator().await.backup().await.unwrap();
     while backup.next_part().await.unwrap().is_some() {}
-    guarded.operator().await.remove_member(9).await.unwrap_err();
+    secured.operator().await.remove_member(9).await.unwrap_err();
 
     let mut shown = vec![message, denial];
-    for id in guarded.world.ids() {
-        shown.push(guarded.world.log_text(id));
-        let pid = guarded.world.pid(id).unwrap();
-        for of_process in ["cmdline", "environ"] {
-            let bytes = fs::read(format!("/proc/{pid}/{of_process}")).unwrap();
+    for id in secured.world.ids() {
+        shown.push(secured.world.log_text(id));
+        let pid = secured.world.pid(id).unwrap();
+        for file_name in ["cmdline", "environ"] {
+            let bytes = fs::read(format!("/proc/{pid}/{file_name}")).unwrap();
             shown.push(String::from_utf8_lossy(&bytes).into_owned());
         }
-        shown.push(metrics(&guarded.world, id).await);
+        shown.push(metrics(&secured.world, id).await);
     }
-    until("all are in the audit log", async || {
-        let lines = guarded.audited();
+    until("all events to be in the audit log", async || {
+        let lines = secured.audited();
         let has = |field: &str, value: &str| lines.iter().any(|line| line[field] == value);
         (has("call", "Backup") && has("call", "RemoveMember") && has("code", "DENIED")).then_some(())
     })
     .await;
-    let audited = guarded.audited();
+    let audited = secured.audited();
     let backup = audited.iter().find(|line| line["event"] == "admin").unwrap();
     assert!(backup["caller"].as_str().unwrap().starts_with("operator/operator at 127.0.0.1:"), "{backup}");
     assert_eq!(backup["done"], true);
@@ -246,22 +249,19 @@ async fn secrets_do_not_leak_and_the_audit_log_has_the_users() {
     assert_eq!((&removal["about"], &removal["done"]), (&"server 9".into(), &false.into()), "{removal}");
     let denial = audited.iter().find(|line| line["code"] == "DENIED").unwrap();
     assert!(denial["caller"].as_str().unwrap().starts_with("user/till at "), "{denial}");
-    shown.push(fs::read_to_string(&guarded.audit).unwrap());
+    shown.push(fs::read_to_string(&secured.audit).unwrap());
 
     let wrote =
         |line: &str| ["write requested", "orders/1", "user/till"].iter().all(|part| line.contains(part));
-    assert!(
-        shown.iter().any(|text| text.lines().any(wrote)),
-        "who writes which key is in the log, if asked for"
-    );
-    for secret in [guarded.till.secret_text(), wrong.secret_text()] {
+    assert!(shown.iter().any(|text| text.lines().any(wrote)), "the debug log must show who writes which key");
+    for secret in [secured.till.secret_text(), wrong.secret_text()] {
         let secret = secret.rsplit('~').next().unwrap();
         let found = shown.iter().find(|text| text.contains(secret));
-        assert!(found.is_none(), "a token stands in {found:?}");
+        assert!(found.is_none(), "a token leaked in {found:?}");
     }
-    let keys = fs::read_to_string(guarded.world.certs_dir().join("node-1.key")).unwrap();
+    let keys = fs::read_to_string(secured.world.certs_dir().join("node-1.key")).unwrap();
     let line = keys.lines().nth(1).unwrap();
-    assert!(shown.iter().all(|text| !text.contains(line)), "a key is shown");
+    assert!(shown.iter().all(|text| !text.contains(line)), "a private key leaked");
 }
 
 async fn metrics(world: &World, id: raftmap_raft::NodeId) -> String {

@@ -40,17 +40,17 @@ const ATTACKERS: usize = 8;
 /// If a connection is still open after this time, the server has stopped reading from it.
 const BLOCKED: Duration = Duration::from_secs(3);
 /// How long to wait until the server closes a connection, even on a busy machine.
-const CUT_OFF_WITHIN: Duration = Duration::from_secs(60);
+const CLOSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How long closed connections are replaced.
-const LASTS: Duration = Duration::from_secs(2);
+const ATTACK_DURATION: Duration = Duration::from_secs(2);
 
 /// A connection to which the test writes raw bytes.
 type Wire = TlsStream<TcpStream>;
 
 /// A connection after the HTTP/2 preface, with these settings.
 async fn dial(attack: &Attack, settings: &[u8]) -> Wire {
-    let mut wire = soon("the attacker gets in", async {
+    let mut wire = soon("the attacker to connect", async {
         loop {
             let name = ServerName::try_from("127.0.0.1").unwrap();
             let socket = TcpStream::connect(&attack.address).await.unwrap();
@@ -71,28 +71,28 @@ async fn dial(attack: &Attack, settings: &[u8]) -> Wire {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Attacker {
     /// It reads responses, and waits for the server to close the connection.
-    IsCutOff,
+    WaitsForClose,
     /// It reads responses.
     Reads,
     /// It reads nothing.
-    IsDeaf,
+    NeverReads,
 }
 
 /// The result of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
     /// The server closed the connection.
-    CutOff,
+    Closed,
     /// The server stopped reading.
     Blocked,
     /// The server read everything.
-    Taken,
+    ReadAll,
 }
 
 /// Sends the data that `more` returns until there is none. Reads responses meanwhile, unless the client reads nothing.
 async fn send(wire: Wire, attacker: Attacker, mut more: impl FnMut() -> Option<Vec<u8>>) -> End {
-    let time_limit = if attacker == Attacker::IsCutOff { CUT_OFF_WITHIN } else { BLOCKED };
-    let reads = attacker != Attacker::IsDeaf;
+    let time_limit = if attacker == Attacker::WaitsForClose { CLOSE_TIMEOUT } else { BLOCKED };
+    let reads = attacker != Attacker::NeverReads;
     let (mut from, mut to) = tokio::io::split(wire);
     let over = Arc::new(AtomicBool::new(false));
     let reader = reads.then(|| {
@@ -103,12 +103,12 @@ async fn send(wire: Wire, attacker: Attacker, mut more: impl FnMut() -> Option<V
             over.store(true, Ordering::Release);
         })
     });
-    let mut end = End::Taken;
+    let mut end = End::ReadAll;
     while let Some(bytes) = more() {
         match timeout(time_limit, to.write_all(&bytes)).await {
             Ok(Ok(())) if !over.load(Ordering::Acquire) => {}
             Ok(_) => {
-                end = End::CutOff;
+                end = End::Closed;
                 break;
             }
             Err(_) => {
@@ -120,9 +120,9 @@ async fn send(wire: Wire, attacker: Attacker, mut more: impl FnMut() -> Option<V
     // The server may close the connection because of the last data.
     if let Some(reader) = reader
         && timeout(time_limit, reader).await.is_ok()
-        && end == End::Taken
+        && end == End::ReadAll
     {
-        end = End::CutOff;
+        end = End::Closed;
     }
     end
 }
@@ -148,16 +148,16 @@ impl Attack {
         let files = TlsFiles { ca: file("ca.pem"), certificate: file("client.pem"), key: file("client.key") };
         let tls = Credentials::load(&files).unwrap().dialler().unwrap();
         let (over, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicU64::new(0)));
-        let client = patient(&world).await;
+        let client = long_timeout_client(&world).await;
         client.put("large", "x".repeat(900 << 10)).await.unwrap();
         let before_mib = memory_mib(&mut world);
         let address = world.endpoints().remove(0);
-        let client = tokio::spawn(write_on(client, Arc::clone(&over), Arc::clone(&written)));
+        let client = tokio::spawn(keep_writing(client, Arc::clone(&over), Arc::clone(&written)));
         Self { world, address, tls, before_mib, over, written, client }
     }
 
     /// Runs several connections concurrently, and replaces closed ones. Returns the result of each.
-    async fn by<A>(mut self, attacker: impl Fn(Wire) -> A, settings: &[u8]) -> Vec<End>
+    async fn run<A>(mut self, attacker: impl Fn(Wire) -> A, settings: &[u8]) -> Vec<End>
     where
         A: Future<Output = End> + Send + 'static,
     {
@@ -167,15 +167,15 @@ impl Attack {
         for _ in 0..ATTACKERS {
             attackers.spawn(attacker(dial(&self, settings).await));
         }
-        let (mut ends, mut most_mib) = (Vec::new(), 0);
+        let (mut ends, mut peak_mib) = (Vec::new(), 0);
         while !attackers.is_empty() {
             if let Ok(Some(end)) = timeout(Duration::from_millis(50), attackers.join_next()).await {
                 ends.push(end.unwrap());
-                if began.elapsed() < LASTS {
+                if began.elapsed() < ATTACK_DURATION {
                     attackers.spawn(attacker(dial(&self, settings).await));
                 }
             }
-            most_mib = most_mib.max(memory_mib(&mut self.world));
+            peak_mib = peak_mib.max(memory_mib(&mut self.world));
         }
         // The server must still work.
         let served = self.written.load(Ordering::Relaxed);
@@ -188,20 +188,20 @@ impl Attack {
         self.client.await.unwrap();
         assert!(served > served_before, "no client was served meanwhile");
         let before_mib = self.before_mib;
-        assert!(most_mib <= before_mib + ALLOWED_MIB, "{before_mib} MiB became {most_mib} MiB: {ends:?}");
+        assert!(peak_mib <= before_mib + ALLOWED_MIB, "{before_mib} MiB became {peak_mib} MiB: {ends:?}");
         assert!(self.world.is_running(SERVER));
         ends
     }
 }
 
 /// A client with a longer timeout than any handshake.
-async fn patient(world: &World) -> Client {
+async fn long_timeout_client(world: &World) -> Client {
     let client = Client::builder(world.endpoints(), world.tls(CLIENT).unwrap());
     client.timeout(TEST_TIMEOUT).connect().await.unwrap()
 }
 
 /// Writes until the test is over. Every write must succeed.
-async fn write_on(client: Client, over: Arc<AtomicBool>, written: Arc<AtomicU64>) {
+async fn keep_writing(client: Client, over: Arc<AtomicBool>, written: Arc<AtomicU64>) {
     while !over.load(Ordering::Acquire) {
         client.put("served", "yes").await.unwrap();
         written.fetch_add(1, Ordering::Relaxed);
@@ -215,7 +215,7 @@ fn memory_mib(world: &mut World) -> u64 {
     line.trim().strip_suffix(" kB").unwrap().parse::<u64>().unwrap() >> 10
 }
 
-fn all(ends: &[End], expected: End) {
+fn assert_all(ends: &[End], expected: End) {
     assert!(ends.iter().all(|end| *end == expected), "{ends:?}");
 }
 
@@ -229,7 +229,7 @@ fn streams() -> impl Iterator<Item = u32> + Send {
 async fn streams_that_are_opened_and_reset_end_the_connection() {
     let attacker = |wire| {
         let mut streams = streams().take(100_000);
-        send(wire, Attacker::IsCutOff, move || {
+        send(wire, Attacker::WaitsForClose, move || {
             let mut bytes = Vec::new();
             for stream in streams.by_ref().take(100) {
                 bytes.extend(frame(HEADERS, END_HEADERS, stream, &head(GET)));
@@ -238,7 +238,7 @@ async fn streams_that_are_opened_and_reset_end_the_connection() {
             (!bytes.is_empty()).then_some(bytes)
         })
     };
-    all(&Attack::prepare().await.by(attacker, &[]).await, End::CutOff);
+    assert_all(&Attack::prepare().await.run(attacker, &[]).await, End::Closed);
 }
 
 /// CVE-2024-27316 and similar ones: headers that never end.
@@ -246,7 +246,7 @@ async fn streams_that_are_opened_and_reset_end_the_connection() {
 async fn endless_headers_close_the_connection() {
     let attacker = |wire| {
         let mut frames = 0;
-        send(wire, Attacker::IsCutOff, move || {
+        send(wire, Attacker::WaitsForClose, move || {
             frames += 1;
             let field = literal(&[0x00], "a", &"x".repeat(100)).repeat(100);
             match frames {
@@ -256,7 +256,7 @@ async fn endless_headers_close_the_connection() {
             }
         })
     };
-    all(&Attack::prepare().await.by(attacker, &[]).await, End::CutOff);
+    assert_all(&Attack::prepare().await.run(attacker, &[]).await, End::Closed);
 }
 
 /// Headers that are small when compressed and large when decoded: a long field in the HPACK table that is referenced
@@ -266,7 +266,7 @@ async fn headers_that_grow_when_decoded_are_rejected() {
     let attacker = |wire| {
         let mut streams = streams().take(200);
         let mut first = true;
-        send(wire, Attacker::IsCutOff, move || {
+        send(wire, Attacker::WaitsForClose, move || {
             let stream = streams.next()?;
             let mut block = head(GET);
             if first {
@@ -277,7 +277,7 @@ async fn headers_that_grow_when_decoded_are_rejected() {
             Some(frame(HEADERS, END_HEADERS | END_STREAM, stream, &block))
         })
     };
-    let ends = Attack::prepare().await.by(attacker, &[]).await;
+    let ends = Attack::prepare().await.run(attacker, &[]).await;
     assert!(ends.iter().all(|end| *end != End::Blocked), "{ends:?}");
 }
 
@@ -295,24 +295,23 @@ async fn empty_data_frames_do_not_affect_others() {
             }
         })
     };
-    let ends = Attack::prepare().await.by(attacker, &[]).await;
+    let ends = Attack::prepare().await.run(attacker, &[]).await;
     assert!(ends.len() >= ATTACKERS, "{ends:?}");
 }
 
 /// CVE-2019-9512 and CVE-2019-9515: frames that require a response, from a client that reads none.
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_responses_do_not_accumulate() {
-    for (name, question) in [("pings", frame(PING, 0, 0, &[0; 8])), ("settings", frame(SETTINGS, 0, 0, &[]))]
-    {
+    for (name, request) in [("pings", frame(PING, 0, 0, &[0; 8])), ("settings", frame(SETTINGS, 0, 0, &[]))] {
         let attacker = |wire| {
-            let (mut rounds, many) = (0, question.repeat(1000));
-            send(wire, Attacker::IsDeaf, move || {
+            let (mut rounds, many) = (0, request.repeat(1000));
+            send(wire, Attacker::NeverReads, move || {
                 rounds += 1;
                 (rounds < 5_000).then(|| many.clone())
             })
         };
-        let ends = Attack::prepare().await.by(attacker, &[]).await;
-        assert!(ends.iter().all(|end| *end != End::Taken), "{name}: {ends:?}");
+        let ends = Attack::prepare().await.run(attacker, &[]).await;
+        assert!(ends.iter().all(|end| *end != End::ReadAll), "{name}: {ends:?}");
     }
 }
 
@@ -321,7 +320,7 @@ async fn unread_responses_do_not_accumulate() {
 async fn unread_large_responses_are_limited() {
     let attacker = |wire| {
         let mut streams = streams().take(5_000);
-        send(wire, Attacker::IsDeaf, move || {
+        send(wire, Attacker::NeverReads, move || {
             let stream = streams.next()?;
             let mut bytes = frame(HEADERS, END_HEADERS, stream, &head(GET));
             bytes.extend(frame(DATA, END_STREAM, stream, &get("large")));
@@ -330,29 +329,29 @@ async fn unread_large_responses_are_limited() {
     };
     // SETTINGS_INITIAL_WINDOW_SIZE is 4.
     let no_window = [0, 4, 0, 0, 0, 0];
-    let ends = Attack::prepare().await.by(attacker, &no_window).await;
+    let ends = Attack::prepare().await.run(attacker, &no_window).await;
     assert!(ends.len() >= ATTACKERS, "{ends:?}");
 }
 
 /// Messages with a length of 4 GiB, with compression, and with a truncated number.
 #[tokio::test(flavor = "multi_thread")]
 async fn inconsistent_messages_are_rejected_individually() {
-    let lies: [Vec<u8>; 4] = [
+    let malformed: [Vec<u8>; 4] = [
         [&[0, 0xff, 0xff, 0xff, 0xff][..], &[0; 64]].concat(),
         [&[1, 0, 0, 0, 20][..], &[0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 3], &[0; 10]].concat(),
         vec![0, 0, 0, 0, 1, 0x80],
         vec![0, 0, 0, 0, 3, 0x12, 0xff, 0xff],
     ];
     let attacker = move |wire| {
-        let (mut streams, lies) = (streams().take(2_000), lies.clone());
+        let (mut streams, malformed) = (streams().take(2_000), malformed.clone());
         send(wire, Attacker::Reads, move || {
             let stream = streams.next()?;
             let mut bytes = frame(HEADERS, END_HEADERS, stream, &head(GET));
-            bytes.extend(frame(DATA, END_STREAM, stream, &lies[stream as usize / 2 % lies.len()]));
+            bytes.extend(frame(DATA, END_STREAM, stream, &malformed[stream as usize / 2 % malformed.len()]));
             Some(bytes)
         })
     };
-    let ends = Attack::prepare().await.by(attacker, &[]).await;
+    let ends = Attack::prepare().await.run(attacker, &[]).await;
     assert!(ends.len() >= ATTACKERS, "{ends:?}");
 }
 
@@ -376,7 +375,7 @@ async fn json_that_is_nested_ten_thousand_deep_is_refused() {
         soon("a response", wire.read_to_string(&mut response)).await.unwrap();
         assert!(response.starts_with("HTTP/1.1 400"), "{response}");
     }
-    attack.by(|wire| send(wire, Attacker::Reads, || None), &[]).await;
+    attack.run(|wire| send(wire, Attacker::Reads, || None), &[]).await;
 }
 
 /// Idle connections, both during the handshake and of authenticated clients.
@@ -394,9 +393,9 @@ async fn silent_connections_do_not_keep_clients_out() {
             silent.push(socket);
         }
     }
-    let newcomer = patient(&attack.world).await;
+    let newcomer = long_timeout_client(&attack.world).await;
     newcomer.put("newcomer", "served").await.unwrap();
-    attack.by(|wire| send(wire, Attacker::Reads, || None), &[]).await;
+    attack.run(|wire| send(wire, Attacker::Reads, || None), &[]).await;
     drop(silent);
 }
 
@@ -408,7 +407,7 @@ const PROCESSES: u8 = 10;
 /// Not a test, but the code of these processes, which run this program again. Environment variables contain the address
 /// to connect to, and the local one. Prints the number of connections, and keeps them open until standard input ends.
 #[test]
-#[ignore = "the other side of another test"]
+#[ignore = "a helper process of another test"]
 fn the_process_that_keeps_connections() {
     let (Ok(to), Ok(from)) = (std::env::var(ATTACK_TO), std::env::var(ATTACK_FROM)) else { return };
     let (to, from): (SocketAddr, SocketAddr) = (to.parse().unwrap(), from.parse().unwrap());
@@ -462,7 +461,7 @@ async fn ten_thousand_connections_do_not_affect_existing_clients() {
         tokio::task::spawn_blocking(move || {
             let lines = BufReader::new(output).lines().map(Result::unwrap);
             let mut counts = lines.filter_map(|line| line.strip_prefix("kept ")?.parse::<u64>().ok());
-            counts.next().expect("it says how many it has")
+            counts.next().expect("the process prints its number of connections")
         })
     });
     let kept: u64 = soon("all connections", futures::future::join_all(counts))
@@ -472,15 +471,15 @@ async fn ten_thousand_connections_do_not_affect_existing_clients() {
         .sum();
     println!("{kept} connections of {PROCESSES} processes");
     // New clients can connect once the connections with unfinished handshakes have timed out.
-    let newcomer = patient(&attack.world).await;
+    let newcomer = long_timeout_client(&attack.world).await;
     newcomer.put("newcomer", "served").await.unwrap();
-    attack.by(|wire| send(wire, Attacker::Reads, || None), &[]).await;
+    attack.run(|wire| send(wire, Attacker::Reads, || None), &[]).await;
     for process in &mut processes {
         process.kill().unwrap();
         process.wait().unwrap();
     }
-    let asked = u64::from(PROCESSES) * FROM_EACH.min(files_max());
-    assert!(kept >= asked * 9 / 10, "{kept} of {asked}");
+    let attempted = u64::from(PROCESSES) * FROM_EACH.min(files_max());
+    assert!(kept >= attempted * 9 / 10, "{kept} of {attempted}");
 }
 
 /// Clients with TLS 1.2, and clients without ALPN.
@@ -498,10 +497,10 @@ async fn old_versions_of_tls_are_refused_and_without_alpn_it_is_http_1() {
     let protocol_version = [21, 3, 3, 0, 2, 2, 70];
     assert_eq!(refusal, protocol_version, "a fatal alert");
 
-    let mut silent = (*attack.tls).clone();
-    silent.alpn_protocols.clear();
+    let mut without_alpn = (*attack.tls).clone();
+    without_alpn.alpn_protocols.clear();
     let socket = TcpStream::connect(&attack.address).await.unwrap();
-    let mut wire = TlsConnector::from(Arc::new(silent)).connect(name(), socket).await.unwrap();
+    let mut wire = TlsConnector::from(Arc::new(without_alpn)).connect(name(), socket).await.unwrap();
     wire.write_all(b"GET / HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
     let mut response = String::new();
     soon("a response", wire.read_to_string(&mut response)).await.unwrap();
@@ -517,8 +516,8 @@ async fn a_client_cannot_speak_as_a_server() {
     let file = |name: &str| certs.join(name);
     let files = TlsFiles { ca: file("ca.pem"), certificate: file("client.pem"), key: file("client.key") };
     let tls = Credentials::load(&files).unwrap().dialler().unwrap();
-    let place = world.ids().iter().position(|id| *id == leader).unwrap();
-    let peer_address = world.plan().members[place].peer_listen;
+    let position = world.ids().iter().position(|id| *id == leader).unwrap();
+    let peer_address = world.plan().members[position].peer_listen;
     let socket = TcpStream::connect(peer_address).await.unwrap();
     let mut wire =
         TlsConnector::from(tls).connect(ServerName::try_from("127.0.0.1").unwrap(), socket).await.unwrap();
@@ -528,9 +527,9 @@ async fn a_client_cannot_speak_as_a_server() {
     bytes.extend(frame(DATA, 0, 1, &[0; 1024]));
     // The server may close the connection earlier.
     let _cut_off = wire.write_all(&bytes).await;
-    let mut said = Vec::new();
-    // With an alert or the end of the stream, the server sends nothing else.
-    let _alert = soon("the connection ends", wire.read_to_end(&mut said)).await;
+    let mut received = Vec::new();
+    // The connection ends either with a TLS alert or with the end of the stream.
+    let _alert = soon("the connection ends", wire.read_to_end(&mut received)).await;
     world.wait_for_log(leader, 0, "a connection to the peer port failed").await;
     let client = Client::connect(world.endpoints(), world.tls(CLIENT).unwrap()).await.unwrap();
     assert!(client.put("k", Bytes::from_static(b"v")).await.is_ok());

@@ -20,9 +20,9 @@ fn raftmap() -> Command {
 /// Runs a command without blocking other tasks, and returns its output.
 async fn run(mut command: Command, code: i32) -> String {
     let ended = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
-    let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
-    assert_eq!(ended.status.code(), Some(code), "{said}");
-    said
+    let printed = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+    assert_eq!(ended.status.code(), Some(code), "{printed}");
+    printed
 }
 
 fn backup(world: &World, out: &Path) -> Command {
@@ -33,7 +33,7 @@ fn backup(world: &World, out: &Path) -> Command {
 }
 
 /// A file that outlives the clusters of a test.
-fn place(name: &str) -> (tempfile::TempDir, PathBuf) {
+fn temp_file(name: &str) -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let file = folder.path().join(name);
     (folder, file)
@@ -72,7 +72,7 @@ fn number(json: &str, field: &str) -> u64 {
 /// The leader is killed while backups are taken and clients write.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_has_every_write_that_was_acknowledged_before_it_began() {
-    let (folder, file) = place("under-load");
+    let (folder, file) = temp_file("under-load");
     let mut world = World::start().await;
     let client = world.client().await.unwrap();
     // Large enough that a backup takes a while.
@@ -83,12 +83,12 @@ async fn a_backup_under_load_has_every_write_that_was_acknowledged_before_it_beg
     load.more(100).await;
     let mark = must_put(&client, "mark", "acknowledged").await;
     let leader = world.leader().await.unwrap();
-    let under_way = tokio::spawn(run(backup(&world, &file), 0));
+    let running_backup = tokio::spawn(run(backup(&world, &file), 0));
     load.more(20).await;
     world.kill(leader).unwrap();
-    let said = under_way.await.unwrap();
-    let revision = number(&said, "revision");
-    assert!(revision >= mark, "{said}");
+    let printed = running_backup.await.unwrap();
+    let revision = number(&printed, "revision");
+    assert!(revision >= mark, "{printed}");
     load.more(100).await;
     world.start(leader).await.unwrap();
     world.verify(&load.stop().await).await;
@@ -103,7 +103,7 @@ async fn a_backup_under_load_has_every_write_that_was_acknowledged_before_it_beg
     assert_eq!(must_get(&client, "mark").await.as_deref(), Some("acknowledged"));
     assert_eq!(must_get(&client, "large/39").await.unwrap().len(), 500 << 10);
     assert_eq!(must_get(&client, "after").await, None);
-    assert!(must_put(&client, "new", "write").await > revision, "revisions go back");
+    assert!(must_put(&client, "new", "write").await > revision, "revisions must not decrease");
     new.agree(&new.ids()).await;
     // The restored cluster accepts writes.
     let leader = new.leader().await.unwrap();
@@ -113,7 +113,7 @@ async fn a_backup_under_load_has_every_write_that_was_acknowledged_before_it_beg
     let load = Load::start(&new, 2).await;
     load.more(50).await;
     let ledger = load.stop().await;
-    ledger.demand_no_failure();
+    ledger.assert_no_failure();
     let fourth = new.join().unwrap();
     new.start(fourth).await.unwrap();
     new.operator().await.unwrap().add_member(new.addresses(fourth).unwrap(), None).await.unwrap();
@@ -126,7 +126,7 @@ async fn a_backup_under_load_has_every_write_that_was_acknowledged_before_it_beg
 /// Each backup contains all writes that were acknowledged before it started.
 #[tokio::test(flavor = "multi_thread")]
 async fn backups_of_any_server_see_the_last_acknowledged_write() {
-    let (folder, _) = place("none");
+    let (folder, _) = temp_file("none");
     let world = World::start().await;
     let client = world.client().await.unwrap();
     for round in 0..12 {
@@ -139,9 +139,9 @@ async fn backups_of_any_server_see_the_last_acknowledged_write() {
     }
 }
 
-/// A server cannot know whether it has applied everything that was acknowledged.
+/// Such a server cannot know whether it has applied everything that was acknowledged.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_server_that_cannot_ask_the_others_gives_no_backup() {
+async fn a_server_without_a_majority_rejects_a_backup() {
     let mut world = World::start().await;
     must_put(&world.client().await.unwrap(), "k", "v").await;
     let leader = world.agree(&world.ids()).await;
@@ -151,14 +151,14 @@ async fn a_server_that_cannot_ask_the_others_gives_no_backup() {
     }
     let builder = Client::builder([world.client_address(alone)], world.tls(OPERATOR).unwrap());
     let operator = builder.discover(false).timeout(Duration::from_secs(3)).connect().await.unwrap();
-    let error = operator.backup().await.err().expect("a backup of an unknown state");
+    let error = operator.backup().await.err().expect("a server without a majority served a backup");
     assert!(matches!(error, Error::NotApplied(_)), "{error}");
 }
 
 /// Two of three servers are lost permanently.
 #[tokio::test(flavor = "multi_thread")]
 async fn the_data_of_the_last_survivor_becomes_a_new_cluster() {
-    let (_folder, file) = place("recovered");
+    let (_folder, file) = temp_file("recovered");
     let mut world = World::start().await;
     let load = Load::start(&world, 4).await;
     load.more(200).await;
@@ -178,9 +178,9 @@ async fn the_data_of_the_last_survivor_becomes_a_new_cluster() {
 
     let mut show = raftmap();
     show.arg("recover").arg(world.data_dir(survivor));
-    let said = run(show, 0).await;
-    assert!(said.contains(&format!("Server {survivor} has the most complete log")), "{said}");
-    assert!(said.contains("What may be lost"), "{said}");
+    let printed = run(show, 0).await;
+    assert!(printed.contains(&format!("Server {survivor} has the most complete log")), "{printed}");
+    assert!(printed.contains("What may be lost"), "{printed}");
     let mut save = raftmap();
     save.arg("recover").arg(world.data_dir(survivor)).arg("--out").arg(&file).args(["--yes", "--json"]);
     let revision = number(&run(save, 0).await, "revision");
@@ -229,10 +229,10 @@ async fn recover_names_the_server_with_the_most_complete_log() {
     assert_eq!((&json["majority_is_here"], &json["may_have_lost"]), (&true.into(), &false.into()), "{json}");
 }
 
-/// One server is restored, but the others are not, or from another file.
+/// Two servers are restored from different files, and the third is not restored.
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_of_two_restorations_refuse_each_other_with_the_reason() {
-    let (folder, file) = place("one");
+async fn servers_restored_from_different_backups_reject_each_other_with_the_reason() {
+    let (folder, file) = temp_file("one");
     let other = folder.path().join("other");
     {
         let world = World::start().await;
@@ -274,8 +274,8 @@ async fn check_reports_a_damaged_directory() {
     let all = blocks(&world.group_dir(NodeId(2)));
     let block = &all[all.len() / 2];
     block.flip(100);
-    let said = run(check(NodeId(2)), 6).await;
-    let place = format!("segment {} is damaged at offset {}", block.segment, block.offset);
-    assert!(said.contains(&place), "{place}: {said}");
+    let printed = run(check(NodeId(2)), 6).await;
+    let location = format!("segment {} is damaged at offset {}", block.segment, block.offset);
+    assert!(printed.contains(&location), "{location}: {printed}");
     run(check(NodeId(1)), 0).await;
 }

@@ -11,9 +11,9 @@ use crate::support::load::must_put;
 use crate::support::{TEST_TIMEOUT, World};
 
 /// Constant compactions, and snapshot transfers that take seconds.
-const SHORT_AND_SLOW: &[&str] = &["--log-mib", "1", "--snapshot-mib-per-second", "1"];
+const SHORT_LOG_SLOW_SNAPSHOTS: &[&str] = &["--log-mib", "1", "--snapshot-mib-per-second", "1"];
 
-const REQUESTS: &str = "requesting a snapshot";
+const SNAPSHOT_REQUESTED: &str = "requesting a snapshot";
 
 /// Writes values of 256 KiB under a few keys with this prefix.
 async fn write(client: &Client, name: &str, numbers: std::ops::Range<usize>, keys: usize) {
@@ -24,7 +24,7 @@ async fn write(client: &Client, name: &str, numbers: std::ops::Range<usize>, key
 }
 
 /// Writes until the returned flag is set. The task returns the number of writes.
-fn write_on(client: Client) -> (Arc<AtomicBool>, JoinHandle<usize>) {
+fn keep_writing(client: Client) -> (Arc<AtomicBool>, JoinHandle<usize>) {
     let stop = Arc::new(AtomicBool::new(false));
     let stopped = Arc::clone(&stop);
     let writing = tokio::spawn(async move {
@@ -39,14 +39,14 @@ fn write_on(client: Client) -> (Arc<AtomicBool>, JoinHandle<usize>) {
 }
 
 /// How often a server has requested a snapshot since a mark in its log.
-fn requests(world: &World, id: NodeId, mark: usize) -> usize {
-    world.log_since(id, mark).matches(REQUESTS).count()
+fn snapshot_requests(world: &World, id: NodeId, mark: usize) -> usize {
+    world.log_since(id, mark).matches(SNAPSHOT_REQUESTED).count()
 }
 
 /// The leaders keep the log for the server, even after a change of leader, and compact it soon afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_restarts_while_clients_write_needs_no_snapshot() {
-    let mut world = World::start_with(SHORT_AND_SLOW).await;
+    let mut world = World::start_with(SHORT_LOG_SLOW_SNAPSHOTS).await;
     let client = world.client().await.unwrap();
     let leader = world.agree(&world.ids()).await;
     let [offline, other] = world.others(&[leader])[..] else { unreachable!() };
@@ -64,22 +64,22 @@ async fn a_server_that_restarts_while_clients_write_needs_no_snapshot() {
         } else {
             world.agree(&world.ids()).await;
         }
-        assert_eq!(requests(&world, offline, mark), 0, "{}", world.log_since(offline, mark));
+        assert_eq!(snapshot_requests(&world, offline, mark), 0, "{}", world.log_since(offline, mark));
     }
     world.start(leader).await.unwrap();
     world.agree(&world.ids()).await;
     // After a restart, the other servers know the size of their logs only by whole segments.
-    world.status_when(other, "short again", |status| status.log_bytes < 4 << 20).await;
+    world.status_when(other, "back to a short log", |status| status.log_bytes < 4 << 20).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_server_copies_the_data_once_while_clients_write() {
-    let mut world = World::start_with(SHORT_AND_SLOW).await;
+    let mut world = World::start_with(SHORT_LOG_SLOW_SNAPSHOTS).await;
     let client = world.client().await.unwrap();
     write(&client, "before", 0..32, 32).await;
     let operator = Client::builder(world.endpoints(), world.tls("operator").unwrap());
     let operator = operator.timeout(TEST_TIMEOUT).connect().await.unwrap();
-    let (stop, writing) = write_on(client);
+    let (stop, writing) = keep_writing(client);
     let dead = world.others(&[world.leader().await.unwrap()])[0];
     world.kill(dead).unwrap();
     let id = world.join().unwrap();
@@ -91,13 +91,13 @@ async fn a_new_server_copies_the_data_once_while_clients_write() {
     stop.store(true, Ordering::Relaxed);
     let written = writing.await.unwrap();
     world.agree(&world.others(&[dead])).await;
-    assert_eq!(requests(&world, id, 0), 1, "{written} values were written meanwhile");
+    assert_eq!(snapshot_requests(&world, id, 0), 1, "{written} values were written meanwhile");
 }
 
 /// If the limit is too low, the server notices that the snapshot is obsolete, and does not install it.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_obsolete_snapshot_transfer_is_canceled() {
-    let limited: Vec<_> = SHORT_AND_SLOW.iter().copied().chain(["--log-max-mib", "1"]).collect();
+    let limited: Vec<_> = SHORT_LOG_SLOW_SNAPSHOTS.iter().copied().chain(["--log-max-mib", "1"]).collect();
     let mut world = World::start_with(&limited).await;
     let client = world.client().await.unwrap();
     let leader = world.agree(&world.ids()).await;
@@ -105,7 +105,7 @@ async fn an_obsolete_snapshot_transfer_is_canceled() {
     world.kill(offline).unwrap();
     write(&client, "before", 0..48, 48).await;
     let mark = world.log_mark(offline);
-    let (stop, writing) = write_on(client);
+    let (stop, writing) = keep_writing(client);
     world.start(offline).await.unwrap();
     world.wait_for_log(offline, mark, "copying the data again").await;
     assert!(!world.log_since(offline, mark).contains("installing a snapshot"));

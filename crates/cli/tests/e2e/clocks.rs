@@ -23,7 +23,7 @@ async fn ahead_ms(client: &Client) -> i64 {
     expires_at_ms.cast_signed() - 60_000 - now_ms()
 }
 
-async fn short_keys_expire(client: &Client) {
+async fn wait_for_short_ttl_to_expire(client: &Client) {
     client.put("short", "").ttl(Duration::from_secs(2)).await.unwrap();
     until("a key to expire", async || client.get("short").await.unwrap().is_none().then_some(())).await;
 }
@@ -50,7 +50,7 @@ async fn keys_expire_in_time_with_wrong_clocks() {
     let status =
         world.status_when(leader, "known to have a wrong clock", |status| status.clock_ahead_ms != 0).await;
     assert!((status.clock_ahead_ms - HOUR_MS).abs() < 60_000, "{status:?}");
-    short_keys_expire(&client).await;
+    wait_for_short_ttl_to_expire(&client).await;
     assert!(ahead_ms(&client).await.abs() < 60_000);
     let mut redis = Redis::connect(&world, leader).await.unwrap();
     let at = now_ms() / 1000 + 600;
@@ -67,7 +67,7 @@ async fn keys_expire_in_time_with_wrong_clocks() {
             ((ahead_ms(&client).await - ahead).abs() < 10_000).then_some(())
         })
         .await;
-        short_keys_expire(&client).await;
+        wait_for_short_ttl_to_expire(&client).await;
         assert!(client.get("long").await.unwrap().is_some());
     }
 }

@@ -12,7 +12,7 @@ use crate::support::{Load, TEST_TIMEOUT, World, until};
 const SHORT: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread")]
-async fn any_server_is_killed_and_the_others_continue_without_losing_anything() {
+async fn killing_any_one_server_loses_nothing() {
     let mut world = World::start().await;
     let load = Load::start(&world, 4).await;
     let leader = world.leader().await.unwrap();
@@ -58,20 +58,20 @@ async fn a_server_that_missed_writes_is_not_elected_by_one_that_has_them() {
     let (mut world, network) = World::start_with_network().await;
     for round in 0..2 {
         let leader = world.agree(&world.ids()).await;
-        let [whole, behind] = world.others(&[leader]).try_into().unwrap();
+        let [up_to_date, behind] = world.others(&[leader]).try_into().unwrap();
         network.isolate(behind);
-        let client = world.client_among(&[leader, whole]).await;
+        let client = world.client_among(&[leader, up_to_date]).await;
         let mark = world.log_mark(behind);
         must_put(&client, &format!("missed/{round}"), "acknowledged").await;
         world.wait_for_log(behind, mark, "starting a pre-vote").await;
         world.kill(leader).unwrap();
-        world.kill(whole).unwrap();
+        world.kill(up_to_date).unwrap();
         // Messages in flight are lost with the leader.
         network.cut(behind);
         network.heal();
-        let patient = |_, command: &mut Command| _ = command.args(["--election-timeout-ms", "3000"]);
-        world.start_changed(&[whole], patient).await;
-        let client = world.client_among(&[whole, behind]).await;
+        let slow_elections = |_, command: &mut Command| _ = command.args(["--election-timeout-ms", "3000"]);
+        world.start_changed(&[up_to_date], slow_elections).await;
+        let client = world.client_among(&[up_to_date, behind]).await;
         let found = must_get(&client, &format!("missed/{round}")).await;
         assert_eq!(found.as_deref(), Some("acknowledged"));
         world.start(leader).await.unwrap();
@@ -96,7 +96,7 @@ async fn without_a_majority_requests_fail_with_a_clear_error() {
         number += 1;
         let key = format!("alone/{number}");
         let error =
-            client.put(key.clone(), "").timeout(SHORT).await.expect_err("one of three acknowledges nothing");
+            client.put(key.clone(), "").timeout(SHORT).await.expect_err("a minority acknowledged a write");
         if let Error::NotApplied(cause) = &error {
             refused.push(key);
             return (cause.code == Some(Code::NO_QUORUM)).then_some(());
@@ -104,7 +104,7 @@ async fn without_a_majority_requests_fail_with_a_clear_error() {
         None
     })
     .await;
-    let read = client.get("k").timeout(SHORT).await.expect_err("one of three confirms no read");
+    let read = client.get("k").timeout(SHORT).await.expect_err("a minority confirmed a read");
     assert_eq!(read.cause().code, Some(Code::NO_QUORUM), "{read}");
     assert!(read.to_string().contains("1 of 3 servers are connected, 2 are needed"), "{read}");
     let stale = client.get("k").stale().await.unwrap().expect("it was put");

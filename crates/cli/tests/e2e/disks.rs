@@ -15,11 +15,11 @@ use crate::support::segments::{BLOCK_BYTES, Block, blocks, last_batch};
 use crate::support::world::TEST_TIMEOUT;
 use crate::support::{Load, World, until};
 
-/// Larger than [`SEVERAL`] blocks.
+/// Larger than [`SMALL_BATCH_BLOCKS_MAX`] blocks.
 const LARGE_VALUE_BYTES: usize = 40_000;
 
 /// More blocks than any other batch in these tests.
-const SEVERAL: usize = 5;
+const SMALL_BATCH_BLOCKS_MAX: usize = 5;
 
 /// The timeout of a request to a server that may never respond.
 const SHORT: Duration = Duration::from_secs(1);
@@ -67,7 +67,7 @@ async fn write_alone(world: &World, network: &Network) -> (NodeId, String) {
         });
         let put = AbortOnDropHandle::new(put);
         let written = until("the batch to be in the log's file, or the leader to step down", async || {
-            if last_batch(&blocks(&world.group_dir(old))).0.len() > SEVERAL {
+            if last_batch(&blocks(&world.group_dir(old))).0.len() > SMALL_BATCH_BLOCKS_MAX {
                 return Some(true);
             }
             (world.status(old).await?.state != State::LEADER).then_some(false)
@@ -82,10 +82,10 @@ async fn write_alone(world: &World, network: &Network) -> (NodeId, String) {
     }
 }
 
-/// Removes blocks of the last batch in a server's log, as if only the others had reached the disk.
+/// Erases blocks of the last batch in a server's log, as if only those selected by `reached` had reached the disk.
 fn tear(world: &World, id: NodeId, reached: impl Fn(usize) -> bool) {
     let (batch, mark) = last_batch(&blocks(&world.group_dir(id)));
-    assert!(batch.len() > SEVERAL, "the last batch is a small one: {batch:?}");
+    assert!(batch.len() > SMALL_BATCH_BLOCKS_MAX, "the last batch is a small one: {batch:?}");
     // The mark is written after the sync of the batch.
     mark.iter().for_each(Block::erase);
     for (part, block) in batch.iter().enumerate() {
@@ -117,8 +117,8 @@ async fn a_flipped_bit_anywhere_in_the_log_is_reported_and_repaired() {
 
         let mark = world.log_mark(id);
         world.start(id).await.unwrap();
-        let place = format!("segment {} is damaged at offset {}:", block.segment, block.offset);
-        world.wait_for_log(id, mark, &place).await;
+        let location = format!("segment {} is damaged at offset {}:", block.segment, block.offset);
+        world.wait_for_log(id, mark, &location).await;
         world.wait_for_log(id, mark, "the log is repaired").await;
         world.status_when(id, "repaired", |status| !status.damaged).await;
         load.more(50).await;
@@ -149,16 +149,13 @@ async fn a_damaged_server_does_not_vote_until_it_has_recovered() {
         // Meanwhile, the other server repeatedly starts elections without success.
         let error = client.put("k", "").timeout(SHORT).await.expect_err("there is no leader");
         assert!(matches!(error, Error::NotApplied(_)), "{error}");
-        let status = world.status_when(intact, "there", |_| true).await;
+        let status = world.status_when(intact, "reachable", |_| true).await;
         assert_eq!(status.state, State::PRE_CANDIDATE, "{status:?}");
     }
     assert!(!world.log_since(intact, intact_mark).contains("elected"), "a damaged server voted");
-    let said = world.log_since(damaged, damaged_mark);
-    assert!(
-        !said.contains("starting a pre-vote") && !said.contains("elected"),
-        "a damaged server campaigned"
-    );
-    let status = world.status_when(damaged, "there", |_| true).await;
+    let log = world.log_since(damaged, damaged_mark);
+    assert!(!log.contains("starting a pre-vote") && !log.contains("elected"), "a damaged server campaigned");
+    let status = world.status_when(damaged, "reachable", |_| true).await;
     assert!(status.damaged && status.state == State::FOLLOWER, "{status:?}");
 
     world.start(absent).await.unwrap();
@@ -197,9 +194,9 @@ async fn an_older_copy_of_a_directory_is_updated_without_any_writes() {
     let others = world.others(&[id]);
     let marks: Vec<_> = others.into_iter().map(|other| (other, world.log_mark(other))).collect();
     world.start(id).await.unwrap();
-    let said = "a server lost acknowledged entries, sending them again";
-    until(said, async || {
-        marks.iter().any(|(other, mark)| world.log_since(*other, *mark).contains(said)).then_some(())
+    let message = "a server lost acknowledged entries, sending them again";
+    until(message, async || {
+        marks.iter().any(|(other, mark)| world.log_since(*other, *mark).contains(message)).then_some(())
     })
     .await;
     assert_eq!(must_get(&world.client_among(&[id]).await, "k").await.as_deref(), Some("new"));
@@ -240,11 +237,11 @@ async fn a_leader_and_a_damaged_server_are_not_a_majority() {
         let put = at_leader.put("k", "by a leader and a damaged server").timeout(SHORT).await;
         let read = at_leader.get("k").timeout(SHORT).await;
         read.expect_err("a damaged server confirmed a leader");
-        let error = put.expect_err("a damaged server counted");
+        let error = put.expect_err("a damaged server counted toward the majority");
         matches!(error.cause().code, Some(Code::NO_QUORUM | Code::NO_LEADER)).then_some(())
     })
     .await;
-    assert!(world.status_when(damaged, "there", |_| true).await.damaged);
+    assert!(world.status_when(damaged, "reachable", |_| true).await.damaged);
     world.resume(absent).unwrap();
     world.status_when(damaged, "repaired", |status| !status.damaged).await;
     world.agree(&world.ids()).await;
@@ -277,7 +274,7 @@ async fn a_wiped_server_is_rejected_under_its_old_id_and_both_sides_know_why() {
     let line = world.wait_for_log(wiped, mark, &reason).await;
     assert!(line.contains("lost the entries that it had acknowledged"), "{line}");
     // The server exits as soon as another one rejects it.
-    until("another server to say why", async || {
+    until("another server to log the reason", async || {
         marks.iter().any(|(id, mark)| world.log_since(*id, *mark).contains(&reason)).then_some(())
     })
     .await;
@@ -285,7 +282,7 @@ async fn a_wiped_server_is_rejected_under_its_old_id_and_both_sides_know_why() {
     world.kill(other).unwrap();
     until("the leader to have no majority", async || {
         let put = at_leader.put("k", "by one of three").timeout(SHORT).await;
-        let error = put.expect_err("a wiped server counted");
+        let error = put.expect_err("a wiped server counted toward the majority");
         (error.cause().code == Some(Code::NO_QUORUM)).then_some(())
     })
     .await;
@@ -303,9 +300,9 @@ async fn a_server_with_an_unreadable_hard_state_does_not_start_and_explains_what
     world.kill(id).unwrap();
     let path = world.group_dir(id).join("hard-state");
     let slots = fs::read(&path).unwrap();
-    let corrupt = |places: &[usize]| {
+    let corrupt = |offsets: &[usize]| {
         let mut slots = slots.clone();
-        places.iter().for_each(|place| slots[*place] ^= 1);
+        offsets.iter().for_each(|offset| slots[*offset] ^= 1);
         fs::write(&path, slots).unwrap();
     };
     // One of the two slots is enough.
@@ -317,7 +314,7 @@ async fn a_server_with_an_unreadable_hard_state_does_not_start_and_explains_what
     let mark = world.log_mark(id);
     world.spawn(id, |_| {}).unwrap();
     assert!(!world.wait_exit(id).await.unwrap().success());
-    let said = world.log_since(id, mark);
-    assert!(said.contains("hard-state") && said.contains("a new ID"), "{said}");
+    let log = world.log_since(id, mark);
+    assert!(log.contains("hard-state") && log.contains("a new ID"), "{log}");
     must_put(&client, "k", "the others continue").await;
 }

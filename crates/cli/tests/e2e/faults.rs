@@ -31,11 +31,11 @@ impl Faulty {
     /// `None` if there is no C compiler.
     async fn start() -> Option<Self> {
         // Long enough that a leader without followers still writes to its disk.
-        let patient = ["--election-timeout-ms", "2000"].map(Into::into);
-        let world = World::found(|plan| plan.serve_arguments.extend(patient)).await;
+        let slow_elections = ["--election-timeout-ms", "2000"].map(Into::into);
+        let world = World::found(|plan| plan.serve_arguments.extend(slow_elections)).await;
         let shim = match Shim::build(&world.path("faults")) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
-                eprintln!("SKIPPED: promise 9 is not tested, as there is no C compiler `cc`: {error}");
+                eprintln!("SKIPPED: disk errors are not tested, as there is no C compiler `cc`: {error}");
                 return None;
             }
             built => built.unwrap(),
@@ -57,13 +57,13 @@ impl Faulty {
     }
 
     /// Waits until a server exits because of its disk, checks the reason, and ends the fault.
-    async fn ends(&mut self, id: NodeId, fault: SystemFault, said: &str) {
+    async fn expect_exit(&mut self, id: NodeId, fault: SystemFault, message: &str) {
         let status = self.world.wait_exit(id).await.unwrap();
         assert_eq!(status.code(), Some(5), "{fault:?}: {status}");
         let text = self.world.log_text(id);
         let last = text.trim_end().lines().next_back().unwrap_or_default();
         assert!(
-            last.contains("the log failed") && last.contains(said),
+            last.contains("the log failed") && last.contains(message),
             "{fault:?}: the last line is {last:?}"
         );
         self.shim.clear(&id.to_string()).unwrap();
@@ -75,11 +75,11 @@ impl Faulty {
 async fn a_leader_with_a_failed_disk_exits_and_no_acknowledged_write_is_lost() {
     let Some(mut faulty) = Faulty::start().await else { return };
     let load = Load::start(&faulty.world, 4).await;
-    for (fault, said) in FAULTS {
+    for (fault, message) in FAULTS {
         load.more(100).await;
         let leader = faulty.world.leader().await.unwrap();
         faulty.fail(leader, fault);
-        faulty.ends(leader, fault, said).await;
+        faulty.expect_exit(leader, fault, message).await;
         load.more(50).await;
         faulty.start_servers(&[leader]).await;
     }
@@ -90,7 +90,7 @@ async fn a_leader_with_a_failed_disk_exits_and_no_acknowledged_write_is_lost() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged() {
     let Some(mut faulty) = Faulty::start().await else { return };
-    for (fault, said) in FAULTS {
+    for (fault, message) in FAULTS {
         let leader = faulty.world.leader().await.unwrap();
         let at_leader = faulty.world.client_among(&[leader]).await;
         must_put(&at_leader, "k", "acknowledged").await;
@@ -99,8 +99,8 @@ async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged(
         }
         faulty.fail(leader, fault);
         let put = at_leader.put("alone", format!("{fault:?}")).timeout(SHORT).await;
-        put.expect_err("nothing that one server alone holds is acknowledged");
-        faulty.ends(leader, fault, said).await;
+        put.expect_err("a write that only the leader holds was acknowledged");
+        faulty.expect_exit(leader, fault, message).await;
         for follower in faulty.world.others(&[leader]) {
             faulty.world.resume(follower).unwrap();
         }
@@ -111,9 +111,9 @@ async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged(
 
 /// Scenarios 21 and 48: a follower acknowledges only what is on its disk.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_that_a_follower_could_not_keep_is_not_acknowledged() {
+async fn a_write_that_a_follower_could_not_persist_is_not_acknowledged() {
     let Some(mut faulty) = Faulty::start().await else { return };
-    for (fault, said) in FAULTS {
+    for (fault, message) in FAULTS {
         let leader = faulty.world.agree(&faulty.world.ids()).await;
         let [failing, absent] = faulty.world.others(&[leader]).try_into().unwrap();
         let at_leader = faulty.world.client_among(&[leader]).await;
@@ -121,8 +121,8 @@ async fn a_write_that_a_follower_could_not_keep_is_not_acknowledged() {
         must_put(&at_leader, "k", "acknowledged").await;
         faulty.fail(failing, fault);
         let put = at_leader.put("k", format!("{fault:?}")).timeout(SHORT).await;
-        put.expect_err("it is durable on one of three servers");
-        faulty.ends(failing, fault, said).await;
+        put.expect_err("a write that is durable on only one of three servers was acknowledged");
+        faulty.expect_exit(failing, fault, message).await;
         faulty.start_servers(&[failing, absent]).await;
         faulty.world.agree(&faulty.world.ids()).await;
         let value = must_get(&at_leader, "k").await.expect("it was put");

@@ -12,7 +12,7 @@ use crate::support::{World, until};
 const SHORT: Duration = Duration::from_secs(2);
 
 /// A read fails or returns the value. No server may present an empty map.
-async fn is_never_missing(client: &Client, key: &str) {
+async fn assert_not_missing(client: &Client, key: &str) {
     for read in [
         client.get(key.to_owned()).timeout(SHORT).await,
         client.get(key.to_owned()).stale().timeout(SHORT).await,
@@ -22,16 +22,16 @@ async fn is_never_missing(client: &Client, key: &str) {
 }
 
 /// Waits until a server exits because its disk was replaced, and returns its last log line.
-async fn gives_up(world: &mut World, id: NodeId, mark: usize) -> String {
+async fn expect_exit(world: &mut World, id: NodeId, mark: usize) -> String {
     assert_eq!(world.wait_exit(id).await.unwrap().code(), Some(5));
-    let said = world.log_since(id, mark);
-    let last = said.lines().last().unwrap().to_owned();
-    assert!(last.contains("has another data directory than before"), "{said}");
+    let log = world.log_since(id, mark);
+    let last = log.lines().last().unwrap().to_owned();
+    assert!(last.contains("has another data directory than before"), "{log}");
     last
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn servers_with_new_disks_never_outvote_the_one_that_has_the_data() {
+async fn servers_with_wiped_disks_never_form_a_majority() {
     let mut world = World::start().await;
     let client = world.client().await.unwrap();
     must_put(&client, "k", "v").await;
@@ -42,9 +42,9 @@ async fn servers_with_new_disks_never_outvote_the_one_that_has_the_data() {
         world.stop(id).await.unwrap();
         world.wipe(id);
         world.spawn(id, |_| {}).unwrap();
-        let said = gives_up(&mut world, id, mark).await;
-        assert!(said.contains(&format!("raftmap member replace {id} 4=127.0.0.1:")), "{said}");
-        is_never_missing(&client, "k").await;
+        let log = expect_exit(&mut world, id, mark).await;
+        assert!(log.contains(&format!("raftmap member replace {id} 4=127.0.0.1:")), "{log}");
+        assert_not_missing(&client, "k").await;
     }
     // In the opposite order, the server with the data starts last.
     world.stop(last).await.unwrap();
@@ -53,15 +53,15 @@ async fn servers_with_new_disks_never_outvote_the_one_that_has_the_data() {
         world.spawn(id, |_| {}).unwrap();
     }
     for (id, mark) in marks {
-        let waits = world.wait_for_log(id, mark, "does not vote until all initial members").await;
-        assert!(waits.contains(&format!("server {last} is missing")) || waits.contains("missing"), "{waits}");
+        let line = world.wait_for_log(id, mark, "does not vote until all initial members").await;
+        assert!(line.contains(&format!("server {last} is missing")) || line.contains("missing"), "{line}");
     }
-    is_never_missing(&client, "k").await;
+    assert_not_missing(&client, "k").await;
     world.start(last).await.unwrap();
     for (id, mark) in marks {
-        gives_up(&mut world, id, mark).await;
+        expect_exit(&mut world, id, mark).await;
     }
-    is_never_missing(&client, "k").await;
+    assert_not_missing(&client, "k").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

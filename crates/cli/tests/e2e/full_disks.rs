@@ -58,13 +58,16 @@ async fn fill_and_empty(disk_mib: u64, reserve_mib: u64, value_bytes: usize, nth
     assert!(filled_mib > disk_mib / 8, "only {filled_mib} MiB fit");
     let status = world.status_when(ONLY, "measuring its disk", |status| status.disk_required_bytes > 0).await;
     let is_low = status.disk_free_bytes < status.disk_required_bytes;
-    assert_eq!(status.disk_nearly_full, is_low, "upkeep may have made room again");
+    assert_eq!(
+        status.disk_nearly_full, is_low,
+        "the flag must match the free space, which upkeep may have increased"
+    );
 
     // A new client must open a session first.
     let client = world.client().await.unwrap();
     let deleted: Vec<String> = (0..keys).step_by(nth).map(|number| key("key", number)).collect();
-    for some in deleted.chunks(500) {
-        client.delete_many(some.iter().cloned()).await.unwrap();
+    for chunk in deleted.chunks(500) {
+        client.delete_many(chunk.iter().cloned()).await.unwrap();
     }
     // The deleted data makes room for at least half as much new data.
     for first in (0..deleted.len() / 2).step_by(values_per_request(value_bytes)) {

@@ -47,7 +47,7 @@ impl Watch {
     }
 }
 
-/// A leader and then a follower.
+/// Isolates the leader first, and then another server.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_reports_the_loss_and_the_return_of_its_majority() {
     let (world, network) = World::start_with_network().await;
@@ -77,8 +77,8 @@ async fn a_server_reports_its_shutdown_to_health_watches() {
     let server = world.agree(&world.ids()).await;
     let mut watch = Watch::open(&world, server).await;
     assert_eq!(watch.next().await, Some(ServingStatus::SERVING));
-    let ended = world.stop(server).await.unwrap();
-    assert!(ended.success(), "{ended}");
+    let status = world.stop(server).await.unwrap();
+    assert!(status.success(), "{status}");
     assert_eq!(watch.next().await, Some(ServingStatus::NOT_SERVING));
     assert_eq!(watch.next().await, None);
 }

@@ -17,7 +17,7 @@ use tokio::time::sleep;
 use crate::support::{Load, TEST_TIMEOUT, World, until};
 
 /// How long an idle cluster is observed.
-const REST: Duration = Duration::from_secs(3);
+const IDLE_TIME: Duration = Duration::from_secs(3);
 
 /// A leader that shuts down transfers leadership first. Clients wait for the next leader, and no call fails.
 #[tokio::test(flavor = "multi_thread")]
@@ -29,32 +29,32 @@ async fn servers_shut_down_one_after_another_without_a_failed_call() {
         for id in world.others(&[leader]).into_iter().chain([leader]) {
             load.more(100).await;
             let status = world.stop(id).await.unwrap();
-            assert!(status.success(), "server {id} ended with {status}");
+            assert!(status.success(), "server {id} exited with {status}");
             world.start(id).await.unwrap();
         }
     }
     let ledger = load.stop().await;
-    ledger.demand_no_failure();
+    ledger.assert_no_failure();
     world.verify(&ledger).await;
 }
 
 /// The resources that a process has used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Use {
+struct Usage {
     /// Bytes written to disks.
     written_bytes: u64,
     /// Processor time, in ticks of 10 ms.
     processor_ticks: u64,
 }
 
-fn used(pid: u32) -> Use {
+fn used(pid: u32) -> Usage {
     let io = fs::read_to_string(format!("/proc/{pid}/io")).unwrap();
     let written = io.lines().find_map(|line| line.strip_prefix("write_bytes: ")).unwrap();
     let stat = fs::read_to_string(format!("/proc/{pid}/stat")).unwrap();
     // The name can contain any character. After it, user and system time are the 14th and 15th field.
     let fields: Vec<&str> = stat.rsplit_once(") ").unwrap().1.split(' ').collect();
     let ticks = |at: usize| fields[at - 3].parse::<u64>().unwrap();
-    Use { written_bytes: written.parse().unwrap(), processor_ticks: ticks(14) + ticks(15) }
+    Usage { written_bytes: written.parse().unwrap(), processor_ticks: ticks(14) + ticks(15) }
 }
 
 /// An idle cluster writes nothing to its disks, in spite of heartbeats and reads.
@@ -67,9 +67,9 @@ async fn an_idle_cluster_writes_nothing_to_disk() {
     world.agree(&world.ids()).await;
     let pids: Vec<u32> = world.ids().into_iter().map(|id| world.pid(id).unwrap()).collect();
     let all = || pids.iter().map(|pid| used(*pid)).collect::<Vec<_>>();
-    let busy = until("a while in which no server writes", async || {
+    let busy = until("a period in which no server writes", async || {
         let before = all();
-        sleep(REST).await;
+        sleep(IDLE_TIME).await;
         let after = all();
         let silent =
             before.iter().zip(&after).all(|(before, after)| before.written_bytes == after.written_bytes);
@@ -77,7 +77,7 @@ async fn an_idle_cluster_writes_nothing_to_disk() {
     })
     .await;
     // Only printed, since the machine may be busy with other processes.
-    eprintln!("a server at rest used at most {} ms of processor time in {REST:?}", 10 * busy.unwrap());
+    eprintln!("an idle server used at most {} ms of processor time in {IDLE_TIME:?}", 10 * busy.unwrap());
 }
 
 /// Three nodes in this process, without a client port.
@@ -107,7 +107,7 @@ async fn three_nodes_can_run_in_one_program() {
     }
 }
 
-/// Each of several concurrent writes gets its own response, whether it has to wait for space or has an unknown outcome
+/// Each concurrent write gets one response: `Overloaded` if it exceeds `requests_max`, and otherwise an unknown outcome
 /// when the node stops.
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_writes_get_one_response_each_even_if_the_node_stops() {

@@ -6,7 +6,7 @@ use raftmap_raft::NodeId;
 
 use crate::support::{Load, TEST_TIMEOUT, World, until};
 
-/// The timeout of an operator's requests, for busy machines.
+/// An operator's client, with a timeout that is long enough for busy machines.
 async fn operator(world: &World) -> Client {
     let builder = Client::builder(world.endpoints(), world.tls("operator").unwrap());
     builder.timeout(TEST_TIMEOUT).connect().await.unwrap()
@@ -17,26 +17,26 @@ async fn voters(operator: &Client) -> Vec<u64> {
     members.iter().filter(|member| member.role == Role::Voter).map(|member| member.id).collect()
 }
 
-/// Waits until these are the voters. Some servers learn of a change slightly later than others.
-async fn until_voters(operator: &Client, what: &str, are: impl Fn(&[u64]) -> bool) {
-    until(what, async || are(&voters(operator).await).then_some(())).await;
+/// Waits until the voters meet the condition. Some servers learn of a change slightly later than others.
+async fn until_voters(operator: &Client, what: &str, condition: impl Fn(&[u64]) -> bool) {
+    until(what, async || condition(&voters(operator).await).then_some(())).await;
 }
 
 /// Adds a server, and waits until it votes.
 async fn add(world: &mut World, operator: &Client, replaces: Option<NodeId>) -> NodeId {
     let id = world.join().unwrap();
     world.start(id).await.unwrap();
-    operator.add_member(world.addresses(id).unwrap(), replaces.map(|gone| gone.0)).await.unwrap();
+    operator.add_member(world.addresses(id).unwrap(), replaces.map(|replaced| replaced.0)).await.unwrap();
     until_voters(operator, &format!("server {id} to vote"), |voters| voters.contains(&id.0)).await;
     id
 }
 
-/// Removes a server, which must then exit and log the reason.
-async fn gone(world: &mut World, id: NodeId) {
+/// Waits until a removed server exits, checks that it logs the reason, and drops it from `world`.
+async fn expect_removed(world: &mut World, id: NodeId) {
     let status = world.wait_exit(id).await.unwrap();
-    assert!(!status.success(), "server {id} ended with {status}");
-    let said = world.log_text(id);
-    let last = said.lines().last().unwrap_or_default();
+    assert!(!status.success(), "server {id} exited with {status}");
+    let log = world.log_text(id);
+    let last = log.lines().last().unwrap_or_default();
     assert!(last.contains("was removed from the cluster"), "server {id}: {last}");
     world.leave(id).unwrap();
 }
@@ -57,15 +57,15 @@ async fn a_cluster_grows_and_shrinks_under_load_and_no_call_fails() {
     until_voters(&operator, "five voters", |voters| voters == [1, 2, 3, 4, 5]).await;
     let leader = world.leader().await.unwrap();
     let other = world.others(&[leader, first])[0];
-    let going = if leader == first { [leader, other] } else { [leader, first] };
-    for id in going {
+    let to_remove = if leader == first { [leader, other] } else { [leader, first] };
+    for id in to_remove {
         operator.remove_member(id.0).await.unwrap();
-        gone(&mut world, id).await;
+        expect_removed(&mut world, id).await;
         load.more(100).await;
     }
     until_voters(&operator, "three voters", |voters| voters.len() == 3).await;
     let ledger = load.stop().await;
-    ledger.demand_no_failure();
+    ledger.assert_no_failure();
     world.verify(&ledger).await;
 }
 
@@ -85,9 +85,9 @@ async fn a_dead_server_is_replaced_and_does_not_come_back() {
     let ledger = load.stop().await;
 
     world.spawn(dead, |_| {}).unwrap();
-    gone(&mut world, dead).await;
+    expect_removed(&mut world, dead).await;
     let again = operator.add_member(world.addresses(id).unwrap(), None).await;
-    again.expect("of a member only the addresses are set again");
+    again.expect("adding an existing member only updates its addresses");
     let error = operator.remove_member(99).await.unwrap_err();
     assert_eq!(error.cause().code, Some(Code::INVALID), "{error}");
 
@@ -105,10 +105,10 @@ async fn a_change_that_would_lose_the_quorum_is_refused() {
     let leader = world.leader().await.unwrap();
     let [dead, other] = world.others(&[leader])[..] else { unreachable!() };
     world.kill(dead).unwrap();
-    until("the leader to miss a server", async || {
+    until("the leader to report the server as unreachable", async || {
         let status = operator.cluster_status().await.unwrap();
-        let missed = |member: &MemberStatus| member.id == dead.0 && !member.reachable;
-        (status.responded_by == leader.0 && status.members.iter().any(missed)).then_some(())
+        let is_unreachable = |member: &MemberStatus| member.id == dead.0 && !member.reachable;
+        (status.responded_by == leader.0 && status.members.iter().any(is_unreachable)).then_some(())
     })
     .await;
     let error = operator.remove_member(other.0).await.unwrap_err();
@@ -125,10 +125,10 @@ async fn only_operators_can_change_members_and_invalid_requests_are_rejected() {
     let denied = client.remove_member(3).await.unwrap_err();
     assert_eq!(denied.cause().code, Some(Code::DENIED), "{denied}");
     let operator = operator(&world).await;
-    let mut nonsense = world.addresses(NodeId(1)).unwrap();
-    nonsense.id = 4;
-    nonsense.peer_address = "no address".to_owned();
-    let error = operator.add_member(nonsense, None).await.unwrap_err();
+    let mut invalid = world.addresses(NodeId(1)).unwrap();
+    invalid.id = 4;
+    invalid.peer_address = "no address".to_owned();
+    let error = operator.add_member(invalid, None).await.unwrap_err();
     assert_eq!((error.cause().code, &*error.cause().field), (Some(Code::INVALID), "peer_address"), "{error}");
     assert!(matches!(error, Error::NotApplied(_)), "{error}");
 }

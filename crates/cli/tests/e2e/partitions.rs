@@ -23,22 +23,22 @@ async fn an_isolated_leader_acknowledges_no_writes_and_serves_no_stale_reads() {
     let load = Load::start(&world, 2).await;
     for round in 0..3 {
         load.more(50).await;
-        leave_the_leader_alone(&world, &network, &format!("counter/{round}")).await;
+        isolate_the_leader(&world, &network, &format!("counter/{round}")).await;
     }
     world.verify(&load.stop().await).await;
 }
 
-async fn leave_the_leader_alone(world: &World, network: &Network, key: &str) {
+async fn isolate_the_leader(world: &World, network: &Network, key: &str) {
     let old = world.leader().await.unwrap();
     let at_old = world.warm_client_among(&[old]).await;
     let at_others = world.warm_client_among(&world.others(&[old])).await;
     must_put(&at_others, key, "0").await;
     network.isolate(old);
 
-    let (floor, done) = (AtomicU64::new(0), AtomicBool::new(false));
+    let (last_acknowledged, done) = (AtomicU64::new(0), AtomicBool::new(false));
     let read_at_old = async {
         while !done.load(Ordering::Relaxed) {
-            let acknowledged = floor.load(Ordering::SeqCst);
+            let acknowledged = last_acknowledged.load(Ordering::SeqCst);
             if let Ok(entry) = at_old.get(key.to_owned()).timeout(SHORT).await {
                 let entry = entry.expect("it was put");
                 let value: u64 = std::str::from_utf8(&entry.value).unwrap().parse().unwrap();
@@ -49,13 +49,13 @@ async fn leave_the_leader_alone(world: &World, network: &Network, key: &str) {
     let write_at_old = async {
         while !done.load(Ordering::Relaxed) {
             let put = at_old.put("alone", "by a leader without peers").timeout(SHORT).await;
-            put.expect_err("a leader without peers acknowledges nothing");
+            put.expect_err("an isolated leader acknowledged a write");
         }
     };
     let write_at_others = async {
         for value in 1..=100 {
             must_put(&at_others, key, &value.to_string()).await;
-            floor.store(value, Ordering::SeqCst);
+            last_acknowledged.store(value, Ordering::SeqCst);
         }
         world.status_when(old, "no leader any more", |status| status.state != State::LEADER).await;
         done.store(true, Ordering::Relaxed);
@@ -65,7 +65,7 @@ async fn leave_the_leader_alone(world: &World, network: &Network, key: &str) {
     let new = world.leader().await.unwrap();
     assert_ne!(new, old);
     network.heal();
-    let term = world.status_when(new, "there", |_| true).await.term;
+    let term = world.status_when(new, "reachable", |_| true).await.term;
     world.status_when(old, "in the others' term", |status| status.term >= term).await;
 }
 
@@ -78,15 +78,15 @@ async fn a_leader_that_resumes_isolated_serves_no_stale_reads() {
         let key = format!("asleep/{round}");
         let old = world.agree(&world.ids()).await;
         let at_others = world.warm_client_among(&world.others(&[old])).await;
-        let clients = patient_clients(&world, old, &key).await;
+        let clients = long_timeout_clients(&world, old, &key).await;
         network.isolate(old);
         world.pause(old).unwrap();
         must_put(&at_others, &key, "new").await;
-        let reads = read_soon(clients, &key).await;
+        let reads = queue_reads(clients, &key).await;
         world.resume(old).unwrap();
         world.status_when(old, "no leader any more", |status| status.state != State::LEADER).await;
         network.heal();
-        no_read_is_old(reads).await;
+        assert_no_stale_read(reads).await;
     }
 }
 
@@ -100,13 +100,16 @@ async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
         let others = world.others(&[old]);
         let at_old = world.warm_client_among(&[old]).await;
         world.agree(&world.ids()).await;
-        let before = world.status_when(old, "there", |_| true).await.last_log_index;
+        let before = world.status_when(old, "reachable", |_| true).await.last_log_index;
         network.isolate(old);
-        let lonely = format!("lonely/{round}");
+        let uncommitted = format!("lonely/{round}");
         let write = async {
-            let put = at_old.put(lonely.clone(), "never committed").timeout(SHORT).await;
-            let error = put.expect_err("a leader without peers acknowledges nothing");
-            assert!(error.maybe_applied(), "it is in a log: {error}");
+            let put = at_old.put(uncommitted.clone(), "never committed").timeout(SHORT).await;
+            let error = put.expect_err("an isolated leader acknowledged a write");
+            assert!(
+                error.maybe_applied(),
+                "the write is in the leader's log, so its outcome is unknown: {error}"
+            );
         };
         let written = world.status_when(old, "durable", |status| status.last_log_index > before);
         tokio::join!(write, written);
@@ -121,12 +124,12 @@ async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
         let mark = world.log_mark(old);
         world.start(old).await.unwrap();
         // From its first response on, it returns only committed data.
-        let (lonely, returned) = (&lonely, AtomicBool::new(false));
+        let (uncommitted, returned) = (&uncommitted, AtomicBool::new(false));
         let at_old = world.client_among(&[old]).await;
         let read_stale = async {
             while !returned.load(Ordering::Relaxed) {
-                let entry = at_old.get(lonely.clone()).stale().await.unwrap();
-                assert_eq!(entry, None, "what was never committed shows");
+                let entry = at_old.get(uncommitted.clone()).stale().await.unwrap();
+                assert_eq!(entry, None, "an uncommitted write is visible");
             }
         };
         let follow = async {
@@ -135,7 +138,7 @@ async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
             returned.store(true, Ordering::Relaxed);
         };
         tokio::join!(read_stale, follow);
-        assert_eq!(must_get(&world.client_among(&others).await, lonely).await, None);
+        assert_eq!(must_get(&world.client_among(&others).await, uncommitted).await, None);
         assert_eq!(must_get(&at_old, &format!("others/{round}/9")).await.as_deref(), Some("committed"));
     }
 }
@@ -148,18 +151,18 @@ async fn a_paused_leader_serves_no_stale_reads_when_it_resumes() {
         let key = format!("paused/{round}");
         let old = world.leader().await.unwrap();
         let others = world.client_among(&world.others(&[old])).await;
-        let clients = patient_clients(&world, old, &key).await;
+        let clients = long_timeout_clients(&world, old, &key).await;
         world.pause(old).unwrap();
         must_put(&others, &key, "new").await;
-        let reads = read_soon(clients, &key).await;
+        let reads = queue_reads(clients, &key).await;
         world.resume(old).unwrap();
-        no_read_is_old(reads).await;
+        assert_no_stale_read(reads).await;
     }
     world.agree(&world.ids()).await;
 }
 
 /// Clients of one server, which wait for its response for as long as necessary. They write "old".
-async fn patient_clients(world: &World, id: NodeId, key: &str) -> Vec<Client> {
+async fn long_timeout_clients(world: &World, id: NodeId, key: &str) -> Vec<Client> {
     let mut clients = Vec::new();
     for _ in 0..8 {
         let builder = Client::builder([world.client_address(id)], world.tls(CLIENT).unwrap());
@@ -172,7 +175,7 @@ async fn patient_clients(world: &World, id: NodeId, key: &str) -> Vec<Client> {
 }
 
 /// Sends reads to a paused server, which are the first requests that it handles when it resumes.
-async fn read_soon(clients: Vec<Client>, key: &str) -> Vec<JoinHandle<Result<Option<Entry>, Error>>> {
+async fn queue_reads(clients: Vec<Client>, key: &str) -> Vec<JoinHandle<Result<Option<Entry>, Error>>> {
     let read = |client: Client| {
         let key = key.to_owned();
         tokio::spawn(async move { client.get(key).await })
@@ -183,7 +186,7 @@ async fn read_soon(clients: Vec<Client>, key: &str) -> Vec<JoinHandle<Result<Opt
     reads
 }
 
-async fn no_read_is_old(reads: Vec<JoinHandle<Result<Option<Entry>, Error>>>) {
+async fn assert_no_stale_read(reads: Vec<JoinHandle<Result<Option<Entry>, Error>>>) {
     for read in reads {
         if let Ok(entry) = soon("a read at the old leader", read).await.unwrap() {
             assert_eq!(entry.expect("it was put").value, "new", "a stale read by a leader that was paused");
@@ -215,18 +218,18 @@ async fn calls_to_a_paused_leader_continue_at_the_next_one() {
 async fn no_write_is_lost_and_no_read_is_stale_under_network_faults() {
     let seed = fastrand::u64(..);
     eprintln!("seed {seed}");
-    let mut chance = fastrand::Rng::with_seed(seed);
+    let mut rng = fastrand::Rng::with_seed(seed);
     let (mut world, network) = World::start_with_network().await;
     let load = Load::start(&world, 4).await;
     for _ in 0..10 {
         load.more(50).await;
         let ids = world.ids();
-        let id = *chance.choice(&ids).unwrap();
-        let other = *chance.choice(&world.others(&[id])).unwrap();
-        match chance.u8(0..5) {
+        let id = *rng.choice(&ids).unwrap();
+        let other = *rng.choice(&world.others(&[id])).unwrap();
+        match rng.u8(0..5) {
             0 => network.isolate(id),
             1 => network.mute(id, other),
-            2 => network.slow(id, Duration::from_millis(chance.u64(1..200))),
+            2 => network.slow(id, Duration::from_millis(rng.u64(1..200))),
             3 => network.cut(id),
             _ => {
                 world.pause(id).unwrap();
@@ -235,7 +238,7 @@ async fn no_write_is_lost_and_no_read_is_stale_under_network_faults() {
             }
         }
         load.more(100).await;
-        if chance.bool() {
+        if rng.bool() {
             world.kill(id).unwrap();
             load.more(50).await;
             world.start(id).await.unwrap();
@@ -253,21 +256,21 @@ async fn an_isolated_server_does_not_disturb_the_others() {
     let client = world.client().await.unwrap();
     must_put(&client, "k", "before").await;
     let leader = world.agree(&world.ids()).await;
-    let deaf = world.others(&[leader])[0];
-    let term = world.status_when(leader, "there", |_| true).await.term;
-    let mark = world.log_mark(deaf);
-    for id in world.others(&[deaf]) {
-        network.mute(id, deaf);
+    let isolated = world.others(&[leader])[0];
+    let term = world.status_when(leader, "reachable", |_| true).await.term;
+    let mark = world.log_mark(isolated);
+    for id in world.others(&[isolated]) {
+        network.mute(id, isolated);
     }
-    world.wait_for_log(deaf, mark, "starting a pre-vote").await;
+    world.wait_for_log(isolated, mark, "starting a pre-vote").await;
     for _ in 0..200 {
         // Meanwhile, it repeatedly requests pre-votes.
         must_put(&client, "k", "meanwhile").await;
-        assert_eq!(world.status_when(deaf, "there", |_| true).await.state, State::PRE_CANDIDATE);
+        assert_eq!(world.status_when(isolated, "reachable", |_| true).await.state, State::PRE_CANDIDATE);
     }
-    let now = world.status_when(leader, "there", |_| true).await;
+    let now = world.status_when(leader, "reachable", |_| true).await;
     assert_eq!((now.term, now.state.as_known()), (term, Some(State::LEADER)), "the leader was disturbed");
     network.heal();
     world.agree(&world.ids()).await;
-    assert_eq!(world.status_when(leader, "there", |_| true).await.term, term, "the leader was disturbed");
+    assert_eq!(world.status_when(leader, "reachable", |_| true).await.term, term, "the leader was disturbed");
 }

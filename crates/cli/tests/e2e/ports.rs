@@ -22,10 +22,10 @@ use tokio_rustls::client::TlsStream;
 use crate::support::load::must_put;
 use crate::support::{World, soon};
 
-/// The log lines of failed connections to the peer port.
-const CAME_TO_NOTHING: &str = "a connection to the peer port failed";
+/// The log message for failed connections to the peer port.
+const CONNECTION_FAILED: &str = "a connection to the peer port failed";
 
-/// The files of one holder in a folder of certificates.
+/// The TLS files of one server or client in a folder of certificates.
 fn files(folder: &Path, stem: &str) -> TlsFiles {
     TlsFiles {
         ca: folder.join("ca.pem"),
@@ -34,44 +34,44 @@ fn files(folder: &Path, stem: &str) -> TlsFiles {
     }
 }
 
-fn show(command: &mut Command, files: &TlsFiles) {
+fn add_tls_arguments(command: &mut Command, files: &TlsFiles) {
     command.arg("--ca").arg(&files.ca).arg("--cert").arg(&files.certificate).arg("--key").arg(&files.key);
 }
 
-/// Creates a certificate for server `id` of the cluster `name`, in its own folder.
+/// Creates a certificate for server `id` in `folder`.
 fn certificate_by(authority: &Authority, folder: &Path, id: NodeId) -> TlsFiles {
     let addresses = ["127.0.0.1".to_owned()];
     authority.issue_to(folder, &Role::Node(id), &addresses, LIFETIME).unwrap();
     files(folder, &format!("node-{id}"))
 }
 
-/// Two servers that report each other as disconnected, each with its reason.
-async fn neither_wants_the_other(world: &World, id: NodeId, there: &str, here: &str) {
+/// Waits until server `id` has logged `at_server`, and the other servers have logged `at_others`.
+async fn wait_for_rejections(world: &World, id: NodeId, at_others: &str, at_server: &str) {
     for other in world.others(&[id]) {
-        world.wait_for_log(other, 0, there).await;
+        world.wait_for_log(other, 0, at_others).await;
     }
-    world.wait_for_log(id, 0, here).await;
+    world.wait_for_log(id, 0, at_server).await;
 }
 
 /// A server with a certificate from another CA, both as the dialing side (the first) and as the accepting
 /// one (the last).
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_with_another_ca_is_rejected_and_both_sides_know_why() {
-    for place in [0, 2] {
+    for position in [0, 2] {
         let mut world = World::start().await;
-        let id = world.ids()[place];
+        let id = world.ids()[position];
         world.stop(id).await.unwrap();
         let folder = world.path("other-authority");
         let authority = Authority::open_or_create(&folder, world.plan().cluster.clone()).unwrap();
-        let strange = certificate_by(&authority, &folder, id);
-        world.start_changed(&[id], |_, command| show(command, &strange)).await;
+        let foreign = certificate_by(&authority, &folder, id);
+        world.start_changed(&[id], |_, command| add_tls_arguments(command, &foreign)).await;
         let others = world.others(&[id]);
         let reason = "the other side's certificate is from another CA";
         let untrusted = "the other side does not trust this server's certificate";
         // The dialing side sees the other certificate first.
-        match place {
-            0 => neither_wants_the_other(&world, id, untrusted, reason).await,
-            _ => neither_wants_the_other(&world, id, reason, untrusted).await,
+        match position {
+            0 => wait_for_rejections(&world, id, untrusted, reason).await,
+            _ => wait_for_rejections(&world, id, reason, untrusted).await,
         }
         must_put(&world.client_among(&others).await, "k", "the others do without it").await;
     }
@@ -80,20 +80,20 @@ async fn a_server_with_another_ca_is_rejected_and_both_sides_know_why() {
 /// A server of another cluster that has our addresses, and a certificate from the same CA.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_of_another_cluster_is_rejected_and_both_sides_know_why() {
-    for place in [0, 2] {
+    for position in [0, 2] {
         let mut world = World::start().await;
-        let id = world.ids()[place];
+        let id = world.ids()[position];
         world.stop(id).await.unwrap();
         let other_cluster: ClusterName = "elsewhere".parse().unwrap();
         let data = world.data_dir(id);
         fs::remove_dir_all(&data).unwrap();
         raftmap::node::init(&data, &other_cluster, id, world.plan().founding_members()).unwrap();
-        let strange = shared_authority(&world, &other_cluster, id);
-        world.start_changed(&[id], |_, command| show(command, &strange)).await;
+        let foreign = shared_authority(&world, &other_cluster, id);
+        world.start_changed(&[id], |_, command| add_tls_arguments(command, &foreign)).await;
         let others = world.others(&[id]);
         // Either side can reject the connection first, and tells the other one the reason.
         let reason = "the certificate is for cluster";
-        neither_wants_the_other(&world, id, reason, reason).await;
+        wait_for_rejections(&world, id, reason, reason).await;
         must_put(&world.client_among(&others).await, "k", "the others do without it").await;
     }
 }
@@ -146,13 +146,13 @@ async fn a_client_is_rejected_at_the_peer_port_and_both_sides_know_why() {
     // An empty message.
     body.send_data(Bytes::from_static(&[0; 5]), false).unwrap();
     let mut response = soon("a response", response).await.unwrap().into_body();
-    let mut said = Vec::new();
+    let mut received = Vec::new();
     while let Some(chunk) = soon("the end of the response", response.data()).await {
-        said.extend_from_slice(&chunk.unwrap());
+        received.extend_from_slice(&chunk.unwrap());
     }
     let reason = "the certificate belongs to client/client, but only servers can connect to this port";
-    assert!(String::from_utf8_lossy(&said).contains(reason), "{:?}", String::from_utf8_lossy(&said));
-    let line = world.wait_for_log(member.id, 0, CAME_TO_NOTHING).await;
+    assert!(String::from_utf8_lossy(&received).contains(reason), "{:?}", String::from_utf8_lossy(&received));
+    let line = world.wait_for_log(member.id, 0, CONNECTION_FAILED).await;
     assert!(line.contains(reason), "{line}");
 }
 
@@ -173,7 +173,7 @@ async fn connections_without_a_certificate_are_rejected_at_the_peer_port_and_bot
     let mut stream = dial(member.peer_listen, Arc::new(tls)).await;
     let error = soon("the server's reason", stream.read_u8()).await.unwrap_err();
     assert!(error.to_string().contains("CertificateRequired"), "{error}");
-    let line = world.wait_for_log(member.id, 0, CAME_TO_NOTHING).await;
+    let line = world.wait_for_log(member.id, 0, CONNECTION_FAILED).await;
     assert!(line.contains("the other side presented no certificate"), "{line}");
 }
 
@@ -184,11 +184,11 @@ async fn plaintext_is_rejected_at_the_peer_port_and_logged() {
     let member = world.plan().members[1].clone();
     let mut socket = TcpStream::connect(member.peer_listen).await.unwrap();
     socket.write_all(b"GET / HTTP/1.1\r\nhost: raftmap\r\n\r\n").await.unwrap();
-    let mut said = Vec::new();
-    soon("the end of the connection", socket.read_to_end(&mut said)).await.unwrap();
+    let mut received = Vec::new();
+    soon("the end of the connection", socket.read_to_end(&mut received)).await.unwrap();
     // A TLS alert (RFC 8446, section 6), and nothing else.
-    assert!(said.len() <= 7 && said.first() == Some(&21), "{said:?}");
-    let line = world.wait_for_log(member.id, 0, CAME_TO_NOTHING).await;
+    assert!(received.len() <= 7 && received.first() == Some(&21), "{received:?}");
+    let line = world.wait_for_log(member.id, 0, CONNECTION_FAILED).await;
     assert!(line.contains("the other side does not speak TLS"), "{line}");
     must_put(&world.client().await.unwrap(), "k", "the servers continue").await;
 }

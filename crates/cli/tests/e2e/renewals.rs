@@ -39,7 +39,7 @@ impl NewCa {
     }
 }
 
-/// Replaces a file.
+/// Replaces a file atomically.
 fn replace(path: &Path, bytes: &[u8]) {
     let next = path.with_extension("next");
     fs::write(&next, bytes).unwrap();
@@ -47,15 +47,15 @@ fn replace(path: &Path, bytes: &[u8]) {
 }
 
 /// Runs `change`, and waits until every server has reloaded its certificates.
-async fn renewed(world: &World, change: impl FnOnce()) {
+async fn change_and_wait_for_reload(world: &World, change: impl FnOnce()) {
     let marks: Vec<(NodeId, usize)> = world.ids().into_iter().map(|id| (id, world.log_mark(id))).collect();
     change();
     for (id, mark) in marks {
         for port in RENEWED {
-            let what = format!("server {id} to say that it has renewed {port}");
+            let what = format!("server {id} to log that it has reloaded {port}");
             until(&what, async || {
-                let said = world.log_since(id, mark);
-                said.lines()
+                let log = world.log_since(id, mark);
+                log.lines()
                     .any(|line| line.contains("changed files loaded") && line.contains(port))
                     .then_some(())
             })
@@ -67,27 +67,27 @@ async fn renewed(world: &World, change: impl FnOnce()) {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     let world = World::start().await;
-    let successor = NewCa::of(&world);
+    let next_ca = NewCa::of(&world);
     let certs = world.certs_dir();
-    let (old_ca, new_ca) = (fs::read(certs.join("ca.pem")).unwrap(), successor.read("ca.pem"));
+    let (old_ca, new_ca) = (fs::read(certs.join("ca.pem")).unwrap(), next_ca.read("ca.pem"));
     let both = [old_ca.clone(), new_ca.clone()].concat();
     let old_client = world.client().await.unwrap();
     old_client.put("old", "1").await.unwrap();
 
     // Both CAs are trusted.
-    renewed(&world, || replace(&certs.join("ca.pem"), &both)).await;
-    let tls = Tls::new(both.clone(), successor.read("client.pem"), successor.read("client.key"));
+    change_and_wait_for_reload(&world, || replace(&certs.join("ca.pem"), &both)).await;
+    let tls = Tls::new(both.clone(), next_ca.read("client.pem"), next_ca.read("client.key"));
     let client = Client::builder(world.endpoints(), tls).timeout(TEST_TIMEOUT).connect().await.unwrap();
-    let load = Load::start_by(client, 4);
+    let load = Load::start_with_client(client, 4);
     load.more(100).await;
 
     // All servers and clients use certificates of the new CA. Between the two replacements, key and certificate do not
     // match, so a server ignores them.
-    renewed(&world, || {
+    change_and_wait_for_reload(&world, || {
         for id in world.ids() {
             for kind in ["key", "pem"] {
                 let name = format!("node-{id}.{kind}");
-                replace(&certs.join(&name), &successor.read(&name));
+                replace(&certs.join(&name), &next_ca.read(&name));
             }
         }
     })
@@ -96,7 +96,7 @@ async fn a_ca_is_replaced_under_load_without_a_failed_call() {
 
     // The old CA is removed, which closes all connections with its certificates.
     let marks: Vec<(NodeId, usize)> = world.ids().into_iter().map(|id| (id, world.log_mark(id))).collect();
-    renewed(&world, || replace(&certs.join("ca.pem"), &new_ca)).await;
+    change_and_wait_for_reload(&world, || replace(&certs.join("ca.pem"), &new_ca)).await;
     load.more(100).await;
     let what = "some server to close a connection of the old CA";
     until(what, async || {
@@ -106,11 +106,11 @@ async fn a_ca_is_replaced_under_load_without_a_failed_call() {
     })
     .await;
     let refused = async || old_client.put("old", "2").await.err();
-    until("the old client is refused", refused).await;
+    until("the old client to be rejected", refused).await;
 
     let ledger = load.stop().await;
-    ledger.demand_no_failure();
-    let tls = Tls::new(new_ca, successor.read("client.pem"), successor.read("client.key"));
+    ledger.assert_no_failure();
+    let tls = Tls::new(new_ca, next_ca.read("client.pem"), next_ca.read("client.key"));
     let client = Client::builder(world.endpoints(), tls).timeout(TEST_TIMEOUT).connect().await.unwrap();
     ledger.compare(&client, false).await.unwrap();
 }

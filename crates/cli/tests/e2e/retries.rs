@@ -41,12 +41,12 @@ impl Lossy {
         client
     }
 
-    /// Increments `value`, and drops the response. `meanwhile` runs after the write was applied, then responses arrive
-    /// again. Returns the response to a later attempt, and the revision of the write.
-    async fn count(&self, value: u64, meanwhile: impl AsyncFnOnce()) -> (TxnAnswer, u64) {
+    /// Increments the counter from `value`, and drops the response. `meanwhile` runs after the write was applied,
+    /// then responses arrive again. Returns the response to a later attempt, and the revision of the write.
+    async fn increment(&self, value: u64, meanwhile: impl AsyncFnOnce()) -> (TxnAnswer, u64) {
         let next = (value + 1).to_string();
         let client = self.client().await;
-        let count = client
+        let txn = client
             .txn()
             .when("counter", Expected::Value(value.to_string().into()))
             .then(Operation::put("counter", next.clone()))
@@ -67,7 +67,7 @@ impl Lossy {
             }
             counter.revision
         };
-        let (response, revision) = soon("a retry to succeed", async { tokio::join!(count, lose) }).await;
+        let (response, revision) = soon("a retry to succeed", async { tokio::join!(txn, lose) }).await;
         (response.unwrap(), revision)
     }
 }
@@ -78,8 +78,8 @@ async fn a_write_whose_response_was_lost_is_applied_once() {
     let world = World::start().await;
     let lossy = Lossy::to(&world).await;
     for value in 0..ROUNDS {
-        let (response, revision) = lossy.count(value, async || {}).await;
-        assert!(response.succeeded, "counting on from {value} was applied again: {response:?}");
+        let (response, revision) = lossy.increment(value, async || {}).await;
+        assert!(response.succeeded, "the increment from {value} was applied twice: {response:?}");
         assert_eq!(response.revision, revision, "the response is not that of the attempt that was applied");
         let previous = response.results[0].previous.as_ref().expect("it was put");
         assert_eq!(
@@ -110,8 +110,8 @@ async fn a_write_whose_response_was_lost_with_its_leader_is_applied_once() {
                 world.start_all().await.unwrap();
             }
         };
-        let (response, revision) = lossy.count(value, fail_over).await;
-        assert!(response.succeeded, "counting on from {value} was applied again: {response:?}");
+        let (response, revision) = lossy.increment(value, fail_over).await;
+        assert!(response.succeeded, "the increment from {value} was applied twice: {response:?}");
         assert_eq!(response.revision, revision, "the response is not that of the attempt that was applied");
         world.start_all().await.unwrap();
     }

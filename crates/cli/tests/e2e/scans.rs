@@ -16,7 +16,7 @@ use crate::support::world::{POLL, TEST_TIMEOUT, until};
 
 const KEYS: u32 = 24;
 
-const SOUND: &str = "integrity scan finished: this server's data equals the majority's";
+const SCAN_PASSED: &str = "integrity scan finished: this server's data equals the majority's";
 const SET_ASIDE: &str = "the state machine is damaged or incomplete: its files are moved aside";
 /// The file that records that the state machine failed.
 const SUSPECT: &str = "state-suspect";
@@ -33,10 +33,10 @@ fn tables(world: &World, id: NodeId) -> Vec<PathBuf> {
     fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).collect()
 }
 
-/// Changes a byte of each file, which `place` selects by the file's length.
-fn rot(world: &World, id: NodeId, place: impl Fn(u64) -> u64) {
+/// Flips a bit in each table file. `offset` maps the length of a file to the position of the byte.
+fn corrupt_tables(world: &World, id: NodeId, offset: impl Fn(u64) -> u64) {
     let tables = tables(world, id);
-    assert!(!tables.is_empty(), "rows are in files by now");
+    assert!(!tables.is_empty(), "the rows must have been written to table files");
     for path in tables {
         let file = match File::options().read(true).write(true).open(&path) {
             Ok(file) => file,
@@ -44,7 +44,7 @@ fn rot(world: &World, id: NodeId, place: impl Fn(u64) -> u64) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => panic!("{error}"),
         };
-        let (at, mut byte) = (place(file.metadata().unwrap().len()), [0]);
+        let (at, mut byte) = (offset(file.metadata().unwrap().len()), [0]);
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
     }
@@ -55,10 +55,10 @@ const AMONG_ROWS: fn(u64) -> u64 = |length| length / 3;
 const AT_THE_END: fn(u64) -> u64 = |length| length - 14;
 
 /// Restarts a server whenever it exits, like a supervisor, until it logs this line.
-async fn supervise_until_it_says(world: &mut World, id: NodeId, mark: usize, text: &str) {
+async fn supervise_until_logged(world: &mut World, id: NodeId, mark: usize, text: &str) {
     let deadline = Instant::now() + TEST_TIMEOUT;
     while !world.log_since(id, mark).contains(text) {
-        assert!(Instant::now() < deadline, "waited {TEST_TIMEOUT:?} for server {id} to say {text:?}");
+        assert!(Instant::now() < deadline, "waited {TEST_TIMEOUT:?} for server {id} to log {text:?}");
         if !world.is_running(id) {
             // It may exit and be restarted again.
             drop(world.start(id).await);
@@ -67,7 +67,7 @@ async fn supervise_until_it_says(world: &mut World, id: NodeId, mark: usize, tex
     }
 }
 
-async fn has_all_keys(client: &Client) {
+async fn assert_all_keys(client: &Client) {
     for number in 0..KEYS {
         let value = must_get(client, &format!("key/{number}")).await.unwrap();
         assert!(value.starts_with(&format!("{number} ")), "key {number}");
@@ -80,7 +80,7 @@ async fn all_servers_scan_and_report_that_they_agree() {
     write(&world.client().await.unwrap()).await;
     for id in world.ids() {
         let mark = world.log_mark(id);
-        world.wait_for_log(id, mark, SOUND).await;
+        world.wait_for_log(id, mark, SCAN_PASSED).await;
     }
 }
 
@@ -91,24 +91,24 @@ async fn corrupted_rows_of_a_running_server_are_found_and_replaced() {
     let mut world = World::start_with(&["--scan-every", "1"]).await;
     write(&world.client().await.unwrap()).await;
     let leader = world.agree(&world.ids()).await;
-    let rotten = world.others(&[leader])[0];
+    let corrupted = world.others(&[leader])[0];
     // A graceful shutdown writes all rows to files.
-    world.stop(rotten).await.unwrap();
-    world.start(rotten).await.unwrap();
-    let start = world.log_mark(rotten);
-    let found = |said: &str| said.contains("this server cannot read its data") || said.contains(SET_ASIDE);
+    world.stop(corrupted).await.unwrap();
+    world.start(corrupted).await.unwrap();
+    let start = world.log_mark(corrupted);
+    let found = |log: &str| log.contains("this server cannot read its data") || log.contains(SET_ASIDE);
     // A compaction may have copied all rows to another file.
     for attempt in 0..3 {
-        let mark = world.log_mark(rotten);
-        rot(&world, rotten, |length| AMONG_ROWS(length) + attempt);
-        supervise_until_it_says(&mut world, rotten, mark, SOUND).await;
-        if found(&world.log_since(rotten, start)) {
+        let mark = world.log_mark(corrupted);
+        corrupt_tables(&world, corrupted, |length| AMONG_ROWS(length) + attempt);
+        supervise_until_logged(&mut world, corrupted, mark, SCAN_PASSED).await;
+        if found(&world.log_since(corrupted, start)) {
             break;
         }
     }
-    assert!(found(&world.log_since(rotten, start)));
+    assert!(found(&world.log_since(corrupted, start)));
     world.agree(&world.ids()).await;
-    has_all_keys(&world.client_among(&[rotten]).await).await;
+    assert_all_keys(&world.client_among(&[corrupted]).await).await;
 }
 
 /// After its state machine has failed, a server reads all files at the next start, before it serves any data.
@@ -117,25 +117,25 @@ async fn a_server_whose_state_machine_failed_does_not_start_on_damaged_files() {
     let mut world = World::start_with(&[]).await;
     write(&world.client().await.unwrap()).await;
     let leader = world.agree(&world.ids()).await;
-    let rotten = world.others(&[leader])[0];
-    world.stop(rotten).await.unwrap();
-    File::create(world.data_dir(rotten).join(SUSPECT)).unwrap();
-    let mark = world.log_mark(rotten);
-    world.start(rotten).await.unwrap();
+    let corrupted = world.others(&[leader])[0];
+    world.stop(corrupted).await.unwrap();
+    File::create(world.data_dir(corrupted).join(SUSPECT)).unwrap();
+    let mark = world.log_mark(corrupted);
+    world.start(corrupted).await.unwrap();
     world.agree(&world.ids()).await;
-    let said = world.log_since(rotten, mark);
-    assert!(said.contains("verifying all of its files") && !said.contains(SET_ASIDE), "{said}");
-    assert!(!world.data_dir(rotten).join(SUSPECT).exists(), "once is enough");
+    let log = world.log_since(corrupted, mark);
+    assert!(log.contains("verifying all of its files") && !log.contains(SET_ASIDE), "{log}");
+    assert!(!world.data_dir(corrupted).join(SUSPECT).exists(), "the marker must be removed after the check");
 
-    world.stop(rotten).await.unwrap();
-    rot(&world, rotten, AMONG_ROWS);
-    File::create(world.data_dir(rotten).join(SUSPECT)).unwrap();
-    let mark = world.log_mark(rotten);
-    world.start(rotten).await.unwrap();
+    world.stop(corrupted).await.unwrap();
+    corrupt_tables(&world, corrupted, AMONG_ROWS);
+    File::create(world.data_dir(corrupted).join(SUSPECT)).unwrap();
+    let mark = world.log_mark(corrupted);
+    world.start(corrupted).await.unwrap();
     world.agree(&world.ids()).await;
-    world.wait_for_log(rotten, mark, SET_ASIDE).await;
-    has_all_keys(&world.client_among(&[rotten]).await).await;
-    assert!(world.data_dir(rotten).join("lost-state-1").exists());
+    world.wait_for_log(corrupted, mark, SET_ASIDE).await;
+    assert_all_keys(&world.client_among(&[corrupted]).await).await;
+    assert!(world.data_dir(corrupted).join("lost-state-1").exists());
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -143,17 +143,17 @@ async fn a_server_whose_engine_does_not_open_fetches_the_state_of_another() {
     let mut world = World::start_with(&[]).await;
     write(&world.client().await.unwrap()).await;
     let leader = world.agree(&world.ids()).await;
-    let rotten = world.others(&[leader])[0];
-    world.stop(rotten).await.unwrap();
-    rot(&world, rotten, AT_THE_END);
-    let mark = world.log_mark(rotten);
-    world.start(rotten).await.unwrap();
+    let corrupted = world.others(&[leader])[0];
+    world.stop(corrupted).await.unwrap();
+    corrupt_tables(&world, corrupted, AT_THE_END);
+    let mark = world.log_mark(corrupted);
+    world.start(corrupted).await.unwrap();
     world.agree(&world.ids()).await;
-    world.wait_for_log(rotten, mark, SET_ASIDE).await;
-    has_all_keys(&world.client_among(&[rotten]).await).await;
+    world.wait_for_log(corrupted, mark, SET_ASIDE).await;
+    assert_all_keys(&world.client_among(&[corrupted]).await).await;
 }
 
-/// No server has entries that it would have to discard.
+/// There is no other server to fetch the state from.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_server_keeps_its_damaged_files_and_requests_a_backup() {
     let mut world = World::found_of(1, |_| {}).await;
@@ -161,7 +161,7 @@ async fn a_single_server_keeps_its_damaged_files_and_requests_a_backup() {
     let [only] = world.ids().try_into().unwrap();
     write(&world.client().await.unwrap()).await;
     world.stop(only).await.unwrap();
-    rot(&world, only, AT_THE_END);
+    corrupt_tables(&world, only, AT_THE_END);
     let before = tables(&world, only);
     let refusal = world.start(only).await.unwrap_err().to_string();
     assert!(refusal.contains("no other server has a copy: restore a backup"), "{refusal}");
@@ -196,8 +196,8 @@ async fn a_running_server_discards_the_corrupted_part_of_its_log() {
         world.stop(id).await.unwrap();
         world.start(id).await.unwrap();
         world.agree(&world.ids()).await;
-        let said = world.log_since(id, mark);
-        assert!(!said.contains("is damaged at offset"), "{said}");
+        let log = world.log_since(id, mark);
+        assert!(!log.contains("is damaged at offset"), "{log}");
     }
     world.verify(&ledger).await;
 }

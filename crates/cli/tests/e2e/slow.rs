@@ -32,16 +32,16 @@ async fn a_paused_follower_costs_the_others_no_memory_and_catches_up() {
     const ALLOWED_MIB: u64 = 100;
     let mut world = World::start().await;
     let leader = world.agree(&world.ids()).await;
-    let still = world.others(&[leader])[0];
+    let paused = world.others(&[leader])[0];
     let client = world.client_among(&[leader]).await;
     write(&client, 0, 400).await;
     let before = memory_mib(&mut world, leader);
-    world.pause(still).unwrap();
+    world.pause(paused).unwrap();
     write(&client, 1, 800).await;
     let after = memory_mib(&mut world, leader);
     assert!(after <= before + ALLOWED_MIB, "{before} MiB became {after} MiB while 200 MiB were written");
-    world.resume(still).unwrap();
+    world.resume(paused).unwrap();
     world.agree(&world.ids()).await;
-    let at_still = world.client_among(&[still]).await;
-    assert!(must_get(&at_still, "slow/15").await.unwrap().starts_with("1/799 "));
+    let at_paused = world.client_among(&[paused]).await;
+    assert!(must_get(&at_paused, "slow/15").await.unwrap().starts_with("1/799 "));
 }

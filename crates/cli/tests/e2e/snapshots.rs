@@ -13,9 +13,9 @@ use crate::support::load::{must_get, must_put};
 use crate::support::{Load, World};
 
 /// Logs that are compacted as soon as possible.
-const SHORT: &[&str] = &["--log-mib", "1"];
+const SHORT_LOG: &[&str] = &["--log-mib", "1"];
 /// The log is not kept for followers.
-const SHORT_FOR_ALL: &[&str] = &["--log-mib", "1", "--log-max-mib", "1"];
+const SHORT_LOG_WITHOUT_RETENTION: &[&str] = &["--log-mib", "1", "--log-max-mib", "1"];
 
 const MIB: u64 = 1 << 20;
 
@@ -40,7 +40,7 @@ fn names(world: &World, id: NodeId, prefix: &str) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_was_offline_during_compactions_recovers_by_a_snapshot() {
-    let mut world = World::start_with(SHORT_FOR_ALL).await;
+    let mut world = World::start_with(SHORT_LOG_WITHOUT_RETENTION).await;
     let client = world.client().await.unwrap();
     must_put(&client, "before", "it was offline").await;
     let leader = world.agree(&world.ids()).await;
@@ -65,14 +65,14 @@ async fn a_server_that_was_offline_during_compactions_recovers_by_a_snapshot() {
     assert_eq!(
         names(&world, offline, "state-").len(),
         1,
-        "the state before it is removed once it is not read any more"
+        "the previous state must be removed once nothing reads it"
     );
 }
 
 /// After a crash at any moment, the server has either the old state or the new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_killed_during_a_snapshot_installs_it_later() {
-    let mut world = World::start_with(SHORT_FOR_ALL).await;
+    let mut world = World::start_with(SHORT_LOG_WITHOUT_RETENTION).await;
     let client = world.client().await.unwrap();
     let leader = world.agree(&world.ids()).await;
     let offline = world.others(&[leader])[0];
@@ -95,7 +95,7 @@ async fn a_server_that_is_killed_during_a_snapshot_installs_it_later() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_disk_does_not_grow_under_a_constant_set_of_keys() {
-    let world = World::start_with(SHORT).await;
+    let world = World::start_with(SHORT_LOG).await;
     let client = world.client().await.unwrap();
     write(&client, "again", 160).await;
     world.agree(&world.ids()).await;
@@ -106,52 +106,52 @@ async fn the_disk_does_not_grow_under_a_constant_set_of_keys() {
     assert!(must_get(&client, "again/4").await.unwrap().starts_with("319 "));
 }
 
-/// The state machine is restored from before the compaction of the log.
+/// The state machine's files are replaced by a copy from before the log was compacted.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_state_machine_that_lost_what_it_had_on_disk_is_replaced_by_a_snapshot() {
-    let mut world = World::start_with(SHORT).await;
+    let mut world = World::start_with(SHORT_LOG).await;
     let client = world.client().await.unwrap();
     must_put(&client, "k", "early").await;
     let leader = world.agree(&world.ids()).await;
-    let loser = world.others(&[leader])[0];
-    world.stop(loser).await.unwrap();
-    let (state, copy) = (world.data_dir(loser).join("state-0"), world.path("early"));
+    let damaged = world.others(&[leader])[0];
+    world.stop(damaged).await.unwrap();
+    let (state, copy) = (world.data_dir(damaged).join("state-0"), world.path("early"));
     copy_folder(&state, &copy);
-    world.start(loser).await.unwrap();
+    world.start(damaged).await.unwrap();
     world.agree(&world.ids()).await;
-    let mark = world.log_mark(loser);
+    let mark = world.log_mark(damaged);
     write(&client, "more", 6).await;
-    world.wait_for_log(loser, mark, "log compacted").await;
-    world.stop(loser).await.unwrap();
+    world.wait_for_log(damaged, mark, "log compacted").await;
+    world.stop(damaged).await.unwrap();
     // On a busy machine, it may have received a snapshot meanwhile, which has its own folder.
-    let state = world.data_dir(loser).join(&names(&world, loser, "state-")[0]);
+    let state = world.data_dir(damaged).join(&names(&world, damaged, "state-")[0]);
     fs::remove_dir_all(&state).unwrap();
     copy_folder(&copy, &state);
 
-    let mark = world.log_mark(loser);
-    world.start(loser).await.unwrap();
-    world.wait_for_log(loser, mark, "the state machine is damaged or incomplete").await;
-    world.wait_for_log(loser, mark, "installing a snapshot").await;
+    let mark = world.log_mark(damaged);
+    world.start(damaged).await.unwrap();
+    world.wait_for_log(damaged, mark, "the state machine is damaged or incomplete").await;
+    world.wait_for_log(damaged, mark, "installing a snapshot").await;
     world.agree(&world.ids()).await;
-    assert_eq!(names(&world, loser, "lost-state-").len(), 1);
-    let at_loser = world.client_among(&[loser]).await;
-    assert!(must_get(&at_loser, "more/4").await.unwrap().starts_with('9'));
+    assert_eq!(names(&world, damaged, "lost-state-").len(), 1);
+    let at_damaged = world.client_among(&[damaged]).await;
+    assert!(must_get(&at_damaged, "more/4").await.unwrap().starts_with('9'));
 }
 
 /// The state machine was deleted, or the disk lost the record that it was replaced.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_without_its_state_machine_is_damaged_until_it_has_recovered() {
-    let mut world = World::start_with(SHORT).await;
+    let mut world = World::start_with(SHORT_LOG).await;
     let client = world.client().await.unwrap();
     write(&client, "more", 6).await;
     let leader = world.agree(&world.ids()).await;
-    let loser = world.others(&[leader])[0];
-    world.stop(loser).await.unwrap();
-    fs::remove_dir_all(world.data_dir(loser).join("state-0")).unwrap();
-    let mark = world.log_mark(loser);
-    world.start(loser).await.unwrap();
-    world.wait_for_log(loser, mark, "installing a snapshot").await;
-    world.wait_for_log(loser, mark, "this server votes again").await;
+    let damaged = world.others(&[leader])[0];
+    world.stop(damaged).await.unwrap();
+    fs::remove_dir_all(world.data_dir(damaged).join("state-0")).unwrap();
+    let mark = world.log_mark(damaged);
+    world.start(damaged).await.unwrap();
+    world.wait_for_log(damaged, mark, "installing a snapshot").await;
+    world.wait_for_log(damaged, mark, "this server votes again").await;
     world.agree(&world.ids()).await;
 }
 

@@ -26,7 +26,7 @@ async fn website(world: &World) -> SocketAddr {
 }
 
 /// Sends a request. Returns the status and the body.
-async fn ask(website: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
+async fn send(website: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
     let mut stream = TcpStream::connect(website).await.unwrap();
     let length = body.len();
     let request = format!(
@@ -40,10 +40,10 @@ async fn ask(website: SocketAddr, method: &str, path: &str, body: &str) -> (u16,
 }
 
 /// Repeats a request with the same ID until there is a response, like the page does.
-async fn confirm(website: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
-    soon("the website confirms it", async {
+async fn send_until_confirmed(website: SocketAddr, method: &str, path: &str, body: &str) -> (u16, String) {
+    soon("the website to confirm the request", async {
         loop {
-            let (status, response) = ask(website, method, path, body).await;
+            let (status, response) = send(website, method, path, body).await;
             if status != 503 {
                 return (status, response);
             }
@@ -54,13 +54,13 @@ async fn confirm(website: SocketAddr, method: &str, path: &str, body: &str) -> (
 }
 
 async fn list(website: SocketAddr) -> BTreeMap<String, serde_json::Value> {
-    let (status, body) = confirm(website, "GET", "/items", "").await;
+    let (status, body) = send_until_confirmed(website, "GET", "/items", "").await;
     assert_eq!(status, 200, "{body}");
     let listed: serde_json::Value = serde_json::from_str(&body).unwrap();
     let items = listed["items"].as_array().unwrap();
     let by_id = items.iter().map(|item| (item["id"].as_str().unwrap().to_owned(), item.clone()));
     let by_id: BTreeMap<_, _> = by_id.collect();
-    assert_eq!(by_id.len(), items.len(), "an item is there twice");
+    assert_eq!(by_id.len(), items.len(), "an item is listed twice");
     by_id
 }
 
@@ -69,7 +69,8 @@ async fn browse(website: SocketAddr, browser: usize, over: Arc<AtomicBool>) -> V
     let mut confirmed = Vec::new();
     while !over.load(Ordering::Acquire) {
         let id = format!("{browser}-{}", confirmed.len());
-        let (status, body) = confirm(website, "PUT", &format!("/items/{id}"), &format!("item {id}")).await;
+        let (status, body) =
+            send_until_confirmed(website, "PUT", &format!("/items/{id}"), &format!("item {id}")).await;
         assert_eq!(status, 200, "{body}");
         confirmed.push(id);
     }
@@ -86,26 +87,26 @@ async fn no_confirmed_item_is_lost_under_faults() {
         browsers.spawn(browse(website, browser, Arc::clone(&over)));
     }
     // Confirmed items must exist, whether they were added before or after the leader was killed.
-    let goes_on = async |after: &str| {
+    let add_items = async |after: &str| {
         for number in 0..10 {
             let path = format!("/items/{after}-{number}");
-            assert_eq!(confirm(website, "PUT", &path, after).await.0, 200);
+            assert_eq!(send_until_confirmed(website, "PUT", &path, after).await.0, 200);
         }
     };
     let first = world.leader().await.unwrap();
     world.kill(first).unwrap();
-    goes_on("killed").await;
+    add_items("killed").await;
     world.start(first).await.unwrap();
 
     let second = world.leader().await.unwrap();
     network.isolate(second);
-    goes_on("cut-off").await;
+    add_items("cut-off").await;
     network.heal();
 
     let third = world.leader().await.unwrap();
     let follower = world.others(&[third])[0];
     world.pause(follower).unwrap();
-    goes_on("paused").await;
+    add_items("paused").await;
     world.resume(follower).unwrap();
 
     over.store(true, Ordering::Release);
@@ -115,26 +116,26 @@ async fn no_confirmed_item_is_lost_under_faults() {
     }
     world.kill_all().unwrap();
     world.start_all().await.unwrap();
-    let there = list(website).await;
-    let lost: Vec<_> = confirmed.iter().filter(|id| !there.contains_key(*id)).collect();
+    let items = list(website).await;
+    let lost: Vec<_> = confirmed.iter().filter(|id| !items.contains_key(*id)).collect();
     assert!(lost.is_empty(), "of {} confirmed items these are lost: {lost:?}", confirmed.len());
-    assert_eq!(there.len(), confirmed.len() + 30);
+    assert_eq!(items.len(), confirmed.len() + 30);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_changes_are_not_overwritten() {
     let world = World::start().await;
     let website = website(&world).await;
-    assert!(ask(website, "GET", "/", "").await.1.contains("<title>To do</title>"));
-    assert_eq!(ask(website, "PUT", "/items/a", "buy milk").await.0, 200);
+    assert!(send(website, "GET", "/", "").await.1.contains("<title>To do</title>"));
+    assert_eq!(send(website, "PUT", "/items/a", "buy milk").await.0, 200);
     // The request is repeated, also by another client with the same ID.
-    assert_eq!(ask(website, "PUT", "/items/a", "buy milk").await.0, 200);
-    assert_eq!(ask(website, "PUT", "/items/a", "sell milk").await.0, 409);
+    assert_eq!(send(website, "PUT", "/items/a", "buy milk").await.0, 200);
+    assert_eq!(send(website, "PUT", "/items/a", "sell milk").await.0, 409);
     let revision = list(website).await["a"]["revision"].as_u64().unwrap();
     let done = format!("/items/a/done?revision={revision}");
-    assert_eq!(ask(website, "POST", &done, "").await.0, 200);
-    assert_eq!(ask(website, "POST", &done, "").await.0, 200, "asked again");
-    assert_eq!(ask(website, "POST", &format!("/items/a/open?revision={revision}"), "").await.0, 409);
+    assert_eq!(send(website, "POST", &done, "").await.0, 200);
+    assert_eq!(send(website, "POST", &done, "").await.0, 200, "a repeated request must succeed");
+    assert_eq!(send(website, "POST", &format!("/items/a/open?revision={revision}"), "").await.0, 409);
     assert_eq!(list(website).await["a"]["done"], true);
     for (method, path, body, status) in [
         ("PUT", "/items/b", " ", 400),
@@ -143,17 +144,17 @@ async fn concurrent_changes_are_not_overwritten() {
         ("POST", "/items/a/done", "", 400),
         ("GET", "/other", "", 404),
     ] {
-        assert_eq!(ask(website, method, path, body).await.0, status, "{method} {path}");
+        assert_eq!(send(website, method, path, body).await.0, status, "{method} {path}");
     }
     // A waiting request returns after a change.
     let path = format!("/items?after={revision}");
-    confirm(website, "GET", &path, "").await;
+    send_until_confirmed(website, "GET", &path, "").await;
     let listed: serde_json::Value =
-        serde_json::from_str(&confirm(website, "GET", "/items", "").await.1).unwrap();
+        serde_json::from_str(&send_until_confirmed(website, "GET", "/items", "").await.1).unwrap();
     let path = format!("/items?after={}", listed["revision"]);
-    let (heard, removed) =
-        tokio::join!(ask(website, "GET", &path, ""), ask(website, "DELETE", "/items/a", ""));
+    let (waited, removed) =
+        tokio::join!(send(website, "GET", &path, ""), send(website, "DELETE", "/items/a", ""));
     assert_eq!(removed.0, 200);
-    assert!(heard.1.contains("\"items\":[]"), "{heard:?}");
+    assert!(waited.1.contains("\"items\":[]"), "{waited:?}");
     assert!(list(website).await.is_empty());
 }

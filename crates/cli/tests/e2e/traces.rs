@@ -23,29 +23,29 @@ const SPAN: &str = "00f067aa0ba902b7";
 /// The received spans, each with the server that sent it.
 type Spans = Arc<Mutex<Vec<(String, Value)>>>;
 
-/// Receives spans by HTTP/1.1, as far as the servers use it.
+/// Receives spans. It implements only the part of HTTP/1.1 that the servers use.
 async fn collect(listener: TcpListener, spans: Spans) {
     while let Ok((stream, _)) = listener.accept().await {
-        tokio::spawn(take(stream, Arc::clone(&spans)));
+        tokio::spawn(receive(stream, Arc::clone(&spans)));
     }
 }
 
-async fn take(mut stream: TcpStream, spans: Spans) {
-    let mut taken = Vec::new();
+async fn receive(mut stream: TcpStream, spans: Spans) {
+    let mut received = Vec::new();
     let (head, length) = loop {
-        assert!(stream.read_buf(&mut taken).await.unwrap() > 0, "a whole request comes");
-        let Some(end) = taken.windows(4).position(|four| four == b"\r\n\r\n") else { continue };
-        let head = String::from_utf8(taken[..end].to_vec()).unwrap().to_lowercase();
+        assert!(stream.read_buf(&mut received).await.unwrap() > 0, "the request is truncated");
+        let Some(end) = received.windows(4).position(|four| four == b"\r\n\r\n") else { continue };
+        let head = String::from_utf8(received[..end].to_vec()).unwrap().to_lowercase();
         let length = head.lines().find_map(|line| line.strip_prefix("content-length: ")).unwrap();
         break (head.clone(), end + 4 + length.parse::<usize>().unwrap());
     };
-    while taken.len() < length {
-        assert!(stream.read_buf(&mut taken).await.unwrap() > 0, "a whole body comes");
+    while received.len() < length {
+        assert!(stream.read_buf(&mut received).await.unwrap() > 0, "the body is truncated");
     }
     assert!(head.starts_with("post /v1/traces http/1.1"), "{head}");
     assert!(head.contains("content-type: application/json"), "{head}");
     let body = head.len() + 4;
-    let request: Value = serde_json::from_slice(&taken[body..length]).unwrap();
+    let request: Value = serde_json::from_slice(&received[body..length]).unwrap();
     let resource = &request["resourceSpans"][0];
     let instance = resource["resource"]["attributes"].as_array().unwrap();
     let named = instance.iter().find(|attribute| attribute["key"] == "service.instance.id").unwrap();
@@ -69,9 +69,9 @@ impl Collected {
         let spans = Spans::default();
         tokio::spawn(collect(listener, Arc::clone(&spans)));
         // A new leader would send other spans.
-        let patient = ["--election-timeout-ms", "5000"];
+        let slow_elections = ["--election-timeout-ms", "5000"];
         let traced = ["--traces-to", &to, "--traces-ratio", ratio];
-        let world = World::start_with(&[&patient[..], &traced].concat()).await;
+        let world = World::start_with(&[&slow_elections[..], &traced].concat()).await;
         Self { world, spans }
     }
 
@@ -98,29 +98,29 @@ impl Collected {
         v1::MapClient::new(connection, config)
     }
 
-    /// Waits until exactly these spans of these servers have arrived, and returns the ID of the first one.
-    async fn complete(&self, trace: &str, expected: &[(&str, &[NodeId])]) -> String {
+    /// Waits until exactly these spans of these servers have arrived, and returns the ID of the request's span.
+    async fn wait_for_spans(&self, trace: &str, expected: &[(&str, &[NodeId])]) -> String {
         let wanted: BTreeSet<(String, String)> = expected
             .iter()
             .flat_map(|(name, servers)| servers.iter().map(|id| ((*name).to_owned(), id.to_string())))
             .collect();
-        let what = format!("the spans {wanted:?} to come");
+        let what = format!("the spans {wanted:?} to arrive");
         let spans = until(&what, async || {
             let spans = self.of(trace);
             let named = |(server, span): &(String, Value)| {
                 (span["name"].as_str().unwrap().to_owned(), server.clone())
             };
-            let there: BTreeSet<_> = spans.iter().map(named).collect();
-            assert!(there.is_subset(&wanted), "{there:?}");
-            (there == wanted).then_some(spans)
+            let arrived: BTreeSet<_> = spans.iter().map(named).collect();
+            assert!(arrived.is_subset(&wanted), "{arrived:?}");
+            (arrived == wanted).then_some(spans)
         })
         .await;
-        assert_eq!(spans.len(), wanted.len(), "each is there once: {spans:#?}");
-        let first = spans.iter().map(|of| &of.1).find(|span| span["kind"] == 2).unwrap();
+        assert_eq!(spans.len(), wanted.len(), "a span arrived twice: {spans:#?}");
+        let first = spans.iter().map(|entry| &entry.1).find(|span| span["kind"] == 2).unwrap();
         let id = first["spanId"].as_str().unwrap().to_owned();
-        assert_eq!(first["parentSpanId"], SPAN, "it is a part of its caller's span");
+        assert_eq!(first["parentSpanId"], SPAN, "the parent must be the caller's span");
         for (_, span) in spans.iter().filter(|(_, span)| span["kind"] != 2) {
-            assert_eq!(span["parentSpanId"], id.as_str(), "it is a part of the request: {span:#}");
+            assert_eq!(span["parentSpanId"], id.as_str(), "the parent must be the request's span: {span:#}");
         }
         id
     }
@@ -138,7 +138,7 @@ fn put(request_id: &str) -> v1::PutRequest {
 /// Waits until the feature level allows traces in the log.
 async fn until_level(world: &World) {
     for id in world.ids() {
-        world.status_when(id, "at the level of traces", |status| status.feature_level >= 3).await;
+        world.status_when(id, "at a feature level with traces", |status| status.feature_level >= 3).await;
     }
 }
 
@@ -162,7 +162,7 @@ async fn a_write_is_traced_through_leader_log_and_followers() {
         ("replicate", &[leader]),
         ("apply", &all),
     ];
-    let first = collected.complete(TRACE, &expected).await;
+    let first = collected.wait_for_spans(TRACE, &expected).await;
     let spans = collected.of(TRACE);
     let root = &spans.iter().find(|(_, span)| span["spanId"] == first.as_str()).unwrap().1;
     assert_eq!(root["attributes"][0]["value"]["stringValue"], traceparent("01"));
@@ -171,7 +171,7 @@ async fn a_write_is_traced_through_leader_log_and_followers() {
         assert!(time(span, "startTimeUnixNano") <= time(span, "endTimeUnixNano"), "{span:#}");
         assert!(
             time(root, "startTimeUnixNano") <= time(span, "startTimeUnixNano"),
-            "one machine, one clock: {span:#}"
+            "a span starts before its request: {span:#}"
         );
     }
 
@@ -187,7 +187,7 @@ async fn a_write_is_traced_through_leader_log_and_followers() {
         ("replicate", &[leader]),
         ("apply", &all),
     ];
-    collected.complete(&other, &expected).await;
+    collected.wait_for_spans(&other, &expected).await;
 
     // A read, which has no log entry.
     let read = TRACE.replace('4', "6");
@@ -197,16 +197,16 @@ async fn a_write_is_traced_through_leader_log_and_followers() {
         ..v1::GetRequest::default()
     };
     soon("a get", map.get(get)).await.unwrap();
-    collected.complete(&read, &[("Get", &[leader]), ("confirm read", &[leader])]).await;
+    collected.wait_for_spans(&read, &[("Get", &[leader]), ("confirm read", &[leader])]).await;
 
-    // Requests without a trace header are not traced.
-    let quiet = TRACE.replace('4', "7");
-    soon("a put", map.put(put(&traceparent("00").replace(TRACE, &quiet)))).await.unwrap();
+    // Requests without a trace context, or without its sampled flag, are not traced.
+    let unsampled = TRACE.replace('4', "7");
+    soon("a put", map.put(put(&traceparent("00").replace(TRACE, &unsampled)))).await.unwrap();
     soon("a put", map.put(put("r-2"))).await.unwrap();
     let last = TRACE.replace('4', "8");
     soon("a put", map.put(put(&traceparent("01").replace(TRACE, &last)))).await.unwrap();
-    collected.complete(&last, &expected).await;
-    assert_eq!(collected.of(&quiet), []);
+    collected.wait_for_spans(&last, &expected).await;
+    assert_eq!(collected.of(&unsampled), []);
     let traces: BTreeSet<String> = {
         let spans = collected.spans.lock().unwrap();
         spans.iter().map(|(_, span)| span["traceId"].as_str().unwrap().to_owned()).collect()

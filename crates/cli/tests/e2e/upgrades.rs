@@ -16,12 +16,12 @@ const OLD_BINARY: &str = "RAFTMAP_OLD_BINARY";
 const NEW_BINARY: &str = env!("CARGO_BIN_EXE_raftmap");
 
 /// The log line after the feature level has risen.
-const RISEN: &str = "feature level raised";
+const LEVEL_RAISED: &str = "feature level raised";
 /// The message of an older version that does not support a state.
 const TOO_NEW: &str = "newer version";
 
-/// Starts this version with the same arguments.
-fn newer(command: &mut Command) {
+/// Replaces the program of a command by this version, and keeps the arguments.
+fn use_new_binary(command: &mut Command) {
     let arguments: Vec<_> = command.get_args().map(ToOwned::to_owned).collect();
     *command = Command::new(NEW_BINARY);
     command.args(arguments);
@@ -39,19 +39,19 @@ impl World {
     }
 
     async fn start_new(&mut self, id: NodeId) {
-        self.start_changed(&[id], |_, command| newer(command)).await;
+        self.start_changed(&[id], |_, command| use_new_binary(command)).await;
     }
 
     /// Starts the older version with the data of the newer one. It must exit, and log the reason.
-    async fn old_one_ends(&mut self, id: NodeId) {
+    async fn expect_old_version_to_exit(&mut self, id: NodeId) {
         let mark = self.log_mark(id);
         self.spawn(id, |_| {}).unwrap();
         let status = self.wait_exit(id).await.unwrap();
-        let said = self.log_since(id, mark);
-        assert!(!status.success() && said.contains(TOO_NEW), "server {id}: {status}\n{said}");
+        let log = self.log_since(id, mark);
+        assert!(!status.success() && log.contains(TOO_NEW), "server {id}: {status}\n{log}");
     }
 
-    async fn has_level(&self, ids: &[NodeId], level: u32) {
+    async fn wait_for_level(&self, ids: &[NodeId], level: u32) {
         for id in ids {
             let what = format!("at feature level {level}");
             let fits = |status: &MemberStatus| status.feature_level == level;
@@ -60,15 +60,15 @@ impl World {
     }
 
     /// Checks that no server has logged a higher feature level since its mark.
-    fn level_has_not_risen(&self, marks: &[(NodeId, usize)]) {
-        assert!(marks.iter().all(|(id, mark)| !self.log_since(*id, *mark).contains(RISEN)));
+    fn assert_level_not_raised(&self, marks: &[(NodeId, usize)]) {
+        assert!(marks.iter().all(|(id, mark)| !self.log_since(*id, *mark).contains(LEVEL_RAISED)));
     }
 }
 
 /// The upgrade runs under load, without a failed call. A downgrade is possible until the feature level rises, which
 /// happens when the last server is upgraded, or always if both versions have the same level.
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "takes a released program: .ci/upgrade"]
+#[ignore = "needs a released program: .ci/upgrade"]
 async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     let old = PathBuf::from(env::var_os(OLD_BINARY).expect(".ci/upgrade sets RAFTMAP_OLD_BINARY"));
     let mut world = World::found(|plan| plan.program = old).await;
@@ -77,12 +77,13 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     let [first, second]: [NodeId; 2] = world.others(&[last]).try_into().unwrap();
     let load = Load::start(&world, 4).await;
     load.more(100).await;
-    let is_up = |status: &MemberStatus| {
+    let is_at_own_level = |status: &MemberStatus| {
         status.feature_level > 0 && status.feature_level == status.feature_level_understood
     };
-    let old_level = world.status_when(first, "at the level of its program", is_up).await.feature_level;
+    let old_level =
+        world.status_when(first, "at the level of its program", is_at_own_level).await.feature_level;
     let new_level = u32::from(LEVEL);
-    world.has_level(&[first, second, last], old_level).await;
+    world.wait_for_level(&[first, second, last], old_level).await;
     let marks: Vec<_> = world.ids().into_iter().map(|id| (id, world.log_mark(id))).collect();
 
     world.restart_new(first).await;
@@ -95,8 +96,8 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     world.restart_new(second).await;
     load.more(100).await;
 
-    // The server leads, so it transfers leadership, and a newer version leads older ones. If it restarts before the
-    // others are connected, they may elect it again.
+    // `last` is the leader, so it transfers leadership, and a newer version leads older ones. If it restarts
+    // before the others are connected, they may elect it again.
     let leader = until("a leader of the newer program", async || {
         world.restart_old(last).await;
         load.more(100).await;
@@ -104,24 +105,24 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     })
     .await;
     load.more(200).await;
-    world.has_level(&[first, second], old_level).await;
-    world.level_has_not_risen(&marks);
+    world.wait_for_level(&[first, second], old_level).await;
+    world.assert_level_not_raised(&marks);
 
     let marks = [first, second].map(|id| world.log_mark(id));
     world.restart_new(last).await;
-    world.has_level(&[first, second, last], new_level).await;
+    world.wait_for_level(&[first, second, last], new_level).await;
     load.more(200).await;
     if old_level < new_level {
         for (id, mark) in [first, second].into_iter().zip(marks) {
-            world.wait_for_log(id, mark, RISEN).await;
+            world.wait_for_log(id, mark, LEVEL_RAISED).await;
         }
         // One server shuts down and one is killed. Neither leaves a state that an older version accepts.
         world.stop(first).await.unwrap();
-        world.old_one_ends(first).await;
+        world.expect_old_version_to_exit(first).await;
         world.start_new(first).await;
         load.more(100).await;
         world.kill(second).unwrap();
-        world.old_one_ends(second).await;
+        world.expect_old_version_to_exit(second).await;
         world.start_new(second).await;
     } else {
         world.restart_old(first).await;
@@ -131,7 +132,7 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     load.more(100).await;
 
     let ledger = load.stop().await;
-    ledger.demand_no_failure();
+    ledger.assert_no_failure();
     world.verify(&ledger).await;
     println!("server {leader} of the newer program led server {last} of the older one");
 }

@@ -15,7 +15,7 @@ use crate::support::{TEST_TIMEOUT, World};
 struct Mirror(BTreeMap<Bytes, Bytes>);
 
 impl Mirror {
-    fn take(&mut self, changes: Changes) {
+    fn apply(&mut self, changes: Changes) {
         if changes.reset {
             self.0.clear();
         }
@@ -31,7 +31,7 @@ impl Mirror {
     async fn reach(&mut self, watching: &mut Watching, revision: u64) {
         tokio::time::timeout(TEST_TIMEOUT, async {
             while watching.revision() < revision {
-                self.take(watching.next_changes().await.unwrap().unwrap());
+                self.apply(watching.next_changes().await.unwrap().unwrap());
             }
         })
         .await
@@ -78,7 +78,9 @@ async fn a_killed_server_has_the_changes_that_it_applies_again() {
     let mut world = World::start().await;
     let client = world.client().await.unwrap();
     let id = world.ids()[0];
-    world.status_when(id, "at its level", |status| status.feature_level == u32::from(LEVEL)).await;
+    world
+        .status_when(id, "at the newest feature level", |status| status.feature_level == u32::from(LEVEL))
+        .await;
     // A server persists its state once for each member, soon after the start, and applies later entries again after a
     // restart.
     let mut resets = 0;
@@ -96,7 +98,7 @@ async fn a_killed_server_has_the_changes_that_it_applies_again() {
             return;
         }
         resets += 1;
-        assert!(resets <= world.ids().len(), "it has forgotten the changes each time");
+        assert!(resets <= world.ids().len(), "the watch was reset after every restart");
     }
 }
 
@@ -144,13 +146,13 @@ async fn a_watcher_that_reads_slowly_misses_nothing() {
     }
     let mut mirror = Mirror::default();
     while writers.try_join_next().is_none() {
-        mirror.take(watching.next_changes().await.unwrap().unwrap());
+        mirror.apply(watching.next_changes().await.unwrap().unwrap());
         tokio::time::sleep(Duration::from_millis(20)).await;
     }
     writers.join_all().await;
     let last = must_put(&client, "watched/last", "1").await;
     mirror.reach(&mut watching, last).await;
-    assert!(mirror.0 == scan(&client).await, "it has {} keys", mirror.0.len());
+    assert!(mirror.0 == scan(&client).await, "the mirror differs and has {} keys", mirror.0.len());
 }
 
 /// Less than the 20 s after which a client repeats its request, so a faster response shows that the wait was woken.
@@ -165,14 +167,14 @@ async fn waiting_for_a_key_ends_when_it_changes() {
     let waits = take().wait(TEST_TIMEOUT).into_future();
     let (taken, _) = tokio::join!(waits, must_put(&client, "job", "1"));
     assert!(taken.unwrap().succeeded);
-    assert!(began.elapsed() < WOKEN_WITHIN, "it was not woken");
+    assert!(began.elapsed() < WOKEN_WITHIN, "the waiting transaction was not woken");
     assert!(!take().wait(Duration::from_millis(300)).await.unwrap().succeeded);
     // Expired keys are removed, too.
     client.put("lease", "1").ttl(Duration::from_millis(500)).await.unwrap();
     let began = Instant::now();
     let free = client.txn().when("lease", Expected::Absent).then(Operation::put("lease", "2"));
     assert!(free.wait(TEST_TIMEOUT).await.unwrap().succeeded);
-    assert!(began.elapsed() < WOKEN_WITHIN, "it was not woken");
+    assert!(began.elapsed() < WOKEN_WITHIN, "the waiting transaction was not woken");
 }
 
 /// Each lock holder reads a number, waits, and writes the next one. The result is correct only if no other program does
@@ -223,7 +225,7 @@ async fn a_client_can_wait_for_a_lock_longer_than_its_ttl() {
     };
     let next = client.lock("lock").ttl(TTL).wait(TEST_TIMEOUT).acquire();
     let (next, ()) = tokio::join!(next, release);
-    assert!(!next.expect("it is free").is_lost());
+    assert!(!next.expect("the lock was released").is_lost());
 }
 
 /// A server handles at most 256 concurrent requests on each connection.
@@ -239,9 +241,9 @@ async fn a_thousand_waiting_calls_do_not_block_others() {
     let mut waiting = tokio::task::JoinSet::new();
     for _ in 0..EACH {
         let client = client.clone();
-        let go = Operation::get("job");
+        let read = Operation::get("job");
         waiting.spawn(async move {
-            client.txn().when("job", Expected::Present).then(go).wait(TEST_TIMEOUT).await
+            client.txn().when("job", Expected::Present).then(read).wait(TEST_TIMEOUT).await
         });
     }
     tokio::time::sleep(Duration::from_secs(1)).await;
@@ -260,7 +262,7 @@ async fn a_client_that_cannot_renew_its_lock_is_notified() {
     let client = world.client().await.unwrap();
     let lock = client.lock("lock").ttl(Duration::from_secs(6)).acquire().await.unwrap();
     let held = tokio::time::timeout(Duration::from_secs(8), lock.lost()).await;
-    assert!(held.is_err(), "it is renewed");
+    assert!(held.is_err(), "the lock must be renewed while the servers run");
     world.kill_all().unwrap();
     tokio::time::timeout(TEST_TIMEOUT, lock.lost()).await.expect("the lock expires");
     assert!(lock.is_lost());

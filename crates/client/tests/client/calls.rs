@@ -31,7 +31,7 @@ async fn the_options_of_a_put_are_sent() {
     assert_eq!(written.previous.unwrap().value, "1");
     assert_eq!(cluster.world().entries[b"k".as_slice()].expires_at_ms, 5000);
     client.put("k", "3").ttl(Duration::from_nanos(1)).await.unwrap();
-    assert_eq!(cluster.world().entries[b"k".as_slice()].expires_at_ms, 1, "0 would be for ever");
+    assert_eq!(cluster.world().entries[b"k".as_slice()].expires_at_ms, 1, "0 would mean no expiry");
 }
 
 #[tokio::test]
@@ -64,7 +64,7 @@ async fn compare_and_swap_sets_the_value_or_returns_the_current_one() {
     let cluster = TestCluster::start(1).await;
     let client = cluster.client().await;
     let Swap::Done { revision } = client.compare_and_swap("k", Expected::Absent, "1").await.unwrap() else {
-        panic!("it was absent")
+        panic!("the swap must succeed, since the key is absent")
     };
     let swap = client.compare_and_swap("k", Expected::Absent, "2").await.unwrap();
     let Swap::Refused { current: Some(current) } = swap else { panic!("{swap:?}") };
@@ -109,7 +109,7 @@ async fn a_transaction_sets_keys_that_expire() {
     let txn = client.txn().then(put("a", Duration::from_secs(5))).then(put("b", Duration::from_nanos(1)));
     assert!(txn.await.unwrap().succeeded);
     let expiry = |key: &'static str| cluster.world().entries[key.as_bytes()].expires_at_ms;
-    assert_eq!((expiry("a"), expiry("b")), (5000, 1), "0 would be for ever");
+    assert_eq!((expiry("a"), expiry("b")), (5000, 1), "0 would mean no expiry");
 }
 
 #[tokio::test]

@@ -35,7 +35,7 @@ async fn an_idle_client_closes_its_connections_and_opens_them_again() {
         eventually("a client without connections", || connections() == 0).await;
     }
     assert_eq!(cluster.puts("k"), 3);
-    assert_eq!(cluster.world().sessions_opened, 1, "the session stays");
+    assert_eq!(cluster.world().sessions_opened, 1, "the session must be reused");
 }
 
 #[tokio::test]

@@ -26,7 +26,7 @@ async fn all_servers_can_be_replaced_one_after_the_other() {
     first.stop().await;
     client.put("k", "2").await.unwrap();
     // Before the next refresh, the client may only know the first two.
-    eventually("word of the third server", || third.was_asked_for_members()).await;
+    eventually("the discovery of the third server", || third.was_asked_for_members()).await;
     second.stop().await;
     client.put("k", "3").await.unwrap();
     assert_eq!(cluster.puts("k"), 3);
@@ -82,7 +82,7 @@ async fn reachable_endpoints_are_used_if_the_members_addresses_are_not_reachable
             client.put("k", "v").await.unwrap();
         }
     };
-    timeout(LONG / 4, calls).await.expect("not every call waits for an address that leads nowhere");
+    timeout(LONG / 4, calls).await.expect("only the first call may wait for the unreachable address");
 }
 
 #[tokio::test]
@@ -94,7 +94,7 @@ async fn connecting_fails_with_the_reason_for_each_server() {
     }
     let connecting = Client::builder(addresses.clone(), Security::Insecure).timeout(SHORT);
     let Err(SetupError::Unreachable(reason)) = connecting.connect().await else {
-        panic!("no server is there")
+        panic!("connecting must fail without a server")
     };
     for address in addresses {
         assert!(reason.contains(&address), "{reason}");
@@ -108,7 +108,9 @@ async fn connecting_fails_at_once_if_the_client_is_rejected() {
         Incoming::Members => Act::Fail(not_applied(Code::DENIED)),
         _ => Act::Apply,
     });
-    let Err(SetupError::Unreachable(reason)) = cluster.builder().connect().await else { panic!("refused") };
+    let Err(SetupError::Unreachable(reason)) = cluster.builder().connect().await else {
+        panic!("connecting must fail")
+    };
     assert!(reason.contains("DENIED"), "{reason}");
 }
 
@@ -135,7 +137,9 @@ async fn a_full_server_rejects_a_call_and_another_one_is_used() {
     assert_eq!(cluster.puts("k"), 1);
 
     let only = Client::builder([cluster.servers[0].address()], Security::Insecure).timeout(SHORT);
-    let Err(SetupError::Unreachable(reason)) = only.connect().await else { panic!("it is full") };
+    let Err(SetupError::Unreachable(reason)) = only.connect().await else {
+        panic!("connecting to a full server must fail")
+    };
     assert!(reason.contains("OVERLOADED"), "{reason}");
 }
 

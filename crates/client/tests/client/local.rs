@@ -1,4 +1,4 @@
-//! The client of a server in its own process, which works the same without a network.
+//! A client in the same process as its server. It behaves as over a network.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
@@ -39,14 +39,14 @@ fn start(acts: impl IntoIterator<Item = Act>) -> (Client, Arc<Server>) {
     (Client::local(Arc::clone(&server) as Arc<dyn LocalService>), server)
 }
 
-fn now<T: Send + 'static>(answer: Result<T, Failure>) -> LocalAnswer<'static, T> {
+fn ready_answer<T: Send + 'static>(answer: Result<T, Failure>) -> LocalAnswer<'static, T> {
     future::ready(answer).boxed()
 }
 
 impl LocalService for Server {
     fn ask(&self, request: Request, _: Instant) -> LocalAnswer<'_, Response> {
         let apply = || self.world.lock().unwrap().apply(&request);
-        now(match self.acts.lock().unwrap().pop_front() {
+        ready_answer(match self.acts.lock().unwrap().pop_front() {
             None => Ok(apply()),
             Some(Act::Fail(failure)) => Err(failure),
             Some(Act::ApplyAndFail(failure)) => {
@@ -59,33 +59,37 @@ impl LocalService for Server {
 
     fn open_session(&self, _: OpenSessionRequest, _: Instant) -> LocalAnswer<'_, OpenSessionResponse> {
         let session_id = self.world.lock().unwrap().open_session();
-        now(Ok(OpenSessionResponse { session_id, max_in_flight: 8, ..OpenSessionResponse::default() }))
+        ready_answer(Ok(OpenSessionResponse {
+            session_id,
+            max_in_flight: 8,
+            ..OpenSessionResponse::default()
+        }))
     }
 
     fn scan(&self, scan: ScanRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
         let entries = self.world.lock().unwrap().scan(&scan);
         let page = ScanResponse { entries, done: true, ..ScanResponse::default() };
-        now(Ok(stream::iter([Ok(page)]).boxed()))
+        ready_answer(Ok(stream::iter([Ok(page)]).boxed()))
     }
 
     fn members(&self, _: MembersRequest, _: Instant) -> LocalAnswer<'_, MembersResponse> {
-        now(Ok(MembersResponse::default()))
+        ready_answer(Ok(MembersResponse::default()))
     }
 
     fn status(&self, _: StatusRequest, _: Instant) -> LocalAnswer<'_, StatusResponse> {
-        now(Ok(StatusResponse::default()))
+        ready_answer(Ok(StatusResponse::default()))
     }
 
     fn add_member(&self, _: AddMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        now(Ok(()))
+        ready_answer(Ok(()))
     }
 
     fn remove_member(&self, _: RemoveMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        now(Ok(()))
+        ready_answer(Ok(()))
     }
 
     fn backup(&self, _: BackupRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<BackupResponse>> {
-        now(Err(not_applied(Code::UNSUPPORTED)))
+        ready_answer(Err(not_applied(Code::UNSUPPORTED)))
     }
 
     fn stopped(&self) -> Option<String> {
@@ -95,14 +99,14 @@ impl LocalService for Server {
 
 #[tokio::test]
 async fn a_retried_write_is_applied_once() {
-    // The leader that the server used is shutting down. Another one will not be.
+    // The leader that the server forwards to is shutting down, so a retry can succeed with the next leader.
     let gone = not_applied(Code::SHUTTING_DOWN);
     let lost = failure(Code::LEADERSHIP_LOST, Outcome::UNKNOWN);
     let (client, server) = start([Act::Fail(gone), Act::ApplyAndFail(lost)]);
     client.put("k", "v").timeout(LONG).await.unwrap();
     assert_eq!(client.get("k").await.unwrap().unwrap().value, "v");
     let world = server.world.lock().unwrap();
-    assert_eq!((world.puts[&b"k"[..]], world.sessions_opened, &world.breaches[..]), (1, 1, &[][..]));
+    assert_eq!((world.puts[&b"k"[..]], world.sessions_opened, &world.violations[..]), (1, 1, &[][..]));
 }
 
 /// Far more than a session allows in flight.
@@ -114,7 +118,7 @@ async fn forty_thousand_writes_at_once_succeed() {
         written.unwrap();
     }
     let world = server.world.lock().unwrap();
-    assert_eq!((world.puts.len(), world.sessions_opened, &world.breaches[..]), (40_000, 1, &[][..]));
+    assert_eq!((world.puts.len(), world.sessions_opened, &world.violations[..]), (40_000, 1, &[][..]));
 }
 
 #[tokio::test]
@@ -149,7 +153,7 @@ async fn a_lock_that_may_have_been_taken_is_released() {
     eventually("a free lock", || server.world.lock().unwrap().entries.is_empty()).await;
 }
 
-/// The limit on scans comes from the flow-control window of a connection, which there is not here.
+/// The limit on scans comes from the flow-control window of a connection, and a local client has no connection.
 #[tokio::test]
 async fn the_number_of_open_scans_is_not_limited() {
     let (client, _server) = start([]);

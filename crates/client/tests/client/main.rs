@@ -77,16 +77,16 @@ impl TestCluster {
 impl Drop for TestCluster {
     fn drop(&mut self) {
         if !std::thread::panicking() {
-            assert_eq!(self.world().breaches, Vec::<String>::new());
+            assert_eq!(self.world().violations, Vec::<String>::new());
         }
     }
 }
 
 fn members_of(servers: &[&Server], term: u64, leader: Option<usize>) -> MembersResponse {
-    let member = |(place, server): (usize, &&Server)| Member {
-        id: place as u64 + 1,
+    let member = |(position, server): (usize, &&Server)| Member {
+        id: position as u64 + 1,
         client_address: server.address(),
-        leader: leader == Some(place),
+        leader: leader == Some(position),
         ..Member::default()
     };
     let members = servers.iter().enumerate().map(member).collect();
@@ -94,14 +94,14 @@ fn members_of(servers: &[&Server], term: u64, leader: Option<usize>) -> MembersR
 }
 
 /// The error of a write whose timeout passes between two attempts. During an attempt, the outcome would be unknown.
-async fn ends_between_attempts(client: &Client) -> Error {
+async fn time_out_between_attempts(client: &Client) -> Error {
     for _ in 0..10 {
         let error = client.put("k", "v").timeout(SHORT).await.unwrap_err();
         if !error.maybe_applied() {
             return error;
         }
     }
-    panic!("each outcome is unknown");
+    panic!("all ten writes timed out during an attempt");
 }
 
 /// Waits until `condition` holds.
@@ -111,5 +111,5 @@ async fn eventually(what: &str, condition: impl Fn() -> bool) {
             tokio::time::sleep(Duration::from_millis(2)).await;
         }
     };
-    tokio::time::timeout(LONG, waiting).await.unwrap_or_else(|_| panic!("{what} did not come about"));
+    tokio::time::timeout(LONG, waiting).await.unwrap_or_else(|_| panic!("timed out waiting for {what}"));
 }

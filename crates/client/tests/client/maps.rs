@@ -16,24 +16,24 @@ use raftmap_proto::v1::{
 use crate::TestCluster;
 use crate::world::{World, not_applied};
 
-/// A server that notes the call and the map of each request. All maps have the same content.
+/// A server that records the call and the map of each request. All maps have the same content.
 struct Server {
     world: Mutex<World>,
     received: Mutex<Vec<(&'static str, String)>>,
 }
 
 impl Server {
-    fn note(&self, call: &'static str, map: &str) {
+    fn record(&self, call: &'static str, map: &str) {
         self.received.lock().unwrap().push((call, map.to_owned()));
     }
 
-    /// The calls since the last time, and their maps.
+    /// Removes and returns the recorded calls and their maps.
     fn take(&self) -> Vec<(&'static str, String)> {
         std::mem::take(&mut *self.received.lock().unwrap())
     }
 }
 
-fn now<T: Send + 'static>(response: Result<T, Failure>) -> LocalAnswer<'static, T> {
+fn ready_answer<T: Send + 'static>(response: Result<T, Failure>) -> LocalAnswer<'static, T> {
     future::ready(response).boxed()
 }
 
@@ -50,45 +50,49 @@ fn map_of(request: &Request) -> (&'static str, &str) {
 impl LocalService for Server {
     fn ask(&self, request: Request, _: Instant) -> LocalAnswer<'_, Response> {
         let (call, map) = map_of(&request);
-        self.note(call, map);
-        now(Ok(self.world.lock().unwrap().apply(&request)))
+        self.record(call, map);
+        ready_answer(Ok(self.world.lock().unwrap().apply(&request)))
     }
 
     fn open_session(&self, request: OpenSessionRequest, _: Instant) -> LocalAnswer<'_, OpenSessionResponse> {
-        self.note("open session", &request.map);
+        self.record("open session", &request.map);
         let session_id = self.world.lock().unwrap().open_session();
-        now(Ok(OpenSessionResponse { session_id, max_in_flight: 8, ..OpenSessionResponse::default() }))
+        ready_answer(Ok(OpenSessionResponse {
+            session_id,
+            max_in_flight: 8,
+            ..OpenSessionResponse::default()
+        }))
     }
 
     fn scan(&self, scan: ScanRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>> {
-        self.note("scan", &scan.map);
-        now(Ok(stream::iter([Ok(ScanResponse { done: true, ..ScanResponse::default() })]).boxed()))
+        self.record("scan", &scan.map);
+        ready_answer(Ok(stream::iter([Ok(ScanResponse { done: true, ..ScanResponse::default() })]).boxed()))
     }
 
     fn watch(&self, watch: WatchRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<WatchResponse>> {
-        self.note("watch", &watch.map);
+        self.record("watch", &watch.map);
         let first = WatchResponse { reset: true, through: 1, ..WatchResponse::default() };
-        now(Ok(stream::iter([Ok(first)]).chain(stream::pending()).boxed()))
+        ready_answer(Ok(stream::iter([Ok(first)]).chain(stream::pending()).boxed()))
     }
 
     fn members(&self, _: MembersRequest, _: Instant) -> LocalAnswer<'_, MembersResponse> {
-        now(Ok(MembersResponse::default()))
+        ready_answer(Ok(MembersResponse::default()))
     }
 
     fn status(&self, _: StatusRequest, _: Instant) -> LocalAnswer<'_, StatusResponse> {
-        now(Ok(StatusResponse::default()))
+        ready_answer(Ok(StatusResponse::default()))
     }
 
     fn add_member(&self, _: AddMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        now(Ok(()))
+        ready_answer(Ok(()))
     }
 
     fn remove_member(&self, _: RemoveMemberRequest, _: Instant) -> LocalAnswer<'_, ()> {
-        now(Ok(()))
+        ready_answer(Ok(()))
     }
 
     fn backup(&self, _: BackupRequest, _: Instant) -> LocalAnswer<'_, LocalMessages<BackupResponse>> {
-        now(Err(not_applied(Code::UNSUPPORTED)))
+        ready_answer(Err(not_applied(Code::UNSUPPORTED)))
     }
 
     fn stopped(&self) -> Option<String> {
@@ -143,7 +147,7 @@ async fn every_request_carries_the_name_of_its_map() {
 }
 
 #[tokio::test]
-async fn requests_over_the_network_carry_it_too() {
+async fn requests_over_the_network_carry_the_name_of_their_map() {
     let cluster = TestCluster::start(1).await;
     let carts = cluster.client().await.map("carts");
     carts.put("small", "v").await.unwrap();

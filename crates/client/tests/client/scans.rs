@@ -138,7 +138,7 @@ async fn a_scan_fails_if_its_connection_is_lost() {
     cluster.servers[0].cut();
     let error = loop {
         match pages.next_page().await {
-            Ok(page) => assert!(page.is_some(), "it ended as if it were whole"),
+            Ok(page) => assert!(page.is_some(), "the scan ended without an error"),
             Err(error) => break error,
         }
     };
@@ -153,7 +153,7 @@ async fn the_number_of_open_scans_is_limited() {
     for _ in 0..raftmap_client::SCANS_MAX {
         open.push(client.scan().await.unwrap());
     }
-    let Err(error) = client.scan().await else { panic!("one too many") };
+    let Err(error) = client.scan().await else { panic!("a scan beyond the limit must fail") };
     assert_eq!((error.cause().code, error.cause().limit), (Some(Code::OVERLOADED), 8));
     open.pop();
     client.scan().await.unwrap();

@@ -92,7 +92,7 @@ struct State {
     /// Notified to close all connections.
     cut: watch::Sender<()>,
     /// Holds the port of a server that was stopped.
-    keeper: Mutex<Option<TcpSocket>>,
+    reserved_port: Mutex<Option<TcpSocket>>,
 }
 
 pub struct Server {
@@ -134,7 +134,7 @@ impl Server {
             watches: Mutex::default(),
             watched: Mutex::default(),
             cut: watch::Sender::new(()),
-            keeper: Mutex::default(),
+            reserved_port: Mutex::default(),
         });
         let accepting = tokio::spawn(accept(listener, Arc::clone(&state), tls)).abort_handle();
         Self { address, state, accepting }
@@ -216,10 +216,10 @@ impl Server {
         while !self.accepting.is_finished() {
             tokio::task::yield_now().await;
         }
-        let keeper = TcpSocket::new_v4().unwrap();
-        keeper.set_reuseaddr(true).unwrap();
-        keeper.bind(self.address).unwrap();
-        *self.state.keeper.lock().unwrap() = Some(keeper);
+        let reserved_port = TcpSocket::new_v4().unwrap();
+        reserved_port.set_reuseaddr(true).unwrap();
+        reserved_port.bind(self.address).unwrap();
+        *self.state.reserved_port.lock().unwrap() = Some(reserved_port);
     }
 }
 
@@ -322,7 +322,7 @@ impl Handler {
         self.answer(act, |world| world.apply(&request)).await
     }
 
-    /// The same for a separate call.
+    /// Handles a request that arrived as a separate call, not over the shared stream.
     async fn call(&self, ctx: &RequestContext, request: Request) -> Result<Response, ConnectError> {
         let timeout_ms = ctx.time_remaining().map_or(0, |left| u32::try_from(left.as_millis()).unwrap());
         match self.answer_request(false, timeout_ms, request).await {
@@ -467,10 +467,10 @@ impl Map for Handler {
         }
         self.state.watched.lock().unwrap().push(watch.to_owned_message());
         let mut watches = self.state.watches.lock().unwrap();
-        let told = stream::iter(watches.pop_front().unwrap_or_default().into_iter().map(Ok));
+        let messages = stream::iter(watches.pop_front().unwrap_or_default().into_iter().map(Ok));
         match watches.is_empty() {
-            true => connectrpc::Response::stream_ok(told.chain(stream::pending())),
-            false => connectrpc::Response::stream_ok(told),
+            true => connectrpc::Response::stream_ok(messages.chain(stream::pending())),
+            false => connectrpc::Response::stream_ok(messages),
         }
     }
 
@@ -532,13 +532,13 @@ impl Map for Handler {
                             tokio::spawn(async move {
                                 let response = answer.await;
                                 let responses = vec![TaggedResponse { tag, response }];
-                                answers.send(answered_by(responses)).await.ok();
+                                answers.send(pipeline_response(responses)).await.ok();
                             });
                         }
                     }
                 }
                 if !ready.is_empty() {
-                    answers.send(answered_by(ready)).await.ok();
+                    answers.send(pipeline_response(ready)).await.ok();
                 }
             }
             this.state.open_streams.fetch_sub(1, Ordering::Relaxed);
@@ -551,7 +551,7 @@ impl Map for Handler {
     }
 }
 
-fn answered_by(responses: Vec<TaggedResponse>) -> PipelineResponse {
+fn pipeline_response(responses: Vec<TaggedResponse>) -> PipelineResponse {
     PipelineResponse { responses, ..PipelineResponse::default() }
 }
 
@@ -600,6 +600,6 @@ impl Cluster for Handler {
         _: RequestContext,
         _: ServiceRequest<'_, BackupRequest>,
     ) -> ServiceResult<ServiceStream<BackupResponse>> {
-        Err(ConnectError::unimplemented("a real server is asked for backups in the tests of `raftmap`"))
+        Err(ConnectError::unimplemented("backups are tested in `raftmap`, with a real server"))
     }
 }

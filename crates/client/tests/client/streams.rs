@@ -20,8 +20,8 @@ async fn ten_thousand_calls_at_once_share_one_stream_and_all_end() {
         let reader = client.clone();
         calls.spawn(async move { reader.get(format!("k{n}")).await.map(drop) });
     }
-    for ended in calls.join_all().await {
-        ended.unwrap();
+    for result in calls.join_all().await {
+        result.unwrap();
     }
     assert_eq!(cluster.world().puts.len(), 5000);
     let batches = cluster.servers[0].batches();
@@ -45,7 +45,7 @@ async fn queued_requests_are_sent_in_one_message() {
 
 /// With a single worker thread, the order in which tasks run only depends on the runtime.
 #[tokio::test(flavor = "multi_thread", worker_threads = 1)]
-async fn writers_stay_together_and_readers_are_served_in_halves() {
+async fn concurrent_writes_share_one_message_and_reads_are_split_into_two() {
     const CALLERS: usize = 64;
     const ROUNDS: usize = 50;
     for (writes, together) in [(true, CALLERS), (false, CALLERS / 2)] {
@@ -149,8 +149,8 @@ async fn the_number_of_requests_in_flight_is_limited() {
     assert_eq!((late.cause().code, late.cause().limit), (Some(Code::OVERLOADED), 4096), "{late}");
     assert_eq!(cluster.servers[0].received().len(), 4096);
     cluster.servers[0].release();
-    for ended in calls.join_all().await {
-        ended.unwrap();
+    for result in calls.join_all().await {
+        result.unwrap();
     }
 }
 

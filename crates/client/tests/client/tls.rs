@@ -13,7 +13,7 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::server::{Act, Incoming, Server};
 use crate::world::{World, not_applied};
-use crate::{LONG, ends_between_attempts};
+use crate::{LONG, time_out_between_attempts};
 
 struct Authority(CertifiedIssuer<'static, KeyPair>);
 
@@ -86,7 +86,7 @@ async fn refusal(server: &Server, tls: Tls) -> String {
     let connecting = Client::builder([server.address()], tls).timeout(LONG).connect();
     match tokio::time::timeout(LONG / 2, connecting).await.expect("a refusal does not wait for the deadline")
     {
-        Ok(_) => panic!("it was let in"),
+        Ok(_) => panic!("the connection was accepted"),
         Err(SetupError::Unreachable(reason)) => reason,
         Err(other) => panic!("{other}"),
     }
@@ -177,10 +177,10 @@ async fn unreachable_addresses_do_not_replace_the_given_endpoint() {
     for _ in 0..5 {
         silent.push(TcpListener::bind("127.0.0.1:0").await.unwrap());
     }
-    let member = |(place, listener): (usize, &TcpListener)| Member {
-        id: place as u64 + 1,
+    let member = |(position, listener): (usize, &TcpListener)| Member {
+        id: position as u64 + 1,
         client_address: listener.local_addr().unwrap().to_string(),
-        leader: place == 0,
+        leader: position == 0,
         ..Member::default()
     };
     let members = silent.iter().enumerate().map(member).collect();
@@ -207,7 +207,7 @@ async fn a_call_ends_at_its_deadline_as_not_applied_if_it_was_not_sent() {
         }
         _ => Act::Apply,
     });
-    let error = ends_between_attempts(&client).await;
+    let error = time_out_between_attempts(&client).await;
     let Error::NotApplied(cause) = &error else { panic!("{error}") };
     assert_eq!(cause.code, Some(Code::NO_LEADER));
     assert!(cause.attempts > 1, "{error}");

@@ -46,14 +46,18 @@ async fn a_watch_resumes_where_it_was() {
     assert_eq!((first.changes[0].kind, watching.revision()), (ChangeKind::Put, 3));
     assert_eq!(summary(&watching.next_changes().await.unwrap().unwrap()), (false, vec![&b"b"[..]], 5));
     let whole = watching.next_changes().await.unwrap().unwrap();
-    assert_eq!(summary(&whole), (false, vec![&b"c"[..], b"d"], 8), "an entry of the log comes at once");
-    let asked = server.watched();
     assert_eq!(
-        asked.iter().map(|it| (it.after, &it.from[..])).collect::<Vec<_>>(),
+        summary(&whole),
+        (false, vec![&b"c"[..], b"d"], 8),
+        "the changes of one log entry must be returned together"
+    );
+    let requests = server.watched();
+    assert_eq!(
+        requests.iter().map(|it| (it.after, &it.from[..])).collect::<Vec<_>>(),
         [(0, &b""[..]), (5, b"here")]
     );
-    let ranges: Vec<_> = asked[1].ranges.iter().map(|range| (&range.start[..], &range.end[..])).collect();
-    assert_eq!((ranges, asked[1].keys_only), (vec![(&b"p"[..], &b"q"[..]), (b"k", b"k\0")], true));
+    let ranges: Vec<_> = requests[1].ranges.iter().map(|range| (&range.start[..], &range.end[..])).collect();
+    assert_eq!((ranges, requests[1].keys_only), (vec![(&b"p"[..], &b"q"[..]), (b"k", b"k\0")], true));
 }
 
 #[tokio::test]
@@ -74,8 +78,7 @@ async fn a_watch_ends_if_it_is_denied_but_not_after_other_failures() {
     }
 }
 
-/// The server may be cut off, so that its last messages are outdated. Otherwise it would send something every two
-/// seconds.
+/// A healthy server sends a message every two seconds. A silent one may be cut off, and miss changes.
 #[tokio::test]
 async fn a_watch_leaves_a_server_that_stops_responding() {
     let cluster = TestCluster::start(2).await;
@@ -86,7 +89,11 @@ async fn a_watch_leaves_a_server_that_stops_responding() {
     let _watching = cluster.client().await.watch().await.unwrap();
     let are_both_watched = || cluster.servers.iter().all(|server| !server.watched().is_empty());
     eventually("a watch of the other server", are_both_watched).await;
-    assert!(began.elapsed() > Duration::from_secs(4), "it left after {:?}", began.elapsed());
+    assert!(
+        began.elapsed() > Duration::from_secs(4),
+        "the watch switched servers after only {:?}",
+        began.elapsed()
+    );
 }
 
 #[tokio::test]
@@ -112,7 +119,7 @@ async fn a_mirror_contains_the_current_entries() {
         WatchResponse { cluster_time_ms: 1000, ..message(vec![deleted], 5) },
     ]]);
     let mut mirror = cluster.client().await.mirror("").await.unwrap();
-    assert!(mirror.revision() >= 4, "it begins with all entries");
+    assert!(mirror.revision() >= 4, "a mirror must start with all entries");
     timeout(LONG, async {
         while mirror.revision() < 5 {
             mirror.changed().await.unwrap();
@@ -149,10 +156,11 @@ async fn a_watch_reports_an_interruption_once_and_resumes() {
     let began = Instant::now();
     let mut watching = watch.await.unwrap();
     watching.next_changes().await.unwrap().unwrap();
-    let report = timeout(LONG, reports.recv()).await.expect("the watch says that it is cut off").unwrap();
+    let report =
+        timeout(LONG, reports.recv()).await.expect("the watch must report the interruption").unwrap();
     assert_eq!(report.cause().code, Some(Code::NO_QUORUM), "{report}");
     assert!(began.elapsed() >= SHORT, "a short interruption is not reported");
     is_cut_off.store(false, Ordering::Relaxed);
     assert_eq!(summary(&watching.next_changes().await.unwrap().unwrap()), (false, vec![&b"b"[..]], 2));
-    assert!(reports.try_recv().is_err(), "it is reported once");
+    assert!(reports.try_recv().is_err(), "the interruption must be reported only once");
 }

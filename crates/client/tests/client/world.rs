@@ -29,7 +29,7 @@ pub struct World {
     pub sessions_opened: u32,
     pub max_in_flight: u32,
     /// Violations of the session rules.
-    pub breaches: Vec<String>,
+    pub violations: Vec<String>,
 }
 
 #[derive(Default)]
@@ -71,7 +71,7 @@ impl World {
             sessions: HashMap::new(),
             sessions_opened: 0,
             max_in_flight: 1024,
-            breaches: Vec::new(),
+            violations: Vec::new(),
         }
     }
 
@@ -86,7 +86,7 @@ impl World {
     pub fn apply(&mut self, request: &Request) -> Response {
         let Some(tag) = tag_of(request).cloned() else {
             if !matches!(request, Request::Get(_)) {
-                self.breaches.push("a write without a session".to_owned());
+                self.violations.push("a write without a session".to_owned());
             }
             return self.execute(request);
         };
@@ -95,7 +95,7 @@ impl World {
             return Response::Failure(failure(Code::SESSION_UNKNOWN, Outcome::UNKNOWN));
         };
         if tag.sequence == 0 || tag.acknowledged_below > tag.sequence {
-            self.breaches.push(format!("{tag:?}"));
+            self.violations.push(format!("{tag:?}"));
         }
         session.acknowledged_below = session.acknowledged_below.max(tag.acknowledged_below);
         let lowest = session.acknowledged_below;
@@ -104,7 +104,7 @@ impl World {
             return Response::Failure(failure(Code::SEQUENCE_FORGOTTEN, Outcome::UNKNOWN));
         }
         if tag.sequence >= lowest.max(1) + max_in_flight {
-            self.breaches.push(format!("{tag:?} is too far ahead of {lowest}"));
+            self.violations.push(format!("{tag:?} is too far ahead of {lowest}"));
         }
         if let Some(answer) = session.answers.get(&tag.sequence) {
             return answer.clone();
@@ -203,7 +203,7 @@ impl World {
                         OperationResult { entry: field(extended), ..OperationResult::default() }
                     }
                     _ => {
-                        panic!("no test asks for it")
+                        panic!("no test uses this operation")
                     }
                 });
                 let results = results.collect();

@@ -9,7 +9,7 @@ use raftmap_proto::v1::{Failure, SessionTag};
 
 use crate::server::{Act, Incoming, Received, Server};
 use crate::world::{failure, not_applied, tag_of};
-use crate::{LONG, SHORT, TestCluster, ends_between_attempts, eventually};
+use crate::{LONG, SHORT, TestCluster, eventually, time_out_between_attempts};
 
 fn tags(server: &Server) -> Vec<SessionTag> {
     server.received().iter().filter_map(|Received { request, .. }| tag_of(request).cloned()).collect()
@@ -50,7 +50,7 @@ async fn a_write_without_a_response_is_retried_with_its_tag_at_another_server() 
     assert_eq!(
         (ignored.session_id, ignored.sequence),
         (repeated.session_id, repeated.sequence),
-        "the repetition is another write"
+        "the retry must have the same tag"
     );
 }
 
@@ -85,7 +85,7 @@ async fn a_write_rejected_by_every_server_is_not_applied() {
     for server in &cluster.servers {
         refuse_all(server, &not_applied(Code::NO_QUORUM));
     }
-    let error = ends_between_attempts(&client).await;
+    let error = time_out_between_attempts(&client).await;
     let Error::NotApplied(cause) = &error else { panic!("{error}") };
     assert_eq!(cause.code, Some(Code::NO_QUORUM));
     assert!(cause.attempts > 1, "{error}");
@@ -238,7 +238,7 @@ async fn no_write_is_further_ahead_of_a_slow_one_than_the_session_allows() {
         let client = client.clone();
         writes.spawn(async move { client.put(format!("k{n}"), "v").await });
     }
-    eventually("those that may pass", || cluster.world().puts.len() == 3).await;
+    eventually("the writes within the session's limit", || cluster.world().puts.len() == 3).await;
     cluster.servers[0].release();
     for written in writes.join_all().await {
         written.unwrap();
@@ -275,8 +275,8 @@ async fn a_call_ends_at_its_deadline_with_an_unknown_outcome_if_it_was_sent() {
     let error = client.put("k", "v").timeout(SHORT).await.unwrap_err();
     assert!(matches!(error, Error::OutcomeUnknown(_)), "{error}");
     assert_eq!(error.cause().code, Some(Code::DEADLINE));
-    let told = cluster.servers[0].received()[0].timeout_ms;
-    assert!((1..1500).contains(&told), "the server was told {told} ms");
+    let timeout_ms = cluster.servers[0].received()[0].timeout_ms;
+    assert!((1..1500).contains(&timeout_ms), "the server received a timeout of {timeout_ms} ms");
     let error = client.get("k").timeout(SHORT).await.unwrap_err();
     assert!(matches!(error, Error::NotApplied(_)), "a read changes nothing: {error}");
 }
@@ -310,7 +310,7 @@ async fn large_writes_in_flight_are_limited_by_their_size() {
         writes.spawn(async move { client.put(format!("k{n}"), vec![0; 1 << 20]).await });
     }
     // With its key, each write is slightly larger than 1 MiB.
-    eventually("those that may pass", || cluster.servers[0].received().len() >= 7).await;
+    eventually("the writes within the size limit", || cluster.servers[0].received().len() >= 7).await;
     // Any excess writes would arrive while these calls are made.
     for _ in 0..50 {
         client.cluster_status().await.unwrap();
@@ -339,7 +339,7 @@ async fn a_large_write_that_is_only_slow_is_not_retried() {
     tokio::time::sleep(SHORT).await;
     cluster.servers[0].release();
     slow.await.unwrap().unwrap();
-    assert_eq!(arrived(), 1, "it was sent again");
+    assert_eq!(arrived(), 1, "the write must not be sent again");
 }
 
 #[tokio::test]
@@ -356,7 +356,7 @@ async fn a_large_write_is_sent_separately_and_retried_like_any_other() {
     assert_eq!(in_stream.iter().filter(|in_stream| **in_stream).count(), 1);
 }
 
-/// The servers have nothing to do with the time that a call waits in the client.
+/// The error must not blame the servers for the time that a call waits in the client.
 #[tokio::test]
 async fn a_write_that_is_not_sent_in_time_names_the_limit_of_the_client() {
     let cluster = TestCluster::start(1).await;
@@ -371,7 +371,7 @@ async fn a_write_that_is_not_sent_in_time_names_the_limit_of_the_client() {
         let client = client.clone();
         held.spawn(async move { client.put(format!("k{n}"), "v").await });
     }
-    eventually("as many writes as may pass", || cluster.servers[0].received().len() == 4).await;
+    eventually("the writes within the session's limit", || cluster.servers[0].received().len() == 4).await;
     let error = client.put("late", "v").timeout(SHORT).await.unwrap_err();
     let Error::NotApplied(cause) = &error else { panic!("{error}") };
     assert_eq!((cause.code, cause.limit, cause.attempts), (Some(Code::OVERLOADED), 4, 0));

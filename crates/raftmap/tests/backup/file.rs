@@ -21,7 +21,7 @@ fn the_format_of_version_1_has_not_changed() {
     if written != VERSION_1 {
         let path = std::path::Path::new(env!("CARGO_TARGET_TMPDIR")).join("version-1.backup");
         std::fs::write(&path, written).unwrap();
-        panic!("what is written is not of version 1 any more; it stands in {}", path.display());
+        panic!("the format differs from version 1; the new file is {}", path.display());
     }
     let mut reader = BackupReader::new(MemoryIngest::default());
     reader.feed(VERSION_1).unwrap();
@@ -39,25 +39,25 @@ fn the_format_of_version_1_has_not_changed() {
 
 #[test]
 fn every_changed_byte_is_found_with_its_position() {
-    let whole = file();
-    read(&whole).unwrap();
+    let intact = file();
+    read(&intact).unwrap();
     let state_begins = parts(&state())[0].len();
-    let end_begins = whole.len() - 32;
-    for at in 0..whole.len() {
+    let end_begins = intact.len() - 32;
+    for at in 0..intact.len() {
         for change in [1, 0x80, 0xFF] {
-            let mut bytes = whole.clone();
+            let mut bytes = intact.clone();
             bytes[at] ^= change;
-            let error = read(&bytes).expect_err("a changed byte was taken");
+            let error = read(&bytes).expect_err("a changed byte was accepted");
             assert!(error.is_of_file(), "{error}");
-            let place = at as u64;
+            let position = at as u64;
             match error {
                 BackupError::NotABackup => assert!(at < 8),
                 BackupError::UnknownVersion(_) => assert_eq!(at, 16),
                 BackupError::Header => assert!((8..state_begins).contains(&at), "{at}"),
                 // A larger length may include the following part.
-                BackupError::Chunk { at: begins, .. } => assert!(begins <= place, "{place}: {error}"),
+                BackupError::Chunk { at: begins, .. } => assert!(begins <= position, "{position}: {error}"),
                 BackupError::Truncated { .. } => assert!(at < end_begins, "{at}"),
-                BackupError::End { at: begins } => assert!(begins <= place && at >= end_begins),
+                BackupError::End { at: begins } => assert!(begins <= position && at >= end_begins),
                 BackupError::Digest { .. } => assert!(at >= end_begins),
                 error => panic!("{at}: {error}"),
             }
@@ -67,13 +67,13 @@ fn every_changed_byte_is_found_with_its_position() {
 
 #[test]
 fn truncated_and_extended_files_are_rejected() {
-    let whole = file();
-    for len in 0..whole.len() {
-        let error = read(&whole[..len]).expect_err("a part was taken for the whole");
+    let intact = file();
+    for len in 0..intact.len() {
+        let error = read(&intact[..len]).expect_err("a truncated file was accepted");
         assert!(matches!(error, BackupError::Truncated { at } if at == len as u64), "{len}: {error}");
     }
-    let longer = [&whole[..], &[0]].concat();
-    assert!(matches!(read(&longer), Err(BackupError::Trailing { at }) if at == whole.len() as u64));
+    let longer = [&intact[..], &[0]].concat();
+    assert!(matches!(read(&longer), Err(BackupError::Trailing { at }) if at == intact.len() as u64));
 }
 
 /// Each part has a valid checksum, but they belong to different files.
@@ -85,10 +85,10 @@ fn parts_of_different_files_are_rejected() {
     other.apply(&[more]).unwrap();
     let other = parts(&other);
     assert_eq!(one.len(), other.len());
-    for place in 0..one.len() {
+    for position in 0..one.len() {
         let mut mixed = one.clone();
-        mixed[place] = other[place].clone();
-        assert!(read(&mixed.concat()).is_err(), "part {place}");
+        mixed[position] = other[position].clone();
+        assert!(read(&mixed.concat()).is_err(), "part {position}");
     }
     let mut header = header(&state());
     header.made_at_ms += 1;
@@ -96,17 +96,17 @@ fn parts_of_different_files_are_rejected() {
     mixed[0] = header.encode();
     assert!(
         matches!(read(&mixed.concat()), Err(BackupError::Digest { .. })),
-        "of the same state, made later"
+        "the header of a later backup of the same state must be rejected"
     );
 }
 
 #[test]
 fn a_file_can_arrive_in_pieces_of_any_size() {
-    let whole = file();
-    let summary = read(&whole).unwrap();
+    let intact = file();
+    let summary = read(&intact).unwrap();
     for size in [1, 7, 100, 4096] {
         let mut reader = BackupReader::new(Discarded);
-        for piece in whole.chunks(size) {
+        for piece in intact.chunks(size) {
             assert!(!reader.is_complete());
             reader.feed(piece).unwrap();
         }

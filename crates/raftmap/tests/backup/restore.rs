@@ -21,12 +21,12 @@ fn open(data: &Path) -> (Log<RealDisk>, Recovered) {
     Log::open(RealDisk, data, &LogOptions::default()).unwrap()
 }
 
-struct Place {
+struct Fixture {
     folder: tempfile::TempDir,
     file: PathBuf,
 }
 
-impl Place {
+impl Fixture {
     fn new() -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let file = write(folder.path(), "file", &file());
@@ -44,51 +44,51 @@ impl Place {
 
 #[test]
 fn a_restored_cluster_continues_in_the_next_generation_with_only_the_new_members() {
-    let place = Place::new();
-    let identity = place.restore("data", 2).unwrap();
-    let (_, recovered) = open(&place.data("data"));
+    let fixture = Fixture::new();
+    let identity = fixture.restore("data", 2).unwrap();
+    let (_, recovered) = open(&fixture.data("data"));
     let original = state();
     let base = recovered.base.clone().unwrap();
     let last = original.applied();
-    let begins = LogPosition { index: LogIndex((1 << 40) + last.index.0), ..last };
-    assert_eq!((base.position, recovered.last), (begins, begins));
+    let start = LogPosition { index: LogIndex((1 << 40) + last.index.0), ..last };
+    assert_eq!((base.position, recovered.last), (start, start));
     assert_eq!(base.membership, Membership::of_voters((1..=3).map(NodeId)));
     assert_eq!(recovered.hard_state.term, original.applied().term);
     assert_eq!(recovered.identity, identity);
     assert_eq!((identity.cluster(), identity.node()), (cluster_id(&"new".parse().unwrap()), NodeId(2)));
-    assert_eq!(identity.restored_from().unwrap().position, begins);
+    assert_eq!(identity.restored_from().unwrap().position, start);
 
-    let engine = DiskEngine::open(&place.data("data").join("state-0"), DiskOptions::default()).unwrap();
+    let engine = DiskEngine::open(&fixture.data("data").join("state-0"), DiskOptions::default()).unwrap();
     let machine = StateMachine::open(engine, GroupId::DEFAULT).unwrap();
-    let stands = (machine.applied(), machine.log_time_ms(), machine.running_digest());
-    assert_eq!(stands, (begins, original.log_time_ms(), original.running_digest()));
+    let restored_state = (machine.applied(), machine.log_time_ms(), machine.running_digest());
+    assert_eq!(restored_state, (start, original.log_time_ms(), original.running_digest()));
     assert_eq!(machine.next_deadline_ms(), original.next_deadline_ms());
     let reader = machine.reader();
     assert_eq!(machine.membership(), None);
     assert!(reader.members().unwrap().is_empty() && reader.removed().unwrap().is_empty());
-    assert!(!original.reader().removed().unwrap().is_empty(), "there was something to leave out");
+    assert!(!original.reader().removed().unwrap().is_empty(), "the original must have a removed member");
 }
 
 #[test]
 fn servers_restored_from_different_files_do_not_form_a_cluster() {
-    let place = Place::new();
-    let one = place.restore("1", 1).unwrap().founding_hash();
-    assert_eq!(place.restore("2", 2).unwrap().founding_hash(), one);
+    let fixture = Fixture::new();
+    let one = fixture.restore("1", 1).unwrap().founding_hash();
+    assert_eq!(fixture.restore("2", 2).unwrap().founding_hash(), one);
     let mut later = crate::support::header(&state());
     later.made_at_ms += 1;
     let snapshot = state().reader().snapshot().unwrap();
     let parts = raftmap::backup::BackupParts::new(&later, &snapshot).map(Result::unwrap);
-    fs::write(&place.file, parts.collect::<Vec<_>>().concat()).unwrap();
-    assert_ne!(place.restore("3", 3).unwrap().founding_hash(), one);
-    let empty = node::init(&place.data("4"), &"new".parse().unwrap(), NodeId(3), members(1..=3)).unwrap();
+    fs::write(&fixture.file, parts.collect::<Vec<_>>().concat()).unwrap();
+    assert_ne!(fixture.restore("3", 3).unwrap().founding_hash(), one);
+    let empty = node::init(&fixture.data("4"), &"new".parse().unwrap(), NodeId(3), members(1..=3)).unwrap();
     assert_ne!(empty.founding_hash(), one);
 }
 
 #[test]
 fn servers_restored_in_different_generations_do_not_form_a_cluster() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let restored = |name: &str, id, generation| {
-        restore_in(&place.file, &place.data(name), plan("new", id), generation, |_| {})
+        restore_in(&fixture.file, &fixture.data(name), plan("new", id), generation, |_| {})
             .map(|(identity, _)| identity)
     };
     let next = restored("1", 1, None).unwrap();
@@ -98,24 +98,24 @@ fn servers_restored_in_different_generations_do_not_form_a_cluster() {
     assert_eq!(generation_of(second.restored_from().unwrap().position.index), 2);
     let error = restored("4", 1, Some(0)).unwrap_err();
     assert!(matches!(error, RestoreError::Generation(_)), "{error}");
-    assert!(!place.data("4").exists());
+    assert!(!fixture.data("4").exists());
 }
 
 /// Its revisions are higher than all earlier ones, and keys keep theirs.
 #[test]
 fn a_backup_of_a_restored_cluster_can_be_restored() {
-    let place = Place::new();
-    place.restore("first", 1).unwrap();
+    let fixture = Fixture::new();
+    fixture.restore("first", 1).unwrap();
     let open_state = |name: &str| {
-        let path = place.data(name).join("state-0");
+        let path = fixture.data(name).join("state-0");
         StateMachine::open(DiskEngine::open(&path, DiskOptions::default()).unwrap(), GroupId::DEFAULT)
             .unwrap()
     };
     let mut first = open_state("first");
     let LogPosition { term, index } = first.applied();
     first.apply(&[Entry { term, index: index.next(), payload: Payload::Noop }]).unwrap();
-    fs::write(&place.file, crate::support::parts(&first).concat()).unwrap();
-    place.restore("second", 1).unwrap();
+    fs::write(&fixture.file, crate::support::parts(&first).concat()).unwrap();
+    fixture.restore("second", 1).unwrap();
     let second = open_state("second");
     assert_eq!(second.applied().index, LogIndex((1 << 40) + index.0 + 1));
     let greeting = |machine: &StateMachine<DiskEngine>| {
@@ -128,41 +128,41 @@ fn a_backup_of_a_restored_cluster_can_be_restored() {
 
 #[test]
 fn a_damaged_file_creates_nothing() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let mut bytes = file();
     let last = bytes.len() - 1;
     bytes[last] ^= 1;
-    fs::write(&place.file, &bytes).unwrap();
-    let error = place.restore("data", 1).unwrap_err();
+    fs::write(&fixture.file, &bytes).unwrap();
+    let error = fixture.restore("data", 1).unwrap_err();
     assert!(matches!(error, RestoreError::Backup(BackupError::Digest { .. })), "{error}");
-    fs::write(&place.file, &bytes[..last - 100]).unwrap();
-    assert!(matches!(place.restore("data", 1), Err(RestoreError::Backup(BackupError::Truncated { .. }))));
-    assert!(!place.data("data").exists());
+    fs::write(&fixture.file, &bytes[..last - 100]).unwrap();
+    assert!(matches!(fixture.restore("data", 1), Err(RestoreError::Backup(BackupError::Truncated { .. }))));
+    assert!(!fixture.data("data").exists());
 }
 
 /// The file is read twice. A change in between is detected, and no valid data directory is created.
 #[test]
 fn a_file_that_changes_during_the_restore_creates_no_data_directory() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let mut reads = 0;
-    let result = restore(&place.file, &place.data("data"), plan("new", 1), |_| {
+    let result = restore(&fixture.file, &fixture.data("data"), plan("new", 1), |_| {
         reads += 1;
         if reads == 1 {
             let mut bytes = file();
             bytes[400] ^= 1;
-            fs::write(&place.file, bytes).unwrap();
+            fs::write(&fixture.file, bytes).unwrap();
         }
     });
     assert!(matches!(result, Err(RestoreError::Backup(BackupError::Chunk { .. }))));
-    let opened = Log::open(RealDisk, &place.data("data"), &LogOptions::default());
+    let opened = Log::open(RealDisk, &fixture.data("data"), &LogOptions::default());
     assert!(matches!(opened.map(drop), Err(OpenError::InitCutShort(_))));
-    fs::write(&place.file, file()).unwrap();
-    assert!(place.restore("data", 1).unwrap_err().to_string().contains("was interrupted here"));
+    fs::write(&fixture.file, file()).unwrap();
+    assert!(fixture.restore("data", 1).unwrap_err().to_string().contains("was interrupted here"));
 }
 
 #[test]
 fn unusable_backups_are_refused() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     for (group, applied, part) in
         [(GroupId(2), true, "from Raft group 2"), (GroupId::DEFAULT, false, "use `raftmap init`")]
     {
@@ -170,27 +170,27 @@ fn unusable_backups_are_refused() {
         if applied {
             machine.apply(&crate::support::log()).unwrap();
         }
-        fs::write(&place.file, crate::support::parts(&machine).concat()).unwrap();
-        let error = place.restore("data", 1).unwrap_err().to_string();
+        fs::write(&fixture.file, crate::support::parts(&machine).concat()).unwrap();
+        let error = fixture.restore("data", 1).unwrap_err().to_string();
         assert!(error.contains(part), "{error}");
-        assert!(!place.data("data").exists());
+        assert!(!fixture.data("data").exists());
     }
 }
 
 #[test]
 fn the_old_name_an_unknown_server_and_an_existing_directory_are_refused() {
-    let place = Place::new();
+    let fixture = Fixture::new();
     let (machine, old) = (state(), "old".parse().unwrap());
     let mut header = crate::support::header(&machine);
     header.cluster = cluster_id(&old);
     let snapshot = machine.reader().snapshot().unwrap();
     let parts = raftmap::backup::BackupParts::new(&header, &snapshot).map(Result::unwrap);
-    fs::write(&place.file, parts.collect::<Vec<_>>().concat()).unwrap();
+    fs::write(&fixture.file, parts.collect::<Vec<_>>().concat()).unwrap();
     let restored =
-        |name: &str, id| restore(&place.file, &place.data("data"), plan(name, id), |_| {}).map(drop);
+        |name: &str, id| restore(&fixture.file, &fixture.data("data"), plan(name, id), |_| {}).map(drop);
     assert!(matches!(restored("old", 1), Err(RestoreError::SameCluster(_))));
     assert!(matches!(restored("new", 4), Err(RestoreError::Init(_))));
-    assert!(!place.data("data").exists());
+    assert!(!fixture.data("data").exists());
     restored("new", 1).unwrap();
     let again = restored("new", 1).unwrap_err().to_string();
     assert!(again.contains("already the data directory of server 1"), "{again}");

@@ -27,7 +27,7 @@ fn put(key: &str, value: &str, ttl_ms: u64, session: Option<SessionTag>) -> Body
 pub(crate) fn log() -> Vec<Entry> {
     let tag = SessionTag { session_id: SessionId(3), sequence: 1, acknowledged_below: 1 };
     let member = |id| Member { node_id: NodeId(id), incarnation: 5, founding_hash: 7 };
-    let of =
+    let voters =
         |ids: &[u64]| Payload::Membership(Box::new(Membership::of_voters(ids.iter().map(|id| NodeId(*id)))));
     let command = |time: u64, body: Body| {
         Payload::Command(Command { stamped_time_ms: Some(time), trace: None, body }.encode())
@@ -37,8 +37,8 @@ pub(crate) fn log() -> Vec<Entry> {
         command(1000, Body::RecordMember(member(1))),
         command(1001, Body::OpenSession(SessionLimits::default())),
         command(1002, put("greeting", "hello", 0, Some(tag))),
-        of(&[1, 2, 3]),
-        of(&[1, 2]),
+        voters(&[1, 2, 3]),
+        voters(&[1, 2]),
         command(1003, put("brief", "candle", 60_000, None)),
         command(1004, put("large", &"v".repeat(500), 0, None)),
     ];

@@ -51,7 +51,7 @@ async fn a_browser_sends_its_token_with_each_request() {
     let text =
         format!("[roles.r]\nread = [\"a/\"]\n[users.ann]\nroles = [\"r\"]\ntokens = [\"{}\"]", token.hash());
     let (server, users) = with_users(&text, ClientAuth::Optional).await;
-    let ask = |key: &str, token: Option<&str>| {
+    let request_with = |key: &str, token: Option<&str>| {
         let mut request = Request::post("/raftmap.v1.Map/Get")
             .header("host", "localhost")
             .header("content-type", "application/json");
@@ -62,12 +62,15 @@ async fn a_browser_sends_its_token_with_each_request() {
         request.body(Full::new(bytes(&body))).unwrap()
     };
     // The certificate of the connection belongs to no user. The token takes precedence.
-    assert_eq!(server.http1(ask("a/1", Some(token.secret_text()))).await.0, StatusCode::OK);
-    assert_eq!(server.http1(ask("b/1", Some(token.secret_text()))).await.0, StatusCode::FORBIDDEN);
-    assert_eq!(server.http1(ask("a/1", None)).await.0, StatusCode::FORBIDDEN);
-    assert_eq!(server.http1(ask("a/1", Some("raftmap~ann~x"))).await.0, StatusCode::UNAUTHORIZED);
+    assert_eq!(server.http1(request_with("a/1", Some(token.secret_text()))).await.0, StatusCode::OK);
+    assert_eq!(server.http1(request_with("b/1", Some(token.secret_text()))).await.0, StatusCode::FORBIDDEN);
+    assert_eq!(server.http1(request_with("a/1", None)).await.0, StatusCode::FORBIDDEN);
+    assert_eq!(server.http1(request_with("a/1", Some("raftmap~ann~x"))).await.0, StatusCode::UNAUTHORIZED);
     users.send_replace(Arc::default());
-    assert_eq!(server.http1(ask("a/1", Some(token.secret_text()))).await.0, StatusCode::UNAUTHORIZED);
+    assert_eq!(
+        server.http1(request_with("a/1", Some(token.secret_text()))).await.0,
+        StatusCode::UNAUTHORIZED
+    );
 }
 
 #[tokio::test]
@@ -90,10 +93,14 @@ async fn a_stream_checks_rights_for_each_message() {
     };
     assert!(matches!(done(1).await, v1::tagged_response::Response::Put(_)));
     users.send_replace(Arc::new(Users::parse("[users.client]\nroles = []").unwrap()));
-    let v1::tagged_response::Response::Failure(failure) = done(2).await else { panic!("it may not") };
+    let v1::tagged_response::Response::Failure(failure) = done(2).await else {
+        panic!("the write must be denied")
+    };
     assert_eq!(failure.code.as_known(), Some(Code::DENIED));
     users.send_replace(Arc::default());
-    let v1::tagged_response::Response::Failure(failure) = done(3).await else { panic!("it may not") };
+    let v1::tagged_response::Response::Failure(failure) = done(3).await else {
+        panic!("the write must be denied")
+    };
     assert_eq!(failure.code.as_known(), Some(Code::DENIED));
     let error = map.get(get(&["k"])).await.unwrap_err();
     assert_eq!(code(&error), Code::DENIED);
@@ -135,7 +142,7 @@ async fn a_waiting_request_returns_no_values_after_the_right_to_read_is_lost() {
     });
     stream.send(v1::PipelineRequest { requests: tagged.collect() }).await.unwrap();
 
-    let asked = async {
+    let requests_done = async {
         let scanned = async {
             let mut pages = map.scan(v1::ScanRequest::default()).await?;
             pages.message().await.map(|_| ())
@@ -153,14 +160,18 @@ async fn a_waiting_request_returns_no_values_after_the_right_to_read_is_lost() {
         users.send_replace(Arc::new(Users::parse("[users.client]\nroles = []").unwrap()));
         server.node.release();
     };
-    let ((got, page, pages, put, txn), ()) = soon(async { tokio::join!(asked, revoked) }).await;
+    let ((got, page, pages, put, txn), ()) = soon(async { tokio::join!(requests_done, revoked) }).await;
     for read in [got, page, pages] {
         assert_eq!(code(&read.unwrap_err()), Code::DENIED);
     }
     for write in [put, txn] {
         let failure = failure(&write.unwrap_err());
         assert_eq!(failure.code.as_known(), Some(Code::DENIED));
-        assert_eq!(failure.outcome.as_known(), Some(Outcome::UNKNOWN), "it was applied");
+        assert_eq!(
+            failure.outcome.as_known(),
+            Some(Outcome::UNKNOWN),
+            "the write was applied before the denial"
+        );
     }
     let mut done = BTreeMap::new();
     while done.len() < 3 {
@@ -192,7 +203,7 @@ async fn a_running_backup_ends_when_its_user_loses_admin_rights() {
     users.send_replace(Arc::new(Users::parse("[users.client]\nroles = []").unwrap()));
     let error = loop {
         match soon(parts.message()).await {
-            Ok(part) => assert!(part.is_some(), "it came to its end"),
+            Ok(part) => assert!(part.is_some(), "the stream ended without an error"),
             Err(error) => break error,
         }
     };
@@ -218,7 +229,7 @@ async fn a_running_scan_ends_when_its_user_loses_the_right_to_read() {
     users.send_replace(Arc::new(Users::parse("[users.client]\nroles = []").unwrap()));
     let error = loop {
         match soon(pages.message()).await {
-            Ok(page) => assert!(page.is_some(), "it came to its end"),
+            Ok(page) => assert!(page.is_some(), "the stream ended without an error"),
             Err(error) => break error,
         }
     };
@@ -239,12 +250,12 @@ async fn a_running_watch_ends_when_its_user_loses_the_right_to_read() {
     let mut received = 0;
     let error = loop {
         match soon(messages.message()).await {
-            Ok(message) => assert!(message.is_some(), "it came to its end"),
+            Ok(message) => assert!(message.is_some(), "the stream ended without an error"),
             Err(error) => break error,
         }
         received += 1;
         // More than were in flight.
-        assert!(received < 3, "it continues");
+        assert!(received < 3, "the watch continues without the right to read");
     };
     assert_eq!(code(&error), Code::DENIED);
     refusals(&log, "Watch").await;
@@ -296,7 +307,7 @@ async fn the_session_of_another_user_reveals_nothing() {
     assert_eq!(again, first, "its own user gets the first response again");
 }
 
-/// Sessions that were opened in the first moment of a cluster, or before an upgrade, have no owner.
+/// Sessions that were opened right after a cluster was formed, or before an upgrade, have no owner.
 #[tokio::test]
 async fn users_have_no_sessions_without_an_owner() {
     let text = "[roles.r]\nread = [\"\"]\nwrite = [\"\"]\n[users.client]\nroles = [\"r\"]";
@@ -317,7 +328,10 @@ async fn users_have_no_sessions_without_an_owner() {
         server.node.level.store(LEVEL, Ordering::Relaxed);
     };
     let (opened, ()) = tokio::join!(open(), raise);
-    assert!(opened.is_drawn(), "it waits for a new cluster to be complete");
+    assert!(
+        opened.is_drawn(),
+        "opening a session must wait until a new cluster has raised its feature level"
+    );
     write(opened).await.unwrap();
 
     // An upgrade takes a while, and sessions can be opened meanwhile.
@@ -340,7 +354,7 @@ async fn a_wrong_token_does_not_affect_others_on_its_connection() {
     let (sender, connection) =
         hyper::client::conn::http2::handshake(TokioExecutor::new(), TokioIo::new(stream)).await.unwrap();
     tokio::spawn(connection);
-    let ask = async |call: &str, body: &str, token: &Token| {
+    let request_with = async |call: &str, body: &str, token: &Token| {
         let request = Request::post(format!("https://{}/{call}", server.address()))
             .header("content-type", "application/json")
             .header("authorization", format!("Bearer {}", token.secret_text()))
@@ -349,7 +363,7 @@ async fn a_wrong_token_does_not_affect_others_on_its_connection() {
         soon(sender.clone().send_request(request)).await.unwrap().status()
     };
     let body = serde_json::to_string(&get(&["a/1"])).unwrap();
-    let read = async |token: &Token| ask("raftmap.v1.Map/Get", &body, token).await;
+    let read = async |token: &Token| request_with("raftmap.v1.Map/Get", &body, token).await;
     let revoked = Token::generate("ann").unwrap();
     server.node.hold();
     let others = async {
@@ -357,7 +371,7 @@ async fn a_wrong_token_does_not_affect_others_on_its_connection() {
         for _ in 0..20 {
             assert_eq!(read(&revoked).await, StatusCode::UNAUTHORIZED);
         }
-        assert_eq!(ask("grpc.health.v1.Health/Check", "{}", &revoked).await, StatusCode::OK);
+        assert_eq!(request_with("grpc.health.v1.Health/Check", "{}", &revoked).await, StatusCode::OK);
         server.node.release();
     };
     let (waited, ()) = tokio::join!(read(&token), others);
@@ -377,7 +391,7 @@ async fn connections_from_one_address_are_limited() {
     drop(first);
     let deadline = Instant::now() + Duration::from_secs(60);
     while soon(server.map().await.get(get(&["a"]))).await.is_err() {
-        assert!(Instant::now() < deadline, "a free place is not used");
+        assert!(Instant::now() < deadline, "no connection is accepted after one was closed");
         tokio::time::sleep(Duration::from_millis(10)).await;
     }
 }

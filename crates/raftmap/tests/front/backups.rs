@@ -26,7 +26,11 @@ async fn take(
     let (mut reader, mut messages) = (BackupReader::new(Discarded), 0);
     while let Some(message) = stream.message().await? {
         let v1::BackupResponse { part, bytes_expected, .. } = message.to_owned_message();
-        assert_eq!(bytes_expected, if messages == 0 { 7 } else { 0 }, "reported once");
+        assert_eq!(
+            bytes_expected,
+            if messages == 0 { 7 } else { 0 },
+            "only the first message has `bytes_expected`"
+        );
         assert!((1..=MESSAGE_BYTES_MAX).contains(&part.len()), "{}", part.len());
         reader.feed(&part).unwrap();
         messages += 1;
@@ -82,7 +86,7 @@ async fn a_backup_that_is_read_too_slowly_releases_its_snapshot() {
             loop {
                 match stalled.message().await {
                     Ok(Some(_)) => {}
-                    Ok(None) => panic!("the backup did not reach its end"),
+                    Ok(None) => panic!("the backup ended without an error"),
                     Err(error) => return error,
                 }
             }

@@ -169,7 +169,7 @@ async fn a_scan_that_is_not_read_releases_its_snapshot() {
         loop {
             match stalled.message().await {
                 Ok(Some(message)) => assert!(!message.to_owned_message().done),
-                Ok(None) => panic!("the scan did not reach its end"),
+                Ok(None) => panic!("the scan ended without an error"),
                 Err(error) => return error,
             }
         }

@@ -96,7 +96,7 @@ async fn an_idle_connection_is_closed_and_a_used_one_is_not() {
     let waiting = http1.send_request(read());
     let others = async {
         until(|| server.node.waiting() == 1).await;
-        // Idle connections are checked as often as the one under test.
+        // Waiting for idle connections to be closed shows that the timeouts have passed for the busy one, too.
         for _ in 0..4 {
             closed(&mut server.dial("client", &[ALPN_H2]).await).await;
         }
@@ -226,7 +226,7 @@ async fn running_requests_finish_during_shutdown() {
     until(|| node.waiting() == 2).await;
 
     let address = server.address();
-    let closing = tokio::spawn(server.door.close());
+    let closing = tokio::spawn(server.port.close());
     soon(async {
         while TcpStream::connect(address).await.is_ok() {
             tokio::time::sleep(Duration::from_millis(5)).await;
@@ -248,7 +248,7 @@ async fn shutdown_does_not_wait_beyond_its_timeout() {
     let stuck = tokio::spawn(async move { map.get(get(&["a"])).await.map(|_| ()) });
     let node = std::sync::Arc::clone(&server.node);
     until(|| node.waiting() == 1).await;
-    soon(server.door.close()).await;
+    soon(server.port.close()).await;
     soon(stuck).await.unwrap().unwrap_err();
     until(|| node.waiting() == 0).await;
 }

@@ -15,7 +15,7 @@ use crate::support::{
 
 type Client = HealthClient<Connection>;
 
-fn of(service: &str) -> HealthCheckRequest {
+fn request_for(service: &str) -> HealthCheckRequest {
     HealthCheckRequest { service: service.to_owned() }
 }
 
@@ -24,7 +24,7 @@ async fn health(server: &TestServer, protocol: Protocol) -> Client {
 }
 
 async fn check(client: &Client, service: &str) -> Option<ServingStatus> {
-    soon(client.check(of(service))).await.unwrap().into_owned().status.as_known()
+    soon(client.check(request_for(service))).await.unwrap().into_owned().status.as_known()
 }
 
 /// A stream with the health of the server.
@@ -34,7 +34,7 @@ type Body = <Connection as connectrpc::client::ClientTransport>::ResponseBody;
 
 impl Watch {
     async fn open(client: &Client, service: &str) -> Self {
-        Self(soon(client.watch(of(service))).await.unwrap())
+        Self(soon(client.watch(request_for(service))).await.unwrap())
     }
 
     /// The next status; `None` if the stream has ended.
@@ -54,7 +54,7 @@ async fn a_check_returns_whether_the_server_accepts_requests() {
             for service in ["", "raftmap.v1.Map", "raftmap.v1.Cluster"] {
                 assert_eq!(check(&client, service).await, Some(status), "{service:?}");
             }
-            let unknown = soon(client.check(of("raftmap.v1.Queue"))).await.unwrap_err();
+            let unknown = soon(client.check(request_for("raftmap.v1.Queue"))).await.unwrap_err();
             assert_eq!(unknown.code, ErrorCode::NotFound);
             assert_eq!(failure(&unknown).reason, "unknown service \"raftmap.v1.Queue\"");
         }
@@ -93,7 +93,7 @@ async fn a_watch_of_an_unknown_service_stays_open() {
     server.node.ready.send_replace(false);
     let mut other = Watch::open(&client, "").await;
     assert_eq!(other.next().await, Some(ServingStatus::NOT_SERVING));
-    let closing = tokio::spawn(server.door.close());
+    let closing = tokio::spawn(server.port.close());
     assert_eq!(watch.next().await, None, "no status until the server stops");
     soon(closing).await.unwrap();
 }
@@ -104,7 +104,7 @@ async fn a_stopping_server_reports_it_before_its_streams_end() {
     let client = health(&server, Protocol::Grpc).await;
     let mut watch = Watch::open(&client, "").await;
     assert_eq!(watch.next().await, Some(ServingStatus::SERVING));
-    let closing = tokio::spawn(server.door.close());
+    let closing = tokio::spawn(server.port.close());
     assert_eq!(watch.next().await, Some(ServingStatus::NOT_SERVING));
     assert_eq!(watch.next().await, None);
     soon(closing).await.unwrap();
@@ -125,20 +125,20 @@ async fn load_balancers_can_watch_without_authentication() {
 
 /// Only UNIMPLEMENTED tells clients that there are no health checks, so that they continue to use the server.
 #[tokio::test]
-async fn a_watch_beyond_the_limit_leaves_the_server_in_use() {
+async fn a_watch_beyond_the_limit_fails_as_unimplemented() {
     let config = ClientPortConfig { watches_max: 2, ..Default::default() };
     let server = TestServer::with(config, RequestLimits::default()).await;
     let client = health(&server, Protocol::Grpc).await;
     let (mut first, mut second) = (Watch::open(&client, "").await, Watch::open(&client, "nothing").await);
     assert!(first.next().await.is_some() && second.next().await.is_some());
-    let mut refused = soon(client.watch(of(""))).await.unwrap();
+    let mut refused = soon(client.watch(request_for(""))).await.unwrap();
     let error = soon(refused.message()).await.map(|_| ()).unwrap_err();
     assert_eq!((error.code, code(&error)), (ErrorCode::Unimplemented, Code::UNSUPPORTED));
     assert_eq!(failure(&error).limit, 2);
     assert_eq!(check(&client, "").await, Some(ServingStatus::SERVING), "checks continue");
     drop(second);
     soon(async {
-        while soon(client.watch(of(""))).await.unwrap().message().await.is_err() {
+        while soon(client.watch(request_for(""))).await.unwrap().message().await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
         }
     })
@@ -185,7 +185,7 @@ async fn health_checks_only_need_a_successful_handshake() {
 async fn a_request_that_is_too_large_is_refused() {
     let server = TestServer::open().await;
     let client = health(&server, Protocol::Grpc).await;
-    let large = of(&"x".repeat(8 << 10));
+    let large = request_for(&"x".repeat(8 << 10));
     let error = soon(client.check(large.clone())).await.map(|_| ()).unwrap_err();
     assert_eq!((code(&error), failure(&error).limit), (Code::TOO_LARGE, 4 << 10));
     let mut stream = soon(client.watch(large)).await.unwrap();

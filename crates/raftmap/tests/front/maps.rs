@@ -1,4 +1,4 @@
-//! Maps with names, through the client port.
+//! Named maps, through the client port.
 
 use connectrpc::Protocol;
 use raftmap::tls::config::ClientAuth;
@@ -75,7 +75,7 @@ async fn a_map_is_dropped_exactly_once() {
 }
 
 #[tokio::test]
-async fn rights_name_maps() {
+async fn permissions_apply_per_map() {
     let text = r#"
         [roles.r]
         read = [""]

@@ -1,4 +1,4 @@
-//! Permissions, cell by cell: each caller makes each call, with keys and ranges at the borders of prefixes. A model of
+//! The permission matrix: each caller makes each call, with keys and ranges at the borders of prefixes. A model of
 //! `docs/access.md`, which shares no code with the server, says which calls must be refused.
 
 use bytes::Bytes;
@@ -81,7 +81,7 @@ enum Needs {
     /// To read these keys, and to write at least one prefix.
     ReadAndAnyWrite(Keys),
     AnyWrite,
-    /// To read all keys from the first up to, and without, the second.
+    /// To read all keys from the first, inclusive, to the second, exclusive.
     ReadRange(&'static [u8], &'static [u8]),
     Admin,
 }
@@ -135,10 +135,12 @@ fn is_within(start: &[u8], end: &[u8], prefix: &[u8]) -> bool {
     start.starts_with(prefix) && end <= number(prefix, 256) + 1
 }
 
-/// A key as a number of 12 digits to the base 257, which sorts as the key does: each byte plus 1, then `rest`.
-fn number(key: &[u8], rest: u128) -> u128 {
-    (0_usize..12)
-        .fold(0_u128, |sum, place| sum * 257 + key.get(place).map_or(rest, |byte| u128::from(*byte) + 1))
+/// Converts a key to a 12-digit number in base 257 that sorts like the key. Each digit is a byte plus 1, and `padding`
+/// fills the remaining digits.
+fn number(key: &[u8], padding: u128) -> u128 {
+    (0_usize..12).fold(0_u128, |sum, position| {
+        sum * 257 + key.get(position).map_or(padding, |byte| u128::from(*byte) + 1)
+    })
 }
 
 enum Call {
@@ -319,8 +321,8 @@ async fn ask(clients: &Clients, call: Call) -> Result<Vec<Bytes>, Failed> {
         Call::Reflection => {
             let mut responses = reflection.server_reflection_info().await?;
             let message_request = Some(MessageRequest::ListServices(String::new()));
-            let question = ServerReflectionRequest { message_request, ..Default::default() };
-            let _refused = responses.send(question).await;
+            let request = ServerReflectionRequest { message_request, ..Default::default() };
+            let _refused = responses.send(request).await;
             responses.close_send();
             while responses.message().await?.is_some() {}
         }
@@ -397,8 +399,8 @@ async fn each_caller_may_do_what_its_roles_allow_and_nothing_else() {
             let response = soon(ask(&clients, call)).await;
             let failed = response.as_ref().err().map(|Failed(code)| *code);
             let refused = failed.filter(|code| matches!(code, Code::DENIED | Code::UNAUTHENTICATED));
-            let may_know = |key: &Bytes| roles.is_ok_and(|roles| allow_read(roles, key));
-            if refused != expected || !response.iter().flatten().all(may_know) {
+            let may_read = |key: &Bytes| roles.is_ok_and(|roles| allow_read(roles, key));
+            if refused != expected || !response.iter().flatten().all(may_read) {
                 wrong.push(format!(
                     "certificate {certificate:?}, token {token:?}: {name}: expected {expected:?}, got {response:?}"
                 ));

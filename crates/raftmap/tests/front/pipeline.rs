@@ -65,7 +65,7 @@ impl Pipeline {
     /// Receives messages until there are `count` responses.
     async fn responses(&mut self, count: usize) -> &BTreeMap<u64, Response> {
         while self.responses.len() < count {
-            assert!(self.receive().await.unwrap(), "only {} responses came", self.responses.len());
+            assert!(self.receive().await.unwrap(), "only {} responses arrived", self.responses.len());
         }
         &self.responses
     }
@@ -78,7 +78,7 @@ impl Pipeline {
     }
 }
 
-/// A client learns of new members once on each stream, so that it does so before those that it knows are gone.
+/// Each stream reports a membership change once, so that a client learns of new members before the old ones are gone.
 #[tokio::test]
 async fn a_stream_reports_new_members_once() {
     let server = TestServer::open().await;
@@ -142,10 +142,10 @@ async fn requests_run_concurrently_and_responses_are_batched() {
     until(|| server.node.waiting() == 200).await;
     server.node.release();
     pipeline.responses(200).await;
-    assert!(pipeline.messages < 100, "200 responses came in {} messages", pipeline.messages);
+    assert!(pipeline.messages < 100, "200 responses arrived in {} messages", pipeline.messages);
 }
 
-/// Among many reads, writes are batched, but do not wait for responses.
+/// Writes on a stream with many reads are batched. The batch is submitted even if no response or request follows.
 #[tokio::test]
 async fn batched_writes_are_submitted_without_further_events() {
     let server = TestServer::open().await;
@@ -175,7 +175,7 @@ async fn gets_of_one_message_wait_together() {
     let malformed = Request::Get(v1::GetRequest::default());
     let all = ["a", "b", "none"].map(get_request).into_iter().chain([malformed, get_request("b"), later]);
     pipeline.send((3..).zip(all)).await;
-    // All of them, or those with similar deadlines.
+    // Gets with the same options wait as one request, unless their deadlines differ too much.
     until(|| (2..5).contains(&server.node.waiting())).await;
     server.node.release();
     pipeline.responses(8).await;
@@ -295,7 +295,7 @@ async fn a_client_that_reads_no_responses_loses_its_stream() {
         loop {
             match receiver.message().await {
                 Ok(Some(_)) => {}
-                Ok(None) => panic!("the stream ended well"),
+                Ok(None) => panic!("the stream ended without an error"),
                 Err(error) => return error,
             }
         }
@@ -313,7 +313,7 @@ async fn streams_end_gracefully_during_shutdown() {
     pipeline.send([(1, put_request("a", "1"))]).await;
     let node = std::sync::Arc::clone(&server.node);
     until(|| node.waiting() == 1).await;
-    let closing = tokio::spawn(server.door.close());
+    let closing = tokio::spawn(server.port.close());
     soon(async {
         let mut tag = 100;
         while !pipeline.responses.values().any(|response| matches!(response, Response::Failure(_))) {

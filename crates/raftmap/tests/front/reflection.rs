@@ -27,9 +27,9 @@ type Body = <Connection as connectrpc::client::ClientTransport>::ResponseBody;
 type View = <ServerReflectionResponse as connectrpc::HasMessageView>::View<'static>;
 
 /// A stream of reflection requests.
-struct Questions(connectrpc::BidiStream<Body, ServerReflectionRequest, View>);
+struct ReflectionStream(connectrpc::BidiStream<Body, ServerReflectionRequest, View>);
 
-impl Questions {
+impl ReflectionStream {
     async fn open(clients: &Clients) -> Self {
         Self(soon(clients.reflection.server_reflection_info()).await.unwrap())
     }
@@ -42,8 +42,8 @@ impl Questions {
         Self(soon(call_bidi_stream(connection, config, spec, CallOptions::default())).await.unwrap())
     }
 
-    async fn ask(&mut self, question: MessageRequest) -> Result<MessageResponse, ConnectError> {
-        let request = ServerReflectionRequest { host: "here".to_owned(), message_request: Some(question) };
+    async fn ask(&mut self, query: MessageRequest) -> Result<MessageResponse, ConnectError> {
+        let request = ServerReflectionRequest { host: "here".to_owned(), message_request: Some(query) };
         soon(self.0.send(request.clone())).await?;
         let response = soon(self.0.message()).await?.expect("a response").to_owned_message();
         assert_eq!(response.valid_host, "here");
@@ -52,8 +52,8 @@ impl Questions {
     }
 
     /// Requests a file descriptor.
-    async fn file(&mut self, question: MessageRequest) -> FileDescriptorProto {
-        match self.ask(question).await.unwrap() {
+    async fn file(&mut self, query: MessageRequest) -> FileDescriptorProto {
+        match self.ask(query).await.unwrap() {
             MessageResponse::FileDescriptorResponse(files) => {
                 assert_eq!(files.file_descriptor_proto.len(), 1);
                 FileDescriptorProto::decode_from_slice(&files.file_descriptor_proto[0]).unwrap()
@@ -63,8 +63,8 @@ impl Questions {
     }
 
     /// Sends a request that fails with NOT_FOUND, and returns the message.
-    async fn not_found(&mut self, question: MessageRequest) -> String {
-        match self.ask(question).await.unwrap() {
+    async fn not_found(&mut self, query: MessageRequest) -> String {
+        match self.ask(query).await.unwrap() {
             MessageResponse::ErrorResponse(error) => {
                 assert_eq!(error.error_code, NOT_FOUND);
                 error.error_message
@@ -85,21 +85,23 @@ async fn a_tool_finds_all_services_and_their_calls() {
     let server = TestServer::open().await;
     for protocol in [Protocol::Grpc, Protocol::Connect] {
         let clients = server.clients("client", protocol).await;
-        for mut questions in [Questions::open(&clients).await, Questions::open_v1alpha(&clients).await] {
-            let listed = questions.ask(MessageRequest::ListServices("*".to_owned())).await.unwrap();
+        for mut stream in
+            [ReflectionStream::open(&clients).await, ReflectionStream::open_v1alpha(&clients).await]
+        {
+            let listed = stream.ask(MessageRequest::ListServices("*".to_owned())).await.unwrap();
             let MessageResponse::ListServicesResponse(listed) = listed else { panic!("{listed:?}") };
             let names: Vec<_> = listed.service.iter().map(|service| service.name.as_str()).collect();
             assert_eq!(names, SERVICES);
             for name in SERVICES {
-                let file = questions.file(symbol(name)).await;
+                let file = stream.file(symbol(name)).await;
                 let (package, service) = name.rsplit_once('.').unwrap();
                 assert_eq!(file.package.as_deref(), Some(package));
                 let declared = file.service.iter().find(|declared| declared.name.as_deref() == Some(service));
                 let method = declared.unwrap().method[0].name.clone().unwrap();
-                let by_method = questions.file(symbol(&format!(".{name}.{method}"))).await;
+                let by_method = stream.file(symbol(&format!(".{name}.{method}"))).await;
                 assert_eq!(by_method, file);
                 let by_name = MessageRequest::FileByFilename(file.name.clone().unwrap());
-                assert_eq!(questions.file(by_name).await, file);
+                assert_eq!(stream.file(by_name).await, file);
             }
         }
     }
@@ -109,31 +111,31 @@ async fn a_tool_finds_all_services_and_their_calls() {
 async fn unknown_names_are_reported_and_the_stream_continues() {
     let server = TestServer::open().await;
     let clients = server.clients("client", Protocol::Grpc).await;
-    let mut questions = Questions::open(&clients).await;
-    let reason = questions.not_found(symbol("raftmap.v1.Increment")).await;
+    let mut stream = ReflectionStream::open(&clients).await;
+    let reason = stream.not_found(symbol("raftmap.v1.Increment")).await;
     assert_eq!(reason, "unknown symbol \"raftmap.v1.Increment\"");
-    questions.not_found(MessageRequest::FileByFilename("peer.proto".to_owned())).await;
+    stream.not_found(MessageRequest::FileByFilename("peer.proto".to_owned())).await;
     let extension =
         ExtensionRequest { containing_type: "raftmap.v1.Entry".to_owned(), extension_number: 100 };
-    questions.not_found(MessageRequest::FileContainingExtension(extension)).await;
-    questions.not_found(MessageRequest::AllExtensionNumbersOfType("raftmap.v1.Map".to_owned())).await;
-    let none = questions.ask(MessageRequest::AllExtensionNumbersOfType("raftmap.v1.Entry".to_owned())).await;
+    stream.not_found(MessageRequest::FileContainingExtension(extension)).await;
+    stream.not_found(MessageRequest::AllExtensionNumbersOfType("raftmap.v1.Map".to_owned())).await;
+    let none = stream.ask(MessageRequest::AllExtensionNumbersOfType("raftmap.v1.Entry".to_owned())).await;
     let MessageResponse::AllExtensionNumbersResponse(none) = none.unwrap() else { panic!("a list") };
     assert_eq!((none.base_type_name.as_str(), none.extension_number.len()), ("raftmap.v1.Entry", 0));
-    questions.file(symbol("raftmap.v1.Entry")).await;
+    stream.file(symbol("raftmap.v1.Entry")).await;
 }
 
 #[tokio::test]
 async fn malformed_requests_end_the_stream_with_a_reason() {
     let server = TestServer::open().await;
     let clients = server.clients("client", Protocol::Grpc).await;
-    let mut questions = Questions::open(&clients).await;
-    soon(questions.0.send(ServerReflectionRequest::default())).await.unwrap();
-    let error = soon(questions.0.message()).await.map(|_| ()).unwrap_err();
+    let mut stream = ReflectionStream::open(&clients).await;
+    soon(stream.0.send(ServerReflectionRequest::default())).await.unwrap();
+    let error = soon(stream.0.message()).await.map(|_| ()).unwrap_err();
     assert_eq!((code(&error), failure(&error).field.as_str()), (Code::INVALID, "message_request"));
 
-    let mut questions = Questions::open(&clients).await;
-    let error = questions.ask(symbol(&"x".repeat(8 << 10))).await.unwrap_err();
+    let mut stream = ReflectionStream::open(&clients).await;
+    let error = stream.ask(symbol(&"x".repeat(8 << 10))).await.unwrap_err();
     assert_eq!(code(&error), Code::TOO_LARGE);
 
     let unframed = server.json_at("grpc.reflection.v1.ServerReflection/ServerReflectionInfo", "{}").await;
@@ -147,8 +149,9 @@ async fn reflection_requires_access_to_the_map() {
     let other_cluster = Certificates::signed_by_the_same_authority(&server.certificates, "theirs");
     let tls = other_cluster.credentials("client").dialler().unwrap();
     let clients = server.clients_with(tls, Protocol::Grpc).await.unwrap();
-    for mut questions in [Questions::open(&clients).await, Questions::open_v1alpha(&clients).await] {
-        let error = soon(questions.0.message()).await.map(|_| ()).unwrap_err();
+    for mut stream in [ReflectionStream::open(&clients).await, ReflectionStream::open_v1alpha(&clients).await]
+    {
+        let error = soon(stream.0.message()).await.map(|_| ()).unwrap_err();
         assert_eq!(code(&error), Code::DENIED);
     }
 }
@@ -158,9 +161,9 @@ async fn reflection_requires_access_to_the_map() {
 async fn streams_end_when_the_server_stops() {
     let server = TestServer::open().await;
     let clients = server.clients("client", Protocol::Grpc).await;
-    let mut questions = Questions::open(&clients).await;
-    questions.file(symbol("raftmap.v1.Map")).await;
-    let closing = tokio::spawn(server.door.close());
-    assert!(soon(questions.0.message()).await.unwrap().is_none());
+    let mut stream = ReflectionStream::open(&clients).await;
+    stream.file(symbol("raftmap.v1.Map")).await;
+    let closing = tokio::spawn(server.port.close());
+    assert!(soon(stream.0.message()).await.unwrap().is_none());
     soon(closing).await.unwrap();
 }

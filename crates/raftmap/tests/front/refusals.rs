@@ -28,11 +28,11 @@ fn small_limits() -> RequestLimits {
     }
 }
 
-async fn small_house() -> TestServer {
+async fn small_limits_server() -> TestServer {
     TestServer::with(ClientPortConfig::default(), small_limits()).await
 }
 
-fn is(error: &ConnectError, code: Code, field: &str, limit: u64) {
+fn assert_refused(error: &ConnectError, code: Code, field: &str, limit: u64) {
     let failure = failure(error);
     let found = (failure.code.as_known().unwrap(), failure.field.as_str(), failure.limit);
     assert_eq!(found, (code, field, limit), "{failure:?}");
@@ -49,9 +49,9 @@ async fn clients_without_a_certificate_of_the_ca_get_no_data() {
         "[roles.r]\nread = [\"\"]\n[users.client]\nroles = [\"r\"]\n[users.ann]\nroles = [\"r\"]\ntokens = [\"{}\"]",
         token.hash()
     );
-    let (of_users, _users) = with_users(&users, ClientAuth::Required).await;
+    let (server_with_users, _users) = with_users(&users, ClientAuth::Required).await;
     let server = TestServer::open().await;
-    for server in [&server, &of_users] {
+    for server in [&server, &server_with_users] {
         let ask = async |request: http::request::Builder, body: &str| {
             let anonymous = server.certificates.without_certificate();
             let stream = server.dial_with(anonymous, &[ALPN_HTTP1]).await.unwrap();
@@ -110,7 +110,7 @@ async fn a_certificate_of_another_cluster_is_refused_with_a_reason() {
     let clients = server.clients_with(tls, Protocol::Grpc).await.unwrap();
     let error = soon(clients.map.put(put("a", "1"))).await.unwrap_err();
     assert_eq!(error.code, connectrpc::ErrorCode::PermissionDenied);
-    is(&error, Code::DENIED, "", 0);
+    assert_refused(&error, Code::DENIED, "", 0);
     let reason = failure(&error).reason;
     assert_eq!(reason, "the certificate is for cluster theirs, this is cluster ours");
 }
@@ -118,49 +118,49 @@ async fn a_certificate_of_another_cluster_is_refused_with_a_reason() {
 /// Over gRPC and Connect.
 #[tokio::test]
 async fn malformed_requests_are_refused_with_code_field_and_limit() {
-    let server = small_house().await;
+    let server = small_limits_server().await;
     for protocol in [Protocol::Grpc, Protocol::Connect] {
         let clients = server.clients("client", protocol).await;
         let map = &clients.map;
         let refused = async |request: v1::PutRequest| soon(map.put(request)).await.unwrap_err();
-        is(&refused(v1::PutRequest::default()).await, Code::INVALID, "entries", 0);
-        is(&refused(put("", "v")).await, Code::INVALID, "entries.key", 0);
-        is(&refused(put("123456789", "v")).await, Code::TOO_LARGE, "entries.key", 8);
-        is(&refused(put("k", &"v".repeat(1025))).await, Code::TOO_LARGE, "entries.value", 1024);
+        assert_refused(&refused(v1::PutRequest::default()).await, Code::INVALID, "entries", 0);
+        assert_refused(&refused(put("", "v")).await, Code::INVALID, "entries.key", 0);
+        assert_refused(&refused(put("123456789", "v")).await, Code::TOO_LARGE, "entries.key", 8);
+        assert_refused(&refused(put("k", &"v".repeat(1025))).await, Code::TOO_LARGE, "entries.value", 1024);
         let twice = [put("k", "1").entries, put("k", "2").entries].concat();
         let request = v1::PutRequest { entries: twice, ..Default::default() };
-        is(&refused(request).await, Code::INVALID, "entries.key", 0);
+        assert_refused(&refused(request).await, Code::INVALID, "entries.key", 0);
         let many = (0..17).flat_map(|number| put(&number.to_string(), "v").entries).collect();
         let request = v1::PutRequest { entries: many, ..Default::default() };
-        is(&refused(request).await, Code::TOO_LARGE, "entries", 16);
+        assert_refused(&refused(request).await, Code::TOO_LARGE, "entries", 16);
         let request = v1::PutRequest { map: " other".to_owned(), ..put("k", "v") };
-        is(&refused(request).await, Code::INVALID, "map", 0);
+        assert_refused(&refused(request).await, Code::INVALID, "map", 0);
         let request = v1::PutRequest { request_id: "r".repeat(129), ..put("k", "v") };
-        is(&refused(request).await, Code::TOO_LARGE, "request_id", 128);
+        assert_refused(&refused(request).await, Code::TOO_LARGE, "request_id", 128);
 
         let session = |session_id, sequence| {
             let tag = v1::SessionTag { session_id, sequence, ..Default::default() };
             v1::PutRequest { session: tag.into(), ..put("k", "v") }
         };
-        is(&refused(session(0, 1)).await, Code::INVALID, "session.session_id", 0);
-        is(&refused(session(1, 0)).await, Code::INVALID, "session.sequence", 0);
+        assert_refused(&refused(session(0, 1)).await, Code::INVALID, "session.session_id", 0);
+        assert_refused(&refused(session(1, 0)).await, Code::INVALID, "session.sequence", 0);
         let unknown = failure(&refused(session(99, 1)).await);
         assert_eq!(unknown.code.as_known(), Some(Code::SESSION_UNKNOWN));
 
         let unset = v1::TxnRequest { then: vec![v1::Operation::default()], ..Default::default() };
-        is(&soon(map.txn(unset)).await.unwrap_err(), Code::INVALID, "then.operation", 0);
+        assert_refused(&soon(map.txn(unset)).await.unwrap_err(), Code::INVALID, "then.operation", 0);
         let condition = v1::Condition { key: bytes("k"), expected: None };
         let unset = v1::TxnRequest { conditions: vec![condition], ..Default::default() };
-        is(&soon(map.txn(unset)).await.unwrap_err(), Code::INVALID, "conditions.expected", 0);
+        assert_refused(&soon(map.txn(unset)).await.unwrap_err(), Code::INVALID, "conditions.expected", 0);
         let long = v1::TxnRequest { wait_ms: 60_001, ..Default::default() };
-        is(&soon(map.txn(long)).await.unwrap_err(), Code::TOO_LARGE, "wait_ms", 60_000);
+        assert_refused(&soon(map.txn(long)).await.unwrap_err(), Code::TOO_LARGE, "wait_ms", 60_000);
         let otherwise = vec![v1::Operation { operation: Some(v1::operation::Operation::Get(bytes("k"))) }];
         let other = v1::TxnRequest { wait_ms: 1, otherwise, ..Default::default() };
-        is(&soon(map.txn(other)).await.unwrap_err(), Code::INVALID, "otherwise", 0);
+        assert_refused(&soon(map.txn(other)).await.unwrap_err(), Code::INVALID, "otherwise", 0);
         let unknown = v1::GetRequest { consistency: 7.into(), ..get(&["k"]) };
-        is(&soon(map.get(unknown)).await.unwrap_err(), Code::INVALID, "consistency", 0);
+        assert_refused(&soon(map.get(unknown)).await.unwrap_err(), Code::INVALID, "consistency", 0);
         let scan = v1::ScanRequest { start: bytes("1234567890"), ..Default::default() };
-        is(&soon(map.scan_page(scan)).await.unwrap_err(), Code::TOO_LARGE, "start", 9);
+        assert_refused(&soon(map.scan_page(scan)).await.unwrap_err(), Code::TOO_LARGE, "start", 9);
 
         let read = soon(map.get(get(&["k"]))).await.unwrap().into_owned();
         assert!(read.results[0].entry.as_option().is_none(), "nothing was written");
@@ -169,13 +169,13 @@ async fn malformed_requests_are_refused_with_code_field_and_limit() {
 
 #[tokio::test]
 async fn a_response_that_is_too_large_is_an_error() {
-    let server = small_house().await;
+    let server = small_limits_server().await;
     let map = server.map().await;
     for key in ["a", "b"] {
         soon(map.put(put(key, &"v".repeat(1000)))).await.unwrap();
     }
     soon(map.get(get(&["a"]))).await.unwrap();
-    is(&soon(map.get(get(&["a", "b"]))).await.unwrap_err(), Code::TOO_LARGE, "keys", 2 << 10);
+    assert_refused(&soon(map.get(get(&["a", "b"]))).await.unwrap_err(), Code::TOO_LARGE, "keys", 2 << 10);
 
     let reads =
         ["a", "b"].map(|key| v1::Operation { operation: Some(v1::operation::Operation::Get(bytes(key))) });
@@ -187,7 +187,7 @@ async fn a_response_that_is_too_large_is_an_error() {
 
 #[tokio::test]
 async fn invalid_json_is_refused() {
-    let server = small_house().await;
+    let server = small_limits_server().await;
     for body in [
         r#"{"keys":["YQ=="]"#,
         r#"{"keys":["not base64!"]}"#,
@@ -209,7 +209,7 @@ async fn invalid_json_is_refused() {
 /// The limit counts keys and values, whatever their encoding.
 #[tokio::test]
 async fn the_size_limit_is_the_same_in_every_encoding() {
-    let server = small_house().await;
+    let server = small_limits_server().await;
     let request = |last: usize| {
         let sizes = [("a", 1023), ("b", 1023), ("c", 1023), ("d", last)];
         let entries = sizes.iter().flat_map(|(key, bytes)| put(key, &"v".repeat(*bytes)).entries).collect();
@@ -219,7 +219,12 @@ async fn the_size_limit_is_the_same_in_every_encoding() {
     for protocol in [Protocol::Grpc, Protocol::Connect] {
         let map = server.clients("client", protocol).await.map;
         soon(map.put(largest.clone())).await.unwrap();
-        is(&soon(map.put(larger.clone())).await.unwrap_err(), Code::TOO_LARGE, "request", 4 << 10);
+        assert_refused(
+            &soon(map.put(larger.clone())).await.unwrap_err(),
+            Code::TOO_LARGE,
+            "request",
+            4 << 10,
+        );
     }
     let (status, response) = server.json("Put", &serde_json::to_string_pretty(&largest).unwrap()).await;
     assert_eq!(status, StatusCode::OK, "{response}");
@@ -245,7 +250,7 @@ async fn send_first(server: &TestServer, call: &str, encoding: &str, bytes: usiz
     while left > 0 {
         body.reserve_capacity(left);
         let capacity = soon(std::future::poll_fn(|cx| body.poll_capacity(cx))).await;
-        let piece = capacity.expect("the server reads on").unwrap().min(left);
+        let piece = capacity.expect("the server keeps reading").unwrap().min(left);
         left -= piece;
         body.send_data(Bytes::from(vec![b' '; piece]), left == 0).unwrap();
     }
@@ -341,7 +346,7 @@ async fn quotes_in_errors_are_short() {
     let server = TestServer::open().await;
     let request = v1::PutRequest { map: "m\n".repeat(100_000), ..put("a", "1") };
     let error = soon(server.map().await.put(request)).await.unwrap_err();
-    is(&error, Code::TOO_LARGE, "map", 64);
+    assert_refused(&error, Code::TOO_LARGE, "map", 64);
     assert!(failure(&error).reason.len() < 300, "{}", failure(&error).reason);
 
     let mut raw = Raw::connect(&server).await;
@@ -363,18 +368,18 @@ async fn memory_for_clients_is_limited_over_all_connections() {
     });
     until(|| server.node.waiting() == 1).await;
     let map = server.map().await;
-    is(&soon(map.put(put("b", &value))).await.unwrap_err(), Code::OVERLOADED, "", 1 << 20);
+    assert_refused(&soon(map.put(put("b", &value))).await.unwrap_err(), Code::OVERLOADED, "", 1 << 20);
     server.node.release();
     soon(first).await.unwrap().unwrap();
     soon(map.put(put("b", &value))).await.unwrap();
 
     let mut raw = Raw::connect(&server).await;
     let read = framed(3, b"\x12\x01a");
-    let untaken = raw.send("Get", read.clone()).await;
-    assert_eq!(untaken.status(), StatusCode::OK);
+    let unread = raw.send("Get", read.clone()).await;
+    assert_eq!(unread.status(), StatusCode::OK);
     let refused = soon(map.get(get(&["a"]))).await.map(|_| ()).unwrap_err();
-    is(&refused, Code::OVERLOADED, "", 1 << 20);
-    drop(untaken);
+    assert_refused(&refused, Code::OVERLOADED, "", 1 << 20);
+    drop(unread);
     soon(async {
         while map.get(get(&["a"])).await.is_err() {
             tokio::time::sleep(std::time::Duration::from_millis(5)).await;
@@ -470,7 +475,7 @@ fn framed(claimed: u32, content: &[u8]) -> Bytes {
 /// The request fails, but the connection remains usable.
 #[tokio::test]
 async fn broken_framing_is_refused_and_the_connection_continues() {
-    let server = small_house().await;
+    let server = small_limits_server().await;
     let mut raw = Raw::connect(&server).await;
     for call in ["Get", "Scan", "Pipeline"] {
         let huge = raw.failure(call, framed(u32::MAX, b"abc")).await;
@@ -498,7 +503,7 @@ async fn broken_framing_is_refused_and_the_connection_continues() {
 /// An endless body is refused at the size limit, and a missing one at the deadline.
 #[tokio::test]
 async fn a_body_is_refused_at_its_size_limit_and_at_its_deadline() {
-    let server = small_house().await;
+    let server = small_limits_server().await;
     let mut stream = server.dial("client", &[ALPN_HTTP1]).await;
     let head = "POST /raftmap.v1.Map/Get HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n";
     stream.write_all(format!("{head}transfer-encoding: chunked\r\n\r\n").as_bytes()).await.unwrap();

@@ -53,7 +53,7 @@ pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Waits for `what`, which must complete within [`TEST_TIMEOUT`].
 pub(crate) async fn soon<T>(what: impl Future<Output = T>) -> T {
-    tokio::time::timeout(TEST_TIMEOUT, what).await.expect("it comes in time")
+    tokio::time::timeout(TEST_TIMEOUT, what).await.expect("timed out")
 }
 
 /// Waits until `condition` holds.
@@ -113,7 +113,7 @@ impl Node {
         self.waiting.load(Ordering::Relaxed)
     }
 
-    async fn pass(&self, call: &Call) -> Result<(), Failure> {
+    async fn wait_while_held(&self, call: &Call) -> Result<(), Failure> {
         struct Waiting<'a>(&'a AtomicUsize);
         impl Drop for Waiting<'_> {
             fn drop(&mut self) {
@@ -146,7 +146,7 @@ impl Node {
         self.machine.lock().unwrap().applied().index
     }
 
-    fn behind(&self, min_revision: LogIndex) -> Result<(), Failure> {
+    fn check_min_revision(&self, min_revision: LogIndex) -> Result<(), Failure> {
         if self.applied() >= min_revision {
             return Ok(());
         }
@@ -162,7 +162,7 @@ impl ReadAndWrite for Node {
     async fn submit_write(&self, write: Checked<WriteInput>) -> Result<Answer, Failure> {
         let map = write.map().clone();
         let WriteInput { request, session, call } = write.into_inner();
-        self.pass(&call).await?;
+        self.wait_while_held(&call).await?;
         let answer_bytes_max = self.limits.answer_bytes_max;
         self.apply(Body::Write(Write { map, request, session, answer_bytes_max }))
     }
@@ -180,8 +180,8 @@ impl ReadAndWrite for Node {
     async fn submit_get(&self, get: Checked<GetValueInput>) -> Result<GetAnswer, Failure> {
         let map = get.map().clone();
         let GetValueInput { get, options, call } = get.into_inner();
-        self.pass(&call).await?;
-        self.behind(options.min_revision)?;
+        self.wait_while_held(&call).await?;
+        self.check_min_revision(options.min_revision)?;
         let view = self.machine.lock().unwrap().reader().open_view().unwrap();
         view.get_in(&map, &get, self.limits.answer_bytes_max).map_err(|error| match error {
             ReadError::AnswerTooLarge { limit } => {
@@ -195,8 +195,8 @@ impl ReadAndWrite for Node {
         if !self.has_views.load(Ordering::Relaxed) {
             return Ok(None);
         }
-        self.pass(&call).await?;
-        self.behind(options.min_revision)?;
+        self.wait_while_held(&call).await?;
+        self.check_min_revision(options.min_revision)?;
         let view = self.machine.lock().unwrap().reader().open_view().unwrap();
         let answer_bytes_max = self.limits.answer_bytes_max;
         Ok(Some(Box::new(move |map, get| Ok(view.get_in(map, get, answer_bytes_max).unwrap()))))
@@ -205,8 +205,8 @@ impl ReadAndWrite for Node {
     async fn submit_scan(&self, scan: Checked<ScanInput>) -> Result<ScanPages, Failure> {
         let map = scan.map().clone();
         let ScanInput { scan, page_bytes_max, options, call } = scan.into_inner();
-        self.pass(&call).await?;
-        self.behind(options.min_revision)?;
+        self.wait_while_held(&call).await?;
+        self.check_min_revision(options.min_revision)?;
         let cursor = self.machine.lock().unwrap().reader().scan_map(&map, &scan).unwrap();
         Ok(Box::pin(futures::stream::unfold(Some(cursor), move |cursor| async move {
             let mut cursor = cursor?;
@@ -217,19 +217,19 @@ impl ReadAndWrite for Node {
     }
 
     async fn maps(&self, call: Call) -> Result<Vec<MapName>, Failure> {
-        self.pass(&call).await?;
+        self.wait_while_held(&call).await?;
         Ok(self.machine.lock().unwrap().reader().maps().unwrap())
     }
 
     async fn submit_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {
-        self.pass(&call).await?;
-        self.behind(watcher.awaits())?;
+        self.wait_while_held(&call).await?;
+        self.check_min_revision(watcher.awaits())?;
         let before = watcher.clone();
         Ok(Box::new(NodeWatch { watcher, before, reader: self.machine.lock().unwrap().reader() }))
     }
 
     async fn backup(&self, call: Call) -> Result<Backup, Failure> {
-        self.pass(&call).await?;
+        self.wait_while_held(&call).await?;
         let snapshot = self.machine.lock().unwrap().reader().snapshot().unwrap();
         let header = BackupHeader::of(snapshot.header(), Origin::Cluster, 1, NodeId(1));
         let parts = BackupParts::new(&header, &snapshot).map(|part| Ok(part.unwrap()));
@@ -241,7 +241,7 @@ impl ReadAndWrite for Node {
     }
 
     async fn open_session_as(&self, session_id: SessionId, call: Call) -> Result<SessionOpened, Failure> {
-        self.pass(&call).await?;
+        self.wait_while_held(&call).await?;
         let session = NewSession { session_id, limits: self.session_limits, in_use_ms: 60_000 };
         let is_drawn = self.feature_level() >= LEVEL_OF_DRAWN_SESSIONS;
         let body = if is_drawn { Body::OpenDrawnSession(session) } else { Body::OpenSession(session.limits) };
@@ -252,7 +252,7 @@ impl ReadAndWrite for Node {
     }
 
     async fn change_members(&self, _change: MembersChange, call: Call) -> Result<(), Failure> {
-        self.pass(&call).await
+        self.wait_while_held(&call).await
     }
 
     fn members_index(&self) -> u64 {
@@ -361,7 +361,7 @@ impl Certificates {
         self.folder.path().join(name)
     }
 
-    /// The files of one holder: `node-1`, `client` or `operator`.
+    /// The TLS files of `node-1`, `client` or `operator`.
     pub(crate) fn files(&self, stem: &str) -> TlsFiles {
         self.files_with_authority(stem, self.folder.path())
     }
@@ -396,7 +396,7 @@ impl Certificates {
 pub(crate) struct TestServer {
     pub(crate) node: Arc<Node>,
     pub(crate) certificates: Certificates,
-    pub(crate) door: ClientPort,
+    pub(crate) port: ClientPort,
 }
 
 pub(crate) fn cluster() -> ClusterName {
@@ -424,12 +424,12 @@ impl TestServer {
     ) -> Self {
         let node = Node::new(limits);
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let door = ClientPort::open(listener, security, admission, config, Arc::clone(&node)).unwrap();
-        Self { node, certificates, door }
+        let port = ClientPort::open(listener, security, admission, config, Arc::clone(&node)).unwrap();
+        Self { node, certificates, port }
     }
 
     pub(crate) fn address(&self) -> SocketAddr {
-        self.door.address()
+        self.port.address()
     }
 }
 
@@ -498,7 +498,7 @@ impl TestServer {
 /// The failure in the details of a status.
 pub(crate) fn failure(error: &ConnectError) -> v1::Failure {
     let detail = error.details.iter().find(|detail| detail.type_url.ends_with("raftmap.v1.Failure"));
-    let detail = detail.unwrap_or_else(|| panic!("{error:?} carries a failure"));
+    let detail = detail.unwrap_or_else(|| panic!("{error:?} has no failure in its details"));
     let bytes = STANDARD_NO_PAD.decode(detail.value.as_deref().unwrap()).unwrap();
     v1::Failure::decode_from_slice(&bytes).unwrap()
 }

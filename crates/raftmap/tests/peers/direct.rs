@@ -63,7 +63,9 @@ impl Direct {
 }
 
 /// Starts only server 2, and returns the TLS settings for server 1.
-async fn lonely(change: impl FnOnce(&mut PeersConfig)) -> (Server, SocketAddr, Arc<ClientConfig>) {
+async fn start_second_server(
+    change: impl FnOnce(&mut PeersConfig),
+) -> (Server, SocketAddr, Arc<ClientConfig>) {
     let certificates = Certificates::new("demo");
     let mut tls = certificates.of(&Role::Node(NodeId(1))).dialler().unwrap();
     Arc::make_mut(&mut tls).alpn_protocols.insert(0, b"raftmap-peers/1".to_vec());
@@ -80,7 +82,7 @@ async fn lonely(change: impl FnOnce(&mut PeersConfig)) -> (Server, SocketAddr, A
 
 #[tokio::test]
 async fn invalid_frames_are_refused_with_a_reason() {
-    let (mut two, two_at, tls) = lonely(|_| {}).await;
+    let (mut two, two_at, tls) = start_second_server(|_| {}).await;
     for (bytes, expected) in [
         (&[7, 0, 0, 0, 0][..], "received a frame of unknown kind 7"),
         (&[0, 0xff, 0, 0, 0], "a frame has 4278190080 bytes, but the limit is 8388608"),
@@ -103,7 +105,7 @@ async fn invalid_frames_are_refused_with_a_reason() {
 #[tokio::test]
 async fn a_connection_that_ends_within_a_frame_is_lost() {
     let logs = Logs::capture();
-    let (mut two, two_at, tls) = lonely(|_| {}).await;
+    let (mut two, two_at, tls) = start_second_server(|_| {}).await;
     let mut one = Direct::greet(two_at, &tls).await;
     two.connected().await;
     one.0.write_all(&[0, 0, 0, 0, 9, 1]).await.unwrap();
@@ -115,7 +117,7 @@ async fn a_connection_that_ends_within_a_frame_is_lost() {
 #[tokio::test]
 async fn a_ping_is_answered() {
     let (mut two, two_at, tls) =
-        lonely(|config| config.limits.ping_interval = Duration::from_secs(3600)).await;
+        start_second_server(|config| config.limits.ping_interval = Duration::from_secs(3600)).await;
     let mut one = Direct::greet(two_at, &tls).await;
     two.connected().await;
     one.0.write_all(&[1, 0, 0, 0, 0]).await.unwrap();
@@ -126,12 +128,12 @@ async fn a_ping_is_answered() {
 async fn pongs_keep_a_connection_open_and_silence_ends_it() {
     let logs = Logs::capture();
     let (mut two, two_at, tls) =
-        lonely(|config| config.limits.ping_interval = Duration::from_millis(500)).await;
+        start_second_server(|config| config.limits.ping_interval = Duration::from_millis(500)).await;
     let mut one = Direct::greet(two_at, &tls).await;
     two.connected().await;
     // Longer than the time limit for silent peers.
     for _ in 0..6 {
-        let (kind, _) = one.next().await.expect("a sign of life");
+        let (kind, _) = one.next().await.expect("a ping or a pong");
         assert!(kind == 1 || kind == 2, "{kind}");
         one.0.write_all(&[2, 0, 0, 0, 0]).await.unwrap();
     }
@@ -144,7 +146,7 @@ async fn pongs_keep_a_connection_open_and_silence_ends_it() {
 #[tokio::test]
 async fn pings_are_never_truncated_by_a_full_socket() {
     let (mut two, two_at, tls) =
-        lonely(|config| config.limits.ping_interval = Duration::from_secs(3600)).await;
+        start_second_server(|config| config.limits.ping_interval = Duration::from_secs(3600)).await;
     // An encrypted pong has 27 bytes. Messages of different sizes before it make it end at each possible position.
     for size in 0..27 {
         let mut one = Direct::greet(two_at, &tls).await;
@@ -154,7 +156,7 @@ async fn pings_are_never_truncated_by_a_full_socket() {
         one.0.write_all(&[7, 0, 0, 0, 0]).await.unwrap();
         let refusal = loop {
             match one.next().await.expect("the stream continues") {
-                (2, sign) => assert!(sign.is_empty()),
+                (2, pong) => assert!(pong.is_empty()),
                 (0, frame) => match PeerFrame::decode(&mut &*frame).unwrap().frame {
                     Some(Frame::Batch(_)) => {}
                     last => break last,
@@ -176,8 +178,8 @@ async fn servers_use_http_2_with_older_versions() {
     settings.alpn_protocols = vec![b"h2".to_vec()];
     let _one = Server::start(config(1, certificates.of_node(1), &[(2, old_at)]), one);
     let (socket, _) = old.accept().await.unwrap();
-    let mut called = TlsAcceptor::from(Arc::new(settings)).accept(socket).await.unwrap();
+    let mut accepted = TlsAcceptor::from(Arc::new(settings)).accept(socket).await.unwrap();
     let mut preface = [0; 14];
-    timeout(TEST_TIMEOUT, called.read_exact(&mut preface)).await.unwrap().unwrap();
+    timeout(TEST_TIMEOUT, accepted.read_exact(&mut preface)).await.unwrap().unwrap();
     assert_eq!(&preface, b"PRI * HTTP/2.0");
 }

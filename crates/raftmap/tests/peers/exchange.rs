@@ -160,11 +160,11 @@ async fn a_new_connection_replaces_one_that_seems_alive() {
     let certificates = Certificates::new("demo");
     let [(one, one_at), (two, two_at)] = [listener().await, listener().await];
     let proxy = Proxy::start(two_at).await;
-    let mut impatient = config(1, certificates.of_node(1), &[(2, proxy.address)]);
-    impatient.limits.ping_interval = Duration::from_millis(200);
-    let mut patient = config(2, certificates.of_node(2), &[(1, one_at)]);
-    patient.limits.ping_interval = Duration::from_secs(3600);
-    let (mut one, mut two) = (Server::start(impatient, one), Server::with_inbox(patient, two, 1));
+    let mut frequent_pings = config(1, certificates.of_node(1), &[(2, proxy.address)]);
+    frequent_pings.limits.ping_interval = Duration::from_millis(200);
+    let mut rare_pings = config(2, certificates.of_node(2), &[(1, one_at)]);
+    rare_pings.limits.ping_interval = Duration::from_secs(3600);
+    let (mut one, mut two) = (Server::start(frequent_pings, one), Server::with_inbox(rare_pings, two, 1));
     one.connected().await;
     two.connected().await;
 
@@ -189,7 +189,10 @@ async fn a_new_connection_replaces_one_that_seems_alive() {
     }
     assert!(order.ends_with(&[10_001, 10_002, 2000]), "{:?}", &order[order.len().saturating_sub(5)..]);
     let old = &order[..order.len() - 3];
-    assert!(old.iter().copied().eq(1..=old.len() as u64), "a piece of what was sent, in order");
+    assert!(
+        old.iter().copied().eq(1..=old.len() as u64),
+        "the old connection must deliver a prefix of what was sent"
+    );
 }
 
 /// Any gRPC client can connect to a server, since the stream follows `peer.proto`.

@@ -32,9 +32,9 @@ impl Logs {
 
     /// Waits for a line with all of these parts.
     pub(crate) async fn expect(&self, parts: &[&str]) {
-        let said = |line: &String| parts.iter().all(|part| line.contains(part));
+        let is_match = |line: &String| parts.iter().all(|part| line.contains(part));
         let waited = timeout(TEST_TIMEOUT, async {
-            while !self.lines.lock().unwrap().iter().any(said) {
+            while !self.lines.lock().unwrap().iter().any(is_match) {
                 sleep(Duration::from_millis(5)).await;
             }
         });

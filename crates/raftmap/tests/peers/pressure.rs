@@ -19,7 +19,7 @@ use crate::servers::{
 };
 
 /// Starts server 2 without TLS, so that a simulated server 1 can connect.
-async fn lonely(change: impl Fn(&mut PeersConfig)) -> (Server, std::net::SocketAddr) {
+async fn start_second_server(change: impl Fn(&mut PeersConfig)) -> (Server, std::net::SocketAddr) {
     let (two, two_at) = listener().await;
     let mut config = config(2, Security::insecure(), &[(1, nowhere().await)]);
     change(&mut config);
@@ -53,7 +53,7 @@ async fn a_peer_that_reads_nothing_only_fills_its_bounded_queue() {
             assert_eq!(three.received().await.1, batch(vec![forward(number, 1)]));
         }
     }
-    assert!(number < 10_000, "{number} batches of 10 KiB were taken before one was dropped");
+    assert!(number < 10_000, "{number} batches of 10 KiB were accepted before one was dropped");
 
     // When the peer reads again, it receives the queued messages in order, then new ones.
     let mut last = 0;
@@ -91,7 +91,7 @@ async fn a_busy_replica_loses_no_connection_over_small_batches() {
     for clock_ms in 1..=count {
         assert_eq!(busy.received().await.1.clock_ms, clock_ms);
     }
-    assert!(busy.is_idle(), "the connection stands");
+    assert!(busy.is_idle(), "the connection must stay open");
 }
 
 /// Received data counts until the replica has processed it, whatever the number of events.
@@ -122,7 +122,7 @@ async fn unprocessed_data_is_limited_in_size() {
 #[tokio::test]
 async fn a_frame_that_claims_to_be_larger_than_the_limit_is_refused() {
     let logs = Logs::capture();
-    let (mut two, two_at) = lonely(|_| {}).await;
+    let (mut two, two_at) = start_second_server(|_| {}).await;
     let mut raw = Raw::plaintext(two_at).await;
     raw.greet(1, 2).await;
     two.connected().await;
@@ -142,7 +142,7 @@ async fn a_frame_that_claims_to_be_larger_than_the_limit_is_refused() {
 
 #[tokio::test]
 async fn invalid_data_is_refused_and_the_server_continues() {
-    let (mut two, two_at) = lonely(|_| {}).await;
+    let (mut two, two_at) = start_second_server(|_| {}).await;
     let gap = peer::Append {
         entries: [1, 3].map(|index| peer::LogEntry { index, ..Default::default() }).into(),
         ..Default::default()
@@ -196,7 +196,7 @@ async fn invalid_data_is_refused_and_the_server_continues() {
 #[tokio::test]
 async fn a_stream_that_ends_within_a_frame_is_lost() {
     let logs = Logs::capture();
-    let (mut two, two_at) = lonely(|_| {}).await;
+    let (mut two, two_at) = start_second_server(|_| {}).await;
     let mut raw = Raw::plaintext(two_at).await;
     raw.greet(1, 2).await;
     two.connected().await;
@@ -207,7 +207,7 @@ async fn a_stream_that_ends_within_a_frame_is_lost() {
 
 #[tokio::test]
 async fn a_disconnected_peer_is_reported_immediately() {
-    let (mut two, two_at) = lonely(|_| {}).await;
+    let (mut two, two_at) = start_second_server(|_| {}).await;
     let mut raw = Raw::plaintext(two_at).await;
     raw.greet(1, 2).await;
     two.connected().await;
@@ -218,7 +218,8 @@ async fn a_disconnected_peer_is_reported_immediately() {
 #[tokio::test]
 async fn a_silent_peer_is_disconnected() {
     let logs = Logs::capture();
-    let (mut two, two_at) = lonely(|config| config.limits.ping_interval = Duration::from_millis(50)).await;
+    let (mut two, two_at) =
+        start_second_server(|config| config.limits.ping_interval = Duration::from_millis(50)).await;
     let proxy = crate::proxy::Proxy::start(two_at).await;
     let mut raw = Raw::plaintext(proxy.address).await;
     raw.greet(1, 2).await;
@@ -234,7 +235,8 @@ async fn a_silent_peer_is_disconnected() {
 #[tokio::test]
 async fn connections_without_a_hello_are_closed() {
     let logs = Logs::capture();
-    let (_two, two_at) = lonely(|config| config.limits.handshake_timeout = Duration::from_millis(300)).await;
+    let (_two, two_at) =
+        start_second_server(|config| config.limits.handshake_timeout = Duration::from_millis(300)).await;
     let mut silent = TcpStream::connect(two_at).await.unwrap();
     timeout(TEST_TIMEOUT, silent.read_to_end(&mut Vec::new())).await.unwrap().unwrap();
     logs.expect(&["a connection to the peer port failed", "timed out after 300ms"]).await;
@@ -243,7 +245,7 @@ async fn connections_without_a_hello_are_closed() {
 #[tokio::test]
 async fn connections_without_a_hello_do_not_block_peers() {
     let logs = Logs::capture();
-    let (mut two, two_at) = lonely(|config| {
+    let (mut two, two_at) = start_second_server(|config| {
         config.limits.handshakes_max = 2;
         config.limits.handshake_timeout = Duration::from_secs(3600);
     })

@@ -39,12 +39,12 @@ impl Proxy {
         Self { address, state }
     }
 
-    /// Closes the existing connections up to `number`, in the order of their arrival.
+    /// Closes the first `number` connections.
     pub(crate) fn cut(&self, number: u64) {
         self.state.send_modify(|state| state.cut = number);
     }
 
-    /// Stops forwarding on the existing connections up to `number`, in the order of their arrival.
+    /// Stops forwarding on the first `number` connections, but keeps them open.
     pub(crate) fn kill(&self, number: u64) {
         self.state.send_modify(|state| state.dead = number);
     }

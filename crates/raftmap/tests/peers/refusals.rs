@@ -28,7 +28,7 @@ async fn fail_to_connect(security: [Security; 2]) -> (Server, Server) {
     (one, two)
 }
 
-fn no_connection(servers: &[&Server]) {
+fn assert_not_connected(servers: &[&Server]) {
     for server in servers {
         assert_eq!(server.peers.status()[0].connected, None);
     }
@@ -42,7 +42,7 @@ async fn a_certificate_from_another_ca_is_rejected_and_both_sides_know_why() {
     // The dialing side does not trust the other one either, and detects that first.
     logs.expect(&[DIALING, "the other side's certificate is from another CA"]).await;
     logs.expect(&[ACCEPTING, "address=127.0.0.1:", "does not trust this server's certificate"]).await;
-    no_connection(&[&one, &two]);
+    assert_not_connected(&[&one, &two]);
 }
 
 #[tokio::test]
@@ -53,7 +53,7 @@ async fn a_certificate_that_the_listener_does_not_trust_is_rejected_and_both_sid
     let (one, two) = fail_to_connect([theirs.of_node(1), ours.of_node(2)]).await;
     logs.expect(&[ACCEPTING, "address=127.0.0.1:", "the other side's certificate is from another CA"]).await;
     logs.expect(&[DIALING, "does not trust this server's certificate"]).await;
-    no_connection(&[&one, &two]);
+    assert_not_connected(&[&one, &two]);
 }
 
 #[tokio::test]
@@ -66,7 +66,7 @@ async fn a_certificate_of_another_cluster_is_rejected_and_both_sides_know_why() 
     // Both sides log it.
     logs.expect(&[DIALING, "refused: the certificate is for cluster demo, this is cluster other"]).await;
     logs.expect(&[ACCEPTING, "refused: the certificate is for cluster other, this is cluster demo"]).await;
-    no_connection(&[&one, &two]);
+    assert_not_connected(&[&one, &two]);
     assert!(one.is_idle() && two.is_idle());
 }
 
@@ -130,7 +130,7 @@ async fn plaintext_is_rejected_and_both_sides_know_why() {
     let (one, two) = fail_to_connect([Security::insecure(), certificates.of_node(2)]).await;
     logs.expect(&[ACCEPTING, "address=127.0.0.1:", "does not speak TLS"]).await;
     logs.expect(&[DIALING, "runs with --insecure; does the other one use TLS?"]).await;
-    no_connection(&[&one, &two]);
+    assert_not_connected(&[&one, &two]);
 }
 
 #[tokio::test]
@@ -141,7 +141,7 @@ async fn tls_at_a_plaintext_port_is_rejected_and_both_sides_know_why() {
     logs.expect(&[ACCEPTING, "address=127.0.0.1:", "runs with --insecure; does the other one use TLS?"])
         .await;
     logs.expect(&[DIALING, "does not speak TLS"]).await;
-    no_connection(&[&one, &two]);
+    assert_not_connected(&[&one, &two]);
 }
 
 #[tokio::test]
@@ -174,13 +174,13 @@ async fn a_server_at_the_address_of_another_is_refused_on_both_sides() {
 }
 
 #[tokio::test]
-async fn own_ids_and_unknown_ones_that_want_a_snapshot_are_refused() {
+async fn duplicate_unknown_and_mismatched_ids_are_refused() {
     let certificates = Certificates::new("demo");
     let (two, two_at) = listener().await;
     let nowhere = nowhere().await;
     let members = config(2, certificates.of_node(2), &[(1, nowhere), (3, nowhere)]);
     let _two = Server::start(members, two);
-    let mut raw = Raw::tls(two_at, certificates.of_again(2).dialler().unwrap()).await;
+    let mut raw = Raw::tls(two_at, certificates.load_existing(2).dialler().unwrap()).await;
     raw.frame(Frame::Hello(hello(2, 2)));
     assert_eq!(
         raw.refusal().await,
@@ -190,7 +190,7 @@ async fn own_ids_and_unknown_ones_that_want_a_snapshot_are_refused() {
     let mut raw = Raw::snapshot(two_at, unknown).await;
     raw.frame(Frame::Hello(hello(9, 2)));
     assert_eq!(raw.refusal().await, "server 9 is not a member of this cluster");
-    let mut raw = Raw::tls(two_at, certificates.of_again(9).dialler().unwrap()).await;
+    let mut raw = Raw::tls(two_at, certificates.load_existing(9).dialler().unwrap()).await;
     raw.frame(Frame::Hello(hello(1, 2)));
     assert_eq!(
         raw.refusal().await,
@@ -233,5 +233,5 @@ async fn a_rejected_peer_receives_the_reason() {
         }
     }
     assert_eq!((lost, refused), (1, Some((NodeId(1), "so was this one".to_owned()))));
-    eventually("it is refused at the dialer, too", || one.peers.status()[0].connected.is_none()).await;
+    eventually("the dialing side has disconnected, too", || one.peers.status()[0].connected.is_none()).await;
 }

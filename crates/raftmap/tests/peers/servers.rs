@@ -58,7 +58,7 @@ impl Certificates {
     }
 
     /// The existing credentials of a server.
-    pub(crate) fn of_again(&self, id: u64) -> Credentials {
+    pub(crate) fn load_existing(&self, id: u64) -> Credentials {
         let path = |ending| self.folder.path().join(format!("node-{id}.{ending}"));
         Credentials::load(&TlsFiles { ca: self.ca(), certificate: path("pem"), key: path("key") }).unwrap()
     }
@@ -70,7 +70,7 @@ impl Certificates {
 
 pub(crate) const CLUSTER_ID: u128 = 0xc1;
 
-/// The data directory of a server in these tests.
+/// The identity of a server's data directory in these tests.
 pub(crate) fn member(id: u64) -> Member {
     Member { node_id: NodeId(id), incarnation: u128::from(id) << 64, founding_hash: 99 }
 }
@@ -202,7 +202,7 @@ pub(crate) async fn eventually(what: &str, mut condition: impl FnMut() -> bool) 
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     });
-    waited.await.unwrap_or_else(|_| panic!("never: {what}"));
+    waited.await.unwrap_or_else(|_| panic!("timed out waiting for: {what}"));
 }
 
 /// A message with a number and this many bytes.

@@ -41,7 +41,7 @@ impl Sender {
     }
 
     /// Checks that no snapshot was sent, and that server 2 is still connected.
-    fn undisturbed(&mut self) {
+    fn assert_undisturbed(&mut self) {
         assert_eq!(self.source.taken(), 0);
         assert!(self.one.is_idle() && self.two.is_idle());
     }
@@ -73,12 +73,12 @@ async fn clients_operators_and_other_clusters_get_no_snapshot() {
     let mut raw = sender.call(&theirs, &Role::Node(NodeId(2))).await;
     raw.frame(Frame::Hello(hello(2, 1)));
     assert_eq!(raw.refusal().await, "the certificate is for cluster other, this is cluster demo");
-    let config = sender.certificates.of_again(2).dialler().unwrap();
+    let config = sender.certificates.load_existing(2).dialler().unwrap();
     let mut raw = Raw::snapshot(sender.one_at, config).await;
     let other_data = peer::Hello { cluster_id: vec![9; 16].into(), ..hello(2, 1) };
     raw.frame(Frame::Hello(other_data));
     assert!(raw.refusal().await.contains("the data directory of server 2 belongs to cluster"));
-    sender.undisturbed();
+    sender.assert_undisturbed();
 }
 
 #[tokio::test]
@@ -87,14 +87,14 @@ async fn a_server_that_is_not_a_member_gets_no_snapshot() {
     let mut raw = sender.call(&sender.certificates, &Role::Node(NodeId(9))).await;
     raw.frame(Frame::Hello(hello(9, 1)));
     assert_eq!(raw.refusal().await, "server 9 is not a member of this cluster");
-    sender.undisturbed();
+    sender.assert_undisturbed();
 }
 
-/// Only the replica knows the data directory of a member. If it refuses one, that must apply to snapshots too.
+/// Only the replica can tell that a member's data directory was replaced. Its refusal must apply to snapshots, too.
 #[tokio::test]
 async fn a_wiped_disk_and_a_member_without_a_stream_get_no_snapshot() {
     let mut sender = Sender::start(Certificates::new("demo")).await;
-    let again = sender.certificates.of_again(2).dialler().unwrap();
+    let again = sender.certificates.load_existing(2).dialler().unwrap();
     let mut raw = Raw::snapshot(sender.one_at, again).await;
     raw.frame(Frame::Hello(peer::Hello { incarnation: vec![9; 16].into(), ..hello(2, 1) }));
     assert!(matches!(raw.next().await, Some(Frame::Hello(_))));
@@ -105,7 +105,7 @@ async fn a_wiped_disk_and_a_member_without_a_stream_get_no_snapshot() {
     raw.greet(3, 1).await;
     raw.frame(request());
     assert_eq!(denied(&mut raw).await, Reason::Unconnected(peer::Nothing {}));
-    sender.undisturbed();
+    sender.assert_undisturbed();
 }
 
 #[tokio::test]
@@ -122,13 +122,13 @@ async fn invalid_requests_are_refused_and_the_stream_continues() {
             "why there is no snapshot is unset or unknown: does the other server run another version?",
         ),
     ] {
-        let config = sender.certificates.of_again(2).dialler().unwrap();
+        let config = sender.certificates.load_existing(2).dialler().unwrap();
         let mut raw = Raw::snapshot(sender.one_at, config).await;
         raw.greet(2, 1).await;
         raw.frame(frame);
         assert_eq!(raw.refusal().await, expected);
     }
-    sender.undisturbed();
+    sender.assert_undisturbed();
 }
 
 #[tokio::test]

@@ -13,7 +13,7 @@ use crate::logs::Logs;
 use crate::servers::{
     Certificates, Server, TEST_TIMEOUT, batch, config, eventually, forward, listener, member,
 };
-use crate::states::{Source, State, standing_in};
+use crate::states::{Source, State, fingerprint_in};
 use crate::tap::Tap;
 
 const MIB: u64 = 1 << 20;
@@ -66,13 +66,13 @@ impl World {
     }
 
     async fn fetched(&self, at_least: u64) -> Result<SnapshotHeader, FetchError> {
-        timeout(TEST_TIMEOUT, self.fetch(at_least)).await.expect("an end in time")
+        timeout(TEST_TIMEOUT, self.fetch(at_least)).await.expect("the fetch timed out")
     }
 
     /// Checks that the received snapshot equals `state`.
     fn expect(&self, header: &SnapshotHeader, state: &State) {
         assert_eq!(header.applied.position.index.0, state.index());
-        assert_eq!(standing_in(&self.dir()), state.standing());
+        assert_eq!(fingerprint_in(&self.dir()), state.fingerprint());
     }
 }
 
@@ -84,8 +84,8 @@ async fn a_snapshot_arrives_completely_while_the_stream_continues() {
     let mut world = World::new(&state, security, |_| {}).await;
     world.tap.change(|plan| plan.hold_at = Some(MIB));
     let fetching = tokio::spawn(world.fetch(state.index()));
-    eventually("the snapshot is in the middle", || world.tap.bytes() >= MIB).await;
-    assert_eq!(world.source.held(), 2, "what lies under the view is held while it is read");
+    eventually("part of the snapshot has arrived", || world.tap.bytes() >= MIB).await;
+    assert_eq!(world.source.held(), 2, "the snapshot's files must be held while it is read");
     for number in 1..=100 {
         world.sender.peers.send(NodeId(2), batch(vec![forward(number, 1000)]));
         world.receiver.peers.send(NodeId(1), batch(vec![forward(number, 1000)]));
@@ -114,7 +114,7 @@ async fn the_server_with_the_lower_id_can_fetch_one_too() {
     let (group, options) = (GroupId::DEFAULT, DiskOptions::default());
     let fetch = one.peers.fetch_snapshot(NodeId(2), LogIndex(1), group, dir.clone(), options);
     timeout(TEST_TIMEOUT, fetch).await.unwrap().unwrap();
-    assert_eq!(standing_in(&dir), state.standing());
+    assert_eq!(fingerprint_in(&dir), state.fingerprint());
     assert!(one.is_idle(), "the stream was not disturbed");
 }
 
@@ -130,7 +130,7 @@ async fn lost_connections_only_lose_data_in_flight() {
     let (connections, sent, needed) = (world.tap.connections(), world.tap.bytes(), state.snapshot_bytes());
     assert!(connections > needed / (MIB / 2), "{connections} connections");
     assert!(sent < needed + connections * (128 << 10), "{sent} bytes passed, and the snapshot has {needed}");
-    assert_eq!(world.source.taken(), 1, "it was one snapshot all the time");
+    assert_eq!(world.source.taken(), 1, "the transfer must resume the same snapshot");
     logs.expect(&["the snapshot transfer was interrupted, resuming it", "peer=1"]).await;
 }
 
@@ -144,12 +144,12 @@ async fn a_dropped_snapshot_is_fetched_from_the_beginning() {
     .await;
     world.tap.change(|plan| plan.cut_at = Some(MIB));
     let fetching = tokio::spawn(world.fetch(state.index()));
-    eventually("it is cut off", || world.tap.bytes() >= MIB).await;
+    eventually("the connection is cut", || world.tap.bytes() >= MIB).await;
     world.tap.change(|plan| plan.cut_at = None);
     let header = timeout(TEST_TIMEOUT, fetching).await.unwrap().unwrap().unwrap();
     world.expect(&header, &state);
     assert_eq!(world.source.taken(), 2);
-    eventually("none is kept", || world.source.held() == 1).await;
+    eventually("the sender has dropped its snapshots", || world.source.held() == 1).await;
 }
 
 #[tokio::test]
@@ -158,7 +158,7 @@ async fn a_restarted_sender_starts_with_its_current_state() {
     let mut world = World::plaintext(&state, |_| {}).await;
     world.tap.change(|plan| plan.hold_at = Some(MIB));
     let fetching = tokio::spawn(world.fetch(state.index()));
-    eventually("the snapshot is in the middle", || world.tap.bytes() >= MIB).await;
+    eventually("part of the snapshot has arrived", || world.tap.bytes() >= MIB).await;
 
     world.sender.peers.stop().await;
     state.put(3000..4000);
@@ -237,7 +237,7 @@ async fn dropping_the_future_removes_the_directory() {
     let world = World::plaintext(&state, |_| {}).await;
     world.tap.change(|plan| plan.hold_at = Some(MIB));
     let fetching = tokio::spawn(world.fetch(state.index()));
-    eventually("the snapshot is in the middle", || world.tap.bytes() >= MIB && world.dir().exists()).await;
+    eventually("part of the snapshot has arrived", || world.tap.bytes() >= MIB && world.dir().exists()).await;
     fetching.abort();
     eventually("the directory is gone", || !world.dir().exists()).await;
 }
@@ -281,7 +281,7 @@ async fn data_in_flight_to_a_stalled_receiver_is_limited() {
         let value = rendered.lines().find_map(|line| line.strip_prefix(name));
         value.map_or(0, |value| value.parse::<u64>().unwrap())
     };
-    eventually("as much is sent as may be under way", || sent() >= WINDOW / 2).await;
+    eventually("half of the window is sent", || sent() >= WINDOW / 2).await;
     let mut before = 0;
     while sent() != before {
         before = sent();

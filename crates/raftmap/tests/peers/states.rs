@@ -20,9 +20,9 @@ pub(crate) struct State {
 }
 
 /// The values that a state machine and its installed snapshot must have in common.
-pub(crate) type Standing = (LogPosition, Digest, Digest);
+pub(crate) type Fingerprint = (LogPosition, Digest, Digest);
 
-const ROWS_EACH: usize = 100;
+const ROWS_PER_ENTRY: usize = 100;
 
 impl State {
     /// Creates a state with this many keys, a hundred in each entry, with values of a thousand bytes.
@@ -37,7 +37,7 @@ impl State {
 
     pub(crate) fn put(&mut self, rows: std::ops::Range<usize>) {
         let rows: Vec<_> = rows.collect();
-        for rows in rows.chunks(ROWS_EACH) {
+        for rows in rows.chunks(ROWS_PER_ENTRY) {
             let entry = |row: &usize| PutEntry {
                 key: Bytes::from(format!("key {row:08}")),
                 value: Bytes::from(vec![row.to_le_bytes()[0]; 1000]),
@@ -62,8 +62,8 @@ impl State {
         self.machine.applied().index.0
     }
 
-    pub(crate) fn standing(&self) -> Standing {
-        standing(&self.machine)
+    pub(crate) fn fingerprint(&self) -> Fingerprint {
+        fingerprint(&self.machine)
     }
 
     pub(crate) fn source(&self) -> Source {
@@ -80,15 +80,15 @@ impl State {
     }
 }
 
-fn standing(machine: &StateMachine<DiskEngine>) -> Standing {
+fn fingerprint(machine: &StateMachine<DiskEngine>) -> Fingerprint {
     let content = machine.reader().content_digest().unwrap().advance(u64::MAX).unwrap();
     (machine.applied(), machine.running_digest(), content.unwrap())
 }
 
 /// Reads the state that was installed in this directory.
-pub(crate) fn standing_in(directory: &Path) -> Standing {
+pub(crate) fn fingerprint_in(directory: &Path) -> Fingerprint {
     let engine = DiskEngine::open(directory, DiskOptions::default()).unwrap();
-    standing(&StateMachine::open(engine, GroupId::DEFAULT).unwrap())
+    fingerprint(&StateMachine::open(engine, GroupId::DEFAULT).unwrap())
 }
 
 /// The source of a server's snapshots. It has no state at first. Clones share it.
@@ -111,7 +111,7 @@ impl Source {
         self.0.taken.load(Ordering::SeqCst)
     }
 
-    /// The number of snapshots that are not dropped yet.
+    /// The number of snapshots that are not dropped yet, plus the other clones of this source.
     pub(crate) fn held(&self) -> usize {
         Arc::strong_count(&self.0) - 1
     }

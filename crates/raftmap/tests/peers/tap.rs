@@ -1,4 +1,4 @@
-//! A proxy that counts, holds back, corrupts and cuts off the data that it returns.
+//! A proxy that counts, holds back, corrupts and cuts off the data from the server to the client.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ pub(crate) struct Tap {
     counts: Arc<Counts>,
 }
 
-/// What to do with returned data.
+/// What to do with the data from the server.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Plan {
     /// The target of connections.
@@ -45,14 +45,15 @@ impl Tap {
         let counting = Arc::clone(&counts);
         tokio::spawn(async move {
             loop {
-                let Ok((near, _)) = listener.accept().await else { return };
+                let Ok((client, _)) = listener.accept().await else { return };
                 let number = counting.connections.fetch_add(1, Ordering::SeqCst);
                 let to = changes.borrow().to;
-                let Ok(far) = TcpStream::connect(to).await else { continue };
-                let ((near_read, near_write), (far_read, far_write)) = (near.into_split(), far.into_split());
-                tokio::spawn(forth(near_read, far_write));
+                let Ok(server) = TcpStream::connect(to).await else { continue };
+                let ((client_read, client_write), (server_read, server_write)) =
+                    (client.into_split(), server.into_split());
+                tokio::spawn(forward_to_server(client_read, server_write));
                 let counts = Arc::clone(&counting);
-                tokio::spawn(back(far_read, near_write, number, changes.clone(), counts));
+                tokio::spawn(forward_to_client(server_read, client_write, number, changes.clone(), counts));
             }
         });
         Self { address, plan, counts }
@@ -66,22 +67,22 @@ impl Tap {
         self.counts.connections.load(Ordering::SeqCst)
     }
 
-    /// The number of returned bytes.
+    /// The number of bytes forwarded to clients.
     pub(crate) fn bytes(&self) -> u64 {
         self.counts.bytes.load(Ordering::SeqCst)
     }
 }
 
-async fn forth(mut near: OwnedReadHalf, mut far: OwnedWriteHalf) {
-    let _ = copy(&mut near, &mut far).await;
-    // Data that arrives after the far end has closed must not reset the connection, because the last data from there
-    // must still be read.
-    let _ = copy(&mut near, &mut sink()).await;
+async fn forward_to_server(mut client: OwnedReadHalf, mut server: OwnedWriteHalf) {
+    let _ = copy(&mut client, &mut server).await;
+    // Data that arrives after the server has closed must not reset the connection, because the client must still read
+    // the server's last data.
+    let _ = copy(&mut client, &mut sink()).await;
 }
 
-async fn back(
-    mut far: OwnedReadHalf,
-    mut near: OwnedWriteHalf,
+async fn forward_to_client(
+    mut server: OwnedReadHalf,
+    mut client: OwnedWriteHalf,
     number: u64,
     mut changes: watch::Receiver<Plan>,
     counts: Arc<Counts>,
@@ -98,7 +99,7 @@ async fn back(
         let room = usize::try_from(left.min(held)).unwrap_or(usize::MAX).min(buffer.len());
         tokio::select! {
             changed = changes.changed() => if changed.is_err() { return },
-            read = far.read(&mut buffer[..room]), if room > 0 => match read {
+            read = server.read(&mut buffer[..room]), if room > 0 => match read {
                 Ok(bytes) if bytes > 0 => {
                     if let Some((connections, at)) = plan.flip
                         && number < connections
@@ -108,7 +109,7 @@ async fn back(
                     }
                     passed += bytes as u64;
                     counts.bytes.fetch_add(bytes as u64, Ordering::SeqCst);
-                    if near.write_all(&buffer[..bytes]).await.is_err() { return }
+                    if client.write_all(&buffer[..bytes]).await.is_err() { return }
                 }
                 _ => return,
             },

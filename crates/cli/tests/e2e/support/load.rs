@@ -26,49 +26,50 @@ pub(crate) struct Ledger {
     /// Acknowledged writes: the keys, with the values and revisions that they must keep.
     acknowledged: BTreeMap<String, (String, u64)>,
     /// Pending writes, and those of unknown outcome.
-    open: BTreeMap<String, String>,
+    pending: BTreeMap<String, String>,
     /// Writes that were not applied.
     refused: BTreeSet<String>,
     /// Violations that were found while the load ran.
-    wrong: Vec<String>,
+    problems: Vec<String>,
     /// Failed calls, with their reasons.
     failed: Vec<String>,
 }
 
 impl Ledger {
     /// Checks that no call has failed.
-    pub(crate) fn demand_no_failure(&self) {
+    pub(crate) fn assert_no_failure(&self) {
         assert!(self.failed.is_empty(), "calls failed: {}", describe(&self.failed));
     }
 
     /// Checks all writes with this client.
     pub(crate) async fn compare(&self, client: &Client, stale: bool) -> Result<(), String> {
-        let mut wrong = self.wrong.clone();
-        let found = find_all(client, stale).await.map_err(|error| format!("no scan: {error}"))?;
+        let mut problems = self.problems.clone();
+        let found = find_all(client, stale).await.map_err(|error| format!("the scan failed: {error}"))?;
         for (key, (value, revision)) in &self.acknowledged {
             match found.get(key) {
-                None => wrong.push(format!("{key}: acknowledged at {revision}, and lost")),
-                Some(there) if *there != (value.clone(), *revision) => {
-                    wrong
-                        .push(format!("{key}: {value:?} was acknowledged at {revision}, {there:?} is there"));
+                None => problems.push(format!("{key}: acknowledged at {revision}, and lost")),
+                Some(actual) if *actual != (value.clone(), *revision) => {
+                    problems.push(format!(
+                        "{key}: {value:?} was acknowledged at {revision}, but found {actual:?}"
+                    ));
                 }
                 Some(_) => {}
             }
         }
         for (key, (value, _)) in &found {
             if self.refused.contains(key) {
-                wrong.push(format!("{key}: certainly not applied, and it is there"));
-            } else if !self.acknowledged.contains_key(key) && self.open.get(key) != Some(value) {
-                wrong.push(format!("{key}: {value:?} was never written"));
+                problems.push(format!("{key}: reported as not applied, but it exists"));
+            } else if !self.acknowledged.contains_key(key) && self.pending.get(key) != Some(value) {
+                problems.push(format!("{key}: {value:?} was never written"));
             }
         }
-        if wrong.is_empty() { Ok(()) } else { Err(describe(&wrong)) }
+        if problems.is_empty() { Ok(()) } else { Err(describe(&problems)) }
     }
 }
 
-fn describe(wrong: &[String]) -> String {
-    let first: Vec<&str> = wrong.iter().take(10).map(String::as_str).collect();
-    format!("{} wrong:\n{}", wrong.len(), first.join("\n"))
+fn describe(problems: &[String]) -> String {
+    let first: Vec<&str> = problems.iter().take(10).map(String::as_str).collect();
+    format!("{} problems:\n{}", problems.len(), first.join("\n"))
 }
 
 async fn find_all(client: &Client, stale: bool) -> Result<BTreeMap<String, (String, u64)>, Error> {
@@ -84,7 +85,7 @@ async fn find_all(client: &Client, stale: bool) -> Result<BTreeMap<String, (Stri
     Ok(found)
 }
 
-/// Clients that each send one write at a time, and as many clients that read acknowledged writes.
+/// Writers that each send one write at a time, and read back every fourth one.
 pub(crate) struct Load {
     shared: Arc<Shared>,
     tasks: JoinSet<()>,
@@ -101,11 +102,11 @@ impl Load {
     /// Starts `writers` clients that write.
     pub(crate) async fn start(world: &World, writers: usize) -> Self {
         let client = Client::builder(world.endpoints(), world.tls("client").unwrap());
-        Self::start_by(client.timeout(CALL_TIMEOUT).connect().await.unwrap(), writers)
+        Self::start_with_client(client.timeout(CALL_TIMEOUT).connect().await.unwrap(), writers)
     }
 
     /// Starts the load with this client.
-    pub(crate) fn start_by(client: Client, writers: usize) -> Self {
+    pub(crate) fn start_with_client(client: Client, writers: usize) -> Self {
         let shared = Arc::new(Shared {
             client,
             stop: AtomicBool::new(false),
@@ -144,7 +145,7 @@ impl Shared {
                 return;
             }
             let (key, value) = (format!("{PREFIX}{writer}/{number:06}"), format!("{number:0>100}"));
-            self.ledger.lock().unwrap().open.insert(key.clone(), value.clone());
+            self.ledger.lock().unwrap().pending.insert(key.clone(), value.clone());
             match self.client.put(key.clone(), value.clone()).await {
                 Ok(written) => {
                     self.acknowledge(&key, written.revision, last_revision);
@@ -158,7 +159,7 @@ impl Shared {
                     ledger.failed.push(format!("{key}: {error}"));
                     // Writes of unknown outcome remain pending.
                     if let Error::NotApplied(_) = error {
-                        ledger.open.remove(&key);
+                        ledger.pending.remove(&key);
                         ledger.refused.insert(key);
                     }
                 }
@@ -170,9 +171,11 @@ impl Shared {
     fn acknowledge(&self, key: &str, revision: u64, last_revision: u64) {
         let mut ledger = self.ledger.lock().unwrap();
         if revision <= last_revision {
-            ledger.wrong.push(format!("{key}: acknowledged at {revision}, after {last_revision} was"));
+            ledger
+                .problems
+                .push(format!("{key}: revision {revision} is not above the previous {last_revision}"));
         }
-        let value = ledger.open.remove(key).expect("it was written");
+        let value = ledger.pending.remove(key).expect("it was written");
         ledger.acknowledged.insert(key.to_owned(), (value, revision));
         let acknowledged = ledger.acknowledged.len();
         drop(ledger);
@@ -185,7 +188,7 @@ impl Shared {
         let mut ledger = self.ledger.lock().unwrap();
         match read {
             Ok(Some(_)) => {}
-            Ok(None) => ledger.wrong.push(format!("{key}: acknowledged, and a later read did not see it")),
+            Ok(None) => ledger.problems.push(format!("{key}: acknowledged, and a later read did not see it")),
             Err(error) => ledger.failed.push(format!("{key}: not read: {error}")),
         }
     }

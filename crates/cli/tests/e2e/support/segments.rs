@@ -21,11 +21,11 @@ pub(crate) struct Block {
     pub(crate) segment: u64,
     /// The offset of the block in bytes.
     pub(crate) offset: u64,
-    /// Whether the block is a mark.
+    /// Whether the block is a mark, which is written after the sync of a batch.
     pub(crate) is_mark: bool,
     /// The number of the batch or mark.
     pub(crate) sequence: u64,
-    /// The place in the batch. 0 for headers and marks.
+    /// The position in the batch. 0 for headers and marks.
     pub(crate) part: u32,
 }
 
@@ -44,10 +44,10 @@ fn segment(group_dir: &Path, number: u64) -> Vec<Block> {
     let bytes = fs::read(&path).unwrap();
     let is_written = |block: &[u8]| block[GENERATION_AT..GENERATION_AT + 8] == number.to_le_bytes();
     let written = bytes.chunks(BLOCK_BYTES).enumerate().filter(|(_, block)| is_written(block));
-    let block = |(place, block): (usize, &[u8])| Block {
+    let block = |(position, block): (usize, &[u8])| Block {
         path: path.clone(),
         segment: number,
-        offset: (place * BLOCK_BYTES) as u64,
+        offset: (position * BLOCK_BYTES) as u64,
         is_mark: block[KIND_AT] == MARK,
         sequence: u64::from_le_bytes(block[SEQUENCE_AT..SEQUENCE_AT + 8].try_into().unwrap()),
         part: u32::from_le_bytes(block[PART_AT..PART_AT + 4].try_into().unwrap()),

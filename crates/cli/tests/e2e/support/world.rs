@@ -101,7 +101,7 @@ impl World {
         let mut world = Self::found(|plan| network = Some(Network::between(plan).unwrap())).await;
         world.start_all().await.unwrap();
         world.leader().await.unwrap();
-        (world, network.expect("it was made with the plan"))
+        (world, network.expect("`found` calls the closure"))
     }
 
     /// Three servers that have not been started. Waits until this test may use a cluster.
@@ -135,8 +135,8 @@ impl World {
     }
 
     /// All servers except these.
-    pub(crate) fn others(&self, but: &[NodeId]) -> Vec<NodeId> {
-        self.ids().into_iter().filter(|id| !but.contains(id)).collect()
+    pub(crate) fn others(&self, excluded: &[NodeId]) -> Vec<NodeId> {
+        self.ids().into_iter().filter(|id| !excluded.contains(id)).collect()
     }
 
     /// The endpoint of a server.
@@ -162,15 +162,15 @@ impl World {
         client
     }
 
-    /// The status of a server, once it responds and `fits` returns true.
+    /// The status of a server, once it responds and `condition` returns true.
     pub(crate) async fn status_when(
         &self,
         id: NodeId,
         what: &str,
-        fits: impl Fn(&MemberStatus) -> bool,
+        condition: impl Fn(&MemberStatus) -> bool,
     ) -> MemberStatus {
         let what = format!("server {id} to be {what}");
-        until(&what, async || self.status(id).await.filter(|status| fits(status))).await
+        until(&what, async || self.status(id).await.filter(|status| condition(status))).await
     }
 
     /// The current end of a server's log output, for [`Self::log_since`].
@@ -185,10 +185,10 @@ impl World {
 
     /// Waits for a log line that contains `text` after `mark`, and returns it.
     pub(crate) async fn wait_for_log(&self, id: NodeId, mark: usize, text: &str) -> String {
-        let what = format!("server {id} to say {text:?}");
+        let what = format!("server {id} to log {text:?}");
         until(&what, async || {
-            let said = self.log_since(id, mark);
-            said.lines().find(|line| line.contains(text)).map(str::to_owned)
+            let log = self.log_since(id, mark);
+            log.lines().find(|line| line.contains(text)).map(str::to_owned)
         })
         .await
     }
