@@ -13,8 +13,8 @@ use raftmap_proto::v1::{
 };
 use tokio::time::Instant;
 
-use crate::local::{LocalAnswer, LocalMessages, LocalService};
-use crate::messages::MessageStream;
+use crate::local_service::{LocalAnswer, LocalMessages, LocalService};
+use crate::message_stream::MessageStream;
 use crate::network::Link;
 use crate::retry::Failed;
 

@@ -11,9 +11,10 @@ use tokio::sync::{Semaphore, SemaphorePermit};
 
 use crate::attempts::Attempts;
 use crate::calls::{Call, StreamingCall};
+use crate::contended::Contended;
 use crate::error::Error;
-use crate::local::{Local, LocalService};
-use crate::lock::Contended;
+use crate::local::Local;
+use crate::local_service::LocalService;
 use crate::messages::Messages;
 use crate::network::{READS_MAX, Target, request_bytes};
 use crate::retry::Next;

@@ -8,12 +8,14 @@
 //! # Ok(()) }
 //! ```
 
+mod role;
 mod status;
 
-use buffa::{EnumValue, MessageField};
+use buffa::MessageField;
 use bytes::Bytes;
 use raftmap_proto::v1;
 
+pub use self::role::Role;
 pub use self::status::{MemberState, MemberStatus, Status};
 use crate::client::Client;
 use crate::error::Error;
@@ -127,18 +129,6 @@ pub struct Member {
     pub version: String,
 }
 
-/// The role of a member.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-#[non_exhaustive]
-pub enum Role {
-    /// It votes, and its copy of the log counts towards the majority.
-    Voter,
-    /// It receives the log, but does not vote.
-    Learner,
-    /// Not known to the server that responded.
-    Unknown,
-}
-
 /// The ID and the addresses of a server.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MemberAddresses {
@@ -184,16 +174,6 @@ impl Member {
             role: Role::of(member.role),
             is_leader: member.leader,
             version: member.version,
-        }
-    }
-}
-
-impl Role {
-    fn of(role: EnumValue<v1::member::Role>) -> Self {
-        match role.as_known() {
-            Some(v1::member::Role::VOTER) => Self::Voter,
-            Some(v1::member::Role::LEARNER) => Self::Learner,
-            Some(v1::member::Role::ROLE_UNSPECIFIED) | None => Self::Unknown,
         }
     }
 }

@@ -72,12 +72,15 @@ mod calls;
 mod client;
 mod clock;
 pub mod cluster;
+mod contended;
 mod entry;
 mod error;
 mod local;
+mod local_service;
 mod lock;
 mod lookup;
 mod maps;
+mod message_stream;
 mod messages;
 mod network;
 mod read;
@@ -102,7 +105,7 @@ pub use entry::Entry;
 #[doc(hidden)]
 pub use error::with_causes;
 pub use error::{Cause, Error, SetupError};
-pub use local::{LocalAnswer, LocalMessages, LocalService};
+pub use local_service::{LocalAnswer, LocalMessages, LocalService};
 pub use lock::{Lock, LockRequest};
 #[doc(hidden)]
 pub use lookup::{look_up, look_up_within};

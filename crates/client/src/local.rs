@@ -1,98 +1,17 @@
-//! The interface between a client and a server in the same process.
+//! Calls a server in the same process, with the timeouts and failures of a call over the network.
 
-use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Instant;
 
-use futures::{Stream, StreamExt};
-use raftmap_proto::v1::failure::{Code, Outcome};
-use raftmap_proto::v1::tagged_request::Request;
-use raftmap_proto::v1::tagged_response::Response;
-use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, Failure, MapsRequest, MapsResponse, MembersRequest,
-    MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse,
-    StatusRequest, StatusResponse, WatchRequest, WatchResponse,
-};
+use futures::StreamExt;
+use raftmap_proto::v1::failure::Code;
 use tokio::time::Instant as TokioInstant;
 
 use crate::calls::{Call, StreamingCall};
-use crate::messages::MessageStream;
+use crate::local_service::{LocalAnswer, LocalService};
+use crate::message_stream::MessageStream;
 use crate::retry::{Failed, Next};
 use crate::timeouts::server_timeout;
-
-/// The future of a [`LocalService`] call.
-pub type LocalAnswer<'a, T> = Pin<Box<dyn Future<Output = Result<T, Failure>> + Send + 'a>>;
-
-/// A stream of messages from a [`LocalService`]. It ends after the last message or a failure.
-pub type LocalMessages<T> = Pin<Box<dyn Stream<Item = Result<T, Failure>> + Send>>;
-
-/// A server in the same process, for [`Client::local`](crate::Client::local). `raftmap::Node` implements it.
-///
-/// The methods have the meaning of the calls in `map.proto` and `cluster.proto`. Messages are passed without encoding.
-/// The server must respond to each request by its deadline, if only with a failure, and must forward requests to the
-/// leader where necessary. Dropping the future of a write does not cancel the write.
-pub trait LocalService: Send + Sync + 'static {
-    /// `Get`, `Put`, `Delete`, `Txn` and `DropMap`.
-    fn ask(&self, request: Request, deadline: Instant) -> LocalAnswer<'_, Response>;
-
-    /// `OpenSession`.
-    fn open_session(
-        &self,
-        request: OpenSessionRequest,
-        deadline: Instant,
-    ) -> LocalAnswer<'_, OpenSessionResponse>;
-
-    /// `Scan`. The deadline applies to the first page.
-    fn scan(&self, request: ScanRequest, deadline: Instant) -> LocalAnswer<'_, LocalMessages<ScanResponse>>;
-
-    /// `Watch`. The deadline applies to the first message. By default, returns [`Code::UNSUPPORTED`].
-    fn watch(
-        &self,
-        _request: WatchRequest,
-        _deadline: Instant,
-    ) -> LocalAnswer<'_, LocalMessages<WatchResponse>> {
-        unsupported("this server cannot be watched")
-    }
-
-    /// `Maps`. By default, returns [`Code::UNSUPPORTED`].
-    fn maps(&self, _request: MapsRequest, _deadline: Instant) -> LocalAnswer<'_, MapsResponse> {
-        unsupported("this server does not list maps")
-    }
-
-    /// `Members`.
-    fn members(&self, request: MembersRequest, deadline: Instant) -> LocalAnswer<'_, MembersResponse>;
-
-    /// `Status`.
-    fn status(&self, request: StatusRequest, deadline: Instant) -> LocalAnswer<'_, StatusResponse>;
-
-    /// `AddMember`.
-    fn add_member(&self, request: AddMemberRequest, deadline: Instant) -> LocalAnswer<'_, ()>;
-
-    /// `RemoveMember`.
-    fn remove_member(&self, request: RemoveMemberRequest, deadline: Instant) -> LocalAnswer<'_, ()>;
-
-    /// `Backup`. The deadline applies to the first part.
-    fn backup(
-        &self,
-        request: BackupRequest,
-        deadline: Instant,
-    ) -> LocalAnswer<'_, LocalMessages<BackupResponse>>;
-
-    /// Why the server has stopped; `None` while it runs. After it has stopped, the client does not retry failed calls,
-    /// because there is no other server.
-    fn stopped(&self) -> Option<String>;
-}
-
-/// The response to a call that was added after the server's program was written.
-fn unsupported<T: Send + 'static>(reason: &str) -> LocalAnswer<'static, T> {
-    let failure = Failure {
-        reason: reason.to_owned(),
-        outcome: Outcome::NOT_APPLIED.into(),
-        code: Code::UNSUPPORTED.into(),
-        ..Failure::default()
-    };
-    Box::pin(std::future::ready(Err(failure)))
-}
 
 #[derive(Clone)]
 pub(crate) struct Local(pub(crate) Arc<dyn LocalService>);

@@ -4,9 +4,8 @@
 //! that took it, so each holder has a higher token than the one before. Programs without this client can take part: a
 //! lock consists of nothing but that key.
 
-use std::collections::VecDeque;
 use std::future::IntoFuture;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -165,38 +164,6 @@ impl LockRequest<'_> {
 
 /// An acquisition that took less than this did not wait for another holder.
 const UNCONTENDED_WITHIN: Duration = Duration::from_millis(5);
-/// How many contended locks are remembered.
-const CONTENDED_MAX: usize = 64;
-
-/// The map of a lock, and its key.
-type LockName = (Arc<str>, Bytes);
-
-/// The locks that another program held when this client last tried to take them.
-#[derive(Default)]
-pub(crate) struct Contended(Mutex<VecDeque<LockName>>);
-
-impl Contended {
-    fn names(&self) -> MutexGuard<'_, VecDeque<LockName>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn has(&self, lock: &LockName) -> bool {
-        self.names().contains(lock)
-    }
-
-    fn add(&self, lock: &LockName) {
-        self.remove(lock);
-        let mut names = self.names();
-        names.push_back(lock.clone());
-        if names.len() > CONTENDED_MAX {
-            names.pop_front();
-        }
-    }
-
-    fn remove(&self, lock: &LockName) {
-        self.names().retain(|contended| contended != lock);
-    }
-}
 
 /// An attempt to take a lock. If it is dropped and may have succeeded, it deletes the key, so that an
 /// abandoned lock does not block others.
@@ -428,7 +395,7 @@ mod tests {
 
     use super::*;
     use crate::clock::tests::suspend;
-    use crate::local::{LocalAnswer, LocalMessages, LocalService};
+    use crate::local_service::{LocalAnswer, LocalMessages, LocalService};
 
     const HOUR: Duration = Duration::from_secs(3600);
     const LONG: Duration = Duration::from_secs(60);

@@ -5,16 +5,14 @@ use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::stream::{self, BoxStream};
+use futures::stream;
 use futures::{Stream, StreamExt};
 use tokio::time::Instant;
 
 use crate::calls::StreamingCall;
+use crate::message_stream::MessageStream;
 use crate::retry::Failed;
 use crate::servers::Server;
-
-/// The messages of a server, until the last one or a failure.
-pub(crate) type MessageStream<T> = BoxStream<'static, Result<T, Failed>>;
 
 /// The messages of one call, with a timeout for each.
 pub(crate) struct Messages<T> {

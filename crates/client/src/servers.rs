@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 use crate::calls::{Call, StreamingCall};
 use crate::local::Local;
-use crate::messages::MessageStream;
+use crate::message_stream::MessageStream;
 use crate::network::{Cluster, Link, Refresher, Target};
 use crate::retry::Failed;
 

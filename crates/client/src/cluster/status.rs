@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftmap_proto::v1;
 use raftmap_proto::v1::member_status::State;
 
-use super::Role;
+use super::role::Role;
 
 /// The status of the members, as one server sees it.
 #[derive(Clone, Debug, PartialEq, Eq)]

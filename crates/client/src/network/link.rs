@@ -22,11 +22,12 @@ use super::connection::{Connection, LongCalls};
 use super::dial::Calls;
 use super::endpoint::Endpoint;
 use super::pending::PendingCalls;
-use super::pipeline::{self, STREAM_REQUEST_BYTES_MAX, request_bytes};
+use super::pipeline::{self, STREAM_REQUEST_BYTES_MAX};
 use super::runtime::TaskRuntime;
 use super::security::Secured;
+use super::size::request_bytes;
 use super::status::failed_call;
-use crate::messages::MessageStream;
+use crate::message_stream::MessageStream;
 use crate::retry::Failed;
 use crate::timeouts::server_timeout;
 

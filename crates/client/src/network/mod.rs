@@ -6,6 +6,7 @@
 //! | `link` | one server: how each call is sent to it |
 //! | `pipeline` | the stream that most calls to a server share |
 //! | `pending` | the calls of that stream, until their callers have the responses |
+//! | `size` | the size of a request, for the limits of messages and of writes in flight |
 //! | `connection` | the connection to one server, opened and reopened as needed |
 //! | `dial` | TCP, TLS 1.3, HTTP/2 |
 //! | `runtime` | where the client's tasks run |
@@ -23,6 +24,7 @@ mod pending;
 mod pipeline;
 mod runtime;
 mod security;
+mod size;
 mod status;
 
 pub use cluster::SCANS_MAX;
@@ -30,5 +32,5 @@ pub(crate) use cluster::{Cluster, Config, READS_MAX, Refresher, Target};
 pub(crate) use endpoint::Endpoint;
 pub use http::HttpConnection;
 pub(crate) use link::Link;
-pub(crate) use pipeline::request_bytes;
 pub use security::{Identity, Security, Tls};
+pub(crate) use size::request_bytes;

@@ -18,7 +18,7 @@ use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{PipelineRequest, TaggedRequest, TaggedResponse};
 use tokio::time::Instant;
 
-use super::pipeline::request_bytes;
+use super::size::request_bytes;
 use crate::retry::Failed;
 use crate::timeouts::server_timeout;
 

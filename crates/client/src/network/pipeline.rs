@@ -10,17 +10,10 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::Poll;
 use std::time::Duration;
 
-use bytes::Bytes;
 use connectrpc::client::{BidiRecvHalf, BidiSendHalf, BidiStream};
 use hyper::body::Incoming;
-use raftmap_proto::v1::condition::Expected;
-use raftmap_proto::v1::operation::Operation;
-use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
-use raftmap_proto::v1::{
-    DeleteRequest, GetRequest, PipelineRequest, PipelineResponse, PipelineResponseView, PutRequest,
-    TaggedResponse, TxnRequest,
-};
+use raftmap_proto::v1::{PipelineRequest, PipelineResponse, PipelineResponseView, TaggedResponse};
 use tokio::sync::Notify;
 
 use super::connection::Connection;
@@ -54,35 +47,6 @@ fn group_size(callers: usize, responses: &[TaggedResponse]) -> usize {
         responses.iter().filter(|response| matches!(response.response, Some(Response::Get(_)))).count();
     let group_min = if gets * 2 > responses.len() { READERS_MIN } else { WRITERS_MIN };
     callers.div_ceil(2).max(group_min)
-}
-
-/// The approximate size of a request on the wire.
-pub(crate) fn request_bytes(request: &Request) -> usize {
-    const EACH: usize = 16;
-    let all = |keys: &[Bytes]| -> usize { keys.iter().map(|key| EACH + key.len()).sum() };
-    match request {
-        Request::Get(GetRequest { keys, .. }) | Request::Delete(DeleteRequest { keys, .. }) => all(keys),
-        Request::Put(PutRequest { entries, .. }) => {
-            entries.iter().map(|entry| EACH + entry.key.len() + entry.value.len()).sum()
-        }
-        Request::DropMap(_) => EACH,
-        Request::Txn(TxnRequest { conditions, then, otherwise, .. }) => {
-            let conditions = conditions.iter().map(|condition| match &condition.expected {
-                Some(Expected::Value(value)) => EACH + condition.key.len() + value.len(),
-                _ => EACH + condition.key.len(),
-            });
-            let operations = then.iter().chain(otherwise).map(|operation| match &operation.operation {
-                Some(Operation::Put(put)) => EACH + put.key.len() + put.value.len(),
-                Some(Operation::Delete(key) | Operation::Get(key)) => EACH + key.len(),
-                Some(Operation::Extend(entry)) => EACH + entry.key.len(),
-                Some(Operation::Add(entry)) => EACH + entry.key.len(),
-                Some(Operation::ExpireAt(entry)) => EACH + entry.key.len(),
-                Some(Operation::Publish(entry)) => EACH + entry.key.len() + entry.value.len(),
-                None => EACH,
-            });
-            conditions.sum::<usize>() + operations.sum::<usize>()
-        }
-    }
 }
 
 /// Fails all calls when the task that sends them ends, for example because its runtime shuts down.
@@ -333,7 +297,8 @@ async fn run_ready_tasks() {
 #[cfg(test)]
 mod tests {
     use futures::FutureExt;
-    use raftmap_proto::v1::{GetResponse, PutResponse, TaggedRequest};
+    use raftmap_proto::v1::tagged_request::Request;
+    use raftmap_proto::v1::{GetRequest, GetResponse, PutResponse, TaggedRequest};
     use tokio::time::Instant;
 
     use super::super::endpoint::Endpoint;
