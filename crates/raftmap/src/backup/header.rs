@@ -7,7 +7,7 @@ use raftmap_raft::{GroupId, LogIndex, LogPosition, NodeId, Term};
 use raftmap_state::SnapshotHeader;
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::reader::BackupError;
+use super::error::BackupError;
 use crate::VERSION as PROGRAM;
 
 const MAGIC: &[u8; 8] = b"raftmapB";

@@ -10,6 +10,7 @@
 //! `docs/format.md`. A [`BackupReader`] verifies every byte, and reports the position of the first damaged part. Only
 //! one chunk is in memory at a time.
 
+mod error;
 mod generation;
 mod header;
 mod parts;
@@ -17,10 +18,11 @@ mod reader;
 mod restore;
 pub mod stopped;
 
+pub use self::error::BackupError;
 pub use self::generation::{GenerationError, generation_of};
 pub use self::header::{BackupHeader, Origin, is_backup};
 pub use self::parts::BackupParts;
-pub use self::reader::{BackupError, BackupReader, BackupSummary, read_file};
+pub use self::reader::{BackupReader, BackupSummary, read_file};
 pub use self::restore::{RestoreError, RestorePlan, restore, restore_in};
 pub use crate::out_file::{OutFile, OutFileError};
 

@@ -6,9 +6,10 @@ use raftmap_log::{FoundingMember, Identity, InitError, Log, LogOptions, RealDisk
 use raftmap_raft::{Base, GroupId, LogIndex, LogPosition, Membership, NodeId, StateId};
 use raftmap_state::{Discarded, DiskEngine, DiskOptions, EngineError, OfNewCluster, SnapshotError};
 
+use super::error::BackupError;
 use super::generation::{self, GenerationError};
 use super::header::BackupHeader;
-use super::reader::{BackupError, BackupSummary, read_file};
+use super::reader::{BackupSummary, read_file};
 use crate::access::tls::identity::{ClusterName, cluster_id};
 use crate::data_dir::{InitFailure, initial_identity};
 use crate::runtime::StateDirs;

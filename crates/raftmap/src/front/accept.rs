@@ -19,11 +19,12 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::access::{Admission, Caller};
+use super::config::{ClientPortConfig, Security};
 use super::connection::{self, CloseRequest, Version};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
 use super::gate::{Gate, status_in_trailers};
 use super::meters::{GaugeGuard, Meters};
-use super::{ClientPortConfig, Security, body, status};
+use super::{body, status};
 use crate::api::{Code, Failure};
 use crate::tls::renewal::{ServerTls, Trust};
 

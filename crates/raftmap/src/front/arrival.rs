@@ -4,7 +4,7 @@ use std::time::Instant;
 
 use raftmap_state::TraceContext;
 
-use super::meters::loggable;
+use super::client_text::loggable;
 use crate::api::Failure;
 use crate::observe::traces::{Attribute, Followed, Span, Tracer, parent_of};
 

@@ -16,7 +16,8 @@ use raftmap_state::{
 use tracing::debug;
 
 use super::access::Caller;
-use super::meters::{Kind, loggable};
+use super::client_text::loggable;
+use super::meters::Kind;
 use crate::api::{
     Backup, Call, Checked, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite,
     ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, draw_session_id,

@@ -18,8 +18,9 @@ use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::CallerRights;
 use super::calls::Calls;
+use super::config::ClientPortConfig;
 use super::meters::{Kind, Meters};
-use super::{ClientPortConfig, convert, status};
+use super::{convert, status};
 use crate::api::{Backup, Code, Failure, ReadAndWrite};
 
 /// Maximum size of a message. Clients limit the size of messages, and a row may be larger.

@@ -4,7 +4,7 @@ use std::future::Future;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connectrpc::{InboundStream, RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
+use connectrpc::{RequestContext, Response, ServiceResult};
 use futures::StreamExt;
 use raftmap_proto::v1;
 use raftmap_raft::NodeId;
@@ -16,10 +16,11 @@ use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::{CallerRights, ProtectedNode};
 use super::budget::{Budget, Share};
+use super::config::ClientPortConfig;
 use super::gate::Deadline;
 use super::meters::{Kind, Meters};
 use super::sizes::Counted;
-use super::{ClientPortConfig, backup, convert, pipeline, scan, status, watch};
+use super::{convert, status};
 use crate::api::{
     Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite, WriteInput,
 };
@@ -65,7 +66,7 @@ impl<N: ReadAndWrite> Calls<N> {
     }
 
     /// Executes a write. Returns the result with the request ID.
-    async fn write(
+    pub(super) async fn write(
         &self,
         caller_rights: CallerRights<'_>,
         input: Checked<WriteInput>,
@@ -92,26 +93,8 @@ impl<N: ReadAndWrite> Calls<N> {
         }
     }
 
-    /// Returns one page, up to the size limit of responses. `share` counts it until it is sent.
-    async fn watch_page(
-        &self,
-        caller_rights: CallerRights<'_>,
-        request: v1::WatchRequest,
-        arrival: &Arrival,
-        share: &Share,
-    ) -> Result<v1::WatchResponse, Failure> {
-        let (map, input, wait) = convert::watch(request, arrival)?;
-        let ranges = input.watch.ranges.clone();
-        let mut pages = self.node.authorize(caller_rights).watch(map.clone(), input).await?;
-        let bytes_max = self.node.limits().answer_bytes_max as usize;
-        let next = watch::next_message(&mut pages, share, bytes_max, wait);
-        let (message, _) = self.unless_stopped(next).await?;
-        caller_rights.caller.check_watch(&map, &ranges)?;
-        Ok(message)
-    }
-
     /// Returns one page, up to the size limit of responses. Its snapshot is released when this returns.
-    async fn scan_page(
+    pub(super) async fn scan_page(
         &self,
         caller_rights: CallerRights<'_>,
         request: v1::ScanRequest,
@@ -130,7 +113,7 @@ impl<N: ReadAndWrite> Calls<N> {
         }
     }
 
-    async fn open_session(
+    pub(super) async fn open_session(
         &self,
         caller_rights: CallerRights<'_>,
         request: v1::OpenSessionRequest,
@@ -145,7 +128,7 @@ impl<N: ReadAndWrite> Calls<N> {
         ))
     }
 
-    async fn maps(
+    pub(super) async fn maps(
         &self,
         caller_rights: CallerRights<'_>,
         request: v1::MapsRequest,
@@ -156,7 +139,7 @@ impl<N: ReadAndWrite> Calls<N> {
         Ok(convert::maps_response(request_id, &self.node.authorize(caller_rights).maps(call).await?))
     }
 
-    async fn members(
+    pub(super) async fn members(
         &self,
         caller_rights: CallerRights<'_>,
         request: v1::MembersRequest,
@@ -178,7 +161,7 @@ impl<N: ReadAndWrite> Calls<N> {
         Ok(v1::StatusResponse { request_id, ..self.node.authorize(caller_rights).status(call).await? })
     }
 
-    async fn add_member(
+    pub(super) async fn add_member(
         &self,
         caller_rights: CallerRights<'_>,
         request: v1::AddMemberRequest,
@@ -191,7 +174,7 @@ impl<N: ReadAndWrite> Calls<N> {
         Ok(v1::AddMemberResponse { request_id })
     }
 
-    async fn remove_member(
+    pub(super) async fn remove_member(
         &self,
         caller_rights: CallerRights<'_>,
         request: v1::RemoveMemberRequest,
@@ -246,7 +229,7 @@ impl<N: ReadAndWrite> Calls<N> {
     }
 
     /// Runs an operator's request, and records it in the audit log.
-    async fn audited<T>(
+    pub(super) async fn audited<T>(
         &self,
         kind: Kind,
         ctx: &RequestContext,
@@ -294,15 +277,6 @@ impl Drop for RunningCall<'_> {
     }
 }
 
-/// Describes the server to add, for the audit log.
-fn describe_addition(request: &v1::AddMemberRequest) -> String {
-    let Some(member) = request.member.as_option() else { return String::new() };
-    let replaced =
-        if request.replaces > 0 { format!(" in place of {}", request.replaces) } else { String::new() };
-    let (peers, clients) = (convert::excerpt(&member.peer_address), convert::excerpt(&member.client_address));
-    format!("server {} at {peers}, {clients}{replaced}", member.id)
-}
-
 /// The failure for a request that ran, but whose response could not be kept. The client can retry it; a write with the
 /// same session tag.
 pub(super) fn unsent(kind: Kind, failure: Failure) -> Failure {
@@ -311,7 +285,7 @@ pub(super) fn unsent(kind: Kind, failure: Failure) -> Failure {
 }
 
 /// The caller of a request.
-fn caller(ctx: &RequestContext) -> &Caller {
+pub(super) fn caller(ctx: &RequestContext) -> &Caller {
     ctx.extensions().get().expect("the gate puts the caller into every request")
 }
 
@@ -322,238 +296,11 @@ pub(super) fn caller_rights(ctx: &RequestContext) -> CallerRights<'_> {
 }
 
 /// The memory that is reserved for the request and its response.
-fn share(ctx: &RequestContext) -> &Arc<Share> {
+pub(super) fn share(ctx: &RequestContext) -> &Arc<Share> {
     ctx.extensions().get().expect("the gate puts a share into every request")
 }
 
 fn deadline(ctx: &RequestContext) -> Instant {
     let Deadline(deadline) = ctx.extensions().get().expect("the gate puts a deadline into every request");
     *deadline
-}
-
-/// Implements the services of `connectrpc`.
-pub(super) struct Service<N>(pub(super) Arc<Calls<N>>);
-
-impl<N> Clone for Service<N> {
-    fn clone(&self) -> Self {
-        Self(Arc::clone(&self.0))
-    }
-}
-
-#[allow(refining_impl_trait, reason = "the messages themselves are what is answered")]
-impl<N: ReadAndWrite> v1::Map for Service<N> {
-    async fn get(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::GetRequest>,
-    ) -> ServiceResult<v1::GetResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
-        let call = async {
-            self.0.get(caller_rights(&ctx), convert::get(message, arrival, self.0.node.limits())?).await
-        };
-        self.0.unary(Kind::Get, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn put(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::PutRequest>,
-    ) -> ServiceResult<v1::PutResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
-        let call = async {
-            let (request_id, answer) = self
-                .0
-                .write(
-                    caller_rights(&ctx),
-                    convert::put(message, arrival, self.0.node.limits())?,
-                    Duration::ZERO,
-                )
-                .await?;
-            Ok(convert::put_response(request_id, answer.into_put()))
-        };
-        self.0.unary(Kind::Put, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn delete(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::DeleteRequest>,
-    ) -> ServiceResult<v1::DeleteResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
-        let call = async {
-            let (request_id, answer) = self
-                .0
-                .write(
-                    caller_rights(&ctx),
-                    convert::delete(message, arrival, self.0.node.limits())?,
-                    Duration::ZERO,
-                )
-                .await?;
-            Ok(convert::delete_response(request_id, answer.into_delete()))
-        };
-        self.0.unary(Kind::Delete, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn drop_map(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::DropMapRequest>,
-    ) -> ServiceResult<v1::DropMapResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
-        let call = async {
-            let write = convert::drop_map(message, arrival, self.0.node.limits())?;
-            let (request_id, answer) = self.0.write(caller_rights(&ctx), write, Duration::ZERO).await?;
-            Ok(convert::drop_map_response(request_id, answer.into_map_dropped()))
-        };
-        self.0.unary(Kind::DropMap, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn maps(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::MapsRequest>,
-    ) -> ServiceResult<v1::MapsResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.maps(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::Maps, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn txn(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::TxnRequest>,
-    ) -> ServiceResult<v1::TxnResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let message = request.to_owned_message();
-        let call = async {
-            let (txn, wait) = convert::txn_and_wait(message, arrival, self.0.node.limits())?;
-            let (request_id, answer) = self.0.write(caller_rights(&ctx), txn, wait).await?;
-            Ok(convert::txn_response(request_id, answer.into_txn()))
-        };
-        self.0.unary(Kind::Txn, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn scan(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::ScanRequest>,
-    ) -> ServiceResult<ServiceStream<v1::ScanResponse>> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = scan::open(&self.0, caller(&ctx), request.to_owned_message(), arrival);
-        let pages = self.0.observed(Kind::Scan, caller(&ctx), request.request_id, arrival, call).await;
-        pages.map(Response::new).map_err(|failure| status::error(&failure))
-    }
-
-    async fn scan_page(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::ScanRequest>,
-    ) -> ServiceResult<v1::ScanResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.scan_page(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::ScanPage, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn watch(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::WatchRequest>,
-    ) -> ServiceResult<ServiceStream<v1::WatchResponse>> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = watch::open(&self.0, caller(&ctx), request.to_owned_message(), arrival);
-        let pages = self.0.observed(Kind::Watch, caller(&ctx), request.request_id, arrival, call).await;
-        pages.map(Response::new).map_err(|failure| status::error(&failure))
-    }
-
-    async fn watch_page(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::WatchRequest>,
-    ) -> ServiceResult<v1::WatchResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.watch_page(caller_rights(&ctx), request.to_owned_message(), arrival, share(&ctx));
-        let page = self.0.observed(Kind::WatchPage, caller(&ctx), request.request_id, arrival, call).await;
-        page.map(Response::new).map_err(|failure| status::error(&failure))
-    }
-
-    async fn open_session(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::OpenSessionRequest>,
-    ) -> ServiceResult<v1::OpenSessionResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.open_session(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::OpenSession, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn pipeline(
-        &self,
-        ctx: RequestContext,
-        requests: InboundStream<v1::PipelineRequest>,
-    ) -> ServiceResult<ServiceStream<v1::PipelineResponse>> {
-        Ok(Response::new(pipeline::open(Arc::clone(&self.0), caller(&ctx), share(&ctx), requests)))
-    }
-}
-
-#[allow(refining_impl_trait, reason = "the messages themselves are what is answered")]
-impl<N: ReadAndWrite> v1::Cluster for Service<N> {
-    async fn members(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::MembersRequest>,
-    ) -> ServiceResult<v1::MembersResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.members(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::Members, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn status(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::StatusRequest>,
-    ) -> ServiceResult<v1::StatusResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.status(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::Status, &ctx, request.request_id, arrival, call).await
-    }
-    async fn add_member(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::AddMemberRequest>,
-    ) -> ServiceResult<v1::AddMemberResponse> {
-        let request_message = request.to_owned_message();
-        let about = describe_addition(&request_message);
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.add_member(caller_rights(&ctx), request_message, arrival);
-        let call = self.0.audited(Kind::AddMember, &ctx, request.request_id, about, call);
-        self.0.unary(Kind::AddMember, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn remove_member(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::RemoveMemberRequest>,
-    ) -> ServiceResult<v1::RemoveMemberResponse> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = self.0.remove_member(caller_rights(&ctx), request.to_owned_message(), arrival);
-        let about = format!("server {}", request.id);
-        let call = self.0.audited(Kind::RemoveMember, &ctx, request.request_id, about, call);
-        self.0.unary(Kind::RemoveMember, &ctx, request.request_id, arrival, call).await
-    }
-
-    async fn backup(
-        &self,
-        ctx: RequestContext,
-        request: ServiceRequest<'_, v1::BackupRequest>,
-    ) -> ServiceResult<ServiceStream<v1::BackupResponse>> {
-        let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = backup::open(&self.0, caller(&ctx), request.to_owned_message(), arrival);
-        let call = self.0.audited(Kind::Backup, &ctx, request.request_id, String::new(), call);
-        let parts = self.0.observed(Kind::Backup, caller(&ctx), request.request_id, arrival, call).await;
-        parts.map(Response::new).map_err(|failure| status::error(&failure))
-    }
 }

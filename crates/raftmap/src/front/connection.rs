@@ -22,7 +22,7 @@ use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
-use super::ClientPortConfig;
+use super::config::ClientPortConfig;
 use crate::tls::config::ALPN_H2;
 
 /// Flow-control windows of a stream and of a connection: what a client may send before it is read. They do not adapt to

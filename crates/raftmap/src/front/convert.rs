@@ -20,14 +20,12 @@ use raftmap_state::{
 };
 
 use super::arrival::Arrival;
+use super::client_text::REQUEST_ID_BYTES_MAX;
 use crate::api::{
     Call, Checked, Consistency, Failure, GetValueInput, ReadOptions, ScanInput, ScanPage, WatchInput,
     WriteInput,
 };
 use crate::observe::traces::Tracer;
-
-/// Maximum length of a request ID.
-pub(super) const REQUEST_ID_BYTES_MAX: usize = 128;
 
 /// For fuzz tests: decodes `bytes` as a request, which must not panic. The first byte selects the format: a binary
 /// `Pipeline` message, or a single call in JSON.
@@ -59,15 +57,6 @@ pub fn fuzz_request(bytes: &[u8]) {
         5 => serde_json::from_slice(bytes).map_or_else(in_json, |request| drop(watch(request, arrival))),
         _ => serde_json::from_slice(bytes)
             .map_or_else(in_json, |request| drop(scan(request, 1, arrival, limits))),
-    }
-}
-
-/// Quotes and shortens text from a client for an error message or a log line.
-pub(super) fn excerpt(text: &str) -> String {
-    const CHARS_MAX: usize = 64;
-    match text.char_indices().nth(CHARS_MAX) {
-        Some((end, _)) => format!("{:?}...", &text[..end]),
-        None => format!("{text:?}"),
     }
 }
 
@@ -435,17 +424,5 @@ fn entry(record: Record) -> v1::Entry {
         value: record.value,
         revision: record.revision.0,
         expires_at_ms: record.expires_at_ms.map_or(0, NonZeroU64::get),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_excerpt_is_short_and_quoted() {
-        assert_eq!(excerpt("a\nb"), r#""a\nb""#);
-        let long = excerpt(&"é".repeat(1000));
-        assert_eq!(long, format!("\"{}\"...", "é".repeat(64)));
     }
 }

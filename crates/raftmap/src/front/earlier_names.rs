@@ -1,6 +1,7 @@
 //! Deprecated aliases for names of earlier releases.
 
-use super::{AcceptedConnection, ClientPort, ClientPortConfig, ConnectionAcceptor};
+use super::config::ClientPortConfig;
+use super::{AcceptedConnection, ClientPort, ConnectionAcceptor};
 
 /// The earlier name of [`ClientPort`].
 #[deprecated(note = "use ClientPort")]

@@ -20,11 +20,12 @@ use tower_service::Service;
 
 use super::access::Caller;
 use super::budget::{Budget, Share};
-use super::convert::excerpt;
+use super::client_text::excerpt;
+use super::config::ClientPortConfig;
 use super::encoded::{EncodedSizes, SizeLimit};
 use super::meters::Meters;
 use super::response_body::ResponseBody;
-use super::{ClientPortConfig, body, console, encodings, status, timeouts};
+use super::{body, console, encodings, status, timeouts};
 use crate::api::{Code, Failure, FailureOutcome, by_deadline};
 use crate::users::Rights;
 

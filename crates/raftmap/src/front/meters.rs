@@ -6,7 +6,7 @@ use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use tracing::{debug, info};
 
 use super::access::Caller;
-use super::convert::{REQUEST_ID_BYTES_MAX, excerpt};
+use super::client_text::{excerpt, loggable};
 use super::status::CODES;
 use crate::api::{Code, Failure};
 use crate::observe::audit::{Audit, Record};
@@ -229,11 +229,6 @@ fn failures(kind: Kind, code: Code) -> Counter {
 /// Whether the caller lacked the rights.
 fn is_refusal(failure: &Failure) -> bool {
     matches!(failure.code, Code::Unauthenticated | Code::Denied)
-}
-
-/// Replaces request IDs that are too long. Such requests are refused, and must not fill the log either.
-pub(super) fn loggable(request_id: &str) -> &str {
-    if request_id.len() <= REQUEST_ID_BYTES_MAX { request_id } else { "(too long)" }
 }
 
 /// Increments a gauge until it is dropped.

@@ -40,12 +40,13 @@ use super::arrival::Arrival;
 use super::authorize::{CallerRights, ReturnedKeys, filter_response};
 use super::budget::Share;
 use super::calls::{Calls, unsent};
+use super::config::PipelineLimits;
 use super::convert::Input;
 use super::meters::{GaugeGuard, Kind};
 use super::responses::{Responses, SizedResponse, Unsent};
 use super::sizes::Counted;
 use super::write_batch::WriteBatch;
-use super::{PipelineLimits, convert, status};
+use super::{convert, status};
 use crate::api::{Call, Checked, Code, Failure, GetValueInput, MapsView, ReadAndWrite, WriteInput};
 use crate::users::Rights;
 

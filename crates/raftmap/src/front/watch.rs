@@ -45,7 +45,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the next message once `share` has memory for it. A message that has to wait is dropped and built again
 /// later, so that it uses no memory meanwhile.
-pub(super) async fn next_message(
+async fn next_message(
     pages: &mut WatchPages,
     share: &Share,
     bytes_max: usize,
@@ -73,6 +73,24 @@ pub(super) async fn next_message(
         share.shrink(bytes);
         bytes = needed;
     }
+}
+
+/// Returns one page, up to the size limit of responses. `share` counts it until it is sent.
+pub(super) async fn page<N: ReadAndWrite>(
+    calls: &Calls<N>,
+    caller_rights: CallerRights<'_>,
+    request: v1::WatchRequest,
+    arrival: &Arrival,
+    share: &Share,
+) -> Result<v1::WatchResponse, Failure> {
+    let (map, input, wait) = convert::watch(request, arrival)?;
+    let ranges = input.watch.ranges.clone();
+    let mut pages = calls.node.authorize(caller_rights).watch(map.clone(), input).await?;
+    let bytes_max = calls.node.limits().answer_bytes_max as usize;
+    let next = next_message(&mut pages, share, bytes_max, wait);
+    let (message, _) = calls.unless_stopped(next).await?;
+    caller_rights.caller.check_watch(&map, &ranges)?;
+    Ok(message)
 }
 
 /// Starts a watch and returns the stream of its messages.

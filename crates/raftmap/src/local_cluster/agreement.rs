@@ -7,7 +7,7 @@ use raftmap_proto::v1::member_status::State;
 use raftmap_raft::{LogIndex, NodeId};
 use tokio::time::{Instant, sleep};
 
-use super::process::EVENT_TIMEOUT;
+use super::error::EVENT_TIMEOUT;
 use super::{CLIENT, LocalCluster, LocalClusterError, POLL_INTERVAL};
 
 /// Time limit for a status request.

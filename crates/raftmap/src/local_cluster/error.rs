@@ -3,11 +3,11 @@
 use std::io;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
+use std::time::Duration;
 
 use raftmap_client::SetupError;
 use raftmap_raft::NodeId;
 
-use super::process::EVENT_TIMEOUT;
 use crate::node::InitFailure;
 use crate::tls::certs::CertsError;
 
@@ -83,3 +83,6 @@ impl LocalClusterError {
         move |source| Self::Io { operation, path: path.to_owned(), source }
     }
 }
+
+/// Time limit for expected events. It is generous, since it only ends failed waits.
+pub(super) const EVENT_TIMEOUT: Duration = Duration::from_secs(60);

@@ -24,6 +24,7 @@
 //! ```
 
 mod agreement;
+mod create;
 mod error;
 mod members;
 mod network;
@@ -45,8 +46,9 @@ use raftmap_raft::NodeId;
 use rustix::process::Signal;
 use tokio::time::{Instant, sleep};
 
+use self::error::EVENT_TIMEOUT;
 use self::plan::server_folder;
-use self::process::{EVENT_TIMEOUT, ServerProcess, serve_command};
+use self::process::{ServerProcess, serve_command};
 use crate::survey;
 
 pub use self::agreement::Agreement;

@@ -1,7 +1,6 @@
 //! The plan of a local cluster.
 
 use std::ffi::OsString;
-use std::fs;
 use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -9,10 +8,8 @@ use std::path::{Path, PathBuf};
 use raftmap_log::FoundingMember;
 use raftmap_raft::NodeId;
 
-use super::{CLIENT, LocalCluster, LocalClusterError, OPERATOR, free_loopback_addresses};
-use crate::node;
-use crate::tls::certs::{Authority, LIFETIME};
-use crate::tls::identity::{ClusterName, Role};
+use super::ports::free_loopback_addresses;
+use crate::tls::identity::ClusterName;
 
 /// The settings of a cluster that is not created yet. All of them can be changed.
 #[derive(Clone, Debug)]
@@ -78,27 +75,6 @@ impl LocalPlan {
             members: members.collect(),
             serve_arguments: Vec::new(),
         })
-    }
-
-    /// Creates certificates and data directories.
-    ///
-    /// # Errors
-    /// Fails if a file cannot be created, or exists already.
-    pub fn found(self) -> Result<LocalCluster, LocalClusterError> {
-        let certs = self.folder.join("certs");
-        let authority = Authority::open_or_create(&certs, self.cluster.clone())?;
-        let addresses = names_of(&self.members);
-        for role in [Role::Client(CLIENT.to_owned()), Role::Operator(OPERATOR.to_owned())] {
-            authority.issue_to(&certs, &role, &[], LIFETIME)?;
-        }
-        let founding = self.founding_members();
-        for member in &self.members {
-            authority.issue_to(&certs, &Role::Node(member.id), &addresses, LIFETIME)?;
-            let folder = server_folder(&self.folder, member.id);
-            fs::create_dir_all(&folder).map_err(LocalClusterError::io("create", &folder))?;
-            node::init(&folder.join("data"), &self.cluster, member.id, founding.clone())?;
-        }
-        Ok(LocalCluster::new(self))
     }
 
     /// The initial members for all data directories.

@@ -12,11 +12,8 @@ use raftmap_raft::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
-use super::LocalClusterError;
+use super::error::{EVENT_TIMEOUT, LocalClusterError};
 use super::stall::Stall;
-
-/// Time limit for expected events. It is generous, since it only ends failed waits.
-pub(super) const EVENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(5);
 

@@ -7,12 +7,14 @@ mod config;
 mod describe;
 mod interests;
 mod opened;
+mod read_rows;
 mod reads;
 mod redis_servers;
 mod requests;
 mod start;
 mod waits;
 mod watches;
+mod watching;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -23,7 +25,7 @@ use raftmap_client::Client;
 use raftmap_log::Identity;
 use raftmap_replica::Event;
 use raftmap_state::validate::RequestLimits;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task;
 
 use crate::access::tls::config::TlsFiles;
@@ -31,7 +33,6 @@ use crate::peers::Peers;
 use crate::runtime::{AddressBook, Failstop, Inbox, Meters, PeersRuntime, StateSlot};
 
 use self::reads::Reads;
-use self::waits::Waits;
 use self::watches::Watches;
 
 pub use self::check::SettingsError;
@@ -69,7 +70,8 @@ struct Shared {
     cluster_clock: ClusterClock,
     watches: Arc<Watches>,
     reads: Arc<Reads>,
-    waits: Waits,
+    /// Limits the number of waiting transactions.
+    wait_permits: Semaphore,
     peers: Arc<Peers>,
     /// Must be dropped after [`Self::peers`].
     peers_runtime: PeersRuntime,

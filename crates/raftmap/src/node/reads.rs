@@ -10,13 +10,7 @@ use std::time::{Duration, Instant};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use tokio::runtime::Handle;
-use tokio::sync::oneshot;
 
-use super::Node;
-use crate::api::{Failure, FailureOutcome, by_deadline};
-
-/// Requests with more keys are always read on another thread.
-const INLINE_KEYS_MAX: usize = 64;
 /// No disk responds faster.
 const DISK_MIN: Duration = Duration::from_micros(30);
 /// A longer wait counts as this, so that a single pause of the disk does not move reads to other threads.
@@ -90,7 +84,7 @@ impl Reads {
     }
 
     /// Runs `read` on another thread.
-    fn read_on_other_thread(self: &Arc<Self>, read: impl FnOnce() + Send + 'static) {
+    pub(super) fn read_on_other_thread(self: &Arc<Self>, read: impl FnOnce() + Send + 'static) {
         let mut other_threads = self.other_threads.lock().unwrap_or_else(PoisonError::into_inner);
         other_threads.waiting.push_back(Box::new(read));
         if other_threads.readers < READERS_MAX {
@@ -111,30 +105,6 @@ impl Reads {
         // If a read panics, its caller gets an error, and the thread continues.
         let _panicked = catch_unwind(AssertUnwindSafe(read));
         true
-    }
-}
-
-impl Node {
-    /// Runs `read`, which reads `keys` keys, on a thread where it blocks no other clients.
-    pub(super) async fn read_rows<T: Send + 'static>(
-        &self,
-        keys: usize,
-        deadline: Instant,
-        read: impl FnOnce() -> T + Send + 'static,
-    ) -> Result<T, Failure> {
-        let reads = &self.shared.reads;
-        if keys <= INLINE_KEYS_MAX && !reads.wait_for_disk() {
-            return Ok(reads.timed(read));
-        }
-        let (answer, rows) = oneshot::channel();
-        let timing = Arc::clone(reads);
-        reads.read_on_other_thread(move || {
-            if !answer.is_closed() {
-                let _nobody_waits = answer.send(timing.timed(read));
-            }
-        });
-        let ended = |_| self.ended(FailureOutcome::NotApplied);
-        by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(ended) }).await
     }
 }
 

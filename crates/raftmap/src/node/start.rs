@@ -9,12 +9,12 @@ use raftmap_log::{Identity, Log, RealDisk};
 use raftmap_raft::{Membership, NodeId, StateId};
 use raftmap_replica::{StateWorker, member_of};
 use raftmap_state::DiskEngine;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task;
 
 use super::opened::Opened;
 use super::reads::Reads;
-use super::waits::Waits;
+use super::waits::WAITING_MAX;
 use super::watches::Watches;
 use super::{Node, NodeConfig, Shared, StartFailure, Work, redis_servers};
 use crate::access::tls::config::Credentials;
@@ -86,7 +86,7 @@ fn connect(
         cluster_clock: ClusterClock::new(),
         watches: Watches::new(worker.machine().reader().changed_keys()),
         reads: Arc::new(Reads::new(runtime.handle())),
-        waits: Waits::default(),
+        wait_permits: Semaphore::new(WAITING_MAX),
         peers: Arc::new(peers),
         peers_runtime: runtime,
         work: Mutex::new(None),

@@ -5,30 +5,19 @@ use std::time::{Duration, Instant};
 
 use raftmap_replica::RequestKind;
 use raftmap_state::Answer;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 
 use super::Node;
 use crate::api::{Checked, Code, Failure, FailureOutcome, WriteInput};
 use crate::runtime::Reply;
 
 /// Maximum number of waiting transactions on a server.
-const WAITING_MAX: usize = 16_384;
+pub(super) const WAITING_MAX: usize = 16_384;
 /// Time limit for the transaction itself after its wait.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Interval of checks that this server reaches the leader, and the leader a majority.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(1800);
-
-/// Limits the number of waiting transactions.
-pub(crate) struct Waits {
-    permits: Semaphore,
-}
-
-impl Default for Waits {
-    fn default() -> Self {
-        Self { permits: Semaphore::new(WAITING_MAX) }
-    }
-}
 
 impl Node {
     /// Runs a transaction once its conditions hold, or after `wait` in any case.
@@ -37,7 +26,7 @@ impl Node {
         write: Checked<WriteInput>,
         wait: Duration,
     ) -> Result<Answer, Failure> {
-        let Ok(_permit) = self.shared.waits.permits.try_acquire() else {
+        let Ok(_permit) = self.shared.wait_permits.try_acquire() else {
             let reason = "this server has reached its limit of waiting requests; retry later";
             return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(WAITING_MAX as u64));
         };
@@ -60,7 +49,7 @@ impl Node {
     async fn until_unconfirmed(&self) -> Failure {
         loop {
             tokio::time::sleep(CONFIRM_INTERVAL).await;
-            if let Err(failure) = self.shared.watches.confirm(self).await {
+            if let Err(failure) = self.confirm_up_to_date().await {
                 return failure;
             }
         }
@@ -80,7 +69,7 @@ mod tests {
 
     /// The number of waiting requests.
     fn waiting(node: &Node) -> usize {
-        WAITING_MAX - node.shared.waits.permits.available_permits()
+        WAITING_MAX - node.shared.wait_permits.available_permits()
     }
 
     /// Deletes the key `job` once it has this value.
@@ -174,7 +163,7 @@ mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn the_number_of_waiting_transactions_is_limited() {
         let (_folder, node, client) = start().await;
-        let permits = &node.shared.waits.permits;
+        let permits = &node.shared.wait_permits;
         let all = permits.acquire_many(u32::try_from(WAITING_MAX).unwrap()).await.unwrap();
         let call = Call { request_id: String::new(), deadline: Instant::now() + LONG, trace: None };
         let request = WriteRequest::Txn(Txn { then: vec![Operation::Get("key".into())], ..Txn::default() });

@@ -5,24 +5,21 @@
 //! these entries without reading them, so an idle watcher costs nothing, however much is written elsewhere.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use futures::FutureExt;
-use futures::future::BoxFuture;
 use raftmap_raft::LogIndex;
-use raftmap_state::{ChangedKeys, KeyRange, Moment, WatchPage, Watcher};
+use raftmap_state::{ChangedKeys, KeyRange, Moment};
 use tokio::sync::{Notify, Semaphore};
 
 use super::interests::{Interests, Signal};
-use super::{Node, Shared};
-use crate::api::{Call, Code, Failure, ReadOptions, WatchPages, Watching};
+use crate::api::{Call, Failure};
 use crate::runtime::StateSlot;
 
 /// Number of watchers that can read all entries of their ranges at once. Others wait.
 const TRANSFERS_MAX: usize = 8;
 /// How long a confirmation that this server is up to date remains valid.
-const CONFIRMED_FOR: Duration = Duration::from_millis(500);
+pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(500);
 /// Time limit for a confirmation. An election takes less if there is a majority.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2500);
 
@@ -32,7 +29,7 @@ pub(crate) struct Watches {
     /// Whether there are any watchers.
     watched: AtomicBool,
     applied: Notify,
-    transfers: Semaphore,
+    pub(super) transfers: Semaphore,
     /// Locked while a confirmation that this server is up to date is running.
     confirmation: tokio::sync::Mutex<Option<Confirmation>>,
     ended: AtomicBool,
@@ -103,7 +100,7 @@ impl Watches {
     }
 
     /// Wakes all watchers whose keys have changed, and returns up to where it has compared.
-    fn catch_up(&self, slot: &StateSlot) -> Moment {
+    pub(super) fn catch_up(&self, slot: &StateSlot) -> Moment {
         let mut state = self.state();
         let State { interests, changed, matched } = &mut *state;
         let current = slot.get().reader.changed_keys();
@@ -138,7 +135,11 @@ impl Watches {
     }
 
     /// Confirms that this server is up to date, unless that was done recently. Returns when the confirmation started.
-    pub(super) async fn confirm(&self, node: &Node) -> Result<Instant, Failure> {
+    /// `await_readable` waits until a linearizable read is possible.
+    pub(super) async fn confirm<F: Future<Output = Result<(), Failure>>>(
+        &self,
+        await_readable: impl FnOnce(Call) -> F,
+    ) -> Result<Instant, Failure> {
         let asked = Instant::now();
         let mut last = self.confirmation.lock().await;
         if let Some(Confirmation { began, ended, result }) = &*last
@@ -148,7 +149,7 @@ impl Watches {
         }
         let began = Instant::now();
         let call = Call { request_id: String::new(), deadline: began + CONFIRM_TIMEOUT, trace: None };
-        let result = node.await_readable(ReadOptions::default(), call).await;
+        let result = await_readable(call).await;
         *last = Some(Confirmation { began, ended: Instant::now(), result: result.clone() });
         result.map(|()| began)
     }
@@ -161,7 +162,7 @@ pub(super) struct Interest {
     ranges: Vec<KeyRange>,
     number: u64,
     /// Changes up to this index may not have woken the watcher.
-    since: LogIndex,
+    pub(super) since: LogIndex,
 }
 
 impl Drop for Interest {
@@ -171,126 +172,6 @@ impl Drop for Interest {
         if state.interests.is_empty() {
             self.watches.watched.store(false, Ordering::Relaxed);
         }
-    }
-}
-
-/// A watch of a node's map.
-struct NodeWatch {
-    /// Weak, so that a watch does not keep the node running.
-    node: Weak<Shared>,
-    watcher: Watcher,
-    /// The watcher as it was before the last page, for [`Watching::take_back`].
-    before: Watcher,
-    interest: Interest,
-    /// Whether the last read found no further changes. From then on, the signal covers all changes.
-    is_caught_up: bool,
-    /// When this server was last known to be up to date.
-    confirmed: Instant,
-}
-
-impl Node {
-    /// Starts a watch once this server is up to date.
-    pub(super) async fn begin_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {
-        let confirmed = Instant::now();
-        let options = ReadOptions { min_revision: watcher.awaits(), ..ReadOptions::default() };
-        self.await_readable(options, call).await?;
-        let interest = self.shared.watches.register(watcher.interests(), &self.shared.state);
-        let node = Arc::downgrade(&self.shared);
-        let before = watcher.clone();
-        Ok(Box::new(NodeWatch { node, watcher, before, interest, is_caught_up: false, confirmed }))
-    }
-}
-
-impl Watching for NodeWatch {
-    fn next(&mut self, bytes_max: u64, idle: Duration) -> BoxFuture<'_, Result<WatchPage, Failure>> {
-        self.next_page(bytes_max, Instant::now() + idle).boxed()
-    }
-
-    fn take_back(&mut self) {
-        self.watcher = self.before.clone();
-        self.is_caught_up = false;
-    }
-}
-
-impl NodeWatch {
-    fn node(&self) -> Result<Node, Failure> {
-        match self.node.upgrade() {
-            Some(shared) if !shared.watches.have_ended() => Ok(Node { shared }),
-            _ => Err(Failure::not_applied(
-                Code::ShuttingDown,
-                "this server has stopped; retry on another server",
-            )),
-        }
-    }
-
-    async fn next_page(&mut self, bytes_max: u64, until: Instant) -> Result<WatchPage, Failure> {
-        loop {
-            if let Some(page) = self.read_changes(bytes_max).await? {
-                return Ok(page);
-            }
-            let raised = self.interest.signal.raised();
-            if tokio::time::timeout_at(until.into(), raised).await.is_err()
-                && let Some(page) = self.confirm().await?
-            {
-                return Ok(page);
-            }
-        }
-    }
-
-    /// Returns the changes up to now.
-    async fn read_changes(&mut self, bytes_max: u64) -> Result<Option<WatchPage>, Failure> {
-        let node = self.node()?;
-        let first = self.interest.signal.take();
-        if let Some(first) = first.filter(|_| self.is_caught_up) {
-            self.skip_to(Moment { index: LogIndex(first.0 - 1), ..Moment::default() });
-        }
-        let state = node.shared.state.get();
-        self.before = self.watcher.clone();
-        let page = if self.watcher.reads_entries() {
-            let watches = Arc::clone(&node.shared.watches);
-            let _place = watches.transfers.acquire().await;
-            let (mut watcher, held) = (self.watcher.clone(), Arc::clone(&state));
-            let read = move || (watcher.next(&held.reader, bytes_max), watcher);
-            let (page, watcher) = node.blocking(read).await?;
-            self.watcher = watcher;
-            page
-        } else {
-            self.watcher.next(&state.reader, bytes_max)
-        };
-        let page = page.map_err(|error| node.state_failed(error))?;
-        self.is_caught_up = page.is_none();
-        if !state.is_readable() {
-            let reason = "this server's data may be wrong; retry on another server";
-            return Err(Failure::not_applied(Code::NodeUnfit, reason));
-        }
-        Ok(page)
-    }
-
-    /// Skips entries up to `moment` if none of them changed a watched key: that is certain only if the watcher was
-    /// registered before them.
-    fn skip_to(&mut self, moment: Moment) {
-        if self.watcher.through().is_some_and(|through| through.index >= self.interest.since) {
-            self.watcher.pass(moment);
-        }
-    }
-
-    /// Returns an empty page if nothing has changed, and `None` otherwise.
-    async fn confirm(&mut self) -> Result<Option<WatchPage>, Failure> {
-        if self.confirmed.elapsed() >= CONFIRMED_FOR {
-            let node = self.node()?;
-            let watches = &node.shared.watches;
-            self.confirmed = watches.confirm(&node).await?;
-            let moment = watches.catch_up(&node.shared.state);
-            if self.interest.signal.is_raised() {
-                return Ok(None);
-            }
-            self.skip_to(moment);
-        }
-        Ok(self.watcher.through().map(|through| WatchPage {
-            through: Some(through.index),
-            expired_ms: through.expired_ms,
-            ..WatchPage::default()
-        }))
     }
 }
 
@@ -305,7 +186,7 @@ pub(super) mod tests {
     use crate::NodeConfig;
     use crate::api::{ReadAndWrite, WatchInput};
     use crate::local_cluster::free_loopback_addresses;
-    use crate::node::{FoundingMember, init};
+    use crate::node::{FoundingMember, Node, init};
     use crate::runtime::StateHandle;
 
     /// A deadline that only a failed test reaches.
@@ -342,8 +223,8 @@ pub(super) mod tests {
         let mut watching = client.watch().range("a", "z").await.unwrap();
         watching.next_changes().await.unwrap();
 
-        let places = u32::try_from(TRANSFERS_MAX).unwrap();
-        let places = node.shared.watches.transfers.acquire_many(places).await.unwrap();
+        let permits = u32::try_from(TRANSFERS_MAX).unwrap();
+        let permits = node.shared.watches.transfers.acquire_many(permits).await.unwrap();
         let other = client.clone();
         let late = tokio::spawn(async move {
             let mut watching = other.watch().range("a", "z").await.unwrap();
@@ -355,7 +236,7 @@ pub(super) mod tests {
             assert_eq!(changes.changes[0].entry.as_ref().unwrap().value, value);
         }
         assert!(!late.is_finished());
-        drop(places);
+        drop(permits);
         let entries = late.await.unwrap();
         assert_eq!(entries.changes[0].entry.as_ref().unwrap().value, "4");
         node.shut_down(LONG).await;
@@ -364,8 +245,7 @@ pub(super) mod tests {
     #[tokio::test(flavor = "multi_thread")]
     async fn one_confirmation_serves_all_watches() {
         let (_folder, node, _client) = start().await;
-        let watches = &node.shared.watches;
-        let (one, other) = tokio::join!(watches.confirm(&node), watches.confirm(&node));
+        let (one, other) = tokio::join!(node.confirm_up_to_date(), node.confirm_up_to_date());
         assert_eq!(one.unwrap(), other.unwrap());
     }
 

@@ -19,6 +19,8 @@ use tracing_subscriber::{Layer, fmt};
 
 use super::stderr::Lines;
 
+pub use super::stderr::LogFormat;
+
 /// How long repeats of a logged event are suppressed.
 const SUPPRESSED_FOR: Duration = Duration::from_secs(600);
 
@@ -84,16 +86,6 @@ impl Repeats {
 /// Removes digits, so that repeats of an event have the same text.
 pub(crate) fn without_numbers(text: &str) -> String {
     text.chars().filter(|letter| !letter.is_ascii_digit()).collect()
-}
-
-/// The format of log lines.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum LogFormat {
-    /// Text for people.
-    #[default]
-    Text,
-    /// One JSON object in each line, for programs.
-    Json,
 }
 
 /// Why logs cannot be set up.

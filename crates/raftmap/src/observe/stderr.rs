@@ -10,7 +10,6 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 
 use super::audit::now;
-use super::logs::LogFormat;
 
 /// Time limit for writing a line. After a line was dropped, further ones do not wait.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -80,4 +79,14 @@ fn write_all(bytes: &[u8], timeout: Duration) -> bool {
             true
         }
     })
+}
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Text for people.
+    #[default]
+    Text,
+    /// One JSON object in each line, for programs.
+    Json,
 }

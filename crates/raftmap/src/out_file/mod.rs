@@ -11,7 +11,7 @@ use raftmap_log::LockedFile;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
 use rustix::io::Errno;
 
-use self::target::Target;
+use self::target::{Target, folder_of};
 
 /// The output of a command. All commands with an output file use this.
 ///
@@ -231,11 +231,6 @@ fn rename(from: &Path, to: &Path, force: bool) -> io::Result<()> {
         Err(Errno::INVAL | Errno::NOSYS) => Err(io::ErrorKind::AlreadyExists.into()),
         renamed => Ok(renamed?),
     }
-}
-
-/// The parent folder of a file.
-fn folder_of(path: &Path) -> &Path {
-    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }
 
 /// Whether `path` currently refers to `file`.

@@ -7,8 +7,6 @@ use std::path::{Path, PathBuf};
 
 use rustix::fs::FileType;
 
-use super::folder_of;
-
 /// The resolved target.
 #[derive(Debug)]
 pub(super) enum Target {
@@ -79,4 +77,9 @@ pub(super) fn sync(file: &File) -> io::Result<()> {
         // Pipes and terminals do not store data.
         _ => Ok(()),
     }
+}
+
+/// The parent folder of a file.
+pub(super) fn folder_of(path: &Path) -> &Path {
+    path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."))
 }

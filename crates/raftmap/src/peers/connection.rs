@@ -16,11 +16,12 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::PeerLimits;
 use super::direct::DirectConnection;
 use super::frames::{FrameReader, FrameWriter};
+use super::limits::PeerLimits;
 use super::security::Tls;
 use super::socket::{MeteredSocket, SocketStats};
+use super::stream_end::{CLOSE_TIMEOUT, Lost};
 
 /// Flow-control window: what a peer may send before it is read. It does not adapt to the latency, since the peer would
 /// then determine how much memory it uses. There is one stream, so the connection needs no larger window.
@@ -44,9 +45,6 @@ const SMALL_FRAMES_BUDGET: usize = WINDOW_BYTES as usize / FRAME_BYTES_MIN * SMA
 
 const HEAD_BYTES_MAX: u32 = 4096;
 
-/// How long the other side has to read a refusal and to close the connection.
-pub(super) const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
-
 /// A call on an accepted connection.
 pub(super) type Call = (Request<RecvStream>, SendResponse<Bytes>);
 
@@ -57,17 +55,6 @@ pub(super) enum Connection {
     Http2 { driver: AbortOnDropHandle<Result<(), Lost>>, finish: CancellationToken },
     /// Frames directly over TLS. The tasks that read and write drive it.
     Direct(DirectConnection),
-}
-
-/// Why a connection was lost.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Lost {
-    /// No data arrived for too long, despite pings.
-    #[error("no response for {0:?}")]
-    Silent(Duration),
-    /// The socket, TLS or HTTP/2 failed.
-    #[error("{0}")]
-    Broken(String),
 }
 
 impl Connection {

@@ -8,13 +8,15 @@ use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
 use super::connection::Connection;
-use super::frames::{FrameReader, FrameWriter, StreamError};
+use super::events::{PeerEvent, PeerSink, Refusal};
+use super::frames::{FrameReader, FrameWriter};
 use super::grpc::{self, GrpcReader, GrpcWriter, Rpc};
 use super::hello::{Direction, PeerRejected, Proof};
+use super::net::Net;
 use super::peer::Peer;
 use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
-use super::{Net, PeerEvent, PeerSink, Refusal};
+use super::stream_end::StreamError;
 use crate::observe::logs::without_numbers;
 use crate::reach;
 

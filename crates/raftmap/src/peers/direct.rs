@@ -15,11 +15,10 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy, sink};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tokio_util::io::poll_read_buf;
 
-use super::PeerLimits;
-use super::connection::Lost;
-use super::frames::StreamError;
+use super::limits::PeerLimits;
 use super::security::Tls;
 use super::socket::explain;
+use super::stream_end::{Lost, StreamError};
 
 /// The kinds of frames. Pings and pongs are empty.
 const MESSAGE: u8 = 0;

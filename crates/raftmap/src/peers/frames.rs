@@ -4,39 +4,9 @@ use std::future::pending;
 
 use bytes::Bytes;
 
-use super::connection::Lost;
 use super::direct::{DirectReader, DirectWriter};
 use super::grpc::{GrpcReader, GrpcWriter};
-
-/// The final status of a call, with gRPC's numbers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Status {
-    Ok = 0,
-    /// The refusal frame contains the reason.
-    FailedPrecondition = 9,
-    /// The call does not exist.
-    Unimplemented = 12,
-}
-
-/// Why a stream of frames has failed.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum StreamError {
-    /// The HTTP/2 connection broke, or the other side reset the stream.
-    #[error("{0}")]
-    Broken(#[from] h2::Error),
-    /// The connection was lost.
-    #[error("{0}")]
-    Lost(#[from] Lost),
-    /// A frame is too large or malformed.
-    #[error("{0}")]
-    Frame(String),
-    /// The stream ended within a frame.
-    #[error("the stream ended in the middle of a frame")]
-    Truncated,
-    /// The response does not come from a raftmap server.
-    #[error("the response does not come from a raftmap server: {0}")]
-    Response(String),
-}
+use super::stream_end::{Status, StreamError};
 
 /// Receives frames.
 #[derive(Debug)]

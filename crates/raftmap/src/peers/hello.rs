@@ -9,7 +9,7 @@ use raftmap_raft::{GroupId, NodeId};
 use raftmap_state::{LEVEL_FIRST, Member};
 use rustls::pki_types::CertificateDer;
 
-use super::wire::{WireError, node, printable, u128_from_wire, u128_into_wire};
+use super::wire::fields::{WireError, node, printable, u128_from_wire, u128_into_wire};
 use crate::tls::identity::{ClusterName, Identity, IdentityError, Role};
 
 /// The version of the peer protocol. Servers with different versions refuse each other.

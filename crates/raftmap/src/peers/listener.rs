@@ -8,15 +8,17 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tracing::{debug, warn};
 
-use super::connection::{CLOSE_TIMEOUT, Call, Connection};
+use super::connection::{Call, Connection};
+use super::events::{PeerEvent, PeerSink};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::{self, GrpcReader, Rpc};
 use super::hello::{PeerRejected, Proof};
 use super::meters;
+use super::net::Net;
 use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::snapshots;
-use super::{Net, PeerEvent, PeerSink};
+use super::stream_end::CLOSE_TIMEOUT;
 use crate::observe::logs::Repeats;
 use crate::tls::renewal::Trust;
 

@@ -7,7 +7,7 @@ use raftmap_replica::{PeerBatch, PeerMessage};
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
-use super::Refusal;
+use super::events::Refusal;
 use super::wire::message_bytes;
 
 /// A queue from the replica, which never waits, to the writer of a connection. All waiting batches are sent together.

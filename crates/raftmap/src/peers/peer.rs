@@ -12,9 +12,10 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
 
+use super::events::{PeerInfo, Refusal, Room};
+use super::limits::PeerLimits;
 use super::meters::{Dropped, Meters};
 use super::outbox::{Outbox, OutboxLimits};
-use super::{PeerInfo, PeerLimits, PeerStatus, Refusal, Room, Trouble};
 
 /// Another server.
 #[derive(Debug)]
@@ -229,7 +230,7 @@ impl Peer {
     pub(super) async fn room(&self, bytes: usize) -> Room {
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(self.inbox_bytes_max);
         let permit = Arc::clone(&self.inbox).acquire_many_owned(bytes).await;
-        Room { _place: permit.expect("the semaphore is never closed") }
+        Room { _permit: permit.expect("the semaphore is never closed") }
     }
 
     pub(super) fn status(&self) -> PeerStatus {
@@ -243,4 +244,30 @@ impl Peer {
             dropped_batches: self.meters.dropped_batches(),
         }
     }
+}
+
+/// Why a peer is not connected.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Trouble {
+    /// The reason, for operators.
+    pub reason: String,
+    /// Whether one side refused the other on their last connection.
+    pub refused: bool,
+}
+
+/// The status of a peer and its connection.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct PeerStatus {
+    /// Its ID.
+    pub id: NodeId,
+    /// Information from the peer, if it is connected.
+    pub connected: Option<PeerInfo>,
+    /// Since when it has been disconnected, if it is.
+    pub away_since: Option<Instant>,
+    /// Why it is disconnected, if known.
+    pub trouble: Option<Trouble>,
+    /// Size of the queue to it.
+    pub queued_bytes: usize,
+    /// Number of batches dropped since this server started, because the queue was full or the peer was not connected.
+    pub dropped_batches: u64,
 }

@@ -11,10 +11,10 @@ use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::either::Either;
 
-use super::connection::CLOSE_TIMEOUT;
 use super::grpc::Rpc;
 use super::hello::{PeerRejected, Proof};
 use super::socket::explain;
+use super::stream_end::CLOSE_TIMEOUT;
 use crate::tls::config::{ALPN_PEERS, Credentials, TlsError, TlsFiles};
 use crate::tls::identity::{ClusterName, Identity, Role};
 use crate::tls::renewal::{PeerTls, Trust};

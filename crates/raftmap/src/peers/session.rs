@@ -12,15 +12,17 @@ use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tracing::{error, info, warn};
 
-use super::connection::{CLOSE_TIMEOUT, Connection};
-use super::frames::{FrameReader, FrameWriter, Status, StreamError};
+use super::connection::Connection;
+use super::events::{PeerEvent, PeerInfo, PeerSink, Refusal};
+use super::frames::{FrameReader, FrameWriter};
 use super::grpc::Rpc;
 use super::hello::{Direction, Hello, PeerRejected, Proof};
 use super::meters::Dropped;
+use super::net::Net;
 use super::outbox::{Outbox, Outgoing};
 use super::peer::Peer;
+use super::stream_end::{CLOSE_TIMEOUT, Status, StreamError};
 use super::wire::Frame;
-use super::{Net, PeerEvent, PeerInfo, PeerSink, Refusal};
 use crate::tls::renewal::Trust;
 
 /// Approximate size of frames into which waiting messages are packed.

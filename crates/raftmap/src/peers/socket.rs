@@ -10,7 +10,7 @@ use std::task::{Context, Poll, ready};
 use rustls::{AlertDescription, CertificateError, InvalidMessage};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-use super::connection::Lost;
+use super::stream_end::Lost;
 
 /// A socket for HTTP/2 connections. `h2` reports neither the number of received bytes nor TLS errors.
 #[derive(Debug)]

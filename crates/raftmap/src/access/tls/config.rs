@@ -15,7 +15,7 @@ use rustls::{ClientConfig, RootCertStore, ServerConfig};
 use super::clients::LoggingVerifier;
 use super::expiry::Expiry;
 use super::identity::{Identity, IdentityError};
-use super::renewal::{ServerSettings, ServerTls};
+use super::settings::ServerSettings;
 
 /// The ALPN name of HTTP/2 (RFC 9113, section 3.1).
 pub const ALPN_H2: &[u8] = b"h2";
@@ -163,13 +163,6 @@ impl Credentials {
     }
 
     /// The settings of the client port: HTTP/2 and HTTP/1.1, with or without client certificates.
-    ///
-    /// # Errors
-    /// Fails if the certificate does not match the key.
-    pub fn front_door(&self, client_auth: ClientAuth) -> Result<ServerTls, TlsError> {
-        Ok(ServerTls::fixed(self.client_port_settings(client_auth)?))
-    }
-
     pub(super) fn client_port_settings(&self, client_auth: ClientAuth) -> Result<ServerSettings, TlsError> {
         // If the handshake failed, a browser without a certificate could not show the reason. Such connections are
         // refused later.

@@ -11,8 +11,6 @@ use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::{error, warn};
 
-use super::renewal::PeerSettings;
-
 const DAY_SECS: u64 = 24 * 3600;
 
 /// Number of days before the expiry from which a warning is logged, once a day.
@@ -83,10 +81,10 @@ fn until_next_notice(not_after: [Option<u64>; 2], now: u64) -> Duration {
     Duration::from_secs(left.filter(|left| *left > 0).min().unwrap_or(DAY_SECS).min(DAY_SECS))
 }
 
-/// Reports the expiry of the current certificates as metrics, and logs warnings each day.
-pub(super) async fn report(mut settings: watch::Receiver<PeerSettings>) {
+/// Reports the expiry of the certificates in `settings` as metrics, and logs warnings each day.
+pub(super) async fn report<T>(mut settings: watch::Receiver<T>, expiry_of: fn(&T) -> Expiry) {
     loop {
-        let Expiry { server, ca } = settings.borrow_and_update().expiry;
+        let Expiry { server, ca } = expiry_of(&settings.borrow_and_update());
         let now = UnixTime::now().as_secs();
         for (certificate, not_after) in [("server", server), ("ca", ca)] {
             let Some(not_after) = not_after else { continue };

@@ -18,3 +18,4 @@ pub mod config;
 mod expiry;
 pub mod identity;
 pub mod renewal;
+mod settings;

@@ -11,9 +11,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use raftmap_client::as_dates;
+use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
-use rustls::{ClientConfig, ServerConfig};
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
@@ -22,15 +22,7 @@ use super::expiry::{self, Expiry};
 use super::identity::Identity;
 use crate::renewed;
 
-/// TLS settings of a port.
-#[derive(Clone)]
-pub struct ServerSettings {
-    /// The settings for handshakes.
-    pub config: Arc<ServerConfig>,
-    pub(super) verifier: Arc<dyn ClientCertVerifier>,
-    /// Whether all calls on connections without a certificate are refused.
-    pub(crate) requires_certificate: bool,
-}
+pub use super::settings::ServerSettings;
 
 /// The current TLS settings of a port.
 #[derive(Clone)]
@@ -49,6 +41,16 @@ pub(crate) struct PeerSettings {
     pub(crate) listener: ServerSettings,
     pub(crate) dialler: Arc<ClientConfig>,
     pub(super) expiry: Expiry,
+}
+
+impl Credentials {
+    /// The settings of the client port: HTTP/2 and HTTP/1.1, with or without client certificates.
+    ///
+    /// # Errors
+    /// Fails if the certificate does not match the key.
+    pub fn front_door(&self, client_auth: ClientAuth) -> Result<ServerTls, TlsError> {
+        Ok(ServerTls::fixed(self.client_port_settings(client_auth)?))
+    }
 }
 
 impl ServerTls {
@@ -83,7 +85,8 @@ impl PeerTls {
     /// Settings that are reloaded when `files` change. Needs a tokio runtime.
     pub(crate) fn of_files(files: &TlsFiles) -> Result<Self, TlsError> {
         let settings = follow("certificates between servers", files, PeerSettings::of)?;
-        let expiry_task = AbortOnDropHandle::new(tokio::spawn(expiry::report(settings.clone())));
+        let report = expiry::report(settings.clone(), |settings| settings.expiry);
+        let expiry_task = AbortOnDropHandle::new(tokio::spawn(report));
         Ok(Self { settings, _expiry_task: Some(Arc::new(expiry_task)) })
     }
 

@@ -28,11 +28,12 @@
 //! Rights are checked only by the server that receives a request. The leader does not check requests that a follower
 //! forwards.
 
+mod file;
 mod remarks;
 mod rights;
 mod token;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs;
 use std::io::{self, Read};
 use std::os::unix::fs::PermissionsExt;
@@ -43,10 +44,10 @@ use aws_lc_rs::digest;
 use bytes::Bytes;
 use data_encoding::HEXLOWER_PERMISSIVE;
 use raftmap_state::{MAP_NAME_CHARS_MAX, MapName};
-use serde::Deserialize;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
+use self::file::{File, HexEntry, MapEntry, OTHER_MAPS, PrefixEntry, RoleEntry, UserEntry};
 use crate::access::renewed;
 use crate::text;
 use crate::tls::identity::{NameError, check_name};
@@ -173,63 +174,6 @@ pub enum Fault {
         /// The number of tokens.
         count: usize,
     },
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct File {
-    #[serde(default)]
-    roles: BTreeMap<String, RoleEntry>,
-    #[serde(default)]
-    users: BTreeMap<String, UserEntry>,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct RoleEntry {
-    #[serde(default)]
-    read: Vec<PrefixEntry>,
-    #[serde(default)]
-    write: Vec<PrefixEntry>,
-    #[serde(default)]
-    admin: bool,
-    /// By name of the map; [`OTHER_MAPS`] stands for those that are not named.
-    #[serde(default)]
-    maps: BTreeMap<String, MapEntry>,
-}
-
-/// The rights of a role in a map other than the default one.
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct MapEntry {
-    #[serde(default)]
-    read: Vec<PrefixEntry>,
-    #[serde(default)]
-    write: Vec<PrefixEntry>,
-}
-
-/// All maps that a role does not name, but for the default one.
-const OTHER_MAPS: &str = "*";
-
-#[derive(Deserialize)]
-#[serde(untagged, expecting = "a prefix must be a string or { hex = \"00ff\" }")]
-enum PrefixEntry {
-    Text(String),
-    Hex(HexEntry),
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct HexEntry {
-    hex: String,
-}
-
-#[derive(Deserialize)]
-#[serde(deny_unknown_fields)]
-struct UserEntry {
-    roles: BTreeSet<String>,
-    #[serde(default)]
-    tokens: Vec<String>,
 }
 
 impl Users {

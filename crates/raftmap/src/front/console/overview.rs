@@ -18,8 +18,9 @@ use tokio::time::timeout;
 
 use super::History;
 use crate::api::{Failure, ReadAndWrite};
-use crate::front::calls::{Calls, Service, caller_rights};
+use crate::front::calls::{Calls, caller_rights};
 use crate::front::meters::Kind;
+use crate::front::service::Service;
 
 /// Time limit for the others. It is short, because users often open the console when a server does not respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);

@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
 use crate::api::{Code, Failure};
-use crate::front::convert::excerpt;
+use crate::front::client_text::excerpt;
 use crate::front::status;
 
 /// The server as a whole, and its services. All have the same status.

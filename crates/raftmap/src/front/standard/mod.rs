@@ -14,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use self::health::Health;
 use self::reflection::Reflection;
-use super::ClientPortConfig;
+use super::config::ClientPortConfig;
 use crate::api::ReadAndWrite;
 
 /// Maximum size of a request, which contains one or two names.

@@ -17,7 +17,7 @@ use raftmap_proto::reflection::{
 use raftmap_state::validate::InvalidRequest;
 use tokio_util::sync::CancellationToken;
 
-use crate::front::convert::excerpt;
+use crate::front::client_text::excerpt;
 use crate::front::status;
 
 /// The gRPC status code NOT_FOUND.

@@ -12,12 +12,14 @@ use super::FetchError;
 use super::copying::Progress;
 use super::install::{Install, InstallError, Plan};
 use crate::peers::dialer::{Backoff, dial};
-use crate::peers::frames::{FrameReader, Status, StreamError};
+use crate::peers::events::Refusal;
+use crate::peers::frames::FrameReader;
 use crate::peers::grpc::Rpc;
+use crate::peers::net::Net;
 use crate::peers::peer::Peer;
 use crate::peers::session::{HandshakeError, PeerConnection};
+use crate::peers::stream_end::{Status, StreamError};
 use crate::peers::wire::{Denied, Frame, SnapshotFrame, SnapshotRequest};
-use crate::peers::{Net, Refusal};
 use crate::tls::renewal::Trust;
 
 /// Maximum number of times that a copy is started from the beginning.

@@ -13,13 +13,14 @@ use tokio::time::{sleep, timeout};
 use tracing::{info, warn};
 
 use super::cache::Entry;
-use super::{HeldSnapshot, store_failure};
-use crate::peers::Net;
-use crate::peers::connection::CLOSE_TIMEOUT;
-use crate::peers::frames::{FrameReader, FrameWriter, Status, StreamError};
+use super::source::HeldSnapshot;
+use super::store_failure;
+use crate::peers::frames::{FrameReader, FrameWriter};
 use crate::peers::meters::SnapshotMeters;
+use crate::peers::net::Net;
 use crate::peers::peer::Peer;
 use crate::peers::session::PeerConnection;
+use crate::peers::stream_end::{CLOSE_TIMEOUT, Status, StreamError};
 use crate::peers::wire::{Denied, Frame, SnapshotFrame, SnapshotRequest};
 
 /// Sends a snapshot to a peer that has identified itself, and keeps the view for a while so that the peer can resume.

@@ -4,7 +4,7 @@ use raftmap_log::FormationRecord;
 use raftmap_proto::peer;
 use raftmap_replica::FormationMessage;
 
-use super::{WireError, node, u128_from_wire, u128_into_wire};
+use super::fields::{WireError, node, u128_from_wire, u128_into_wire};
 
 /// Approximate size of an initial member.
 const FOUNDER_BYTES: usize = 32;

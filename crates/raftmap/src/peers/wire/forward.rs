@@ -8,7 +8,7 @@ use raftmap_replica::{Failure, Forward, ForwardReply, Reason};
 use raftmap_state::limits::{ANSWER_BASE_BYTES, answer_bytes};
 use raftmap_state::{decode_result, encode_result};
 
-use super::{WireError, index, node};
+use super::fields::{WireError, index, node};
 
 /// The size of the result in a reply.
 pub(super) fn content_bytes(reply: &ForwardReply) -> usize {

@@ -3,6 +3,7 @@
 //! Received messages are not trusted: malformed or impossible ones cause a [`WireError`], and the connection is closed
 //! with that reason. Entries and commands are slices of their frame, without a copy.
 
+pub(super) mod fields;
 mod formation;
 mod forward;
 mod raft;
@@ -14,18 +15,13 @@ use buffa::{DecodeOptions, Message as _, SizeCache};
 use bytes::{BufMut, Bytes, BytesMut};
 use connectrpc::envelope::HEADER_SIZE;
 use raftmap_proto::peer;
-use raftmap_raft::{GroupId, LogIndex, MessageError, NodeId, PayloadError, Term};
+use raftmap_raft::{GroupId, LogIndex, NodeId};
 use raftmap_replica::{PeerBatch, PeerMessage, RefusalKind, StateDigest};
 
+use self::fields::{REASON_BYTES_MAX, WireError, index, printable, u128_from_wire, u128_into_wire};
 pub(super) use self::snapshot::{Denied, SnapshotFrame, SnapshotRequest};
+use super::events::Refusal;
 use super::hello::Hello;
-use crate::peers::Refusal;
-
-/// Upper limit of terms and log indexes. No cluster reaches it, and additions to smaller numbers do not overflow.
-const NUMBER_END: u64 = 1 << 62;
-
-/// Maximum length of a reason. The rest is cut off.
-const REASON_BYTES_MAX: usize = 1024;
 
 /// Memory limit for the decoded lists of a frame, as a multiple of the maximum frame size. The shortest message needs
 /// about a hundred times its encoded size; those that servers send need two to three times.
@@ -42,55 +38,6 @@ pub(super) enum Frame {
     Batch(PeerBatch),
     /// A frame of a snapshot connection.
     Snapshot(SnapshotFrame),
-}
-
-/// Why a frame is invalid. No correct peer of this version sends such a frame.
-#[derive(Debug, thiserror::Error, PartialEq)]
-pub(super) enum WireError {
-    /// It is not valid protobuf, or needs too much memory.
-    #[error("a frame is malformed: {0}")]
-    Protobuf(#[from] buffa::DecodeError),
-    /// A variant is unset or unknown to this version.
-    #[error("{0} is unset or unknown: does the other server run another version?")]
-    Variant(&'static str),
-    /// A byte string has the wrong length.
-    #[error("{what} has {found} bytes instead of {expected}")]
-    Length {
-        /// The name of the field.
-        what: &'static str,
-        /// The required length.
-        expected: usize,
-        /// The actual length.
-        found: usize,
-    },
-    /// A number is out of range.
-    #[error("{what} cannot be {value}")]
-    Number {
-        /// The name of the field.
-        what: &'static str,
-        /// Its value.
-        value: u64,
-    },
-    /// This server does not host the group.
-    #[error("this server does not host group {0}")]
-    Group(GroupId),
-    /// A log entry cannot be decoded.
-    #[error("entry {index}: {error}")]
-    Payload {
-        /// The entry.
-        index: LogIndex,
-        /// The cause.
-        error: PayloadError,
-    },
-    /// An invalid Raft message.
-    #[error(transparent)]
-    Message(#[from] MessageError),
-    /// A response or a refusal of the state machine cannot be decoded.
-    #[error("an answer is malformed: {0}")]
-    Answer(#[from] raftmap_state::DecodeError),
-    /// A response was sent in place of a refusal, or the reverse.
-    #[error("{0} has the wrong type")]
-    Kind(&'static str),
 }
 
 /// A frame exceeds the size limit of the other side. The sender's limit is too high.
@@ -267,36 +214,4 @@ fn message_from_wire(message: peer::PeerMessage) -> Result<PeerMessage, WireErro
         Message::ForwardReply(reply) => PeerMessage::ForwardReply(forward::reply_from_wire(reply)?),
         Message::GiveUp(peer::GiveUp { sequence }) => PeerMessage::GiveUp { sequence },
     })
-}
-
-fn number(what: &'static str, value: u64) -> Result<u64, WireError> {
-    if value < NUMBER_END { Ok(value) } else { Err(WireError::Number { what, value }) }
-}
-
-fn index(what: &'static str, value: u64) -> Result<LogIndex, WireError> {
-    number(what, value).map(LogIndex)
-}
-
-fn term(what: &'static str, value: u64) -> Result<Term, WireError> {
-    number(what, value).map(Term)
-}
-
-pub(super) fn node(what: &'static str, value: u64) -> Result<NodeId, WireError> {
-    if value > 0 { Ok(NodeId(value)) } else { Err(WireError::Number { what, value }) }
-}
-
-pub(super) fn u128_into_wire(value: u128) -> Bytes {
-    Bytes::copy_from_slice(&value.to_le_bytes())
-}
-
-pub(super) fn u128_from_wire(what: &'static str, bytes: &[u8]) -> Result<u128, WireError> {
-    let length = |_| WireError::Length { what, expected: 16, found: bytes.len() };
-    bytes.try_into().map(u128::from_le_bytes).map_err(length)
-}
-
-/// Prepares a text from another server for the log: replaces control characters, which could forge a line or move a
-/// cursor, and limits its length.
-pub(super) fn printable(text: &str) -> String {
-    let text = &text[..text.floor_char_boundary(REASON_BYTES_MAX)];
-    text.chars().map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

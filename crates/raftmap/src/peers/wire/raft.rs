@@ -7,7 +7,7 @@ use raftmap_raft::{
     LogPosition, Message, Payload, ReadIndex, ReadIndexReply, Repair, SnapshotOffer, VoteReply, VoteRequest,
 };
 
-use super::{WireError, index, number, term};
+use super::fields::{WireError, index, number, term};
 
 /// The size of the entries in a message.
 pub(super) fn content_bytes(message: &Message) -> usize {

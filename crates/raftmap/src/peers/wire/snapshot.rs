@@ -6,7 +6,7 @@ use raftmap_proto::peer::peer_frame::Frame as Wire;
 use raftmap_proto::peer::snapshot_denied::Reason;
 use raftmap_raft::{GroupId, LogIndex};
 
-use super::{WireError, index};
+use super::fields::{WireError, index};
 
 /// A frame on a snapshot connection, after the hello.
 #[derive(Clone, Debug, PartialEq, Eq)]

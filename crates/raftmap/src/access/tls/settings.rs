@@ -1,0 +1,16 @@
+//! The TLS settings of a port.
+
+use std::sync::Arc;
+
+use rustls::ServerConfig;
+use rustls::server::danger::ClientCertVerifier;
+
+/// TLS settings of a port.
+#[derive(Clone)]
+pub struct ServerSettings {
+    /// The settings for handshakes.
+    pub config: Arc<ServerConfig>,
+    pub(super) verifier: Arc<dyn ClientCertVerifier>,
+    /// Whether all calls on connections without a certificate are refused.
+    pub(crate) requires_certificate: bool,
+}

@@ -1,0 +1,36 @@
+//! Reads rows on the thread that [`Reads`](super::reads::Reads) chooses.
+
+use std::sync::Arc;
+use std::time::Instant;
+
+use tokio::sync::oneshot;
+
+use super::Node;
+use crate::api::{Failure, FailureOutcome, by_deadline};
+
+/// Requests with more keys are always read on another thread.
+const INLINE_KEYS_MAX: usize = 64;
+
+impl Node {
+    /// Runs `read`, which reads `keys` keys, on a thread where it blocks no other clients.
+    pub(super) async fn read_rows<T: Send + 'static>(
+        &self,
+        keys: usize,
+        deadline: Instant,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let reads = &self.shared.reads;
+        if keys <= INLINE_KEYS_MAX && !reads.wait_for_disk() {
+            return Ok(reads.timed(read));
+        }
+        let (answer, rows) = oneshot::channel();
+        let timing = Arc::clone(reads);
+        reads.read_on_other_thread(move || {
+            if !answer.is_closed() {
+                let _nobody_waits = answer.send(timing.timed(read));
+            }
+        });
+        let ended = |_| self.ended(FailureOutcome::NotApplied);
+        by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(ended) }).await
+    }
+}

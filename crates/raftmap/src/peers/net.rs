@@ -1,0 +1,110 @@
+//! The state that all tasks of the peer connections share.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, RwLock, RwLockReadGuard};
+
+use raftmap_raft::NodeId;
+use raftmap_state::{LEVEL, Member};
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::events::{PeerEvent, PeerSink, SinkClosed};
+use super::hello::{Hello, PROTOCOL, PeerRejected};
+use super::limits::PeerLimits;
+use super::peer::Peer;
+use super::pending_handshakes::PendingHandshakes;
+use super::security::Security;
+use super::snapshots::{CopyStatusSender, HeldSnapshot, Pacer, SnapshotCache, SnapshotSource};
+use crate::VERSION;
+
+/// The state that all tasks share.
+pub(super) struct Net {
+    pub(super) cluster_id: u128,
+    pub(super) member: Member,
+    pub(super) client_address: String,
+    pub(super) redis_address: String,
+    /// The peer address of this server, as far as it is known.
+    pub(super) peer_address: RwLock<String>,
+    pub(super) damaged: AtomicBool,
+    pub(super) security: Security,
+    pub(super) limits: PeerLimits,
+    /// Known servers, and unknown ones that have connected.
+    pub(super) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    pub(super) pending_handshakes: PendingHandshakes,
+    pub(super) source: Arc<dyn SnapshotSource>,
+    /// Snapshots that are being sent, or kept for a receiver to resume.
+    pub(super) cache: SnapshotCache<HeldSnapshot>,
+    pub(super) pacer: Pacer,
+    /// The status of the snapshot that this server is copying.
+    pub(super) copy: CopyStatusSender,
+    /// Cancelled at shutdown: connections send their queues and end.
+    pub(super) stop: CancellationToken,
+    /// Cancelled to end all connections immediately.
+    pub(super) cut: CancellationToken,
+    pub(super) tasks: TaskTracker,
+}
+
+impl Net {
+    pub(super) fn peers(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, Arc<Peer>>> {
+        self.peers.read().expect("nothing panics while it holds this lock")
+    }
+
+    pub(super) fn peer(&self, id: NodeId) -> Option<Arc<Peer>> {
+        self.peers().get(&id).cloned()
+    }
+
+    pub(super) fn peer_or_new(&self, id: NodeId) -> Arc<Peer> {
+        let mut peers = self.peers.write().expect("nothing panics while it holds this lock");
+        Arc::clone(peers.entry(id).or_insert_with(|| Arc::new(Peer::new(id, &self.limits))))
+    }
+
+    /// Returns the peer that connects, known or not: the current leader may have joined while this server was offline.
+    pub(super) fn caller(&self, id: NodeId) -> Result<Arc<Peer>, PeerRejected> {
+        let unknown = {
+            let mut peers = self.peers.write().expect("nothing panics while it holds this lock");
+            // Keeps peers that are known or have a connection.
+            peers.retain(|_, peer| peer.address().is_some() || Arc::strong_count(peer) > 1);
+            peers.values().filter(|peer| peer.address().is_none()).count()
+        };
+        match self.peer(id) {
+            Some(peer) => Ok(peer),
+            None if unknown < self.limits.unknown_peers_max => Ok(self.peer_or_new(id)),
+            None => Err(PeerRejected::TooManyUnknown { node: id, limit: self.limits.unknown_peers_max }),
+        }
+    }
+
+    /// The hello of this server for `peer`.
+    pub(super) fn hello(&self, peer: NodeId) -> Hello {
+        Hello {
+            protocol: PROTOCOL,
+            version: VERSION.to_owned(),
+            level: LEVEL,
+            cluster_id: self.cluster_id,
+            member: self.member,
+            peer_id: peer,
+            client_address: self.client_address.clone(),
+            redis_address: self.redis_address.clone(),
+            peer_address: self.peer_address.read().expect("nothing panics while it holds this lock").clone(),
+            damaged: self.damaged.load(Ordering::Relaxed),
+        }
+    }
+
+    pub(super) fn frame_bytes_max(&self) -> usize {
+        // This is large enough for any hello or refusal.
+        self.limits.frame_bytes_max.max(64 << 10) as usize
+    }
+
+    /// Delivers `event` to the sink. If the sink was dropped, all connections end.
+    pub(super) async fn deliver(&self, sink: &impl PeerSink, event: PeerEvent) -> Result<(), SinkClosed> {
+        tokio::select! {
+            result = sink.deliver(event) => result.inspect_err(|_| self.cut()),
+            () = self.cut.cancelled() => Err(SinkClosed),
+        }
+    }
+
+    pub(super) fn cut(&self) {
+        self.stop.cancel();
+        self.cut.cancel();
+    }
+}
