@@ -21,7 +21,8 @@ use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
 use super::exit::Failure;
-use super::{status, text};
+use super::explain::explain;
+use super::text;
 
 /// How long to wait for the status of each server after a failure.
 const EXPLAIN_TIMEOUT: Duration = Duration::from_secs(1);
@@ -127,7 +128,7 @@ impl ConnectArgs {
                 let explained = match (self.endpoints(), self.security()) {
                     (Ok(endpoints), Ok(security)) => {
                         let view = survey::ask(endpoints, &security, EXPLAIN_TIMEOUT).await;
-                        format!("{message}\n{}", status::explain(&view))
+                        format!("{message}\n{}", explain(&view))
                     }
                     _ => message,
                 };

@@ -39,6 +39,7 @@ mod demo;
 mod dev;
 mod encoding;
 mod exit;
+mod explain;
 mod export;
 mod extend;
 mod get;

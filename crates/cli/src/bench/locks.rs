@@ -8,8 +8,8 @@ use tokio::task::JoinSet;
 use super::super::exit::Failure;
 use super::coordination::Coordinator;
 use super::keys::PREFIX;
+use super::latencies::{Calls, ms};
 use super::load::Load;
-use super::report::{Calls, ms};
 use super::target::Targets;
 
 /// How many puts and uncontended acquisitions are measured for comparison.

@@ -11,7 +11,7 @@ use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
 use super::super::exit::Failure;
-use super::load::histogram;
+use super::latencies::histogram;
 
 /// The minimum size of a write to a log.
 const BLOCK_BYTES: usize = 4096;

@@ -5,6 +5,7 @@ mod copies;
 mod embedded;
 mod gaps;
 mod keys;
+mod latencies;
 mod load;
 mod locks;
 mod machine;
@@ -15,6 +16,7 @@ mod report;
 mod stores;
 mod target;
 mod watchers;
+mod workers;
 
 use std::path::PathBuf;
 use std::time::Duration;

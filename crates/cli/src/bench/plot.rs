@@ -7,7 +7,7 @@ use plotters::prelude::*;
 use raftmap::backup::OutFile;
 
 use super::super::exit::Failure;
-use super::record::Second;
+use super::latencies::Second;
 use super::report::Report;
 
 const SIZE: (u32, u32) = (900, 1000);

@@ -3,97 +3,10 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use hdrhistogram::Histogram;
 use serde_json::{Value, json};
 
-use super::load::{Load, histogram};
-use super::record::{Second, Worked};
-
-/// Measurements of one kind of request.
-pub(super) struct Calls {
-    latency_us: Histogram<u64>,
-    failed: u64,
-    first_failure: Option<String>,
-}
-
-/// The percentiles in the report.
-const PERCENTILES: [(&str, f64); 4] = [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99.9", 99.9)];
-
-impl Calls {
-    pub(super) fn new() -> Self {
-        Self { latency_us: histogram(), failed: 0, first_failure: None }
-    }
-
-    pub(super) fn record(&mut self, latency: Duration) {
-        self.latency_us.saturating_record(u64::try_from(latency.as_micros()).unwrap_or(u64::MAX));
-    }
-
-    pub(super) fn fail(&mut self, error: String) {
-        self.failed += 1;
-        self.first_failure.get_or_insert(error);
-    }
-
-    pub(super) fn add(&mut self, other: &Self) {
-        self.latency_us.add(&other.latency_us).expect("all histograms have the same bounds");
-        self.failed += other.failed;
-        if self.first_failure.is_none() {
-            self.first_failure.clone_from(&other.first_failure);
-        }
-    }
-
-    pub(super) fn clear(&mut self) {
-        self.latency_us.reset();
-        (self.failed, self.first_failure) = (0, None);
-    }
-
-    /// The number of completed requests.
-    pub(super) fn count(&self) -> u64 {
-        self.latency_us.len()
-    }
-
-    /// The latency at a percentile, in microseconds.
-    pub(super) fn latency_us(&self, percentile: f64) -> u64 {
-        self.latency_us.value_at_percentile(percentile)
-    }
-
-    fn is_empty(&self) -> bool {
-        self.latency_us.is_empty() && self.failed == 0
-    }
-
-    fn json(&self, measured: Duration) -> Value {
-        let mut object = json!({
-            "count": self.latency_us.len(),
-            "per_second": self.per_second(measured),
-            "failed": self.failed,
-            "max_us": self.latency_us.max(),
-        });
-        for (name, percentile) in PERCENTILES {
-            object[format!("{}_us", name.replace('.', "_"))] = self.latency_us(percentile).into();
-        }
-        object
-    }
-
-    #[expect(clippy::cast_precision_loss, reason = "a count of requests, shown to a few digits")]
-    fn per_second(&self, measured: Duration) -> f64 {
-        (self.latency_us.len() as f64 / measured.as_secs_f64() * 10.0).round() / 10.0
-    }
-
-    fn row(&self, name: &str, measured: Duration) -> String {
-        let mut row = format!("{name:<5}{:>12.0}", self.per_second(measured));
-        let values = PERCENTILES.iter().map(|(_, percentile)| self.latency_us(*percentile));
-        for value in values.chain([self.latency_us.max()]) {
-            write!(row, "{:>10}", ms(value)).expect("writing to a string cannot fail");
-        }
-        write!(row, "{:>9}", self.failed).expect("writing to a string cannot fail");
-        row
-    }
-}
-
-/// Formats microseconds as milliseconds with two decimal places.
-pub(super) fn ms(us: u64) -> String {
-    let hundredths = us.saturating_add(5) / 10;
-    format!("{}.{:02}", hundredths / 100, hundredths % 100)
-}
+use super::latencies::{Calls, PERCENTILES, Second, Worked};
+use super::load::Load;
 
 pub(super) struct Report {
     load: Load,
@@ -201,6 +114,7 @@ impl Report {
 #[cfg(test)]
 mod tests {
     use super::super::keys::Distribution;
+    use super::super::latencies::ms;
     use super::super::load::Mix;
     use super::*;
 

@@ -15,8 +15,8 @@ use tokio::time::{sleep, timeout};
 use super::super::exit::Failure;
 use super::coordination::Coordinator;
 use super::keys::{PREFIX, key};
+use super::latencies::{Calls, ms};
 use super::load::Load;
-use super::report::{Calls, ms};
 use super::target::Targets;
 
 /// The pause between two changes, so that the servers are idle before each.

@@ -13,13 +13,13 @@ use tokio::task::JoinSet;
 use tokio::time::MissedTickBehavior;
 
 use super::super::exit::Failure;
+use super::super::live::format::grouped;
 use super::super::live::history::{History, Kind};
-use super::super::live::screen::{Latency, Overlay, Promise, Screen, grouped};
+use super::super::live::screen::{Latency, Overlay, Promise, Screen};
 use super::super::live::terminal::{Input, Terminal};
 use super::super::output;
-use super::load::Load;
+use super::load::{Load, TIMEOUT};
 use super::redis::RedisPorts;
-use super::{Demo, TIMEOUT};
 
 /// How often the screen is redrawn.
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);
@@ -106,8 +106,13 @@ enum Next {
     Quit,
 }
 
-pub(super) async fn run(demo: &Demo, plan: LocalPlan, lines: Vec<super::input::Line>) -> Result<(), Failure> {
-    let mut live = Live::start(demo, plan, lines).await?;
+pub(super) async fn run(
+    writers: u16,
+    rate: u32,
+    plan: LocalPlan,
+    lines: Vec<super::input::Line>,
+) -> Result<(), Failure> {
+    let mut live = Live::start(writers, rate, plan, lines).await?;
     for line in live.commands_elsewhere() {
         output::line(&line)?;
     }
@@ -117,7 +122,8 @@ pub(super) async fn run(demo: &Demo, plan: LocalPlan, lines: Vec<super::input::L
 
 impl Live {
     async fn start(
-        demo: &Demo,
+        writers: u16,
+        rate: u32,
         mut plan: LocalPlan,
         lines: Vec<super::input::Line>,
     ) -> Result<Self, Failure> {
@@ -130,7 +136,7 @@ impl Live {
         let selected = cluster.leader().await?.0;
         let client =
             Client::builder(cluster.endpoints(), cluster.tls(CLIENT)?).timeout(TIMEOUT).connect().await?;
-        let load = Load::start(client, lines, demo.writers, demo.rate);
+        let load = Load::start(client, lines, writers, rate);
         let watch = Watch::start(&cluster.endpoints(), cluster.tls(CLIENT)?.into(), SURVEY_INTERVAL);
         let now = Instant::now();
         Ok(Self {
@@ -146,7 +152,7 @@ impl Live {
             jobs: JoinSet::new(),
             open_overlay: None,
             next_second: now,
-            usual_gap: (FRAME_INTERVAL * 5).max(Duration::from_secs(3) / demo.rate),
+            usual_gap: (FRAME_INTERVAL * 5).max(Duration::from_secs(3) / rate),
         })
     }
 

@@ -280,6 +280,9 @@ impl Results {
     }
 }
 
+/// Longer than any election takes.
+pub(super) const TIMEOUT: Duration = Duration::from_secs(60);
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -22,6 +22,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::input::Line;
 #[cfg(test)]
 pub(crate) use self::live::KEYS;
+use self::load::TIMEOUT;
 use self::redis::RedisPorts;
 use self::tally::Tally;
 use super::connect::block_on_all_cores;
@@ -80,9 +81,6 @@ pub(crate) struct Demo {
     writers: u16,
 }
 
-/// Longer than any election takes.
-const TIMEOUT: Duration = Duration::from_secs(60);
-
 /// The maximum number of keys in one read.
 const READ_KEYS: usize = 256;
 /// The maximum size of the values in one read. A single value may be larger.
@@ -118,7 +116,7 @@ impl Demo {
             let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
             let result = async {
                 match !self.plain && !self.json && Terminal::is_available() {
-                    true => live::run(self, self.plan()?, lines.to_vec()).await,
+                    true => live::run(self.writers, self.rate, self.plan()?, lines.to_vec()).await,
                     false => self.run_scenario(lines).await,
                 }
             };

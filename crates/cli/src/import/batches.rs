@@ -6,7 +6,7 @@ use futures::future::try_join_all;
 use raftmap_client::{Client, Error};
 
 use super::lines::{Line, LineError};
-use super::progress::Witness;
+use super::progress::{Witness, Written};
 use crate::exit::Failure;
 
 /// The maximum number of lines in a request.
@@ -85,19 +85,6 @@ impl<I: Iterator<Item = Result<Line, LineError>>> Iterator for Batches<I> {
         }
         (!batch.is_empty()).then_some(Ok(batch))
     }
-}
-
-/// An acknowledged request.
-pub(super) struct Written {
-    /// The position of the request in the order of the file, from 0.
-    pub(super) request: u64,
-    pub(super) lines: u64,
-    /// How many of these lines were skipped because they have expired.
-    pub(super) expired: u64,
-    /// The number of its last line.
-    pub(super) through: u64,
-    /// One of its keys that does not expire.
-    pub(super) witness: Option<Witness>,
 }
 
 /// Writes lines with distinct keys.

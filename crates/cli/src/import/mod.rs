@@ -12,6 +12,7 @@ mod batches;
 mod detect;
 mod foreign;
 mod hashed;
+mod input_format;
 mod last_lines;
 mod left_out;
 pub(super) mod lines;
@@ -27,16 +28,15 @@ use std::time::Instant;
 
 use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
-use indicatif::{ProgressBar, ProgressStyle};
 use raftmap_client::Client;
 use serde_json::json;
 
 use self::batches::{Batches, InFlight, bytes_of, write_batch};
-use self::detect::InputFormat;
 use self::hashed::Hashed;
+use self::input_format::InputFormat;
 use self::last_lines::LastLines;
 use self::lines::{Format, Line, Lines};
-use self::progress::{ImportIdentity, Progress, ProgressError};
+use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
 use self::source::Source;
 use super::connect::{ConnectArgs, block_on_all_cores};
 use super::exit::{self, Failure};
@@ -352,11 +352,4 @@ fn progress_failure(error: &io::Error) -> Failure {
         "cannot record the progress of the import: {error}\nSome lines were written. Run the import again, and set another \
          file with --progress if necessary."
     ))
-}
-
-fn progress_bar(keys: u64, skipped: u64) -> ProgressBar {
-    let style =
-        ProgressStyle::with_template("{bar:40} {human_pos} of {human_len} keys, {per_sec}, {eta} left");
-    let bar = ProgressBar::new(keys).with_style(style.expect("the template is well-formed"));
-    bar.with_position(skipped)
 }

@@ -12,13 +12,13 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
 use data_encoding::HEXLOWER;
+use indicatif::{ProgressBar, ProgressStyle};
 use raftmap_client::Client;
 use raftmap_client::cluster::Members;
 use raftmap_log::LockedFile;
 use serde::{Deserialize, Serialize};
 use xxhash_rust::xxh3::xxh3_128;
 
-use super::batches::Written;
 use super::lines::Format;
 use crate::exit::Failure;
 
@@ -287,6 +287,26 @@ fn check(earlier: &ImportIdentity, now: &ImportIdentity, path: &Path) -> Result<
         () if earlier.format != now.format => Err(ProgressError::OtherFormat(path())),
         () => Ok(()),
     }
+}
+
+/// An acknowledged request.
+pub(super) struct Written {
+    /// The position of the request in the order of the file, from 0.
+    pub(super) request: u64,
+    pub(super) lines: u64,
+    /// How many of these lines were skipped because they have expired.
+    pub(super) expired: u64,
+    /// The number of its last line.
+    pub(super) through: u64,
+    /// One of its keys that does not expire.
+    pub(super) witness: Option<Witness>,
+}
+
+pub(super) fn progress_bar(keys: u64, skipped: u64) -> ProgressBar {
+    let style =
+        ProgressStyle::with_template("{bar:40} {human_pos} of {human_len} keys, {per_sec}, {eta} left");
+    let bar = ProgressBar::new(keys).with_style(style.expect("the template is well-formed"));
+    bar.with_position(skipped)
 }
 
 #[cfg(test)]

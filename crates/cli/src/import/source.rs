@@ -12,12 +12,14 @@ use std::time::{SystemTime, UNIX_EPOCH};
 use flate2::read::MultiGzDecoder;
 use raftmap::text::{self, Utf16};
 
-use super::detect::{InputFormat, detect_format, is_array, is_on_several_lines, unusable};
+use super::detect::{detect_format, is_array, is_on_several_lines, unusable};
 use super::foreign::csv::Table;
 use super::foreign::{Conversion, rdb};
+use super::input_format::InputFormat;
 use super::left_out::LeftOut;
 use super::lines::Format;
-use super::{progress_bar, running_redis, tabs};
+use super::progress::progress_bar;
+use super::{running_redis, tabs};
 use crate::exit::Failure;
 
 /// How much of a file is read to detect its format.

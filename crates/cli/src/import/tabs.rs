@@ -7,9 +7,9 @@ use std::io::BufRead;
 
 use raftmap::text::without_mark;
 
-use super::detect::InputFormat;
-use super::foreign::ForeignError;
 use super::foreign::csv::{Table, third_column};
+use super::foreign::error::ForeignError;
+use super::input_format::InputFormat;
 use crate::text::read_line;
 
 /// A cell, as far as quotes are concerned.

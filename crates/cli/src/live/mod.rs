@@ -8,6 +8,7 @@
 //! | `wrap` | wraps text |
 //! | `terminal` | takes over the terminal, reads keys, and restores it |
 
+pub(super) mod format;
 pub(super) mod history;
 pub(super) mod screen;
 mod servers;

@@ -10,9 +10,10 @@ use ratatui::Frame;
 use ratatui::layout::{Alignment, Constraint, Layout, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::text::{Line, Span};
-use ratatui::widgets::{Block, BorderType, Clear, Paragraph, Sparkline};
+use ratatui::widgets::{Clear, Paragraph, Sparkline};
 
-use super::super::status;
+use super::super::explain;
+use super::format::{framed, grouped, micros};
 use super::history::{Event, History, Kind};
 use super::servers::Servers;
 use super::wrap::wrapped;
@@ -99,7 +100,7 @@ impl Screen<'_> {
             Some(leader) => format!("server {leader} leads in term {}", view.leader_term()),
             None => "no leader".to_owned(),
         };
-        let age = status::uptime(u64::try_from(self.age.as_millis()).unwrap_or(u64::MAX));
+        let age = explain::uptime(u64::try_from(self.age.as_millis()).unwrap_or(u64::MAX));
         Line::from(vec![
             Span::styled(
                 format!(" {} ", self.title),
@@ -228,36 +229,6 @@ fn keys<'a>(keys: &'a [(&'a str, &'a str)]) -> Line<'a> {
     let spans =
         keys.iter().flat_map(|(name, does)| [Span::styled(*name, key), Span::raw(format!(" {does}  "))]);
     Line::from(spans.collect::<Vec<_>>())
-}
-
-pub(super) fn framed<'a>(title: impl Into<Line<'a>>) -> Block<'a> {
-    Block::bordered()
-        .border_type(BorderType::Rounded)
-        .border_style(Style::new().add_modifier(Modifier::DIM))
-        .title(title)
-}
-
-/// Formats a time in a suitable unit.
-pub(super) fn micros(us: u64) -> String {
-    match us {
-        0..1000 => format!("{us} µs"),
-        1000..10_000 => format!("{}.{} ms", us / 1000, us / 100 % 10),
-        10_000..10_000_000 => format!("{} ms", us / 1000),
-        _ => format!("{} s", us / 1_000_000),
-    }
-}
-
-/// Formats a number with separators: `1,234,567`.
-pub(crate) fn grouped(number: u64) -> String {
-    let digits = number.to_string();
-    let mut text = String::new();
-    for (place, digit) in digits.chars().enumerate() {
-        if place > 0 && (digits.len() - place).is_multiple_of(3) {
-            text.push(',');
-        }
-        text.push(digit);
-    }
-    text
 }
 
 #[cfg(test)]

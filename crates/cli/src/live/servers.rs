@@ -8,8 +8,8 @@ use ratatui::layout::{Constraint, Rect};
 use ratatui::style::{Color, Modifier, Style};
 use ratatui::widgets::{Cell, Row, Table};
 
-use super::super::status;
-use super::screen::{framed, grouped, micros};
+use super::super::{explain, status};
+use super::format::{framed, grouped, micros};
 use super::wrap::wrapped;
 
 /// The minimum width of the notes, and their maximum number of lines.
@@ -91,7 +91,7 @@ impl Servers<'_> {
         let (sign, role, colour) = match own {
             None => ("✖", done_to.unwrap_or("no answer"), Color::Red),
             Some(_) if leads => ("●", "leader", Color::Green),
-            Some(own) => ("○", status::role(own), Color::Cyan),
+            Some(own) => ("○", explain::role(own), Color::Cyan),
         };
         let lag = if leads { Some(0) } else { member.by_leader.as_ref().map(|status| status.lag) };
         let texts = [
@@ -107,7 +107,7 @@ impl Servers<'_> {
                 .map_or_else(|| "–".to_owned(), |own| micros(own.log_write_p99_us)),
             own.filter(|own| own.memory_bytes > 0)
                 .map_or_else(|| "–".to_owned(), |own| format!("{} MiB", own.memory_bytes >> 20)),
-            own.map_or_else(|| "–".to_owned(), |own| status::uptime(own.uptime_ms)),
+            own.map_or_else(|| "–".to_owned(), |own| explain::uptime(own.uptime_ms)),
         ];
         let cells = columns.iter().map(|column| {
             let is_role = COLUMNS[*column].0 == "ROLE";

@@ -6,14 +6,26 @@ use connectrpc::client::{BidiStream, ClientConfig, Http2Connection, SharedHttp2C
 use hyper::Uri;
 use hyper::body::Incoming;
 
-use super::StoreError;
-use super::generated::etcdserverpb::request_op::Request;
-use super::generated::etcdserverpb::watch_request::RequestUnion;
-use super::generated::etcdserverpb::{
+use self::generated::etcdserverpb::request_op::Request;
+use self::generated::etcdserverpb::watch_request::RequestUnion;
+use self::generated::etcdserverpb::{
     KvClient, LeaseClient, LeaseGrantRequest, MaintenanceClient, PutRequest, RangeRequest, RequestOp,
     StatusRequest, TxnRequest, WatchClient, WatchCreateRequest, WatchRequest, WatchResponseView,
 };
-use super::generated::v3lockpb::{LockClient, LockRequest, UnlockRequest};
+use self::generated::v3lockpb::{LockClient, LockRequest, UnlockRequest};
+use super::error::StoreError;
+
+#[allow(
+    missing_docs,
+    unreachable_pub,
+    dead_code,
+    clippy::all,
+    clippy::pedantic,
+    clippy::cast_possible_truncation
+)]
+mod generated {
+    connectrpc::include_generated!();
+}
 
 /// The lifetime of an owner's lease, in seconds. Longer than any measurement, so that it needs no renewal.
 const LEASE_SECONDS: i64 = 3600;

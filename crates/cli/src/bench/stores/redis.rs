@@ -7,7 +7,7 @@ use bytes::{Bytes, BytesMut};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::StoreError;
+use super::error::StoreError;
 
 /// How many primaries and replicas must sync a write, and how long that may take, in milliseconds.
 const PRIMARIES: &[u8] = b"1";

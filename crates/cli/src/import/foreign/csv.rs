@@ -6,7 +6,8 @@ use csv::{ErrorKind, Position, ReaderBuilder, StringRecord};
 use raftmap::text;
 use serde_json::{Map, Value};
 
-use super::{ForeignError, NumberedLines};
+use super::error::{ForeignError, NOT_UTF8};
+use super::output::NumberedLines;
 use crate::text::read_line;
 
 /// The columns that a table can have. They are the fields of JSON lines.
@@ -201,7 +202,7 @@ fn header(number: u64, line: &[u8]) -> Result<(u8, Vec<String>), ForeignError> {
 fn invalid_text(error: csv::Error, line_offset: u64) -> ForeignError {
     match error.kind() {
         ErrorKind::Utf8 { pos: Some(place), .. } => {
-            ForeignError::Line(place.line() + line_offset, super::NOT_UTF8.to_owned())
+            ForeignError::Line(place.line() + line_offset, NOT_UTF8.to_owned())
         }
         _ => error.into(),
     }

@@ -5,7 +5,8 @@ use std::io::{BufRead, Write};
 
 use serde_json::json;
 
-use super::{ForeignError, NumberedLines};
+use super::error::{ForeignError, NOT_UTF8};
+use super::output::NumberedLines;
 use crate::text::read_line;
 
 /// Whether a line assigns a value to a name.
@@ -33,7 +34,7 @@ pub(super) fn convert(
         let Some(line) = read_line(&mut input)? else { return Ok(None) };
         number += 1;
         let line = String::from_utf8(line);
-        Ok(Some((number, line.map_err(|_| ForeignError::Line(number, super::NOT_UTF8.to_owned()))?)))
+        Ok(Some((number, line.map_err(|_| ForeignError::Line(number, NOT_UTF8.to_owned()))?)))
     };
     while let Some((number, line)) = next()? {
         if line.trim().is_empty() || line.trim_start().starts_with('#') {

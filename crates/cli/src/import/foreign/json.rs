@@ -8,7 +8,8 @@ use serde::Deserialize;
 use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess, SeqAccess, Visitor};
 use serde_json::{Map, Value, json};
 
-use super::{ForeignError, NumberedLines};
+use super::error::ForeignError;
+use super::output::NumberedLines;
 
 /// An object of names and values is read into memory.
 const OBJECT_BYTES_MAX: u64 = 96 << 20;

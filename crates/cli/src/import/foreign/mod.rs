@@ -3,50 +3,22 @@
 
 pub(super) mod csv;
 pub(super) mod dotenv;
+pub(super) mod error;
 pub(super) mod json;
+mod output;
 pub(super) mod rdb;
 mod redis;
 
-use std::io::{self, BufRead, Write};
+use std::io::{BufRead, Write};
 
-use data_encoding::BASE64;
 use raftmap::text;
-use serde_json::{Value, json};
 
 use self::csv::Table;
-use super::detect::InputFormat;
+use self::error::ForeignError;
+use self::output::{NumberedLines, entry};
+use super::input_format::InputFormat;
 use super::left_out::LeftOut;
 use crate::text::read_line;
-
-const NOT_UTF8: &str = "invalid text: save the file as UTF-8";
-
-/// Why a file cannot be converted.
-#[derive(Debug, thiserror::Error)]
-pub(super) enum ForeignError {
-    #[error("{0}")]
-    Io(#[from] io::Error),
-    #[error("{0}")]
-    Csv(#[from] ::csv::Error),
-    #[error("not the expected JSON: {0}")]
-    Json(#[from] serde_json::Error),
-    #[error(
-        "line {0}: the first row must name the columns `key` and `value`, and may name `expires_at_ms`; {1}"
-    )]
-    Header(u64, String),
-    #[error("line {0}: {1}")]
-    Line(u64, String),
-    #[error("it has keys without values: export the values, too, or use --empty-values if all are empty")]
-    NoValues,
-    #[error("{0}")]
-    Unusable(String),
-}
-
-impl ForeignError {
-    /// Whether the message begins with the number of a line.
-    pub(super) fn has_line(&self) -> bool {
-        matches!(self, Self::Header(..) | Self::Line(..))
-    }
-}
 
 /// How to convert a file.
 pub(super) struct Conversion<'a> {
@@ -93,42 +65,6 @@ impl Conversion<'_> {
         }
         Ok(left_out)
     }
-}
-
-/// Writes each entry at its given line number, after empty lines if necessary.
-struct NumberedLines<W> {
-    output: W,
-    number: u64,
-    has_keys: bool,
-    has_values: bool,
-}
-
-impl<W: Write> NumberedLines<W> {
-    /// Writes an entry at line `number`, or at the next line if that is higher.
-    fn write(&mut self, number: u64, entry: &Value) -> io::Result<()> {
-        while self.number < number {
-            self.output.write_all(b"\n")?;
-            self.number += 1;
-        }
-        writeln!(self.output, "{entry}")?;
-        self.number += 1;
-        self.has_keys = true;
-        let value = ["value", "value_base64", "value_hex"].iter().find_map(|name| entry.get(name));
-        self.has_values |= value.is_some_and(|value| value.as_str().is_none_or(|value| !value.is_empty()));
-        Ok(())
-    }
-}
-
-fn entry(key: &[u8], value: &[u8]) -> Value {
-    json!({ "key_base64": BASE64.encode(key), "value_base64": BASE64.encode(value) })
-}
-
-fn expiring(key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> Value {
-    let mut entry = entry(key, value);
-    if let Some(at) = expires_at_ms {
-        entry["expires_at_ms"] = at.into();
-    }
-    entry
 }
 
 /// `etcdctl get` prints each key on one line and its value on the next.

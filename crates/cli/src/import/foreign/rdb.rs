@@ -7,7 +7,8 @@ use crc::{CRC_64_REDIS, Crc, Table};
 use raftmap_redis::hash_of;
 use rdb::{Filter, RdbDecoder, RdbValue, Type};
 
-use super::{ForeignError, NumberedLines, expiring};
+use super::error::ForeignError;
+use super::output::{NumberedLines, expiring};
 use crate::import::left_out::LeftOut;
 
 const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);

@@ -6,7 +6,8 @@ use raftmap_redis::hash_of;
 use serde::Deserialize;
 use serde_json::{Map, Value};
 
-use super::{ForeignError, NumberedLines, entry, expiring};
+use super::error::ForeignError;
+use super::output::{NumberedLines, entry, expiring};
 use crate::import::left_out::LeftOut;
 use crate::text::read_line;
 

@@ -1,0 +1,24 @@
+//! Errors of the other stores.
+
+/// Why a request to a store failed.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum StoreError {
+    /// The address is invalid.
+    #[error("{0:?} is not host:port")]
+    Address(String),
+    /// The connection failed or was lost.
+    #[error("{server}: {source}")]
+    Connection { server: String, source: std::io::Error },
+    /// etcd returned an error, or the connection was lost.
+    #[error("etcd: {0}")]
+    Etcd(#[from] connectrpc::ConnectError),
+    /// None of the given servers is the leader.
+    #[error("none of these servers is the leader: {0:?}")]
+    NoLeader(Vec<String>),
+    /// Redis returned an error or an unexpected reply.
+    #[error("redis: {0}")]
+    Redis(String),
+    /// Redis cannot report whether a write is synced to disk.
+    #[error("cannot wait for a sync, which requires Redis 7.2 or Valkey with `appendonly yes`: {0}")]
+    WaitAof(String),
+}

@@ -1,0 +1,42 @@
+//! Writes converted entries as JSON lines.
+
+use std::io::{self, Write};
+
+use data_encoding::BASE64;
+use serde_json::{Value, json};
+
+/// Writes each entry at its given line number, after empty lines if necessary.
+pub(super) struct NumberedLines<W> {
+    pub(super) output: W,
+    pub(super) number: u64,
+    pub(super) has_keys: bool,
+    pub(super) has_values: bool,
+}
+
+impl<W: Write> NumberedLines<W> {
+    /// Writes an entry at line `number`, or at the next line if that is higher.
+    pub(super) fn write(&mut self, number: u64, entry: &Value) -> io::Result<()> {
+        while self.number < number {
+            self.output.write_all(b"\n")?;
+            self.number += 1;
+        }
+        writeln!(self.output, "{entry}")?;
+        self.number += 1;
+        self.has_keys = true;
+        let value = ["value", "value_base64", "value_hex"].iter().find_map(|name| entry.get(name));
+        self.has_values |= value.is_some_and(|value| value.as_str().is_none_or(|value| !value.is_empty()));
+        Ok(())
+    }
+}
+
+pub(super) fn entry(key: &[u8], value: &[u8]) -> Value {
+    json!({ "key_base64": BASE64.encode(key), "value_base64": BASE64.encode(value) })
+}
+
+pub(super) fn expiring(key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> Value {
+    let mut entry = entry(key, value);
+    if let Some(at) = expires_at_ms {
+        entry["expires_at_ms"] = at.into();
+    }
+    entry
+}
