@@ -21,43 +21,59 @@ async fn add(client: &Client, amount: i64) -> Result<i64, Error> {
     Ok(number(&added.results[0].entry))
 }
 
-/// The condition that nobody has changed the key since it was read.
-fn unchanged(entry: &Option<Entry>) -> Expected {
-    entry.as_ref().map_or(Expected::Absent, |entry| Expected::Revision(entry.revision))
-}
-
 /// Appends an item to the queue and returns its number.
 async fn push(client: &Client, item: String) -> Result<i64, Error> {
-    loop {
-        let last = client.get("mail.last").await?;
-        let next = number(&last) + 1;
-        let pushed = client
-            .txn()
-            .when("mail.last", unchanged(&last))
-            .then(Operation::put("mail.last", next.to_string()))
-            .then(Operation::put(format!("mail/{next:012}"), item.clone()))
-            .await?;
-        if pushed.succeeded {
-            return Ok(next);
+    // An addition has no condition, so producers do not make each other fail.
+    let counted = client.txn().then(Operation::add("mail.last", 1)).await?;
+    let next = number(&counted.results[0].entry);
+    client.put(format!("mail/{next:012}"), item).await?;
+    Ok(next)
+}
+
+/// How many items a consumer chooses from. If all wanted the first one, all but one would fail.
+const WINDOW: u32 = 128;
+
+/// Each task that takes items has its own consumer.
+#[derive(Default)]
+struct Consumer {
+    /// The first keys of the queue at the last scan, without those that this consumer has taken.
+    candidates: Vec<Entry>,
+    /// How often another consumer took an item first.
+    failed_claims: usize,
+}
+
+impl Consumer {
+    /// Removes an item and returns it. Waits for one if the queue is empty.
+    async fn pop(&mut self, client: &Client) -> Result<Entry, Error> {
+        loop {
+            if self.candidates.is_empty() {
+                self.candidates = first_keys(client).await?;
+            }
+            // A consumer keeps the order until it notices another one.
+            let at = if self.failed_claims == 0 { 0 } else { fastrand::usize(..self.candidates.len()) };
+            let Entry { key, revision, .. } = self.candidates.remove(at);
+            let claim = client.txn().when(key.clone(), Expected::Revision(revision));
+            let claimed = claim.then(Operation::get(key.clone())).then(Operation::delete(key)).await?;
+            // If the condition fails, there are no results.
+            if let Some(item) = claimed.results.into_iter().find_map(|result| result.entry) {
+                return Ok(item);
+            }
+            // Other candidates are probably gone, too.
+            self.candidates.clear();
+            self.failed_claims += 1;
         }
     }
 }
 
-/// Removes the first item and returns it. Waits for one if the queue is empty.
-async fn pop(client: &Client) -> Result<Entry, Error> {
+/// Returns the first keys of the queue. Waits until there is one.
+async fn first_keys(client: &Client) -> Result<Vec<Entry>, Error> {
     loop {
-        let mut pages = client.scan().prefix("mail/").limit(1).await?;
+        let mut pages = client.scan().prefix("mail/").keys_only().limit(WINDOW).await?;
         let page = pages.next_page().await?.unwrap_or_default();
-        let Some(first) = page.entries.into_iter().next() else {
-            client.watch().prefix("mail/").after(page.revision).await?.next_changes().await?;
-            continue;
-        };
-        let unchanged = Expected::Revision(first.revision);
-        let key = first.key.clone();
-        let popped = client.txn().when(key.clone(), unchanged).then(Operation::delete(key)).await?;
-        if popped.succeeded {
-            return Ok(first);
+        if !page.entries.is_empty() {
+            return Ok(page.entries);
         }
+        client.watch().prefix("mail/").after(page.revision).await?.next_changes().await?;
     }
 }
 
@@ -68,7 +84,8 @@ async fn main() -> Outcome {
     let tls = Tls::new(fs::read("certs/ca.pem")?, fs::read("certs/app.pem")?, fs::read("certs/app.key")?);
     let client = Client::connect(std::env::var("RAFTMAP_ENDPOINTS")?.split(','), tls).await?;
     count(&client).await?;
-    queue(&client).await?;
+    queue_with_one_consumer(&client).await?;
+    queue_with_many_consumers(&client).await?;
     take_turns(&client).await?;
     configure(&client).await
 }
@@ -81,24 +98,40 @@ async fn count(client: &Client) -> Outcome {
     Ok(())
 }
 
-async fn queue(client: &Client) -> Outcome {
-    let consumers = try_join_all((0..4).map(|_| async move {
-        let mut items = Vec::new();
-        for _ in 0..5 {
-            items.push(pop(client).await?.key);
+async fn queue_with_one_consumer(client: &Client) -> Outcome {
+    let mut consumer = Consumer::default();
+    // The consumer starts on an empty queue.
+    let (popped, _) = tokio::try_join!(consumer.pop(client), push(client, "first".to_owned()))?;
+    assert_eq!(popped.value, "first");
+    for item in 0..10 {
+        push(client, item.to_string()).await?;
+    }
+    for item in 0..10 {
+        assert_eq!(consumer.pop(client).await?.value, item.to_string());
+    }
+    println!("queue: one consumer receives the items in order");
+    Ok(())
+}
+
+async fn queue_with_many_consumers(client: &Client) -> Outcome {
+    const CONSUMERS: usize = 16;
+    const ITEMS: usize = 32 * CONSUMERS;
+    try_join_all((0..ITEMS).map(|item| push(client, item.to_string()))).await?;
+    let consumers = (0..CONSUMERS).map(|_| async move {
+        let (mut consumer, mut items) = (Consumer::default(), Vec::new());
+        for _ in 0..ITEMS / CONSUMERS {
+            items.push(number(&Some(consumer.pop(client).await?)));
         }
-        assert!(items.is_sorted());
-        Ok(items)
-    }));
-    // They wait for the first item.
-    let producers = try_join_all((0..20).map(|item| push(client, item.to_string())));
-    let (popped, mut pushed) = tokio::try_join!(consumers, producers)?;
-    pushed.sort_unstable();
-    assert_eq!(pushed, (1..=20).collect::<Vec<_>>());
-    let mut popped = popped.concat();
-    popped.sort_unstable();
-    assert!(popped.into_iter().eq((1..=20).map(|number| format!("mail/{number:012}"))));
-    println!("queue: 20 items, each received by one of 4 consumers");
+        Ok::<_, Error>((items, consumer.failed_claims))
+    });
+    let (items, failed_claims): (Vec<_>, Vec<_>) = try_join_all(consumers).await?.into_iter().unzip();
+    let mut items = items.concat();
+    items.sort_unstable();
+    assert_eq!(items, (0..).take(ITEMS).collect::<Vec<i64>>(), "each item is received once");
+    // Each failed claim costs a write. Their number shows contention on a machine of any speed.
+    let failed_claims: usize = failed_claims.into_iter().sum();
+    assert!(failed_claims < ITEMS, "{failed_claims} claims failed for {ITEMS} items");
+    println!("queue: {CONSUMERS} consumers receive each of {ITEMS} items once, and most claims succeed");
     Ok(())
 }
 
