@@ -74,7 +74,7 @@ impl<'a> Attempts<'a> {
         }
         let next = self.history.record(failed);
         if next == Next::End {
-            return Err(std::mem::take(&mut self.history).end());
+            return Err(std::mem::take(&mut self.history).into_error());
         }
         let next_attempt = Instant::now() + self.history.pause(failed, fastrand::f64());
         if next_attempt >= self.deadline {
@@ -89,10 +89,10 @@ impl<'a> Attempts<'a> {
         std::mem::take(&mut self.history).give_up(self.timeouts.call)
     }
 
-    /// The error of a call that could not be sent in time, because the client had reached `limit`: that many `what` in
-    /// flight.
-    pub(crate) fn give_up_waiting(&mut self, limit: usize, what: &str) -> Error {
-        self.history.record_limit(limit, what);
+    /// The error of a call that could not be sent in time, because the client had too much in flight. `unit` names what
+    /// `limit` counts, such as "reads".
+    pub(crate) fn give_up_waiting(&mut self, limit: usize, unit: &str) -> Error {
+        self.history.record_limit(limit, unit);
         self.give_up()
     }
 }

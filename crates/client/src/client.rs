@@ -132,7 +132,7 @@ impl Client {
         timeout: Option<Duration>,
     ) -> Result<Response, Error> {
         let mut attempts = self.attempts(timeout);
-        // Before the first attempt, whose timeout is for the server alone.
+        // The wait for a permit comes first, so that it does not count towards the timeout of an attempt.
         let _permit = match self.servers().reads().map(|reads| (reads, reads.try_acquire())) {
             Some((reads, Err(_))) => Some(Box::pin(read_permit(reads, &mut attempts)).await?),
             Some((_, Ok(permit))) => Some(permit),
@@ -205,7 +205,7 @@ impl Client {
     ) -> Result<Response, Error> {
         let mut attempts = Attempts::new(self.servers(), timeouts);
         let bytes = request_bytes(request);
-        // Before the write takes a sequence number: later writes of the session depend on the earlier ones.
+        // The write waits for a permit before it takes a sequence number, so that it does not delay later writes.
         let _permit = match WriteLimit::applies_to(bytes) {
             true => Some(Box::pin(self.write_permit(bytes, &mut attempts)).await?),
             false => None,

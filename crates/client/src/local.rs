@@ -38,10 +38,10 @@ impl Local {
         Ok(messages.map(move |message| message.map_err(&failed)).boxed())
     }
 
-    async fn wait_for<T>(&self, answer: LocalAnswer<'_, T>, until: TokioInstant) -> Result<T, Failed> {
+    async fn wait_for<T>(&self, response: LocalAnswer<'_, T>, until: TokioInstant) -> Result<T, Failed> {
         let began = TokioInstant::now();
-        match tokio::time::timeout_at(until, answer).await {
-            Ok(answer) => answer.map_err(|failure| self.failed(Failed::refused("", failure))),
+        match tokio::time::timeout_at(until, response).await {
+            Ok(result) => result.map_err(|failure| self.failed(Failed::refused("", failure))),
             Err(_) => Err(self.failed(Failed::timed_out("", true, until - began))),
         }
     }

@@ -1,8 +1,8 @@
 //! Locks and leader elections.
 //!
 //! A lock is a key with an expiry time, which its holder renews. The *token* of a lock is the revision of the write
-//! that took it, so each holder has a higher token than the one before. Programs without this client can take part: a
-//! lock consists of nothing but that key.
+//! that took it, so each holder has a higher token than the one before. Programs without this client can use the same
+//! locks, because a lock is only that key.
 
 use std::future::IntoFuture;
 use std::sync::Arc;
@@ -119,7 +119,7 @@ impl LockRequest<'_> {
         let until = wait.map(|wait| Moment::now() + wait);
         let left = || until.map_or(TIMEOUT_MAX, Moment::left);
         // Waiting takes a call of its own, but most locks are free. So the first attempt does not wait, unless the lock
-        // was taken last time: then it would most likely fail, at the cost of a write.
+        // was contended last time: then it would most likely fail, at the cost of a write.
         let name = (Arc::clone(client.map_name()), key.clone());
         let mut wait_at_server = if client.contended().has(&name) { left() } else { Duration::ZERO };
         loop {
@@ -244,8 +244,8 @@ impl Held {
     }
 }
 
-/// Pause after a failed renewal. An error that is permanent for one call may still pass, for example while permissions
-/// are changed.
+/// Pause after a failed renewal. Even an error that ends a call may be temporary, for example while permissions are
+/// changed.
 const RETRY_PAUSE: Duration = Duration::from_millis(200);
 
 /// The state of a lock's lease.
@@ -328,14 +328,14 @@ impl Lock {
         release(&self.held).await
     }
 
-    /// Releases the lock after `time`, without this program. Until then, nobody can take it. Does nothing if the lock was
-    /// lost.
+    /// Lets the lock expire after `time`, even if this program exits before. It stays taken until then. Does nothing if
+    /// the lock was lost.
     ///
     /// # Errors
     /// If the servers could not be reached or rejected the request. Then the lock stays taken until its lease ends.
     pub async fn release_after(mut self, time: Duration) -> Result<(), Error> {
         self.is_released = true;
-        // Another renewal would end the lease earlier again.
+        // A later renewal would replace this expiry time.
         self.renewing.abort();
         let extend = Operation::extend(self.held.key.clone(), time);
         self.held.txn().then(extend).await.map(drop)
@@ -534,6 +534,6 @@ mod tests {
         suspend(HOUR / 2);
         assert!(!lock.is_lost());
         suspend(HOUR / 10);
-        assert!(lock.is_lost(), "more than two thirds of its life have passed");
+        assert!(lock.is_lost(), "more than two thirds of its lease time have passed");
     }
 }

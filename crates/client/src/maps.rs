@@ -1,4 +1,4 @@
-//! The maps of a cluster, as a whole.
+//! Calls on whole maps: listing and clearing them.
 
 use raftmap_proto::v1;
 use raftmap_proto::v1::tagged_request::Request;
@@ -12,15 +12,15 @@ use crate::error::Error;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Cleared {
-    /// The revision from which on the keys are gone.
+    /// The revision of the write that removed the keys.
     pub revision: u64,
     /// Whether the map had any keys.
     pub had_keys: bool,
 }
 
 impl Client {
-    /// Returns the names of the maps that have keys, as far as this client may read any of them. The default map has
-    /// the empty name.
+    /// Returns the names of the maps that have keys. Maps in which this client may not read are left out. The default
+    /// map has the empty name.
     ///
     /// # Errors
     /// [`Error::NotApplied`] if no server responded in time, or the cluster has servers of an older version.
@@ -28,8 +28,8 @@ impl Client {
         Ok(self.call(v1::MapsRequest::default()).await?.maps)
     }
 
-    /// Removes all keys of this client's map at once, however many there are. With [`Client::map`], this drops a map
-    /// with a name.
+    /// Removes all keys of this client's map at once, however many there are. To drop a named map, call this on the
+    /// client that [`Client::map`] returns.
     ///
     /// # Errors
     /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].

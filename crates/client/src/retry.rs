@@ -193,7 +193,7 @@ impl History {
     }
 
     /// The error of a call after a permanent failure.
-    pub(crate) fn end(self) -> Error {
+    pub(crate) fn into_error(self) -> Error {
         let mut cause = self.last.unwrap_or_default();
         cause.attempts = self.attempts;
         if self.maybe_applied { Error::OutcomeUnknown(cause) } else { Error::NotApplied(cause) }
@@ -206,7 +206,7 @@ impl History {
             Box::new(Cause { reason, code: Some(Code::DEADLINE), ..Cause::default() })
         });
         last.reason = format!("{}; gave up after {timeout:?}", last.reason);
-        self.end()
+        self.into_error()
     }
 }
 
@@ -259,9 +259,9 @@ mod tests {
     fn a_call_is_not_applied_only_if_no_attempt_was() {
         let certain = refused(Code::NO_LEADER, Outcome::NOT_APPLIED);
         let uncertain = refused(Code::LEADERSHIP_LOST, Outcome::UNKNOWN);
-        assert!(!history(&[certain.clone(), certain.clone()]).end().maybe_applied());
-        assert!(history(&[uncertain.clone(), certain.clone()]).end().maybe_applied());
-        assert!(history(&[certain, uncertain]).end().maybe_applied());
+        assert!(!history(&[certain.clone(), certain.clone()]).into_error().maybe_applied());
+        assert!(history(&[uncertain.clone(), certain.clone()]).into_error().maybe_applied());
+        assert!(history(&[certain, uncertain]).into_error().maybe_applied());
         assert!(!history(&[]).give_up(PAUSE_MAX).maybe_applied());
     }
 
@@ -280,7 +280,7 @@ mod tests {
         assert_eq!(History::default().record(&forgotten), Next::NewSession);
         let mut lost_before = history(&[Failed::lost("a:1", "the connection broke")]);
         assert_eq!(lost_before.record(&forgotten), Next::End);
-        assert!(lost_before.end().maybe_applied());
+        assert!(lost_before.into_error().maybe_applied());
     }
 
     #[test]

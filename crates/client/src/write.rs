@@ -86,11 +86,11 @@ pub struct DeletedMany {
     pub previous: Vec<Option<Entry>>,
 }
 
-/// The previous value of each of `keys` keys; empty unless it was requested.
-fn previous(results: Vec<GetResult>, requested: bool, keys: usize) -> Result<Vec<Option<Entry>>, Error> {
+/// The previous value of each key; empty unless it was requested. Fails unless there is one result for each key.
+fn previous(results: Vec<GetResult>, requested: bool, key_count: usize) -> Result<Vec<Option<Entry>>, Error> {
     match results.len() {
         _ if !requested => Ok(Vec::new()),
-        count if count == keys => Ok(results.into_iter().map(Entry::of_result).collect()),
+        count if count == key_count => Ok(results.into_iter().map(Entry::of_result).collect()),
         _ => Err(unexpected_write_answer()),
     }
 }
@@ -117,7 +117,7 @@ impl PutMany<'_> {
     }
 
     async fn run(self) -> Result<WrittenMany, Error> {
-        let keys = self.entries.len();
+        let key_count = self.entries.len();
         let mut request = Request::Put(PutRequest {
             entries: self.entries,
             return_previous: self.return_previous,
@@ -129,7 +129,7 @@ impl PutMany<'_> {
         };
         Ok(WrittenMany {
             revision: put.revision,
-            previous: previous(put.previous, self.return_previous, keys)?,
+            previous: previous(put.previous, self.return_previous, key_count)?,
         })
     }
 }
@@ -198,7 +198,7 @@ impl DeleteMany<'_> {
     previous_option!();
 
     async fn run(self) -> Result<DeletedMany, Error> {
-        let keys = self.keys.len();
+        let key_count = self.keys.len();
         let mut request = Request::Delete(DeleteRequest {
             keys: self.keys,
             return_previous: self.return_previous,
@@ -211,7 +211,7 @@ impl DeleteMany<'_> {
         Ok(DeletedMany {
             revision: delete.revision,
             deleted: delete.deleted,
-            previous: previous(delete.previous, self.return_previous, keys)?,
+            previous: previous(delete.previous, self.return_previous, key_count)?,
         })
     }
 }
@@ -266,7 +266,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Each call allocates its future on the heap. When rare cases were part of that future, it took 9.6 KB.
+    /// Each call allocates its future on the heap, so rare cases must not be part of it.
     #[test]
     fn calls_are_small() {
         let put = bytes_of(|client| client.put("key", "value").run());

@@ -127,7 +127,7 @@ impl Link {
         let began = Instant::now();
         let mut call = self.calls.call(request, until);
         match tokio::time::timeout_at(until, &mut call).await {
-            Ok(answer) => answer,
+            Ok(result) => result,
             Err(_) => Err(Failed::timed_out(self.server(), call.give_up(), until - began)),
         }
     }
@@ -155,10 +155,10 @@ impl Link {
     async fn send_waiting(&self, txn: &TxnRequest, until: Instant) -> Result<Response, Failed> {
         // The wait starts when the server receives the request.
         let wait = Duration::from_millis(txn.wait_ms.into());
-        let answer = self.call_on(self.connection.long_calls(), until, wait, async |calls, options| {
+        let result = self.call_on(self.connection.long_calls(), until, wait, async |calls, options| {
             Ok(calls.map.txn_with_options(txn.clone(), options).await?.into_owned())
         });
-        answer.await.map(Response::Txn)
+        result.await.map(Response::Txn)
     }
 
     /// Makes a separate call, which ends at `until`.
@@ -185,14 +185,14 @@ impl Link {
             sent = true;
             let left = until.saturating_duration_since(Instant::now()).saturating_sub(wait);
             let options = CallOptions::default().with_timeout(wait + server_timeout(left));
-            let answer = call(&calls, options).await.map_err(|e| self.failed(&calls, &e));
-            if answer.is_ok() {
+            let result = call(&calls, options).await.map_err(|e| self.failed(&calls, &e));
+            if result.is_ok() {
                 calls.has_succeeded.store(true, Ordering::Relaxed);
             }
-            answer
+            result
         };
         match tokio::time::timeout_at(until, work).await {
-            Ok(answer) => answer,
+            Ok(result) => result,
             Err(_) => Err(Failed::timed_out(self.server(), sent, until - began)),
         }
     }

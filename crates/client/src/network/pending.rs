@@ -59,7 +59,7 @@ struct State {
 enum Slot {
     Free,
     Queued(Queued),
-    /// The waker of the caller, unless it gave up.
+    /// The request was sent. Holds the waker of the caller, unless it gave up.
     Sent(Option<Waker>),
     Ended(Result<Response, Failed>),
 }
@@ -106,7 +106,7 @@ impl PendingCalls {
         Ok(slot)
     }
 
-    /// No more calls will be made.
+    /// Lets the task that sends requests end, because no more calls will be made.
     pub(super) fn abandon(&self) {
         let mut state = self.state();
         state.is_abandoned = true;
@@ -185,21 +185,21 @@ impl PendingCalls {
     }
 
     /// Passes responses to the callers. Returns how many callers that wakes.
-    pub(super) fn answer(&self, responses: Vec<TaggedResponse>) -> usize {
+    pub(super) fn deliver(&self, responses: Vec<TaggedResponse>) -> usize {
         self.change(|state| {
-            let answer = |TaggedResponse { tag, response }| {
+            let finish = |TaggedResponse { tag, response }| {
                 state.finish_sent(tag, || match response {
                     Some(Response::Failure(failure)) => Err(Failed::refused(&self.server, failure)),
                     Some(response) => Ok(response),
                     None => Err(Failed::lost(&self.server, "the server sent a response of an unknown kind")),
                 })
             };
-            responses.into_iter().filter_map(answer).collect()
+            responses.into_iter().filter_map(finish).collect()
         })
     }
 
     /// Fails all queued calls. None of them was sent.
-    pub(super) fn refuse_queued(&self, failed: &Failed) {
+    pub(super) fn fail_queued(&self, failed: &Failed) {
         self.change(|state| {
             let mut callers = Vec::new();
             while let Some(slot) = state.queue.pop_front() {
@@ -232,7 +232,7 @@ impl PendingCalls {
         let not_sent = Failed::not_sent(&self.server, REASON);
         self.state().closed = Some(not_sent.clone());
         self.is_closed.store(true, Ordering::Relaxed);
-        self.refuse_queued(&not_sent);
+        self.fail_queued(&not_sent);
         self.fail_all(&Failed::lost(&self.server, REASON));
     }
 
@@ -272,36 +272,36 @@ impl State {
     }
 
     /// Ends a sent call. Returns the waker of its caller, unless it gave up.
-    fn finish_sent(&mut self, tag: u64, answer: impl FnOnce() -> Result<Response, Failed>) -> Option<Waker> {
+    fn finish_sent(&mut self, tag: u64, result: impl FnOnce() -> Result<Response, Failed>) -> Option<Waker> {
         let slot = usize::try_from(tag).ok()?;
         let Slot::Sent(caller) = self.slots.get_mut(slot)? else { return None };
         let caller = caller.take();
         self.in_flight -= 1;
         match &caller {
-            Some(_) => self.slots[slot] = Slot::Ended(answer()),
+            Some(_) => self.slots[slot] = Slot::Ended(result()),
             None => self.release(slot),
         }
         caller
     }
 
     /// Returns the result of a call if it has ended, and frees the slot.
-    fn poll_answer(&mut self, slot: usize, waker: &Waker) -> Poll<Result<Response, Failed>> {
+    fn poll_result(&mut self, slot: usize, waker: &Waker) -> Poll<Result<Response, Failed>> {
         match &mut self.slots[slot] {
             Slot::Queued(Queued { caller, .. }) | Slot::Sent(Some(caller)) => {
                 caller.clone_from(waker);
                 Poll::Pending
             }
             ended => {
-                let Slot::Ended(answer) = mem::replace(ended, Slot::Free) else {
-                    unreachable!("the slot is the call's until it is answered or given up")
+                let Slot::Ended(result) = mem::replace(ended, Slot::Free) else {
+                    unreachable!("a call keeps its slot until it has a result or gives up")
                 };
                 self.release(slot);
-                Poll::Ready(answer)
+                Poll::Ready(result)
             }
         }
     }
 
-    /// The caller stops waiting. Returns whether the request was sent.
+    /// Frees the slot of a caller that stops waiting, unless a response is still due. Returns whether the request was sent.
     fn give_up(&mut self, slot: usize) -> bool {
         if let Slot::Sent(caller) = &mut self.slots[slot] {
             *caller = None;
@@ -351,12 +351,12 @@ impl Future for PendingCall<'_> {
             self.slot = Some(calls.queue(call)?);
             return Poll::Pending;
         }
-        let slot = self.slot.expect("a call is not polled after its answer");
-        let answer = calls.state().poll_answer(slot, cx.waker());
-        if answer.is_ready() {
+        let slot = self.slot.expect("a call is not polled after its result");
+        let result = calls.state().poll_result(slot, cx.waker());
+        if result.is_ready() {
             self.slot = None;
         }
-        answer
+        result
     }
 }
 
@@ -391,9 +391,9 @@ mod tests {
         calls.next_message().requests.iter().map(|request| request.tag).collect()
     }
 
-    fn answer(calls: &PendingCalls, tag: u64) -> usize {
+    fn respond(calls: &PendingCalls, tag: u64) -> usize {
         let response = Some(Response::Get(GetResponse { revision: tag + 100, ..GetResponse::default() }));
-        calls.answer(vec![TaggedResponse { tag, response }])
+        calls.deliver(vec![TaggedResponse { tag, response }])
     }
 
     fn revision(call: PendingCall<'_>) -> u64 {
@@ -411,11 +411,11 @@ mod tests {
         drop(first);
         let second = call(&calls);
         assert_eq!(sent(&calls), [1], "the server may still respond to the first call");
-        assert_eq!(answer(&calls, 0), 0, "its caller gave up");
+        assert_eq!(respond(&calls, 0), 0, "its caller gave up");
         assert!(calls.are_in_flight());
         let third = call(&calls);
         assert_eq!(sent(&calls), [0]);
-        assert_eq!((answer(&calls, 1), answer(&calls, 0)), (1, 1));
+        assert_eq!((respond(&calls, 1), respond(&calls, 0)), (1, 1));
         assert_eq!((revision(second), revision(third)), (101, 100));
         assert!(!calls.are_in_flight());
     }
@@ -429,7 +429,7 @@ mod tests {
         assert_eq!(calls.queued(), 3);
         assert_eq!(sent(&calls), [0, 1]);
         assert!(sent(&calls).is_empty());
-        assert_eq!((answer(&calls, 0), answer(&calls, 1)), (1, 1));
+        assert_eq!((respond(&calls, 0), respond(&calls, 1)), (1, 1));
         assert_eq!((revision(third), revision(second)), (100, 101));
     }
 
@@ -437,7 +437,7 @@ mod tests {
     fn a_response_without_a_request_is_ignored() {
         let calls = PendingCalls::new("a:1");
         let mut queued = call(&calls);
-        assert_eq!((answer(&calls, 0), answer(&calls, 1)), (0, 0));
+        assert_eq!((respond(&calls, 0), respond(&calls, 1)), (0, 0));
         assert!((&mut queued).now_or_never().is_none());
         assert_eq!(sent(&calls), [0]);
     }
@@ -464,7 +464,7 @@ mod tests {
         assert_eq!((slots, calls.queued()), (0, 0));
         let next = call(&calls);
         assert_eq!(sent(&calls), [0]);
-        answer(&calls, 0);
+        respond(&calls, 0);
         assert_eq!(revision(next), 100);
     }
 }

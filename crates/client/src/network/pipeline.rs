@@ -70,7 +70,7 @@ async fn serve(connection: &Connection, calls: &PendingCalls) {
         let connected = match connection.calls().await {
             Ok(connected) => connected,
             Err(failed) => {
-                calls.refuse_queued(&failed);
+                calls.fail_queued(&failed);
                 continue;
             }
         };
@@ -78,13 +78,13 @@ async fn serve(connection: &Connection, calls: &PendingCalls) {
             Ok(opened) => match Stream::new(connection, calls).serve(opened).await {
                 Some(failed) => calls.fail_all(&failed),
                 None => {
-                    // Held here and by `connection`.
+                    // Two references do not count as uses: the one here and that of `connection`.
                     connection.close_unless_used(2).await;
                     continue;
                 }
             },
             Err(e) => {
-                calls.refuse_queued(&Failed::not_sent(connection.server(), with_causes(&e)));
+                calls.fail_queued(&Failed::not_sent(connection.server(), with_causes(&e)));
             }
         }
         connection.discard(&connected).await;
@@ -104,7 +104,7 @@ impl Undelivered<'_> {
     /// Delivers at most this many responses. Returns how many callers that wakes.
     fn deliver(&mut self, responses_max: usize) -> usize {
         let later = self.responses.split_off(responses_max.min(self.responses.len()));
-        self.calls.answer(std::mem::replace(&mut self.responses, later))
+        self.calls.deliver(std::mem::replace(&mut self.responses, later))
     }
 }
 
@@ -119,8 +119,8 @@ struct Stream<'a> {
     server: &'a str,
     connection: &'a Connection,
     calls: &'a PendingCalls,
-    /// Notified after each message of responses.
-    answered: Notify,
+    /// Notified when responses were delivered, which makes room for more requests.
+    delivered: Notify,
     /// The number of messages received so far.
     messages_received: AtomicU64,
     /// Notified after each message of requests.
@@ -129,7 +129,7 @@ struct Stream<'a> {
     /// their next call.
     woken_callers: AtomicUsize,
     /// Whether a complete group was just woken. Its calls are sent without waiting for others.
-    is_group: AtomicBool,
+    has_woken_group: AtomicBool,
 }
 
 impl<'a> Stream<'a> {
@@ -138,11 +138,11 @@ impl<'a> Stream<'a> {
             server: connection.server(),
             connection,
             calls,
-            answered: Notify::new(),
+            delivered: Notify::new(),
             messages_received: AtomicU64::new(0),
             sent: Notify::new(),
             woken_callers: AtomicUsize::new(0),
-            is_group: AtomicBool::new(false),
+            has_woken_group: AtomicBool::new(false),
         }
     }
 
@@ -155,12 +155,12 @@ impl<'a> Stream<'a> {
             biased;
             end = self.read(responses) => Some(end),
             end = self.write(requests) => Some(end),
-            end = self.watch() => Some(end),
+            end = self.detect_silence() => Some(end),
             () = self.idle() => None,
         }
     }
 
-    /// Waits until the stream is released while no call uses it.
+    /// Waits until the client wants to close the connection and no call uses it.
     async fn idle(&self) {
         self.connection.released().await;
         while self.calls.waiting() > 0 {
@@ -171,7 +171,7 @@ impl<'a> Stream<'a> {
     /// Detects a server that does not respond to pending requests, and ends the stream as soon as another server is
     /// known to be the leader. This is needed because a leader whose machine has stopped does not close its
     /// connections.
-    async fn watch(&self) -> Failed {
+    async fn detect_silence(&self) -> Failed {
         loop {
             if !self.calls.are_in_flight() {
                 self.sent.notified().await;
@@ -195,7 +195,7 @@ impl<'a> Stream<'a> {
     async fn read(&self, mut responses: BidiRecvHalf<Incoming, PipelineResponseView<'static>>) -> Failed {
         loop {
             match responses.message().await {
-                Ok(Some(message)) => self.answer(message.to_owned_message()).await,
+                Ok(Some(message)) => self.deliver(message.to_owned_message()).await,
                 Ok(None) => return Failed::lost(self.server, "the server ended the stream"),
                 Err(e) => {
                     let began = responses.headers().is_some();
@@ -205,7 +205,7 @@ impl<'a> Stream<'a> {
         }
     }
 
-    async fn answer(&self, message: PipelineResponse) {
+    async fn deliver(&self, message: PipelineResponse) {
         if message.membership_index > 0 {
             self.connection.members_changed();
         }
@@ -214,14 +214,14 @@ impl<'a> Stream<'a> {
         let group = group_size(callers, &message.responses);
         let mut undelivered = Undelivered { calls: self.calls, responses: message.responses };
         while !undelivered.responses.is_empty() {
-            let answered = undelivered.deliver(group - self.woken_callers.load(Ordering::Relaxed) % group);
-            self.answered.notify_one();
-            if self.woken_callers.fetch_add(answered, Ordering::Relaxed) + answered >= group {
-                self.is_group.store(true, Ordering::Relaxed);
+            let woken = undelivered.deliver(group - self.woken_callers.load(Ordering::Relaxed) % group);
+            self.delivered.notify_one();
+            if self.woken_callers.fetch_add(woken, Ordering::Relaxed) + woken >= group {
+                self.has_woken_group.store(true, Ordering::Relaxed);
                 // The callers make their next calls in the first pass, and the writer sends them in the second.
                 run_ready_tasks().await;
                 run_ready_tasks().await;
-                self.is_group.store(false, Ordering::Relaxed);
+                self.has_woken_group.store(false, Ordering::Relaxed);
             }
         }
     }
@@ -230,7 +230,7 @@ impl<'a> Stream<'a> {
         while self.calls.wait().await {
             self.wait_for_callers().await;
             while self.calls.is_full() {
-                if tokio::time::timeout(STALL_TIMEOUT, self.answered.notified()).await.is_err() {
+                if tokio::time::timeout(STALL_TIMEOUT, self.delivered.notified()).await.is_err() {
                     return Failed::lost(self.server, "the server stopped responding");
                 }
             }
@@ -257,7 +257,7 @@ impl<'a> Stream<'a> {
     /// take turns, and the server's batches would be smaller.
     async fn wait_for_callers(&self) {
         let woken_callers = self.woken_callers.swap(0, Ordering::Relaxed);
-        if self.is_group.load(Ordering::Relaxed) && self.calls.queued() >= woken_callers {
+        if self.has_woken_group.load(Ordering::Relaxed) && self.calls.queued() >= woken_callers {
             return;
         }
         // Limited, because other callers may keep adding calls.
@@ -333,10 +333,10 @@ mod tests {
         let endpoint = Endpoint::parse("a:1").unwrap();
         let connection = Connection::new(endpoint, None, Arc::default(), Arc::new(TaskRuntime::current()));
         let stream = Stream::new(&connection, &calls);
-        let mut answer = Box::pin(stream.answer(PipelineResponse { responses, membership_index: 0 }));
-        assert!(futures::poll!(&mut answer).is_pending());
+        let mut delivery = Box::pin(stream.deliver(PipelineResponse { responses, membership_index: 0 }));
+        assert!(futures::poll!(&mut delivery).is_pending());
         assert_eq!(count_waiting(), 32);
-        drop(answer);
+        drop(delivery);
         assert_eq!(count_waiting(), 0);
     }
 }

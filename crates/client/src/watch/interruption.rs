@@ -15,7 +15,7 @@ pub(super) struct Interruption {
     history: History,
     began: Option<Instant>,
     is_reported: bool,
-    /// Shorter interruptions are not reported: a server that restarts is no news.
+    /// Shorter interruptions are not reported: they are normal when a server restarts.
     reported_after: Duration,
     report: OnInterruption,
 }
@@ -28,7 +28,7 @@ impl Interruption {
         Self { history: History::default(), began: None, is_reported: false, reported_after, report }
     }
 
-    /// A server has sent a message.
+    /// Forgets the failed attempts, because a server has sent a message.
     pub(super) fn end(&mut self) {
         (self.history, self.began, self.is_reported) = (History::default(), None, false);
     }
@@ -39,12 +39,12 @@ impl Interruption {
     /// If the watch cannot continue.
     pub(super) fn record(&mut self, failed: &Failed) -> Result<Duration, Error> {
         if self.history.record(failed) == Next::End {
-            return Err(std::mem::take(&mut self.history).end());
+            return Err(std::mem::take(&mut self.history).into_error());
         }
         let began = *self.began.get_or_insert_with(Instant::now);
         if !self.is_reported && began.elapsed() >= self.reported_after {
             self.is_reported = true;
-            (self.report)(&self.history.clone().end());
+            (self.report)(&self.history.clone().into_error());
         }
         Ok(self.history.pause(failed, fastrand::f64()))
     }

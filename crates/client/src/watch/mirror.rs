@@ -55,7 +55,7 @@ impl MirrorRequest<'_> {
     async fn begin(self) -> Result<Mirror, Error> {
         let Some(timeout) = self.timeout else { return self.fill().await };
         let late = |_| {
-            let reason = format!("the entries were not there within {timeout:?}");
+            let reason = format!("the entries did not arrive within {timeout:?}");
             Error::NotApplied(Box::new(Cause { reason, code: Some(Code::DEADLINE), ..Cause::default() }))
         };
         tokio::time::timeout(timeout, self.fill()).await.map_err(late)?
@@ -69,7 +69,7 @@ impl MirrorRequest<'_> {
         let mut watching = watch.await?;
         let mut content = Content::default();
         while !content.is_complete {
-            content.apply(next(&mut watching).await?);
+            content.apply(next_message(&mut watching).await?);
         }
         let (status, changed) = watch::channel(Ok(content.revision));
         let content = Arc::new(RwLock::new(content));
@@ -88,7 +88,7 @@ impl<'a> IntoFuture for MirrorRequest<'a> {
 }
 
 /// Waits for the next message of a watch, including those without changes.
-async fn next(watching: &mut Watching) -> Result<Changes, Error> {
+async fn next_message(watching: &mut Watching) -> Result<Changes, Error> {
     poll_fn(|cx| watching.poll_message(cx)).await.unwrap_or_else(|| Err(Error::NotApplied(Box::default())))
 }
 
@@ -98,7 +98,7 @@ async fn keep_updated(
     status: watch::Sender<Result<u64, Error>>,
 ) {
     loop {
-        match next(&mut watching).await {
+        match next_message(&mut watching).await {
             Ok(changes) => {
                 let has_changed = changes.reset || !changes.changes.is_empty();
                 let revision = changes.revision;
@@ -119,8 +119,11 @@ async fn keep_updated(
 struct Content {
     entries: BTreeMap<Bytes, Entry>,
     revision: u64,
+    /// The cluster time at `revision`, by which entries expire.
     time_ms: u64,
+    /// When the last message of a server arrived.
     confirmed: Moment,
+    /// Whether the initial entries have arrived.
     is_complete: bool,
 }
 

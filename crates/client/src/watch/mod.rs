@@ -156,7 +156,7 @@ impl Watch<'_> {
         let interruption = Interruption::new(client.timeouts(None).call, on_interruption);
         let task = tokio::spawn(async move {
             let end = follow(&client, Resume::new(request), messages, &sender, interruption).await;
-            // The receiver may be gone: then nobody needs the error.
+            // The receiver may be gone: then the error is not needed.
             drop(sender.send(Err(end)).await);
         });
         Ok(Watching { receiver, task, revision, ended: None })
@@ -234,7 +234,7 @@ async fn forward(
             Err(failed) => return Some(failed.of_read()),
         };
         interruption.end();
-        let Some(changes) = resume.take(message) else { continue };
+        let Some(changes) = resume.receive(message) else { continue };
         match tokio::time::timeout(DELIVERY_TIMEOUT, sender.reserve()).await {
             Ok(room) => room.ok()?.send(Ok(changes)),
             Err(_) => {

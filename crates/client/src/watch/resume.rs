@@ -45,7 +45,7 @@ pub struct Changes {
     pub changes: Vec<Change>,
     /// Changes up to this revision are complete. A later watch can start [after it](crate::Watch::after).
     pub revision: u64,
-    /// The cluster time, in milliseconds since the Unix epoch. Entries that expire up to then are absent, even if there
+    /// The cluster time, in milliseconds since the Unix epoch. Entries that have expired by then are absent, even if there
     /// was no change for them yet.
     pub time_ms: u64,
 }
@@ -71,7 +71,7 @@ impl Resume {
     }
 
     /// Adds a message. Returns the changes if they are now complete up to a revision; there may be none.
-    pub(super) fn take(&mut self, message: WatchResponse) -> Option<Changes> {
+    pub(super) fn receive(&mut self, message: WatchResponse) -> Option<Changes> {
         if message.reset {
             self.pending.clear();
             // The cluster time can be lower after a reset, if it was corrected.
@@ -134,30 +134,33 @@ mod tests {
     #[test]
     fn incomplete_changes_are_held_back_even_across_servers() {
         let mut watch = after(0);
-        assert_eq!(watch.take(WatchResponse { reset: true, ..message(vec![put("a", 1)], 0, "here") }), None);
+        assert_eq!(
+            watch.receive(WatchResponse { reset: true, ..message(vec![put("a", 1)], 0, "here") }),
+            None
+        );
         assert_eq!((watch.request().after, &watch.request().from[..]), (0, &b"here"[..]));
-        let complete = keys(watch.take(message(vec![put("b", 2)], 7, "")));
+        let complete = keys(watch.receive(message(vec![put("b", 2)], 7, "")));
         assert_eq!(complete, Some((true, vec!["a".into(), "b".into()], 7)));
         assert_eq!((watch.request().after, &watch.request().from[..]), (7, &b""[..]));
-        assert_eq!(keys(watch.take(message(vec![], 9, ""))), Some((false, vec![], 9)));
+        assert_eq!(keys(watch.receive(message(vec![], 9, ""))), Some((false, vec![], 9)));
     }
 
     #[test]
     fn only_a_reset_can_lower_the_time() {
         let mut watch = after(5);
         let mut time_ms = |cluster_time_ms| {
-            watch.take(WatchResponse { cluster_time_ms, ..message(vec![], 6, "") }).unwrap().time_ms
+            watch.receive(WatchResponse { cluster_time_ms, ..message(vec![], 6, "") }).unwrap().time_ms
         };
         assert_eq!([5, 0, 7].map(&mut time_ms), [5, 5, 7]);
         let reset = WatchResponse { reset: true, cluster_time_ms: 3, ..message(vec![], 8, "") };
-        assert_eq!(watch.take(reset).unwrap().time_ms, 3, "it was corrected");
+        assert_eq!(watch.receive(reset).unwrap().time_ms, 3, "it was corrected");
     }
 
     #[test]
     fn a_reset_discards_pending_changes() {
         let mut watch = after(5);
-        assert_eq!(watch.take(message(vec![put("a", 6)], 0, "here")), None);
-        let complete = watch.take(WatchResponse { reset: true, ..message(vec![put("b", 8)], 8, "") });
+        assert_eq!(watch.receive(message(vec![put("a", 6)], 0, "here")), None);
+        let complete = watch.receive(WatchResponse { reset: true, ..message(vec![put("b", 8)], 8, "") });
         assert_eq!(keys(complete), Some((true, vec!["b".into()], 8)));
     }
 }
