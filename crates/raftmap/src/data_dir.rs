@@ -28,7 +28,7 @@ pub enum InitFailure {
     Random(io::Error),
 }
 
-/// Creates the data directory of a server that joins an existing cluster. `founders` are the initial members of that
+/// Creates the data directory of a server that joins an existing cluster. `initial_members` are those of that
 /// cluster, `restored_from` is the backup it was created from, if any, and `contacts` are some of its current servers.
 /// The server takes part once it is added as a member: [`crate::api::MembersChange::Add`].
 ///
@@ -38,12 +38,12 @@ pub fn init_joining(
     data_dir: &Path,
     cluster: &ClusterName,
     own: FoundingMember,
-    founders: Vec<FoundingMember>,
+    initial_members: Vec<FoundingMember>,
     restored_from: Option<RestoredFrom>,
     contacts: Vec<FoundingMember>,
 ) -> Result<Identity, InitFailure> {
     let incarnation = random_u64().map_err(InitFailure::Random)?;
-    let joining = Identity::joining(cluster_id(cluster), incarnation, own, founders, contacts)?;
+    let joining = Identity::joining(cluster_id(cluster), incarnation, own, initial_members, contacts)?;
     let identity = restored_from.into_iter().fold(joining, Identity::restored);
     Log::init(&RealDisk, data_dir, &identity, &LogOptions::default())?;
     Ok(identity)

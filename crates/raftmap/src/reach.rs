@@ -12,10 +12,10 @@ use tokio::time::timeout;
 /// Delay before the next address is tried in parallel (RFC 8305, section 5).
 const STAGGER: Duration = Duration::from_millis(250);
 
-/// Connects to `host:port`. `first` selects the address to try first.
+/// Connects to `host:port`. Starts with the address at index `first`, modulo their number.
 ///
 /// # Errors
-/// Fails if the name has no address, or if none can be reached, with all reasons.
+/// Fails if the name has no address, or if none can be reached. The error lists the reasons of all attempts.
 pub(crate) async fn connect(server: &str, first: usize) -> Result<TcpStream, String> {
     let (host, port) = server.rsplit_once(':').ok_or("its address has no port")?;
     let port = port.parse().map_err(|_| "the port of its address is not a number")?;
@@ -83,22 +83,22 @@ mod tests {
 
     #[tokio::test]
     async fn an_unresponsive_address_does_not_delay_the_others() {
-        let (nowhere, _socket, _queued) = unresponsive_address();
+        let (unresponsive, _socket, _queued) = unresponsive_address();
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let somewhere = listener.local_addr().unwrap();
-        let reached = timeout(TIMEOUT, connect_to_any(vec![nowhere, somewhere])).await.expect("in time");
-        assert_eq!(reached.unwrap().peer_addr().unwrap(), somewhere);
+        let listening = listener.local_addr().unwrap();
+        let reached = timeout(TIMEOUT, connect_to_any(vec![unresponsive, listening])).await.expect("in time");
+        assert_eq!(reached.unwrap().peer_addr().unwrap(), listening);
     }
 
     #[tokio::test]
     async fn a_refusing_address_is_skipped_and_reported_only_if_all_fail() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let somewhere = listener.local_addr().unwrap();
+        let listening = listener.local_addr().unwrap();
         let closed = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let reached = connect_to_any(vec![closed, somewhere]).await.unwrap();
-        assert_eq!(reached.peer_addr().unwrap(), somewhere);
+        let reached = connect_to_any(vec![closed, listening]).await.unwrap();
+        assert_eq!(reached.peer_addr().unwrap(), listening);
         let refused = connect_to_any(vec![closed, closed]).await.unwrap_err();
         assert_eq!(refused.matches("refused").count(), 1, "{refused}");
-        assert!(connect(&somewhere.to_string(), 7).await.is_ok());
+        assert!(connect(&listening.to_string(), 7).await.is_ok());
     }
 }

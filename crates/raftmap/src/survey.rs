@@ -265,8 +265,9 @@ fn combine(answers: &[StatusResponse], mut silent: Vec<(String, String)>) -> Clu
     }
     for member in members.values_mut() {
         if leader.is_some_and(|leader| leader != member.id) {
-            let told = leader_answer.and_then(|answer| answer.members.iter().find(|m| m.id == member.id.0));
-            member.by_leader = told.cloned();
+            let reported =
+                leader_answer.and_then(|answer| answer.members.iter().find(|m| m.id == member.id.0));
+            member.by_leader = reported.cloned();
         }
         if let Some(place) = silent.iter().position(|(address, _)| *address == member.client_address) {
             member.silence = Some(silent.swap_remove(place).1);

@@ -203,7 +203,7 @@ mod tests {
             ("data\u{a0}= 1", "a no-break or wide space"),
             ("read = [\"a\"， \"b\"]", "， is a full-width character"),
         ] {
-            assert!(lookalike(line).is_some_and(|told| told.contains(part)), "{line}");
+            assert!(lookalike(line).is_some_and(|message| message.contains(part)), "{line}");
         }
         for line in ["data = \"“\u{a0}”\"", "data = '’", "a = 1"] {
             assert_eq!(lookalike(line), None, "{line}");

@@ -144,7 +144,7 @@ impl<D: Dispatcher> HttpAcceptor<D> {
         match (&self.security, limit_reached) {
             (Security::Plaintext, None) => {
                 let caller = Caller::new(address, &self.admission, None);
-                self.serve(socket, Version::FromFirstBytes, caller, Trust::in_nothing()).await;
+                self.serve(socket, Version::FromFirstBytes, caller, Trust::without_certificate()).await;
             }
             (Security::Plaintext, Some(limit_reached)) => {
                 self.reject(socket, Version::FromFirstBytes, limit_reached).await

@@ -138,7 +138,7 @@ impl ConnectionAcceptor {
         set_socket_options(&socket)?;
         let Security::Tls(tls) = &self.security else {
             let caller = Caller::new(address, &self.admission, None);
-            return Ok((Either::Left(socket), self.connection(caller, Trust::in_nothing(), permit)));
+            return Ok((Either::Left(socket), self.connection(caller, Trust::without_certificate(), permit)));
         };
         let (settings, changes) = tls.begin();
         let stream =
@@ -170,7 +170,7 @@ impl ConnectionAcceptor {
         self.rejected_total.fetch_add(1, Ordering::Relaxed);
         self.log(address, "connection refused: the limit is reached", &limit_reached.to_string());
         if let Ok(_permit) = self.rejected.take(address.ip()) {
-            let tell = async {
+            let reject = async {
                 let mut io: Io = match &self.security {
                     Security::Plaintext => Either::Left(socket),
                     Security::Tls(tls) => {
@@ -185,7 +185,7 @@ impl ConnectionAcceptor {
                 Ok::<_, io::Error>(())
             };
             // The connection is closed in any case.
-            let _late = timeout(REJECT_TIMEOUT, tell).await;
+            let _late = timeout(REJECT_TIMEOUT, reject).await;
         }
         io::Error::other(limit_reached)
     }

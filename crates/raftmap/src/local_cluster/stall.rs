@@ -26,13 +26,13 @@ impl Stall {
     /// Stops the log thread of a server, and returns once it has stopped.
     pub(super) fn begin(server: u32) -> io::Result<Self> {
         let log_thread = thread_of(server, LOG_THREAD)?;
-        let (told, is_held) = mpsc::channel();
+        let (report, is_held) = mpsc::channel();
         let (hold, held) = mpsc::channel::<Infallible>();
         // Only the thread that attached to another one can detach from it.
         let holder = Builder::new().name("stall".to_owned()).spawn(move || {
             let stopped = stop(log_thread);
             let is_held = stopped.is_ok();
-            if told.send(stopped).is_ok() && is_held {
+            if report.send(stopped).is_ok() && is_held {
                 // Returns when the sender is dropped. Nothing is ever sent.
                 let _dropped = held.recv();
             }

@@ -28,7 +28,7 @@ pub struct NodeConfig {
     /// The certificates for connections between servers. `None`: connections are not authenticated, so that anyone who
     /// reaches the port can act as a server (`--insecure`).
     pub tls: Option<TlsFiles>,
-    /// Where this server listens for Redis clients, if it does. The servers tell Redis clients of each other.
+    /// Where this server listens for Redis clients, if it does. Other servers pass this address on to their clients.
     pub redis_listen: Option<SocketAddr>,
     /// The limits for requests.
     pub limits: RequestLimits,
@@ -57,7 +57,7 @@ pub struct NodeConfig {
     pub scan_bytes_per_second: u64,
     /// Memory for the latest changes, with which watches resume after an interruption.
     pub watch_bytes: usize,
-    /// Maximum number of requests that wait for the replica or in it.
+    /// Maximum number of requests that are queued for the replica or in progress there.
     pub requests_max: usize,
     /// Maximum deviation of the leader's clock from the median of all servers' clocks. Beyond it, the leader does not
     /// use its clock for cluster time.
@@ -102,6 +102,7 @@ impl NodeConfig {
     /// would otherwise compact at the same time and delay writes.
     pub(super) fn compaction_of(&self, node: NodeId) -> CompactionConfig {
         let CompactionConfig { start_bytes, tail_bytes, max_bytes } = self.compaction;
+        // Five steps, of which the largest is a quarter of what a compaction removes.
         let earlier_bytes = start_bytes.saturating_sub(tail_bytes) / 16 * (node.0 % 5);
         let max_bytes = if max_bytes == 0 { 0 } else { max_bytes.max(start_bytes) };
         CompactionConfig { start_bytes: start_bytes - earlier_bytes, tail_bytes, max_bytes }

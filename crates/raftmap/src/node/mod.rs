@@ -85,7 +85,7 @@ struct Shared {
 /// The task and threads of a node.
 struct Work {
     replica: task::JoinHandle<()>,
-    /// These end after the replica.
+    /// The threads of the log and the state machine, which end after the replica.
     threads: Vec<JoinHandle<()>>,
 }
 

@@ -23,11 +23,11 @@ impl Node {
         if keys <= INLINE_KEYS_MAX && !reads.wait_for_disk() {
             return Ok(reads.timed(read));
         }
-        let (answer, rows) = oneshot::channel();
+        let (reply, rows) = oneshot::channel();
         let timing = Arc::clone(reads);
         reads.read_on_other_thread(move || {
-            if !answer.is_closed() {
-                let _nobody_waits = answer.send(timing.timed(read));
+            if !reply.is_closed() {
+                let _caller_gone = reply.send(timing.timed(read));
             }
         });
         let ended = |_| self.ended(FailureOutcome::NotApplied);

@@ -153,7 +153,7 @@ fn start_threads(
         dirs,
         group: config.log.group,
         options: config.engine,
-        founders: Membership::of_voters(identity.founding_members().iter().map(|member| member.node)),
+        initial_members: Membership::of_voters(identity.founding_members().iter().map(|member| member.node)),
         inbox: inbox.clone(),
         failstop: failstop.clone(),
         cancel: Mutex::default(),

@@ -75,7 +75,7 @@ fn write_all(bytes: &[u8], timeout: Duration) -> bool {
         let ready = poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], timeout.as_ref());
         // If writing fails, there is no place to report it.
         ready.is_ok_and(|ready| ready > 0) && {
-            let _unheard = io::stderr().write_all(chunk);
+            let _failed = io::stderr().write_all(chunk);
             true
         }
     })

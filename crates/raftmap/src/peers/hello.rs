@@ -1,7 +1,7 @@
 //! Identifies the other server: the first frame of each server, and the checks on it.
 //!
 //! With TLS, the certificate proves the server's ID, and the [`Hello`] must match it. Only the hello contains the data
-//! directory's identity, and which server the sender expects here. A server that does not match is told the reason, so
+//! directory's identity, and which server the sender expects here. A server that does not match receives the reason, so
 //! that the operators of both sides see the same message.
 
 use raftmap_proto::peer;

@@ -169,7 +169,7 @@ fn cluster_of(identity: Identity, node: NodeId) -> Result<ClusterName, SecurityE
 pub(super) struct Secured {
     pub(super) protocol: Protocol,
     /// The authentication of the other end. A failure is returned here rather than as an error, so that the other end
-    /// can be told the reason.
+    /// can receive the reason.
     pub(super) proof: Result<Proof, PeerRejected>,
     /// Notifies when the certificate is no longer trusted.
     pub(super) trust: Trust,
@@ -180,7 +180,7 @@ impl Secured {
         Self {
             protocol: Protocol::Http2(Either::Left(socket)),
             proof: Ok(Proof::Plaintext),
-            trust: Trust::in_nothing(),
+            trust: Trust::without_certificate(),
         }
     }
 }

@@ -91,13 +91,13 @@ impl<IO: AsyncWrite + Unpin> AsyncWrite for MeteredSocket<IO> {
 /// Describes a socket error for operators: the TLS error and its usual cause.
 pub(super) fn explain(error: &io::Error) -> String {
     let tls = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    match tls.and_then(meaning) {
-        Some(meaning) => format!("{error}: {meaning}"),
+    match tls.and_then(likely_cause) {
+        Some(cause) => format!("{error}: {cause}"),
         None => error.to_string(),
     }
 }
 
-fn meaning(error: &rustls::Error) -> Option<&'static str> {
+fn likely_cause(error: &rustls::Error) -> Option<&'static str> {
     Some(match error {
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
             "the other side does not speak TLS; was it started with --insecure?"

@@ -268,7 +268,7 @@ impl Driver {
                 Effect::RefusePeer { peer, reason, kind } => {
                     self.handles.peers.refuse(peer, Refusal { reason, kind });
                 }
-                Effect::StoreFormation(founders) => self.handles.formation.store(founders)?,
+                Effect::StoreFormation(record) => self.handles.formation.store(record)?,
                 Effect::Locate { introductions, removed, index } => {
                     self.handles.addresses.update(index, &introductions, &removed);
                     self.handles.peers.locate(self.handles.addresses.peer_addresses());

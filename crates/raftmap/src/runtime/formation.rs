@@ -21,10 +21,10 @@ impl FormationKeeper {
     ///
     /// # Errors
     /// Fails if the thread cannot be started.
-    pub(super) fn store(&self, founders: Option<FormationRecord>) -> Result<(), NodeError> {
+    pub(super) fn store(&self, record: Option<FormationRecord>) -> Result<(), NodeError> {
         let (file, inbox) = (Arc::clone(&self.file), self.inbox.clone());
         let store = move || {
-            file.store(founders.map(Formation::Formed).as_ref())?;
+            file.store(record.map(Formation::Formed).as_ref())?;
             inbox.event(Event::FormationStored);
             Ok(())
         };

@@ -45,7 +45,7 @@ impl PeersRuntime {
             Err(error) => drop(sender.send(Err(error))),
         };
         thread::Builder::new().name("raftmap-peers".to_owned()).spawn(run).map_err(failed)?;
-        let handle = receiver.recv().expect("the thread tells how it began").map_err(failed)?;
+        let handle = receiver.recv().expect("the thread reports the result of its start").map_err(failed)?;
         Ok(Self { handle, _alive: alive })
     }
 

@@ -26,7 +26,7 @@ pub(crate) struct SnapshotFetcher {
     pub(crate) group: GroupId,
     pub(crate) options: DiskOptions,
     /// The initial membership, for snapshots from before its first change.
-    pub(crate) founders: Membership,
+    pub(crate) initial_members: Membership,
     pub(crate) inbox: Inbox,
     pub(crate) failstop: Failstop,
     /// Cancels the latest fetch.
@@ -43,11 +43,12 @@ impl SnapshotFetcher {
         };
         let (peers, dir) = (Arc::clone(&self.peers), self.dirs.path(state));
         let (group, options) = (self.group, self.options);
-        let (founders, inbox, failstop) = (self.founders.clone(), self.inbox.clone(), self.failstop.clone());
+        let (initial_members, inbox, failstop) =
+            (self.initial_members.clone(), self.inbox.clone(), self.failstop.clone());
         let cancelled = CancellationToken::new();
         *self.cancel.lock().unwrap_or_else(PoisonError::into_inner) = cancelled.clone();
         self.runtime.spawn(async move {
-            // This is dropped before the replica is notified, because the next fetch may start then.
+            // The block drops the fetch before the replica is notified, because the next fetch may start then.
             let fetched = {
                 let mut copying = peers.copying();
                 let mut fetch = pin!(peers.fetch_snapshot(from, at_least, group, dir, options));
@@ -65,7 +66,7 @@ impl SnapshotFetcher {
             };
             inbox.event(match fetched {
                 Ok(header) => {
-                    let membership = header.membership.map_or(founders, |(_, membership)| membership);
+                    let membership = header.membership.map_or(initial_members, |(_, membership)| membership);
                     let position = header.applied.position;
                     Event::SnapshotReady(Snapshot { position, membership, state })
                 }

@@ -176,7 +176,7 @@ impl Changes {
 
 impl Trust {
     /// For connections without a certificate, which cannot lose their trust.
-    pub(crate) fn in_nothing() -> Self {
+    pub(crate) fn without_certificate() -> Self {
         Self(None)
     }
 

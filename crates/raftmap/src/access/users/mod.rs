@@ -419,8 +419,8 @@ mod tests {
     #[test]
     fn a_token_in_the_file_is_not_repeated() {
         let token = Token::generate("a").unwrap();
-        let told = fault(&format!("[users.a]\nroles = []\ntokens = \"{}\"", token.secret_text()));
-        assert!(told.contains("line 3") && !told.contains(token.secret_text()), "{told}");
+        let message = fault(&format!("[users.a]\nroles = []\ntokens = \"{}\"", token.secret_text()));
+        assert!(message.contains("line 3") && !message.contains(token.secret_text()), "{message}");
     }
 
     /// This applies to any position in the file, and also to a part of a token.
@@ -438,8 +438,8 @@ mod tests {
             (format!("[users.a]\nroles = [\"{secret}\"]"), "has the role (hidden), but"),
         ] {
             fs::write(file.path(), &text).unwrap();
-            let told = Users::load(file.path()).unwrap_err().to_string();
-            assert!(told.contains(line) && !told.contains(&secret[..20]), "{text}: {told}");
+            let message = Users::load(file.path()).unwrap_err().to_string();
+            assert!(message.contains(line) && !message.contains(&secret[..20]), "{text}: {message}");
         }
     }
 
@@ -509,8 +509,8 @@ mod tests {
         }
         let file = tempfile::NamedTempFile::new().unwrap();
         fs::write(file.path(), b"[users.a]\nroles = [\"caf\xe9\"]").unwrap();
-        let told = Users::load(file.path()).unwrap_err().to_string();
-        assert!(told.ends_with(": line 2: invalid text: save the file as UTF-8"), "{told}");
+        let message = Users::load(file.path()).unwrap_err().to_string();
+        assert!(message.ends_with(": line 2: invalid text: save the file as UTF-8"), "{message}");
     }
 
     #[test]

@@ -531,8 +531,8 @@ mod tests {
         user.add(&role(prefixes(&[b"c", b"a"])));
         assert_eq!(user.read().to_string(), "keys that begin with \"a\", \"b\", \"c\"");
         user.add(&role(many('d')));
-        let told = user.read().to_string();
-        assert!(told.ends_with("\"d04\" and others"), "{told}");
+        let message = user.read().to_string();
+        assert!(message.ends_with("\"d04\" and others"), "{message}");
         user.add(&role(Prefixes::all()));
         assert_eq!(user.read().to_string(), "every key");
     }

@@ -50,7 +50,7 @@ impl CheckReport {
         self.parts.iter().all(|part| part.finding != Finding::Damaged)
     }
 
-    fn part(&mut self, name: &'static str, finding: Finding, text: impl Into<String>) {
+    fn add(&mut self, name: &'static str, finding: Finding, text: impl Into<String>) {
         self.parts.push(Part { name, finding, text: text.into() });
     }
 }
@@ -65,30 +65,30 @@ pub fn check(dir: &Path, scratch: &Path) -> Result<CheckReport, StoppedError> {
     let stopped = match Stopped::open(dir, scratch) {
         Ok(stopped) => stopped,
         Err(StoppedError::Open(error @ (OpenError::Identity { .. } | OpenError::UnknownVersion { .. }))) => {
-            let finding = match &error {
+            let consequence = match &error {
                 OpenError::Identity { source: IdentityError::UnknownVersion(_), .. }
                 | OpenError::UnknownVersion { .. } => "; nothing else was checked",
                 _ => "; without it, nothing else can be checked",
             };
-            report.part("identity", Finding::Damaged, format!("{error}{finding}"));
+            report.add("identity", Finding::Damaged, format!("{error}{consequence}"));
             return Ok(report);
         }
         Err(error) => return Err(error),
     };
-    identity(&stopped, &mut report);
+    check_identity(&stopped, &mut report);
     match &stopped.examination.hard_state {
-        Ok(examined) => hard_state(examined, &mut report),
-        Err(error) => report.part("hard state", Finding::Damaged, error.to_string()),
+        Ok(examined) => check_hard_state(examined, &mut report),
+        Err(error) => report.add("hard state", Finding::Damaged, error.to_string()),
     }
     match &stopped.examination.log {
-        Ok(examined) => log(examined, &mut report),
-        Err(error) => report.part("log", Finding::Damaged, error.to_string()),
+        Ok(examined) => check_log(examined, &mut report),
+        Err(error) => report.add("log", Finding::Damaged, error.to_string()),
     }
-    state(&stopped, &mut report);
+    check_state(&stopped, &mut report);
     Ok(report)
 }
 
-fn identity(stopped: &Stopped, report: &mut CheckReport) {
+fn check_identity(stopped: &Stopped, report: &mut CheckReport) {
     let identity = &stopped.examination.identity;
     let restored = identity.restored_from().map_or_else(String::new, |from| {
         format!(
@@ -102,13 +102,13 @@ fn identity(stopped: &Stopped, report: &mut CheckReport) {
         identity.cluster(),
         counted(identity.founding_members().len() as u64, "initial member")
     );
-    report.part("identity", Finding::Whole, text);
+    report.add("identity", Finding::Whole, text);
     if let Some(reason) = &stopped.examination.fenced {
-        report.part("fence", Finding::Whole, format!("no server can start on this directory: {reason}"));
+        report.add("fence", Finding::Whole, format!("no server can start on this directory: {reason}"));
     }
 }
 
-fn hard_state(examined: &ExaminedHardState, report: &mut CheckReport) {
+fn check_hard_state(examined: &ExaminedHardState, report: &mut CheckReport) {
     let ExaminedHardState { hard_state, reached, unreadable } = examined;
     let vote = hard_state.vote.map_or_else(|| "no vote".to_owned(), |node| format!("vote for server {node}"));
     let text = format!("term {}, {vote}", hard_state.term);
@@ -119,46 +119,46 @@ fn hard_state(examined: &ExaminedHardState, report: &mut CheckReport) {
             "{text}; the log lost entries{reached}: the server does not vote until a leader has sent them \
              again"
         );
-        return report.part("hard state", Finding::Damaged, text);
+        return report.add("hard state", Finding::Damaged, text);
     }
     let mut slots = unreadable.iter().zip(1..).filter_map(|(reason, slot)| Some((slot, (*reason)?)));
     match slots.next() {
-        None => report.part("hard state", Finding::Whole, text),
+        None => report.add("hard state", Finding::Whole, text),
         Some((slot, reason)) => {
             let text = format!("{text}; slot {slot} is unreadable ({reason}), but the other slot is intact");
-            report.part("hard state", Finding::Repairable, text);
+            report.add("hard state", Finding::Repairable, text);
         }
     }
 }
 
-fn log(examined: &ExaminedLog<ReadOnlyDisk>, report: &mut CheckReport) {
+fn check_log(examined: &ExaminedLog<ReadOnlyDisk>, report: &mut CheckReport) {
     let first = examined.base.as_ref().map_or(LogIndex(0), |base| base.position.index).next();
     let last = examined.last;
-    let holds = match last.index < first {
+    let entries = match last.index < first {
         true => format!("no entries, the next index is {first}"),
         false => format!("entries {first} to {} (term {})", last.index, last.term),
     };
-    let text = format!("{}, {holds}", counted(examined.segments as u64, "segment"));
+    let text = format!("{}, {entries}", counted(examined.segments as u64, "segment"));
     match &examined.end {
-        LogEnd::Whole => report.part("log", Finding::Whole, text),
+        LogEnd::Whole => report.add("log", Finding::Whole, text),
         LogEnd::Torn { segment, offset } => {
             let torn = format!(
                 "{text}; the batch at offset {offset} of segment {segment} was cut short by a crash and never acknowledged"
             );
-            report.part("log", Finding::Repairable, torn);
+            report.add("log", Finding::Repairable, torn);
         }
-        LogEnd::Damaged(damage) => report.part("log", Finding::Damaged, format!("{text}; {damage}")),
+        LogEnd::Damaged(damage) => report.add("log", Finding::Damaged, format!("{text}; {damage}")),
     }
 }
 
-fn state(stopped: &Stopped, report: &mut CheckReport) {
+fn check_state(stopped: &Stopped, report: &mut CheckReport) {
     let never_started = || {
         let log = stopped.examination.log.as_ref();
         log.is_ok_and(|log| log.base.is_none() && log.last.index == LogIndex(0))
     };
     let name = "state machine";
     match stopped.state_and_files() {
-        Ok((machine, mut files)) => match read_files(&mut files).and_then(|()| read(&machine)) {
+        Ok((machine, mut files)) => match check_files(&mut files).and_then(|()| check_rows(&machine)) {
             Ok((keys, digest)) => {
                 let applied = machine.applied();
                 let text = format!(
@@ -168,43 +168,43 @@ fn state(stopped: &Stopped, report: &mut CheckReport) {
                     applied.term
                 );
                 report.content = Some((applied.index, digest));
-                report.part(name, Finding::Whole, text);
-                if let Some(misfit) = stopped.misfit(applied) {
-                    report.part("log and state", Finding::Damaged, misfit);
+                report.add(name, Finding::Whole, text);
+                if let Some(mismatch) = stopped.mismatch(applied) {
+                    report.add("log and state", Finding::Damaged, mismatch);
                 } else if stopped.examination.log.is_ok() {
-                    report.part("log and state", Finding::Whole, "consistent");
+                    report.add("log and state", Finding::Whole, "consistent");
                 }
             }
-            Err(error) => report.part(name, Finding::Damaged, error),
+            Err(error) => report.add(name, Finding::Damaged, error),
         },
         Err(NoState::Missing(_)) if never_started() => {
-            report.part(name, Finding::Whole, "not created yet: the server has never started");
+            report.add(name, Finding::Whole, "not created yet: the server has never started");
         }
-        Err(error) => report.part(name, Finding::Damaged, with_causes(&error)),
+        Err(error) => report.add(name, Finding::Damaged, with_causes(&error)),
     }
     let entries = fs::read_dir(&stopped.dir).into_iter().flatten().flatten();
     let lost = entries.filter(|entry| entry.file_name().to_string_lossy().starts_with("lost-state-")).count();
     if lost > 0 {
         let text = format!("{lost} damaged or outdated state machines, kept in lost-state-N");
-        report.part("set aside", Finding::Whole, text);
+        report.add("set aside", Finding::Whole, text);
     }
 }
 
 /// Verifies every byte of the files.
-fn read_files(files: &mut FileCheck) -> Result<(), String> {
+fn check_files(files: &mut FileCheck) -> Result<(), String> {
     files.advance(u64::MAX).map(drop).map_err(|error| with_causes(&error))
 }
 
 /// Reads and validates every row. Returns the number of keys, and the digest of all rows.
-fn read(machine: &StateMachine<DiskEngine>) -> Result<(u64, Digest), String> {
-    let wrong = |error: &dyn std::error::Error| with_causes(error);
-    let snapshot = machine.reader().snapshot().map_err(|error| wrong(&error))?;
+fn check_rows(machine: &StateMachine<DiskEngine>) -> Result<(u64, Digest), String> {
+    let describe = |error: &dyn std::error::Error| with_causes(error);
+    let snapshot = machine.reader().snapshot().map_err(|error| describe(&error))?;
     let group = snapshot.header().group;
-    let mut seen =
-        SnapshotInstall::new(group, snapshot.header_bytes(), Discarded).map_err(|error| wrong(&error))?;
+    let mut validated =
+        SnapshotInstall::new(group, snapshot.header_bytes(), Discarded).map_err(|error| describe(&error))?;
     for chunk in snapshot.chunks(CHUNK_BYTES) {
-        chunk.and_then(|chunk| seen.take(&chunk)).map_err(|error| wrong(&error))?;
+        chunk.and_then(|chunk| validated.take(&chunk)).map_err(|error| describe(&error))?;
     }
-    let digest = snapshot.content_digest().advance(u64::MAX).map_err(|error| wrong(&error))?;
-    Ok((seen.keys(), digest.ok_or("the digest of all rows is incomplete")?))
+    let digest = snapshot.content_digest().advance(u64::MAX).map_err(|error| describe(&error))?;
+    Ok((validated.keys(), digest.ok_or("the digest of all rows is incomplete")?))
 }

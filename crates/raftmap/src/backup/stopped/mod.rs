@@ -104,7 +104,7 @@ impl Stopped {
     }
 
     /// Returns why a state machine that has applied `applied` does not match the log, if so.
-    fn misfit(&self, applied: LogPosition) -> Option<String> {
+    fn mismatch(&self, applied: LogPosition) -> Option<String> {
         let log = self.examination.log.as_ref().ok()?;
         if !log.is_state_complete(applied.index) {
             let base = log.base.as_ref()?;

@@ -82,8 +82,8 @@ impl Survivor {
                 None
             }
         };
-        let founders = examination.identity.founding_members().iter().map(|member| member.node);
-        let mut members = Membership::of_voters(founders);
+        let initial_members = examination.identity.founding_members().iter().map(|member| member.node);
+        let mut members = Membership::of_voters(initial_members);
         let log = match &examination.log {
             Ok(log) => {
                 if let LogEnd::Damaged(damage) = &log.end {
@@ -122,8 +122,8 @@ impl Survivor {
     /// Determines up to which entry the log can be applied to the state machine.
     fn reach(&mut self) -> Option<LogPosition> {
         let applied = self.applied?;
-        if let Some(misfit) = self.stopped.misfit(applied) {
-            self.wrong.push(misfit);
+        if let Some(mismatch) = self.stopped.mismatch(applied) {
+            self.wrong.push(mismatch);
             return Some(applied).filter(|applied| applied.index > LogIndex(0));
         }
         Some(self.log.map_or(applied, |(_, last)| last)).filter(|reaches| reaches.index > LogIndex(0))

@@ -40,6 +40,7 @@ pub struct Tracer(Option<Arc<Shared>>);
 
 #[derive(Debug)]
 struct Shared {
+    /// The fraction of requests that are traced although their callers did not ask for it.
     ratio: f64,
     spans: mpsc::Sender<Span>,
     dropped: Counter,
@@ -143,11 +144,11 @@ impl Followed {
 }
 
 impl Span {
-    /// A child span of `whole` that started at `began` and ends now.
-    pub fn within(whole: &TraceContext, name: &'static str, began: SystemTime) -> Self {
+    /// A child span of `parent` that started at `began` and ends now.
+    pub fn within(parent: &TraceContext, name: &'static str, began: SystemTime) -> Self {
         Self {
-            context: TraceContext::new(whole.trace_id(), random_span_id()),
-            parent: Some(whole.span_id()),
+            context: TraceContext::new(parent.trace_id(), random_span_id()),
+            parent: Some(parent.span_id()),
             name,
             began,
             ended: SystemTime::now(),
@@ -165,12 +166,10 @@ impl Span {
     }
 }
 
-/// Generates a random trace ID; never 0.
 fn random_trace_id() -> NonZeroU128 {
     NonZeroU128::new(fastrand::u128(1..)).unwrap_or(NonZeroU128::MIN)
 }
 
-/// Generates a random span ID; never 0.
 fn random_span_id() -> NonZeroU64 {
     NonZeroU64::new(fastrand::u64(1..)).unwrap_or(NonZeroU64::MIN)
 }
@@ -186,7 +185,7 @@ mod tests {
 
     #[test]
     fn a_disabled_tracer_does_not_request_the_parent() {
-        assert_eq!(Tracer::off().follow(|| unreachable!("nobody asks")), None);
+        assert_eq!(Tracer::off().follow(|| unreachable!("tracing is off")), None);
     }
 
     #[test]
@@ -197,7 +196,7 @@ mod tests {
         let followed = none.follow(|| Some(parent(true))).expect("its caller wants it");
         assert_eq!(followed.context.trace_id(), NonZeroU128::MIN, "it is the caller's trace");
         let span = followed.end("Put");
-        assert_eq!(span.parent, Some(NonZeroU64::MIN), "and below the caller's span");
+        assert_eq!(span.parent, Some(NonZeroU64::MIN), "it is a child of the caller's span");
         assert_eq!(span.context, followed.context);
         let all = Tracer::new(1.0).0;
         assert!(all.follow(|| None).is_some() && all.follow(|| Some(parent(false))).is_some());
@@ -209,7 +208,7 @@ mod tests {
     #[test]
     fn spans_are_dropped_without_waiting_when_the_queue_is_full() {
         let (tracer, mut spans) = Tracer::new(1.0);
-        let followed = tracer.follow(|| None).expect("all are followed");
+        let followed = tracer.follow(|| None).expect("all are traced");
         for _ in 0..=SPANS_MAX {
             tracer.record(followed.end("Put"));
         }
