@@ -1,25 +1,10 @@
 //! Results of log entries and reads.
 
-use std::num::NonZeroU64;
-
-use bytes::Bytes;
 use raftmap_raft::{LogIndex, NodeId};
 
 use crate::code::Code;
+use crate::record::Record;
 use crate::request::SessionId;
-
-/// A key with its value and metadata.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Record {
-    /// The key.
-    pub key: Bytes,
-    /// Its value.
-    pub value: Bytes,
-    /// The log index of the write that set it.
-    pub revision: LogIndex,
-    /// The log time in milliseconds at which the key expires; `None`: never.
-    pub expires_at_ms: Option<NonZeroU64>,
-}
 
 /// The result of one log entry; the same on every server.
 #[derive(Clone, Debug, PartialEq, Eq)]

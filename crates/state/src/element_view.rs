@@ -5,13 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftmap_raft::GroupId;
 
-use crate::answer::Record;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::format::{Applied, MapRow, table};
 use crate::gaps::{Gaps, RegisteredScan};
 use crate::lookup::{live_row, map_id};
 use crate::map_name::{MapId, MapName};
+use crate::record::Record;
 use crate::scan::{Rows, decode_row, live_rows};
 
 /// All maps at one revision, with the elements of their keys.

@@ -4,7 +4,7 @@ use raftmap_raft::{GroupId, LogIndex, LogPosition};
 
 use crate::engine::EngineError;
 use crate::format::DecodeError;
-use crate::validate::InvalidRequest;
+use crate::invalid_request::InvalidRequest;
 
 /// Why the state machine cannot continue. No client causes these errors, and nothing is retried: the node logs the
 /// error and exits.

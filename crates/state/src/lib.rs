@@ -23,6 +23,7 @@
 //! keeps at real time.
 
 mod answer;
+mod applied_state;
 mod batch_cost;
 mod code;
 mod command;
@@ -34,6 +35,7 @@ mod expiry;
 mod expiry_time;
 mod format;
 mod gaps;
+mod invalid_request;
 mod kept;
 mod level;
 pub mod limits;
@@ -44,6 +46,7 @@ mod map_name;
 mod maps;
 mod overlay;
 mod reader;
+mod record;
 mod request;
 mod scan;
 mod sessions;
@@ -55,9 +58,10 @@ pub mod validate;
 mod watch;
 
 pub use answer::{
-    Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Record, Refusal,
-    ScanAnswer, SessionOpened, TxnAnswer,
+    Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Refusal, ScanAnswer,
+    SessionOpened, TxnAnswer,
 };
+pub use applied_state::AppliedState;
 pub use code::Code;
 pub use command::{Body, Command, Introduction, Member, NewSession, SessionLimits, Write};
 pub use digest::{ContentDigest, Digest};
@@ -78,7 +82,8 @@ pub use level::{
 };
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
-pub use reader::{AppliedState, MapView, ReadError, Reader};
+pub use reader::{MapView, ReadError, Reader};
+pub use record::Record;
 pub use request::{
     AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, KeyRange,
     Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,

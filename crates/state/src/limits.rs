@@ -3,8 +3,9 @@
 
 use bytes::Bytes;
 
-use crate::answer::{Answer, OperationResult, Record};
+use crate::answer::{Answer, OperationResult};
 use crate::command::Body;
+use crate::record::Record;
 use crate::request::{Condition, Expected, Get, Operation, PutEntry, WriteRequest};
 
 /// How many expired keys an entry removes. An entry that changed more rows may remove as many. This only frees space,

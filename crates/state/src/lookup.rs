@@ -1,13 +1,13 @@
 //! Reads single rows from a snapshot of the engine.
 
 use bytes::Bytes;
-use raftmap_raft::GroupId;
+use raftmap_raft::{GroupId, LogIndex, Membership};
 
-use crate::answer::Record;
 use crate::engine::Snapshot;
 use crate::error::StateError;
-use crate::format::{Applied, MapIdRow, MapRow, table};
+use crate::format::{Applied, MapIdRow, MapRow, decode_membership, decode_scanned, table};
 use crate::map_name::{MapId, MapName};
+use crate::record::Record;
 
 impl Applied {
     /// Reads the row of the applied state, or returns the initial state if there is none.
@@ -53,4 +53,18 @@ pub(crate) fn live_row(
 ) -> Result<Option<MapRow>, StateError> {
     let row = snapshot.get(&table::map_key(map, key))?.map(MapRow::decode).transpose()?;
     Ok(row.filter(|row| row.is_live(applied.expiry)))
+}
+
+/// The log time of the last integrity scan, if any.
+pub(crate) fn read_scanned(snapshot: &impl Snapshot) -> Result<Option<u64>, StateError> {
+    let row = snapshot.get(&table::SCANNED_KEY)?;
+    Ok(row.map(decode_scanned).transpose()?)
+}
+
+/// Reads the row of the current members, if any.
+pub(crate) fn read_membership(
+    snapshot: &impl Snapshot,
+) -> Result<Option<(LogIndex, Membership)>, StateError> {
+    let row = snapshot.get(&table::MEMBERSHIP_KEY)?;
+    Ok(row.map(decode_membership).transpose()?)
 }

@@ -22,11 +22,12 @@ use crate::format::{
 };
 use crate::gaps::Gaps;
 use crate::level::{LEVEL_OF_ELEMENTS, LEVEL_OF_RENEWALS};
+use crate::lookup::{read_membership, read_scanned};
 use crate::map::MapStep;
 use crate::map_name::MapId;
 use crate::maps::Maps;
 use crate::overlay::{Buffers, Overlay};
-use crate::reader::{Reader, read_membership, read_scanned};
+use crate::reader::Reader;
 use crate::request::SessionId;
 use crate::sessions::{Admission, Sessions};
 use crate::time_offset::TimeOffset;

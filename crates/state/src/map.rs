@@ -7,9 +7,7 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use crate::answer::{
-    Answer, DeleteAnswer, DropMapAnswer, OperationResult, PutAnswer, Record, Refusal, TxnAnswer,
-};
+use crate::answer::{Answer, DeleteAnswer, DropMapAnswer, OperationResult, PutAnswer, Refusal, TxnAnswer};
 use crate::engine::{Engine, EngineError};
 use crate::error::StateError;
 use crate::expiry::Deadlines;
@@ -18,6 +16,7 @@ use crate::format::{DecodeError, MapRow, table};
 use crate::limits::{ANSWER_BASE_BYTES, EXPIRED_KEYS_PER_ENTRY, result_bytes};
 use crate::map_name::{MapId, MapName};
 use crate::overlay::Overlay;
+use crate::record::Record;
 use crate::request::{
     AddEntry, Condition, Delete, ExpireAtEntry, ExtendEntry, Operation, PublishEntry, Put, PutEntry, Txn,
     WriteRequest,

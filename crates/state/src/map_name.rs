@@ -3,7 +3,7 @@
 use std::fmt;
 use std::sync::Arc;
 
-use crate::validate::InvalidRequest;
+use crate::invalid_request::InvalidRequest;
 
 /// The name of a map. The default map has the empty name, which is the [`Default`].
 ///

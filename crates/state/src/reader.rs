@@ -5,26 +5,24 @@
 
 use std::sync::Arc;
 
-use raftmap_raft::{GroupId, LogIndex, LogPosition, Membership, NodeId};
+use raftmap_raft::{GroupId, LogIndex, Membership, NodeId};
 
-use crate::answer::{GetAnswer, Record};
+use crate::answer::GetAnswer;
+use crate::applied_state::AppliedState;
 use crate::command::{Introduction, Member};
-use crate::digest::{ContentDigest, Digest};
+use crate::digest::ContentDigest;
 use crate::element_view::ElementView;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
-use crate::expiry_time::ExpiryTime;
-use crate::format::{
-    Applied, decode_introduction_row, decode_member, decode_membership, decode_scanned, table,
-};
+use crate::format::{Applied, decode_introduction_row, decode_member, table};
 use crate::gaps::Gaps;
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
-use crate::lookup::{map_id, read_key};
-use crate::map_name::{MapId, MapName};
+use crate::lookup::{map_id, read_key, read_membership};
+use crate::map_name::MapName;
+use crate::record::Record;
 use crate::request::{Condition, Get, Scan};
 use crate::scan::{ScanCursor, elements_reader, live_rows};
 use crate::snapshot::SnapshotReader;
-use crate::time_offset::TimeOffset;
 use crate::watch::{ChangeLog, ChangedKeys};
 
 /// A handle for reads. Clones share the engine.
@@ -34,34 +32,6 @@ pub struct Reader<E> {
     group: GroupId,
     gaps: Arc<Gaps>,
     changes: Arc<ChangeLog>,
-}
-
-/// The progress of a state machine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct AppliedState {
-    /// The last applied entry.
-    pub position: LogPosition,
-    /// Log time at that entry, in milliseconds.
-    pub log_time_ms: u64,
-    /// The running digest at that entry.
-    pub running_digest: Digest,
-    /// The cluster's feature level at that entry; see [`crate::LEVEL`].
-    pub level: u8,
-    /// The time up to which keys have expired at that entry.
-    pub expiry: ExpiryTime,
-    /// The offset between log time and the times that clients see, at that entry.
-    pub offset: TimeOffset,
-    /// The ID of the default map at that entry.
-    pub default_map: MapId,
-}
-
-impl From<Applied> for AppliedState {
-    fn from(applied: Applied) -> Self {
-        let Applied { level, group: _, position, log_time_ms, running_digest, expiry, offset, default_map } =
-            applied;
-        let running_digest = Digest(running_digest);
-        Self { position, log_time_ms, running_digest, level, expiry, offset, default_map }
-    }
 }
 
 /// Why a read failed.
@@ -328,18 +298,4 @@ impl<E: Engine> Reader<E> {
         let (start, end) = table::ALL_SPAN;
         Ok(ContentDigest::new(applied.position, snapshot.range(&start, &end)))
     }
-}
-
-/// The log time of the last integrity scan, if any.
-pub(crate) fn read_scanned(snapshot: &impl Snapshot) -> Result<Option<u64>, StateError> {
-    let row = snapshot.get(&table::SCANNED_KEY)?;
-    Ok(row.map(decode_scanned).transpose()?)
-}
-
-/// Reads the row of the current members, if any.
-pub(crate) fn read_membership(
-    snapshot: &impl Snapshot,
-) -> Result<Option<(LogIndex, Membership)>, StateError> {
-    let row = snapshot.get(&table::MEMBERSHIP_KEY)?;
-    Ok(row.map(decode_membership).transpose()?)
 }

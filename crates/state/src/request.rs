@@ -8,9 +8,9 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use crate::answer::Record;
 use crate::format::ElementChanges;
 use crate::level::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS};
+use crate::record::Record;
 
 /// A change of the map. Each request is one log entry and applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq)]

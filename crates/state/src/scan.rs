@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use crate::answer::{Record, ScanAnswer};
+use crate::answer::ScanAnswer;
 use crate::engine::{EngineError, Row, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
@@ -11,6 +11,7 @@ use crate::format::{Applied, ElementChanges, MapRow, table};
 use crate::gaps::{KeyRange, RegisteredScan};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::map_name::MapId;
+use crate::record::Record;
 use crate::request::Scan;
 use crate::time_offset::TimeOffset;
 

@@ -15,12 +15,14 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use bytes::Bytes;
 
+use super::error::EngineError;
 use super::files::FileCheck;
 use super::flusher::Flusher;
 use super::merge::{Merged, Source};
+use super::options::DiskOptions;
 use super::recent::{Recent, View};
 use super::tables::{Ingestion, Tables, TablesView};
-use super::{Engine, EngineError, Ingest, Row, RowChange, Snapshot};
+use super::{Engine, Ingest, Row, RowChange, Snapshot};
 use crate::space::DiskSpace;
 
 /// The minimum and maximum size of a layer.
@@ -31,24 +33,6 @@ const LAYER_FRACTION: u64 = 16;
 
 /// A commit that is not small fills a layer that has less free space than this, in bytes.
 const ROOM_BYTES_MIN: u64 = 1 << 20;
-
-/// The settings of the engine.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct DiskOptions {
-    /// The size of the cache for blocks read from disk, in bytes.
-    pub cache_bytes: u64,
-    /// Has no effect.
-    #[deprecated(note = "the server sets how much stays free: NodeConfig::space_reserve_bytes")]
-    pub reserve_bytes: u64,
-}
-
-impl Default for DiskOptions {
-    /// 64 MiB of cache.
-    fn default() -> Self {
-        #[expect(deprecated, reason = "all fields need a value")]
-        Self { cache_bytes: 64 << 20, reserve_bytes: 0 }
-    }
-}
 
 /// An engine on disk.
 #[derive(Clone)]

@@ -2,15 +2,14 @@
 
 use std::any::Any;
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::Read;
 use std::path::PathBuf;
 use std::vec::IntoIter;
 
 use rustix::fs::{Advice, fadvise};
-use rustix::io::Errno;
 use xxhash_rust::xxh3::Xxh3;
 
-use super::EngineError;
+use super::error::{Cause, EngineError, FileError};
 
 /// The size of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -75,54 +74,18 @@ impl Reading {
         };
         match open() {
             Ok(file) => Ok(Self { written, file, hash: Xxh3::new() }),
-            Err(error) => Err(FileError::of(&written, Cause::Disk(error))),
+            Err(error) => Err(FileError::of(&written.path, Cause::Disk(error))),
         }
     }
 
     /// Returns the number of bytes read; 0 at the end of a valid file.
     fn advance(&mut self, buffer: &mut [u8]) -> Result<usize, EngineError> {
         let read =
-            self.file.read(buffer).map_err(|error| FileError::of(&self.written, Cause::Disk(error)))?;
+            self.file.read(buffer).map_err(|error| FileError::of(&self.written.path, Cause::Disk(error)))?;
         self.hash.update(&buffer[..read]);
         if read == 0 && self.hash.digest128() != self.written.checksum {
-            return Err(FileError::of(&self.written, Cause::Corrupted));
+            return Err(FileError::of(&self.written.path, Cause::Corrupted));
         }
         Ok(read)
     }
-}
-
-/// What is wrong with a file.
-#[derive(Debug, thiserror::Error)]
-#[error("{}: {cause}", path.display())]
-pub(super) struct FileError {
-    path: PathBuf,
-    cause: Cause,
-}
-
-#[derive(Debug, thiserror::Error)]
-enum Cause {
-    #[error("the file is corrupted: its checksum is wrong")]
-    Corrupted,
-    #[error(transparent)]
-    Disk(io::Error),
-}
-
-impl FileError {
-    fn of(written: &WrittenFile, cause: Cause) -> EngineError {
-        EngineError::new("verify its files", Self { path: written.path.clone(), cause })
-    }
-
-    /// See [`EngineError::is_damage`].
-    pub(super) fn is_damage(&self) -> bool {
-        match &self.cause {
-            Cause::Corrupted => true,
-            Cause::Disk(error) => is_unreadable(error),
-        }
-    }
-}
-
-/// Whether the disk has lost data that it should have: a file that the engine did not remove, or part of one.
-pub(super) fn is_unreadable(error: &io::Error) -> bool {
-    let kinds = [io::ErrorKind::NotFound, io::ErrorKind::UnexpectedEof];
-    error.raw_os_error() == Some(Errno::IO.raw_os_error()) || kinds.contains(&error.kind())
 }

@@ -6,7 +6,7 @@ use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::EngineError;
+use super::error::EngineError;
 use super::recent::{Layer, Recent};
 
 /// The maximum number of sealed layers that wait for the disk. Beyond it, commits wait.

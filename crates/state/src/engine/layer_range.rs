@@ -26,8 +26,15 @@ pub(super) struct LayerRange {
     rows: usize,
 }
 
+impl View {
+    /// The changed rows from `start` (inclusive) to `end` (exclusive): one iterator for each layer, newest first.
+    pub(super) fn ranges(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = LayerRange> {
+        self.layers.iter().map(move |layer| LayerRange::new(self.clone(), Arc::clone(layer), start, end))
+    }
+}
+
 impl LayerRange {
-    pub(super) fn new(view: View, layer: Arc<Layer>, start: &[u8], end: &[u8]) -> Self {
+    fn new(view: View, layer: Arc<Layer>, start: &[u8], end: &[u8]) -> Self {
         let bounds = || (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
         let unread =
             (start < end).then(bounds).map(|(start, end)| (Bound::Included(start), Bound::Excluded(end)));

@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
-use super::{Engine, EngineError, Ingest, Row, RowChange, Snapshot};
+use super::error::EngineError;
+use super::{Engine, Ingest, Row, RowChange, Snapshot};
 
 /// The maximum number of commits that are not durable yet. Beyond it, the oldest one becomes durable, as in a real
 /// engine.

@@ -4,24 +4,25 @@
 //! at or after the last [`Engine::persist`], and the log is applied again from there. A batch is never visible in part.
 
 mod disk;
+mod error;
 mod files;
 mod flusher;
 mod layer_range;
 mod memory;
 mod merge;
+mod options;
 mod recent;
 mod tables;
 mod upkeep;
 mod write_behind;
 
-use std::error::Error;
-use std::sync::Arc;
-
 use bytes::Bytes;
 
-pub use self::disk::{DiskEngine, DiskIngest, DiskOptions, DiskSnapshot, FreshDiskEngine};
+pub use self::disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
+pub use self::error::EngineError;
 pub use self::files::FileCheck;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
+pub use self::options::DiskOptions;
 pub use self::tables::shadow;
 
 /// A row that a batch sets (`Some`) or removes (`None`).
@@ -106,29 +107,4 @@ pub trait Ingest {
     /// # Errors
     /// If the engine failed. It must not be used any more, and the node must stop.
     fn finish(self) -> Result<Self::Engine, EngineError>;
-}
-
-/// The engine failed or its data is corrupted. Nothing is retried; the node must stop.
-#[derive(Debug, thiserror::Error)]
-#[error("the storage engine failed to {doing}")]
-pub struct EngineError {
-    /// The operation that failed.
-    pub doing: &'static str,
-    /// The cause.
-    #[source]
-    pub source: Box<dyn Error + Send + Sync>,
-}
-
-impl EngineError {
-    pub(crate) fn new(doing: &'static str, source: impl Into<Box<dyn Error + Send + Sync>>) -> Self {
-        Self { doing, source: source.into() }
-    }
-
-    /// Whether the data on disk is damaged: unreadable or corrupted. Other failures, such as a lack of memory or file
-    /// descriptors, say nothing about the data.
-    pub fn is_damage(&self) -> bool {
-        self.source.downcast_ref().is_some_and(tables::is_damage)
-            || self.source.downcast_ref().is_some_and(files::FileError::is_damage)
-            || self.source.downcast_ref::<Arc<Self>>().is_some_and(|earlier| earlier.is_damage())
-    }
 }

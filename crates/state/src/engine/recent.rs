@@ -15,7 +15,6 @@ use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::RawEntryApiV1;
 
 use super::RowChange;
-use super::layer_range::LayerRange;
 
 /// The approximate memory of a row in addition to its key and value.
 const ROW_OVERHEAD_BYTES: usize = 176;
@@ -74,7 +73,7 @@ struct Version {
 #[derive(Clone, Debug)]
 pub(super) struct View {
     /// Newest first.
-    layers: Vec<Arc<Layer>>,
+    pub(super) layers: Vec<Arc<Layer>>,
     open_view: Arc<OpenView>,
 }
 
@@ -278,11 +277,6 @@ impl View {
             let rows = layer.read();
             Some(rows.by_key.get(key)?.at(self.open_view.at)?.value.clone())
         })
-    }
-
-    /// The changed rows from `start` (inclusive) to `end` (exclusive): one iterator for each layer, newest first.
-    pub(super) fn ranges(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = LayerRange> {
-        self.layers.iter().map(move |layer| LayerRange::new(self.clone(), Arc::clone(layer), start, end))
     }
 
     pub(super) fn at(&self) -> Sequence {

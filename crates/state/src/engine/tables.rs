@@ -16,7 +16,6 @@
 //!   are undocumented. [`Tables::files`] and [`WriteBehind`] rely on them, and nothing else relies on internals.
 
 use std::collections::BTreeMap;
-use std::error::Error as _;
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::Path;
@@ -28,12 +27,14 @@ use lsm_tree::compaction::Leveled;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, Guard as _, SequenceNumberCounter, Slice};
 use rustix::fs::statvfs;
 
-use super::files::{FileCheck, WrittenFile, is_unreadable};
+use super::Row;
+use super::error::EngineError;
+use super::files::{FileCheck, WrittenFile};
 use super::flusher::{Freed, Store};
+use super::options::DiskOptions;
 use super::recent::{Layer, Recent};
 use super::upkeep::{Extent, Merge, Needs, Room, Stock};
 use super::write_behind::{MergeWriteBehind, WriteBehind};
-use super::{DiskOptions, EngineError, Row};
 use crate::space::DiskSpace;
 
 /// The directory of the tree, and the one in which it is created.
@@ -513,19 +514,6 @@ fn rename(from: &Path, to: &Path) -> io::Result<()> {
 
 fn sync(folder: &Path) -> io::Result<()> {
     File::open(folder)?.sync_all()
-}
-
-/// See [`EngineError::is_damage`].
-pub(super) fn is_damage(error: &lsm_tree::Error) -> bool {
-    match error {
-        // A different program version wrote it.
-        lsm_tree::Error::InvalidVersion(_) => false,
-        // lsm-tree reports corrupted tables as errors without a source. Otherwise, the file system's error decides.
-        error => match error.source() {
-            None => true,
-            Some(cause) => cause.downcast_ref().is_some_and(is_unreadable),
-        },
-    }
 }
 
 /// Directories whose files are written once and later only removed.

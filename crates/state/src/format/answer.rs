@@ -7,9 +7,9 @@ use raftmap_raft::{LogIndex, NodeId};
 
 use super::{DecodeError, Decoder, put_bytes, put_list, put_varint};
 use crate::answer::{
-    Answer, DeleteAnswer, DropMapAnswer, OperationResult, PutAnswer, Record, Refusal, SessionOpened,
-    TxnAnswer,
+    Answer, DeleteAnswer, DropMapAnswer, OperationResult, PutAnswer, Refusal, SessionOpened, TxnAnswer,
 };
+use crate::record::Record;
 use crate::request::SessionId;
 
 const DONE: u8 = 0;

@@ -7,11 +7,11 @@ use raftmap_raft::{GroupId, LogIndex, LogPosition, Membership, MembershipError, 
 
 use super::command::{decode_introduction, put_introduction};
 use super::{DecodeError, Decoder, table};
-use crate::answer::Record;
 use crate::command::{Introduction, Member};
 use crate::expiry_time::ExpiryTime;
 use crate::level::{LEVEL_FIRST, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_TIME_OFFSETS};
 use crate::map_name::MapId;
+use crate::record::Record;
 use crate::time_offset::TimeOffset;
 
 /// The progress of the state machine. It is committed atomically with the rows that it describes (scenario 47).

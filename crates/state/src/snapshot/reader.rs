@@ -10,7 +10,7 @@ use crate::digest::ContentDigest;
 use crate::engine::{EngineError, Row, Snapshot};
 use crate::error::StateError;
 use crate::format::{Applied, put_bytes, table};
-use crate::reader::read_membership;
+use crate::lookup::read_membership;
 
 /// A state machine at one applied position. Its stream can be read several times, and from any chunk on. Writes
 /// continue meanwhile, but replaced rows stay on disk until this is dropped.

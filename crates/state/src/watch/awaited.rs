@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 
-use crate::answer::Record;
 use crate::map_name::MapName;
+use crate::record::Record;
 use crate::request::{Condition, SessionId, SessionTag};
 
 /// What a transaction waits for.

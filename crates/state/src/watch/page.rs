@@ -4,9 +4,9 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::changes::{Change, ChangeKind};
-use crate::answer::Record;
 use crate::format::{DecodeError, MapRow};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
+use crate::record::Record;
 
 /// Why a watcher receives a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
