@@ -1,4 +1,5 @@
-//! The results that a session keeps. Rows in the engine hold all of them; memory holds what decisions need.
+//! The results that a session keeps for retries. The engine stores all of them. Memory holds their sequences, hashes
+//! and sizes, and the small results.
 //!
 //! Small results share rows: one for each [`GROUP`] of sequences. A client with many concurrent writes then changes one
 //! or two rows per batch, instead of creating and removing a row for each write. Acknowledged results stay in a shared
@@ -23,9 +24,10 @@ pub(crate) const GROUP: u64 = 32;
 /// The longest encoded result in a shared row, in bytes. A constant of the format.
 const SMALL_BYTES_MAX: usize = 128;
 
+/// What errors call the row of a large result.
 const LARGE: &str = "row of a large answer";
 
-/// The size of a request's hash, which counts in addition to the encoded result.
+/// The size of a request's hash. It counts towards the session's limit together with the encoded result.
 const HASH_BYTES: usize = 16;
 
 /// The results of one session.
@@ -37,6 +39,7 @@ pub(crate) struct KeptAnswers {
     groups: BTreeMap<u64, GroupRow>,
     /// The groups whose rows the current batch changed, perhaps including removed ones.
     changed: Vec<u64>,
+    /// The total size of the results and their hashes.
     bytes: u64,
 }
 
@@ -71,7 +74,7 @@ struct Part {
 impl GroupRow {
     fn add(&mut self, sequence: u64, request_hash: u128, result: &[u8]) {
         let place = self.parts.partition_point(|part| part.sequence < sequence);
-        let behind = match self.parts.get(place) {
+        let tail = match self.parts.get(place) {
             Some(next) => self.bytes.split_off(next.begin),
             None => Vec::new(),
         };
@@ -81,8 +84,8 @@ impl GroupRow {
         put_bytes(&mut self.bytes, result);
         let end = self.bytes.len();
         self.parts.insert(place, Part { sequence, begin, result: end - result.len()..end });
-        if !behind.is_empty() {
-            self.bytes.extend_from_slice(&behind);
+        if !tail.is_empty() {
+            self.bytes.extend_from_slice(&tail);
             self.parts.range_mut(place + 1..).for_each(|later| later.move_by(end - begin));
         }
     }

@@ -8,11 +8,11 @@ use crate::command::Body;
 use crate::record::Record;
 use crate::request::{Condition, Expected, Get, Operation, PutEntry, WriteRequest};
 
-/// How many expired keys an entry removes. An entry that changed more rows may remove as many. This only frees space,
-/// since expired keys are already absent.
+/// The maximum number of expired keys that an entry removes. If the entry changed more rows than this, that number is
+/// the limit. The removal only frees space, since expired keys are already absent.
 pub const EXPIRED_KEYS_PER_ENTRY: usize = 256;
 
-/// After how many removed rows an entry stops closing expired sessions. The last session is removed completely.
+/// An entry closes expired sessions until it has removed this many rows. It never removes only a part of a session.
 pub const EXPIRED_SESSION_ROWS_PER_ENTRY: usize = 256;
 
 /// How many rows of dropped maps and elements an entry removes. An entry that changed more rows may remove as many.
@@ -21,7 +21,7 @@ pub const DROPPED_ROWS_PER_ENTRY: usize = 256;
 /// The maximum number of maps besides the default one.
 pub const MAPS_MAX: u32 = 10_000;
 
-/// The base size of a response. This is more than `map.proto` needs for all fields but the records, including a request
+/// The base size of a response. This is more than `map.proto` needs for all fields except the records, including a request
 /// ID of up to 128 bytes.
 pub const ANSWER_BASE_BYTES: u64 = 192;
 

@@ -1,4 +1,4 @@
-//! A key with its value, as reads and writes return it.
+//! What reads and writes return for a key.
 
 use std::num::NonZeroU64;
 

@@ -52,10 +52,10 @@ pub(crate) fn live_rows(
             gap_scan.found_empty(left, revision);
             break;
         };
-        let (key, behind) = (row.0.clone(), Bytes::from([&row.0[..], &[0]].concat()));
+        let (key, next_key) = (row.0.clone(), Bytes::from([&row.0[..], &[0]].concat()));
         let (empty, rest) = match reverse {
-            true => ((behind, left.1), (left.0, key)),
-            false => ((left.0, key), (behind, left.1)),
+            true => ((next_key, left.1), (left.0, key)),
+            false => ((left.0, key), (next_key, left.1)),
         };
         gap_scan.found_empty(empty, revision);
         left = rest;

@@ -209,7 +209,7 @@ impl Snapshot for DiskSnapshot {
     fn bytes_in_memory(&self, key: &[u8]) -> Option<usize> {
         match self.recent.get(key) {
             Some(row) => Some(row.map_or(0, |row| row.len())),
-            None => self.tables.are_empty().then_some(0),
+            None => self.tables.is_empty().then_some(0),
         }
     }
 

@@ -20,14 +20,14 @@ const RUNS_ERROR: usize = 128;
 const READERS_TIMEOUT: Duration = Duration::from_millis(100);
 /// How often to check whether removed rows take much space, independent of writes.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
-/// The interval while these rows are being written to tables.
+/// The interval of these checks while sealed layers are being written to tables.
 const FLUSHING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// While more and more rows are removed, merging is postponed for at most this many checks. Otherwise, the same tables
 /// would be merged again soon.
 const POSTPONED_MAX: u32 = 10;
-/// After a failure for lack of space, the next attempt is after this time, and after this many times the duration of
-/// the failed attempt.
+/// The minimum pause after a merge was not possible for lack of space.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(5);
+/// The pause also lasts at least this many times as long as the failed attempt.
 const RETRY_DURATION_FACTOR: u32 = 20;
 
 /// The destination of the layers.
@@ -38,7 +38,7 @@ pub(super) trait Store: Clone + Send + 'static {
     /// Merges some tables. Returns whether there were any to merge, and space for it.
     fn merge_some(&self) -> Result<bool, EngineError>;
 
-    /// Frees the space of removed rows, if it is much.
+    /// Frees the space of removed rows, if that is worth a merge.
     fn free_space(&self) -> Result<Freed, EngineError>;
 
     /// Whether a merge would free much space after a table with this many removed rows is added.
@@ -73,12 +73,14 @@ struct Shared {
 
 #[derive(Default)]
 struct Progress {
+    /// The number of layers that were sealed so far.
     sealed: u64,
+    /// How many of them are in tables.
     flushed: u64,
     /// The last known number of runs.
     runs: usize,
     /// Whether there may be tables to merge.
-    to_merge: bool,
+    may_need_merge: bool,
     closing: bool,
     /// The error that stopped the threads.
     failed: Option<Arc<EngineError>>,
@@ -91,12 +93,12 @@ impl Flusher {
     /// If a thread cannot be started.
     pub(super) fn start(recent: Arc<Recent>, store: impl Store) -> Result<Self, EngineError> {
         // There may be runs from before the restart.
-        let progress = Progress { runs: store.runs(), to_merge: true, ..Progress::default() };
+        let progress = Progress { runs: store.runs(), may_need_merge: true, ..Progress::default() };
         let shared = Arc::new(Shared { recent, progress: Mutex::new(progress), changed: Condvar::new() });
         let mut this = Self { shared, threads: Vec::new() };
-        let of_merges = store.clone();
+        let merge_store = store.clone();
         this.spawn("raftmap-flush", move |shared| shared.write_layers(&store))?;
-        this.spawn("raftmap-merge", move |shared| shared.merge_tables(&of_merges))?;
+        this.spawn("raftmap-merge", move |shared| shared.merge_tables(&merge_store))?;
         Ok(this)
     }
 
@@ -145,6 +147,8 @@ impl Flusher {
         self.shared.wait_for(|progress| progress.flushed >= sealed).check()
     }
 
+    /// Checks that the threads still run.
+    ///
     /// # Errors
     /// If a layer could not be written, or a merge failed.
     pub(super) fn check(&self) -> Result<(), EngineError> {
@@ -167,7 +171,7 @@ impl Progress {
 
     /// Whether another run can be added. If there is nothing to merge, or no space for it, waiting would not help.
     fn has_room_for_a_run(&self) -> bool {
-        self.runs < RUNS_MAX || !self.to_merge
+        self.runs < RUNS_MAX || !self.may_need_merge
     }
 }
 
@@ -216,7 +220,7 @@ impl Shared {
             self.change(|progress| {
                 progress.flushed += 1;
                 progress.runs = runs;
-                progress.to_merge = true;
+                progress.may_need_merge = true;
             });
             // The last user of the layer frees all its rows. That takes longer than most reads, so it should not be a
             // reader.
@@ -234,7 +238,7 @@ impl Shared {
         loop {
             let time = next_check.saturating_duration_since(Instant::now());
             let waited = self.changed.wait_timeout_while(self.progress(), time, |progress| {
-                progress.failed.is_none() && !progress.closing && !progress.to_merge
+                progress.failed.is_none() && !progress.closing && !progress.may_need_merge
             });
             let (progress, _) = waited.unwrap_or_else(PoisonError::into_inner);
             if progress.closing || progress.failed.is_some() {
@@ -251,8 +255,8 @@ impl Shared {
             let runs = store.runs();
             self.change(|progress| progress.runs = runs);
             if !store.merge_some()? {
-                // Unless another run was added meanwhile.
-                self.change(|progress| progress.to_merge = progress.flushed > flushed);
+                // There is nothing more to merge, unless another run was added meanwhile.
+                self.change(|progress| progress.may_need_merge = progress.flushed > flushed);
             }
         }
     }
@@ -275,7 +279,7 @@ impl Shared {
         let began = Instant::now();
         let freed = store.free_space()?;
         // There may be enough space for merges that had to wait.
-        self.change(|progress| progress.to_merge = true);
+        self.change(|progress| progress.may_need_merge = true);
         Ok(match freed {
             Freed::All => Instant::now() + CHECK_INTERVAL,
             Freed::Some => Instant::now(),
@@ -333,35 +337,44 @@ mod tests {
 
     /// A store whose operations are defined by the test.
     #[derive(Clone)]
-    struct Planned {
+    struct TestStore {
         add: fn(&Self) -> Result<(), EngineError>,
         merge: fn(&Self) -> Result<bool, EngineError>,
         runs: Arc<Mutex<usize>>,
         frees_much: bool,
-        may: Arc<Mutex<Receiver<()>>>,
+        permits: Arc<Mutex<Receiver<()>>>,
     }
 
-    impl Planned {
+    impl TestStore {
         fn new(
             add: fn(&Self) -> Result<(), EngineError>,
             merge: fn(&Self) -> Result<bool, EngineError>,
         ) -> (Self, Sender<()>) {
-            let (go, may) = channel();
-            (Self { add, merge, runs: Arc::default(), frees_much: false, may: Arc::new(Mutex::new(may)) }, go)
+            let (go, permits) = channel();
+            (
+                Self {
+                    add,
+                    merge,
+                    runs: Arc::default(),
+                    frees_much: false,
+                    permits: Arc::new(Mutex::new(permits)),
+                },
+                go,
+            )
         }
 
         fn wait(&self) -> Result<(), EngineError> {
-            self.may.lock().unwrap().recv().map_err(|error| EngineError::new("wait", error))
+            self.permits.lock().unwrap().recv().map_err(|error| EngineError::new("wait", error))
         }
 
-        fn runs_by(&self, more: isize) -> Result<(), EngineError> {
+        fn add_runs(&self, more: isize) -> Result<(), EngineError> {
             let mut runs = self.runs.lock().unwrap();
             *runs = runs.checked_add_signed(more).unwrap();
             Ok(())
         }
     }
 
-    impl Store for Planned {
+    impl Store for TestStore {
         fn add(&self, _: &Layer) -> Result<(), EngineError> {
             (self.add)(self)
         }
@@ -383,24 +396,24 @@ mod tests {
         }
     }
 
-    fn nothing_to_merge(_: &Planned) -> Result<bool, EngineError> {
+    fn nothing_to_merge(_: &TestStore) -> Result<bool, EngineError> {
         Ok(false)
     }
 
     #[test]
     fn waiting_for_a_flush_returns_its_error_or_panic() {
-        let fails = |_: &Planned| Err(EngineError::new("write", "no disk"));
-        let panics = |_: &Planned| panic!("as planned");
-        for add in [fails as fn(&Planned) -> _, panics] {
+        let fails = |_: &TestStore| Err(EngineError::new("write", "no disk"));
+        let panics = |_: &TestStore| panic!("as planned");
+        for add in [fails as fn(&TestStore) -> _, panics] {
             let recent = with_a_row();
-            let (store, _go) = Planned::new(add, nothing_to_merge);
+            let (store, _go) = TestStore::new(add, nothing_to_merge);
             let flusher = Arc::new(Flusher::start(Arc::clone(&recent), store).expect("threads"));
             flusher.seal();
-            let (tell, told) = channel();
+            let (sender, receiver) = channel();
             let waits = Arc::clone(&flusher);
-            thread::spawn(move || tell.send(waits.wait_for_all().is_err()));
-            assert_eq!(told.recv_timeout(TIMEOUT), Ok(true));
-            assert!(flusher.wait_for_room().is_err() && flusher.check().is_err(), "for good");
+            thread::spawn(move || sender.send(waits.wait_for_all().is_err()));
+            assert_eq!(receiver.recv_timeout(TIMEOUT), Ok(true));
+            assert!(flusher.wait_for_room().is_err() && flusher.check().is_err(), "the error is permanent");
             assert!(recent.oldest_sealed().is_some(), "nothing is lost in memory");
         }
     }
@@ -408,7 +421,7 @@ mod tests {
     #[test]
     fn commits_wait_while_the_disk_lags() {
         let recent = with_a_row();
-        let (store, go) = Planned::new(Planned::wait, nothing_to_merge);
+        let (store, go) = TestStore::new(TestStore::wait, nothing_to_merge);
         let flusher = Flusher::start(Arc::clone(&recent), store).expect("threads");
         // Dropped before the flusher, whose threads wait for it.
         let go = go;
@@ -428,21 +441,21 @@ mod tests {
 
     #[test]
     fn a_failed_merge_is_reported_without_a_waiting_caller() {
-        let (store, _go) = Planned::new(|_| Ok(()), |_| Err(EngineError::new("merge", "no disk")));
+        let (store, _go) = TestStore::new(|_| Ok(()), |_| Err(EngineError::new("merge", "no disk")));
         let flusher = Arc::new(Flusher::start(with_a_row(), store).expect("threads"));
-        let (tell, told) = channel();
+        let (sender, receiver) = channel();
         let waits = Arc::clone(&flusher);
         thread::spawn(move || {
             let failed = waits.shared.wait_for(|_| false).failed.is_some();
-            tell.send(failed)
+            sender.send(failed)
         });
-        assert_eq!(told.recv_timeout(TIMEOUT), Ok(true));
+        assert_eq!(receiver.recv_timeout(TIMEOUT), Ok(true));
         assert!(flusher.check().is_err() && flusher.wait_for_all().is_err());
     }
 
     #[test]
     fn rows_that_were_removed_go_to_tables_without_another_write_if_that_frees_much() {
-        let (mut store, _go) = Planned::new(|store| store.runs_by(1), nothing_to_merge);
+        let (mut store, _go) = TestStore::new(|store| store.add_runs(1), nothing_to_merge);
         store.frees_much = true;
         let recent = with_a_row();
         let flusher = Flusher::start(Arc::clone(&recent), store.clone()).expect("threads");
@@ -469,14 +482,14 @@ mod tests {
     /// Each layer adds a run, and each merge removes one.
     #[test]
     fn layers_wait_while_too_many_runs_are_not_merged() {
-        let merge = |store: &Planned| {
+        let merge = |store: &TestStore| {
             store.wait()?;
-            store.runs_by(-1)?;
+            store.add_runs(-1)?;
             Ok(true)
         };
-        let (store, go) = Planned::new(|store| store.runs_by(1), merge);
+        let (store, go) = TestStore::new(|store| store.add_runs(1), merge);
         let recent = Arc::new(Recent::default());
-        let (tell, told) = channel();
+        let (sender, receiver) = channel();
         let flusher = Arc::new(Flusher::start(Arc::clone(&recent), store.clone()).expect("threads"));
         // Dropped before the flusher, whose threads wait for it.
         let go = go;
@@ -486,17 +499,17 @@ mod tests {
                 recent.commit(&[(Bytes::from_static(b"k"), None)]);
                 seals.seal();
                 seals.wait_for_all().expect("written in time");
-                tell.send(()).expect("the test is running");
+                sender.send(()).expect("the test is running");
             }
         });
         for _ in 0..RUNS_MAX {
-            told.recv_timeout(TIMEOUT).expect("there is room");
+            receiver.recv_timeout(TIMEOUT).expect("there is room");
         }
         for _ in 0..3 {
-            assert!(told.recv_timeout(SHORT_TIME).is_err(), "the next one waits");
+            assert!(receiver.recv_timeout(SHORT_TIME).is_err(), "the next one waits");
             assert_eq!(store.runs(), RUNS_MAX);
             go.send(()).expect("it merges");
-            told.recv_timeout(TIMEOUT).expect("there is room again");
+            receiver.recv_timeout(TIMEOUT).expect("there is room again");
         }
     }
 }

@@ -10,8 +10,9 @@ use bytes::Bytes;
 use super::RowChange;
 use super::recent::{Layer, View};
 
-/// How many rows are copied at once while the layer is locked: at first, and at most.
+/// How many rows the first fetch copies. Each further one copies twice as many.
 const ROWS_FIRST: usize = 8;
+/// The limit for one fetch, during which the layer is locked.
 const ROWS_MAX: usize = 256;
 
 /// The changed rows of a range, sorted by key. `None` as value: the row was removed.
@@ -23,7 +24,7 @@ pub(super) struct LayerRange {
     /// The range of the rows that are in neither queue; `None`: there are none.
     unread: Option<(Bound<Bytes>, Bound<Bytes>)>,
     back: VecDeque<RowChange>,
-    rows: usize,
+    rows_per_fetch: usize,
 }
 
 impl View {
@@ -38,19 +39,26 @@ impl LayerRange {
         let bounds = || (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
         let unread =
             (start < end).then(bounds).map(|(start, end)| (Bound::Included(start), Bound::Excluded(end)));
-        Self { layer, view, front: VecDeque::new(), unread, back: VecDeque::new(), rows: ROWS_FIRST }
+        Self {
+            layer,
+            view,
+            front: VecDeque::new(),
+            unread,
+            back: VecDeque::new(),
+            rows_per_fetch: ROWS_FIRST,
+        }
     }
 
     /// Copies the next rows from the layer.
     fn fetch(&mut self, from_back: bool) -> Vec<RowChange> {
         let Some((start, end)) = self.unread.take() else { return Vec::new() };
         let unread = (start.as_ref().map(|key| &key[..]), end.as_ref().map(|key| &key[..]));
-        let rows = self.layer.some_rows(unread, self.view.at(), self.rows, from_back);
-        if let Some((last, _)) = rows.last().filter(|_| rows.len() == self.rows) {
+        let rows = self.layer.some_rows(unread, self.view.at(), self.rows_per_fetch, from_back);
+        if let Some((last, _)) = rows.last().filter(|_| rows.len() == self.rows_per_fetch) {
             let last = Bound::Excluded(last.clone());
             self.unread = Some(if from_back { (start, last) } else { (last, end) });
         }
-        self.rows = (self.rows * 2).min(ROWS_MAX);
+        self.rows_per_fetch = (self.rows_per_fetch * 2).min(ROWS_MAX);
         rows
     }
 }

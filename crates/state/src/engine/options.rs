@@ -1,6 +1,6 @@
 //! Settings of the disk engine.
 
-/// The settings of the engine.
+/// The settings of a [`DiskEngine`](super::DiskEngine).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskOptions {
     /// The size of the cache for blocks read from disk, in bytes.

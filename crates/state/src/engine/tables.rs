@@ -33,7 +33,7 @@ use super::files::{FileCheck, WrittenFile};
 use super::flusher::{Freed, Store};
 use super::options::DiskOptions;
 use super::recent::{Layer, Recent};
-use super::upkeep::{Extent, Merge, Needs, Room, Stock};
+use super::upkeep::{Extent, Merge, Needs, Room, TableStats};
 use super::write_behind::{MergeWriteBehind, WriteBehind};
 use crate::space::DiskSpace;
 
@@ -76,11 +76,12 @@ pub(super) struct Tables {
     recent: Arc<Recent>,
     /// The server's last measurement of the disk.
     space: Arc<Mutex<Option<DiskSpace>>>,
+    /// The disk space that merges need, as of the last change of the tables.
     needs: Arc<Mutex<Needs>>,
     /// The free disk space at the start of the current merge; 0: no merge is running.
     free_before_bytes: Arc<AtomicU64>,
     /// Whether tables are merged a few at a time, because the remaining rows did not fit on the disk beside them.
-    is_in_parts: Arc<AtomicBool>,
+    merges_in_parts: Arc<AtomicBool>,
     _lock: Arc<DirectoryLock>,
 }
 
@@ -122,7 +123,7 @@ impl Tables {
         if !path.try_exists().map_err(failed("open tables"))?
             && !convert_earlier(directory).map_err(failed("convert older tables"))?
         {
-            make(directory)?;
+            create_tree(directory)?;
         }
         if !path.join(CURRENT).try_exists().map_err(failed("open tables"))? {
             return Err(EngineError::new("open tables", lsm_tree::Error::Unrecoverable));
@@ -137,10 +138,10 @@ impl Tables {
             space: Arc::default(),
             needs: Arc::default(),
             free_before_bytes: Arc::default(),
-            is_in_parts: Arc::default(),
+            merges_in_parts: Arc::default(),
             _lock: Arc::new(DirectoryLock(lock)),
         };
-        *locked(&tables.needs) = tables.stock().needs();
+        *locked(&tables.needs) = tables.stats().needs();
         Ok(tables)
     }
 
@@ -155,9 +156,9 @@ impl Tables {
 
     /// Starts an ingestion.
     pub(super) fn ingest(&self) -> Result<Ingestion<'_>, EngineError> {
-        let behind = WriteBehind::new(&self.path);
+        let write_behind = WriteBehind::new(&self.path);
         let rows = self.tree.ingestion().map_err(|error| EngineError::new("start adding rows", error))?;
-        Ok(Ingestion { rows, behind })
+        Ok(Ingestion { rows, write_behind })
     }
 
     /// The size on disk, in bytes.
@@ -188,21 +189,21 @@ impl Tables {
         needs.upkeep_bytes(self.recent.bytes(), merged_bytes)
     }
 
-    fn stock(&self) -> Stock {
-        let mut stock = Stock::default();
+    fn stats(&self) -> TableStats {
+        let mut stats = TableStats::default();
         for level in self.tree.current_version().iter_levels() {
             let mut extents = Vec::new();
             for table in level.iter().flat_map(|run| run.iter()) {
-                let about = &table.metadata;
-                stock.rows += about.item_count;
-                stock.removed += about.tombstone_count;
+                let metadata = &table.metadata;
+                stats.rows += metadata.item_count;
+                stats.removed += metadata.tombstone_count;
                 let key = |key: &Slice| Bytes::from(key.clone());
-                let (first, last) = (key(about.key_range.min()), key(about.key_range.max()));
-                extents.push(Extent { first, last, bytes: about.file_size });
+                let (first, last) = (key(metadata.key_range.min()), key(metadata.key_range.max()));
+                extents.push(Extent { first, last, bytes: metadata.file_size });
             }
-            stock.levels.push(extents);
+            stats.levels.push(extents);
         }
-        stock
+        stats
     }
 
     /// The free space on the disk, without quotas.
@@ -263,21 +264,21 @@ impl Tables {
         };
         merged.map_err(|error| EngineError::new("merge tables", error))?;
         self.remove_replaced()?;
-        *locked(&self.needs) = self.stock().needs();
+        *locked(&self.needs) = self.stats().needs();
         self.free_before_bytes.store(0, Ordering::Relaxed);
         Ok(self.tree.current_version().id() != before)
     }
 
     /// Makes the next merge of the first level start a new table wherever a table of the last level ends. lsm-tree
-    /// starts a new table after a certain size, so this adds as much data there: removals of rows that never existed.
-    /// These also prevent lsm-tree from moving a single table down unchanged.
+    /// starts a new table after a certain size, so this adds that much filler at each of these keys: tombstones of rows
+    /// that never existed. They also prevent lsm-tree from moving a single table down unchanged.
     fn divide(&self, table_bytes: u64) -> Result<(), EngineError> {
-        let stock = self.stock();
-        let [first, .., above, last] = &stock.levels[..] else { return Ok(()) };
-        let Some((_, ended)) = last.split_last() else { return Ok(()) };
+        let stats = self.stats();
+        let [first, .., above, last] = &stats.levels[..] else { return Ok(()) };
+        let Some((_, all_but_last)) = last.split_last() else { return Ok(()) };
         let count = u32::try_from(table_bytes.div_ceil(DIVIDER_BYTES as u64)).unwrap_or(u32::MAX);
         let mut rows = self.ingest()?;
-        for table in ended {
+        for table in all_but_last {
             for number in 0..count {
                 rows.add(divider(table, number), None)?;
             }
@@ -289,7 +290,7 @@ impl Tables {
         let runs = above_bytes / table_bytes.max(1) + 1;
         for _ in first.len() as u64 + 1..runs {
             let mut rows = self.ingest()?;
-            rows.add(divider(&ended[0], 0), None)?;
+            rows.add(divider(&all_but_last[0], 0), None)?;
             rows.finish()?;
         }
         Ok(())
@@ -309,47 +310,47 @@ impl Store for Tables {
         let mut rows = self.ingest()?;
         layer.try_for_each(|key, value| rows.add(key, value.cloned()))?;
         rows.finish()?;
-        *locked(&self.needs) = self.stock().needs();
+        *locked(&self.needs) = self.stats().needs();
         Ok(())
     }
 
     fn merge_some(&self) -> Result<bool, EngineError> {
         let has_many_runs = self.runs() >= RUNS_TO_FORCE_MERGE;
-        let next = self.stock().next_merge(&self.room()?);
+        let next = self.stats().next_merge(&self.room()?);
         next.or(has_many_runs.then_some(Merge::Regular)).map_or(Ok(false), |merge| self.merge(merge))
     }
 
     fn free_space(&self) -> Result<Freed, EngineError> {
         self.remove_replaced()?;
-        let (stock, room) = (self.stock(), self.room()?);
+        let (stats, room) = (self.stats(), self.room()?);
         // An open view keeps the replaced files, so a merge would free nothing.
-        let is_read = self.open_views.oldest(&self.visible) < self.visible.get();
-        if is_read || !stock.is_worth_merging(&room) {
-            self.is_in_parts.store(false, Ordering::Relaxed);
+        let has_old_view = self.open_views.oldest(&self.visible) < self.visible.get();
+        if has_old_view || !stats.is_worth_merging(&room) {
+            self.merges_in_parts.store(false, Ordering::Relaxed);
             return Ok(Freed::All);
         }
         let bytes_max = room.merge_bytes_max();
         // Without a shortage, leave half of the space to client writes.
         let bytes_max = if room.is_low { bytes_max } else { bytes_max / 2 };
-        if !self.is_in_parts.load(Ordering::Relaxed) {
-            if stock.bytes() <= bytes_max || self.rows_fit(bytes_max)? {
+        if !self.merges_in_parts.load(Ordering::Relaxed) {
+            if stats.bytes() <= bytes_max || self.rows_fit(bytes_max)? {
                 self.merge(Merge::All)?;
                 return Ok(Freed::All);
             }
-            self.is_in_parts.store(room.is_low, Ordering::Relaxed);
+            self.merges_in_parts.store(room.is_low, Ordering::Relaxed);
         }
-        match stock.next_part(&room).filter(|_| room.is_low) {
+        match stats.next_part(&room).filter(|_| room.is_low) {
             Some(part) if self.merge(part)? => Ok(Freed::Some),
             _ => {
-                self.is_in_parts.store(false, Ordering::Relaxed);
+                self.merges_in_parts.store(false, Ordering::Relaxed);
                 Ok(Freed::Nothing)
             }
         }
     }
 
     fn frees_much(&self, removed: u64) -> Result<bool, EngineError> {
-        let stock = self.stock();
-        Ok(stock.rows > 0 && stock.frees_much(removed, &self.room()?))
+        let stats = self.stats();
+        Ok(stats.rows > 0 && stats.frees_much(removed, &self.room()?))
     }
 
     fn runs(&self) -> usize {
@@ -375,14 +376,14 @@ impl OpenViews {
 }
 
 impl TablesView {
-    /// Whether there are no tables: no row has a lower sequence number.
-    pub(super) fn are_empty(&self) -> bool {
+    /// Whether the view has no tables, because nothing was written before it.
+    pub(super) fn is_empty(&self) -> bool {
         self.at == 0
     }
 
     /// Returns the value of `key`.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if self.are_empty() {
+        if self.is_empty() {
             return Ok(None);
         }
         let value =
@@ -426,14 +427,14 @@ impl Drop for TablesView {
 /// An ingestion of rows, sorted by key.
 pub(super) struct Ingestion<'a> {
     rows: lsm_tree::AnyIngestion<'a>,
-    behind: WriteBehind,
+    write_behind: WriteBehind,
 }
 
 impl Ingestion<'_> {
     /// Adds a row; `None` marks it as removed.
     pub(super) fn add(&mut self, key: impl Into<Slice>, value: Option<Bytes>) -> Result<(), EngineError> {
         let key = key.into();
-        self.behind.add(key.len() + value.as_ref().map_or(0, Bytes::len));
+        self.write_behind.add(key.len() + value.as_ref().map_or(0, Bytes::len));
         let added = match value {
             Some(value) => self.rows.write(key, value),
             None => self.rows.write_tombstone(key),
@@ -465,14 +466,14 @@ fn open_tree(path: &Path, cache_bytes: u64) -> Result<(AnyTree, SequenceNumberCo
     let config = config.use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)));
     let config = config.with_compaction_filter_factory(Some(Arc::new(MergeWriteBehind(path.to_owned()))));
     let tree = config.open().map_err(|error| EngineError::new("open tables", error))?;
-    let behind = tree.get_highest_seqno().map_or(0, |highest| highest + 1);
-    next.fetch_max(behind);
-    visible.fetch_max(behind);
+    let first_unused = tree.get_highest_seqno().map_or(0, |highest| highest + 1);
+    next.fetch_max(first_unused);
+    visible.fetch_max(first_unused);
     Ok((tree, visible))
 }
 
 /// Creates a tree under a temporary name, so that a crash leaves no incomplete tree.
-fn make(directory: &Path) -> Result<(), EngineError> {
+fn create_tree(directory: &Path) -> Result<(), EngineError> {
     let (new, path) = (directory.join(NEW_TREE), directory.join(TREE));
     let failed = |error: io::Error| EngineError::new("create tables", error);
     if new.try_exists().map_err(failed)? {

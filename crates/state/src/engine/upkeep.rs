@@ -50,9 +50,9 @@ pub(super) struct Extent {
     pub(super) bytes: u64,
 }
 
-/// All tables.
+/// The sizes and key ranges of all tables, from which merges are planned.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Stock {
+pub(super) struct TableStats {
     /// By level; the first level has the newest rows.
     pub(super) levels: Vec<Vec<Extent>>,
     /// The number of rows, including those that mark a row as removed.
@@ -137,7 +137,7 @@ impl Room {
     }
 }
 
-impl Stock {
+impl TableStats {
     pub(super) fn bytes(&self) -> u64 {
         self.levels.iter().map(|level| bytes_of(level)).sum()
     }
@@ -275,8 +275,8 @@ mod tests {
         Extent { first: first.into(), last: last.into(), bytes: mib * MIB }
     }
 
-    fn stock(levels: [Vec<Extent>; 3], rows: u64, removed: u64) -> Stock {
-        Stock { levels: levels.into(), rows, removed }
+    fn stats(levels: [Vec<Extent>; 3], rows: u64, removed: u64) -> TableStats {
+        TableStats { levels: levels.into(), rows, removed }
     }
 
     /// With a reserve of 100 MiB, and 20 MiB in memory.
@@ -288,7 +288,7 @@ mod tests {
     #[test]
     fn the_size_of_a_regular_merge_is_predicted() {
         let fresh = |tables: usize| vec![table("a", "z", 16); tables];
-        let bytes = |levels| stock(levels, 1, 0).regular_merge_bytes() / MIB;
+        let bytes = |levels| stats(levels, 1, 0).regular_merge_bytes() / MIB;
         assert_eq!(bytes([fresh(3), vec![], vec![table("a", "z", 64)]]), 0, "nothing is merged yet");
         assert_eq!(bytes([fresh(4), vec![], vec![table("a", "z", 64)]]), 64 + 64);
         assert_eq!(bytes([fresh(4), vec![], vec![table("a", "z", 300)]]), 64, "a new level is started");
@@ -296,7 +296,7 @@ mod tests {
         let upper = vec![table("a", "e", 200), table("f", "g", 60), table("h", "z", 60)];
         let lower = vec![table("a", "c", 64), table("d", "k", 64), table("l", "z", 64)];
         assert_eq!(bytes([vec![], upper, lower]), 60 + 64, "f to g, into d to k");
-        assert_eq!(Stock::default().regular_merge_bytes(), 0);
+        assert_eq!(TableStats::default().regular_merge_bytes(), 0);
     }
 
     #[test]
@@ -311,15 +311,15 @@ mod tests {
         let last = || vec![table("a", "h", 64), table("i", "p", 64), table("q", "z", 64)];
         let fresh = || vec![table("a", "z", 6); 4];
         let slice = Merge::Slice { table_bytes: 24 * MIB / 256 };
-        let next = |stock: &Stock, free| stock.next_merge(&room(free, false));
-        let whole = stock([fresh(), vec![], last()], 1, 0);
+        let next = |stats: &TableStats, free| stats.next_merge(&room(free, false));
+        let whole = stats([fresh(), vec![], last()], 1, 0);
         assert_eq!(
             [336, 335, 145].map(|free| next(&whole, free)),
             [Some(Merge::Regular), Some(slice), Some(slice)]
         );
         assert_eq!(next(&whole, 144), None);
         let above = vec![table("b", "c", 2), table("d", "k", 2), table("r", "s", 2)];
-        let sliced = stock([fresh(), above, last()], 1, 0);
+        let sliced = stats([fresh(), above, last()], 1, 0);
         assert_eq!(
             sliced.next_part(&room(186, false)),
             Some(Merge::Part { table_bytes: 8 * MIB }),
@@ -327,26 +327,26 @@ mod tests {
         );
         let all = Merge::Slice { table_bytes: 30 * MIB / 256 };
         assert_eq!(sliced.next_part(&room(185, false)), Some(all), "also what is fresh");
-        let left_over = stock([fresh(), vec![table("x", "zz", 4)], last()], 1, 0);
+        let left_over = stats([fresh(), vec![table("x", "zz", 4)], last()], 1, 0);
         assert_eq!(
             left_over.next_part(&room(160, false)),
             Some(Merge::Slice { table_bytes: 28 * MIB / 256 })
         );
-        let wide = stock([vec![], vec![table("b", "y", 24)], last()], 1, 0);
+        let wide = stats([vec![], vec![table("b", "y", 24)], last()], 1, 0);
         let slice = Merge::Slice { table_bytes: 24 * MIB / 96 };
         assert_eq!(
             [336, 335, 145].map(|free| wide.next_part(&room(free, false))),
             [Some(Merge::Part { table_bytes: 8 * MIB }), Some(slice), Some(slice)]
         );
-        let narrow = stock([vec![], vec![table("b", "c", 1)], last()], 1, 0);
+        let narrow = stats([vec![], vec![table("b", "c", 1)], last()], 1, 0);
         assert_eq!(narrow.next_part(&room(184, false)), None, "its slices would need as much");
-        let settled = stock([vec![], vec![], last()], 1, 0);
+        let settled = stats([vec![], vec![], last()], 1, 0);
         assert_eq!(settled.next_part(&room(9_000, true)), None, "there is nothing to merge");
     }
 
     #[test]
     fn what_upkeep_needs_grows_with_what_is_to_be_merged() {
-        let needs = |levels| stock(levels, 1, 0).needs().upkeep_bytes(20 * MIB, 0) / MIB;
+        let needs = |levels| stats(levels, 1, 0).needs().upkeep_bytes(20 * MIB, 0) / MIB;
         assert_eq!(needs([vec![], vec![], vec![]]), 20);
         assert_eq!(needs([vec![table("a", "z", 16)], vec![], vec![table("a", "z", 64)]]), 20 + 64);
         assert_eq!(needs([vec![table("a", "z", 16); 4], vec![], vec![table("a", "z", 64)]]), 20 + 64 + 20);
@@ -354,26 +354,26 @@ mod tests {
         let above = || vec![table("b", "y", 30)];
         let levels = || [vec![], above(), vec![table("a", "c", 64), table("d", "z", 64)]];
         assert_eq!(needs(levels()), 20 + 128, "and a slice of less than 1 MiB");
-        let merging = |merged| stock(levels(), 1, 0).needs().upkeep_bytes(20 * MIB, merged * MIB) / MIB;
+        let merging = |merged| stats(levels(), 1, 0).needs().upkeep_bytes(20 * MIB, merged * MIB) / MIB;
         assert_eq!([28, 900].map(merging), [20 + 100, 20], "what a merge has written is not needed any more");
     }
 
     #[test]
     fn all_tables_are_merged_when_that_frees_much() {
         let settled = || [vec![], vec![], vec![table("a", "z", 64)]];
-        let worth = |stock: Stock, is_low| stock.is_worth_merging(&room(1_000, is_low));
-        assert!(worth(stock(settled(), 320_000, 40_000), false));
-        assert!(!worth(stock(settled(), 320_001, 39_999), false), "few of all");
-        assert!(!worth(stock(settled(), 300, 100), false), "few");
-        assert!(worth(stock(settled(), 299, 100), false), "few large ones");
+        let worth = |stats: TableStats, is_low| stats.is_worth_merging(&room(1_000, is_low));
+        assert!(worth(stats(settled(), 320_000, 40_000), false));
+        assert!(!worth(stats(settled(), 320_001, 39_999), false), "few of all");
+        assert!(!worth(stats(settled(), 300, 100), false), "few");
+        assert!(worth(stats(settled(), 299, 100), false), "few large ones");
         let small = || [vec![], vec![], vec![table("a", "z", 63)]];
-        assert!(!worth(stock(small(), 100, 50), false), "few small ones");
-        assert!(worth(stock(settled(), 100_000, 1), true), "few, but room is low: it may be a large one");
-        assert!(!worth(stock(settled(), 100, 0), true), "nothing to free");
-        assert!(!worth(Stock::default(), true));
+        assert!(!worth(stats(small(), 100, 50), false), "few small ones");
+        assert!(worth(stats(settled(), 100_000, 1), true), "few, but room is low: it may be a large one");
+        assert!(!worth(stats(settled(), 100, 0), true), "nothing to free");
+        assert!(!worth(TableStats::default(), true));
         let hidden = || [vec![table("a", "z", 16)], vec![], vec![table("a", "z", 64)]];
-        assert!(worth(stock(hidden(), 100, 0), true) && !worth(stock(hidden(), 100, 0), false));
-        let huge = || stock([vec![], vec![], vec![table("a", "z", 5_000)]], 80_000, 80_000);
+        assert!(worth(stats(hidden(), 100, 0), true) && !worth(stats(hidden(), 100, 0), false));
+        let huge = || stats([vec![], vec![], vec![table("a", "z", 5_000)]], 80_000, 80_000);
         assert!(worth(huge(), true) && !worth(huge(), false), "it holds up all other merges");
     }
 }

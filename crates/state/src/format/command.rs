@@ -255,14 +255,14 @@ fn never_expire(entries: &[u8]) -> Option<bool> {
     let (count, mut rest) = number_in_front(entries)?;
     for _ in 0..count {
         for _key_and_value in 0..2 {
-            let (bytes, behind) = number_in_front(rest)?;
-            rest = behind.get(bytes..)?;
+            let (bytes, after) = number_in_front(rest)?;
+            rest = after.get(bytes..)?;
         }
-        let (&ttl, behind) = rest.split_first()?;
+        let (&ttl, after) = rest.split_first()?;
         if ttl != 0 {
             return Some(false);
         }
-        rest = behind;
+        rest = after;
     }
     Some(true)
 }

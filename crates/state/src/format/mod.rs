@@ -26,7 +26,7 @@ use bytes::{BufMut, Bytes};
 
 use crate::level::{LEVEL, LEVEL_FIRST};
 
-/// Bytes that this version cannot decode. Finding them in the log or the engine stops the server; it never guesses.
+/// Bytes that this version cannot decode. If they are in the log or the engine, the server stops.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
     /// A newer version of the format.
@@ -124,7 +124,7 @@ pub(crate) fn put_list<B: BufMut, T>(out: &mut B, items: &[T], mut put: impl FnM
     }
 }
 
-/// Decodes what the functions above encoded, from the front.
+/// Decodes values one after another. The argument `what` of its methods names the value in errors.
 pub(crate) struct Decoder {
     bytes: Bytes,
     /// The number of decoded bytes.
@@ -202,8 +202,12 @@ impl Decoder {
     pub(crate) fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         let rest = &self.bytes[self.read..];
         let Some(last) = rest.iter().take(VARINT_BYTES_MAX).position(|byte| byte & 0x80 == 0) else {
-            let is_cut = rest.len() < VARINT_BYTES_MAX;
-            return Err(if is_cut { DecodeError::Truncated { what } } else { DecodeError::Number { what } });
+            let is_truncated = rest.len() < VARINT_BYTES_MAX;
+            return Err(if is_truncated {
+                DecodeError::Truncated { what }
+            } else {
+                DecodeError::Number { what }
+            });
         };
         let overflows = last == VARINT_BYTES_MAX - 1 && rest[last] > 1;
         let padded = last > 0 && rest[last] == 0;

@@ -1,6 +1,6 @@
 //! The keys of rows: one byte for the table, then the sort key, with big-endian numbers.
 //!
-//! The rows of the default map and their deadlines have tables of their own, as they had before there were other maps.
+//! The rows of the default map and their deadlines have tables of their own, whose keys contain no map ID.
 //! All other maps share two tables, in which the ID of the map comes before the client's key. The elements of
 //! a key are stored as such a map, too.
 
@@ -76,7 +76,7 @@ pub(crate) fn of(row_key: &Bytes) -> Result<Table, DecodeError> {
         Some(&value) => return Err(DecodeError::Unknown { what: "table", value }),
     };
     if matches!(table, Table::Applied | Table::Membership | Table::Scanned | Table::Owners) {
-        end(row_key, 1)?;
+        check_end(row_key, 1)?;
     }
     Ok(table)
 }
@@ -122,22 +122,22 @@ fn key(table: u8, parts: &[&[u8]]) -> Bytes {
 }
 
 /// The row key of a client's key. A range of a map's keys is `map_key(map, start)..map_key(map, end)`.
-pub(crate) fn map_key(map: MapId, key_: &[u8]) -> Bytes {
-    let mut out = BytesMut::with_capacity(map_key_bytes(map, key_));
-    put_map_key(&mut out, map, key_);
+pub(crate) fn map_key(map: MapId, client_key: &[u8]) -> Bytes {
+    let mut out = BytesMut::with_capacity(map_key_bytes(map, client_key));
+    put_map_key(&mut out, map, client_key);
     out.freeze()
 }
 
 /// The length of [`map_key`].
-pub(crate) fn map_key_bytes(map: MapId, key_: &[u8]) -> usize {
-    1 + if map == MapId::ORIGINAL { 0 } else { size_of::<u64>() } + key_.len()
+pub(crate) fn map_key_bytes(map: MapId, client_key: &[u8]) -> usize {
+    1 + if map == MapId::ORIGINAL { 0 } else { size_of::<u64>() } + client_key.len()
 }
 
 /// Writes [`map_key`].
-pub(crate) fn put_map_key(out: &mut BytesMut, map: MapId, key_: &[u8]) {
+pub(crate) fn put_map_key(out: &mut BytesMut, map: MapId, client_key: &[u8]) {
     match map {
-        MapId::ORIGINAL => put_key(out, MAP, &[key_]),
-        MapId(id) => put_key(out, ROWS_OF_MAPS, &[&id.to_be_bytes(), key_]),
+        MapId::ORIGINAL => put_key(out, MAP, &[client_key]),
+        MapId(id) => put_key(out, ROWS_OF_MAPS, &[&id.to_be_bytes(), client_key]),
     }
 }
 
@@ -168,11 +168,11 @@ pub(crate) fn decode_map_key(row_key: &[u8]) -> Option<(MapId, &[u8])> {
 }
 
 /// Writes the key that stands for a message to the watchers of a client's key. No row has it.
-pub(crate) fn put_message_key(out: &mut Vec<u8>, map: &MapName, key_: &[u8]) {
+pub(crate) fn put_message_key(out: &mut Vec<u8>, map: &MapName, client_key: &[u8]) {
     if map.is_default() {
-        put_key(out, MESSAGES, &[key_]);
+        put_key(out, MESSAGES, &[client_key]);
     } else {
-        put_key(out, MESSAGES_OF_MAPS, &[map.as_bytes(), &[0], key_]);
+        put_key(out, MESSAGES_OF_MAPS, &[map.as_bytes(), &[0], client_key]);
     }
 }
 
@@ -195,16 +195,16 @@ pub(crate) fn dropped_key(map: MapId) -> Bytes {
 /// The map, from [`dropped_key`].
 pub(crate) fn decode_dropped(row_key: &Bytes) -> Result<MapId, DecodeError> {
     let (id, next) = big_endian(row_key, 1)?;
-    end(row_key, next)?;
+    check_end(row_key, next)?;
     Ok(MapId(id))
 }
 
 /// The row for the deadline of a client's key; it has no value.
-pub(crate) fn deadline_key(map: MapId, deadline_ms: u64, key_: &[u8]) -> Bytes {
+pub(crate) fn deadline_key(map: MapId, deadline_ms: u64, client_key: &[u8]) -> Bytes {
     let deadline = deadline_ms.to_be_bytes();
     match map {
-        MapId::ORIGINAL => key(DEADLINES, &[&deadline, key_]),
-        MapId(id) => key(DEADLINES_OF_MAPS, &[&deadline, &id.to_be_bytes(), key_]),
+        MapId::ORIGINAL => key(DEADLINES, &[&deadline, client_key]),
+        MapId(id) => key(DEADLINES_OF_MAPS, &[&deadline, &id.to_be_bytes(), client_key]),
     }
 }
 
@@ -231,7 +231,7 @@ pub(crate) fn put_session_key(out: &mut impl BufMut, id: SessionId) {
 
 pub(crate) fn decode_session_key(row_key: &Bytes) -> Result<SessionId, DecodeError> {
     let (id, next) = big_endian(row_key, 1)?;
-    end(row_key, next)?;
+    check_end(row_key, next)?;
     Ok(SessionId(id))
 }
 
@@ -253,7 +253,7 @@ pub(crate) fn large_answer_key(id: SessionId, sequence: u64) -> Bytes {
 pub(crate) fn decode_answers_key(row_key: &Bytes) -> Result<(SessionId, u64), DecodeError> {
     let (id, next) = big_endian(row_key, 1)?;
     let (sequence, next) = big_endian(row_key, next)?;
-    end(row_key, next)?;
+    check_end(row_key, next)?;
     Ok((SessionId(id), sequence))
 }
 
@@ -270,21 +270,22 @@ pub(crate) fn introduction_key(id: NodeId) -> Bytes {
     key(INTRODUCTIONS, &[&id.0.to_be_bytes()])
 }
 
-/// The node ID, from a key that has nothing else.
+/// The node ID, from [`member_key`], [`removed_key`] or [`introduction_key`].
 pub(crate) fn decode_node_key(row_key: &Bytes) -> Result<NodeId, DecodeError> {
     let (id, next) = big_endian(row_key, 1)?;
-    end(row_key, next)?;
+    check_end(row_key, next)?;
     Ok(NodeId(id))
 }
 
 /// Checks that the key ends here: a longer one would be a second row for the same thing.
-fn end(row_key: &Bytes, at: usize) -> Result<(), DecodeError> {
+fn check_end(row_key: &Bytes, at: usize) -> Result<(), DecodeError> {
     match row_key.len() - at {
         0 => Ok(()),
         bytes => Err(DecodeError::Trailing { what: "row key", bytes }),
     }
 }
 
+/// Reads the number at offset `at`. Returns it with the offset after it.
 fn big_endian(row_key: &Bytes, at: usize) -> Result<(u64, usize), DecodeError> {
     match row_key.get(at..).and_then(|rest| rest.first_chunk()) {
         Some(bytes) => Ok((u64::from_be_bytes(*bytes), at + 8)),

@@ -17,6 +17,7 @@ use crate::machine::StateMachine;
 pub struct SnapshotInstall<I> {
     ingest: I,
     header: SnapshotHeader,
+    /// The hash of the header, which ties tokens to this snapshot.
     header_chain: u128,
     progress: Progress,
     seen: SeenRows,
@@ -25,9 +26,11 @@ pub struct SnapshotInstall<I> {
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Phase {
+    /// More rows or the trailer are expected.
     Rows,
     /// The trailer was received and matches.
     Complete,
+    /// A chunk was invalid, so the installation cannot continue.
     Refused,
 }
 

@@ -1,4 +1,4 @@
-//! The progress of a stream, and the token that tells it to the sender.
+//! The progress of a snapshot stream. The receiver encodes it as a token, from which the sender resumes.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::xxh3_128;
@@ -12,7 +12,7 @@ use crate::format::{DecodeError, Decoder};
 pub(super) struct Progress {
     /// The number of the last chunk.
     pub(super) number: u64,
-    /// The chain including that chunk.
+    /// The running hash of all chunks up to and including that one.
     pub(super) chain: u128,
     /// The number of rows.
     pub(super) rows: u64,

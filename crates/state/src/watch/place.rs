@@ -20,7 +20,7 @@ pub(crate) enum Sent {
 
 const VERSION: u8 = 1;
 
-/// Encodes a position for [`decode`]. Clients pass it on to servers of other versions.
+/// Encodes a position for [`decode`]. The format must stay stable: clients resume on servers of other versions.
 pub(crate) fn encode(sent: &Sent, place: Place) -> Bytes {
     let (is_all, below) = match sent {
         Sent::Below(key) => (0, &key[..]),
@@ -38,7 +38,7 @@ pub(crate) fn encode(sent: &Sent, place: Place) -> Bytes {
 /// Returns `None` if the bytes are invalid or have a newer version.
 pub(crate) fn decode(mut bytes: Bytes) -> Option<(Sent, Place)> {
     let (version, is_all) = (bytes.try_get_u8().ok()?, bytes.try_get_u8().ok()?);
-    // The next index must exist.
+    // The index of the next entry must not overflow.
     let index = LogIndex(bytes.try_get_u64_le().ok().filter(|index| *index < u64::MAX)?);
     let part = usize::try_from(bytes.try_get_u32_le().ok()?).ok()?;
     let sent = match (version, is_all) {
@@ -54,7 +54,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_place_is_read_as_it_was_written_and_nothing_else_is_one() {
+    fn a_place_survives_encoding_and_invalid_bytes_are_rejected() {
         let place = Place { index: LogIndex(u64::MAX - 1), part: 7 };
         for sent in [Sent::All, Sent::Below(Bytes::new()), Sent::Below(Bytes::from_static(b"k\0"))] {
             let written = encode(&sent, place);

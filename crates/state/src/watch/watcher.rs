@@ -58,10 +58,10 @@ impl Watcher {
         }
         let within =
             |key: &Bytes| map_prefix(&self.map).chain([&key[..]]).collect::<Vec<_>>().concat().into();
-        let behind: Bytes = [self.map.as_bytes(), &[1]].concat().into();
+        let map_end: Bytes = [self.map.as_bytes(), &[1]].concat().into();
         let qualified = |KeyRange { start, end }: &KeyRange| KeyRange {
             start: within(start),
-            end: if end.is_empty() { behind.clone() } else { within(end) },
+            end: if end.is_empty() { map_end.clone() } else { within(end) },
         };
         self.ranges.iter().map(qualified).collect()
     }
@@ -195,8 +195,8 @@ impl Watcher {
         if !is_wanted {
             return false;
         }
-        let behind = self.ranges.partition_point(|range| range.start[..] <= *key);
-        behind > 0 && self.ranges[behind - 1].ends_after(key)
+        let started = self.ranges.partition_point(|range| range.start[..] <= *key);
+        started > 0 && self.ranges[started - 1].ends_after(key)
     }
 
     /// Makes the page end with a complete log entry. Only an entry that does not fit in a page is split.
