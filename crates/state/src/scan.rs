@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use crate::answer::{Record, ScanAnswer};
+use crate::answer::ScanAnswer;
 use crate::engine::{EngineError, Row, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
@@ -11,6 +11,7 @@ use crate::format::{Applied, ElementChanges, MapRow, table};
 use crate::gaps::{KeyRange, RegisteredScan};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::map_name::MapId;
+use crate::record::Record;
 use crate::request::Scan;
 use crate::time_offset::TimeOffset;
 
@@ -51,10 +52,10 @@ pub(crate) fn live_rows(
             gap_scan.found_empty(left, revision);
             break;
         };
-        let (key, behind) = (row.0.clone(), Bytes::from([&row.0[..], &[0]].concat()));
+        let (key, next_key) = (row.0.clone(), Bytes::from([&row.0[..], &[0]].concat()));
         let (empty, rest) = match reverse {
-            true => ((behind, left.1), (left.0, key)),
-            false => ((left.0, key), (behind, left.1)),
+            true => ((next_key, left.1), (left.0, key)),
+            false => ((left.0, key), (next_key, left.1)),
         };
         gap_scan.found_empty(empty, revision);
         left = rest;

@@ -19,11 +19,12 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::access::{Admission, Caller};
+use super::config::{ClientPortConfig, Security};
 use super::connection::{self, CloseRequest, Version};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
 use super::gate::{Gate, status_in_trailers};
 use super::meters::{GaugeGuard, Meters};
-use super::{ClientPortConfig, Security, body, status};
+use super::{body, status};
 use crate::api::{Code, Failure};
 use crate::tls::renewal::{ServerTls, Trust};
 
@@ -143,7 +144,7 @@ impl<D: Dispatcher> HttpAcceptor<D> {
         match (&self.security, limit_reached) {
             (Security::Plaintext, None) => {
                 let caller = Caller::new(address, &self.admission, None);
-                self.serve(socket, Version::FromFirstBytes, caller, Trust::in_nothing()).await;
+                self.serve(socket, Version::FromFirstBytes, caller, Trust::without_certificate()).await;
             }
             (Security::Plaintext, Some(limit_reached)) => {
                 self.reject(socket, Version::FromFirstBytes, limit_reached).await

@@ -7,6 +7,7 @@ mod config;
 mod describe;
 mod interests;
 mod opened;
+mod read_rows;
 mod reads;
 mod redis_servers;
 mod requests;
@@ -14,6 +15,7 @@ mod start;
 mod state_view;
 mod waits;
 mod watches;
+mod watching;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
@@ -24,7 +26,7 @@ use raftmap_client::Client;
 use raftmap_log::Identity;
 use raftmap_replica::Event;
 use raftmap_state::validate::RequestLimits;
-use tokio::sync::watch;
+use tokio::sync::{Semaphore, watch};
 use tokio::task;
 
 use crate::access::tls::config::TlsFiles;
@@ -32,7 +34,6 @@ use crate::peers::Peers;
 use crate::runtime::{AddressBook, Failstop, Inbox, Meters, PeersRuntime, StateSlot};
 
 use self::reads::Reads;
-use self::waits::Waits;
 use self::watches::Watches;
 
 pub use self::check::SettingsError;
@@ -71,7 +72,8 @@ struct Shared {
     cluster_clock: ClusterClock,
     watches: Arc<Watches>,
     reads: Arc<Reads>,
-    waits: Waits,
+    /// Limits the number of waiting transactions.
+    wait_permits: Semaphore,
     peers: Arc<Peers>,
     /// Must be dropped after [`Self::peers`].
     peers_runtime: PeersRuntime,
@@ -85,7 +87,7 @@ struct Shared {
 /// The task and threads of a node.
 struct Work {
     replica: task::JoinHandle<()>,
-    /// These end after the replica.
+    /// The threads of the log and the state machine, which end after the replica.
     threads: Vec<JoinHandle<()>>,
 }
 

@@ -10,7 +10,6 @@ use rustix::event::{PollFd, PollFlags, Timespec, poll};
 use serde_json::json;
 
 use super::audit::now;
-use super::logs::LogFormat;
 
 /// Time limit for writing a line. After a line was dropped, further ones do not wait.
 const WRITE_TIMEOUT: Duration = Duration::from_millis(100);
@@ -76,8 +75,18 @@ fn write_all(bytes: &[u8], timeout: Duration) -> bool {
         let ready = poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], timeout.as_ref());
         // If writing fails, there is no place to report it.
         ready.is_ok_and(|ready| ready > 0) && {
-            let _unheard = io::stderr().write_all(chunk);
+            let _failed = io::stderr().write_all(chunk);
             true
         }
     })
+}
+
+/// The format of log lines.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum LogFormat {
+    /// Text for people.
+    #[default]
+    Text,
+    /// One JSON object in each line, for programs.
+    Json,
 }

@@ -1,7 +1,7 @@
 //! Identifies the other server: the first frame of each server, and the checks on it.
 //!
 //! With TLS, the certificate proves the server's ID, and the [`Hello`] must match it. Only the hello contains the data
-//! directory's identity, and which server the sender expects here. A server that does not match is told the reason, so
+//! directory's identity, and which server the sender expects here. A server that does not match receives the reason, so
 //! that the operators of both sides see the same message.
 
 use raftmap_proto::peer;
@@ -9,7 +9,7 @@ use raftmap_raft::{GroupId, NodeId};
 use raftmap_state::{LEVEL_FIRST, Member};
 use rustls::pki_types::CertificateDer;
 
-use super::wire::{WireError, node, printable, u128_from_wire, u128_into_wire};
+use super::wire::fields::{WireError, node, printable, u128_from_wire, u128_into_wire};
 use crate::tls::identity::{ClusterName, Identity, IdentityError, Role};
 
 /// The version of the peer protocol. Servers with different versions refuse each other.
