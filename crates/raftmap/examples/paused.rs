@@ -17,8 +17,8 @@ use raftmap_client::{Client, Operation, Tls};
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
 const PROGRAMS: u32 = 4;
-const LASTS: Duration = Duration::from_millis(500);
-const RUNS: Duration = Duration::from_secs(10);
+const LEASE: Duration = Duration::from_millis(500);
+const RUN_TIME: Duration = Duration::from_secs(10);
 
 #[tokio::main]
 async fn main() -> Outcome<()> {
@@ -39,7 +39,7 @@ async fn main() -> Outcome<()> {
 /// One program: it appends to the list until it is killed, and prints the items that the servers have acknowledged.
 async fn add(client: &Client, list: String, program: &str) -> Outcome<()> {
     for number in 0.. {
-        let lock = client.lock("lock/list").value(program.to_owned()).ttl(LASTS).acquire().await?;
+        let lock = client.lock("lock/list").value(program.to_owned()).ttl(LEASE).acquire().await?;
         let before = client.get(list.clone()).await?.map(|entry| entry.value).unwrap_or_default();
         // Simulates work, during which the program may be paused.
         tokio::time::sleep(Duration::from_millis(20)).await;
@@ -67,27 +67,28 @@ async fn run(client: &Client, list: &'static str) -> Outcome<[String; 2]> {
     };
     let mut programs = (0..PROGRAMS).map(start).collect::<Result<Vec<_>, _>>()?;
     let outputs: Vec<_> = programs.iter_mut().filter_map(|program| program.stdout.take()).collect();
-    let told: Vec<_> = outputs.into_iter().map(|output| thread::spawn(|| lines(output))).collect();
+    let acknowledged: Vec<_> = outputs.into_iter().map(|output| thread::spawn(|| lines(output))).collect();
     let began = Instant::now();
-    while began.elapsed() < RUNS {
+    while began.elapsed() < RUN_TIME {
         if let Some(lock) = client.get("lock/list").await? {
             let owner = &programs[String::from_utf8(lock.value.into())?.parse::<usize>()?];
             signal("STOP", owner)?;
-            tokio::time::sleep(3 * LASTS).await;
+            tokio::time::sleep(3 * LEASE).await;
             signal("CONT", owner)?;
         }
-        tokio::time::sleep(LASTS).await;
+        tokio::time::sleep(LEASE).await;
     }
     for program in &mut programs {
         program.kill()?;
         program.wait()?;
     }
-    let told: Vec<String> = told.into_iter().flat_map(|thread| thread.join().unwrap_or_default()).collect();
-    let there = client.get(list).await?.ok_or("nothing was added")?.value;
-    let there = String::from_utf8(there.into())?;
-    let there: BTreeSet<&str> = there.split_whitespace().collect();
-    let lost = told.iter().filter(|item| !there.contains(&item[..])).count();
-    Ok([format!("{} additions acknowledged, {lost} lost", told.len()), lost.to_string()])
+    let acknowledged: Vec<String> =
+        acknowledged.into_iter().flat_map(|thread| thread.join().unwrap_or_default()).collect();
+    let stored = client.get(list).await?.ok_or("nothing was added")?.value;
+    let stored = String::from_utf8(stored.into())?;
+    let stored: BTreeSet<&str> = stored.split_whitespace().collect();
+    let lost = acknowledged.iter().filter(|item| !stored.contains(&item[..])).count();
+    Ok([format!("{} additions acknowledged, {lost} lost", acknowledged.len()), lost.to_string()])
 }
 
 fn lines(output: impl Read) -> Vec<String> {

@@ -2,7 +2,7 @@
 
 use std::io;
 
-/// Draws a number that nobody can guess.
+/// Returns a random number that nobody can guess.
 ///
 /// # Errors
 /// Fails if the operating system provides no random numbers.

@@ -125,7 +125,7 @@ pub async fn ask(endpoints: &[String], security: &Security, timeout: Duration) -
 pub struct Watch {
     security: Security,
     every: Duration,
-    said: Arc<Mutex<Responses>>,
+    responses: Arc<Mutex<Responses>>,
     tasks: JoinSet<()>,
     watched: Vec<String>,
 }
@@ -137,7 +137,7 @@ impl Watch {
     /// Monitors the servers at `endpoints`, and polls each one at the interval `every`. Call it within a tokio runtime.
     pub fn start(endpoints: &[String], security: Security, every: Duration) -> Self {
         let mut this =
-            Self { security, every, said: Arc::default(), tasks: JoinSet::new(), watched: Vec::new() };
+            Self { security, every, responses: Arc::default(), tasks: JoinSet::new(), watched: Vec::new() };
         endpoints.iter().for_each(|endpoint| this.watch(endpoint.clone()));
         this
     }
@@ -148,7 +148,7 @@ impl Watch {
             return;
         }
         self.watched.push(endpoint.clone());
-        let (security, every, said) = (self.security.clone(), self.every, Arc::clone(&self.said));
+        let (security, every, responses) = (self.security.clone(), self.every, Arc::clone(&self.responses));
         self.tasks.spawn(async move {
             let mut client = None;
             let mut ticks = tokio::time::interval(every);
@@ -157,17 +157,17 @@ impl Watch {
             loop {
                 ticks.tick().await;
                 let answer = poll(&mut client, &endpoint, &security).await;
-                locked(&said).insert(endpoint.clone(), answer);
+                locked(&responses).insert(endpoint.clone(), answer);
             }
         });
     }
 
     /// Returns the latest combined status. Newly reported members are monitored from then on.
     pub fn view(&mut self) -> ClusterView {
-        let said = locked(&self.said).clone();
-        let answers: Vec<_> = said.values().flatten().cloned().collect();
-        let failed = |(endpoint, said): (String, Result<_, String>)| Some((endpoint, said.err()?));
-        let silent = said.into_iter().filter_map(failed).collect();
+        let responses = locked(&self.responses).clone();
+        let answers: Vec<_> = responses.values().flatten().cloned().collect();
+        let failed = |(endpoint, result): (String, Result<_, String>)| Some((endpoint, result.err()?));
+        let silent = responses.into_iter().filter_map(failed).collect();
         for address in unasked(&answers, &self.watched) {
             self.watch(address);
         }
@@ -195,8 +195,8 @@ async fn status_of(client: &Client) -> Result<StatusResponse, String> {
     client.status().await.map_err(|error| error.cause().to_string())
 }
 
-fn locked(said: &Mutex<Responses>) -> MutexGuard<'_, Responses> {
-    said.lock().unwrap_or_else(PoisonError::into_inner)
+fn locked(responses: &Mutex<Responses>) -> MutexGuard<'_, Responses> {
+    responses.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 async fn ask_one(endpoint: &str, security: &Security, timeout: Duration) -> Result<StatusResponse, String> {
@@ -269,8 +269,8 @@ fn combine(answers: &[StatusResponse], mut silent: Vec<(String, String)>) -> Clu
                 leader_answer.and_then(|answer| answer.members.iter().find(|m| m.id == member.id.0));
             member.by_leader = reported.cloned();
         }
-        if let Some(place) = silent.iter().position(|(address, _)| *address == member.client_address) {
-            member.silence = Some(silent.swap_remove(place).1);
+        if let Some(index) = silent.iter().position(|(address, _)| *address == member.client_address) {
+            member.silence = Some(silent.swap_remove(index).1);
         }
     }
     let term = answers.iter().filter_map(own).map(|status| status.term).max().unwrap_or_default();
@@ -301,7 +301,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_with_the_latest_term_counts() {
+    fn the_leader_with_the_latest_term_is_reported() {
         let answers =
             [answer(1, State::LEADER, 3), answer(2, State::LEADER, 4), answer(3, State::FOLLOWER, 4)];
         let view = combine(&answers, Vec::new());

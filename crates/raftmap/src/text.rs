@@ -37,17 +37,17 @@ pub enum Utf16 {
 /// Fails if the text is neither UTF-8 nor UTF-16.
 pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
     let mut decoded = Vec::new();
-    let (text, is_whole) = match Utf16::of(bytes) {
+    let (text, is_valid) = match Utf16::of(bytes) {
         Some(order) => {
-            let is_whole = order.decode(bytes, &mut decoded).is_ok();
-            (&decoded[..], is_whole)
+            let is_valid = order.decode(bytes, &mut decoded).is_ok();
+            (&decoded[..], is_valid)
         }
         None => (bytes, true),
     };
     let text = without_mark(text);
     let invalid = |valid: &[u8]| TextError { line: 1 + valid.iter().filter(|byte| **byte == b'\n').count() };
     let text = std::str::from_utf8(text).map_err(|error| invalid(&text[..error.valid_up_to()]))?;
-    if !is_whole {
+    if !is_valid {
         return Err(invalid(text.as_bytes()));
     }
     Ok(text.replace("\r\n", "\n").replace('\r', "\n"))
@@ -87,14 +87,14 @@ impl Utf16 {
     /// not UTF-16.
     pub fn of(head: &[u8]) -> Option<Self> {
         let line = head.split(|byte| *byte == b'\n').next().unwrap_or_default();
-        let is_half = |first: usize| {
+        let has_zeros_from = |first: usize| {
             let are_zero = |first| line.iter().skip(first).step_by(2).all(|byte| *byte == 0);
             let are_letters = |first| line.iter().skip(first).step_by(2).all(|byte| *byte != 0);
             line.len() >= 4 && are_zero(first) && are_letters(1 - first)
         };
         match () {
-            () if line.starts_with(b"\xff\xfe") || is_half(1) => Some(Self::LittleEndian),
-            () if line.starts_with(b"\xfe\xff") || is_half(0) => Some(Self::BigEndian),
+            () if line.starts_with(b"\xff\xfe") || has_zeros_from(1) => Some(Self::LittleEndian),
+            () if line.starts_with(b"\xfe\xff") || has_zeros_from(0) => Some(Self::BigEndian),
             () => None,
         }
     }
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn one_is_singular() {
+    fn only_a_count_of_one_is_singular() {
         assert_eq!([0, 1, 2].map(|count| counted(count, "key")), ["0 keys", "1 key", "2 keys"]);
     }
 

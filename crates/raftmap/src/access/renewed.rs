@@ -47,9 +47,9 @@ where
         metrics::counter!(name, "what" => what).increment(0);
     }
     // Checked before the files are read, so that a change in between is noticed.
-    let stamps = check(&files);
+    let stamps = stamps_of(&files);
     let (sender, receiver) = watch::channel(load()?);
-    let watched = WatchedFiles { files, seen: stamps.clone(), loaded: stamps, refused: None, load };
+    let watched = WatchedFiles { files, seen: stamps.clone(), loaded: stamps, last_error: None, load };
     tokio::spawn(renew(what, watched, sender));
     Ok(receiver)
 }
@@ -61,7 +61,7 @@ struct WatchedFiles<L> {
     /// The files before they were last loaded.
     loaded: Vec<Stamp>,
     /// The error of the last load, if it failed.
-    refused: Option<String>,
+    last_error: Option<String>,
     load: L,
 }
 
@@ -71,18 +71,18 @@ impl<L> WatchedFiles<L> {
     where
         L: Fn() -> Result<T, E>,
     {
-        let stamps = check(&self.files);
+        let stamps = stamps_of(&self.files);
         let settled = stamps == self.seen;
         self.seen = stamps;
-        if !requested && (!settled || (self.seen == self.loaded && self.refused.is_none())) {
+        if !requested && (!settled || (self.seen == self.loaded && self.last_error.is_none())) {
             return None;
         }
         self.loaded = self.seen.clone();
-        let before = self.refused.take();
+        let before = self.last_error.take();
         let loaded = (self.load)().map_err(|error| error.to_string());
-        self.refused = loaded.as_ref().err().cloned();
+        self.last_error = loaded.as_ref().err().cloned();
         // An error is reported once, and after each explicit request.
-        if loaded.is_err() && self.refused == before && !requested { None } else { Some(loaded) }
+        if loaded.is_err() && self.last_error == before && !requested { None } else { Some(loaded) }
     }
 }
 
@@ -107,8 +107,8 @@ where
             (watched, result)
         });
         // This fails only if `load` panics, which ends the process, or if the runtime stops.
-        let Ok((back, result)) = checked.await else { return };
-        watched = back;
+        let Ok((returned, result)) = checked.await else { return };
+        watched = returned;
         match result {
             None => {}
             Some(Ok(value)) => {
@@ -135,7 +135,7 @@ where
 /// symbolic link is changed.
 type Stamp = Option<[i128; 7]>;
 
-fn check(files: &[PathBuf]) -> Vec<Stamp> {
+fn stamps_of(files: &[PathBuf]) -> Vec<Stamp> {
     let stamp = |path: &Path| {
         let file = fs::metadata(path).ok()?;
         let (modified, changed) = ((file.mtime(), file.mtime_nsec()), (file.ctime(), file.ctime_nsec()));
@@ -199,7 +199,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let path = folder.path().join("file");
         fs::write(&path, "one").unwrap();
-        let (files, stamps) = (vec![path.clone()], check(std::slice::from_ref(&path)));
+        let (files, stamps) = (vec![path.clone()], stamps_of(std::slice::from_ref(&path)));
         let usable = std::sync::atomic::AtomicBool::new(false);
         let load = || {
             let text = fs::read_to_string(&path).map_err(|error| error.to_string())?;
@@ -209,26 +209,35 @@ mod tests {
                 Err("not now".to_owned())
             }
         };
-        let mut watched = WatchedFiles { files, seen: stamps.clone(), loaded: stamps, refused: None, load };
+        let mut watched =
+            WatchedFiles { files, seen: stamps.clone(), loaded: stamps, last_error: None, load };
         assert_eq!(watched.check(false), None);
         fs::write(&path, "").unwrap();
-        assert_eq!(watched.check(false), None, "it may be half of what is to come");
+        assert_eq!(watched.check(false), None, "the file may be only partly written");
         fs::write(&path, "twice").unwrap();
         assert_eq!(watched.check(false), None);
         assert_eq!(watched.check(false), Some(Err("not now".to_owned())));
-        assert_eq!(watched.check(false), None, "that was said");
+        assert_eq!(watched.check(false), None, "the error was already reported");
         usable.store(true, std::sync::atomic::Ordering::Relaxed);
-        assert_eq!(watched.check(false), Some(Ok("twice".to_owned())), "nothing about the file has changed");
+        assert_eq!(
+            watched.check(false),
+            Some(Ok("twice".to_owned())),
+            "loading is retried although the file is unchanged"
+        );
         assert_eq!(watched.check(false), None);
-        assert_eq!(watched.check(true), Some(Ok("twice".to_owned())), "a read was due");
+        assert_eq!(watched.check(true), Some(Ok("twice".to_owned())), "a reload was requested");
         usable.store(false, std::sync::atomic::Ordering::Relaxed);
         for _ in 0..2 {
-            assert_eq!(watched.check(true), Some(Err("not now".to_owned())), "each check reports it");
+            assert_eq!(
+                watched.check(true),
+                Some(Err("not now".to_owned())),
+                "each requested reload reports the error"
+            );
         }
     }
 
     #[tokio::test]
-    async fn an_invalid_file_at_the_start_is_an_error() {
+    async fn an_invalid_file_at_startup_is_an_error() {
         let load = || Err::<String, _>("no such thing");
         assert_eq!(of_files("test", Vec::new(), load).unwrap_err(), "no such thing");
     }

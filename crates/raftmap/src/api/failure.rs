@@ -7,7 +7,7 @@ use raftmap_replica::Reason;
 use raftmap_state::Refusal;
 use raftmap_state::validate::InvalidRequest;
 
-/// Time after which a client retries to open a session if all sessions are in use.
+/// Delay before a client tries again to open a session if all sessions are in use.
 const SESSIONS_RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Why a request failed: `Failure` of `map.proto`.

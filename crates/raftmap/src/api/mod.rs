@@ -132,7 +132,8 @@ pub trait Watching: Send {
     /// After a failure, the watch can continue on another server: [`raftmap_state::WatchFrom`].
     fn next(&mut self, bytes_max: u64, idle: Duration) -> BoxFuture<'_, Result<WatchPage, Failure>>;
 
-    /// Returns the last page, for which the caller has no memory. The next page starts at the same position.
+    /// Undoes the last page, because the caller could not reserve memory for it. The next page starts at the same
+    /// position.
     fn take_back(&mut self);
 }
 
@@ -266,7 +267,7 @@ pub struct Backup {
 }
 
 /// Generates a random ID for a new session, which nobody can guess.
-pub(crate) fn draw_session_id() -> Result<SessionId, Failure> {
+pub(crate) fn random_session_id() -> Result<SessionId, Failure> {
     let random = crate::random::random_u64().map_err(|error| {
         Failure::not_applied(Code::NodeUnfit, format!("this server cannot read random numbers: {error}"))
     })?;
@@ -378,8 +379,8 @@ pub trait ReadAndWrite: Send + Sync + 'static {
     /// The status of the members. This server reports its own; that of the others is known only to the leader.
     fn status(&self, call: Call) -> impl Future<Output = Result<v1::StatusResponse, Failure>> + Send;
 
-    /// Whether this server can serve requests. That requires a leader, or one until recently, so that requests wait for
-    /// the next one; and a readable state.
+    /// Whether this server can serve requests. That requires a readable state and a leader. A leader that was lost only
+    /// recently still counts, because requests wait for the next one.
     fn readiness(&self) -> watch::Receiver<bool>;
 
     /// The cluster's feature level, as far as this server has applied it: [`raftmap_state::LEVEL`].

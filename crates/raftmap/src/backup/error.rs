@@ -65,7 +65,7 @@ pub enum BackupError {
 }
 
 impl BackupError {
-    /// Whether the file itself is invalid, rather than a failing disk.
+    /// Whether the cause is an invalid file, rather than a failing disk.
     pub fn is_of_file(&self) -> bool {
         !matches!(self, Self::Io(_) | Self::Store(_))
     }

@@ -39,7 +39,10 @@ pub fn generation_of(revision: LogIndex) -> u64 {
 
 /// The revision after which a cluster restored from a backup of revision `last` starts: the same position in the
 /// requested generation, or else in the next one.
-pub(super) fn begin(last: LogIndex, generation: Option<u64>) -> Result<LogIndex, GenerationError> {
+pub(super) fn starting_revision(
+    last: LogIndex,
+    generation: Option<u64>,
+) -> Result<LogIndex, GenerationError> {
     let backup = generation_of(last);
     let asked = generation.unwrap_or(backup + 1);
     if asked <= backup {
@@ -59,22 +62,28 @@ mod tests {
     fn a_cluster_begins_in_a_later_generation_than_the_backups() {
         let first = LogIndex(70);
         let second = LogIndex((1 << 40) + 70);
-        assert_eq!(begin(first, None), Ok(second));
-        assert_eq!(begin(first, Some(3)), Ok(LogIndex((3 << 40) + 70)));
-        assert_eq!(begin(second, None), Ok(LogIndex((2 << 40) + 70)), "restored again");
+        assert_eq!(starting_revision(first, None), Ok(second));
+        assert_eq!(starting_revision(first, Some(3)), Ok(LogIndex((3 << 40) + 70)));
+        assert_eq!(starting_revision(second, None), Ok(LogIndex((2 << 40) + 70)), "restored again");
         assert_eq!([first, second].map(generation_of), [0, 1]);
-        assert_eq!(begin(first, Some(0)), Err(GenerationError::NotHigher { asked: 0, backup: 0 }));
-        let error = begin(second, Some(1)).unwrap_err();
+        assert_eq!(
+            starting_revision(first, Some(0)),
+            Err(GenerationError::NotHigher { asked: 0, backup: 0 })
+        );
+        let error = starting_revision(second, Some(1)).unwrap_err();
         assert!(error.to_string().contains("use 2 or higher"), "{error}");
     }
 
     #[test]
     fn generations_are_limited_by_the_maximum_log_index() {
-        let last = begin(LogIndex(70), Some(GENERATION_MAX)).unwrap();
+        let last = starting_revision(LogIndex(70), Some(GENERATION_MAX)).unwrap();
         assert!(last.0 + (1 << 39) < 1 << 62);
         for (from, asked) in [(LogIndex(70), Some(GENERATION_MAX + 1)), (last, None), (last, Some(u64::MAX))]
         {
-            assert!(matches!(begin(from, asked), Err(GenerationError::TooHigh { .. })), "{asked:?}");
+            assert!(
+                matches!(starting_revision(from, asked), Err(GenerationError::TooHigh { .. })),
+                "{asked:?}"
+            );
         }
     }
 }

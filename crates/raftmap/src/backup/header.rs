@@ -11,17 +11,17 @@ use super::error::BackupError;
 use crate::VERSION as PROGRAM;
 
 const MAGIC: &[u8; 8] = b"raftmapB";
-const END_MAGIC: &[u8; 8] = b"raftmapE";
+const TRAILER_MAGIC: &[u8; 8] = b"raftmapE";
 const VERSION: u8 = 1;
 const PROGRAM_BYTES_MAX: usize = 64;
-const CHECKED_FROM: usize = 16;
+const CHECKSUMMED_FROM: usize = 16;
 
 /// Length of a header without the version of raftmap at its end.
 pub(super) const FIXED_BYTES: usize = 88;
 /// Length of a trailer.
-pub(super) const END_BYTES: usize = 32;
-/// Position of the digest in the trailer. It also covers the bytes before it.
-pub(super) const END_DIGEST_AT: usize = 16;
+pub(super) const TRAILER_BYTES: usize = 32;
+/// Position of the digest in the trailer. The digest also covers the trailer's bytes before it.
+pub(super) const TRAILER_DIGEST_AT: usize = 16;
 
 /// Whether a file that begins with `head` is a backup.
 pub fn is_backup(head: &[u8]) -> bool {
@@ -101,8 +101,8 @@ impl BackupHeader {
         out.put_u64_le(self.log_time_ms);
         out.put_u64_le(self.made_at_ms);
         out.put_slice(program);
-        let checksum = xxh3_64(&out[CHECKED_FROM..]);
-        out[8..CHECKED_FROM].copy_from_slice(&checksum.to_le_bytes());
+        let checksum = xxh3_64(&out[CHECKSUMMED_FROM..]);
+        out[8..CHECKSUMMED_FROM].copy_from_slice(&checksum.to_le_bytes());
         out.freeze()
     }
 
@@ -114,8 +114,8 @@ impl BackupHeader {
         if !fixed.starts_with(MAGIC) {
             return Err(BackupError::NotABackup);
         }
-        if fixed[CHECKED_FROM] != VERSION {
-            return Err(BackupError::UnknownVersion(fixed[CHECKED_FROM]));
+        if fixed[CHECKSUMMED_FROM] != VERSION {
+            return Err(BackupError::UnknownVersion(fixed[CHECKSUMMED_FROM]));
         }
         let program = usize::from(u16::from_le_bytes([fixed[18], fixed[19]]));
         if program > PROGRAM_BYTES_MAX { Err(BackupError::Header) } else { Ok(FIXED_BYTES + program) }
@@ -127,7 +127,7 @@ impl BackupHeader {
     /// Fails if [`Self::encode`] did not write these bytes.
     pub(super) fn decode(bytes: &[u8]) -> Result<Self, BackupError> {
         let mut rest = &bytes[8..];
-        if rest.get_u64_le() != xxh3_64(&bytes[CHECKED_FROM..]) {
+        if rest.get_u64_le() != xxh3_64(&bytes[CHECKSUMMED_FROM..]) {
             return Err(BackupError::Header);
         }
         rest.advance(1);
@@ -154,9 +154,9 @@ impl BackupHeader {
 }
 
 /// Encodes the trailer without its digest. `before` is the length of the file before it.
-pub(super) fn encode_end(before: u64) -> BytesMut {
-    let mut out = BytesMut::with_capacity(END_BYTES);
-    out.put_slice(END_MAGIC);
+pub(super) fn encode_trailer(before: u64) -> BytesMut {
+    let mut out = BytesMut::with_capacity(TRAILER_BYTES);
+    out.put_slice(TRAILER_MAGIC);
     out.put_u64_le(before);
     out
 }

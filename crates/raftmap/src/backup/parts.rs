@@ -5,7 +5,7 @@ use raftmap_state::{Snapshot, SnapshotChunks, SnapshotError, SnapshotReader};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::CHUNK_BYTES;
-use super::header::{BackupHeader, encode_end};
+use super::header::{BackupHeader, encode_trailer};
 
 /// The parts of a backup file, in order. Each is created when it is requested.
 ///
@@ -31,11 +31,11 @@ impl BackupParts {
         }
     }
 
-    fn end(&mut self) -> Bytes {
-        let mut end = encode_end(self.bytes);
-        self.hash.update(&end);
-        end.put_u128_le(self.hash.digest128());
-        end.freeze()
+    fn trailer(&mut self) -> Bytes {
+        let mut trailer = encode_trailer(self.bytes);
+        self.hash.update(&trailer);
+        trailer.put_u128_le(self.hash.digest128());
+        trailer.freeze()
     }
 }
 
@@ -54,7 +54,7 @@ impl Iterator for BackupParts {
             }
             None => {
                 self.ended = true;
-                return Some(Ok(self.end()));
+                return Some(Ok(self.trailer()));
             }
         };
         self.hash.update(&part);

@@ -10,7 +10,7 @@ use raftmap_state::{CHUNK_HEAD_BYTES, Ingest, SnapshotError, SnapshotInstall, ch
 use xxhash_rust::xxh3::Xxh3;
 
 use super::error::BackupError;
-use super::header::{BackupHeader, END_BYTES, END_DIGEST_AT, FIXED_BYTES, encode_end};
+use super::header::{BackupHeader, FIXED_BYTES, TRAILER_BYTES, TRAILER_DIGEST_AT, encode_trailer};
 
 /// Describes a complete backup file.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +38,7 @@ pub struct BackupReader<I: Ingest> {
 
 enum Stage<I: Ingest> {
     Header(I),
-    /// The first chunk.
+    /// Expects the first chunk, which is the snapshot's header.
     State(I),
     Chunks(Box<SnapshotInstall<I>>),
     Done(Box<SnapshotInstall<I>>, u128),
@@ -71,7 +71,7 @@ impl<I: Ingest> BackupReader<I> {
         while let Some(len) = self.part_bytes()?.filter(|len| *len <= self.buffer.len()) {
             let part = self.buffer.split_to(len).freeze();
             let stage = std::mem::replace(&mut self.stage, Stage::Refused);
-            self.stage = self.take(stage, part)?;
+            self.stage = self.process(stage, part)?;
             self.at += len as u64;
         }
         Ok(())
@@ -82,14 +82,14 @@ impl<I: Ingest> BackupReader<I> {
     /// # Errors
     /// Fails if the file is incomplete.
     pub fn finish(self) -> Result<(BackupSummary, SnapshotInstall<I>), BackupError> {
-        let came = self.at + self.buffer.len() as u64;
+        let received = self.at + self.buffer.len() as u64;
         match (self.stage, self.header) {
             (Stage::Done(install, digest), Some(header)) => {
-                let summary = BackupSummary { header, keys: install.keys(), bytes: came, digest };
+                let summary = BackupSummary { header, keys: install.keys(), bytes: received, digest };
                 Ok((summary, *install))
             }
             (Stage::Refused, _) => Err(BackupError::Refused),
-            _ => Err(BackupError::Truncated { at: came }),
+            _ => Err(BackupError::Truncated { at: received }),
         }
     }
 
@@ -98,7 +98,7 @@ impl<I: Ingest> BackupReader<I> {
         let buffer = &self.buffer;
         let known = match &self.stage {
             Stage::Header(_) => buffer.get(..FIXED_BYTES).map(BackupHeader::bytes_of).transpose(),
-            Stage::Chunks(install) if install.is_complete() => Ok(Some(END_BYTES)),
+            Stage::Chunks(install) if install.is_complete() => Ok(Some(TRAILER_BYTES)),
             Stage::State(_) | Stage::Chunks(_) => buffer
                 .first_chunk::<CHUNK_HEAD_BYTES>()
                 .map(|head| chunk_bytes(head).map_err(|source| BackupError::Chunk { at: self.at, source }))
@@ -113,9 +113,9 @@ impl<I: Ingest> BackupReader<I> {
         known
     }
 
-    fn take(&mut self, stage: Stage<I>, part: Bytes) -> Result<Stage<I>, BackupError> {
+    fn process(&mut self, stage: Stage<I>, part: Bytes) -> Result<Stage<I>, BackupError> {
         let at = self.at;
-        let wrong = |source| match source {
+        let to_backup_error = |source| match source {
             SnapshotError::Engine(error) => BackupError::Store(error),
             source => BackupError::Chunk { at, source },
         };
@@ -128,7 +128,7 @@ impl<I: Ingest> BackupReader<I> {
             Stage::State(ingest) => {
                 self.hash.update(&part);
                 let group = self.header.as_ref().map_or(GroupId::DEFAULT, |header| header.group);
-                let install = SnapshotInstall::new(group, &part, ingest).map_err(wrong)?;
+                let install = SnapshotInstall::new(group, &part, ingest).map_err(to_backup_error)?;
                 match self.header.as_ref().is_some_and(|header| header.describes(install.header())) {
                     true => Ok(Stage::Chunks(Box::new(install))),
                     false => Err(BackupError::Contradiction),
@@ -136,21 +136,21 @@ impl<I: Ingest> BackupReader<I> {
             }
             Stage::Chunks(mut install) if !install.is_complete() => {
                 self.hash.update(&part);
-                install.take(&part).map_err(wrong)?;
+                install.take(&part).map_err(to_backup_error)?;
                 Ok(Stage::Chunks(install))
             }
-            Stage::Chunks(install) => Ok(Stage::Done(install, self.end(&part)?)),
+            Stage::Chunks(install) => Ok(Stage::Done(install, self.verify_trailer(&part)?)),
             Stage::Done(..) | Stage::Refused => Err(BackupError::Refused),
         }
     }
 
     /// Verifies the trailer, and returns the digest.
-    fn end(&mut self, end: &[u8]) -> Result<u128, BackupError> {
-        let (said, digest) = end.split_at(END_DIGEST_AT);
-        if said != encode_end(self.at) {
+    fn verify_trailer(&mut self, trailer: &[u8]) -> Result<u128, BackupError> {
+        let (before_digest, digest) = trailer.split_at(TRAILER_DIGEST_AT);
+        if before_digest != encode_trailer(self.at) {
             return Err(BackupError::End { at: self.at });
         }
-        self.hash.update(said);
+        self.hash.update(before_digest);
         let written = digest.try_into().map_or(0, u128::from_le_bytes);
         let found = self.hash.digest128();
         if found == written { Ok(found) } else { Err(BackupError::Digest { found, written }) }

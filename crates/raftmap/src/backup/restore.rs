@@ -112,7 +112,7 @@ pub fn restore_in(
     if last.index == LogIndex(0) {
         return Err(RestoreError::Empty);
     }
-    let position = LogPosition { index: generation::begin(last.index, generation)?, ..last };
+    let position = LogPosition { index: generation::starting_revision(last.index, generation)?, ..last };
     let voters = Membership::of_voters(plan.members.iter().map(|member| member.node));
     let identity = initial_identity(&plan.cluster, plan.node, plan.members)?;
     let identity = identity.restored(RestoredFrom { position, digest: summary.digest });

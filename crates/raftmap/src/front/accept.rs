@@ -32,7 +32,7 @@ use crate::tls::renewal::{ServerTls, Trust};
 /// too.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Silence after which the kernel probes whether the other end still exists (RFC 9293, section 3.8.4).
+/// Idle time after which the kernel probes whether the other end still exists (RFC 9293, section 3.8.4).
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Interval of further probes. The kernel closes the connection after nine of them.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
@@ -56,9 +56,9 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 /// Sends small responses at once, since the layers above batch what is ready. Enables keepalive probes, which detect a
 /// lost client even where the server sends nothing, as on a watch over HTTP/1.1.
 pub(super) fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
-    let alive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
     socket.set_nodelay(true)?;
-    SockRef::from(socket).set_tcp_keepalive(&alive)
+    SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }
 
 /// Accepts connections. All of them share this state.
@@ -83,11 +83,11 @@ impl<D: Dispatcher> HttpAcceptor<D> {
         stop: CancellationToken,
         gate: Arc<Gate<D>>,
     ) -> Self {
-        let each = config.connections_per_address_max;
-        let connections = ConnectionLimit::new(config.connections_max, each);
-        // One address can hold at most half of the places for handshakes, so that the others remain for other clients.
+        let per_address = config.connections_per_address_max;
+        let connections = ConnectionLimit::new(config.connections_max, per_address);
+        // One address can hold at most half of the handshake permits, so that the others remain for other clients.
         let handshakes =
-            ConnectionLimit::new(config.handshakes_max, each.min(config.handshakes_max.div_ceil(2)));
+            ConnectionLimit::new(config.handshakes_max, per_address.min(config.handshakes_max.div_ceil(2)));
         let rejected = ConnectionLimit::new(REJECTED_MAX, REJECTED_MAX / 2);
         Self { security, admission, config, meters, stop, gate, connections, handshakes, rejected }
     }
@@ -124,7 +124,7 @@ impl<D: Dispatcher> HttpAcceptor<D> {
             Err(limit_reached) => {
                 let Ok(_permit) = self.rejected.take(address.ip()) else { return };
                 // The connection is closed in either case.
-                let _late =
+                let _timed_out =
                     timeout(REJECT_TIMEOUT, self.serve_or_reject(socket, address, Some(limit_reached))).await;
             }
         }
@@ -161,7 +161,7 @@ impl<D: Dispatcher> HttpAcceptor<D> {
         limit_reached: Option<LimitReached>,
     ) {
         let Ok(permit) = self.acquire(&self.handshakes, address, "handshakes") else { return };
-        let (settings, changes) = security.begin();
+        let (settings, changes) = security.for_new_connection();
         let requires_certificate = settings.requires_certificate;
         let acceptor = TlsAcceptor::from(settings.config);
         let socket = BufReader::with_capacity(SOCKET_READ_BYTES, socket);
@@ -197,7 +197,8 @@ impl<D: Dispatcher> HttpAcceptor<D> {
         if requires_certificate && tls.peer_certificates().is_none() {
             self.meters.handshakes_refused.increment(1);
             let caller = Caller::without_certificate(address);
-            // It keeps its place among the handshakes, whose limit is lower than that of connections.
+            // The connection keeps its handshake permit, because the limit for handshakes is lower than that for
+            // connections.
             return self.serve_without_certificate(stream, version, caller).await;
         }
         drop(permit);

@@ -79,7 +79,7 @@ struct Inner {
     /// Set once the certificate of the connection is no longer trusted.
     distrusted: Arc<AtomicBool>,
     /// The last used session: the ID that the client knows, and the one that the cluster stores. Cached, since a client
-    /// uses one session for long.
+    /// uses one session for a long time.
     session: Mutex<Option<(SessionId, SessionId)>>,
 }
 
@@ -145,7 +145,7 @@ impl Caller {
         let Some(text) = only.and_then(|value| value.to_str().ok()).and_then(bearer) else {
             return refused("invalid authorization header: send exactly one, with `Bearer TOKEN`".to_owned());
         };
-        self.among(users, text)
+        self.authenticate_token(users, text)
     }
 
     /// Identifies the caller by a token. Without a users file, tokens are ignored.
@@ -153,10 +153,10 @@ impl Caller {
     /// # Errors
     /// Fails if the token is malformed, unknown or revoked.
     pub(super) fn with_token(&self, text: &str) -> Result<Self, Failure> {
-        self.0.users.as_ref().map_or_else(|| Ok(self.clone()), |users| self.among(users, text))
+        self.0.users.as_ref().map_or_else(|| Ok(self.clone()), |users| self.authenticate_token(users, text))
     }
 
-    fn among(&self, users: &watch::Receiver<Arc<Users>>, token: &str) -> Result<Self, Failure> {
+    fn authenticate_token(&self, users: &watch::Receiver<Arc<Users>>, token: &str) -> Result<Self, Failure> {
         let refused = |reason: String| Err(Failure::not_applied(Code::Unauthenticated, reason));
         let token: Token = match token.parse() {
             Ok(token) => token,
@@ -207,7 +207,7 @@ impl Caller {
     }
 
     /// Whether the server has a users file, so that callers may have different rights.
-    pub(super) fn is_among_users(&self) -> bool {
+    pub(super) fn has_users_file(&self) -> bool {
         self.0.users.is_some()
     }
 
@@ -269,7 +269,7 @@ impl Caller {
         if !side_effects || !path.starts_with(CLUSTER_SERVICE) || rights.admin() {
             return Ok(rights);
         }
-        let but = match (&self.0.authentication, &self.0.users) {
+        let detail = match (&self.0.authentication, &self.0.users) {
             (Authentication::Certificate(role), None) => format!(", not that of {role}"),
             (Authentication::Certificate(role), Some(_)) => {
                 format!(" or a role with `admin = true`, which {role} does not have")
@@ -279,7 +279,7 @@ impl Caller {
             }
             _ => ", but this server does not request client certificates".to_owned(),
         };
-        Err(Failure::not_applied(Code::Denied, format!("{path} requires an operator certificate{but}")))
+        Err(Failure::not_applied(Code::Denied, format!("{path} requires an operator certificate{detail}")))
     }
 
     /// Checks that the caller may still read this range.
@@ -342,10 +342,13 @@ mod tests {
     const GET: &str = "raftmap.v1.Map/Get";
 
     fn caller(authentication: Authentication) -> Caller {
-        caller_among(None, authentication)
+        caller_with_users(None, authentication)
     }
 
-    fn caller_among(users: Option<watch::Receiver<Arc<Users>>>, authentication: Authentication) -> Caller {
+    fn caller_with_users(
+        users: Option<watch::Receiver<Arc<Users>>>,
+        authentication: Authentication,
+    ) -> Caller {
         let address = ([127, 0, 0, 1], 1).into();
         Caller::of(address, authentication, users, Arc::default())
     }
@@ -429,21 +432,21 @@ mod tests {
     #[test]
     fn with_a_users_file_a_certificate_has_the_rights_of_its_user() {
         let sender = users("[roles.r]\nread = [\"a/\"]\nadmin = true\n[users.ann]\nroles = [\"r\"]");
-        let among = |authentication| caller_among(Some(sender.subscribe()), authentication);
-        let ann = among(Authentication::Certificate(Role::Client("ann".into())));
+        let caller_for = |authentication| caller_with_users(Some(sender.subscribe()), authentication);
+        let ann = caller_for(Authentication::Certificate(Role::Client("ann".into())));
         let rights = ann.check("raftmap.v1.Cluster/Backup", true).unwrap();
         assert!(rights.read().contains(b"a/1") && !rights.write().contains(b"a/1"));
-        let bob = among(Authentication::Certificate(Role::Client("bob".into())));
+        let bob = caller_for(Authentication::Certificate(Role::Client("bob".into())));
         assert_eq!(bob.rights().unwrap_err().code, Code::Denied);
         assert_eq!(
-            *among(Authentication::Certificate(Role::Node(NodeId(1)))).rights().unwrap(),
+            *caller_for(Authentication::Certificate(Role::Node(NodeId(1)))).rights().unwrap(),
             Rights::none()
         );
         assert_eq!(
-            *among(Authentication::Certificate(Role::Operator("o".into()))).rights().unwrap(),
+            *caller_for(Authentication::Certificate(Role::Operator("o".into()))).rights().unwrap(),
             Rights::everything()
         );
-        assert_eq!(among(Authentication::Missing).rights().unwrap_err().code, Code::Unauthenticated);
+        assert_eq!(caller_for(Authentication::Missing).rights().unwrap_err().code, Code::Unauthenticated);
     }
 
     #[test]
@@ -453,7 +456,7 @@ mod tests {
             format!("[roles.r]\nread = [\"\"]\n[users.ann]\nroles = [\"r\"]\ntokens = [{tokens}]")
         };
         let sender = users(&text(&format!("\"{}\"", token.hash())));
-        let connection = caller_among(Some(sender.subscribe()), Authentication::Missing);
+        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Missing);
         let headers = with_token(&format!("bearer {}", token.secret_text()));
         let ann = connection.of_request(GET, &headers).unwrap();
         assert!(ann.rights().unwrap().read().contains(b"k"));
@@ -469,7 +472,7 @@ mod tests {
     fn a_wrong_token_fails_only_its_request_and_is_not_echoed() {
         let right = Token::generate("ann").unwrap();
         let sender = users(&format!("[users.ann]\nroles = []\ntokens = [\"{}\"]", right.hash()));
-        let connection = caller_among(Some(sender.subscribe()), Authentication::Missing);
+        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Missing);
         let guesses = [
             "Basic YTpi".to_owned(),
             "Bearer raftmap~ann~x".to_owned(),
@@ -488,7 +491,7 @@ mod tests {
     #[test]
     fn health_checks_ignore_tokens() {
         let sender = users("");
-        let connection = caller_among(Some(sender.subscribe()), Authentication::Missing);
+        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Missing);
         let check = "grpc.health.v1.Health/Check";
         let caller = connection.of_request(check, &with_token("Bearer raftmap~ann~x")).unwrap();
         assert_eq!(*caller.check(check, true).unwrap(), Rights::none());

@@ -15,7 +15,7 @@ pub(super) struct Arrival {
     /// When the request arrived.
     pub(super) since: Instant,
     /// Boxed, since few requests are traced.
-    followed: Option<Box<Followed>>,
+    root_span: Option<Box<Followed>>,
 }
 
 impl Arrival {
@@ -27,15 +27,15 @@ impl Arrival {
         request_id: &str,
     ) -> Self {
         let parent = || traceparent().and_then(parent_of).or_else(|| parent_of(request_id));
-        Self { deadline, since: Instant::now(), followed: tracer.follow(parent).map(Box::new) }
+        Self { deadline, since: Instant::now(), root_span: tracer.follow(parent).map(Box::new) }
     }
 
     /// The context to pass on with the request, if it is traced.
     pub(super) fn trace(&self) -> Option<TraceContext> {
-        self.followed.as_ref().map(|followed| followed.context.clone())
+        self.root_span.as_ref().map(|root_span| root_span.context.clone())
     }
 
-    /// Ends the first span of the request, since the response is ready.
+    /// Ends the root span of the request, since the response is ready.
     pub(super) fn answered(
         &self,
         tracer: &Tracer,
@@ -43,21 +43,21 @@ impl Arrival {
         request_id: &str,
         failure: Option<&Failure>,
     ) {
-        if let Some(followed) = &self.followed {
-            let why = failure.map(|failure| format!("{}: {}", failure.code.name(), failure.reason));
-            tracer.record(Span { failure: why, ..Self::named(followed.end(call), request_id) });
+        if let Some(root_span) = &self.root_span {
+            let reason = failure.map(|failure| format!("{}: {}", failure.code.name(), failure.reason));
+            tracer.record(Span { failure: reason, ..Self::with_request_id(root_span.end(call), request_id) });
         }
     }
 
-    /// Ends the first span because the caller stopped waiting. The result of the request is not known here.
-    pub(super) fn given_up(&self, tracer: &Tracer, call: &'static str, request_id: &str) {
-        if let Some(followed) = &self.followed {
-            let why = Some("its caller gave up".to_owned());
-            tracer.record(Span { failure: why, ..Self::named(followed.end(call), request_id) });
+    /// Ends the root span because the caller stopped waiting. The result of the request is not known here.
+    pub(super) fn cancelled(&self, tracer: &Tracer, call: &'static str, request_id: &str) {
+        if let Some(root_span) = &self.root_span {
+            let reason = Some("its caller gave up".to_owned());
+            tracer.record(Span { failure: reason, ..Self::with_request_id(root_span.end(call), request_id) });
         }
     }
 
-    fn named(span: Span, request_id: &str) -> Span {
+    fn with_request_id(span: Span, request_id: &str) -> Span {
         match loggable(request_id) {
             "" => span,
             id => span.with("raftmap.request_id", Attribute::Text(id.to_owned())),

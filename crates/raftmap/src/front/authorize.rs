@@ -20,12 +20,12 @@ use super::client_text::loggable;
 use super::meters::Kind;
 use crate::api::{
     Backup, Call, Checked, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite,
-    ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, draw_session_id,
+    ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, random_session_id,
 };
 use crate::users::Rights;
 
-/// How long requests for sessions wait for the feature level of a new cluster to rise, counted from the first one. It
-/// rises within moments, unless one of the servers was never started.
+/// How long requests for sessions wait for the feature level of a new cluster to rise, counted from the first such
+/// request. The level rises quickly, unless one of the servers was never started.
 const NEW_CLUSTER_TIMEOUT: Duration = Duration::from_secs(2);
 const LEVEL_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
@@ -125,7 +125,7 @@ fn returned_keys(request: &WriteRequest) -> Vec<Bytes> {
     }
 }
 
-/// Logs which keys the caller wants to change. Each has a line of its own, since a request may contain thousands.
+/// Logs which keys the caller wants to change. Each key gets its own line, since a request may contain thousands.
 fn log_changes(caller: &Caller, write: &Checked<WriteInput>) {
     let (map, input) = (write.map(), write.input());
     let log = |kind: Kind, key: &Bytes| {
@@ -234,7 +234,7 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         let session_id = tag.session_id;
         let caller = self.caller_rights.caller;
         if !session_id.is_drawn()
-            && caller.is_among_users()
+            && caller.has_users_file()
             && self.node.feature_level() >= LEVEL_OF_DRAWN_SESSIONS
         {
             return Err(Refusal::SessionUnknown { session_id }.into());
@@ -268,10 +268,10 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
     pub(super) async fn open_session(&self, call: Call) -> Result<SessionOpened, Failure> {
         let CallerRights { caller, rights } = self.caller_rights;
         rights.check_any_write()?;
-        if caller.is_among_users() {
+        if caller.has_users_file() {
             self.await_session_owners(call.deadline).await;
         }
-        let public_id = draw_session_id()?;
+        let public_id = random_session_id()?;
         let opened = self.node.open_session_as(caller.stored_session(public_id), call).await?;
         // Until all servers support random IDs, the cluster assigns the ID.
         let session_id = if opened.session_id.is_drawn() { public_id } else { opened.session_id };

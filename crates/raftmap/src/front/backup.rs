@@ -1,7 +1,7 @@
 //! `Backup`: streams the parts of a backup file.
 //!
 //! The snapshot that it reads from keeps old data on disk. Therefore only one backup runs at a time, and time limits
-//! apply to the whole and to each part.
+//! apply to the whole backup and to each part.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -47,7 +47,7 @@ pub(super) async fn open<N: ReadAndWrite>(
     tokio::spawn(async move {
         let until = TokioInstant::now() + config.backup_time_max;
         // On a timeout, the receiver sees that the channel closed before the last part.
-        let _ended = timeout_at(until, feed(backup, sender, &config, permit)).await;
+        let _timed_out = timeout_at(until, forward_parts(backup, sender, &config, permit)).await;
     });
     let (caller, meters) = (caller.clone(), Arc::clone(&calls.meters));
     Ok(Box::pin(Parts { receiver, caller, request_id, meters, bytes_expected, ended: false }))
@@ -57,7 +57,7 @@ pub(super) async fn open<N: ReadAndWrite>(
 type Next = Option<Result<Bytes, Failure>>;
 
 /// Passes on parts until the node or the client is too slow.
-async fn feed(
+async fn forward_parts(
     mut backup: Backup,
     sender: mpsc::Sender<Next>,
     config: &ClientPortConfig,

@@ -37,18 +37,18 @@ pub(super) async fn take(
     limit: SizeLimit,
     share: &Share,
 ) -> Result<Bytes, Failure> {
-    let mut taken = Taken::default();
-    match fill(&mut taken, body, framed, limit, share).await {
-        Ok(()) => Ok(taken.into_bytes()),
+    let mut received = Received::default();
+    match fill(&mut received, body, framed, limit, share).await {
+        Ok(()) => Ok(received.into_bytes()),
         Err(failure) => {
-            share.shrink(taken.len());
+            share.shrink(received.len());
             Err(failure)
         }
     }
 }
 
 async fn fill(
-    taken: &mut Taken,
+    received: &mut Received,
     body: &mut Incoming,
     framed: bool,
     limit: SizeLimit,
@@ -63,13 +63,13 @@ async fn fill(
         let frame = frame.map_err(|error| invalid(format!("the request is incomplete: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
         share.grow(data.len())?;
-        taken.add(data);
-        check_size(taken.len() as u64, body_max, limit)?;
-        if let Some(claimed) = taken.claimed().filter(|_| framed) {
+        received.add(data);
+        check_size(received.len() as u64, body_max, limit)?;
+        if let Some(claimed) = received.claimed().filter(|_| framed) {
             check_size(claimed, limit.encoded_bytes, limit)?;
         }
     }
-    if framed { check_frame(taken) } else { Ok(()) }
+    if framed { check_frame(received) } else { Ok(()) }
 }
 
 /// Reads and drops the rest of a refused request. Some clients send the whole request before they read the response,
@@ -88,7 +88,7 @@ pub(super) async fn discard(body: &mut Incoming, request: &HeaderMap, deadline: 
             }
         }
     };
-    let _late = timeout_at(deadline.into(), rest).await;
+    let _timed_out = timeout_at(deadline.into(), rest).await;
 }
 
 /// Whether the client may wait for the response before it sends the rest of the request: in a stream, or with the
@@ -106,14 +106,14 @@ fn check_size(actual: u64, allowed: usize, limit: SizeLimit) -> Result<(), Failu
     Err(InvalidRequest::TooLarge { field: "request", actual, limit, unit: "bytes" }.into())
 }
 
-fn check_frame(taken: &Taken) -> Result<(), Failure> {
-    let Some(claimed) = taken.claimed() else {
+fn check_frame(received: &Received) -> Result<(), Failure> {
+    let Some(claimed) = received.claimed() else {
         return Err(invalid(format!(
             "the request is incomplete: it has {} of the {PREFIX_BYTES} prefix bytes",
-            taken.len()
+            received.len()
         )));
     };
-    let actual = (taken.len() - PREFIX_BYTES) as u64;
+    let actual = (received.len() - PREFIX_BYTES) as u64;
     if actual == claimed {
         return Ok(());
     }
@@ -126,12 +126,12 @@ fn invalid(reason: String) -> Failure {
 
 /// The bytes received so far. A body that arrives in one piece is not copied.
 #[derive(Default)]
-struct Taken {
+struct Received {
     first: Bytes,
     all: Option<BytesMut>,
 }
 
-impl Taken {
+impl Received {
     fn add(&mut self, data: Bytes) {
         match &mut self.all {
             Some(all) => all.extend_from_slice(&data),
@@ -168,26 +168,26 @@ impl Taken {
 mod tests {
     use super::*;
 
-    fn taken(pieces: &[&'static [u8]]) -> Taken {
-        let mut taken = Taken::default();
-        pieces.iter().for_each(|piece| taken.add(Bytes::from_static(piece)));
-        taken
+    fn received(pieces: &[&'static [u8]]) -> Received {
+        let mut received = Received::default();
+        pieces.iter().for_each(|piece| received.add(Bytes::from_static(piece)));
+        received
     }
 
     #[test]
     fn pieces_become_one_body() {
-        let taken = taken(&[b"\0\0", b"\0\0\x03ab", b"c"]);
-        assert_eq!(taken.claimed(), Some(3));
-        assert_eq!(check_frame(&taken), Ok(()));
-        assert_eq!(taken.into_bytes(), &b"\0\0\0\0\x03abc"[..]);
+        let received = received(&[b"\0\0", b"\0\0\x03ab", b"c"]);
+        assert_eq!(received.claimed(), Some(3));
+        assert_eq!(check_frame(&received), Ok(()));
+        assert_eq!(received.into_bytes(), &b"\0\0\0\0\x03abc"[..]);
     }
 
     #[test]
     fn a_body_is_exactly_one_message() {
         for body in [&b""[..], b"\0\0\0\0", b"\0\0\0\0\x02a", b"\0\0\0\0\x01ab"] {
-            let failure = check_frame(&taken(&[body])).unwrap_err();
+            let failure = check_frame(&received(&[body])).unwrap_err();
             assert_eq!((failure.code, failure.field), (Code::Invalid, Some("request")), "{body:?}");
         }
-        assert_eq!(check_frame(&taken(&[b"\0\0\0\0\0"])), Ok(()), "an empty message is a message");
+        assert_eq!(check_frame(&received(&[b"\0\0\0\0\0"])), Ok(()), "an empty message is valid");
     }
 }

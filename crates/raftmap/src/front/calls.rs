@@ -1,4 +1,4 @@
-//! The calls of `map.proto` and `cluster.proto`, from message to message.
+//! Implements the calls of `map.proto` and `cluster.proto`: each takes a request and returns a response.
 
 use std::future::Future;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ pub(super) struct Calls<N> {
     pub(super) scans: Arc<Semaphore>,
     pub(super) watches: Arc<Semaphore>,
     /// Memory for the unsent messages of watches. It is separate from that of requests, so that slow watchers do not
-    /// block these.
+    /// block requests.
     pub(super) watch_budget: Arc<Budget>,
     /// Limits concurrent backups, each of which holds a snapshot.
     pub(super) backups: Arc<Semaphore>,
@@ -277,13 +277,13 @@ struct RunningCall<'a> {
 impl Drop for RunningCall<'_> {
     fn drop(&mut self) {
         if let Some(arrival) = self.arrival {
-            arrival.given_up(self.tracer, self.kind.name(), self.request_id);
+            arrival.cancelled(self.tracer, self.kind.name(), self.request_id);
         }
     }
 }
 
-/// The failure for a request that ran, but whose response could not be kept. The client can retry it; a write with the
-/// same session tag.
+/// The failure for a request that ran, but whose response could not be kept. The client can retry it, and must use the
+/// same session tag for a write.
 pub(super) fn unsent(kind: Kind, failure: Failure) -> Failure {
     let outcome = if kind.is_read() { FailureOutcome::NotApplied } else { FailureOutcome::Unknown };
     Failure { outcome, ..failure }

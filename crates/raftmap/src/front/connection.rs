@@ -40,7 +40,7 @@ const RESET_STREAMS_MAX: usize = 32;
 /// Maximum number of header lines in an HTTP/1.1 request.
 const HEADER_LINES_MAX: usize = 64;
 
-/// How long the client has to close the connection after it was asked to and all requests are finished.
+/// How long the client has to close the connection once a graceful shutdown has started and all requests have finished.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The negotiated HTTP version.
@@ -54,8 +54,8 @@ pub(super) enum Version {
 
 impl Version {
     /// The version negotiated by ALPN. Clients that do not use ALPN speak HTTP/1.1 (RFC 9113, section 3.1).
-    pub(super) fn of_alpn(agreed: Option<&[u8]>) -> Self {
-        if agreed == Some(ALPN_H2) { Self::Http2 } else { Self::Http1 }
+    pub(super) fn of_alpn(negotiated: Option<&[u8]>) -> Self {
+        if negotiated == Some(ALPN_H2) { Self::Http2 } else { Self::Http1 }
     }
 }
 
@@ -130,7 +130,7 @@ where
     }
 }
 
-/// Why a connection did not end regularly.
+/// Why a connection did not close gracefully.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectionError {
     /// The client disconnected, or violated the protocol or a limit.

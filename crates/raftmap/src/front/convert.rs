@@ -1,6 +1,6 @@
 //! Converts the messages of `map.proto` to the types of [`crate::api`] and back.
 //!
-//! What comes out is valid: sizes, counts and names are within the node's limits. Keys and values are moved, never
+//! Converted requests are valid: sizes, counts and names are within the node's limits. Keys and values are moved, never
 //! copied.
 
 use std::num::NonZeroU64;
@@ -35,7 +35,7 @@ pub fn fuzz_request(bytes: &[u8]) {
     let now = Instant::now();
     let arrival = &Arrival::new(&Tracer::off(), now, || None, "");
     let limits = &RequestLimits::default();
-    let in_json = |error: serde_json::Error| drop(error.to_string());
+    let display = |error: serde_json::Error| drop(error.to_string());
     match kind % 7 {
         0 => {
             let Ok(message) = v1::PipelineRequest::decode_from_slice(bytes) else { return };
@@ -44,19 +44,19 @@ pub fn fuzz_request(bytes: &[u8]) {
             }
         }
         1 => {
-            serde_json::from_slice(bytes).map_or_else(in_json, |request| drop(get(request, arrival, limits)))
+            serde_json::from_slice(bytes).map_or_else(display, |request| drop(get(request, arrival, limits)))
         }
         2 => {
-            serde_json::from_slice(bytes).map_or_else(in_json, |request| drop(put(request, arrival, limits)))
+            serde_json::from_slice(bytes).map_or_else(display, |request| drop(put(request, arrival, limits)))
         }
         3 => serde_json::from_slice(bytes)
-            .map_or_else(in_json, |request| drop(delete(request, arrival, limits))),
+            .map_or_else(display, |request| drop(delete(request, arrival, limits))),
         4 => {
-            serde_json::from_slice(bytes).map_or_else(in_json, |request| drop(txn(request, arrival, limits)))
+            serde_json::from_slice(bytes).map_or_else(display, |request| drop(txn(request, arrival, limits)))
         }
-        5 => serde_json::from_slice(bytes).map_or_else(in_json, |request| drop(watch(request, arrival))),
+        5 => serde_json::from_slice(bytes).map_or_else(display, |request| drop(watch(request, arrival))),
         _ => serde_json::from_slice(bytes)
-            .map_or_else(in_json, |request| drop(scan(request, 1, arrival, limits))),
+            .map_or_else(display, |request| drop(scan(request, 1, arrival, limits))),
     }
 }
 
@@ -199,7 +199,7 @@ pub(super) fn watch(
     let wait = wait(request.wait_ms)?;
     let call = call(request.request_id, arrival)?;
     let from = match (request.from, request.after) {
-        (place, _) if !place.is_empty() => WatchFrom::Place(place),
+        (position, _) if !position.is_empty() => WatchFrom::Place(position),
         (_, 0) => WatchFrom::Entries,
         (_, after) => WatchFrom::After(LogIndex(after)),
     };

@@ -1,7 +1,7 @@
 //! Limits the encoded size of requests. Every request whose keys and values are within their limit fits.
 //!
 //! The documented limit counts keys and values only ([`RequestLimits::request_bytes_max`]). It is checked after
-//! decoding, and is thus the same for all encodings. The limits here apply to what is read before.
+//! decoding, and is thus the same for all encodings. The limits here apply to the bytes that are read before decoding.
 
 use connectrpc::{CodecFormat, Limits, Protocol};
 use http::HeaderMap;
@@ -56,7 +56,7 @@ impl EncodedSizes {
 
 impl SizeLimit {
     /// The limit for a message without keys and values.
-    pub(super) fn whole(bytes: usize) -> Self {
+    pub(super) fn exact(bytes: usize) -> Self {
         Self { encoded_bytes: bytes, stated_bytes: bytes }
     }
 

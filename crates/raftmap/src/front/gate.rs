@@ -95,9 +95,9 @@ impl<D: Dispatcher> Gate<D> {
         let admission = self.admit(&parts, &caller, &mut body, &share);
         let admitted = by_deadline(deadline, FailureOutcome::NotApplied, admission).await;
         let response = match admitted {
-            Ok((taken, rights)) => {
-                let body: RequestBody = match taken {
-                    Some(taken) => Full::new(taken).map_err(|never| match never {}).boxed_unsync(),
+            Ok((message, rights)) => {
+                let body: RequestBody = match message {
+                    Some(message) => Full::new(message).map_err(|never| match never {}).boxed_unsync(),
                     None => body.boxed_unsync(),
                 };
                 let limits = self.sizes.of(&parts.headers).of_streams();
@@ -147,12 +147,12 @@ impl<D: Dispatcher> Gate<D> {
         let protocol = Protocol::detect(&parts.headers);
         let framed = protocol.is_some_and(|protocol| protocol.is_streaming && !protocol.is_text_mode);
         if method.kind != MethodKind::BidiStreaming {
-            let of_call = method.limits.map(|limits| SizeLimit::whole(limits.max_message_size()));
-            let limit = of_call.unwrap_or_else(|| self.sizes.of(&parts.headers));
-            let taken = body::take(body, framed, limit, share).await?;
+            let call_limit = method.limits.map(|limits| SizeLimit::exact(limits.max_message_size()));
+            let limit = call_limit.unwrap_or_else(|| self.sizes.of(&parts.headers));
+            let message = body::take(body, framed, limit, share).await?;
             // The body may have taken a while to arrive, so the rights are checked again.
             let rights = caller.check(path, has_side_effects(&method))?;
-            return Ok((Some(taken), rights));
+            return Ok((Some(message), rights));
         }
         // `connectrpc` would refuse these only after it has read the whole body, without a deadline.
         if !framed || parts.method != Method::POST {
@@ -168,7 +168,7 @@ fn call_path(parts: &Parts) -> &str {
     path.strip_prefix('/').unwrap_or(path)
 }
 
-/// Whether the `.proto` file does not mark the method as free of side effects.
+/// A method has side effects unless the `.proto` file marks it as free of them.
 fn has_side_effects(method: &MethodDescriptor) -> bool {
     method.spec.is_none_or(|spec| spec.idempotency_level != IdempotencyLevel::NoSideEffects)
 }

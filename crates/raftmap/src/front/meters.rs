@@ -196,8 +196,8 @@ impl Meters {
         self.audit.admin(Record { caller, call, request_id, about, failure });
     }
 
-    /// Logs a failure. Failures that occur in masses, under load or when the disk is full, are logged rarely, so that
-    /// the log does not grow with each refused request.
+    /// Logs a failure. Failures that occur in large numbers, under load or when the disk is full, are logged rarely, so
+    /// that the log does not grow with each refused request.
     fn log_failure(&self, call: &str, caller: &Caller, request_id: &str, failure: &Failure) {
         let (code, outcome, reason) = (failure.code.name(), failure.outcome, failure.reason.as_str());
         let repeats = match failure.code {

@@ -26,7 +26,8 @@ use crate::observe::traces::{Followed, Span, Tracer};
 use crate::tls::renewal::Trust;
 use crate::users::Rights;
 
-/// Maximum number of connections beyond the limits that get an answer with the reason. Further ones are closed without one.
+/// Maximum number of connections beyond the limits that get a response with the reason. Further ones are closed without
+/// one.
 const REJECTED_MAX: usize = 32;
 /// Time limit for such a connection.
 const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -44,7 +45,7 @@ pub struct ConnectionAcceptor {
     connections_max: usize,
     limit: Arc<ConnectionLimit>,
     rejected: Arc<ConnectionLimit>,
-    /// What a client receives whose connection exceeds a limit.
+    /// The response to a connection that exceeds a limit.
     rejection: &'static [u8],
     rejected_total: AtomicU64,
     meters: Arc<Meters>,
@@ -140,9 +141,9 @@ impl ConnectionAcceptor {
             let caller = Caller::new(address, &self.admission, None);
             return Ok((Either::Left(socket), self.connection(caller, Trust::without_certificate(), permit)));
         };
-        let (settings, changes) = tls.begin();
+        let (settings, changes) = tls.for_new_connection();
         let stream =
-            self.shake_hands(TlsAcceptor::from(settings.config), socket).await.inspect_err(|error| {
+            self.tls_handshake(TlsAcceptor::from(settings.config), socket).await.inspect_err(|error| {
                 self.meters.handshakes_refused.increment(1);
                 // A connection closed before any byte is a port check, not an error.
                 if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
@@ -158,7 +159,7 @@ impl ConnectionAcceptor {
         Ok((Either::Right(stream), self.connection(caller, trust, permit)))
     }
 
-    async fn shake_hands(&self, tls: TlsAcceptor, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+    async fn tls_handshake(&self, tls: TlsAcceptor, socket: TcpStream) -> io::Result<TlsStream<TcpStream>> {
         let handshake = tls.accept(socket);
         let timed_out = |_| io::Error::new(ErrorKind::TimedOut, "the TLS handshake took too long");
         timeout(self.handshake_timeout, handshake).await.map_err(timed_out)?
@@ -174,8 +175,8 @@ impl ConnectionAcceptor {
                 let mut io: Io = match &self.security {
                     Security::Plaintext => Either::Left(socket),
                     Security::Tls(tls) => {
-                        let tls = TlsAcceptor::from(tls.begin().0.config);
-                        Either::Right(self.shake_hands(tls, socket).await?)
+                        let tls = TlsAcceptor::from(tls.for_new_connection().0.config);
+                        Either::Right(self.tls_handshake(tls, socket).await?)
                     }
                 };
                 io.write_all(self.rejection).await?;
@@ -185,7 +186,7 @@ impl ConnectionAcceptor {
                 Ok::<_, io::Error>(())
             };
             // The connection is closed in any case.
-            let _late = timeout(REJECT_TIMEOUT, reject).await;
+            let _timed_out = timeout(REJECT_TIMEOUT, reject).await;
         }
         io::Error::other(limit_reached)
     }
@@ -268,7 +269,7 @@ impl AcceptedConnection {
 
     /// Whether the server has a users file. Without one, tokens are ignored.
     pub fn is_among_users(&self) -> bool {
-        self.caller.is_among_users()
+        self.caller.has_users_file()
     }
 
     /// Waits until the certificate of the connection is no longer trusted, and returns the reason.

@@ -3,7 +3,7 @@
 //! Three tasks serve a stream:
 //!
 //! 1. `connectrpc` reads messages from the connection.
-//! 2. [`Driver`] starts their requests and collects the responses.
+//! 2. [`StreamTask`] starts their requests and collects the responses.
 //! 3. The connection's task sends the responses ([`super::responses`]), with all that are ready in one message.
 //!
 //! Life of a get: `admit` checks limits and decodes it, `wait` waits until the state machine has reached the required
@@ -13,10 +13,10 @@
 //! the replica at once, so that a batch of the client becomes a batch in the log. On a stream with many reads, it
 //! batches the writes of several messages ([`WriteBatch`]). `finish_write` queues the response.
 //!
-//! The driver never stops reading, because HTTP/2 closes a connection on which many small frames stay unread. Instead,
-//! it refuses requests beyond three limits of [`PipelineLimits`]: the number of requests, including those whose
-//! response is not sent yet; the size of running requests; and the size of unsent responses. If a client keeps sending
-//! requests but reads no responses, the stream is closed.
+//! The stream task never stops reading, because HTTP/2 closes a connection on which many small frames stay unread.
+//! Instead, it refuses requests beyond three limits of [`PipelineLimits`]: the number of requests, including those
+//! whose response is not sent yet; the size of running requests; and the size of unsent responses. If a client keeps
+//! sending requests but reads no responses, the stream is closed.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -74,8 +74,8 @@ pub(super) fn open<N: ReadAndWrite>(
         members_index: Box::new(calls.node.members_index()),
         sent_members_index: 0,
     };
-    let (written, answers_to_writes) = mpsc::unbounded_channel();
-    let driver = Driver {
+    let (written, write_results) = mpsc::unbounded_channel();
+    let task = StreamTask {
         calls,
         caller,
         sender,
@@ -88,7 +88,7 @@ pub(super) fn open<N: ReadAndWrite>(
         written,
         stopping: false,
     };
-    tokio::spawn(driver.run(requests, answers_to_writes));
+    tokio::spawn(task.run(requests, write_results));
     Box::pin(responses)
 }
 
@@ -103,7 +103,7 @@ const GROUP_DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
 /// Maximum number of results of writes that are processed at once.
 const RESULTS_MAX: usize = 1024;
 
-struct Driver<N> {
+struct StreamTask<N> {
     calls: Arc<Calls<N>>,
     caller: Caller,
     /// The channel is unbounded; `unsent` limits what is in it.
@@ -116,8 +116,8 @@ struct Driver<N> {
     /// Includes writes that are not submitted yet.
     writes_in_flight: usize,
     batch: WriteBatch<(Checked<WriteInput>, RunningRequest)>,
-    /// Returns the results of writes to the driver.
-    written: mpsc::UnboundedSender<Written>,
+    /// Returns the results of writes to this task.
+    written: mpsc::UnboundedSender<WriteResult>,
     stopping: bool,
 }
 
@@ -143,13 +143,13 @@ struct FinishedRequest {
 }
 
 /// A write and its result.
-type Written = (RunningRequest, Result<Answer, Failure>);
+type WriteResult = (RunningRequest, Result<Answer, Failure>);
 
-impl<N: ReadAndWrite> Driver<N> {
+impl<N: ReadAndWrite> StreamTask<N> {
     async fn run(
         mut self,
         mut requests: InboundStream<v1::PipelineRequest>,
-        mut written: mpsc::UnboundedReceiver<Written>,
+        mut written: mpsc::UnboundedReceiver<WriteResult>,
     ) {
         let _counted = GaugeGuard::new(&self.calls.meters.pipelines);
         let stop = self.calls.stop.clone();
@@ -221,7 +221,7 @@ impl<N: ReadAndWrite> Driver<N> {
         &mut self,
         message: v1::PipelineRequest,
         rights: &Result<Arc<Rights>, Failure>,
-    ) -> (Vec<RunningGet>, Vec<BoxFuture<'static, Written>>) {
+    ) -> (Vec<RunningGet>, Vec<BoxFuture<'static, WriteResult>>) {
         let (mut gets, mut waits) = (Vec::new(), Vec::new());
         // Most messages contain requests of one kind. Those beyond the limit are refused and need no capacity.
         let first = message.requests.first().and_then(|first| first.request.as_ref());
@@ -241,7 +241,7 @@ impl<N: ReadAndWrite> Driver<N> {
                         waits.push(Box::pin(async move {
                             let finished = calls.unless_stopped(calls.node.submit_waiting(write, wait)).await;
                             (running, finished)
-                        }) as BoxFuture<'static, Written>);
+                        }) as BoxFuture<'static, WriteResult>);
                     }
                     Ok((write, returned)) => {
                         running.returned = returned;
@@ -281,7 +281,7 @@ impl<N: ReadAndWrite> Driver<N> {
         self.calls.node.authorize(CallerRights { caller: &self.caller, rights }).check_write(write)
     }
 
-    fn finish_write(&mut self, (running, result): Written) {
+    fn finish_write(&mut self, (running, result): WriteResult) {
         let RunningRequest { tag, kind, bytes, request_id, arrival, returned } = running;
         let result = result.and_then(|answer| filter_response(answer, &self.caller, returned.as_ref()));
         self.calls.observe(kind, &self.caller, &request_id, &arrival, result.as_ref().err());
@@ -297,7 +297,7 @@ impl<N: ReadAndWrite> Driver<N> {
         self.unsent.count.load(Ordering::Relaxed) > 2 * self.limits().in_flight_max
     }
 
-    /// Checks the limits for a request beside `running` others, and decodes it.
+    /// Checks the limits for a request while `running` others are in flight, and decodes it.
     fn admit(
         &mut self,
         tagged: v1::TaggedRequest,
@@ -450,7 +450,7 @@ async fn wait<N: ReadAndWrite>(calls: Arc<Calls<N>>, caller: Caller, mut group: 
             Ok(Some(view)) => return Waited::Readable(view, group),
             Ok(None) => return Waited::Separate(group),
             Err(failure) => {
-                // Each get of the group fails with it.
+                // This view fails each get of the group with the same error.
                 return Waited::Readable(Box::new(move |_, _| Err(failure.clone())), group);
             }
         }

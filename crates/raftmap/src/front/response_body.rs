@@ -90,7 +90,7 @@ mod tests {
             assert!(budget.share().grow(1).is_err(), "the budget is held");
             taken.extend_from_slice(&piece);
         }
-        assert!(taken == whole, "the pieces are the whole");
+        assert!(taken == whole, "the pieces must add up to the body");
         drop(body);
         assert!(budget.share().grow(1).is_ok());
     }

@@ -40,13 +40,13 @@ pub(super) async fn open<N: ReadAndWrite>(
     let (map, range) = (input.map().clone(), input.input().scan.clone());
     let pages = calls.node.authorize(CallerRights { caller, rights: &*caller.rights()? }).scan(input).await?;
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(feed(pages, sender, config.scan_stall_timeout, permit));
+    tokio::spawn(forward_pages(pages, sender, config.scan_stall_timeout, permit));
     let (caller, meters) = (caller.clone(), Arc::clone(&calls.meters));
     Ok(Box::pin(Pages { receiver, caller, map, range, request_id, meters, ended: false }))
 }
 
 /// Passes on pages until the node or the client is too slow.
-async fn feed(
+async fn forward_pages(
     mut pages: ScanPages,
     sender: mpsc::Sender<Result<ScanPage, Failure>>,
     stall_timeout: Duration,

@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_refers_to_another_session_for_each_owner() {
+    fn an_id_refers_to_a_different_session_for_each_owner() {
         let owners = [
             Owner::Client("ann"),
             Owner::Client("eve"),
@@ -61,12 +61,12 @@ mod tests {
         ];
         let public_id = SessionId::drawn(4711);
         let stored = owners.map(|owner| owner.stored(public_id));
-        for (place, id) in stored.iter().enumerate() {
+        for (index, id) in stored.iter().enumerate() {
             assert!(id.is_drawn() && *id != public_id);
-            assert!(!stored[..place].contains(id), "{:?}", owners[place]);
+            assert!(!stored[..index].contains(id), "{:?}", owners[index]);
         }
         assert_ne!(owners[0].stored(SessionId::drawn(4712)), stored[0]);
-        // Logs and backups contain it, so every version must compute the same.
+        // Logs and backups contain the stored ID, so every version must compute the same one.
         assert_eq!(stored[0], SessionId(0x99D4_BA6B_5D81_D8DA));
     }
 

@@ -1,4 +1,4 @@
-//! The sizes that responses count while they are in memory: keys, values and texts, and a fixed amount for each item.
+//! The size of a response for the memory budget: keys, values and texts, and a fixed amount for each item.
 //! The encoded message is never larger.
 
 use raftmap_proto::v1;
@@ -92,13 +92,13 @@ impl Counted for v1::MembersResponse {
         let member = |member: &v1::Member| {
             ITEM_BYTES + member.client_address.len() + member.peer_address.len() + member.version.len()
         };
-        let founder = |founder: &v1::MemberAddresses| {
-            ITEM_BYTES + founder.client_address.len() + founder.peer_address.len()
+        let initial_member = |initial_member: &v1::MemberAddresses| {
+            ITEM_BYTES + initial_member.client_address.len() + initial_member.peer_address.len()
         };
         ITEM_BYTES
             + self.request_id.len()
             + self.members.iter().map(member).sum::<usize>()
-            + self.founding_members.iter().map(founder).sum::<usize>()
+            + self.founding_members.iter().map(initial_member).sum::<usize>()
     }
 }
 

@@ -51,32 +51,32 @@ fn digits(text: &str, count_max: usize) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn taken(name: &'static str, value: &str) -> Option<Duration> {
+    fn timeout_of(name: &'static str, value: &str) -> Option<Duration> {
         let mut headers = HeaderMap::new();
         headers.insert(name, http::HeaderValue::from_bytes(value.as_bytes()).unwrap());
         let timeout = take(&mut headers);
-        assert!(headers.is_empty(), "the header is gone");
+        assert!(headers.is_empty(), "the header must be removed");
         timeout
     }
 
     #[test]
     fn the_timeouts_of_both_protocols_are_read() {
-        assert_eq!(taken(CONNECT, "250"), Some(Duration::from_millis(250)));
-        assert_eq!(taken(GRPC, "250m"), Some(Duration::from_millis(250)));
-        assert_eq!(taken(GRPC, "2S"), Some(Duration::from_secs(2)));
-        assert_eq!(taken(GRPC, "1M"), Some(Duration::from_secs(60)));
-        assert_eq!(taken(GRPC, "99999999H"), Some(Duration::from_secs(99_999_999 * 3600)));
-        assert_eq!(taken(GRPC, "5u"), Some(Duration::from_micros(5)));
-        assert_eq!(taken(GRPC, "5n"), Some(Duration::from_nanos(5)));
+        assert_eq!(timeout_of(CONNECT, "250"), Some(Duration::from_millis(250)));
+        assert_eq!(timeout_of(GRPC, "250m"), Some(Duration::from_millis(250)));
+        assert_eq!(timeout_of(GRPC, "2S"), Some(Duration::from_secs(2)));
+        assert_eq!(timeout_of(GRPC, "1M"), Some(Duration::from_secs(60)));
+        assert_eq!(timeout_of(GRPC, "99999999H"), Some(Duration::from_secs(99_999_999 * 3600)));
+        assert_eq!(timeout_of(GRPC, "5u"), Some(Duration::from_micros(5)));
+        assert_eq!(timeout_of(GRPC, "5n"), Some(Duration::from_nanos(5)));
     }
 
     #[test]
     fn malformed_timeouts_are_ignored() {
         for value in ["", "-1", "+1", "1.5", "12345678901", "x"] {
-            assert_eq!(taken(CONNECT, value), None, "{value:?}");
+            assert_eq!(timeout_of(CONNECT, value), None, "{value:?}");
         }
         for value in ["", "S", "1", "1x", "123456789S", "+1S", "é"] {
-            assert_eq!(taken(GRPC, value), None, "{value:?}");
+            assert_eq!(timeout_of(GRPC, value), None, "{value:?}");
         }
     }
 }

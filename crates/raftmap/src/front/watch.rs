@@ -20,7 +20,7 @@ use super::sizes::Counted;
 use super::{convert, status};
 use crate::api::{Code, Failure, ReadAndWrite, WatchPages};
 
-/// Interval of keepalive messages. To confirm that nothing has changed takes a moment in addition.
+/// Interval of keepalive messages. Confirming that nothing has changed adds a short delay.
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1800);
 
 /// Returns the time until the next keepalive of the idle watches of a connection. `since` is the time since the program
@@ -36,7 +36,7 @@ static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Memory limit for the unsent messages of all watches.
 pub(super) const BYTES_MAX: usize = 64 << 20;
-/// Maximum size of a message when memory is short, and when there is enough.
+/// Size limits of a message: when memory is low, and when there is enough.
 const MESSAGE_BYTES: (usize, usize) = (4 << 10, 256 << 10);
 /// A message takes at most this fraction of the free memory, so that some remains however many clients read slowly.
 const FREE_MEMORY_DIVISOR: usize = 32;
@@ -143,7 +143,7 @@ struct Messages {
     stop: CancellationToken,
     budget: Arc<Budget>,
     share: Arc<Share>,
-    /// Size of the last message. A request for the next one shows that it was sent.
+    /// Size of the last message. It counts as unsent until the next one is requested.
     unsent_bytes: usize,
     /// How long to wait for changes before the next keepalive.
     idle: Duration,
@@ -189,11 +189,11 @@ mod tests {
     use crate::api::Watching;
 
     /// A watch with a single change.
-    struct One {
+    struct SingleChange {
         is_returned: bool,
     }
 
-    impl Watching for One {
+    impl Watching for SingleChange {
         fn next(&mut self, _: u64, _: Duration) -> BoxFuture<'_, Result<WatchPage, Failure>> {
             assert!(!std::mem::replace(&mut self.is_returned, true), "the only change was returned already");
             let record = Record { key: "key".into(), value: vec![0; 1000].into(), ..Record::default() };
@@ -210,7 +210,7 @@ mod tests {
     async fn a_message_waits_for_memory_and_uses_none_meanwhile() {
         let budget = Budget::new(2000);
         let (one, other) = (budget.share(), budget.share());
-        let mut pages = [(); 2].map(|()| Box::new(One { is_returned: false }) as WatchPages);
+        let mut pages = [(); 2].map(|()| Box::new(SingleChange { is_returned: false }) as WatchPages);
         let [first, second] = &mut pages;
         let (_, bytes) = next_message(first, &one, 4096, Duration::ZERO).await.unwrap();
         let mut waits = Box::pin(next_message(second, &other, 4096, Duration::ZERO));

@@ -36,7 +36,7 @@ impl<W> WriteBatch<W> {
         self.writes.is_empty()
     }
 
-    /// Returns how long to wait before submitting, on a stream with `reads` concurrent reads. `None` if there is no
+    /// Returns when to submit the batch, on a stream with `reads` concurrent reads. `None` if there is no
     /// write, or no reason to wait.
     pub(super) fn wait_until(&self, reads: usize, now: Instant) -> Option<Instant> {
         let until = self.submitted_at? + BATCH_INTERVAL;

@@ -25,7 +25,7 @@ pub struct Agreement {
 impl LocalCluster {
     /// A server's own status, if it responds.
     pub async fn status(&self, id: NodeId) -> Option<MemberStatus> {
-        let member = &self.plan.members[self.place(id).ok()?];
+        let member = &self.plan.members[self.index_of(id).ok()?];
         let builder = Client::builder([member.client_listen.to_string()], self.tls(CLIENT).ok()?);
         let client = builder.discover(false).timeout(STATUS_TIMEOUT).connect().await.ok()?;
         #[expect(deprecated, reason = "the public types here contain the messages of the protocol")]
@@ -60,13 +60,13 @@ impl LocalCluster {
 }
 
 fn agreement(statuses: &[MemberStatus]) -> Option<Agreement> {
-    let stands = |status: &MemberStatus| {
+    let state_of = |status: &MemberStatus| {
         let digest = status.running_digest.clone();
         (status.term, status.last_log_index, status.applied_index, status.damaged, digest)
     };
     let leader = statuses.iter().find(|status| status.state == State::LEADER)?;
-    let at_rest = !leader.damaged && leader.applied_index == leader.last_log_index;
-    let same = statuses.iter().all(|status| stands(status) == stands(leader));
+    let is_idle = !leader.damaged && leader.applied_index == leader.last_log_index;
+    let same = statuses.iter().all(|status| state_of(status) == state_of(leader));
     let agreement = Agreement { leader: NodeId(leader.id), applied: LogIndex(leader.applied_index) };
-    (at_rest && same).then_some(agreement)
+    (is_idle && same).then_some(agreement)
 }

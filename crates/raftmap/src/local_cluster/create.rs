@@ -21,12 +21,12 @@ impl LocalPlan {
         for role in [Role::Client(CLIENT.to_owned()), Role::Operator(OPERATOR.to_owned())] {
             authority.issue_to(&certs, &role, &[], LIFETIME)?;
         }
-        let founding = self.founding_members();
+        let initial_members = self.founding_members();
         for member in &self.members {
             authority.issue_to(&certs, &Role::Node(member.id), &addresses, LIFETIME)?;
             let folder = server_folder(&self.folder, member.id);
             fs::create_dir_all(&folder).map_err(LocalClusterError::io("create", &folder))?;
-            node::init(&folder.join("data"), &self.cluster, member.id, founding.clone())?;
+            node::init(&folder.join("data"), &self.cluster, member.id, initial_members.clone())?;
         }
         Ok(LocalCluster::new(self))
     }

@@ -84,7 +84,7 @@ impl LocalCluster {
     /// # Errors
     /// Fails if there is no such server.
     pub fn addresses(&self, id: NodeId) -> Result<MemberAddresses, LocalClusterError> {
-        let member = &self.plan.members[self.place(id)?];
+        let member = &self.plan.members[self.index_of(id)?];
         Ok(MemberAddresses {
             id: id.0,
             peer_address: member.peer_address.clone(),
@@ -108,9 +108,9 @@ impl LocalCluster {
         if self.is_running(id) {
             return Err(LocalClusterError::Running(id));
         }
-        let place = self.place(id)?;
-        self.plan.members.remove(place);
-        self.processes.remove(place);
+        let index = self.index_of(id)?;
+        self.plan.members.remove(index);
+        self.processes.remove(index);
         Ok(())
     }
 }

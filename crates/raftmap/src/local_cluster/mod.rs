@@ -64,7 +64,7 @@ pub const CLIENT: &str = "client";
 /// Name of the operator's certificate.
 pub const OPERATOR: &str = "operator";
 
-/// Time limit for a request for the leader.
+/// Time limit for each status request that looks for the leader.
 const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
@@ -149,7 +149,7 @@ impl LocalCluster {
     /// # Errors
     /// Fails if it does not respond.
     pub async fn client_of(&self, id: NodeId) -> Result<Client, LocalClusterError> {
-        let address = self.plan.members[self.place(id)?].client_listen.to_string();
+        let address = self.plan.members[self.index_of(id)?].client_listen.to_string();
         Ok(Client::builder([address], self.tls(CLIENT)?).discover(false).connect().await?)
     }
 
@@ -183,7 +183,7 @@ impl LocalCluster {
     /// # Errors
     /// Fails if it is running, or if the program does not exist.
     pub fn spawn(&mut self, id: NodeId, change: impl FnOnce(&mut Command)) -> Result<(), LocalClusterError> {
-        let place = self.place(id)?;
+        let index = self.index_of(id)?;
         if self.is_running(id) {
             return Err(LocalClusterError::Running(id));
         }
@@ -196,7 +196,7 @@ impl LocalCluster {
         }
         let mut command = self.serve_command(id)?;
         change(&mut command);
-        self.processes[place] = Some(ServerProcess::spawn(id, command, &self.log_path(id))?);
+        self.processes[index] = Some(ServerProcess::spawn(id, command, &self.log_path(id))?);
         Ok(())
     }
 
@@ -243,7 +243,7 @@ impl LocalCluster {
         Ok(())
     }
 
-    /// Resumes the disk first, because the server could not shut down otherwise.
+    /// Sends SIGTERM. Resumes the disk first, because the server could not shut down otherwise.
     fn terminate(&mut self, id: NodeId) -> Result<(), LocalClusterError> {
         let process = self.process(id)?;
         process.resume_disk();
@@ -333,7 +333,7 @@ impl LocalCluster {
     }
 
     fn serve_command(&self, id: NodeId) -> Result<Command, LocalClusterError> {
-        let member = &self.plan.members[self.place(id)?];
+        let member = &self.plan.members[self.index_of(id)?];
         let listen = [member.peer_listen, member.client_listen, member.metrics_listen]
             .map(|address| OsString::from(address.to_string()));
         let (data, certs, ready) = (self.data_dir(id), self.certs_dir(), self.ready_path(id));
@@ -354,19 +354,19 @@ impl LocalCluster {
         server_folder(&self.plan.folder, id).join("ready")
     }
 
-    fn place(&self, id: NodeId) -> Result<usize, LocalClusterError> {
-        let place = self.plan.members.iter().position(|member| member.id == id);
-        place.ok_or(LocalClusterError::NotRunning(id))
+    fn index_of(&self, id: NodeId) -> Result<usize, LocalClusterError> {
+        let index = self.plan.members.iter().position(|member| member.id == id);
+        index.ok_or(LocalClusterError::NotRunning(id))
     }
 
     fn process(&mut self, id: NodeId) -> Result<&mut ServerProcess, LocalClusterError> {
-        let place = self.place(id)?;
-        self.processes[place].as_mut().ok_or(LocalClusterError::NotRunning(id))
+        let index = self.index_of(id)?;
+        self.processes[index].as_mut().ok_or(LocalClusterError::NotRunning(id))
     }
 
     fn forget(&mut self, id: NodeId) -> Result<(), LocalClusterError> {
-        let place = self.place(id)?;
-        self.processes[place] = None;
+        let index = self.index_of(id)?;
+        self.processes[index] = None;
         Ok(())
     }
 }

@@ -70,10 +70,10 @@ impl Link {
     }
 
     /// Forwards data in both directions until either end closes, or the link is cut.
-    async fn carry(self: Arc<Self>, dialed_by: TcpStream, to: SocketAddr) {
+    async fn relay(self: Arc<Self>, dialed_by: TcpStream, to: SocketAddr) {
         let cuts = self.cuts.subscribe();
         let mut cut = cuts.clone();
-        let carried = async {
+        let relayed = async {
             let target = TcpStream::connect(to).await?;
             dialed_by.set_nodelay(true)?;
             target.set_nodelay(true)?;
@@ -86,7 +86,7 @@ impl Link {
         };
         // Both sockets are closed in each case.
         tokio::select! {
-            _ended = carried => {}
+            _ended = relayed => {}
             _cut = cut.changed() => {}
         }
     }
@@ -146,7 +146,7 @@ impl Proxy {
             let link = Arc::clone(&link);
             async move {
                 while let Ok((socket, _)) = listener.accept().await {
-                    tokio::spawn(Arc::clone(&link).carry(socket, target));
+                    tokio::spawn(Arc::clone(&link).relay(socket, target));
                 }
             }
         });
@@ -216,23 +216,23 @@ impl Network {
         locked(&self.links).retain(|(dialer, dialed), _| *dialer != id && *dialed != id);
     }
 
-    fn of(&self, id: NodeId) -> Vec<Arc<Link>> {
+    fn links_of(&self, id: NodeId) -> Vec<Arc<Link>> {
         let links = locked(&self.links);
-        let of = links.iter().filter(|((dialer, dialed), _)| *dialer == id || *dialed == id);
-        of.map(|(_, link)| Arc::clone(link)).collect()
+        let of_server = links.iter().filter(|((dialer, dialed), _)| *dialer == id || *dialed == id);
+        of_server.map(|(_, link)| Arc::clone(link)).collect()
     }
 
     /// Isolates a server: holds back all data from and to it. Connections stay open.
     pub fn isolate(&self, id: NodeId) {
-        self.of(id).iter().for_each(|link| link.set(Flow::Held));
+        self.links_of(id).iter().for_each(|link| link.set(Flow::Held));
     }
 
     /// Restores the links between this server and all others, except those still in `isolated`.
     pub fn rejoin(&self, id: NodeId, isolated: &[NodeId]) {
         let links = locked(&self.links);
-        let of = links.iter().filter(|((dialer, dialed), _)| *dialer == id || *dialed == id);
-        let open =
-            of.filter(|((dialer, dialed), _)| ![dialer, dialed].iter().any(|end| isolated.contains(end)));
+        let of_server = links.iter().filter(|((dialer, dialed), _)| *dialer == id || *dialed == id);
+        let open = of_server
+            .filter(|((dialer, dialed), _)| ![dialer, dialed].iter().any(|end| isolated.contains(end)));
         open.for_each(|(_, link)| link.open());
     }
 
@@ -245,12 +245,12 @@ impl Network {
 
     /// Delays all data from and to this server.
     pub fn slow(&self, id: NodeId, delay: Duration) {
-        self.of(id).iter().for_each(|link| link.set(Flow::Slow(delay)));
+        self.links_of(id).iter().for_each(|link| link.set(Flow::Slow(delay)));
     }
 
     /// Closes all connections of this server, and drops data in flight.
     pub fn cut(&self, id: NodeId) {
-        self.of(id).iter().for_each(|link| link.cut());
+        self.links_of(id).iter().for_each(|link| link.cut());
     }
 
     /// Restores all links. Data that was held back is delivered.
@@ -269,17 +269,17 @@ impl Drop for Network {
 async fn accept(links: &Links, listener: &TcpListener, (id, target): (NodeId, SocketAddr), folder: &Path) {
     while let Ok((socket, from)) = listener.accept().await {
         // The dialing side may have disconnected already.
-        let dialer = socket.local_addr().ok().and_then(|own| owner(from, own, folder));
+        let dialer = socket.local_addr().ok().and_then(|own| socket_owner(from, own, folder));
         let link = dialer.and_then(|dialer| locked(links).get(&(dialer, id)).cloned());
         if let Some(link) = link {
-            tokio::spawn(link.carry(socket, target));
+            tokio::spawn(link.relay(socket, target));
         }
     }
 }
 
 /// Determines which server of the cluster in `folder` has the socket that is bound to `local` and connected to
 /// `remote`. All servers dial from the same address, so only the kernel knows.
-fn owner(local: SocketAddr, remote: SocketAddr, folder: &Path) -> Option<NodeId> {
+fn socket_owner(local: SocketAddr, remote: SocketAddr, folder: &Path) -> Option<NodeId> {
     let table = fs::read_to_string("/proc/net/tcp").ok()?;
     let (local, remote) = (in_hex(local)?, in_hex(remote)?);
     let inode = table.lines().skip(1).find_map(|line| {
@@ -287,7 +287,7 @@ fn owner(local: SocketAddr, remote: SocketAddr, folder: &Path) -> Option<NodeId>
         (fields[1] == local && fields[2] == remote).then(|| fields[9].to_owned())
     })?;
     let socket = format!("socket:[{inode}]");
-    let has_it = |process: &Path| {
+    let has_socket = |process: &Path| {
         let Ok(descriptors) = fs::read_dir(process.join("fd")) else { return false };
         let mut targets = descriptors.flatten().filter_map(|entry| fs::read_link(entry.path()).ok());
         targets.any(|target| target.to_string_lossy() == socket)
@@ -295,7 +295,7 @@ fn owner(local: SocketAddr, remote: SocketAddr, folder: &Path) -> Option<NodeId>
     let processes = fs::read_dir("/proc").ok()?.flatten().map(|entry| entry.path());
     processes
         .filter_map(|process| Some((server_of(&process, folder)?, process)))
-        .find_map(|(id, process)| has_it(&process).then_some(id))
+        .find_map(|(id, process)| has_socket(&process).then_some(id))
 }
 
 /// Formats an IPv4 address as in the kernel's table: the bytes of the address as a native-endian number, then the port.
@@ -344,7 +344,10 @@ mod tests {
         assert_eq!(locked(&network.links).len(), 2);
         let deadline = std::time::Instant::now() + Duration::from_secs(60);
         while TcpStream::connect(&third.peer_address).await.is_ok() {
-            assert!(std::time::Instant::now() < deadline, "its proxy goes on");
+            assert!(
+                std::time::Instant::now() < deadline,
+                "the proxy of the removed server still accepts connections"
+            );
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
     }

@@ -47,7 +47,7 @@ impl LocalMember {
     /// A server with three addresses: for other servers, for clients, and for metrics.
     pub(super) fn at(id: NodeId, addresses: &[SocketAddr]) -> Self {
         let [peer_listen, client_listen, metrics_listen] = addresses[..] else {
-            unreachable!("three addresses are asked for and given")
+            unreachable!("each server gets three addresses")
         };
         Self {
             id,
@@ -71,7 +71,7 @@ impl LocalPlan {
         Ok(Self {
             program: program.into(),
             folder: folder.into(),
-            cluster: "local".parse().expect("it keeps the rules for names"),
+            cluster: "local".parse().expect("the name is valid"),
             members: members.collect(),
             serve_arguments: Vec::new(),
         })

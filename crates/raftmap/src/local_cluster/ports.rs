@@ -15,17 +15,17 @@ const PORTS: std::ops::Range<u16> = 10_000..32_000;
 const TRIES_MAX: usize = 100_000;
 
 /// Maximum number of recent addresses that are reserved by sockets. Servers are using the earlier ones by then.
-const KEPT_MAX: usize = 100;
+const RESERVED_MAX: usize = 100;
 
 /// The addresses that this process has assigned.
 #[derive(Default)]
-struct Given {
+struct Assigned {
     /// All assigned addresses. They are never reused, since their server may be down for a moment.
     addresses: HashSet<SocketAddr>,
-    kept: VecDeque<Socket>,
+    reserved: VecDeque<Socket>,
 }
 
-static GIVEN: LazyLock<Mutex<Given>> = LazyLock::new(Mutex::default);
+static ASSIGNED: LazyLock<Mutex<Assigned>> = LazyLock::new(Mutex::default);
 
 /// Returns `count` unused addresses of 127.0.0.1. Neither this process nor another one that uses this function gets
 /// them again.
@@ -33,20 +33,20 @@ static GIVEN: LazyLock<Mutex<Given>> = LazyLock::new(Mutex::default);
 /// # Errors
 /// Fails if there are not enough.
 pub fn free_loopback_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
-    let mut given = GIVEN.lock().unwrap_or_else(PoisonError::into_inner);
+    let mut assigned = ASSIGNED.lock().unwrap_or_else(PoisonError::into_inner);
     let mut free = Vec::new();
     for _ in 0..TRIES_MAX {
         if free.len() == count {
             return Ok(free);
         }
         let address = SocketAddr::from((Ipv4Addr::LOCALHOST, fastrand::u16(PORTS)));
-        if !given.addresses.contains(&address)
-            && let Ok(socket) = keep(address)
+        if !assigned.addresses.contains(&address)
+            && let Ok(socket) = reserve(address)
         {
-            given.addresses.insert(address);
-            given.kept.push_back(socket);
-            if given.kept.len() > KEPT_MAX {
-                given.kept.pop_front();
+            assigned.addresses.insert(address);
+            assigned.reserved.push_back(socket);
+            if assigned.reserved.len() > RESERVED_MAX {
+                assigned.reserved.pop_front();
             }
             free.push(address);
         }
@@ -56,7 +56,7 @@ pub fn free_loopback_addresses(count: usize) -> io::Result<Vec<SocketAddr>> {
 }
 
 /// Reserves an unused address. Servers can still listen on it, but no other process can reserve it.
-fn keep(address: SocketAddr) -> io::Result<Socket> {
+fn reserve(address: SocketAddr) -> io::Result<Socket> {
     let socket = Socket::new(Domain::IPV4, Type::STREAM, None)?;
     socket.bind(&address.into())?;
     // Allows servers, which set this option too, to use the address. If it was set before `bind`, other reservations
@@ -76,10 +76,10 @@ mod tests {
         let addresses = free_loopback_addresses(9).unwrap();
         let listeners: Vec<_> = addresses.iter().map(|address| TcpListener::bind(address).unwrap()).collect();
         assert_eq!(listeners.len(), 9);
-        assert!(keep(addresses[0]).is_err(), "another process would find it free");
+        assert!(reserve(addresses[0]).is_err(), "another process would find it free");
         drop(listeners);
-        assert!(keep(addresses[0]).is_err(), "its server may be about to start");
+        assert!(reserve(addresses[0]).is_err(), "its server may be about to start");
         let again = free_loopback_addresses(500).unwrap();
-        assert!(again.iter().all(|address| !addresses.contains(address)), "given twice");
+        assert!(again.iter().all(|address| !addresses.contains(address)), "an address was assigned twice");
     }
 }

@@ -61,7 +61,7 @@ impl ServerProcess {
             if let Some(status) = self.exit_status()? {
                 return Err(LocalClusterError::Ended { id: self.id, status, last_lines: self.last_lines() });
             }
-            self.still(began, "ready")?;
+            self.check_timeout(began, "ready")?;
             sleep(POLL_INTERVAL).await;
         }
         Ok(())
@@ -74,7 +74,7 @@ impl ServerProcess {
             if let Some(status) = self.exit_status()? {
                 return Ok(status);
             }
-            self.still(began, "stopped")?;
+            self.check_timeout(began, "stopped")?;
             sleep(POLL_INTERVAL).await;
         }
     }
@@ -82,7 +82,7 @@ impl ServerProcess {
     /// Kills it with SIGKILL and waits until it has exited, so that its files and ports are free.
     pub(super) fn kill(&mut self) -> Result<(), LocalClusterError> {
         let killed = self.child.kill();
-        // A thread that is still held would keep the process from exiting.
+        // A thread that is still stalled would keep the process from exiting.
         self.resume_disk();
         killed.and_then(|()| self.child.wait()).map_err(self.failed("kill"))?;
         Ok(())
@@ -111,7 +111,7 @@ impl ServerProcess {
         status.map_err(self.failed("wait for"))
     }
 
-    fn still(&self, began: Instant, awaited: &'static str) -> Result<(), LocalClusterError> {
+    fn check_timeout(&self, began: Instant, awaited: &'static str) -> Result<(), LocalClusterError> {
         if began.elapsed() < EVENT_TIMEOUT {
             return Ok(());
         }

@@ -65,8 +65,9 @@ fn thread_of(process: u32, name: &str) -> io::Result<Pid> {
     for entry in fs::read_dir(format!("/proc/{process}/task"))? {
         let entry = entry?;
         // A thread may end while the list is read.
-        let is_it = fs::read_to_string(entry.path().join("comm")).is_ok_and(|comm| comm.trim_end() == name);
-        if let (true, Some(id)) = (is_it, entry.file_name().to_str().and_then(|id| id.parse().ok())) {
+        let has_name =
+            fs::read_to_string(entry.path().join("comm")).is_ok_and(|comm| comm.trim_end() == name);
+        if let (true, Some(id)) = (has_name, entry.file_name().to_str().and_then(|id| id.parse().ok())) {
             return Ok(Pid::from_raw(id));
         }
     }

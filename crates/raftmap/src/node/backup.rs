@@ -12,7 +12,7 @@ use crate::backup::{BackupHeader, BackupParts, Origin};
 use crate::runtime::StateHandle;
 
 /// A backup file that is being read.
-struct Reading {
+struct RunningBackup {
     node: Node,
     parts: BackupParts,
     /// Keeps the files until the backup ends, even if a snapshot replaces the state.
@@ -32,10 +32,11 @@ impl Node {
             BackupHeader::of(snapshot.header(), Origin::Cluster, identity.cluster(), identity.node());
         tracing::info!(revision = %header.position.index, "backup started");
         let bytes_expected = state.bytes();
-        let reading = Reading { node: self.clone(), parts: BackupParts::new(&header, &snapshot), state };
-        let parts = stream::unfold(Some(reading), |reading| async move {
-            match reading?.next().await {
-                Ok(next) => next.map(|(part, reading)| (Ok(part), Some(reading))),
+        let running =
+            RunningBackup { node: self.clone(), parts: BackupParts::new(&header, &snapshot), state };
+        let parts = stream::unfold(Some(running), |running| async move {
+            match running?.next().await {
+                Ok(next) => next.map(|(part, running)| (Ok(part), Some(running))),
                 Err(failure) => Some((Err(failure), None)),
             }
         });
@@ -43,7 +44,7 @@ impl Node {
     }
 }
 
-impl Reading {
+impl RunningBackup {
     /// Reads the next part on a thread that may block.
     async fn next(self) -> Result<Option<(Bytes, Self)>, Failure> {
         let Self { node, mut parts, state } = self;

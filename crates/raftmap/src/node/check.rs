@@ -83,7 +83,7 @@ impl NodeConfig {
                 "request-bytes-max is {request}, but a log entry can be no larger than {entry}: set request-bytes-max to at most that"
             ));
         }
-        // The largest entry that can be stored.
+        // `stored` is the size of the largest key-value pair that can be stored.
         let key = key.min(KEY_BYTES_CEILING);
         let stored = key.saturating_add(value.min(VALUE_BYTES_CEILING));
         let request = request.min(entry);

@@ -13,8 +13,8 @@ impl Node {
     /// same API as a client on another machine, and all rights. The node forwards requests to the leader where
     /// necessary.
     ///
-    /// All clients of a node are clones of one. They do not keep the node running: after it has shut down, failed or
-    /// been dropped, their calls fail immediately with that reason.
+    /// All clients of a node are clones of the same client. They do not keep the node running: after it has shut down,
+    /// failed or been dropped, their calls fail immediately with that reason.
     ///
     /// ```no_run
     /// # async fn example(node: raftmap::Node) -> Result<(), Box<dyn std::error::Error>> {

@@ -165,7 +165,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn servers_compact_at_different_sizes_and_none_late() {
+    fn servers_compact_at_different_sizes_and_none_above_the_setting() {
         let config = NodeConfig::new("data", ([127, 0, 0, 1], 0).into(), None);
         let starts = [1, 2, 3, 4, 5].map(|id| config.compaction_of(NodeId(id)).start_bytes >> 20);
         assert_eq!(starts, [61, 58, 55, 52, 64]);

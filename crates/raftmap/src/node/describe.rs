@@ -60,10 +60,10 @@ impl Node {
                 peer_address,
             }
         };
-        let founder = |founder: &FoundingMember| v1::MemberAddresses {
-            id: founder.node.0,
-            peer_address: founder.peer_address.clone(),
-            client_address: founder.client_address.clone(),
+        let initial_member = |initial_member: &FoundingMember| v1::MemberAddresses {
+            id: initial_member.node.0,
+            peer_address: initial_member.peer_address.clone(),
+            client_address: initial_member.client_address.clone(),
         };
         v1::MembersResponse {
             term: status.raft.term.0,
@@ -71,13 +71,13 @@ impl Node {
             membership_index: status.members_index.0,
             restored_from: self.shared.identity.restored_from().map(restored_from).into(),
             cluster_id: Bytes::copy_from_slice(&self.shared.identity.cluster().to_be_bytes()),
-            founding_members: self.shared.identity.founding_members().iter().map(founder).collect(),
+            founding_members: self.shared.identity.founding_members().iter().map(initial_member).collect(),
             ..v1::MembersResponse::default()
         }
     }
 
     pub(super) fn describe_status(&self, status: &ReplicaStatus) -> v1::StatusResponse {
-        // A server that is not a member, yet or any more, includes itself.
+        // This server includes itself even if it is not a member yet, or no longer one.
         let ids: BTreeSet<NodeId> = status.membership.all().into_iter().chain([status.raft.id]).collect();
         let members = ids.into_iter().map(|id| {
             let member = if id == status.raft.id {

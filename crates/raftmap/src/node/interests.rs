@@ -68,8 +68,8 @@ fn shape(range: &KeyRange) -> Shape<'_> {
         return Shape::Key(start);
     }
     // The end of a prefix range is the prefix with its last byte incremented; trailing 0xff bytes are dropped.
-    let rest = start.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1);
-    let is_prefix = match (start[..rest].split_last(), end.split_last()) {
+    let significant_bytes = start.iter().rposition(|byte| *byte < u8::MAX).map_or(0, |last| last + 1);
+    let is_prefix = match (start[..significant_bytes].split_last(), end.split_last()) {
         (None, None) => true,
         (Some((last, before)), Some((end, same))) => before == same && last + 1 == *end,
         _ => false,

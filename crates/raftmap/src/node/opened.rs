@@ -19,7 +19,7 @@ use crate::runtime::{StateDirs, StateHandle, StateSlot};
 const OFFLINE_LOG_RETENTION: Duration = Duration::from_secs(60);
 
 /// Delay before a state machine that seems damaged is opened again.
-const AGAIN_AFTER: Duration = Duration::from_secs(2);
+const REOPEN_DELAY: Duration = Duration::from_secs(2);
 
 /// The opened data of a node.
 pub(super) struct Opened {
@@ -112,21 +112,21 @@ struct OpenedState {
 fn open_state(
     config: &NodeConfig,
     dirs: &StateDirs,
-    named: StateId,
+    current: StateId,
     recovered: &Recovered,
 ) -> Result<OpenedState, StartFailure> {
     let disk = StartFailure::StateDirs;
-    dirs.keep_only(named).map_err(disk)?;
-    let path = dirs.path(named);
+    dirs.keep_only(current).map_err(disk)?;
+    let path = dirs.path(current);
     let suspect = dirs.is_suspect().map_err(disk)?;
     // If it is suspect and missing, a crash may have come right after its files were moved aside.
-    let there = suspect || dirs.exists(named).map_err(disk)?;
-    let found = |applied| if there { FoundState::There(applied) } else { FoundState::Missing };
+    let exists = suspect || dirs.exists(current).map_err(disk)?;
+    let found = |applied| if exists { FoundState::There(applied) } else { FoundState::Missing };
     if suspect {
         tracing::warn!("the state machine may have caused the last failure: verifying all of its files");
     }
     let alone = is_alone(recovered);
-    let lost = match open_twice(config, &path, suspect) {
+    let problem = match open_twice(config, &path, suspect) {
         Ok((engine, machine)) => {
             let applied = machine.applied();
             // An index of 0 means that an earlier start has already replaced it with an empty one.
@@ -146,8 +146,8 @@ fn open_state(
         Err(error) => return Err(error.into()),
     };
     dirs.suspect().map_err(disk)?;
-    let aside = dirs.set_aside(named).map_err(disk)?;
-    tracing::error!(reason = lost, aside = %aside.display(), "the state machine is damaged or incomplete: its files are moved aside");
+    let aside = dirs.set_aside(current).map_err(disk)?;
+    tracing::error!(reason = problem, aside = %aside.display(), "the state machine is damaged or incomplete: its files are moved aside");
     let (engine, machine) = open_engine(config, &path, false)?;
     dirs.clear().map_err(disk)?;
     let applied = machine.applied();
@@ -174,7 +174,7 @@ fn open_twice(
     match open_engine(config, path, suspect) {
         Err(StateError::Engine(error)) if error.is_damage() => {
             tracing::warn!(error = with_causes(&error), "the state machine looks damaged: checking it again");
-            std::thread::sleep(AGAIN_AFTER);
+            std::thread::sleep(REOPEN_DELAY);
             open_engine(config, path, suspect)
         }
         opened => opened,

@@ -15,7 +15,7 @@ impl Node {
     /// Runs `read`, which reads `keys` keys, on a thread where it blocks no other clients.
     ///
     /// # Errors
-    /// If the deadline passes, or the node stops.
+    /// Fails if the deadline passes, or the node stops.
     pub async fn read_rows<T: Send + 'static>(
         &self,
         keys: usize,
@@ -23,7 +23,7 @@ impl Node {
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
         let reads = &self.shared.reads;
-        if keys <= INLINE_KEYS_MAX && !reads.wait_for_disk() {
+        if keys <= INLINE_KEYS_MAX && !reads.are_disk_bound() {
             return Ok(reads.timed(read));
         }
         let (reply, rows) = oneshot::channel();
@@ -33,7 +33,7 @@ impl Node {
                 let _caller_gone = reply.send(timing.timed(read));
             }
         });
-        let ended = |_| self.ended(FailureOutcome::NotApplied);
-        by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(ended) }).await
+        let stopped = |_| self.stopped_failure(FailureOutcome::NotApplied);
+        by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(stopped) }).await
     }
 }

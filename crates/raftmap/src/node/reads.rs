@@ -12,11 +12,12 @@ use nix::sys::resource::{UsageWho, getrusage};
 use tokio::runtime::Handle;
 
 /// No disk responds faster.
-const DISK_MIN: Duration = Duration::from_micros(30);
-/// A longer wait counts as this, so that a single pause of the disk does not move reads to other threads.
-const DISK_MAX: Duration = Duration::from_millis(4);
-/// Average wait for the disk from which reads go to other threads. It is about the cost of passing a read on.
-const WAIT_MAX: Duration = Duration::from_micros(20);
+const DISK_WAIT_MIN: Duration = Duration::from_micros(30);
+/// Waits are capped at this, so that a single pause of the disk does not move reads to other threads.
+const DISK_WAIT_MAX: Duration = Duration::from_millis(4);
+/// Average wait for the disk from which reads go to other threads. It is about the cost of moving a read to another
+/// thread.
+const AVERAGE_WAIT_MAX: Duration = Duration::from_micros(20);
 /// The average covers about this number of recent reads.
 const AVERAGED_READS: u32 = 256;
 /// Maximum number of threads that read.
@@ -61,8 +62,8 @@ impl Reads {
     }
 
     /// Whether recent reads had to wait for the disk.
-    pub(super) fn wait_for_disk(&self) -> bool {
-        u128::from(self.wait_ns.load(Ordering::Relaxed)) > WAIT_MAX.as_nanos()
+    pub(super) fn are_disk_bound(&self) -> bool {
+        u128::from(self.wait_ns.load(Ordering::Relaxed)) > AVERAGE_WAIT_MAX.as_nanos()
     }
 
     /// Runs `read`, and records how long it waited for the disk.
@@ -70,14 +71,14 @@ impl Reads {
         let began = Instant::now();
         let rows = read();
         let time = began.elapsed();
-        // Most reads are faster than this check.
-        let waited = time >= DISK_MIN && has_read_from_disk();
+        // The time is checked first, because the system call takes longer than most reads.
+        let waited = time >= DISK_WAIT_MIN && has_read_from_disk();
         self.record(if waited { time } else { Duration::ZERO });
         rows
     }
 
     fn record(&self, wait: Duration) {
-        let wait_ns = wait.min(DISK_MAX).subsec_nanos();
+        let wait_ns = wait.min(DISK_WAIT_MAX).subsec_nanos();
         let average_ns = self.wait_ns.load(Ordering::Relaxed);
         self.wait_ns
             .store(average_ns - average_ns / AVERAGED_READS + wait_ns / AVERAGED_READS, Ordering::Relaxed);
@@ -118,14 +119,14 @@ mod tests {
     #[tokio::test]
     async fn only_repeated_waits_for_the_disk_move_reads_to_other_threads() {
         let reads = Reads::new(Handle::current());
-        let record = |share: u32, wait| {
+        let record = |every: u32, wait| {
             for count in 0..AVERAGED_READS * 8 {
-                reads.record(if count % share == 0 { wait } else { Duration::ZERO });
+                reads.record(if count % every == 0 { wait } else { Duration::ZERO });
             }
-            reads.wait_for_disk()
+            reads.are_disk_bound()
         };
         assert!(!record(AVERAGED_READS * 8, Duration::from_secs(1)), "a single pause of the disk");
-        assert!(!record(10, Duration::from_micros(100)), "to pass all of them on would cost more");
+        assert!(!record(10, Duration::from_micros(100)), "moving all reads to other threads would cost more");
         assert!(record(2, Duration::from_micros(100)));
         assert!(record(20, Duration::from_millis(1)));
         assert!(!record(AVERAGED_READS * 8, Duration::ZERO));
@@ -141,7 +142,7 @@ mod tests {
         };
         assert!(read().await);
         let reads = &node.shared.reads;
-        (0..AVERAGED_READS).for_each(|_| reads.record(DISK_MAX));
+        (0..AVERAGED_READS).for_each(|_| reads.record(DISK_WAIT_MAX));
         assert!(!read().await);
         let panics = node.read_rows(1, deadline, || panic!("a bug")).await;
         assert!(panics.is_err());
@@ -149,7 +150,7 @@ mod tests {
         for read in futures::future::join_all(gets).await {
             assert_eq!(read.unwrap().unwrap().value, "1");
         }
-        assert!(reads.wait_for_disk(), "they went elsewhere");
+        assert!(reads.are_disk_bound(), "the reads ran on other threads");
         until(|| reads.other_threads.lock().unwrap().readers == 0).await;
     }
 }

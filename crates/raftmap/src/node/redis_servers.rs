@@ -27,7 +27,7 @@ impl Node {
         self.shared.leader.clone()
     }
 
-    /// This server and those connected to it, as far as they have a Redis port that clients on other machines can use,
+    /// This server and those connected to it, if they have a Redis port that clients on other machines can use, sorted
     /// by ID. Empty if this server has none.
     pub fn redis_servers(&self) -> Vec<RedisServer> {
         let own = self.shared.identity.node();
@@ -47,7 +47,8 @@ impl Node {
     }
 
     /// Waits until `wanted` other members have everything that was committed before the call, at most for `timeout`.
-    /// Returns how many certainly have it. Only the leader knows more than that it is a majority.
+    /// Returns how many certainly have it. Only the leader knows the exact number; other servers know only that a
+    /// majority has it.
     pub async fn wait_for_copies(&self, wanted: usize, timeout: Duration) -> usize {
         let (until, mut committed) = (Instant::now() + timeout, None);
         loop {

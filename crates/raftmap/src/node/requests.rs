@@ -19,7 +19,7 @@ use super::{Node, POLL_INTERVAL};
 use crate::api::{
     Backup, Call, Checked, Code, Consistency, Failure, FailureOutcome, GetValueInput, MapsView,
     MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPage, ScanPages, WatchPages, WriteInput,
-    draw_session_id,
+    random_session_id,
 };
 use crate::runtime::{Callback, NodeError, Reply, StateHandle};
 
@@ -29,12 +29,12 @@ impl ReadAndWrite for Node {
     }
 
     async fn submit_write(&self, write: Checked<WriteInput>) -> Result<Answer, Failure> {
-        let (write, call) = self.write_of(write);
+        let (write, call) = self.split_write(write);
         self.write(RequestKind::Write(write), call).await
     }
 
     async fn submit_waiting(&self, write: Checked<WriteInput>, wait: Duration) -> Result<Answer, Failure> {
-        self.write_when_true(write, wait).await
+        self.write_when_conditions_hold(write, wait).await
     }
 
     fn submit_writes<F>(self: &Arc<Self>, writes: Vec<(Checked<WriteInput>, F)>)
@@ -48,14 +48,14 @@ impl ReadAndWrite for Node {
                 answer(Err(self.overloaded()));
                 continue;
             }
-            let (write, call) = self.write_of(write);
+            let (write, call) = self.split_write(write);
             let node = Arc::clone(self);
             let callback = Callback::new(move |result| {
-                let ended = |node: &Self| Err(node.ended(FailureOutcome::Unknown));
+                let stopped = |node: &Self| Err(node.stopped_failure(FailureOutcome::Unknown));
                 if matches!(result, Some(Ok(_))) {
                     node.shared.meters.count_write();
                 }
-                answer(result.map_or_else(|| ended(&node), |result| result.map_err(|f| node.failure(f))));
+                answer(result.map_or_else(|| stopped(&node), |result| result.map_err(|f| node.failure(f))));
             });
             requests.push((self.request(RequestKind::Write(write), call), Reply::Callback(callback)));
         }
@@ -70,11 +70,11 @@ impl ReadAndWrite for Node {
         let keys = get.keys.len();
         let (state, answer_bytes_max) = (self.shared.state.get(), self.shared.limits.answer_bytes_max);
         let read = move || state.reader.open_view()?.get_in(&map, &get, answer_bytes_max);
-        self.answer_of(self.read_rows(keys, deadline, read).await?)
+        self.finish_read(self.read_rows(keys, deadline, read).await?)
     }
 
     async fn open_maps_view(&self, options: ReadOptions, call: Call) -> Result<Option<MapsView>, Failure> {
-        if self.shared.reads.wait_for_disk() {
+        if self.shared.reads.are_disk_bound() {
             return Ok(None);
         }
         self.await_readable(options, call).await?;
@@ -84,7 +84,7 @@ impl ReadAndWrite for Node {
             // Keeps the files as long as the view.
             let _held = &state;
             let read = || view.get_in(map, get, node.shared.limits.answer_bytes_max);
-            node.answer_of(node.shared.reads.timed(read))
+            node.finish_read(node.shared.reads.timed(read))
         })))
     }
 
@@ -130,7 +130,7 @@ impl ReadAndWrite for Node {
     }
 
     async fn open_session(&self, call: Call) -> Result<SessionOpened, Failure> {
-        self.open_session_as(draw_session_id()?, call).await
+        self.open_session_as(random_session_id()?, call).await
     }
 
     async fn open_session_as(&self, session_id: SessionId, call: Call) -> Result<SessionOpened, Failure> {
@@ -161,7 +161,7 @@ impl ReadAndWrite for Node {
         loop {
             let (reply, answer) = oneshot::channel();
             self.submit(kind.clone(), call.clone(), Reply::Write(reply))?;
-            match answer.await.map_err(|_| self.ended(FailureOutcome::Unknown))? {
+            match answer.await.map_err(|_| self.stopped_failure(FailureOutcome::Unknown))? {
                 Ok(_) => return Ok(()),
                 // Only one membership change runs at a time, and the previous one is done soon.
                 Err(ReplicaFailure { reason: Reason::Members(ChangeRefusal::Busy), .. })
@@ -221,22 +221,22 @@ impl Node {
     async fn write(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
         let (reply, answer) = oneshot::channel();
         self.submit(kind, call, Reply::Write(reply))?;
-        self.answer_of_write(answer).await
+        self.await_write(answer).await
     }
 
     /// Waits for the replica's response to a write.
-    pub(super) async fn answer_of_write(
+    pub(super) async fn await_write(
         &self,
         answer: oneshot::Receiver<Result<Answer, ReplicaFailure>>,
     ) -> Result<Answer, Failure> {
-        let answer = answer.await.map_err(|_| self.ended(FailureOutcome::Unknown))?;
+        let answer = answer.await.map_err(|_| self.stopped_failure(FailureOutcome::Unknown))?;
         if answer.is_ok() {
             self.shared.meters.count_write();
         }
         answer.map_err(|failure| self.failure(failure))
     }
 
-    fn answer_of(&self, read: Result<GetAnswer, ReadError>) -> Result<GetAnswer, Failure> {
+    fn finish_read(&self, read: Result<GetAnswer, ReadError>) -> Result<GetAnswer, Failure> {
         if read.is_ok() {
             self.shared.meters.count_read();
         }
@@ -254,7 +254,7 @@ impl Node {
         let (reply, ready) = oneshot::channel();
         let kind = RequestKind::Read { linearizable, min_revision: options.min_revision };
         self.submit(kind, call, Reply::Read(reply))?;
-        let ready = ready.await.map_err(|_| self.ended(FailureOutcome::NotApplied))?;
+        let ready = ready.await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))?;
         ready.map_err(|failure| self.failure(failure))
     }
 
@@ -278,14 +278,14 @@ impl Node {
     }
 
     pub(super) async fn replica_status(&self) -> Result<raftmap_replica::ReplicaStatus, Failure> {
-        self.shared.inbox.status().await.map_err(|_| self.ended(FailureOutcome::NotApplied))
+        self.shared.inbox.status().await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
     pub(super) async fn blocking<T: Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
-        tokio::task::spawn_blocking(read).await.map_err(|_| self.ended(FailureOutcome::NotApplied))
+        tokio::task::spawn_blocking(read).await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
     /// Stops the node, because its engine cannot be read.
@@ -295,7 +295,7 @@ impl Node {
         failure
     }
 
-    pub(super) fn ended(&self, outcome: FailureOutcome) -> Failure {
+    pub(super) fn stopped_failure(&self, outcome: FailureOutcome) -> Failure {
         Failure {
             outcome,
             ..Failure::not_applied(Code::ShuttingDown, "this server has stopped; retry on another server")
@@ -309,7 +309,7 @@ impl Node {
     }
 
     /// Splits a checked write into the write for the replica and its call.
-    pub(super) fn write_of(&self, write: Checked<WriteInput>) -> (Write, Call) {
+    pub(super) fn split_write(&self, write: Checked<WriteInput>) -> (Write, Call) {
         let map = write.map().clone();
         let WriteInput { request, session, call } = write.into_inner();
         let answer_bytes_max = self.shared.limits.answer_bytes_max;

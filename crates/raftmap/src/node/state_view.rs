@@ -37,7 +37,7 @@ impl Node {
     /// Waits until the state can be read with these options, and opens a view of it.
     ///
     /// # Errors
-    /// Those of a get.
+    /// Fails as a get does.
     pub async fn open_state(&self, options: ReadOptions, call: Call) -> Result<StateView, Failure> {
         self.await_readable(options, call).await?;
         let state = self.shared.state.get();

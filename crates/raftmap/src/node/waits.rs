@@ -16,12 +16,12 @@ pub(super) const WAITING_MAX: usize = 16_384;
 /// Time limit for the transaction itself after its wait.
 const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Interval of checks that this server reaches the leader, and the leader a majority.
+/// Interval of checks that this server can reach the leader, and that the leader can reach a majority.
 const CONFIRM_INTERVAL: Duration = Duration::from_millis(1800);
 
 impl Node {
     /// Runs a transaction once its conditions hold, or after `wait` in any case.
-    pub(super) async fn write_when_true(
+    pub(super) async fn write_when_conditions_hold(
         &self,
         write: Checked<WriteInput>,
         wait: Duration,
@@ -30,14 +30,14 @@ impl Node {
             let reason = "this server has reached its limit of waiting requests; retry later";
             return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(WAITING_MAX as u64));
         };
-        let (write, mut call) = self.write_of(write);
+        let (write, mut call) = self.split_write(write);
         call.deadline = call.deadline.max(Instant::now() + wait + ATTEMPT_TIMEOUT);
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let (reply, answer) = oneshot::channel();
         let kind = RequestKind::Await { write, wait_ms };
         let waiting = self.shared.inbox.submit_waiting(self.request(kind, call), Reply::Write(reply));
         let answer = tokio::select! {
-            answer = self.answer_of_write(answer) => answer,
+            answer = self.await_write(answer) => answer,
             // The leader may have received the transaction, and may have proposed it.
             failure = self.until_unconfirmed() => return Err(Failure { outcome: FailureOutcome::Unknown, ..failure }),
         };
@@ -95,7 +95,7 @@ mod tests {
         waits.abort();
         until(|| waiting(&node) == 0).await;
         client.put("job", "ready").await.unwrap();
-        assert!(client.get("job").await.unwrap().is_some(), "another transaction took it");
+        assert!(client.get("job").await.unwrap().is_some(), "the cancelled transaction deleted the key");
     }
 
     /// The writer replaces the value as soon as the previous write was acknowledged.
@@ -109,7 +109,7 @@ mod tests {
             }
             client.put("job", "go").await.unwrap();
             client.put("job", "stop").await.unwrap();
-            timeout(LONG, waits).await.expect("it has seen nothing").unwrap();
+            timeout(LONG, waits).await.expect("the transaction missed the value").unwrap();
         }
     }
 
@@ -125,15 +125,15 @@ mod tests {
             });
             until(|| waiting(&node) == number + 1).await;
         }
-        let mut turns = Vec::new();
+        let mut order = Vec::new();
         let first = client.put("other", "1").await.unwrap().revision;
         while !waits.is_empty() {
             client.put("job", "1").await.unwrap();
-            turns.push(timeout(LONG, waits.join_next()).await.unwrap().unwrap().unwrap());
+            order.push(timeout(LONG, waits.join_next()).await.unwrap().unwrap().unwrap());
         }
-        assert_eq!(turns, (0..8).collect::<Vec<_>>());
+        assert_eq!(order, (0..8).collect::<Vec<_>>());
         let entries = client.put("other", "1").await.unwrap().revision - first;
-        assert!(entries < 8 * 3, "{entries} entries: others tried, too");
+        assert!(entries < 8 * 3, "{entries} entries: more than the first waiting transaction was proposed");
     }
 
     #[tokio::test(flavor = "multi_thread")]

@@ -16,7 +16,7 @@ use super::interests::{Interests, Signal};
 use crate::api::{Call, Failure};
 use crate::runtime::StateSlot;
 
-/// Number of watchers that can read all entries of their ranges at once. Others wait.
+/// Maximum number of watchers that concurrently read the current contents of their ranges. Others wait.
 const TRANSFERS_MAX: usize = 8;
 /// How long a confirmation that this server is up to date remains valid.
 pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(500);
@@ -99,7 +99,7 @@ impl Watches {
         }
     }
 
-    /// Wakes all watchers whose keys have changed, and returns up to where it has compared.
+    /// Wakes all watchers whose keys have changed, and returns the position up to which changes were compared.
     pub(super) fn catch_up(&self, slot: &StateSlot) -> Moment {
         let mut state = self.state();
         let State { interests, changed, matched } = &mut *state;
@@ -218,7 +218,7 @@ pub(super) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn only_watchers_that_read_all_entries_wait_for_a_permit() {
+    async fn only_watchers_that_read_current_contents_wait_for_a_permit() {
         let (_folder, node, client) = start().await;
         let mut watching = client.watch().range("a", "z").await.unwrap();
         watching.next_changes().await.unwrap();
@@ -261,15 +261,15 @@ pub(super) mod tests {
     }
 
     #[tokio::test(flavor = "multi_thread")]
-    async fn changes_wait_for_no_confirmation() {
+    async fn changes_do_not_wait_for_a_confirmation() {
         let (_folder, node, client) = start().await;
         let call = Call { request_id: String::new(), deadline: Instant::now() + LONG, trace: None };
         let mut pages = node.watch(WatchInput { watch: Watch::default(), call }).await.unwrap();
         pages.next(u64::MAX, LONG).await.unwrap();
-        let _round = node.shared.watches.confirmation.lock().await;
+        let _running_confirmation = node.shared.watches.confirmation.lock().await;
         let written = client.put("key", "2").await.unwrap();
         let next = tokio::time::timeout(LONG / 3, pages.next(u64::MAX, LONG)).await;
-        let page = next.expect("it waits for a confirmation").unwrap();
+        let page = next.expect("the change waited for a confirmation").unwrap();
         assert_eq!((page.changes.len(), page.through), (1, Some(LogIndex(written.revision))));
     }
 

@@ -109,15 +109,16 @@ impl NodeWatch {
         Ok(page)
     }
 
-    /// Skips entries up to `moment` if none of them changed a watched key: that is certain only if the watcher was
-    /// registered before them.
+    /// Skips log entries up to `moment`, for which no signal was raised. Does nothing if the watcher registered too
+    /// late to have been signalled for all of them.
     fn skip_to(&mut self, moment: Moment) {
         if self.watcher.through().is_some_and(|through| through.index >= self.interest.since) {
             self.watcher.pass(moment);
         }
     }
 
-    /// Returns an empty page if nothing has changed, and `None` otherwise.
+    /// Returns a progress notification (an empty page) after confirming that this server is up to date; `None` if a
+    /// watched key changed meanwhile.
     async fn confirm(&mut self) -> Result<Option<WatchPage>, Failure> {
         if self.confirmed.elapsed() >= CONFIRMED_FOR {
             let node = self.node()?;

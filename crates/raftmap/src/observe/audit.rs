@@ -34,7 +34,7 @@ use tracing::error;
 /// Maximum number of queued lines.
 const LINES_MAX: usize = 1024;
 
-/// Maximum number of queued lines at which refusals are still accepted.
+/// Refusals are dropped once this many lines are queued.
 const REFUSALS_MAX: usize = 768;
 
 /// Writes to the audit log, if it is enabled.
@@ -193,8 +193,8 @@ impl Writer {
     }
 
     fn was_moved(&self) -> bool {
-        let (Ok(open), Ok(there)) = (self.file.metadata(), fs::metadata(&self.path)) else { return true };
-        (open.dev(), open.ino()) != (there.dev(), there.ino())
+        let (Ok(open), Ok(at_path)) = (self.file.metadata(), fs::metadata(&self.path)) else { return true };
+        (open.dev(), open.ino()) != (at_path.dev(), at_path.ino())
     }
 }
 

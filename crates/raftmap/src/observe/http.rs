@@ -85,9 +85,9 @@ async fn upkeep(metrics: PrometheusHandle) {
 }
 
 async fn accept(listener: TcpListener, served: Arc<Served>, stop: CancellationToken) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
-        let place = Arc::clone(&places).acquire_owned().await.expect("the semaphore is never closed");
+        let permit = Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
         match listener.accept().await {
             Ok((socket, address)) => {
                 let connection = serve(socket, Arc::clone(&served));
@@ -97,7 +97,7 @@ async fn accept(listener: TcpListener, served: Arc<Served>, stop: CancellationTo
                         Ok(Err(error)) => debug!(%address, %error, "disconnected"),
                         Err(_) => debug!(%address, "disconnected: timed out"),
                     }
-                    drop(place);
+                    drop(permit);
                 }));
             }
             Err(error) => {
@@ -129,8 +129,9 @@ impl Served {
         match request.uri().path() {
             "/metrics" => {
                 let mut response = text(StatusCode::OK, self.metrics.render());
-                let form = header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
-                response.headers_mut().insert(header::CONTENT_TYPE, form);
+                let content_type =
+                    header::HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
+                response.headers_mut().insert(header::CONTENT_TYPE, content_type);
                 response
             }
             "/healthz" => text(StatusCode::OK, "ok\n".to_owned()),

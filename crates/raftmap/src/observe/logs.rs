@@ -24,7 +24,7 @@ pub use super::stderr::LogFormat;
 /// How long repeats of a logged event are suppressed.
 const SUPPRESSED_FOR: Duration = Duration::from_secs(600);
 
-/// Maximum number of events per address that are remembered.
+/// Maximum number of events that are remembered with their address, over all addresses.
 const REMEMBERED_MAX: usize = 64;
 
 /// Keeps repeated events from filling the log: an event is logged the first time, and then every ten minutes with the
@@ -49,37 +49,37 @@ type Event = (Option<IpAddr>, String);
 #[derive(Debug)]
 struct Repeat {
     logged: Instant,
-    since: u64,
+    suppressed: u64,
 }
 
 impl Repeats {
     /// Returns whether to log an event at `now`, and the number of repeats since it was last logged.
-    pub(crate) fn log(&self, whose: Option<IpAddr>, what: &str, now: Instant) -> Option<Unlogged> {
+    pub(crate) fn log(&self, source: Option<IpAddr>, what: &str, now: Instant) -> Option<Unlogged> {
         let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Kept for a while longer, to report the number of repeats.
         events.retain(|_, repeat| now.duration_since(repeat.logged) < 2 * SUPPRESSED_FOR);
-        let mut event = (whose, without_numbers(what));
-        if whose.is_some() && events.len() >= REMEMBERED_MAX && !events.contains_key(&event) {
+        let mut event = (source, without_numbers(what));
+        if source.is_some() && events.len() >= REMEMBERED_MAX && !events.contains_key(&event) {
             // Events of further addresses are counted together.
             event.0 = None;
         }
         if let Some(repeat) = events.get_mut(&event) {
             if now.duration_since(repeat.logged) < SUPPRESSED_FOR {
-                repeat.since += 1;
+                repeat.suppressed += 1;
                 return None;
             }
-            let since = repeat.since;
-            *repeat = Repeat { logged: now, since: 0 };
-            return Some(Unlogged(since));
+            let suppressed = repeat.suppressed;
+            *repeat = Repeat { logged: now, suppressed: 0 };
+            return Some(Unlogged(suppressed));
         }
-        events.insert(event, Repeat { logged: now, since: 0 });
+        events.insert(event, Repeat { logged: now, suppressed: 0 });
         Some(Unlogged(0))
     }
 
     /// Forgets the events of an address after a success, so that the next one is logged.
-    pub(crate) fn forget(&self, whose: IpAddr) {
+    pub(crate) fn forget(&self, source: IpAddr) {
         let mut events = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        events.retain(|(owner, _), _| *owner != Some(whose));
+        events.retain(|(owner, _), _| *owner != Some(source));
     }
 }
 
@@ -229,12 +229,12 @@ mod tests {
             let addresses = (0..1000_u32).map(|number| Some(IpAddr::V4(number.into())));
             addresses.filter(|address| repeats.log(*address, "gone", now).is_some()).count()
         };
-        assert_eq!(lines(start), REMEMBERED_MAX + 1, "one for all others");
+        assert_eq!(lines(start), REMEMBERED_MAX + 1, "all further addresses share one line");
         assert_eq!(lines(start), 0);
         assert_eq!(
             repeats.log(None, "no open files are left", start),
             Some(Unlogged(0)),
-            "the server's own troubles are"
+            "an event without an address is still logged"
         );
     }
 

@@ -23,7 +23,7 @@ pub struct OutFile(Kind);
 
 #[derive(Debug)]
 enum Kind {
-    Whole(Partial),
+    Regular(Partial),
     Stream { path: PathBuf, file: BufWriter<File> },
 }
 
@@ -76,7 +76,7 @@ impl OutFile {
         match target {
             Target::File(found) => match Partial::create(&found, force) {
                 Err(OutFileError::Exists(_)) => Err(OutFileError::Exists(path.to_owned())),
-                created => created.map(|file| Self(Kind::Whole(file))),
+                created => created.map(|file| Self(Kind::Regular(file))),
             },
             Target::Open(file) => Ok(Self::stream(path, file)),
         }
@@ -98,7 +98,7 @@ impl OutFile {
 
     /// Whether this is a regular file, which appears only when it is complete, and can be restarted.
     pub fn is_whole(&self) -> bool {
-        matches!(self.0, Kind::Whole(_))
+        matches!(self.0, Kind::Regular(_))
     }
 
     /// Sets the permissions of the file. By default, only its owner can read it.
@@ -106,7 +106,7 @@ impl OutFile {
     /// # Errors
     /// Fails if the permissions cannot be set.
     pub fn with_mode(self, mode: u32) -> Result<Self, OutFileError> {
-        if let Kind::Whole(Partial { partial, file, .. }) = &self.0 {
+        if let Kind::Regular(Partial { partial, file, .. }) = &self.0 {
             let set = file.get_ref().set_permissions(Permissions::from_mode(mode));
             set.map_err(failed("set the permissions of", partial))?;
         }
@@ -119,7 +119,7 @@ impl OutFile {
     /// Fails if they cannot be written.
     pub fn write(&mut self, bytes: &[u8]) -> Result<(), OutFileError> {
         match &mut self.0 {
-            Kind::Whole(Partial { partial, file, .. }) => {
+            Kind::Regular(Partial { partial, file, .. }) => {
                 file.write_all(bytes).map_err(failed("write", partial))
             }
             Kind::Stream { path, file } => file.write_all(bytes).map_err(failed("write to", path)),
@@ -131,7 +131,7 @@ impl OutFile {
     /// # Errors
     /// Fails if the disk fails.
     pub fn restart(&mut self) -> Result<bool, OutFileError> {
-        let Kind::Whole(Partial { partial, file, .. }) = &mut self.0 else { return Ok(false) };
+        let Kind::Regular(Partial { partial, file, .. }) = &mut self.0 else { return Ok(false) };
         let begin = |file: &mut BufWriter<LockedFile>| -> io::Result<()> {
             file.flush()?;
             file.get_ref().set_len(0)?;
@@ -147,7 +147,7 @@ impl OutFile {
     /// Fails if the data cannot be written.
     pub fn sync(&mut self) -> Result<(), OutFileError> {
         match &mut self.0 {
-            Kind::Whole(file) => file.sync(),
+            Kind::Regular(file) => file.sync(),
             Kind::Stream { path, file } => {
                 let synced = file.flush().and_then(|()| target::sync(file.get_ref()));
                 synced.map_err(failed("write to", path))
@@ -162,7 +162,7 @@ impl OutFile {
     pub fn place(mut self) -> Result<(), OutFileError> {
         self.sync()?;
         match self.0 {
-            Kind::Whole(file) => file.place(),
+            Kind::Regular(file) => file.place(),
             Kind::Stream { .. } => Ok(()),
         }
     }
@@ -185,8 +185,8 @@ impl Partial {
             Err(TryLockError::Error(error)) => return Err(failed("lock", &partial)(error)),
         };
         if !is_at(&file, &partial) {
-            // Another process has renamed or deleted the file between its opening here and the lock. It may be
-            // complete.
+            // Another process renamed or deleted the file after it was opened here and before it was locked. It may be
+            // a complete file by now.
             return Err(OutFileError::InUse(partial));
         }
         file.set_len(0).map_err(failed("write", &partial))?;
@@ -215,7 +215,7 @@ impl Drop for Partial {
     fn drop(&mut self) {
         if !self.placed {
             // If deleting fails, the next attempt overwrites the file.
-            let _stays = fs::remove_file(&self.partial);
+            let _failed = fs::remove_file(&self.partial);
         }
     }
 }
@@ -235,9 +235,9 @@ fn rename(from: &Path, to: &Path, force: bool) -> io::Result<()> {
 
 /// Whether `path` currently refers to `file`.
 fn is_at(file: &File, path: &Path) -> bool {
-    let which = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
-    let named = fs::metadata(path).map(which).ok();
-    named.is_some() && named == file.metadata().map(which).ok()
+    let file_id = |metadata: fs::Metadata| (metadata.dev(), metadata.ino());
+    let named = fs::metadata(path).map(file_id).ok();
+    named.is_some() && named == file.metadata().map(file_id).ok()
 }
 
 fn failed<E: Into<io::Error>>(
@@ -310,12 +310,12 @@ mod tests {
         let path = folder.path().join("b");
         let late = OutFile::create(&path, false).unwrap();
         fs::write(&path, "precious").unwrap();
-        assert!(matches!(late.place(), Err(OutFileError::Exists(_))), "it came meanwhile");
+        assert!(matches!(late.place(), Err(OutFileError::Exists(_))), "the file was created meanwhile");
         assert!(matches!(OutFile::create(&path, false), Err(OutFileError::Exists(_))));
         assert_eq!(fs::read(&path).unwrap(), b"precious");
         let mut file = OutFile::create(&path, true).unwrap();
         file.write(b"new").unwrap();
-        assert_eq!(fs::read(&path).unwrap(), b"precious", "until it is whole");
+        assert_eq!(fs::read(&path).unwrap(), b"precious", "the old file stays until the new one is complete");
         file.place().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
     }
@@ -338,9 +338,9 @@ mod tests {
         assert!(matches!(OutFile::create(&link, false), Err(OutFileError::Exists(_))));
         assert_eq!(fs::read_link(&link).unwrap(), Path::new("other"));
         assert_eq!(names(folder.path()), ["disk", "latest", "other"]);
-        let circle = folder.path().join("circle");
-        symlink("circle", &circle).unwrap();
-        OutFile::create(&circle, true).unwrap_err();
+        let cycle = folder.path().join("cycle");
+        symlink("cycle", &cycle).unwrap();
+        OutFile::create(&cycle, true).unwrap_err();
     }
 
     #[test]

@@ -33,13 +33,13 @@ impl Target {
             }
             match fs::read_link(&at) {
                 Ok(next) => path = folder.join(next),
-                Err(_) => return Self::behind_links(at, force),
+                Err(_) => return Self::of_resolved(at, force),
             }
         }
-        Self::behind_links(path, force)
+        Self::of_resolved(path, force)
     }
 
-    fn behind_links(path: PathBuf, force: bool) -> io::Result<Self> {
+    fn of_resolved(path: PathBuf, force: bool) -> io::Result<Self> {
         let kind = match fs::metadata(&path) {
             Ok(metadata) => metadata.file_type(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(Self::File(path)),

@@ -35,8 +35,8 @@ const FRAME_BYTES_MAX: u32 = 64 << 10;
 /// Minimum size of a frame from a server: envelope, group, clock and digest.
 pub(super) const FRAME_BYTES_MIN: usize = 32;
 
-/// `h2` closes connections on which too many small frames stay unread. For each frame, it counts how much it falls
-/// short of this size.
+/// `h2` closes connections on which too many small frames stay unread. Each frame counts with the number of bytes by
+/// which it is smaller than this size.
 const SMALL_FRAME_BYTES: usize = 256;
 
 /// While the replica is busy, frames of peers stay unread. A full window of the shortest ones must not end the
@@ -90,7 +90,7 @@ impl Connection {
         let pings = connection.ping_pong().expect("the pings of a new connection were not taken yet");
         let driver = drive(
             connection,
-            watch(pings, Arc::clone(&stats), limits.ping_interval, limits.pings_missed_max),
+            detect_silence(pings, Arc::clone(&stats), limits.ping_interval, limits.pings_missed_max),
             stats,
         );
         Ok((Self::spawn(driver, CancellationToken::new()), requests))
@@ -122,7 +122,7 @@ impl Connection {
         let served = serve(connection, calls, finish.clone());
         let driver = drive(
             served,
-            watch(pings, Arc::clone(&stats), limits.ping_interval, limits.pings_missed_max),
+            detect_silence(pings, Arc::clone(&stats), limits.ping_interval, limits.pings_missed_max),
             stats,
         );
         Ok((Self::spawn(driver, finish), first_call))
@@ -196,9 +196,14 @@ where
 
 /// Sends a ping when no data arrived for a while. Returns when nothing at all arrived for too long. A peer that is busy
 /// sending, or reads slowly, does not count as silent.
-async fn watch(mut pings: PingPong, stats: Arc<SocketStats>, every: Duration, misses_max: u32) -> Duration {
+async fn detect_silence(
+    mut pings: PingPong,
+    stats: Arc<SocketStats>,
+    every: Duration,
+    misses_max: u32,
+) -> Duration {
     let mut checks = interval(every);
-    // If this process was suspended, it has missed data, and counting starts again.
+    // If this process was suspended, it could not read, so the skipped checks must not count as misses.
     checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let (mut before, mut misses) = (stats.bytes(), 0);
     loop {

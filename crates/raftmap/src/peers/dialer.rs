@@ -21,7 +21,7 @@ use crate::observe::logs::without_numbers;
 use crate::reach;
 
 /// Dials a peer whenever it is not connected, until the peer is removed or this server stops. A connection that is open
-/// at that time continues. Of two servers, the one with the lower ID dials. If it does not, because it does not know
+/// at that time stays open. Of two servers, the one with the lower ID dials. If it does not, because it does not know
 /// the other one yet, the other one does so after a delay.
 pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, peer: Arc<Peer>) {
     let forgotten = peer.forgotten();

@@ -48,7 +48,7 @@ impl DirectConnection {
     ) -> (Self, DirectReader, DirectWriter) {
         let connection = Self(Arc::new(Mutex::new(Wire { tls, within_frame: false })));
         let mut checks = interval_at(Instant::now() + limits.ping_interval, limits.ping_interval);
-        // If this process was suspended, it has missed data, and counting starts again.
+        // If this process was suspended, it could not read, so the skipped checks must not count as misses.
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let reader = DirectReader {
             connection: connection.clone(),
@@ -72,7 +72,7 @@ impl DirectConnection {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Sends a ping or pong, unless other data is being sent, which serves the same purpose. Behind such data, TLS
+    /// Sends a ping or pong, unless other data is being sent, which serves the same purpose. After such data, TLS
     /// might accept only a part of the frame.
     fn send_control(&self, context: &mut Context<'_>, kind: u8) {
         let mut wire = self.wire();
@@ -181,7 +181,7 @@ pub(super) struct DirectWriter {
 }
 
 impl DirectWriter {
-    /// Sends `frame`, which includes its prefix, as the other side reads it.
+    /// Sends `frame`, which includes its prefix, as fast as the other side reads it.
     pub(super) async fn send(&mut self, mut frame: Bytes) -> Result<(), StreamError> {
         poll_fn(|context| {
             let mut wire = self.connection.wire();

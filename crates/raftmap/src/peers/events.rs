@@ -34,7 +34,7 @@ pub struct SinkClosed;
 pub enum PeerEvent {
     /// A peer has connected and identified itself.
     Connected {
-        /// The peer, as identified by its data directory, and its ID also by its certificate.
+        /// The peer, as its data directory identifies it. Its certificate also proves the ID.
         member: Member,
         /// Further information from the peer.
         info: PeerInfo,
@@ -82,7 +82,7 @@ pub struct PeerInfo {
     pub address: SocketAddr,
     /// Its client address; may be empty.
     pub client_address: String,
-    /// Its peer address, as it learned it last; empty if it has not.
+    /// Its peer address, as it last learned it; empty if it knows none.
     pub peer_address: String,
     /// The address of its Redis port; empty if other machines cannot connect to it.
     pub redis_address: String,

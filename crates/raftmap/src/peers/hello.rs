@@ -35,7 +35,7 @@ pub(super) struct Hello {
     pub(super) peer_id: NodeId,
     /// Its client address; may be empty.
     pub(super) client_address: String,
-    /// Its peer address, as it learned it last; empty if it has not.
+    /// Its peer address, as it last learned it; empty if it knows none.
     pub(super) peer_address: String,
     /// The address of its Redis port; empty if other machines cannot connect to it.
     pub(super) redis_address: String,
@@ -306,26 +306,26 @@ mod tests {
 
     #[test]
     fn a_server_that_sends_no_level_supports_the_first() {
-        for (said, understood) in [(0, LEVEL_FIRST), (1, LEVEL_FIRST), (2, 2), (255, 255), (1 << 20, 255)] {
-            let wire = peer::Hello { level: said, ..hello(1, 2).into_wire() };
+        for (sent, understood) in [(0, LEVEL_FIRST), (1, LEVEL_FIRST), (2, 2), (255, 255), (1 << 20, 255)] {
+            let wire = peer::Hello { level: sent, ..hello(1, 2).into_wire() };
             assert_eq!(Hello::from_wire(wire), Ok(Hello { level: understood, ..hello(1, 2) }));
         }
     }
 
     #[test]
     fn a_hello_with_invalid_fields_is_malformed() {
-        let whole = hello(1, 2).into_wire();
-        assert_eq!(Hello::from_wire(whole.clone()), Ok(hello(1, 2)));
-        let node = peer::Hello { node_id: 0, ..whole.clone() };
+        let valid = hello(1, 2).into_wire();
+        assert_eq!(Hello::from_wire(valid.clone()), Ok(hello(1, 2)));
+        let node = peer::Hello { node_id: 0, ..valid.clone() };
         assert_eq!(Hello::from_wire(node), Err(WireError::Number { what: "the node id", value: 0 }));
-        let short = peer::Hello { incarnation: vec![1; 15].into(), ..whole.clone() };
+        let short = peer::Hello { incarnation: vec![1; 15].into(), ..valid.clone() };
         let length = WireError::Length { what: "the incarnation", expected: 16, found: 15 };
         assert_eq!(Hello::from_wire(short), Err(length));
-        let long = peer::Hello { version: "v".repeat(TEXT_BYTES_MAX + 1), ..whole.clone() };
+        let long = peer::Hello { version: "v".repeat(TEXT_BYTES_MAX + 1), ..valid.clone() };
         assert!(matches!(Hello::from_wire(long), Err(WireError::Length { what: "the version", .. })));
-        let groups = peer::Hello { groups: Vec::new(), ..whole.clone() };
+        let groups = peer::Hello { groups: Vec::new(), ..valid.clone() };
         assert!(matches!(Hello::from_wire(groups), Err(WireError::Length { .. })));
-        let mut group = whole;
+        let mut group = valid;
         group.groups[0].group_id = 2;
         assert_eq!(Hello::from_wire(group), Err(WireError::Group(GroupId(2))));
     }

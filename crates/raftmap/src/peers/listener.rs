@@ -38,7 +38,7 @@ pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, listener: TcpL
             Ok((socket, address)) => {
                 // A dual-stack socket reports IPv4 addresses as ::ffff:10.0.0.1.
                 let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-                net.tasks.spawn(take(Arc::clone(&net), Arc::clone(&sink), socket, address));
+                net.tasks.spawn(serve_connection(Arc::clone(&net), Arc::clone(&sink), socket, address));
             }
             Err(error) => {
                 if let Some(repeats) = failures.log(None, &error.to_string(), Instant::now()) {
@@ -50,7 +50,7 @@ pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, listener: TcpL
     }
 }
 
-async fn take<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, socket: TcpStream, address: SocketAddr) {
+async fn serve_connection<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, socket: TcpStream, address: SocketAddr) {
     let permit = net.pending_handshakes.add();
     let result = tokio::select! {
         result = timeout(net.limits.handshake_timeout, handshake(&net, socket, address)) => {
@@ -94,11 +94,12 @@ async fn handshake(
     socket.set_nodelay(true).map_err(|error| HandshakeError::Broken(error.to_string()))?;
     let Secured { protocol, proof, trust } =
         net.security.accept(socket).await.map_err(HandshakeError::Broken)?;
-    let proven = (proof, trust);
+    let authentication = (proof, trust);
     let io = match protocol {
         Protocol::Frames(tls) => {
             let (connection, reader, writer) = Connection::direct(tls, &net.limits, net.frame_bytes_max());
-            return exchange_hellos(net, address, connection, (Rpc::Stream, reader, writer), proven).await;
+            return exchange_hellos(net, address, connection, (Rpc::Stream, reader, writer), authentication)
+                .await;
         }
         Protocol::Http2(io) => io,
     };
@@ -106,7 +107,7 @@ async fn handshake(
     let (connection, mut calls) =
         Connection::of_accepted(io, &net.limits).await.map_err(|lost| hinted(lost.to_string()))?;
     match calls.recv().await {
-        Some(call) => accept_call(net, address, connection, call, proven).await,
+        Some(call) => accept_call(net, address, connection, call, authentication).await,
         None => {
             let lost = connection.lost().await;
             Err(hinted(lost.map_or_else(|| "closed without a request".to_owned(), |lost| lost.to_string())))
@@ -119,7 +120,7 @@ async fn accept_call(
     address: SocketAddr,
     connection: Connection,
     (request, mut respond): Call,
-    proven: (Result<Proof, PeerRejected>, Trust),
+    authentication: (Result<Proof, PeerRejected>, Trust),
 ) -> Result<PeerConnection, HandshakeError> {
     let Some(rpc) = Rpc::of(&request) else {
         let reason = format!("unknown request {} {}", request.method(), request.uri().path());
@@ -130,7 +131,7 @@ async fn accept_call(
     };
     let writer = grpc::accept(&mut respond).map_err(|error| HandshakeError::Broken(error.to_string()))?;
     let reader = FrameReader::Grpc(GrpcReader::new(request.into_body(), net.frame_bytes_max()));
-    exchange_hellos(net, address, connection, (rpc, reader, FrameWriter::Grpc(writer)), proven).await
+    exchange_hellos(net, address, connection, (rpc, reader, FrameWriter::Grpc(writer)), authentication).await
 }
 
 /// Exchanges hellos with the peer that has connected.
@@ -156,12 +157,12 @@ async fn exchange_hellos(
         },
         Ok(FirstFrame::Malformed(reason)) => reason,
         Ok(FirstFrame::Refusal(refusal)) => {
-            let proven = match proof {
+            let certified_id = match proof {
                 Proof::Certificate(id) => Some(id),
                 Proof::Plaintext => None,
             };
             return Err(HandshakeError::RefusedBy {
-                by: proven.filter(|id| net.peer(*id).is_some()),
+                by: certified_id.filter(|id| net.peer(*id).is_some()),
                 refusal,
             });
         }

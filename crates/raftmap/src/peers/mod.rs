@@ -218,7 +218,7 @@ impl Peers {
         }
         for (id, address) in addresses.into_iter().filter(|(id, _)| *id != self.net.member.node_id) {
             let peer = self.net.peer_or_new(id);
-            if let Located::Anew = peer.locate(address) {
+            if let Located::First = peer.locate(address) {
                 (self.dial)(peer);
             }
         }

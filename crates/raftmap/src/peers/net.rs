@@ -63,7 +63,7 @@ impl Net {
     pub(super) fn caller(&self, id: NodeId) -> Result<Arc<Peer>, PeerRejected> {
         let unknown = {
             let mut peers = self.peers.write().expect("nothing panics while it holds this lock");
-            // Keeps peers that are known or have a connection.
+            // Unknown peers without a connection are removed, so that they do not count against the limit.
             peers.retain(|_, peer| peer.address().is_some() || Arc::strong_count(peer) > 1);
             peers.values().filter(|peer| peer.address().is_none()).count()
         };

@@ -113,7 +113,7 @@ impl Outbox {
         self.refused.cancelled().await;
         match &self.queue().end {
             Some(End::Refused(refusal)) => refusal.clone(),
-            _ => unreachable!("a refusal is never taken back"),
+            _ => unreachable!("a refusal is never replaced by another end"),
         }
     }
 
@@ -204,7 +204,7 @@ mod tests {
     fn a_full_queue_drops_batches_and_an_empty_one_accepts_any() {
         let by_bytes = outbox(100, 1000);
         assert!(by_bytes.push(batch(1, vec![forward(1, 5000)])), "it is empty");
-        assert!(!by_bytes.push(batch(2, vec![forward(2, 1)])), "it is over its bytes");
+        assert!(!by_bytes.push(batch(2, vec![forward(2, 1)])), "the byte limit is exceeded");
         let by_count = outbox(2, 1 << 20);
         assert!(by_count.push(batch(1, vec![forward(1, 1)])));
         assert!(!by_count.push(batch(2, vec![forward(2, 1), forward(3, 1)])), "three messages are too many");

@@ -38,9 +38,9 @@ pub(super) struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Located {
     /// The peer had no address, so a task that dials it must be started.
-    Anew,
+    First,
     /// The task that dials it uses the new address.
-    Again,
+    Updated,
 }
 
 #[derive(Debug)]
@@ -114,10 +114,10 @@ impl Peer {
     pub(super) fn locate(&self, address: String) -> Located {
         let mut state = self.state();
         if state.address.replace(address).is_some() {
-            return Located::Again;
+            return Located::Updated;
         }
         state.forgotten = CancellationToken::new();
-        Located::Anew
+        Located::First
     }
 
     /// Stops dialing the peer.
@@ -198,8 +198,8 @@ impl Peer {
     /// the refused server may have exited.
     pub(super) fn set_trouble(&self, reason: &str, refused: bool) {
         let mut state = self.state();
-        let is_known = state.trouble.as_ref().is_some_and(|trouble| trouble.refused);
-        if refused || !is_known {
+        let has_refusal = state.trouble.as_ref().is_some_and(|trouble| trouble.refused);
+        if refused || !has_refusal {
             state.trouble = Some(Trouble { reason: reason.to_owned(), refused });
         }
     }

@@ -122,7 +122,7 @@ impl Security {
     /// Secures an accepted connection.
     pub(super) async fn accept(&self, socket: TcpStream) -> Result<Secured, String> {
         let Mode::Tls { cluster, tls } = &self.0 else { return Ok(Secured::plaintext(socket)) };
-        let (settings, changes) = tls.begin();
+        let (settings, changes) = tls.for_new_connection();
         let socket = BufReader::with_capacity(SOCKET_READ_BYTES, socket);
         match TlsAcceptor::from(settings.listener.config).accept(socket).into_fallible().await {
             Ok(stream) => {
@@ -140,7 +140,7 @@ impl Security {
     /// Secures an outgoing connection to `host`.
     pub(super) async fn connect(&self, socket: TcpStream, host: &str, rpc: Rpc) -> Result<Secured, String> {
         let Mode::Tls { cluster, tls } = &self.0 else { return Ok(Secured::plaintext(socket)) };
-        let (settings, changes) = tls.begin();
+        let (settings, changes) = tls.for_new_connection();
         let mut dialler = settings.dialler;
         if rpc == Rpc::Stream {
             // Servers of earlier versions, and calls for snapshots, use HTTP/2.
@@ -215,9 +215,9 @@ mod tests {
             dialed.write_all(&[2; 10_000]).await.unwrap();
             tokio::task::yield_now().await;
         }
-        let mut heard = Vec::new();
-        dialed.read_to_end(&mut heard).await.unwrap();
-        assert_eq!(heard, b"alert");
+        let mut received = Vec::new();
+        dialed.read_to_end(&mut received).await.unwrap();
+        assert_eq!(received, b"alert");
         drop(dialed);
         closing.await.unwrap();
     }

@@ -137,7 +137,7 @@ impl Net {
     /// Sends a frame that contains no client data except a key, and therefore always fits.
     pub(super) async fn send_small(&self, writer: &mut FrameWriter, frame: Frame) -> Result<(), StreamError> {
         let frame = frame.encode(self.frame_bytes_max());
-        writer.send(frame.expect("texts are cut, and a key is smaller than any frame limit")).await
+        writer.send(frame.expect("texts are truncated, and a key is smaller than any frame limit")).await
     }
 }
 
@@ -201,12 +201,12 @@ pub(super) async fn run_session(
     drop(active);
     let refused = matches!(ended, Ended::Refused(_) | Ended::RefusedBy(_));
     peer.set_trouble(&ended.to_string(), refused);
-    part(net, peer, address, connection, ended).await;
+    log_and_close(net, peer, address, connection, ended).await;
     refused
 }
 
 /// Logs why a connection ended, and lets the other side read the last frames.
-async fn part(net: &Net, peer: &Peer, address: SocketAddr, connection: Connection, ended: Ended) {
+async fn log_and_close(net: &Net, peer: &Peer, address: SocketAddr, connection: Connection, ended: Ended) {
     let peer = peer.id;
     match ended {
         Ended::Refused(Refusal { reason, .. }) => {

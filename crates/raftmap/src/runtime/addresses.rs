@@ -29,8 +29,8 @@ impl AddressBook {
 
     pub(crate) fn update(&self, index: LogIndex, introductions: &[Introduction], removed: &[NodeId]) {
         let mut known = self.initial.clone();
-        known.extend(introductions.iter().map(|said| {
-            let Introduction { node_id, peer_address, client_address, replaces: _ } = said.clone();
+        known.extend(introductions.iter().map(|introduction| {
+            let Introduction { node_id, peer_address, client_address, replaces: _ } = introduction.clone();
             (node_id, FoundingMember { node: node_id, peer_address, client_address })
         }));
         known.retain(|id, _| !removed.contains(id));

@@ -33,8 +33,8 @@ pub(crate) enum StateJob {
 }
 
 /// Limits for applying entries on the replica's thread, since heartbeats wait meanwhile.
-const ENTRIES_AT_ONCE_MAX: usize = 256;
-const BYTES_AT_ONCE_MAX: usize = 256 << 10;
+const INLINE_ENTRIES_MAX: usize = 256;
+const INLINE_BYTES_MAX: usize = 256 << 10;
 
 /// Passes work from the replica's driver to the state machine. The driver applies entries itself where that cannot
 /// block: waking another thread, and being woken by it, takes longer. Everything else goes to the state machine's
@@ -71,8 +71,8 @@ impl StateQueue {
     /// # Errors
     /// Fails if the state machine fails. The node then stops.
     pub(crate) fn apply(&self, entries: Vec<Entry>) -> Result<(), NodeError> {
-        let are_few = entries.len() <= ENTRIES_AT_ONCE_MAX
-            && entries.iter().map(Entry::size_bytes).sum::<usize>() <= BYTES_AT_ONCE_MAX;
+        let are_few = entries.len() <= INLINE_ENTRIES_MAX
+            && entries.iter().map(Entry::size_bytes).sum::<usize>() <= INLINE_BYTES_MAX;
         // The lock is free while the thread has no jobs.
         if are_few
             && self.shared.waiting.load(Ordering::Acquire) == 0
@@ -207,7 +207,7 @@ impl StateKeeper {
         let before = self.slot.replace(StateHandle::new(machine.reader(), engine));
         let installed = self.worker.install(machine)?;
         let replaced = std::mem::replace(&mut self.current, state);
-        self.remove_when_unread(before, replaced)?;
+        self.remove_when_unused(before, replaced)?;
         self.inbox.event(installed);
         self.observer.replaced();
         Ok(())
@@ -215,21 +215,21 @@ impl StateKeeper {
 
     /// Deletes a replaced state machine once it has no readers and its own threads have stopped. If the node stops
     /// before, the next start deletes it.
-    fn remove_when_unread(&self, mut handle: Arc<StateHandle>, state: StateId) -> Result<(), NodeError> {
+    fn remove_when_unused(&self, mut handle: Arc<StateHandle>, state: StateId) -> Result<(), NodeError> {
         let (dirs, failstop) = (self.dirs.clone(), self.failstop.clone());
         let alive = Arc::downgrade(&self.slot.0);
         self.failstop.spawn("cleanup", move || {
-            let unread = loop {
+            let unused = loop {
                 match Arc::try_unwrap(handle) {
-                    Ok(unread) => break unread,
-                    Err(read) => handle = read,
+                    Ok(unused) => break unused,
+                    Err(in_use) => handle = in_use,
                 }
                 if alive.strong_count() == 0 || failstop.has_failed() {
                     return Ok(());
                 }
                 std::thread::sleep(CLEANUP_INTERVAL);
             };
-            drop(unread);
+            drop(unused);
             dirs.remove(state).map_err(|source| NodeError::StateDirs(Arc::new(source)))
         })?;
         Ok(())

@@ -22,7 +22,8 @@ impl Clocks {
         Now { wall_ms: wall_ms(), monotonic_ms: self.monotonic_ms() }
     }
 
-    /// Converts a value of [`Now::monotonic_ms`] to an instant. It is wrong if the machine is suspended before.
+    /// Converts a value of [`Now::monotonic_ms`] to an instant. The result is wrong if the machine is suspended before
+    /// that time.
     pub(crate) fn instant_of(self, monotonic_ms: u64) -> Instant {
         Instant::now() + Duration::from_millis(monotonic_ms.saturating_sub(self.monotonic_ms()))
     }

@@ -36,7 +36,7 @@ const STEPS_MAX: usize = 8192;
 /// Interval at which the engine is checked and gauges are updated.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// What the driver works with.
+/// The queues, handles and settings that the driver uses.
 pub(crate) struct DriverHandles {
     pub(crate) tick: Duration,
     pub(crate) log: LogQueues,
@@ -117,8 +117,8 @@ impl Driver {
         let mut timer = Box::pin(sleep_until(next_check.into()));
         while !self.stopping && !self.handles.failstop.has_failed() {
             let due = self.ticks.due(self.replica.quiet_ticks());
-            let gathered = self.replica.wake_at_ms().map(|until_ms| self.clocks.instant_of(until_ms));
-            let due = gathered.map_or(self.began + due, |gathered| gathered.min(self.began + due));
+            let wake_at = self.replica.wake_at_ms().map(|until_ms| self.clocks.instant_of(until_ms));
+            let due = wake_at.map_or(self.began + due, |wake_at| wake_at.min(self.began + due));
             let first = self.wait(timer.as_mut(), due.min(next_check)).await;
             for _ in 0..self.ticks.caught_up(self.began.elapsed()) {
                 self.tick();
@@ -201,7 +201,7 @@ impl Driver {
             Inbound::Waiting(request, reply) => self.request(now, request, reply),
             Inbound::ClientGone(ctx) => {
                 self.replies.remove(&ctx);
-                self.traces.given_up(ctx);
+                self.traces.cancelled(ctx);
                 self.replica.step(now, Event::ClientGone(ctx));
             }
             Inbound::Event(event) => {

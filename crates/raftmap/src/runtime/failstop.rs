@@ -117,9 +117,9 @@ impl Failstop {
     /// Marks the state machine as suspect. The disk itself may have failed, so this waits only briefly.
     fn suspect_state(&self) {
         let (states, (done, is_done)) = (self.states.clone(), channel());
-        let noted =
+        let marking =
             Builder::new().name("raftmap-suspect".to_owned()).spawn(move || done.send(states.suspect()));
-        if noted.is_err() || !matches!(is_done.recv_timeout(SUSPECT_TIMEOUT), Ok(Ok(()))) {
+        if marking.is_err() || !matches!(is_done.recv_timeout(SUSPECT_TIMEOUT), Ok(Ok(()))) {
             tracing::error!(
                 "cannot record that the state machine failed: the next start might skip verifying its files; \
                  run `raftmap check` on the data directory before you restart"
@@ -204,14 +204,14 @@ mod tests {
         assert!(!states.is_suspect().unwrap());
         for error in [
             NodeError::from(StateError::Stopped),
-            NodeError::Panicked { thread: "state", message: "what never happens".to_owned() },
+            NodeError::Panicked { thread: "state", message: "a bug".to_owned() },
         ] {
             Failstop::new(states.clone()).fail(error);
             assert!(states.is_suspect().unwrap());
             states.clear().unwrap();
         }
         let failstop = Failstop::new(states.clone());
-        failstop.spawn("state", || panic!("what never happens")).unwrap().join().unwrap();
+        failstop.spawn("state", || panic!("a bug")).unwrap().join().unwrap();
         assert!(failstop.has_failed() && states.is_suspect().unwrap());
     }
 }

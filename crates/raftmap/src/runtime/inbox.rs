@@ -22,7 +22,7 @@ use crate::peers::{PeerEvent, PeerSink, SinkClosed};
 pub(crate) enum Inbound {
     /// Requests that were submitted together, each with the receiver of its response.
     Requests(Vec<(Request, Reply)>),
-    /// A request that may wait for long.
+    /// A request that may wait for a long time.
     Waiting(Request, Reply),
     /// The client of such a request has disconnected.
     ClientGone(Ctx),
@@ -41,10 +41,10 @@ pub(crate) enum Reply {
 }
 
 /// Takes the result of a write; `None` if the node has stopped.
-type TakeAnswer = Box<dyn FnOnce(Option<Result<Answer, Failure>>) + Send>;
+type OnResult = Box<dyn FnOnce(Option<Result<Answer, Failure>>) + Send>;
 
 /// A callback that is called exactly once: with a result, or with `None` on drop.
-pub(crate) struct Callback(Option<TakeAnswer>);
+pub(crate) struct Callback(Option<OnResult>);
 
 impl Callback {
     pub(crate) fn new(take: impl FnOnce(Option<Result<Answer, Failure>>) + Send + 'static) -> Self {
@@ -122,7 +122,7 @@ impl Drop for SubmitOnDrop {
 pub(crate) struct InboxReceiver {
     pub(crate) receiver: UnboundedReceiver<Inbound>,
     requests: Arc<AtomicUsize>,
-    /// The clocks by which requests have their deadlines.
+    /// The clocks in which the deadlines of requests are expressed.
     pub(crate) clocks: Clocks,
 }
 
@@ -179,7 +179,7 @@ impl Inbox {
         }
     }
 
-    /// Submits a request that may wait for long. It is cancelled when the result is dropped.
+    /// Submits a request that may wait for a long time. It is cancelled when the returned value is dropped.
     pub(crate) fn submit_waiting(&self, request: Request, reply: Reply) -> Waiting {
         let ctx = request.ctx;
         self.send(Inbound::Waiting(request, reply));

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use hdrhistogram::Histogram;
 use raftmap_raft::{NodeId, Term};
 
-/// Times are counted for one to two times this duration.
+/// Length of a window. A recorded duration counts for one to two windows.
 const WINDOW: Duration = Duration::from_secs(10);
 
 /// The counters of one node.
@@ -20,7 +20,7 @@ pub(crate) struct Meters {
     elected: Mutex<Option<(Term, Vec<NodeId>)>>,
 }
 
-/// Times of the current and of the previous window.
+/// The recorded durations of the current and of the previous window.
 #[derive(Debug)]
 struct Window {
     began: Instant,
@@ -109,7 +109,7 @@ impl Window {
     fn p99_us(&mut self, now: Instant) -> Option<u64> {
         self.rotate(now);
         let mut both = self.current.clone();
-        both.add(&self.before).expect("both take the same values");
+        both.add(&self.before).expect("both histograms have the same bounds");
         (!both.is_empty()).then(|| both.value_at_quantile(0.99))
     }
 }
@@ -123,7 +123,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_dropped_after_at_most_two_windows() {
+    fn durations_are_dropped_after_at_most_two_windows() {
         let began = Instant::now();
         let mut window = Window::new(began);
         let at = |seconds| began + Duration::from_secs(seconds);

@@ -48,9 +48,11 @@ impl Scanner {
         }
         let cancelled = Arc::new(AtomicBool::new(false));
         let (inbox, bytes_per_second) = (self.inbox.clone(), self.bytes_per_second);
-        let watch = Arc::clone(&cancelled);
+        let is_cancelled = Arc::clone(&cancelled);
         let thread = self.failstop.spawn("scan", move || {
-            if let Some(found) = read(Reading { files: Some(files), rows }, bytes_per_second, &watch)? {
+            if let Some(found) =
+                read(Remaining { files: Some(files), rows }, bytes_per_second, &is_cancelled)?
+            {
                 inbox.event(found);
             }
             Ok(())
@@ -70,13 +72,13 @@ impl Scanner {
     }
 }
 
-/// The rest of a scan.
-struct Reading {
+/// The files and rows that a scan has yet to read.
+struct Remaining {
     files: Option<FileCheck>,
     rows: ContentDigest,
 }
 
-impl Reading {
+impl Remaining {
     fn advance(&mut self) -> Result<Option<Digest>, EngineError> {
         let Some(files) = &mut self.files else { return self.rows.advance(STEP_BYTES) };
         if files.advance(STEP_BYTES)? {
@@ -91,15 +93,15 @@ impl Reading {
 /// # Errors
 /// Fails if the engine fails for another reason than damaged rows. The node then stops.
 fn read(
-    mut reading: Reading,
+    mut remaining: Remaining,
     bytes_per_second: u64,
     cancelled: &AtomicBool,
 ) -> Result<Option<Event>, NodeError> {
-    let (index, began) = (reading.rows.at().index, Instant::now());
+    let (index, began) = (remaining.rows.at().index, Instant::now());
     let pause = Duration::from_nanos(STEP_BYTES.saturating_mul(1_000_000_000) / bytes_per_second.max(1));
     let mut next = began;
     while !cancelled.load(Ordering::Acquire) {
-        match reading.advance() {
+        match remaining.advance() {
             Ok(None) => {}
             Ok(Some(digest)) => {
                 let took = began.elapsed();

@@ -48,9 +48,9 @@ impl StateDirs {
     ///
     /// # Errors
     /// Fails if the disk fails.
-    pub(crate) fn keep_only(&self, named: StateId) -> io::Result<()> {
+    pub(crate) fn keep_only(&self, current: StateId) -> io::Result<()> {
         for number in self.numbers(PREFIX)? {
-            if StateId(number) != named {
+            if StateId(number) != current {
                 self.remove(StateId(number))?;
             }
         }
@@ -153,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn the_suspect_mark_stays_until_it_is_cleared_and_is_no_state() {
+    fn the_suspect_mark_stays_until_it_is_cleared_and_is_not_taken_for_a_state() {
         let folder = tempfile::tempdir().unwrap();
         let dirs = StateDirs::new(folder.path());
         dirs.clear().unwrap();

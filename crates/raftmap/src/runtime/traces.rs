@@ -22,7 +22,7 @@ pub(crate) struct Traces {
     requests: HashMap<Ctx, Request>,
     /// The requests that propose commands, by trace.
     commands: HashMap<TraceContext, Ctx>,
-    entries: BTreeMap<LogIndex, Written>,
+    entries: BTreeMap<LogIndex, TracedEntry>,
 }
 
 /// A client's request at this server that is neither finished nor proposed.
@@ -40,7 +40,7 @@ const CONFIRM_READ: &str = "confirm read";
 
 /// An entry that is in this server's log but not applied.
 #[derive(Debug)]
-struct Written {
+struct TracedEntry {
     trace: TraceContext,
     term: Term,
     began: SystemTime,
@@ -73,7 +73,7 @@ impl Traces {
     }
 
     /// The client of a request has disconnected, so there will be no response.
-    pub(crate) fn given_up(&mut self, ctx: Ctx) {
+    pub(crate) fn cancelled(&mut self, ctx: Ctx) {
         self.ended(ctx, false);
     }
 
@@ -110,8 +110,8 @@ impl Traces {
     fn ended(&mut self, ctx: Ctx, answered: bool) {
         let Some(Request { trace, began, stage }) = self.requests.remove(&ctx) else { return };
         self.commands.remove(&trace);
-        // A finished request without a proposed entry: its trace was omitted, because not all servers support traces
-        // yet.
+        // A request that succeeds in the queue stage gets no span: its entry had no trace, because not all servers
+        // support traces yet.
         if !(answered && stage == QUEUE) {
             self.tracer.record(Span::within(&trace, stage, began));
         }
@@ -149,7 +149,8 @@ impl Traces {
             self.proposed(&trace);
             if self.entries.len() < TRACED_MAX {
                 let (began, write) = (SystemTime::now(), Some(write.id));
-                self.entries.insert(*index, Written { trace, term: *term, began, write, committed: None });
+                self.entries
+                    .insert(*index, TracedEntry { trace, term: *term, began, write, committed: None });
             }
         }
     }
@@ -184,7 +185,7 @@ impl Traces {
     }
 }
 
-impl Written {
+impl TracedEntry {
     fn span(&self, name: &'static str, index: LogIndex, began: SystemTime) -> Span {
         Span::within(&self.trace, name, began)
             .with("raftmap.index", Attribute::Number(index.0))

@@ -16,8 +16,8 @@ use super::meters::Meters;
 use super::scrub::Never;
 use super::state::StateSlot;
 
-/// The log is idle after this time without a write. It then writes a mark, which allows the next start to detect a lost
-/// end.
+/// The log is idle after this time without a write. It then writes a mark, which allows the next start to detect lost
+/// entries at the end of the log.
 const IDLE_AFTER: Duration = Duration::from_millis(50);
 /// Free disk space is measured after this time, or after this many bytes were written, since a fast client can fill the
 /// disk sooner.
@@ -53,12 +53,13 @@ impl<D: Disk> LogThread<D> {
     pub(crate) fn run(mut self, writes: &Receiver<Write>) -> Result<(), NodeError> {
         let mut helpers = Vec::new();
         let mut marked = true;
-        let (mut space_at, mut measured_bytes) = (Instant::now(), 0);
+        let (mut measure_at, mut measured_bytes) = (Instant::now(), 0);
         loop {
-            if Instant::now() >= space_at || self.log.written_bytes() - measured_bytes >= SPACE_INTERVAL_BYTES
+            if Instant::now() >= measure_at
+                || self.log.written_bytes() - measured_bytes >= SPACE_INTERVAL_BYTES
             {
-                self.measure()?;
-                (space_at, measured_bytes) = (Instant::now() + SPACE_INTERVAL, self.log.written_bytes());
+                self.measure_space()?;
+                (measure_at, measured_bytes) = (Instant::now() + SPACE_INTERVAL, self.log.written_bytes());
             }
             match writes.recv_timeout(if marked { SPACE_INTERVAL } else { IDLE_AFTER }) {
                 Ok(first) => {
@@ -84,7 +85,7 @@ impl<D: Disk> LogThread<D> {
     }
 
     /// Reports the free disk space to the replica.
-    fn measure(&self) -> Result<(), NodeError> {
+    fn measure_space(&self) -> Result<(), NodeError> {
         // This is read before the free space, so that a merge that starts or ends in between is not counted twice.
         let (reserve_bytes, upkeep_bytes) = (self.space_reserve_bytes, self.state.upkeep_bytes());
         let mut space = DiskSpace { free_bytes: 0, reserve_bytes, upkeep_bytes };

@@ -26,7 +26,7 @@ use crate::out_file::{OutFile, OutFileError};
 /// Lifetime of a CA certificate.
 pub const AUTHORITY_LIFETIME: Duration = Duration::from_secs(3650 * DAY_SECS);
 
-/// Default lifetime of other certificates. Browsers accept up to 825 days, including the tolerance for clocks.
+/// Default lifetime of other certificates. Browsers accept up to 825 days, including the tolerance for clock skew.
 pub const LIFETIME: Duration = Duration::from_secs(824 * DAY_SECS);
 
 /// Certificates are valid from this time before their creation, for machines whose clocks are slow.
@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_private_whole_and_never_overwritten() {
+    fn files_are_private_written_atomically_and_never_overwritten() {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::open_or_create(folder.path(), cluster()).unwrap();
         let role = Role::Client("c".to_owned());
@@ -363,11 +363,11 @@ mod tests {
         let mut names: Vec<_> =
             folder.path().read_dir().unwrap().map(|entry| entry.unwrap().file_name()).collect();
         names.sort();
-        assert_eq!(names, ["c.key", "ca.key", "ca.pem"], "nothing half-made is left");
+        assert_eq!(names, ["c.key", "ca.key", "ca.pem"], "no partial file remains");
     }
 
     #[test]
-    fn an_authority_signs_on_after_it_was_read_back() {
+    fn a_reopened_ca_can_sign() {
         let folder = tempfile::tempdir().unwrap();
         let first = Authority::open_or_create(folder.path(), cluster()).unwrap();
         let second = Authority::open_or_create(folder.path(), cluster()).unwrap();
@@ -376,7 +376,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_signs_while_another_one_is_trusted_beside_it() {
+    fn a_ca_can_sign_while_a_second_ca_is_trusted() {
         let folder = tempfile::tempdir().unwrap();
         let authority = Authority::open_or_create(folder.path(), cluster()).unwrap();
         let before = Authority::generate(cluster()).unwrap();
@@ -385,7 +385,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_of_another_cluster_or_key_is_refused() {
+    fn a_ca_of_another_cluster_or_with_another_key_is_refused() {
         let folder = tempfile::tempdir().unwrap();
         Authority::open_or_create(folder.path(), cluster()).unwrap();
         let other = Authority::open_or_create(folder.path(), "other".parse().unwrap());

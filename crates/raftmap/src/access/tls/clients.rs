@@ -28,7 +28,7 @@ impl LoggingVerifier {
 
     /// Logs a certificate that is valid except for its dates. Others are not logged, since anyone can create any number
     /// of them.
-    fn log(&self, own: &CertificateDer<'_>, others: &[CertificateDer<'_>], error: &Error) {
+    fn log(&self, leaf: &CertificateDer<'_>, intermediates: &[CertificateDer<'_>], error: &Error) {
         let Error::InvalidCertificate(
             CertificateError::ExpiredContext { not_after: valid, .. }
             | CertificateError::NotValidYetContext { not_before: valid, .. },
@@ -36,33 +36,34 @@ impl LoggingVerifier {
         else {
             return;
         };
-        if self.inner.verify_client_cert(own, others, *valid).is_err() {
+        if self.inner.verify_client_cert(leaf, intermediates, *valid).is_err() {
             return;
         }
-        let client = Identity::of_certificate(own).map(|it| it.role.to_string()).unwrap_or_default();
+        let client = Identity::of_certificate(leaf).map(|it| it.role.to_string()).unwrap_or_default();
         let reason = as_dates(&error.to_string(), "its", "this server's").unwrap_or_default();
-        // Detecting repeats ignores digits, but names may differ only in their digits.
-        let name: String = client.chars().map(|letter| letter.to_digit(10).map_or(letter, spelled)).collect();
+        // `Repeats` ignores ASCII digits, but names may differ only in their digits.
+        let name: String =
+            client.chars().map(|letter| letter.to_digit(10).map_or(letter, full_width_digit)).collect();
         if let Some(repeats) = self.repeats.log(None, &name, Instant::now()) {
             info!(client, reason, repeats = repeats.field(), "client certificate rejected");
         }
     }
 }
 
-/// Replaces a digit with a letter.
-fn spelled(digit: u32) -> char {
+/// Returns the full-width form of a digit, which `Repeats` does not ignore.
+fn full_width_digit(digit: u32) -> char {
     char::from_u32(u32::from('\u{ff10}') + digit).unwrap_or_default()
 }
 
 impl ClientCertVerifier for LoggingVerifier {
     fn verify_client_cert(
         &self,
-        own: &CertificateDer<'_>,
-        others: &[CertificateDer<'_>],
+        leaf: &CertificateDer<'_>,
+        intermediates: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        self.inner.verify_client_cert(own, others, now).map_err(|error| {
-            self.log(own, others, &error);
+        self.inner.verify_client_cert(leaf, intermediates, now).map_err(|error| {
+            self.log(leaf, intermediates, &error);
             // The port also logs this error, so the exact time is omitted here.
             match error {
                 Error::InvalidCertificate(CertificateError::ExpiredContext { .. }) => {

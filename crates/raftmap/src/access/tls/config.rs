@@ -37,9 +37,9 @@ pub fn provider() -> Arc<CryptoProvider> {
 pub struct TlsFiles {
     /// The trusted CA certificates. There are several while a CA is being replaced.
     pub ca: PathBuf,
-    /// The own certificate, with its chain if it has one.
+    /// The holder's certificate, with its chain if it has one.
     pub certificate: PathBuf,
-    /// The own private key.
+    /// The holder's private key.
     pub key: PathBuf,
 }
 
@@ -82,16 +82,16 @@ pub enum TlsError {
         /// The error of the TLS library.
         error: rustls::Error,
     },
-    /// The own certificate does not match its key, or is invalid otherwise.
+    /// The holder's certificate does not match its key, or is invalid otherwise.
     #[error("the certificate and key cannot be used: {0}")]
     Unusable(#[from] rustls::Error),
-    /// Others that trust the same CAs would reject the own certificate.
+    /// Others that trust the same CAs would reject the holder's certificate.
     #[error("{}", untrusted(.0))]
     Untrusted(rustls::Error),
     /// The verification of client certificates cannot be set up.
     #[error("cannot verify client certificates: {0}")]
     Verifier(#[from] rustls::server::VerifierBuilderError),
-    /// The own certificate contains no identity.
+    /// The holder's certificate contains no identity.
     #[error("this server's certificate cannot be used: {0}")]
     Identity(#[from] IdentityError),
     /// A renewed certificate has another identity than the previous one.
@@ -127,12 +127,12 @@ impl Credentials {
         }
         let key = fs::read(&files.key)
             .map_err(pem::Error::Io)
-            .and_then(|text| PrivateKeyDer::from_pem_slice(&in_lines(&text)))
+            .and_then(|text| PrivateKeyDer::from_pem_slice(&separate_pem_sections(&text)))
             .map_err(|error| TlsError::File { path: files.key.clone(), error })?;
         Ok(Self { roots: Arc::new(roots), authorities, chain: certificates(&files.certificate)?, key })
     }
 
-    /// The identity in the own certificate.
+    /// The identity in the holder's certificate.
     ///
     /// # Errors
     /// Fails if there is none, or more than one.
@@ -141,8 +141,8 @@ impl Credentials {
         Ok(Identity::of_certificate(leaf)?)
     }
 
-    /// Checks that others which trust the same CAs would accept the own certificate: that one of them signed it, and
-    /// that it is valid now.
+    /// Checks that others which trust the same CAs would accept the holder's certificate: that one of them signed it,
+    /// and that it is valid now.
     ///
     /// # Errors
     /// Fails if they would reject it.
@@ -202,14 +202,14 @@ impl Credentials {
             ClientAuth::Optional => builder.allow_unauthenticated().build()?,
             ClientAuth::None => WebPkiClientVerifier::no_client_auth(),
         };
-        // Connections between servers log such errors themselves.
-        let shown: Arc<dyn ClientCertVerifier> = match client_auth {
+        // The peer port logs rejected certificates itself.
+        let handshake_verifier: Arc<dyn ClientCertVerifier> = match client_auth {
             ClientAuth::Optional => LoggingVerifier::new(Arc::clone(&verifier)),
             ClientAuth::Required | ClientAuth::None => Arc::clone(&verifier),
         };
         let mut config = ServerConfig::builder_with_provider(provider())
             .with_protocol_versions(&[&rustls::version::TLS13])?
-            .with_client_cert_verifier(shown)
+            .with_client_cert_verifier(handshake_verifier)
             .with_single_cert(self.chain.clone(), self.key.clone_key())?;
         config.alpn_protocols = alpn.iter().map(|name| name.to_vec()).collect();
         // A resumed session would accept a certificate that has expired, or whose CA was removed, in the meantime.
@@ -243,13 +243,14 @@ fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
 
 /// Reads all certificates in a file, at least one.
 pub(super) fn certificates_in(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
-    let found: Vec<_> = CertificateDer::pem_slice_iter(&in_lines(text)).collect::<Result<_, _>>()?;
+    let found: Vec<_> =
+        CertificateDer::pem_slice_iter(&separate_pem_sections(text)).collect::<Result<_, _>>()?;
     if found.is_empty() { Err(pem::Error::NoItemsFound) } else { Ok(found) }
 }
 
-/// Puts each PEM section on its own line. In concatenated files, the newline between two sections may be missing, or a
+/// Starts each PEM section on a new line. In concatenated files, the newline between two sections may be missing, or a
 /// byte-order mark may precede the second one. The parser would skip it then.
-fn in_lines(text: &[u8]) -> Vec<u8> {
+fn separate_pem_sections(text: &[u8]) -> Vec<u8> {
     let mut lines: Vec<u8> = Vec::with_capacity(text.len() + 1);
     for (at, byte) in text.iter().enumerate() {
         if text[at..].starts_with(b"-----BEGIN ") && !matches!(lines.last(), None | Some(b'\n')) {
@@ -266,7 +267,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_certificate_of_a_file_is_lost() {
+    fn all_certificates_in_a_concatenated_file_are_read() {
         let [one, two] = [(), ()].map(|()| Authority::generate("demo".parse().unwrap()).unwrap());
         let (first, second) = (one.pem().trim_end(), two.pem().trim_end());
         let both = certificates_in(format!("{first}\n{second}\n").as_bytes()).unwrap();

@@ -32,21 +32,21 @@ impl Expiry {
         chain: &[CertificateDer<'_>],
         authorities: &[CertificateDer<'_>],
     ) -> Self {
-        let first = |certificates: &[CertificateDer<'_>]| {
+        let earliest = |certificates: &[CertificateDer<'_>]| {
             certificates.iter().filter_map(|certificate| not_after(verifier, certificate)).min()
         };
-        Self { server: first(chain), ca: first(authorities) }
+        Self { server: earliest(chain), ca: earliest(authorities) }
     }
 
     /// How long all certificates remain valid.
     pub(super) fn left(self) -> Option<Duration> {
-        let first = self.server.into_iter().chain(self.ca).min()?;
-        Some(Duration::from_secs(first.saturating_sub(UnixTime::now().as_secs())))
+        let earliest = self.server.into_iter().chain(self.ca).min()?;
+        Some(Duration::from_secs(earliest.saturating_sub(UnixTime::now().as_secs())))
     }
 }
 
 /// Returns when a certificate expires. The library reports that only when it rejects an expired certificate, so this
-/// verifies it at the end of time.
+/// verifies it at the latest possible time.
 fn not_after(verifier: &dyn ClientCertVerifier, certificate: &CertificateDer<'_>) -> Option<u64> {
     let end_of_time = UnixTime::since_unix_epoch(Duration::from_secs(u64::MAX));
     match verifier.verify_client_cert(certificate, &[], end_of_time) {

@@ -54,7 +54,7 @@ impl Credentials {
 }
 
 impl ServerTls {
-    /// Settings that stay as they are.
+    /// Settings that are never reloaded.
     pub fn fixed(settings: ServerSettings) -> Self {
         Self(watch::channel(settings).1)
     }
@@ -65,11 +65,11 @@ impl ServerTls {
     /// Fails if the current files cannot be used.
     pub fn of_front_door(files: &TlsFiles, client_auth: ClientAuth) -> Result<Self, TlsError> {
         let make = move |credentials: &Credentials| credentials.client_port_settings(client_auth);
-        Ok(Self(follow("certificates for clients", files, make)?))
+        Ok(Self(reload_on_change("certificates for clients", files, make)?))
     }
 
     /// Returns the settings for a new connection, and a receiver for later changes.
-    pub(crate) fn begin(&self) -> (ServerSettings, Changes) {
+    pub(crate) fn for_new_connection(&self) -> (ServerSettings, Changes) {
         let mut changes = self.0.clone();
         let settings = changes.borrow_and_update().clone();
         (settings, Changes(Kind::Clients(changes)))
@@ -77,14 +77,14 @@ impl ServerTls {
 }
 
 impl PeerTls {
-    /// Settings that stay as they are.
+    /// Settings that are never reloaded.
     pub(crate) fn fixed(credentials: &Credentials) -> Result<Self, TlsError> {
         Ok(Self { settings: watch::channel(PeerSettings::of(credentials)?).1, _expiry_task: None })
     }
 
     /// Settings that are reloaded when `files` change. Needs a tokio runtime.
     pub(crate) fn of_files(files: &TlsFiles) -> Result<Self, TlsError> {
-        let settings = follow("certificates between servers", files, PeerSettings::of)?;
+        let settings = reload_on_change("certificates between servers", files, PeerSettings::of)?;
         let report = expiry::report(settings.clone(), |settings| settings.expiry);
         let expiry_task = AbortOnDropHandle::new(tokio::spawn(report));
         Ok(Self { settings, _expiry_task: Some(Arc::new(expiry_task)) })
@@ -92,7 +92,7 @@ impl PeerTls {
 
     /// Returns the settings for a new connection, and a receiver for later changes. They apply in both directions,
     /// since each server uses the same certificate to accept and to dial.
-    pub(crate) fn begin(&self) -> (PeerSettings, Changes) {
+    pub(crate) fn for_new_connection(&self) -> (PeerSettings, Changes) {
         let mut changes = self.settings.clone();
         let settings = changes.borrow_and_update().clone();
         (settings, Changes(Kind::Servers(changes)))
@@ -122,7 +122,7 @@ impl PeerSettings {
 
 /// Returns the result of `make` for the credentials in `files`, and updates it when they change. New certificates must
 /// have the same identity.
-fn follow<T: Send + Sync + 'static>(
+fn reload_on_change<T: Send + Sync + 'static>(
     what: &'static str,
     files: &TlsFiles,
     make: impl Fn(&Credentials) -> Result<T, TlsError> + Send + 'static,

@@ -37,7 +37,7 @@ pub(super) struct MapEntry {
     pub(super) write: Vec<PrefixEntry>,
 }
 
-/// All maps that a role does not name, but for the default one.
+/// All maps that a role does not name, except the default map.
 pub(super) const OTHER_MAPS: &str = "*";
 
 #[derive(Deserialize)]

@@ -213,12 +213,12 @@ impl Users {
         let file = path.to_owned();
         renewed::of_files("users", vec![file.clone()], move || {
             let users = Self::load(&file);
-            users.inspect(|users| users.announce(&file)).map(Arc::new)
+            users.inspect(|users| users.log_loaded(&file)).map(Arc::new)
         })
     }
 
     /// Logs the new users file and its warnings.
-    fn announce(&self, file: &Path) {
+    fn log_loaded(&self, file: &Path) {
         let (file, fingerprint) = (file.display(), self.fingerprint());
         info!(%file, count = self.count(), fingerprint, "loaded the users file");
         self.remarks.notes.iter().for_each(|note| info!(%file, "{note}"));
@@ -231,8 +231,8 @@ impl Users {
     /// # Errors
     /// Fails if the text is invalid.
     pub fn parse(text: &str) -> Result<Self, Fault> {
-        if let Some(place) = text.lines().position(|line| line.contains(token::PREFIX)) {
-            return Err(Fault::TokenItself { line: place + 1 });
+        if let Some(line_index) = text.lines().position(|line| line.contains(token::PREFIX)) {
+            return Err(Fault::TokenItself { line: line_index + 1 });
         }
         let file: File = toml::from_str(text).map_err(|error| Fault::syntax(text, &error))?;
         let remarks = Remarks::of(&file);
@@ -315,7 +315,7 @@ impl Fault {
     fn in_table(self, text: &str, kind: &str, name: &str) -> Self {
         let head = table(kind, name);
         match text.lines().position(|line| line.trim_start().starts_with(&head)) {
-            Some(place) => Self::At { line: place + 1, fault: Box::new(self) },
+            Some(line_index) => Self::At { line: line_index + 1, fault: Box::new(self) },
             None => self,
         }
     }
@@ -380,7 +380,7 @@ mod tests {
     }
 
     #[test]
-    fn a_user_has_what_all_of_its_roles_allow() {
+    fn a_user_has_the_rights_of_all_its_roles() {
         let token = Token::generate("till-1").unwrap();
         let users = Users::parse(&format!(
             "[roles.shop]\nread = [\"orders/\", \"prices/\"]\nwrite = [\"orders/\"]\n\
@@ -417,7 +417,7 @@ mod tests {
     }
 
     #[test]
-    fn a_token_in_the_file_is_not_repeated() {
+    fn errors_do_not_reveal_a_token_in_the_file() {
         let token = Token::generate("a").unwrap();
         let message = fault(&format!("[users.a]\nroles = []\ntokens = \"{}\"", token.secret_text()));
         assert!(message.contains("line 3") && !message.contains(token.secret_text()), "{message}");
@@ -425,7 +425,7 @@ mod tests {
 
     /// This applies to any position in the file, and also to a part of a token.
     #[test]
-    fn the_secret_part_of_a_token_is_not_repeated() {
+    fn errors_do_not_reveal_the_secret_part_of_a_token() {
         let token = Token::generate("a").unwrap();
         let secret = token.secret_text().rsplit('~').next().unwrap();
         let file = tempfile::NamedTempFile::new().unwrap();
@@ -453,7 +453,7 @@ mod tests {
     }
 
     #[test]
-    fn the_fingerprint_is_what_sha256sum_begins_with() {
+    fn the_fingerprint_is_a_prefix_of_the_sha256sum() {
         assert_eq!(Users::parse("").unwrap().fingerprint(), "e3b0c44298fc");
         assert_ne!(Users::parse("\n").unwrap().fingerprint(), "e3b0c44298fc");
     }

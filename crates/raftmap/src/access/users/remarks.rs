@@ -28,15 +28,16 @@ impl Remarks {
             let warning = "the users file has no users: clients have no access until it is renewed";
             remarks.warnings.push(warning.to_owned());
         }
-        let open = file.roles.iter().filter(|(_, role)| role.texts().any(|(_, text)| text.is_empty()));
-        if let Some(roles) = few(open.map(|(name, _)| name.clone())) {
+        let allowing_all =
+            file.roles.iter().filter(|(_, role)| role.texts().any(|(_, text)| text.is_empty()));
+        if let Some(roles) = short_list(allowing_all.map(|(name, _)| name.clone())) {
             remarks.notes.push(format!("an empty prefix allows every key; roles that have one: {roles}"));
         }
-        let odd = file.roles.iter().flat_map(|(name, role)| {
-            let odd = role.texts().filter(|(_, text)| is_likely_typo(text));
-            odd.map(move |(right, text)| format!("{right} {} in role {name}", Quoted(text.as_bytes())))
+        let typos = file.roles.iter().flat_map(|(name, role)| {
+            let typos = role.texts().filter(|(_, text)| is_likely_typo(text));
+            typos.map(move |(right, text)| format!("{right} {} in role {name}", Quoted(text.as_bytes())))
         });
-        if let Some(prefixes) = few(odd) {
+        if let Some(prefixes) = short_list(typos) {
             remarks.warnings.push(format!(
                 "a prefix is no pattern: a `*` or a space at its end must be in the key, too: {prefixes}"
             ));
@@ -65,7 +66,7 @@ fn is_likely_typo(prefix: &str) -> bool {
 }
 
 /// Lists the first items, and the number of others.
-fn few(mut all: impl Iterator<Item = String>) -> Option<String> {
+fn short_list(mut all: impl Iterator<Item = String>) -> Option<String> {
     let named: Vec<String> = all.by_ref().take(NAMED_MAX).collect();
     let more = all.count();
     match more {
@@ -94,17 +95,18 @@ mod tests {
     #[test]
     fn prefixes_that_look_like_patterns_cause_a_warning() {
         let of = |prefix: &str| remarks(&format!("[roles.r]\nwrite = [{prefix}]\n[users.ann]\nroles = []"));
-        for odd in ["\"a/*\"", "\"*\"", "\"a/ \"", "\" a/\""] {
-            let remarks = of(odd);
-            assert!(remarks.warnings[0].ends_with(&format!("write {odd} in role r")), "{remarks:?}");
+        for typo in ["\"a/*\"", "\"*\"", "\"a/ \"", "\" a/\""] {
+            let remarks = of(typo);
+            assert!(remarks.warnings[0].ends_with(&format!("write {typo} in role r")), "{remarks:?}");
         }
         for fine in ["\"a*/\"", "\"a b\"", "{ hex = \"2a\" }"] {
             assert_eq!(of(fine), Remarks::default(), "{fine}");
         }
-        let open = of("\"a/\", \"\"");
+        let allowing_all = of("\"a/\", \"\"");
         assert!(
-            open.warnings.is_empty() && open.notes[0].ends_with("every key; roles that have one: r"),
-            "{open:?}"
+            allowing_all.warnings.is_empty()
+                && allowing_all.notes[0].ends_with("every key; roles that have one: r"),
+            "{allowing_all:?}"
         );
     }
 

@@ -210,7 +210,7 @@ impl MapRights {
         self.check_range(&scan.start, &scan.end)
     }
 
-    /// Checks that the user may read these ranges. No ranges stand for all keys.
+    /// Checks that the user may read these ranges. An empty list means all keys.
     ///
     /// # Errors
     /// Fails with [`Code::Denied`] if the user lacks the right.
@@ -267,11 +267,11 @@ impl MapRights {
         })
     }
 
-    fn check_change(&self, key: &Bytes, tells_previous: bool) -> Result<(), Failure> {
+    fn check_change(&self, key: &Bytes, returns_previous: bool) -> Result<(), Failure> {
         if !self.write.contains(key) {
             return Err(denied("write", key, &self.write));
         }
-        if tells_previous { self.check_read(key) } else { Ok(()) }
+        if returns_previous { self.check_read(key) } else { Ok(()) }
     }
 
     fn check_read(&self, key: &Bytes) -> Result<(), Failure> {
@@ -295,14 +295,14 @@ impl Prefixes {
         self.is_all |= more.is_all;
     }
 
-    /// Whether there are none.
+    /// Whether the set has no prefixes.
     pub fn is_empty(&self) -> bool {
         self.parts.is_empty()
     }
 
     /// Whether one of the prefixes matches `key`.
     pub fn contains(&self, key: &[u8]) -> bool {
-        // Asked for each key of each request: those who may use the whole map cost nothing.
+        // This runs for each key of each request, so users with access to all keys skip the search.
         self.is_all || self.prefixes_of(key).next().is_some()
     }
 
@@ -318,10 +318,10 @@ impl Prefixes {
     /// The prefixes of `key` in this set, at most one from each part.
     fn prefixes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Bytes> {
         self.parts.iter().filter_map(move |part| {
-            // All entries between a prefix and a key with that prefix also have it, and a part contains no such
-            // entries.
-            let behind = part.partition_point(|prefix| prefix.as_ref() <= key);
-            part[..behind].last().filter(|prefix| key.starts_with(prefix))
+            // Only the last entry up to `key` can match: an entry between a prefix and `key` would start with that
+            // prefix, and a part has no such entries.
+            let after_key = part.partition_point(|prefix| prefix.as_ref() <= key);
+            part[..after_key].last().filter(|prefix| key.starts_with(prefix))
         })
     }
 }
@@ -349,7 +349,7 @@ impl FromIterator<Bytes> for Prefixes {
 impl fmt::Display for Prefixes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         const SHOWN_MAX: usize = 8;
-        // The first ones of each part are enough, so that a refusal is cheap however many there are.
+        // Only the first prefixes of each part are merged, so that a refusal stays cheap with many prefixes.
         let first: Self = self.parts.iter().flat_map(|part| part.iter().take(SHOWN_MAX).cloned()).collect();
         let Some(shown) = first.parts.first() else { return f.write_str("nothing") };
         if shown[0].is_empty() {
@@ -407,7 +407,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_allowed_by_what_it_begins_with() {
+    fn a_key_is_allowed_by_its_prefix() {
         let get = |name| shop().check_get(&Get { keys: vec![key("orders/1"), key(name)] });
         assert_eq!(get("prices/1"), Ok(()));
         let failure = get("stock/7").unwrap_err();

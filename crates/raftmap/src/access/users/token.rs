@@ -28,16 +28,16 @@ const SECRET_DIGITS: usize = (SECRET_BYTES * 8).div_ceil(6);
 
 /// Removes anything that may be the secret part of a token.
 pub(super) fn without_secrets(text: &str) -> String {
-    let is_no_digit = |letter: char| !(letter.is_ascii_alphanumeric() || letter == '-' || letter == '_');
+    let is_not_base64 = |letter: char| !(letter.is_ascii_alphanumeric() || letter == '-' || letter == '_');
     let shown = |piece: &str| {
-        let word = piece.trim_end_matches(is_no_digit);
+        let word = piece.trim_end_matches(is_not_base64);
         if word.len() < SECRET_DIGITS {
             piece.to_owned()
         } else {
             format!("(hidden){}", &piece[word.len()..])
         }
     };
-    text.split_inclusive(is_no_digit).map(shown).collect()
+    text.split_inclusive(is_not_base64).map(shown).collect()
 }
 
 /// A secret with the name of its user: `raftmap~NAME~SECRET`. The secret part has 256 random bits. A token is never
@@ -174,7 +174,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tokens_and_hashes_can_be_parsed_again() {
+    fn tokens_and_hashes_round_trip() {
         let token = Token::generate("till-1").unwrap();
         let again: Token = token.secret_text().parse().unwrap();
         assert_eq!(again.name(), "till-1");

@@ -42,7 +42,7 @@ enum NoState {
     Scratch(#[source] io::Error),
     /// The log, which refers to the current state machine, cannot be read.
     #[error("the log is unreadable, and only the log says which state machine is current")]
-    Unnamed,
+    LogUnreadable,
 }
 
 impl From<EngineError> for NoState {
@@ -83,14 +83,14 @@ impl Stopped {
         Some(log.base.as_ref().map_or(StateId(0), |base| base.state))
     }
 
-    /// Opens the current state machine in a new shadow. Changes to it do not affect later ones.
+    /// Opens the current state machine in a new shadow. Changes to it do not affect later shadows.
     fn state(&self) -> Result<StateMachine<DiskEngine>, NoState> {
         self.state_and_files().map(|(machine, _)| machine)
     }
 
     /// Like [`Self::state`], with a check of all files. Rows can be read without that check.
     fn state_and_files(&self) -> Result<(StateMachine<DiskEngine>, FileCheck), NoState> {
-        let state = self.state_id().ok_or(NoState::Unnamed)?;
+        let state = self.state_id().ok_or(NoState::LogUnreadable)?;
         let original = StateDirs::new(&self.dir).path(state);
         if !original.is_dir() {
             return Err(NoState::Missing(original));

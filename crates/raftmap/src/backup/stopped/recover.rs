@@ -101,7 +101,7 @@ impl Survivor {
         };
         let applied = match stopped.state_and_files() {
             Ok((machine, mut files)) => {
-                // Whether rows are readable shows when they are read.
+                // A damaged file is only reported, because the rows may still be readable.
                 wrong.extend(files.advance(u64::MAX).err().map(|error| with_causes(&error)));
                 Some(machine.applied())
             }
@@ -115,12 +115,12 @@ impl Survivor {
             }
         };
         let mut survivor = Self { stopped, term, log, applied, reaches: None, members, wrong };
-        survivor.reaches = survivor.reach();
+        survivor.reaches = survivor.last_recoverable();
         Ok(survivor)
     }
 
     /// Determines up to which entry the log can be applied to the state machine.
-    fn reach(&mut self) -> Option<LogPosition> {
+    fn last_recoverable(&mut self) -> Option<LogPosition> {
         let applied = self.applied?;
         if let Some(mismatch) = self.stopped.mismatch(applied) {
             self.wrong.push(mismatch);
@@ -229,9 +229,9 @@ impl Survivors {
     /// The voters that are missing or damaged.
     pub fn missing(&self) -> Vec<NodeId> {
         let members = self.members();
-        let whole =
+        let is_intact =
             |id: NodeId| self.0.iter().any(|survivor| survivor.node() == id && survivor.wrong.is_empty());
-        members.all().into_iter().filter(|id| members.is_voter(*id) && !whole(*id)).collect()
+        members.all().into_iter().filter(|id| members.is_voter(*id) && !is_intact(*id)).collect()
     }
 
     /// Whether a majority is intact, so that it can simply be started.

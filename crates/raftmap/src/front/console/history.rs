@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn the_oldest_samples_are_dropped_when_it_is_full() {
+    fn a_full_history_drops_its_oldest_samples() {
         let history = History::default();
         let now = Instant::now();
         for number in 0..=SAMPLES_MAX {

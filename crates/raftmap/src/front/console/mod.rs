@@ -119,7 +119,7 @@ fn page(request: &Parts) -> Option<Response<Full<Bytes>>> {
 }
 
 /// Rejects cross-site requests: the browser would attach the user's certificate. Programs other than browsers do not
-/// send this header.
+/// send the header `sec-fetch-site`.
 ///
 /// # Errors
 /// Fails if the request comes from another site.
@@ -134,8 +134,8 @@ pub(super) fn check_site(request: &Parts) -> Result<(), Failure> {
 /// Whether a program on this machine sent the request, not a web page in a browser. Browsers name the site of a page in
 /// a header. Those that do not are recognized by the host name that they request.
 pub(super) fn is_from_local_program(request: &Parts) -> bool {
-    let says_site = ["origin", "sec-fetch-site"].iter().any(|name| request.headers.contains_key(*name));
-    !says_site && is_of_this_machine(request)
+    let has_site_header = ["origin", "sec-fetch-site"].iter().any(|name| request.headers.contains_key(*name));
+    !has_site_header && is_of_this_machine(request)
 }
 
 /// Whether the request is addressed to a loopback address. The owner of a domain can point it to this machine; a page
@@ -198,12 +198,12 @@ mod tests {
     #[test]
     fn exactly_the_files_of_the_page_are_served() {
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/front/console/page");
-        let there: BTreeSet<String> = fs::read_dir(folder)
+        let on_disk: BTreeSet<String> = fs::read_dir(folder)
             .unwrap()
             .map(|entry| entry.unwrap().file_name().into_string().unwrap())
             .collect();
         let served: BTreeSet<String> = FILES.iter().map(|(name, _)| (*name).to_owned()).collect();
-        assert_eq!(there, served);
+        assert_eq!(on_disk, served);
         for name in served {
             let response = ask(Method::GET, &format!("/console/{name}")).unwrap();
             assert_eq!(response.status(), StatusCode::OK, "{name}");

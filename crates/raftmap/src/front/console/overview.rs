@@ -22,7 +22,7 @@ use crate::front::calls::{Calls, caller_rights};
 use crate::front::meters::Kind;
 use crate::front::service::Service;
 
-/// Time limit for the others. It is short, because users often open the console when a server does not respond.
+/// Time limit for the other servers. It is short, because users often open the console when a server does not respond.
 const RESPONSE_TIMEOUT: Duration = Duration::from_millis(700);
 
 const OVERVIEW: &str = "/raftmap.v1.Console/Overview";
@@ -50,15 +50,15 @@ impl<N: ReadAndWrite> Overview<N> {
         let others = if request.alone {
             Vec::new()
         } else {
-            let user = ctx.headers().get(header::AUTHORIZATION);
-            self.others.ask(&status, request.history_ms, user).await
+            let authorization = ctx.headers().get(header::AUTHORIZATION);
+            self.others.ask(&status, request.history_ms, authorization).await
         };
         let own = v1::ServerView { status: status.into(), history: self.history.last(span) };
         Ok(v1::OverviewResponse { request_id, servers: std::iter::once(own).chain(others).collect() })
     }
 }
 
-#[allow(refining_impl_trait, reason = "the messages themselves are what is answered")]
+#[allow(refining_impl_trait, reason = "the responses are plain messages")]
 impl<N: ReadAndWrite> v1::Console for Overview<N> {
     async fn overview(
         &self,
@@ -67,8 +67,8 @@ impl<N: ReadAndWrite> v1::Console for Overview<N> {
     ) -> ServiceResult<v1::OverviewResponse> {
         let arrival = &self.calls.arrival(&ctx, request.request_id);
         let message = request.to_owned_message();
-        let of_status = v1::StatusRequest { request_id: message.request_id.clone() };
-        let own = self.calls.status(caller_rights(&ctx), of_status, arrival);
+        let status_request = v1::StatusRequest { request_id: message.request_id.clone() };
+        let own = self.calls.status(caller_rights(&ctx), status_request, arrival);
         let call = self.answer(&ctx, message, own);
         self.calls.unary(Kind::Overview, &ctx, request.request_id, arrival, call).await
     }
@@ -86,18 +86,22 @@ impl<N: ReadAndWrite> Others<N> {
         &self,
         status: &v1::StatusResponse,
         history_ms: u32,
-        user: Option<&HeaderValue>,
+        authorization: Option<&HeaderValue>,
     ) -> Vec<v1::ServerView> {
         let others = status.members.iter().filter(|member| member.id != status.answered_by);
         let asked = others.filter(|member| !member.client_address.is_empty()).map(|member| async move {
             let address = &member.client_address;
-            let answer =
-                timeout(RESPONSE_TIMEOUT, self.ask_one(address, history_ms, user)).await.ok().flatten();
+            let answer = timeout(RESPONSE_TIMEOUT, self.ask_one(address, history_ms, authorization))
+                .await
+                .ok()
+                .flatten();
             if answer.is_none() {
                 self.locked().remove(address);
             }
             // Another server may use that address.
-            answer.filter(|view| view.status.as_option().is_some_and(|said| said.answered_by == member.id))
+            answer.filter(|view| {
+                view.status.as_option().is_some_and(|reported| reported.answered_by == member.id)
+            })
         });
         join_all(asked).await.into_iter().flatten().collect()
     }
@@ -106,26 +110,26 @@ impl<N: ReadAndWrite> Others<N> {
         &self,
         address: &str,
         history_ms: u32,
-        user: Option<&HeaderValue>,
+        authorization: Option<&HeaderValue>,
     ) -> Option<v1::ServerView> {
         let connection = self.connection(address).await?;
         let request = v1::OverviewRequest { history_ms, alone: true, ..Default::default() };
-        let mut user = user;
+        let mut authorization = authorization;
         let mut response = post(&connection, OVERVIEW, &request, None).await?;
-        if response.status() == StatusCode::UNAUTHORIZED && user.is_some() {
-            response = post(&connection, OVERVIEW, &request, user).await?;
+        if response.status() == StatusCode::UNAUTHORIZED && authorization.is_some() {
+            response = post(&connection, OVERVIEW, &request, authorization).await?;
         } else {
-            user = None;
+            authorization = None;
         }
         if response.status() == StatusCode::OK {
-            let said = v1::OverviewResponse::decode_from_slice(response.body()).ok()?;
-            let mut view = said.servers.into_iter().next()?;
+            let reported = v1::OverviewResponse::decode_from_slice(response.body()).ok()?;
+            let mut view = reported.servers.into_iter().next()?;
             view.history.retain(|sample| sample.leads);
             return Some(view);
         }
         // The server may run an older version.
         let request = v1::StatusRequest::default();
-        let response = post(&connection, "/raftmap.v1.Cluster/Status", &request, user).await?;
+        let response = post(&connection, "/raftmap.v1.Cluster/Status", &request, authorization).await?;
         if response.status() != StatusCode::OK {
             return None;
         }
@@ -156,13 +160,13 @@ async fn post(
     connection: &HttpConnection,
     path: &'static str,
     request: &impl Message,
-    user: Option<&HeaderValue>,
+    authorization: Option<&HeaderValue>,
 ) -> Option<Response<Bytes>> {
     let mut headers = HeaderMap::new();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/proto"));
     headers.insert(HeaderName::from_static("connect-protocol-version"), HeaderValue::from_static("1"));
-    if let Some(user) = user {
-        headers.insert(header::AUTHORIZATION, user.clone());
+    if let Some(authorization) = authorization {
+        headers.insert(header::AUTHORIZATION, authorization.clone());
     }
     let body = request.encode_to_vec().into();
     connection.post(PathAndQuery::from_static(path), headers, body).await.ok()

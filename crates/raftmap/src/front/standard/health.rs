@@ -57,7 +57,7 @@ impl Server {
         tokio::select! {
             () = self.stop.cancelled() => {}
             changed = self.ready.changed() => if changed.is_err() {
-                // The node has stopped, and reported it before.
+                // The node has stopped. It has already reported that it is not ready.
                 self.stop.cancelled().await;
             },
         }
@@ -79,7 +79,7 @@ impl Server {
     }
 }
 
-#[allow(refining_impl_trait, reason = "the messages themselves are what is answered")]
+#[allow(refining_impl_trait, reason = "the responses are plain messages")]
 impl health::Health for Health {
     async fn check(
         &self,
@@ -100,7 +100,7 @@ impl health::Health for Health {
         _ctx: RequestContext,
         request: ServiceRequest<'_, HealthCheckRequest>,
     ) -> ServiceResult<ServiceStream<HealthCheckResponse>> {
-        // gRPC clients take any status except UNIMPLEMENTED for a failed server, and send it no requests.
+        // The error is UNIMPLEMENTED: with any other, gRPC clients treat the server as failed and send it no requests.
         let permit = Arc::clone(&self.watches).try_acquire_owned().map_err(|_| {
             let reason = "this server has reached its limit of health watchers: use Check";
             let failure = Failure::not_applied(Code::Unsupported, reason).over_limit(self.watches_max as u64);

@@ -35,7 +35,7 @@ pub(super) fn services<N: ReadAndWrite>(
 struct Standard<D>(D);
 
 /// Translates an earlier service name to the current one. The messages are the same.
-fn current(path: &str) -> Cow<'_, str> {
+fn current_path(path: &str) -> Cow<'_, str> {
     match path.strip_prefix("grpc.reflection.v1alpha.") {
         Some(call) => Cow::Owned(format!("grpc.reflection.v1.{call}")),
         None => Cow::Borrowed(path),
@@ -45,7 +45,7 @@ fn current(path: &str) -> Cow<'_, str> {
 impl<D: Dispatcher> Dispatcher for Standard<D> {
     fn lookup(&self, path: &str) -> Option<MethodDescriptor> {
         let limits = Limits::default().with_max_message_size(REQUEST_BYTES_MAX);
-        self.0.lookup(&current(path)).map(|method| method.with_limits(limits))
+        self.0.lookup(&current_path(path)).map(|method| method.with_limits(limits))
     }
 
     fn call_unary(
@@ -55,7 +55,7 @@ impl<D: Dispatcher> Dispatcher for Standard<D> {
         request: Payload,
         format: CodecFormat,
     ) -> UnaryResult {
-        self.0.call_unary(&current(path), ctx, request, format)
+        self.0.call_unary(&current_path(path), ctx, request, format)
     }
 
     fn call_server_streaming(
@@ -65,7 +65,7 @@ impl<D: Dispatcher> Dispatcher for Standard<D> {
         request: Bytes,
         format: CodecFormat,
     ) -> StreamingResult {
-        self.0.call_server_streaming(&current(path), ctx, request, format)
+        self.0.call_server_streaming(&current_path(path), ctx, request, format)
     }
 
     fn call_client_streaming(
@@ -75,7 +75,7 @@ impl<D: Dispatcher> Dispatcher for Standard<D> {
         requests: RequestStream,
         format: CodecFormat,
     ) -> UnaryResult {
-        self.0.call_client_streaming(&current(path), ctx, requests, format)
+        self.0.call_client_streaming(&current_path(path), ctx, requests, format)
     }
 
     fn call_bidi_streaming(
@@ -85,6 +85,6 @@ impl<D: Dispatcher> Dispatcher for Standard<D> {
         requests: RequestStream,
         format: CodecFormat,
     ) -> StreamingResult {
-        self.0.call_bidi_streaming(&current(path), ctx, requests, format)
+        self.0.call_bidi_streaming(&current_path(path), ctx, requests, format)
     }
 }

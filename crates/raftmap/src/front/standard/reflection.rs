@@ -34,7 +34,7 @@ impl Reflection {
     }
 }
 
-#[allow(refining_impl_trait, reason = "the messages themselves are what is answered")]
+#[allow(refining_impl_trait, reason = "the responses are plain messages")]
 impl ServerReflection for Reflection {
     async fn server_reflection_info(
         &self,
@@ -56,16 +56,16 @@ fn answer(
     };
     let response = match asked {
         MessageRequest::FileByFilename(name) => {
-            descriptors::file(name).map_or_else(|| not_found("file", name), described)
+            descriptors::file(name).map_or_else(|| not_found("file", name), file_response)
         }
         MessageRequest::FileContainingSymbol(symbol) => {
-            let symbol = absolute(symbol);
-            descriptors::file_with(symbol).map_or_else(|| not_found("symbol", symbol), described)
+            let symbol = without_leading_dot(symbol);
+            descriptors::file_with(symbol).map_or_else(|| not_found("symbol", symbol), file_response)
         }
         MessageRequest::FileContainingExtension(extension) => {
             not_found("extension of", &extension.containing_type)
         }
-        MessageRequest::AllExtensionNumbersOfType(message) => no_extensions(absolute(message)),
+        MessageRequest::AllExtensionNumbersOfType(message) => no_extensions(without_leading_dot(message)),
         MessageRequest::ListServices(_) => services(),
     };
     Ok(ServerReflectionResponse {
@@ -76,11 +76,11 @@ fn answer(
 }
 
 /// Removes the leading dot by which some clients mark a full name.
-fn absolute(name: &str) -> &str {
+fn without_leading_dot(name: &str) -> &str {
     name.strip_prefix('.').unwrap_or(name)
 }
 
-fn described(file: &File) -> MessageResponse {
+fn file_response(file: &File) -> MessageResponse {
     let file_descriptor_proto = vec![Bytes::from_static(file.descriptor)];
     MessageResponse::FileDescriptorResponse(FileDescriptorResponse { file_descriptor_proto })
 }

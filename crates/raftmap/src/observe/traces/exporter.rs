@@ -104,7 +104,7 @@ pub struct Exporter {
     spans: mpsc::Receiver<Span>,
     sent: Counter,
     dropped: Counter,
-    works: bool,
+    is_accepting: bool,
     /// Index of the address to try first. After a failure, it is the next one.
     first_address: usize,
 }
@@ -135,7 +135,7 @@ struct Next {
 
 impl SendError {
     /// Whether a retry makes sense (OTLP 1.0, "Failures").
-    fn is_passing(&self) -> bool {
+    fn is_transient(&self) -> bool {
         match self {
             Self::Request(_) => false,
             Self::Status { status, .. } => matches!(status.as_u16(), 429 | 502 | 503 | 504),
@@ -143,15 +143,15 @@ impl SendError {
         }
     }
 
-    /// Decides what to do after `earlier` failed attempts and this one. A delay that the collector requests also
+    /// Decides what to do after this failure and `earlier_failures` others. A delay that the collector requests also
     /// applies to the spans that follow.
-    fn next(&self, earlier: usize) -> Next {
-        let usual = RETRY_DELAYS.get(earlier).filter(|_| self.is_passing());
+    fn next(&self, earlier_failures: usize) -> Next {
+        let backoff = RETRY_DELAYS.get(earlier_failures).filter(|_| self.is_transient());
         let asked = match self {
-            Self::Status { retry_after: Some(pause), .. } if self.is_passing() => *pause,
+            Self::Status { retry_after: Some(pause), .. } if self.is_transient() => *pause,
             _ => Duration::ZERO,
         };
-        Next { pause: asked.max(usual.copied().unwrap_or_default()), retry: usual.is_some() }
+        Next { pause: asked.max(backoff.copied().unwrap_or_default()), retry: backoff.is_some() }
     }
 }
 
@@ -160,7 +160,7 @@ impl Exporter {
     pub fn new(collector: Collector, instance: String, spans: mpsc::Receiver<Span>) -> Self {
         let sent = counter!("raftmap_spans_sent_total");
         let dropped = counter!("raftmap_spans_dropped_total");
-        Self { collector, instance, spans, sent, dropped, works: true, first_address: 0 }
+        Self { collector, instance, spans, sent, dropped, is_accepting: true, first_address: 0 }
     }
 
     /// Runs until `stop` is cancelled. It then sends the remaining spans, if that takes no more than one or two
@@ -205,18 +205,18 @@ impl Exporter {
         }
     }
 
-    /// Sends a batch, with retries if the collector is not available. Drops it in the end.
+    /// Sends a batch, with retries if the collector is not available. Drops it if all attempts fail.
     async fn send(&mut self, batch: &[Span], stop: &CancellationToken) {
-        for earlier in 0.. {
+        for earlier_failures in 0.. {
             let error = match self.post(batch, stop).await {
                 Ok(rejected) => return self.accepted(batch, &rejected),
                 Err(error) => error,
             };
             self.first_address = self.first_address.wrapping_add(1);
-            if std::mem::replace(&mut self.works, false) {
+            if std::mem::replace(&mut self.is_accepting, false) {
                 warn!(collector = %self.collector, %error, "the collector does not accept spans; requests are not affected");
             }
-            let Next { pause, retry } = error.next(earlier);
+            let Next { pause, retry } = error.next(earlier_failures);
             let retry = retry && !stop.is_cancelled();
             if !retry {
                 self.count(batch, batch.len() as u64);
@@ -235,8 +235,8 @@ impl Exporter {
     /// The collector accepted the batch, except for rejected spans.
     fn accepted(&mut self, batch: &[Span], rejected: &Rejected) {
         self.count(batch, rejected.spans);
-        let worked = std::mem::replace(&mut self.works, rejected.spans == 0);
-        match (worked, self.works) {
+        let was_accepting = std::mem::replace(&mut self.is_accepting, rejected.spans == 0);
+        match (was_accepting, self.is_accepting) {
             (false, true) => info!(collector = %self.collector, "the collector accepts spans again"),
             (true, false) => {
                 let Rejected { spans, reason } = rejected;
@@ -255,13 +255,13 @@ impl Exporter {
     }
 
     async fn post(&self, batch: &[Span], stop: &CancellationToken) -> Result<Rejected, SendError> {
-        let last = async {
+        let shutdown_deadline = async {
             stop.cancelled().await;
             sleep(SHUTDOWN_TIMEOUT).await;
         };
         tokio::select! {
             sent = timeout(REQUEST_TIMEOUT, self.exchange(batch)) => sent.unwrap_or(Err(SendError::Timeout)),
-            () = last => Err(SendError::Timeout),
+            () = shutdown_deadline => Err(SendError::Timeout),
         }
     }
 
@@ -277,13 +277,13 @@ impl Exporter {
             .header(header::CONNECTION, "close")
             .body(Full::new(Bytes::from(otlp::request(&self.instance, batch))))?;
         // The caller that waits for the response gets the error.
-        let carried = async {
+        let drive_connection = async {
             let _ended = connection.await;
             std::future::pending::<()>().await;
         };
         tokio::select! {
             answer = send_request(sender, request) => answer,
-            () = carried => unreachable!("it never ends"),
+            () = drive_connection => unreachable!("it never ends"),
         }
     }
 }
@@ -346,7 +346,7 @@ mod tests {
         assert_eq!(
             busy.next(RETRY_DELAYS.len()),
             Next { pause: seconds(30), retry: false },
-            "nor are others sent"
+            "later spans wait too"
         );
         let brief = failed(StatusCode::SERVICE_UNAVAILABLE, Some(Duration::ZERO));
         assert_eq!(brief.next(1), Next { pause: RETRY_DELAYS[1], retry: true });

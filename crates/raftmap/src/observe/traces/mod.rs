@@ -7,6 +7,7 @@
 //! |---|---|---|---|
 //! | name of the call, such as `Put` | the server that received the request | the request is read | its response is ready |
 //! | `queue` | the leader, if it received the request itself; any server, if the request fails there | the request reaches the replica | its entry is passed to the log |
+//! | `wait` | as `queue`, for a transaction that waits for its conditions | the request reaches the replica | its entry is passed to the log |
 //! | `forward` | a follower that received the request | the request reaches the replica | the leader's response arrives |
 //! | `confirm read` | the server that received the request | the read reaches the replica | the state may be read |
 //! | `write log` | each server | the entry is passed to the log | it is on disk |
@@ -189,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn requested_traces_are_recorded_and_a_fraction_of_the_others() {
+    fn requested_traces_and_a_fraction_of_the_others_are_recorded() {
         let none = Tracer::new(0.0).0;
         assert_eq!(none.follow(|| None), None);
         assert_eq!(none.follow(|| Some(parent(false))), None);

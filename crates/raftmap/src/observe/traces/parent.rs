@@ -21,9 +21,9 @@ pub fn parent_of(text: &str) -> Option<Parent> {
     let (head, rest) = (bytes.get(..55)?, &bytes[55..]);
     let is_hyphen = |at: usize| head[at] == b'-';
     let version = digits(&head[..2])?;
-    let ends_well =
+    let has_valid_end =
         if version == 0 { rest.is_empty() } else { rest.first().is_none_or(|next| *next == b'-') };
-    if version == 0xff || !ends_well || ![2, 35, 52].into_iter().all(is_hyphen) {
+    if version == 0xff || !has_valid_end || ![2, 35, 52].into_iter().all(is_hyphen) {
         return None;
     }
     let trace_id = NonZeroU128::new(digits(&head[3..35])?)?;
@@ -51,11 +51,11 @@ mod tests {
     #[test]
     fn a_traceparent_is_parsed_as_specified() {
         let text = "00-80000000000000000000000000000001-c000000000000002-01";
-        let parent = parent_of(text).expect("it is one");
+        let parent = parent_of(text).expect("it is a valid traceparent");
         assert_eq!(parent.context.trace_id().get(), 1 << 127 | 1);
         assert_eq!(parent.context.span_id().get(), 0b11 << 62 | 2);
         assert!(parent.sampled);
-        assert!(!parent_of(&text.replace("-01", "-00")).expect("it is one").sampled);
+        assert!(!parent_of(&text.replace("-01", "-00")).expect("it is a valid traceparent").sampled);
         let later = text.replacen("00", "01", 1);
         assert!(parent_of(&later).is_some() && parent_of(&format!("{later}-more")).is_some());
     }

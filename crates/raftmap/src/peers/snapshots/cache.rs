@@ -116,7 +116,7 @@ impl<V> Entry<'_, V> {
 impl<V> Drop for Entry<'_, V> {
     fn drop(&mut self) {
         let mut state = self.cache.state();
-        // The token is cancelled under the same lock. If it is, the entry belongs to another connection.
+        // The token is cancelled under this lock. If it is cancelled, the entry belongs to another connection.
         if !self.taken_over.is_cancelled() {
             state.entries.remove(&self.peer);
         }
@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn the_longest_unused_view_is_removed_and_none_that_is_read() {
+    fn the_longest_unused_view_is_evicted_but_never_one_in_use() {
         let cache = SnapshotCache::new(2);
         let [first, second] = [1, 2].map(|id| cache.entry(NodeId(id)).unwrap());
         first.store(Arc::new(1));

@@ -51,7 +51,7 @@ pub(in crate::peers) struct Fetch<'a> {
     last_chunk_at: Instant,
 }
 
-/// How an attempt ended that can be repeated.
+/// Why an attempt failed, if it can be retried.
 enum Unfinished {
     /// The copy can be resumed.
     Broken(String),
@@ -232,7 +232,7 @@ impl<'a> Fetch<'a> {
     /// Installs chunks until the stream ends or the snapshot is complete.
     async fn install_chunks(&mut self, reader: &mut FrameReader, trust: &mut Trust) -> Attempt {
         loop {
-            let install = self.install.as_ref().expect("it has begun");
+            let install = self.install.as_ref().expect("the installation has started");
             let frame = tokio::select! {
                 biased;
                 () = install.ended() => return self.result_of_install().await,
@@ -260,8 +260,9 @@ impl<'a> Fetch<'a> {
                     )));
                 }
                 Err(unfinished) => {
-                    // If all chunks have arrived, the thread ends by itself.
-                    let _taken_in = install.token().await;
+                    // Waits until the thread has installed the received chunks. If they were the last ones, it then
+                    // exits.
+                    let _all_installed = install.token().await;
                     return if install.has_ended() {
                         self.result_of_install().await
                     } else {
@@ -274,7 +275,7 @@ impl<'a> Fetch<'a> {
 
     /// Returns the result of the installing thread, which has ended.
     async fn result_of_install(&mut self) -> Attempt {
-        let install = self.install.take().expect("it has begun");
+        let install = self.install.take().expect("the installation has started");
         match install.end().await {
             Ok(installed) => Ok(Ok(installed.keep())),
             Err(InstallError::Snapshot(SnapshotError::Engine(error))) => Err(FetchError::Engine(error)),

@@ -3,8 +3,8 @@
 //! ```text
 //!  the server that has the state                              the server that needs it
 //!  SnapshotSource ─► cache ─► reading ─► pacer ─► HTTP/2 ════► fetch ──► install ─► DiskEngine::fresh
-//!                    a view    a thread   bytes    back         a task    a thread    ingestion, syncs
-//!                    a peer    that may   a second pressure     redials   that may
+//!                    one view  a thread   bytes    back         a task    a thread    ingestion, syncs
+//!                    per peer  that may   per sec. pressure     redials   that may
 //!                              block                            resumes   block
 //! ```
 //!

@@ -28,7 +28,7 @@ pub(in crate::peers) struct Pacer {
 #[derive(Debug)]
 struct Pace {
     bytes_per_second: u64,
-    /// When the previous bytes are sent.
+    /// When the bytes reserved so far will have been sent.
     free_at: Instant,
     /// When the load was last measured, and the total duration of log writes at that time.
     measured: (Instant, Duration),
@@ -135,6 +135,6 @@ mod tests {
         assert_eq!(rates(28, 3), [128, 200, 200]);
         now += Duration::from_secs(60);
         pacer.reserve(now, 0, written);
-        assert_eq!(pacer.pace.lock().unwrap().bytes_per_second, BUSY_RATE, "another copy");
+        assert_eq!(pacer.pace.lock().unwrap().bytes_per_second, BUSY_RATE, "the rate is reset after a pause");
     }
 }

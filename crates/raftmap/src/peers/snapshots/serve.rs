@@ -51,7 +51,7 @@ enum SendError {
     /// The peer gets this reason.
     #[error("not sent: {0}")]
     Denied(Denied),
-    /// The node ends.
+    /// The store failed, so the node stops.
     #[error("{0}")]
     Store(String),
     #[error("{0}")]
@@ -163,10 +163,10 @@ impl Sending<'_> {
         }
         loop {
             // The next chunk is read only when the receiver can take it.
-            in_time(self.net.limits.snapshot_silence_max, self.writer.room()).await?;
+            with_read_timeout(self.net.limits.snapshot_silence_max, self.writer.room()).await?;
             let (remaining_chunks, chunk) = self.read(&view, chunks).await?;
             chunks = remaining_chunks;
-            if !is_fit(&view) {
+            if !is_copyable(&view) {
                 return Err(SendError::Rejected(
                     "this server's data differs from another server's, so it must not be copied".to_owned(),
                 ));
@@ -195,7 +195,7 @@ impl Sending<'_> {
         let SnapshotRequest { group, at_least, token } = request;
         // Leaves room for the other fields of a frame.
         let chunk_bytes = self.net.limits.snapshot_chunk_bytes.min(self.net.frame_bytes_max() / 2);
-        let kept = entry.view().filter(|view| applied(view) >= at_least && is_fit(view));
+        let kept = entry.view().filter(|view| applied(view) >= at_least && is_copyable(view));
         if let (Some(view), Some(token)) = (kept, token) {
             let resuming = Arc::clone(&view);
             let resumed = spawn_blocking(move || resuming.reader.resume(&token, chunk_bytes)).await;
@@ -203,7 +203,7 @@ impl Sending<'_> {
                 Ok(chunks) => return Ok(Begun { view, chunks, resumed: true }),
                 Err(Ok(error)) => return Err(self.store_failed(error)),
                 // The token belongs to another snapshot.
-                Err(Err(_unfit)) => {}
+                Err(Err(_mismatch)) => {}
             }
         }
         let source = Arc::clone(&self.net.source);
@@ -244,7 +244,7 @@ impl Sending<'_> {
         let frame = Frame::Snapshot(frame).encode(self.net.frame_bytes_max());
         let frame = frame.map_err(|too_large| SendError::Rejected(too_large.to_string()))?;
         let bytes = frame.len();
-        in_time(self.net.limits.snapshot_silence_max, self.writer.send(frame)).await?;
+        with_read_timeout(self.net.limits.snapshot_silence_max, self.writer.send(frame)).await?;
         self.bytes += bytes as u64;
         self.meters().bytes(bytes);
         Ok(())
@@ -257,8 +257,8 @@ impl Sending<'_> {
     }
 }
 
-/// Limits the time for which the receiver may not read.
-async fn in_time(
+/// Fails if the receiver reads nothing for `within`.
+async fn with_read_timeout(
     within: Duration,
     taken: impl Future<Output = Result<(), StreamError>>,
 ) -> Result<(), SendError> {
@@ -277,6 +277,6 @@ fn applied(view: &HeldSnapshot) -> LogIndex {
     view.reader.header().applied.position.index
 }
 
-fn is_fit(view: &HeldSnapshot) -> bool {
+fn is_copyable(view: &HeldSnapshot) -> bool {
     view.fit.load(Ordering::Acquire)
 }

@@ -7,11 +7,11 @@ use raftmap_replica::FormationMessage;
 use super::fields::{WireError, node, u128_from_wire, u128_into_wire};
 
 /// Approximate size of an initial member.
-const FOUNDER_BYTES: usize = 32;
+const INITIAL_MEMBER_BYTES: usize = 32;
 
 pub(super) fn content_bytes(message: &FormationMessage) -> usize {
     let (FormationMessage::New(founders) | FormationMessage::Joined(founders)) = message;
-    founders.as_ref().map_or(0, |founders| founders.incarnations.len() * FOUNDER_BYTES)
+    founders.as_ref().map_or(0, |founders| founders.incarnations.len() * INITIAL_MEMBER_BYTES)
 }
 
 pub(super) fn into_wire(message: FormationMessage) -> peer::Formation {

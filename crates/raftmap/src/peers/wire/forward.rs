@@ -90,12 +90,12 @@ fn reason_into_wire(reason: Reason) -> Wire {
         Reason::DiskFull { free_bytes, reserve_bytes } => {
             Wire::DiskFull(peer::DiskFull { free_bytes, reserve_bytes })
         }
-        Reason::New => unreachable!("only reads fail so, which are not passed on"),
+        Reason::New => unreachable!("only reads fail with this reason, and they are not forwarded"),
         Reason::Members(_)
         | Reason::MemberRemoved { .. }
         | Reason::VotesAlready { .. }
         | Reason::NotAMember { .. } => {
-            unreachable!("a change of members is not passed on")
+            unreachable!("membership changes are not forwarded")
         }
         Reason::ShuttingDown => Wire::ShuttingDown(peer::Nothing {}),
         Reason::Unsupported => Wire::Unsupported(peer::Nothing {}),

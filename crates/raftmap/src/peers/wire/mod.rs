@@ -103,10 +103,10 @@ pub fn fuzz_frame(bytes: &[u8]) {
     assert_eq!(again, Ok(Ok(frame)), "a frame that decodes does not survive its encoding");
 }
 
-/// The size that a message counts in queues: its approximate encoded size, and a fixed amount for memory.
+/// The size of a message for the limits of queues: its approximate encoded size, and a fixed amount for memory.
 pub(super) fn message_bytes(message: &PeerMessage) -> usize {
-    const SHARE: usize = 96;
-    SHARE
+    const OVERHEAD_BYTES: usize = 96;
+    OVERHEAD_BYTES
         + match message {
             PeerMessage::Raft(message) => raft::content_bytes(message),
             PeerMessage::Forward(forward) => forward.command.len(),

@@ -263,21 +263,21 @@ fn snapshot_frame() -> impl Strategy<Value = SnapshotFrame> {
 
 proptest! {
     #[test]
-    fn every_batch_survives_its_encoding(batch in batch()) {
+    fn every_batch_round_trips(batch in batch()) {
         prop_assert_eq!(round_trip(Frame::Batch(batch.clone())), Ok(Frame::Batch(batch)));
     }
 
     #[test]
-    fn every_snapshot_frame_survives_its_encoding(frame in snapshot_frame()) {
+    fn every_snapshot_frame_round_trips(frame in snapshot_frame()) {
         prop_assert_eq!(round_trip(Frame::Snapshot(frame.clone())), Ok(Frame::Snapshot(frame)));
     }
 
     #[test]
-    fn every_hello_survives_its_encoding(hello in hello()) {
+    fn every_hello_round_trips(hello in hello()) {
         prop_assert_eq!(round_trip(Frame::Hello(hello.clone())), Ok(Frame::Hello(hello)));
     }
 
-    /// Scenarios 25 and 26 at the connection, and all other invalid input: it causes an error, never a panic.
+    /// Invalid input on a connection causes an error, never a panic. This includes scenarios 25 and 26.
     #[test]
     fn corrupted_bytes_are_decoded_or_refused(
         batch in batch(),
@@ -317,9 +317,9 @@ fn entry(index: u64, payload: Payload) -> Entry {
 fn formation_messages_are_encoded_beside_the_other_messages() {
     let founders =
         FormationRecord { level: 5, incarnations: [(NodeId(1), 7), (NodeId(2), u128::MAX)].into() };
-    for said in [FormationMessage::New, FormationMessage::Joined] {
+    for variant in [FormationMessage::New, FormationMessage::Joined] {
         for known in [None, Some(founders.clone())] {
-            let batch = batch_of(vec![PeerMessage::Formation(said(known))]);
+            let batch = batch_of(vec![PeerMessage::Formation(variant(known))]);
             assert!(batch_into_wire(batch.clone()).messages.is_empty(), "an earlier version would refuse it");
             assert_eq!(round_trip(Frame::Batch(batch.clone())), Ok(Frame::Batch(batch)));
         }
