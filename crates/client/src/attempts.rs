@@ -24,8 +24,8 @@ impl<'a> Attempts<'a> {
         Self { servers, timeouts, deadline: Instant::now() + timeouts.call, history: History::default() }
     }
 
-    /// When an attempt that starts now and sends this many bytes times out.
-    fn until(&self, bytes: usize) -> Instant {
+    /// The deadline of an attempt that starts now and sends `bytes` bytes.
+    fn attempt_deadline(&self, bytes: usize) -> Instant {
         self.deadline.min(Instant::now() + self.timeouts.attempt + sending_time(bytes))
     }
 
@@ -37,7 +37,7 @@ impl<'a> Attempts<'a> {
         bytes: usize,
     ) -> Result<C::Response, Failed> {
         let server = self.servers.pick(target, self.deadline).await;
-        let response = server.call(request, self.until(bytes)).await;
+        let response = server.call(request, self.attempt_deadline(bytes)).await;
         response.inspect_err(|failed| self.record_failure(&server, failed))
     }
 
@@ -49,7 +49,7 @@ impl<'a> Attempts<'a> {
         message_timeout: Duration,
     ) -> Result<Messages<C::Message>, Failed> {
         let server = self.servers.pick(target, self.deadline).await;
-        let opened = Messages::open(server.clone(), request, self.until(0), message_timeout).await;
+        let opened = Messages::open(server.clone(), request, self.attempt_deadline(0), message_timeout).await;
         opened.inspect_err(|failed| self.record_failure(&server, failed))
     }
 

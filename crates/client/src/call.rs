@@ -16,7 +16,7 @@ pub(crate) fn unexpected_answer() -> Box<Cause> {
     })
 }
 
-/// For a write: the server may have applied it.
+/// The outcome is unknown, because the server may have applied the write.
 pub(crate) fn unexpected_write_answer() -> Error {
     Error::OutcomeUnknown(unexpected_answer())
 }

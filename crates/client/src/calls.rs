@@ -62,7 +62,7 @@ pub(crate) trait StreamingCall: Sync {
 impl Call for Request {
     type Response = Response;
 
-    /// The client knows for each request whether it is a read.
+    /// This type covers reads and writes. `Client::read` marks the failures of reads as not applied.
     const IS_READ: bool = false;
 
     fn over_network(
@@ -85,7 +85,7 @@ impl Call for Request {
 impl Call for OpenSessionRequest {
     type Response = OpenSessionResponse;
 
-    /// An unused session expires.
+    /// A session that was opened by a failed attempt is harmless: it expires unused.
     const IS_READ: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<OpenSessionResponse, Failed> {

@@ -96,7 +96,7 @@ impl Client {
         Attempts::new(self.servers(), self.timeouts(timeout))
     }
 
-    /// Makes a call that can be repeated without limit, until a server responds.
+    /// Makes a call that is safe to repeat, and retries it until a server responds.
     pub(crate) async fn call<C: Call>(&self, request: C) -> Result<C::Response, Error> {
         let mut attempts = self.attempts(None);
         loop {
@@ -107,7 +107,8 @@ impl Client {
         }
     }
 
-    /// Makes a call until a server sends the first message. Each further message may take up to `message_timeout`.
+    /// Retries a streaming call until a server sends the first message. Each further message may take up to
+    /// `message_timeout`.
     pub(crate) async fn open<C: StreamingCall>(
         &self,
         request: &C,
@@ -124,7 +125,7 @@ impl Client {
         }
     }
 
-    /// Sends a read until a server responds. Reads can be repeated without limit.
+    /// Retries a read until a server responds. Reads are always safe to repeat.
     pub(crate) async fn read(
         &self,
         request: &Request,
@@ -238,14 +239,14 @@ impl Client {
     }
 }
 
-/// Waits until the client may send another read.
+/// Waits until the client is below its limit of reads in flight.
 async fn read_permit<'a>(
     reads: &'a Semaphore,
     attempts: &mut Attempts<'_>,
 ) -> Result<SemaphorePermit<'a>, Error> {
     let permit = tokio::time::timeout_at(attempts.deadline, reads.acquire()).await;
     let permit = permit.map_err(|_| attempts.give_up_waiting(READS_MAX, "reads"))?;
-    Ok(permit.expect("it is never closed"))
+    Ok(permit.expect("the semaphore is never closed"))
 }
 
 fn set_session(request: &mut Request, tag: SessionTag) {

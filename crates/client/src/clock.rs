@@ -73,7 +73,7 @@ impl Sub for Moment {
 fn since_boot() -> Duration {
     use rustix::time::{ClockId, clock_gettime};
 
-    // On other systems, the monotonic clock already counts suspensions.
+    // Only Linux and Android need a special clock: elsewhere, the monotonic clock counts suspensions.
     #[cfg(any(target_os = "linux", target_os = "android"))]
     const CLOCK: ClockId = ClockId::Boottime;
     #[cfg(not(any(target_os = "linux", target_os = "android")))]

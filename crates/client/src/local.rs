@@ -46,7 +46,7 @@ impl Local {
         }
     }
 
-    /// Ends the call if the server has stopped, with the reason for that.
+    /// Makes the failure permanent if the server has stopped, and replaces its reason by why the server stopped.
     fn failed(&self, failed: Failed) -> Failed {
         let is_retried = failed.next != Next::End;
         let Some(reason) = is_retried.then(|| self.0.stopped()).flatten() else { return failed };

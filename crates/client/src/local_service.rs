@@ -76,7 +76,7 @@ pub trait LocalService: Send + Sync + 'static {
     fn stopped(&self) -> Option<String>;
 }
 
-/// The response to a call that was added after the server's program was written.
+/// The default response of methods that older implementations of the trait lack.
 fn unsupported<T: Send + 'static>(reason: &str) -> LocalAnswer<'static, T> {
     let failure = Failure {
         reason: reason.to_owned(),

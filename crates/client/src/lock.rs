@@ -23,7 +23,7 @@ use crate::txn::{Expected, Operation, Txn};
 
 /// The default lease time.
 const TTL: Duration = Duration::from_secs(15);
-/// How many renewals are due within one lease time.
+/// The number of renewals per lease time.
 const RENEWALS: u32 = 3;
 
 impl Client {
@@ -207,7 +207,7 @@ fn not_free(key: &Bytes, wait: Duration) -> Error {
     }))
 }
 
-/// A lock that was taken, without its renewal.
+/// The identity and lease time of an acquired lock, which the lock shares with its renewal task.
 #[derive(Clone)]
 struct Held {
     client: Client,
@@ -222,13 +222,14 @@ impl Held {
         self.client.txn().when(self.key.clone(), Expected::Revision(self.token))
     }
 
-    /// Until when the lock is regarded as held after a renewal sent at `renewed`. A third of the lease time remains for
-    /// the program to stop what the lock protects.
+    /// The time until which the lock counts as held after a renewal that was sent at `renewed`. A third of the lease
+    /// time remains for the program to stop what the lock protects.
     fn until(&self, renewed: Moment) -> Moment {
         renewed + self.ttl * (RENEWALS - 1) / RENEWALS
     }
 
-    /// Renews the lock before `until`. Returns when the successful renewal was sent, or `None` if the lock is lost.
+    /// Renews the lock before `until`. Returns the time at which the successful renewal was sent, or `None` if the lock
+    /// is lost.
     async fn renew(&self, until: Moment) -> Option<Moment> {
         loop {
             let sent = Moment::now();
@@ -486,10 +487,10 @@ mod tests {
 
         let lost = async { tokio::time::timeout(LONG, lock.lost()).await };
         let wake = async {
-            // By then, `lost` waits.
+            // Gives `lost` time to start waiting.
             tokio::time::sleep(Duration::from_millis(50)).await;
             suspend(HOUR);
-            assert!(lock.is_lost(), "before anything else runs");
+            assert!(lock.is_lost(), "it is lost before any other task runs");
         };
         assert!(tokio::join!(lost, wake).0.is_ok());
         tokio::time::timeout(LONG, async {

@@ -71,7 +71,7 @@ pub fn look_up_within(host: &str, port: u16, timeout: Duration) -> Result<Vec<So
     }
 }
 
-/// The lookup of `host` that is running or has just completed, or else a new one.
+/// Returns the lookup of `host` that is running or has just completed. Starts one if there is none.
 fn latest(host: &str) -> Result<Lookup, String> {
     let mut latest = LATEST.lock().unwrap_or_else(PoisonError::into_inner);
     let latest = latest.get_or_insert_default();

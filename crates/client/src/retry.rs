@@ -23,7 +23,7 @@ pub(crate) enum Next {
     End,
     /// Retry at another server, if there is one.
     Elsewhere,
-    /// Retry at the leader. The failure says nothing against the server that was used.
+    /// Retry at the leader. The failure does not count against the server that was used.
     Again,
     /// Retry in a new session, as a new write. Only safe if no earlier attempt may have been applied.
     NewSession,
@@ -100,7 +100,7 @@ impl Failed {
         }
     }
 
-    /// Whether it is useless to retry at the same server. Another one may still work.
+    /// Whether a retry at the same server would fail again. Another one may still work.
     pub(crate) fn is_final(&self) -> bool {
         self.next == Next::End || self.cause.code == Some(Code::UNAUTHENTICATED)
     }
@@ -168,11 +168,12 @@ impl History {
         self.last.get_or_insert_with(|| failed.cause.clone());
     }
 
-    /// Adds that the call was not sent, because the client had `limit` other `what` in flight.
-    pub(crate) fn record_limit(&mut self, limit: usize, what: &str) {
+    /// Records that the call was not sent because the client had too much in flight. `unit` names what `limit` counts,
+    /// such as "reads".
+    pub(crate) fn record_limit(&mut self, limit: usize, unit: &str) {
         self.last.get_or_insert_with(|| {
             Box::new(Cause {
-                reason: format!("not sent: this client already had {limit} {what} in flight, its limit"),
+                reason: format!("not sent: this client already had {limit} {unit} in flight, its limit"),
                 code: Some(Code::OVERLOADED),
                 limit: limit as u64,
                 ..Cause::default()
@@ -181,15 +182,15 @@ impl History {
     }
 
     /// The pause before the next attempt. After the first failure, another server is tried immediately. Later pauses
-    /// grow exponentially up to a maximum, with full jitter: `chance` is a random number below 1. Otherwise calls that
+    /// grow exponentially up to a maximum, with full jitter: `random` is a random number below 1. Otherwise calls that
     /// failed together would also retry together.
-    pub(crate) fn pause(&self, failed: &Failed, chance: f64) -> Duration {
+    pub(crate) fn pause(&self, failed: &Failed, random: f64) -> Duration {
         if self.attempts <= 1 && failed.next != Next::Again {
             return failed.retry_after;
         }
         let doublings = self.attempts.saturating_sub(1).min(16);
         let bound = (PAUSE_FIRST * (1 << doublings)).min(PAUSE_MAX);
-        failed.retry_after + bound.mul_f64(chance)
+        failed.retry_after + bound.mul_f64(random)
     }
 
     /// The error of a call after a permanent failure.
@@ -308,8 +309,8 @@ mod tests {
         };
         assert_eq!(pause(1, &busy(0)), PAUSE_FIRST, "an overloaded server gets a pause");
         assert_eq!(pause(1, &busy(70)), Duration::from_millis(80));
-        let wild = Failure { retry_after_ms: u32::MAX, ..Failure::default() };
-        assert_eq!(Failed::refused("a:1", wild).retry_after, RETRY_AFTER_MAX);
+        let excessive = Failure { retry_after_ms: u32::MAX, ..Failure::default() };
+        assert_eq!(Failed::refused("a:1", excessive).retry_after, RETRY_AFTER_MAX);
     }
 
     #[test]

@@ -66,7 +66,7 @@ struct Session {
     window: Mutex<Window>,
 }
 
-/// Which sequence numbers from `lowest` on are done.
+/// The sequence numbers from `lowest` on, and whether each one's write is done.
 struct Window {
     lowest: u64,
     done: VecDeque<bool>,
@@ -209,7 +209,7 @@ mod tests {
 
     async fn assert_full(sessions: &Sessions) {
         let waiting = tokio::time::timeout(Duration::from_secs(5), sessions.sequence(opened));
-        assert!(waiting.await.is_err(), "a sequence was given beyond the bound");
+        assert!(waiting.await.is_err(), "a sequence number beyond the limit was issued");
     }
 
     #[tokio::test(start_paused = true)]

@@ -100,7 +100,7 @@ impl Operation {
     /// Sets a key to expire at a cluster time, in milliseconds since the Unix epoch. If that has passed, the key is
     /// gone immediately.
     pub fn expire_at(key: impl Into<Bytes>, time_ms: u64) -> Self {
-        // To a server, 0 is not a time. 1 has passed just as well.
+        // Servers do not accept 0 as a time. 1 is in the past too, so it has the intended effect.
         Self(operation::Operation::ExpireAt(ExpireAtEntry { key: key.into(), time_ms: time_ms.max(1) }))
     }
 

@@ -11,24 +11,24 @@ use time::OffsetDateTime;
 
 use crate::network::{Security, Tls};
 
-/// Rewrites a TLS error about a certificate that is not valid at present, with dates. `whose` certificate it is and
-/// `by` which clock are inserted into the text. Returns `None` for other errors.
+/// Rewrites a TLS error about a certificate that is not valid at present, with dates. `whose` names the owner of the
+/// certificate and `by` the owner of the clock, for example "the server's". Returns `None` for other errors.
 pub fn as_dates(error: &str, whose: &str, by: &str) -> Option<String> {
-    let second = |behind: &str| {
-        let (_, rest) = error.split_once(behind)?;
+    let time_after = |prefix: &str| {
+        let (_, rest) = error.split_once(prefix)?;
         let end = rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len());
         OffsetDateTime::from_unix_timestamp(rest[..end].parse().ok()?).ok()
     };
-    let now = second("verification time ")?;
-    let (limit, is) = match second("certificate is not valid after ") {
+    let now = time_after("verification time ")?;
+    let (limit, verb) = match time_after("certificate is not valid after ") {
         Some(limit) => (limit, "expired on"),
-        None => (second("certificate is not valid before ")?, "is not valid before"),
+        None => (time_after("certificate is not valid before ")?, "is not valid before"),
     };
     let shown = |moment: OffsetDateTime| match limit.date() == now.date() {
         true => format!("{} {:02}:{:02} UTC", moment.date(), moment.hour(), moment.minute()),
         false => moment.date().to_string(),
     };
-    Some(format!("{whose} certificate {is} {}; {by} clock says {}", shown(limit), shown(now)))
+    Some(format!("{whose} certificate {verb} {}; {by} clock says {}", shown(limit), shown(now)))
 }
 
 /// Rewrites the error about a server's certificate.
@@ -39,7 +39,7 @@ pub(crate) fn of_server(error: String) -> String {
 /// Rewrites the reason why servers rejected the client, if its certificate has expired.
 pub(crate) fn of_client(reason: String, security: &Security) -> String {
     let alert = Error::AlertReceived(AlertDescription::CertificateExpired).to_string();
-    let (Some(place), Security::Tls(tls)) = (reason.find(&alert), security) else { return reason };
+    let (Some(alert_start), Security::Tls(tls)) = (reason.find(&alert), security) else { return reason };
     let text = match own_certificate_error(tls) {
         Some(error) => as_dates(&error, "the client", "this machine's"),
         None => Some(
@@ -49,8 +49,8 @@ pub(crate) fn of_client(reason: String, security: &Security) -> String {
         ),
     };
     let Some(text) = text else { return reason };
-    // The text before `place` says how the alert arrived, the text after it which servers sent it.
-    let (start, end) = (reason[..place].rfind("; ").map_or(0, |at| at + 2), place + alert.len());
+    // The text before `alert_start` says how the alert arrived, the text after it which servers sent it.
+    let (start, end) = (reason[..alert_start].rfind("; ").map_or(0, |at| at + 2), alert_start + alert.len());
     format!("{}{text}{}", &reason[..start], &reason[end..])
 }
 

@@ -26,7 +26,7 @@ impl WriteLimit {
     /// Waits until a write of this size may be sent. It counts as in flight until the permit is dropped.
     pub(crate) async fn acquire(&self, bytes: usize) -> SemaphorePermit<'_> {
         let bytes = u32::try_from(bytes).unwrap_or(IN_FLIGHT_BYTES_MAX).min(IN_FLIGHT_BYTES_MAX);
-        self.0.acquire_many(bytes).await.expect("it is never closed")
+        self.0.acquire_many(bytes).await.expect("the semaphore is never closed")
     }
 }
 

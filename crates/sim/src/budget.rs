@@ -27,14 +27,14 @@ use raftmap_raft::NodeId;
 pub(crate) struct Budget {
     damaged_max: usize,
     damaged: BTreeSet<NodeId>,
-    /// Servers whose disks were damaged since they started, so that they cannot have noticed it.
-    hidden: BTreeSet<NodeId>,
+    /// Servers whose disks were damaged after their last start, and that therefore have not noticed it.
+    unnoticed: BTreeSet<NodeId>,
     /// Servers whose state differs from that of the others.
     wrong: BTreeSet<NodeId>,
     was_wrong: bool,
     was_damaged: bool,
     /// Servers that must not stop yet, after a silent write error.
-    lied: BTreeSet<NodeId>,
+    after_silent_error: BTreeSet<NodeId>,
     /// Servers that lost their disks.
     wiped: BTreeSet<NodeId>,
 }
@@ -42,16 +42,16 @@ pub(crate) struct Budget {
 impl Budget {
     pub(crate) fn new(nodes: u64) -> Self {
         let damaged_max = usize::try_from(nodes.saturating_sub(1) / 2).unwrap_or(0);
-        let none = BTreeSet::new;
+        let empty = BTreeSet::new;
         Self {
             damaged_max,
-            damaged: none(),
-            hidden: none(),
-            wrong: none(),
+            damaged: empty(),
+            unnoticed: empty(),
+            wrong: empty(),
             was_wrong: false,
             was_damaged: false,
-            lied: none(),
-            wiped: none(),
+            after_silent_error: empty(),
+            wiped: empty(),
         }
     }
 
@@ -61,13 +61,13 @@ impl Budget {
         if fits {
             self.was_damaged = true;
             self.damaged.insert(id);
-            self.hidden.insert(id);
+            self.unnoticed.insert(id);
         }
         fits
     }
 
-    /// Whether the budget allows damage to this server, which may be damaged already. It may be exceeded by a wrong
-    /// state that came back.
+    /// Whether the budget allows damage to this server, which may be damaged already. The budget itself may already be
+    /// exceeded, if a restart brought a wrong state back.
     fn fits(&self, id: NodeId) -> bool {
         let others = self.damaged.union(&self.wrong).filter(|other| **other != id).count();
         others < self.damaged_max
@@ -112,7 +112,7 @@ impl Budget {
         self.wrong.remove(&id);
     }
 
-    /// The server stopped before it had the whole log, soon after it was added. This can exceed the budget.
+    /// Marks a new member as damaged because it stopped before it had the whole log. This can exceed the budget.
     pub(crate) fn joined_incomplete(&mut self, id: NodeId) {
         self.damaged.insert(id);
     }
@@ -122,18 +122,18 @@ impl Budget {
     pub(crate) fn allow_silent_error(&mut self, id: NodeId) -> bool {
         let fits = self.damage(id);
         if fits {
-            self.lied.insert(id);
+            self.after_silent_error.insert(id);
         }
         fits
     }
 
-    /// Another batch, or the mark of the log, follows the silent write error.
+    /// Records that another batch, or the mark of the log, was written after the silent write error.
     pub(crate) fn write_succeeded(&mut self, id: NodeId) {
-        self.lied.remove(&id);
+        self.after_silent_error.remove(&id);
     }
 
     pub(crate) fn may_stop(&self, id: NodeId) -> bool {
-        !self.lied.contains(&id)
+        !self.after_silent_error.contains(&id)
     }
 
     /// The server has lost its disk. This can exceed the budget.
@@ -141,16 +141,16 @@ impl Budget {
         self.damaged.insert(id);
         self.wiped.insert(id);
         self.wrong.remove(&id);
-        self.lied.remove(&id);
+        self.after_silent_error.remove(&id);
     }
 
     pub(crate) fn is_wiped(&self, id: NodeId) -> bool {
         self.wiped.contains(&id)
     }
 
-    /// The server has joined with its new disk, which may have been damaged since.
+    /// Records that a wiped server has joined with its new disk. It stays damaged if that disk has unnoticed damage.
     pub(crate) fn joined(&mut self, id: NodeId) {
-        if self.wiped.remove(&id) && !self.hidden.contains(&id) {
+        if self.wiped.remove(&id) && !self.unnoticed.contains(&id) {
             self.damaged.remove(&id);
         }
     }
@@ -166,12 +166,12 @@ impl Budget {
 
     /// The server has read its disk, and so has noticed any damage.
     pub(crate) fn disk_was_read(&mut self, id: NodeId) {
-        self.hidden.remove(&id);
+        self.unnoticed.remove(&id);
     }
 
-    /// The server runs with intact data, unless its disk was damaged since it started.
+    /// Marks the server as intact, unless its disk has unnoticed damage or was wiped.
     pub(crate) fn is_intact_again(&mut self, id: NodeId) {
-        if !self.hidden.contains(&id) && !self.wiped.contains(&id) {
+        if !self.unnoticed.contains(&id) && !self.wiped.contains(&id) {
             self.damaged.remove(&id);
         }
     }
@@ -183,10 +183,10 @@ mod tests {
 
     #[test]
     fn fewer_than_a_majority_are_damaged_at_a_time() {
-        for (nodes, most) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
+        for (nodes, expected) in [(1, 0), (2, 0), (3, 1), (4, 1), (5, 2)] {
             let mut budget = Budget::new(nodes);
             let damaged = (1..=nodes).filter(|id| budget.damage(NodeId(*id))).count();
-            assert_eq!(damaged, most, "of {nodes}");
+            assert_eq!(damaged, expected, "of {nodes}");
         }
     }
 
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn a_server_runs_on_after_a_silent_write_error_until_another_write() {
+    fn a_server_may_not_stop_after_a_silent_write_error_until_its_next_write() {
         let mut budget = Budget::new(3);
         assert!(budget.allow_silent_error(NodeId(1)) && !budget.may_stop(NodeId(1)));
         budget.write_succeeded(NodeId(1));

@@ -45,7 +45,7 @@ pub(crate) struct Attempt {
     pub(crate) deadline: Time,
 }
 
-/// The data that a read returns.
+/// What a read asks for.
 #[derive(Clone, Debug)]
 pub(crate) enum ReadRequest {
     Get(Get),
@@ -95,7 +95,7 @@ struct Client {
     call: Option<Call>,
     /// The attempt whose response the client waits for. Other responses are ignored.
     waits_for: Option<Ctx>,
-    /// The number of the client's latest timer. Earlier ones are void.
+    /// The number of the client's latest timer. Earlier ones are ignored.
     token: u64,
     seen: LogIndex,
     /// The fencing token of the lock, while the client believes that it holds the lock.
@@ -118,7 +118,7 @@ enum Call {
 
 #[derive(Clone, Debug)]
 struct Recorded {
-    place: usize,
+    history_index: usize,
     kind: RequestKind,
     read: Option<ReadRequest>,
     /// The session and sequence number, which are the same in each attempt.
@@ -210,7 +210,7 @@ impl Clients {
         &self.history
     }
 
-    /// Sets a new timer of a client, which voids the earlier ones.
+    /// Sets a new timer of a client, which cancels the earlier ones.
     pub(crate) fn set_timer(&mut self, client: u32) -> u64 {
         let client = &mut self.clients[client as usize];
         client.token += 1;
@@ -233,10 +233,10 @@ impl Clients {
     pub(crate) fn min_revision(&self, client: u32) -> Option<u64> {
         match &self.clients[client as usize].call {
             Some(Call::Recorded(Recorded {
-                place,
+                history_index,
                 kind: RequestKind::Read { linearizable: true, .. },
                 ..
-            })) => Some(self.acknowledged_before[*place]),
+            })) => Some(self.acknowledged_before[*history_index]),
             _ => None,
         }
     }
@@ -337,7 +337,7 @@ impl Clients {
 
     fn handle_recorded_reply(&mut self, id: usize, mut recorded: Recorded, reply: Reply, now: Time) -> Next {
         let is_write = is_write(&recorded.kind);
-        let unsure = if recorded.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied };
+        let failed_outcome = if recorded.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied };
         match &reply {
             Reply::Answer(response) => {
                 let response = response_of(response);
@@ -355,11 +355,11 @@ impl Clients {
                 {
                     *self.session(id) = Session::default();
                 }
-                return self.finish(id, unsure, now);
+                return self.finish(id, failed_outcome, now);
             }
-            // The feature level never rises to that of maps with names if a member is gone.
+            // If a member is gone, the feature level never rises far enough for named maps.
             Reply::Failed(Failure { reason: Reason::Unsupported, .. }) => {
-                return self.finish(id, unsure, now);
+                return self.finish(id, failed_outcome, now);
             }
             Reply::Failed(failure) if failure.outcome == Certainty::NotApplied => {}
             Reply::Failed(_) | Reply::Broken if is_write => {
@@ -375,7 +375,7 @@ impl Clients {
         self.retry(id, &reply)
     }
 
-    /// Selects the leader for the next attempt, or a random server.
+    /// Schedules another attempt: at the leader if the failure names one, otherwise at a random server.
     fn retry(&mut self, id: usize, reply: &Reply) -> Next {
         self.choose_server(id, reply);
         Next::Wait(RETRY_DELAY.draw(&mut self.rng))
@@ -391,7 +391,7 @@ impl Clients {
 
     fn finish(&mut self, id: usize, outcome: Outcome, now: Time) -> Next {
         if let Some(Call::Recorded(recorded)) = self.clients[id].call.take() {
-            let operation = &mut self.history[recorded.place];
+            let operation = &mut self.history[recorded.history_index];
             // A request of unknown outcome can still be applied, so it has no end.
             operation.end = (outcome != Outcome::Unknown).then_some(now.0);
             operation.outcome = outcome;

@@ -21,18 +21,18 @@ impl World {
         if self.network.is_connected(a, b) {
             return Ok(());
         }
-        let able = |id: &NodeId| self.servers[id].is_up() && !self.servers[id].paused;
-        if !able(&a) || !able(&b) || !self.network.is_open(ends) {
+        let is_running = |id: &NodeId| self.servers[id].is_up() && !self.servers[id].paused;
+        if !is_running(&a) || !is_running(&b) || !self.network.is_open(ends) {
             let delay = RECONNECT_DELAY.draw(&mut self.rng);
             self.schedule(delay, SimEvent::Connect(ends));
             return Ok(());
         }
         self.trace.event(self.now, "connect", &[a.0, b.0], || format!("{a} and {b} are connected"));
         self.network.connect(ends);
-        for (here, there) in [(a, b), (b, a)] {
-            let level = self.servers[&there].level;
-            if let Some(member) = self.servers[&there].member() {
-                self.deliver(here, Event::PeerConnected { member, level });
+        for (local, remote) in [(a, b), (b, a)] {
+            let level = self.servers[&remote].level;
+            if let Some(member) = self.servers[&remote].member() {
+                self.deliver(local, Event::PeerConnected { member, level });
             }
         }
         Ok(())

@@ -57,18 +57,18 @@ impl World {
         }
         let mut effects = running.replica.take_effects(clocks);
         let due = running.ticks.due(running.replica.quiet_ticks());
-        let gathered = running.replica.wake_at_ms().map(Duration::from_millis);
-        let due = Time::of(gathered.map_or(due, |gathered| gathered.min(due)));
+        let wake_at = running.replica.wake_at_ms().map(Duration::from_millis);
+        let due = Time::of(wake_at.map_or(due, |wake_at| wake_at.min(due)));
         running.timer += 1;
         let timer = running.timer;
         self.trace.hash_event(now, "wake", &[id.0, effects.len() as u64]);
-        // The server can have had several roles since the last wake-up, each with its writes. For the oracle, it stops
-        // leading before all of them, and starts leading after them.
+        // The server may have had several roles since the last wake-up, and made writes in each. The oracle is told of
+        // a step-down before all of these writes, and of a won election after them.
         if effects.iter().any(follows) {
             self.oracle.follows(id);
         }
-        let role = effects.iter().rev().find(|effect| follows(effect) || leads(effect));
-        let led_and_follows = role.is_some_and(follows);
+        let last_role_change = effects.iter().rev().find(|effect| follows(effect) || leads(effect));
+        let ends_as_follower = last_role_change.is_some_and(follows);
         effects.sort_by_key(leads);
         for effect in effects {
             self.execute(id, effect)?;
@@ -78,7 +78,7 @@ impl World {
             }
         }
         // After a long pause, a server can win an election and learn of a later one at the same time.
-        if led_and_follows {
+        if ends_as_follower {
             self.oracle.follows(id);
         }
         let delay = clock.global(due).max(now + Time(1)) - now;

@@ -96,7 +96,7 @@ impl SimEvent {
 pub(crate) struct Scheduled {
     pub(crate) at: Time,
     pub(crate) order: u64,
-    /// The life of the process that handles the event.
+    /// The `life` (start count) of the server when the event was scheduled. A later restart drops the event.
     pub(crate) life: Option<u64>,
     /// Boxed, since the heap moves its elements often.
     pub(crate) event: Box<SimEvent>,

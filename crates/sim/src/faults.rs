@@ -47,9 +47,9 @@ impl World {
         *self.repairs.entry(kind).or_default() += 1;
     }
 
-    pub(crate) fn inject(&mut self, place: usize) -> Checked {
-        let fault = self.plan.faults[place].fault.clone();
-        self.trace.event(self.now, "fault", &[place as u64], || format!("FAULT {place}: {fault}"));
+    pub(crate) fn inject(&mut self, nth: usize) -> Checked {
+        let fault = self.plan.faults[nth].fault.clone();
+        self.trace.event(self.now, "fault", &[nth as u64], || format!("FAULT {nth}: {fault}"));
         match fault {
             Fault::Crash { target, how, down } => {
                 let id = self.resolve(target);
@@ -156,7 +156,7 @@ impl World {
             let atomic_bytes = if self.budget.damage(id) { SECTOR_BYTES } else { BLOCK_BYTES };
             self.server(id).disk.set_atomic_bytes(atomic_bytes);
         }
-        let under_way = how.mid_write && self.interrupt_write(id, how.power);
+        let was_writing = how.mid_write && self.interrupt_write(id, how.power);
         // Without a complete log, the loss of the state machine counts as damage.
         let engine_lost =
             how.engine_lost && (!self.servers[&id].has_compacted_log() || self.budget.damage(id));
@@ -165,7 +165,7 @@ impl World {
             self.count("state machines lost");
         }
         if how.rot && self.budget.damage(id) {
-            self.corrupt_log(id, !under_way);
+            self.corrupt_log(id, !was_writing);
         }
         self.schedule(down, SimEvent::Start(id));
     }
@@ -181,7 +181,7 @@ impl World {
         let fault = if power { DiskFault::PowerCut } else { DiskFault::Kill };
         server.disk.set_fault(server.disk.operations() + roll, fault);
         // The write either fails at the fault or completes before it. The server stops before it sees the result.
-        let _in_part = running.log.write(&std::mem::take(&mut running.writing));
+        let _result = running.log.write(&std::mem::take(&mut running.writing));
         server.disk.clear_faults();
         self.count("writes that a crash cut short");
         true
@@ -196,7 +196,7 @@ impl World {
         server.stop(power, engine_lost, &mut rng);
         server.disk.clear_faults();
         server.error_armed = None;
-        server.lie = None;
+        server.silent_error = None;
         self.oracle.stopped(id);
         for other in self.ids().into_iter().filter(|other| *other != id) {
             if power && self.network.is_connected(id, other) && self.rng.bool() {
@@ -230,7 +230,7 @@ impl World {
     fn plan_disk_error(&mut self, target: Target, operation: u64, short: bool) {
         let id = self.resolve(target);
         let server = &self.servers[&id];
-        if !server.is_up() || server.lie.is_some() || !self.budget.may_stop(id) {
+        if !server.is_up() || server.silent_error.is_some() || !self.budget.may_stop(id) {
             return;
         }
         let kind = [std::io::ErrorKind::Other, std::io::ErrorKind::StorageFull][self.rng.usize(..2)];
@@ -246,20 +246,20 @@ impl World {
         if !server.is_up() || server.error_armed.is_some() || !self.budget.damage(id) {
             return;
         }
-        let lie = blocks.map_or(DiskFault::LostWrite, DiskFault::MisdirectedWrite);
-        self.server(id).lie = Some(lie);
+        let silent_error = blocks.map_or(DiskFault::LostWrite, DiskFault::MisdirectedWrite);
+        self.server(id).silent_error = Some(silent_error);
     }
 
     /// Applies a planned silent error to the batch that is about to be written. Returns whether there is one.
     pub(crate) fn inject_silent_error(&mut self, id: NodeId) -> bool {
         let server = self.server(id);
-        let Some(lie) = server.lie.take() else { return false };
+        let Some(silent_error) = server.silent_error.take() else { return false };
         // Other servers may have been damaged since the error was planned.
         if !self.budget.allow_silent_error(id) {
             return false;
         }
         let server = self.server(id);
-        server.disk.set_fault(server.disk.operations(), lie);
+        server.disk.set_fault(server.disk.operations(), silent_error);
         self.count("writes lost or misplaced");
         true
     }
@@ -283,7 +283,7 @@ impl World {
             .chunks(BLOCK_BYTES)
             .enumerate()
             .filter(|(_, block)| is_written(block))
-            .map(|(place, _)| place)
+            .map(|(nth, _)| nth)
             .collect();
         if written.is_empty() {
             return;
@@ -324,7 +324,7 @@ impl World {
         let Some(membership) = self.settled_membership() else {
             return Some("members are changing".to_owned());
         };
-        let mut ends = Vec::new();
+        let mut last_indexes = Vec::new();
         let members = self.lasting_members(&membership);
         for server in self.servers.values().filter(|server| members.contains(&server.id)) {
             let id = server.id;
@@ -340,7 +340,7 @@ impl World {
             if raft.damaged || raft.leader.is_none() {
                 return Some(format!("server {id}: {raft:?}"));
             }
-            ends.push((raft.applied, raft.last.index, raft.durable));
+            last_indexes.push((raft.applied, raft.last.index, raft.durable));
         }
         if let Some(id) = members.iter().find(|id| self.servers[id].has_corrupted_row()) {
             return Some(format!("no scan has found the corrupted row of server {id}"));
@@ -356,9 +356,10 @@ impl World {
         if let Some(wrong_ms) = membership.all().into_iter().find_map(|id| self.wrong_cluster_time_ms(id)) {
             return Some(format!("clients see times that are {wrong_ms} ms ahead of the clocks"));
         }
-        let (applied, last, durable) = ends[0];
-        let together = ends.iter().all(|end| *end == ends[0]) && applied == last && applied == durable;
-        (!together).then(|| format!("the servers are not at the same index: {ends:?}"))
+        let (applied, last, durable) = last_indexes[0];
+        let are_in_sync =
+            last_indexes.iter().all(|end| *end == last_indexes[0]) && applied == last && applied == durable;
+        (!are_in_sync).then(|| format!("the servers are not at the same index: {last_indexes:?}"))
     }
 
     fn states(&self, members: &BTreeSet<NodeId>) -> impl Iterator<Item = (ReplicaStatus, u128)> {

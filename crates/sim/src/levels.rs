@@ -81,9 +81,10 @@ impl World {
     /// Checks that a leader raises the level only if all members before this entry support it.
     fn check_raise(&self, id: NodeId, raise: &Entry, write: &Write) -> Checked {
         let Some(running) = &self.servers[&id].running else { return Ok(()) };
-        let behind = write.entries.iter().filter(|entry| entry.index > raise.index);
-        let changed_behind = behind.into_iter().any(|entry| matches!(entry.payload, Payload::Membership(_)));
-        if running.replica.leader() != Some(id) || changed_behind {
+        let later = write.entries.iter().filter(|entry| entry.index > raise.index);
+        let members_change_later =
+            later.into_iter().any(|entry| matches!(entry.payload, Payload::Membership(_)));
+        if running.replica.leader() != Some(id) || members_change_later {
             return Ok(());
         }
         let members = running.replica.status().membership.all();

@@ -38,11 +38,11 @@ pub(crate) fn draw(token: Option<u64>, rng: &mut Rng) -> (Step, WriteRequest) {
     let put = |key, ttl_ms| Operation::Put(PutEntry { key, value: Bytes::from_static(b"1"), ttl_ms });
     let (step, expected, then) = match (token, rng.u32(..6)) {
         (None, _) => (Step::Take, Expected::Exists(false), put(LOCK, ttl_ms)),
-        (Some(token), 0) => (Step::Release, at(token), Operation::Delete(LOCK)),
+        (Some(token), 0) => (Step::Release, has_token(token), Operation::Delete(LOCK)),
         (Some(token), 1 | 2) => {
-            (Step::Renew(token), at(token), Operation::Extend(ExtendEntry { key: LOCK, ttl_ms }))
+            (Step::Renew(token), has_token(token), Operation::Extend(ExtendEntry { key: LOCK, ttl_ms }))
         }
-        (Some(token), _) => (Step::Write(token), at(token), put(GUARDED, None)),
+        (Some(token), _) => (Step::Write(token), has_token(token), put(GUARDED, None)),
     };
     let conditions = vec![Condition { key: LOCK, expected }];
     let txn = Txn { conditions, then: vec![then], ..Txn::default() };
@@ -51,7 +51,7 @@ pub(crate) fn draw(token: Option<u64>, rng: &mut Rng) -> (Step, WriteRequest) {
     (step, if awaited { WriteRequest::AwaitedTxn(txn) } else { WriteRequest::Txn(txn) })
 }
 
-fn at(token: u64) -> Expected {
+fn has_token(token: u64) -> Expected {
     Expected::Revision(LogIndex(token))
 }
 

@@ -54,10 +54,10 @@ impl World {
     pub(crate) fn written(&mut self, id: NodeId) -> Checked {
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
         let writes = std::mem::take(&mut running.writing);
-        let in_log =
+        let changes_log =
             |write: &Write| !write.entries.is_empty() || write.truncate_to.is_some() || write.base.is_some();
-        let is_batch = writes.iter().any(in_log);
-        let lies =
+        let is_batch = writes.iter().any(changes_log);
+        let has_silent_error =
             is_batch && writes.iter().all(|write| write.hard_state.is_none()) && self.inject_silent_error(id);
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
         let result = running.log.write(&writes).and_then(|last| {
@@ -85,7 +85,7 @@ impl World {
         for write in &writes {
             self.oracle.durable(id, write);
         }
-        if is_batch && !lies {
+        if is_batch && !has_silent_error {
             self.budget.write_succeeded(id);
         }
         self.deliver(id, Event::Persisted(last));

@@ -150,11 +150,13 @@ fn simulate(arguments: &Arguments) -> Result<bool, std::io::Error> {
             scope.spawn(move || {
                 while !*stop.lock().unwrap_or_else(PoisonError::into_inner) {
                     let seed = next.fetch_add(1, Ordering::Relaxed);
-                    let over = match end {
+                    let is_finished = match end {
                         Some(end) => Instant::now() >= end,
                         None => seed - arguments.seed >= arguments.seeds,
                     };
-                    if over || results.send((seed, run(arguments.plan(seed), Trace::default()))).is_err() {
+                    if is_finished
+                        || results.send((seed, run(arguments.plan(seed), Trace::default()))).is_err()
+                    {
                         return;
                     }
                 }

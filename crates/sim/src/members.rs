@@ -82,12 +82,12 @@ impl World {
         reason: &str,
         kind: RefusalKind,
     ) -> Checked {
-        let is_right = match kind {
+        let is_justified = match kind {
             RefusalKind::Unfit => self.is_too_old(peer),
             RefusalKind::Removed => self.knows_removed(id, peer),
             RefusalKind::DataLost { .. } => self.budget.is_wiped(peer),
         };
-        if !is_right {
+        if !is_justified {
             return broken!("server {id} rejects server {peer} without cause: {reason}");
         }
         self.disconnect(id, peer);
@@ -100,7 +100,7 @@ impl World {
         Ok(())
     }
 
-    /// Checks that a server that exits permanently was removed.
+    /// Checks that a server exits permanently only because it was removed or has lost its disk.
     pub(crate) fn check_expulsion(&mut self, id: NodeId, reason: &str) -> Checked {
         if self.budget.is_wiped(id) {
             return self.exit_after_disk_loss(id, reason);

@@ -35,7 +35,7 @@ pub(crate) struct Network {
 
 #[derive(Debug, Default)]
 struct Connection {
-    stands: bool,
+    is_established: bool,
     epoch: u64,
 }
 
@@ -76,7 +76,7 @@ impl Network {
     }
 
     pub(crate) fn is_connected(&self, a: NodeId, b: NodeId) -> bool {
-        self.connections[&pair(a, b)].stands
+        self.connections[&pair(a, b)].is_established
     }
 
     /// Whether a connection can be established.
@@ -85,18 +85,18 @@ impl Network {
     }
 
     pub(crate) fn connect(&mut self, ends: (NodeId, NodeId)) {
-        self.connection(ends).stands = true;
+        self.connection(ends).is_established = true;
     }
 
     /// Closes a connection, which loses all messages on it. Returns whether it existed.
     pub(crate) fn disconnect(&mut self, (a, b): (NodeId, NodeId)) -> bool {
         let connection = self.connection((a, b));
         connection.epoch += 1;
-        let stood = std::mem::replace(&mut connection.stands, false);
+        let was_established = std::mem::replace(&mut connection.is_established, false);
         for link in [(a, b), (b, a)] {
             self.link(link).held.clear();
         }
-        stood
+        was_established
     }
 
     fn connection(&mut self, ends: (NodeId, NodeId)) -> &mut Connection {
@@ -140,8 +140,8 @@ impl Network {
         (from, to): (NodeId, NodeId),
         batch: PeerBatch,
     ) -> Vec<(Time, Packet)> {
-        let Connection { stands, epoch } = self.connections[&pair(from, to)];
-        if !stands {
+        let Connection { is_established, epoch } = self.connections[&pair(from, to)];
+        if !is_established {
             return Vec::new();
         }
         let packet = Packet { from, to, epoch, batch };
@@ -174,7 +174,7 @@ impl Network {
     /// Returns the batch, unless its connection was closed or its link is cut.
     pub(crate) fn arrive(&mut self, packet: Packet) -> Option<Packet> {
         let connection = &self.connections[&pair(packet.from, packet.to)];
-        if !connection.stands || connection.epoch != packet.epoch {
+        if !connection.is_established || connection.epoch != packet.epoch {
             return None;
         }
         let link = self.link((packet.from, packet.to));

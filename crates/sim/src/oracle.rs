@@ -55,9 +55,10 @@ struct ServerView {
     leads: Option<Term>,
     /// Whether the server started with a damaged disk and has not been repaired.
     is_damaged: bool,
-    /// The highest index that the server has acknowledged in each term. A paused leader can receive that much later.
+    /// The highest index that the server has acknowledged in each term. A paused leader can receive an acknowledgement
+    /// long after it was sent.
     acks: BTreeMap<Term, LogIndex>,
-    /// The same, but only acknowledgements with an intact disk, and those that a repair has made good.
+    /// Like `acks`, but only those that were sent with an intact disk, or whose entries a repair has restored.
     valid_acks: BTreeMap<Term, LogIndex>,
 }
 
@@ -75,7 +76,7 @@ enum CutKind {
         /// The first entry that the same batch appends.
         next: Option<Fingerprint>,
     },
-    /// A snapshot replaces the whole log. The entries are those that the snapshot stands for.
+    /// A snapshot replaces the whole log. The entries are those that the snapshot covers.
     Snapshot(Vec<Fingerprint>),
 }
 
@@ -114,15 +115,15 @@ pub(crate) struct Oracle {
     acknowledged: u64,
 }
 
-fn place(index: LogIndex) -> usize {
+fn as_usize(index: LogIndex) -> usize {
     usize::try_from(index.0).expect("logs fit into memory")
 }
 
 impl Oracle {
     pub(crate) fn new(nodes: u64, voters: u64) -> Self {
-        let founding = Membership::of_voters((1..=voters).map(NodeId));
+        let initial = Membership::of_voters((1..=voters).map(NodeId));
         Self {
-            memberships: BTreeMap::from([((LogIndex(0), Term(0)), founding)]),
+            memberships: BTreeMap::from([((LogIndex(0), Term(0)), initial)]),
             servers: (1..=nodes).map(|id| (NodeId(id), ServerView::default())).collect(),
             leaders: BTreeMap::new(),
             committed: Vec::new(),
@@ -170,9 +171,9 @@ impl Oracle {
         self.committed.len()
     }
 
-    /// The first `index` entries, which must be committed. They are what a state machine stands for after a compaction.
+    /// The first `index` entries, which must be committed. After a compaction, the state machine covers them.
     fn compacted_entries(&self, id: NodeId, index: LogIndex) -> Result<Vec<Fingerprint>, Violation> {
-        match self.committed.get(..place(index)) {
+        match self.committed.get(..as_usize(index)) {
             Some(committed) => Ok(committed.iter().map(|committed| committed.fingerprint).collect()),
             None => broken!("the log of server {id} starts after {index}, which no server has applied"),
         }
@@ -252,16 +253,16 @@ impl Oracle {
                     "server {id} leads term {term} and truncates its log to {to}: leaders only append"
                 );
             }
-            server.log.truncate(place(to));
+            server.log.truncate(as_usize(to));
             let next = write.entries.first().map(Fingerprint::of);
-            server.cuts.push(Cut { write: write.id, kind: CutKind::Truncation { to: place(to), next } });
+            server.cuts.push(Cut { write: write.id, kind: CutKind::Truncation { to: as_usize(to), next } });
         }
         if let Some(base) = &write.base {
             self.log_start_changes(id, write.id, base)?;
         }
         let server = self.servers.get_mut(&id).expect("it is a server");
         for entry in &write.entries {
-            if place(entry.index) != server.log.len() + 1 {
+            if as_usize(entry.index) != server.log.len() + 1 {
                 return broken!("server {id} has {} entries and appends {}", server.log.len(), entry.index);
             }
             let fingerprint = Fingerprint::of(entry);
@@ -286,20 +287,20 @@ impl Oracle {
 
     /// Checks the new beginning of a log, after a compaction or a snapshot.
     fn log_start_changes(&mut self, id: NodeId, write: WriteId, base: &Base) -> Checked {
-        let by_state = self.compacted_entries(id, base.position.index)?;
-        if by_state.last().map_or(Term(0), |fingerprint| fingerprint.term) != base.position.term {
+        let compacted = self.compacted_entries(id, base.position.index)?;
+        if compacted.last().map_or(Term(0), |fingerprint| fingerprint.term) != base.position.term {
             return broken!(
                 "the log of server {id} starts after {:?}, which is not committed",
                 base.position
             );
         }
         let server = self.server(id);
-        if server.log.get(by_state.len().wrapping_sub(1)) != by_state.last() {
+        if server.log.get(compacted.len().wrapping_sub(1)) != compacted.last() {
             if let Some(term) = server.leads {
                 return broken!("server {id} leads term {term} and replaces its log by a snapshot");
             }
-            server.log.clone_from(&by_state);
-            server.cuts.push(Cut { write, kind: CutKind::Snapshot(by_state) });
+            server.log.clone_from(&compacted);
+            server.cuts.push(Cut { write, kind: CutKind::Snapshot(compacted) });
         }
         Ok(())
     }
@@ -308,10 +309,10 @@ impl Oracle {
     pub(crate) fn durable(&mut self, id: NodeId, write: &Write) {
         if let Some(base) = &write.base {
             // `appends` has checked this.
-            let by_state = self.compacted_entries(id, base.position.index).unwrap_or_default();
+            let compacted = self.compacted_entries(id, base.position.index).unwrap_or_default();
             let server = self.server(id);
-            if server.disk.get(by_state.len().wrapping_sub(1)) != by_state.last() {
-                server.disk = by_state;
+            if server.disk.get(compacted.len().wrapping_sub(1)) != compacted.last() {
+                server.disk = compacted;
             }
             server.cuts.retain(|cut| cut.write > write.id);
         }
@@ -320,13 +321,13 @@ impl Oracle {
             server.hard_state = hard_state;
         }
         if let Some(to) = write.truncate_to {
-            server.disk.truncate(place(to));
+            server.disk.truncate(as_usize(to));
             server.cuts.retain(|cut| cut.write > write.id);
         }
         server.disk.extend(write.entries.iter().map(Fingerprint::of));
     }
 
-    /// Checks that a server has the entries on disk that it acknowledges, and reports if its disk is damaged.
+    /// Checks that the entries that a server acknowledges are on its disk, and that it reports any damage to that disk.
     pub(crate) fn acknowledges_entries(
         &mut self,
         id: NodeId,
@@ -346,7 +347,7 @@ impl Oracle {
         if !is_damaged || !server.is_damaged {
             server.valid_acks.insert(term, *acks);
         }
-        let at = place(matched);
+        let at = as_usize(matched);
         if at > 0 && (server.disk.len() < at || server.disk[at - 1] != server.log[at - 1]) {
             return broken!(
                 "durable before promised: server {id} accepts entries up to {matched}, but only {} are on its disk",
@@ -407,8 +408,9 @@ impl Oracle {
             |server: &ServerView| server.valid_acks.get(&term).is_some_and(|upto| *upto >= last.index);
         let holds = |other: NodeId| other == id || valid_acks(&self.servers[&other]);
         let log = &self.servers[&id].log;
-        let in_log =
-            |at: LogIndex, term| log.get(place(at) - 1).is_some_and(|fingerprint| fingerprint.term == term);
+        let in_log = |at: LogIndex, term| {
+            log.get(as_usize(at) - 1).is_some_and(|fingerprint| fingerprint.term == term)
+        };
         if !self.is_majority(last.index, in_log, holds) {
             let others: Vec<_> =
                 self.servers.keys().filter(|other| **other != id && holds(**other)).collect();
@@ -426,7 +428,7 @@ impl Oracle {
         self.check_majority(id, entries)?;
         let by = self.leaders.last_key_value().map_or(Term(0), |leader| *leader.0);
         for entry in entries {
-            let (at, fingerprint) = (place(entry.index), Fingerprint::of(entry));
+            let (at, fingerprint) = (as_usize(entry.index), Fingerprint::of(entry));
             if self.servers[&id].disk.get(at - 1) != Some(&fingerprint) {
                 return broken!("server {id} applies {}, which is not on its disk", entry.index);
             }
@@ -464,15 +466,15 @@ impl Oracle {
         index == LogIndex(0) || self.digests.get(&index) == Some(&digest)
     }
 
-    /// Checks a write that a client receives a response for: it must be on disk on a majority. Damaged servers count,
+    /// Checks a write that is acknowledged to a client: it must be on disk on a majority. Damaged servers count,
     /// since they had the entry when they acknowledged it, and recover it before they vote again.
     pub(crate) fn client_receives(&mut self, revision: LogIndex, damaged: &BTreeSet<NodeId>) -> Checked {
-        let at = place(revision);
+        let at = as_usize(revision);
         let Some(committed) = self.committed.get(at - 1) else {
             return broken!("revision {revision} is acknowledged, but no server has applied it");
         };
         let on_disk = |id: &NodeId| self.servers[id].disk.get(at - 1) == Some(&committed.fingerprint);
-        let committed_at = |at: LogIndex| self.committed.get(place(at) - 1);
+        let committed_at = |at: LogIndex| self.committed.get(as_usize(at) - 1);
         let in_log = |at, term| committed_at(at).is_none_or(|committed| committed.fingerprint.term == term);
         if !self.is_majority(revision, in_log, |id| damaged.contains(&id) || on_disk(&id)) {
             let holders: Vec<_> = self.servers.keys().filter(|id| on_disk(id)).collect();

@@ -96,8 +96,8 @@ impl Plan {
 
     /// Skips all faults except those with these numbers. Faults keep their numbers.
     pub fn keep_only(&mut self, only: &BTreeSet<usize>) {
-        for (place, planned) in self.faults.iter_mut().enumerate() {
-            planned.skipped |= !only.contains(&place);
+        for (index, planned) in self.faults.iter_mut().enumerate() {
+            planned.skipped |= !only.contains(&index);
         }
     }
 }

@@ -36,10 +36,10 @@ impl World {
         if !self.attempts.get(&ctx).is_some_and(may_wait) {
             return;
         }
-        let has_it = |server: &&Server| {
+        let has_request = |server: &&Server| {
             server.running.as_ref().is_some_and(|running| running.requests.contains_key(&ctx))
         };
-        if let Some(id) = self.servers.values().find(has_it).map(|server| server.id) {
+        if let Some(id) = self.servers.values().find(has_request).map(|server| server.id) {
             self.deliver(id, Event::ClientGone(ctx));
         }
     }

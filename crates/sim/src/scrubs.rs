@@ -1,7 +1,7 @@
 //! Logs that are corrupted while their servers run, and the scrubs that detect it.
 //!
 //! The simulator checks that a server discards the corrupted part and continues, and that nothing is lost. Its disk
-//! counts as damaged until a restart, since the server can stop before its log starts after the corruption.
+//! counts as damaged until a restart, since the server can stop before it has compacted the corrupted part away.
 
 use raftmap_log::ScrubStep;
 use raftmap_raft::NodeId;

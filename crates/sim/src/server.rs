@@ -63,16 +63,17 @@ pub(crate) struct Server {
     pub(crate) corrupted_row: Option<CorruptedRow>,
     /// The last index of the latest snapshot that was installed.
     pub(crate) installed: Option<LogIndex>,
-    /// The states since the state became wrong. Comparing them later can show that one was correct after all.
+    /// The index and digest of each state since the state became wrong. Comparing them later can show that one was
+    /// correct after all.
     pub(crate) doubtful_states: Vec<(LogIndex, u128)>,
     /// The number of faults that currently make the disk report that it is nearly full.
     pub(crate) disk_full: u32,
     /// A planned silent error of the next write to the log.
-    pub(crate) lie: Option<DiskFault>,
+    pub(crate) silent_error: Option<DiskFault>,
     /// The disk operation that fails or has failed.
     pub(crate) error_armed: Option<u64>,
-    /// Seeds for the replicas of this server.
-    replicas: Rng,
+    /// Draws the seed of the replica at each start.
+    replica_seeds: Rng,
 }
 
 /// The state of a running server.
@@ -84,14 +85,14 @@ pub(crate) struct Running {
     pub(crate) worker: StateWorker<MemoryEngine>,
     pub(crate) state: Reader<MemoryEngine>,
     pub(crate) serves: Serves,
-    /// Whether the state was wrong at any time since it was opened, so that its record of changes is unreliable.
+    /// Whether the state was wrong at any time since it was opened, so that its change log is unreliable.
     pub(crate) had_wrong_state: bool,
     /// Events that the server has not handled yet.
     pub(crate) inbox: Vec<Event>,
     /// Whether a wake-up is scheduled.
     pub(crate) woken: bool,
     pub(crate) ticks: Ticks,
-    /// The number of the latest timer. Earlier ones are void.
+    /// The number of the latest timer. Earlier ones are ignored.
     pub(crate) timer: u64,
     pub(crate) waiting: VecDeque<Write>,
     /// The writes that the log thread is working on.
@@ -176,9 +177,9 @@ impl Server {
             installed: None,
             doubtful_states: Vec::new(),
             disk_full: 0,
-            lie: None,
+            silent_error: None,
             error_armed: None,
-            replicas: rng.fork(),
+            replica_seeds: rng.fork(),
         }
     }
 
@@ -213,7 +214,7 @@ impl Server {
         let worker = StateWorker::new(machine).map_err(StartFailure::data)?;
         let restored = restore(&mut log, &recovered, found).map_err(StartFailure::of_start)?;
         let (base, last) = (restored.base, restored.last);
-        let config = replica_config(environment, &recovered.identity, self.level, self.replicas.u64(..));
+        let config = replica_config(environment, &recovered.identity, self.level, self.replica_seeds.u64(..));
         let config = ReplicaConfig { standing: Standing::of(&recovered), ..config };
         let mut reader = log.reader();
         let entries = read_all(&mut reader, base.index, last).map_err(StartFailure::disk)?;
@@ -247,7 +248,7 @@ impl Server {
         let engine = engine
             .ok_or_else(|| StartFailure::Data(format!("its log names state {state}, which is not there")))?;
         let mut machine = StateMachine::open(engine.clone(), GroupId::DEFAULT).map_err(StartFailure::data)?;
-        // The size of the record of changes, which is often too small for watchers that lag.
+        // The change log is often made too small on purpose, so that lagging watchers miss changes.
         machine.keep_changes([500, 3_000, 100_000][(self.life % 3) as usize]);
         Ok(machine)
     }
@@ -320,7 +321,7 @@ fn log_options(environment: &Environment) -> LogOptions {
     LogOptions {
         segment_bytes: environment.segment_bytes,
         entry_bytes_max: ENTRY_BYTES_MAX,
-        // It is measured by the real clock, not by the simulated one.
+        // Zero, because the log measures this time with the real clock, not the simulated one.
         sound_for: Duration::ZERO,
         ..LogOptions::default()
     }

@@ -32,14 +32,15 @@ pub fn shrink(plan: &Plan) -> Shrunk {
     Shrunk { plan: plan.clone(), only }
 }
 
-/// Returns a list of numbers below `count` that fails, but does not fail without any one of them, as far as was tried.
+/// Returns a subset of `0..count` for which `fails` is true, and from which no single number could be removed in the
+/// attempts made.
 fn smallest(count: usize, mut fails: impl FnMut(&[usize]) -> bool) -> Vec<usize> {
     let mut only: Vec<usize> = (0..count).collect();
     let mut parts = 2;
     while !only.is_empty() {
         let size = only.len().div_ceil(parts);
         let mut without = only.chunks(size).enumerate().map(|(left_out, _)| {
-            let chunks = only.chunks(size).enumerate().filter(|(place, _)| *place != left_out);
+            let chunks = only.chunks(size).enumerate().filter(|(index, _)| *index != left_out);
             chunks.flat_map(|(_, chunk)| chunk).copied().collect::<Vec<_>>()
         });
         match without.find(|rest| fails(rest)) {

@@ -69,7 +69,7 @@ impl World {
 
     pub(crate) fn cancel_snapshot(&mut self, id: NodeId) {
         let transfer = self.server(id).running.as_mut().and_then(|running| running.transfer.take());
-        // Otherwise the snapshot has arrived already.
+        // Without a transfer, the snapshot has already arrived.
         if transfer.is_some() {
             self.count_repair("snapshots that became useless");
             self.snapshot_fails(id, "the leader's log begins behind it");
@@ -155,8 +155,8 @@ impl World {
         if reader.header().applied.level > self.servers[&id].level {
             return Ok(None);
         }
-        let whole = reader.header().applied.position.index >= running.log.base().index;
-        if !whole || reader.header().applied.position.index < transfer.at_least {
+        let reaches_log_start = reader.header().applied.position.index >= running.log.base().index;
+        if !reaches_log_start || reader.header().applied.position.index < transfer.at_least {
             return Ok(None);
         }
         match SnapshotInstall::new(GroupId::DEFAULT, reader.header_bytes(), MemoryIngest::default()) {
@@ -182,8 +182,8 @@ impl World {
         self.trace.event(self.now, "snapshot", &[id.0, position.index.0], || {
             format!("server {id} has a snapshot of {} up to {}", transfer.from, position.index)
         });
-        let founding = Membership::of_voters((1..=self.plan.voters).map(NodeId));
-        let membership = header.membership.map_or(founding, |(_, membership)| membership);
+        let initial = Membership::of_voters((1..=self.plan.voters).map(NodeId));
+        let membership = header.membership.map_or(initial, |(_, membership)| membership);
         let server = self.server(id);
         let state = server.engines.last_key_value().map_or(StateId(0), |(last, _)| StateId(last.0 + 1));
         server.engines.insert(state, engine);
@@ -229,7 +229,7 @@ impl World {
         Ok(())
     }
 
-    /// Ends the damage of a server whose log and state machine are both complete.
+    /// Stops counting a server as damaged once its log and state machine are both complete.
     pub(crate) fn end_damage_if_complete(&mut self, id: NodeId) {
         let status = self.servers[&id].running.as_ref().map(|running| running.replica.status().raft);
         if status.is_some_and(|status| !status.damaged && !status.state_lost) {

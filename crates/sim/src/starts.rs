@@ -37,7 +37,7 @@ impl World {
         self.trace.event(now, "start", &[id.0, entries.len() as u64], || {
             format!("server {id} starts with {} entries, {hard_state:?}", entries.len())
         });
-        // The row was overwritten in memory, but the corrupted one is still on disk.
+        // A corrupted row comes back if it was overwritten only in memory.
         if self.servers[&id].has_corrupted_row() {
             self.budget.state_is_wrong_again(id);
         }

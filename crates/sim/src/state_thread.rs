@@ -27,9 +27,9 @@ impl World {
     pub(crate) fn applied(&mut self, id: NodeId) -> Checked {
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
         let mut entries = std::mem::take(&mut running.applying);
-        let rots = self.row_to_corrupt(id, &entries);
+        let key_to_corrupt = self.row_to_corrupt(id, &entries);
         let was_wrong = self.budget.is_state_wrong(id);
-        let is_misapplied = rots.is_none() && self.misapply(id, &mut entries);
+        let is_misapplied = key_to_corrupt.is_none() && self.misapply(id, &mut entries);
         let outcomes = self.apply(id, &entries, was_wrong && !is_misapplied)?;
         let is_wrong = self.budget.is_state_wrong(id);
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
@@ -38,7 +38,7 @@ impl World {
         self.trace.event(self.now, "applied", &[id.0, view.applied.0], || {
             format!("server {id} has applied all up to {}", view.applied)
         });
-        if let Some(key) = rots {
+        if let Some(key) = key_to_corrupt {
             self.corrupt_row(id, &key);
         }
         self.check_state(id)?;
@@ -46,8 +46,8 @@ impl World {
         self.scan(id)
     }
 
-    /// Applies entries: one by one if the state is `in_doubt`. It can only be compared with others at indexes where
-    /// their batches ended, and these do not end everywhere.
+    /// Applies entries. If the state is `in_doubt`, applies and checks them one by one: the digests of other servers
+    /// are known only at the indexes where their batches ended.
     fn apply(&mut self, id: NodeId, entries: &[Entry], in_doubt: bool) -> Result<Vec<Outcome>, Violation> {
         let mut outcomes = Vec::new();
         for part in entries.chunks(if in_doubt { 1 } else { entries.len().max(1) }) {

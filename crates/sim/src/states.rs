@@ -60,8 +60,8 @@ impl World {
             return;
         }
         let mut corrupted_row = value.to_vec();
-        // Rows of different servers are corrupted differently. Otherwise, the wrong servers could outvote the correct
-        // one.
+        // Rows of different servers are corrupted differently. Otherwise, the corrupted servers could agree and form a
+        // majority.
         corrupted_row[VALUE_AT] ^= id.0.to_le_bytes()[0];
         let row = (row_key, Bytes::from(corrupted_row));
         let written =
@@ -84,7 +84,7 @@ impl World {
     pub(crate) fn scan(&mut self, id: NodeId) -> Checked {
         let scan = self.server(id).running.as_mut().and_then(|running| running.worker.take_scan());
         let Some(mut scan) = scan else { return Ok(()) };
-        // After the end of all faults, few scans must suffice.
+        // Once the faults have ended, no scan is skipped, so that the cluster settles in time.
         if !self.faults_ended && self.rng.u8(..8) == 0 {
             return Ok(());
         }
@@ -149,7 +149,7 @@ impl World {
     pub(crate) fn needs_operator(&self) -> bool {
         let Some(membership) = self.membership() else { return false };
         let running = |id: NodeId| self.servers[&id].running.as_ref();
-        let says = |id: NodeId| {
+        let reports_mismatch = |id: NodeId| {
             running(id).is_some_and(|running| running.replica.status().state == StateHealth::StatesDiffer)
         };
         let last = self.oracle.committed() as u64;
@@ -158,7 +158,7 @@ impl World {
             at_end && !self.budget.is_state_wrong(id)
         };
         self.budget.any_state_was_wrong()
-            && membership.all().into_iter().any(says)
+            && membership.all().into_iter().any(reports_mismatch)
             && !membership.is_quorum(is_right)
     }
 

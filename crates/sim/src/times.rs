@@ -66,14 +66,14 @@ impl World {
                 span = None;
             }
             term = entry.term;
-            let (least, most) = span.unwrap_or((ahead_ms, ahead_ms));
-            if ahead_ms - least > EARLY_MAX_MS + drift_ms {
-                return broken!("keys expire {} ms too early at {}", ahead_ms - least, entry.index);
+            let (lowest, highest) = span.unwrap_or((ahead_ms, ahead_ms));
+            if ahead_ms - lowest > EARLY_MAX_MS + drift_ms {
+                return broken!("keys expire {} ms too early at {}", ahead_ms - lowest, entry.index);
             }
-            if most - ahead_ms > LATE_MAX_MS + drift_ms {
-                return broken!("keys live {} ms too long at {}", most - ahead_ms, entry.index);
+            if highest - ahead_ms > LATE_MAX_MS + drift_ms {
+                return broken!("keys live {} ms too long at {}", highest - ahead_ms, entry.index);
             }
-            span = Some((least.min(ahead_ms), most.max(ahead_ms)));
+            span = Some((lowest.min(ahead_ms), highest.max(ahead_ms)));
         }
         Ok(())
     }

@@ -94,7 +94,7 @@ impl Watcher {
         }
     }
 
-    /// Handles the information that all changes up to this moment were sent.
+    /// Compares the copy with a scan, once the server has sent all changes up to `moment`.
     fn check_at(&mut self, moment: Moment, committed: &[Entry]) -> Checked {
         if moment.index < self.through {
             return broken!("a watch went back from {} to {}", self.through, moment.index);
@@ -152,11 +152,11 @@ impl Watcher {
 
 impl World {
     /// Lets a watcher request the next changes.
-    pub(crate) fn watch(&mut self, place: usize) -> Checked {
+    pub(crate) fn watch(&mut self, nth: usize) -> Checked {
         let mut rng = self.watchers_rng.fork();
-        self.schedule(REQUEST_INTERVAL.draw(&mut rng), SimEvent::Watch(place));
+        self.schedule(REQUEST_INTERVAL.draw(&mut rng), SimEvent::Watch(nth));
         let bytes_max = [1, rng.u64(300..3_000)][rng.usize(..2)];
-        self.request_changes(place, bytes_max, &mut rng).map(drop)
+        self.request_changes(nth, bytes_max, &mut rng).map(drop)
     }
 
     /// Checks that every watcher can receive all changes at the end of a run.
@@ -164,18 +164,18 @@ impl World {
         let mut rng = self.watchers_rng.fork();
         // Some faults last longer than the run, and the other servers may all have had a wrong state.
         self.servers.values_mut().for_each(|server| server.clients_cut = 0);
-        for place in 0..self.watchers.len() {
+        for nth in 0..self.watchers.len() {
             // Removed servers do not respond, but all others do by now.
             for _ in 0..10_000 {
-                if self.request_changes(place, u64::MAX, &mut rng)?
-                    && self.watchers[place].through.0 == self.committed.len() as u64
+                if self.request_changes(nth, u64::MAX, &mut rng)?
+                    && self.watchers[nth].through.0 == self.committed.len() as u64
                 {
                     break;
                 }
             }
-            let through = self.watchers[place].through;
+            let through = self.watchers[nth].through;
             if through.0 != self.committed.len() as u64 {
-                return broken!("watcher {place} is at {through}, and the end is {}", self.committed.len());
+                return broken!("watcher {nth} is at {through}, and the end is {}", self.committed.len());
             }
         }
         Ok(())
@@ -183,14 +183,14 @@ impl World {
 
     /// Requests changes from the watcher's server, or selects another server. Returns whether the watcher has
     /// everything that the server has.
-    fn request_changes(&mut self, place: usize, bytes_max: u64, rng: &mut Rng) -> Result<bool, Violation> {
-        let watcher = &mut self.watchers[place];
+    fn request_changes(&mut self, nth: usize, bytes_max: u64, rng: &mut Rng) -> Result<bool, Violation> {
+        let watcher = &mut self.watchers[nth];
         let server = &self.servers[&watcher.server];
-        let may_tell = !server.paused && server.clients_cut == 0 && !self.budget.is_state_wrong(server.id);
+        let may_respond = !server.paused && server.clients_cut == 0 && !self.budget.is_state_wrong(server.id);
         let running = server
             .running
             .as_ref()
-            .filter(|running| may_tell && running.serves.reads && !running.had_wrong_state);
+            .filter(|running| may_respond && running.serves.reads && !running.had_wrong_state);
         let connected = match (running, &mut watcher.cursor) {
             (Some(running), Some(connected)) if connected.0 == server.life => Some((running, connected)),
             (Some(running), _) => Some((running, watcher.connect(server.life))),
@@ -216,14 +216,14 @@ impl World {
         self.trace.hash_event(
             self.now,
             "watch",
-            &[place as u64, watcher.server.0, through.map_or(0, |at| at.index.0)],
+            &[nth as u64, watcher.server.0, through.map_or(0, |at| at.index.0)],
         );
         match (page, through) {
             (Some(page), _) => watcher.take(page, &self.committed)?,
             (None, Some(moment)) => watcher.check_at(moment, &self.committed)?,
             (None, None) => {
                 return broken!(
-                    "watcher {place} receives neither changes nor the information that it has everything"
+                    "watcher {nth} receives neither changes nor the information that it has everything"
                 );
             }
         }

@@ -18,9 +18,9 @@ use crate::world::World;
 impl World {
     pub(crate) fn wipe(&mut self, target: Target, down: Time) {
         let id = self.resolve(target);
-        let someone_knows = self.joined.iter().any(|joined| *joined != id);
+        let another_has_joined = self.joined.iter().any(|joined| *joined != id);
         // In a cluster of one server, no other server knows.
-        let may_be_lost = self.plan.voters > 1 && (self.joined.is_empty() || someone_knows);
+        let may_be_lost = self.plan.voters > 1 && (self.joined.is_empty() || another_has_joined);
         if !may_be_lost || self.servers[&id].retired || self.budget.is_wiped(id) || !self.budget.may_stop(id)
         {
             return;
@@ -57,7 +57,7 @@ impl World {
 
     /// The members that must settle. Servers that lost their disks and exited wait for an operator.
     pub(crate) fn lasting_members(&self, membership: &Membership) -> BTreeSet<NodeId> {
-        let gave_up = |id: &NodeId| self.budget.is_wiped(*id) && self.servers[id].retired;
-        membership.all().into_iter().filter(|id| !gave_up(id)).collect()
+        let exited_after_wipe = |id: &NodeId| self.budget.is_wiped(*id) && self.servers[id].retired;
+        membership.all().into_iter().filter(|id| !exited_after_wipe(id)).collect()
     }
 }

@@ -173,13 +173,13 @@ impl World {
             let delay = self.plan.environment.think.draw(&mut self.rng);
             self.schedule(delay, SimEvent::ClientTimer(client, token));
         }
-        for place in 0..self.watchers.len() {
-            self.schedule(Time::ms(1), SimEvent::Watch(place));
+        for index in 0..self.watchers.len() {
+            self.schedule(Time::ms(1), SimEvent::Watch(index));
         }
-        for place in 0..self.plan.faults.len() {
-            let planned = &self.plan.faults[place];
+        for index in 0..self.plan.faults.len() {
+            let planned = &self.plan.faults[index];
             if !planned.skipped {
-                self.schedule(planned.at, SimEvent::Fault(place));
+                self.schedule(planned.at, SimEvent::Fault(index));
             }
         }
         self.schedule(self.plan.faults_end, SimEvent::EndFaults);
@@ -260,12 +260,12 @@ impl World {
             SimEvent::Start(id) => self.start(id),
             SimEvent::Upgrade(id) => self.upgrade(id),
             SimEvent::Resume(id, life) => self.resume(id, life),
-            SimEvent::Fault(place) => self.inject(place),
+            SimEvent::Fault(index) => self.inject(index),
             SimEvent::FaultEnd(end) => self.end_fault(end),
             SimEvent::ClientTimer(client, token) => self.handle_client_timer(client, token),
             SimEvent::Request(id, attempt) => self.receive_request(id, attempt),
             SimEvent::Reply(client, ctx, reply) => self.receive_reply(client, ctx, reply),
-            SimEvent::Watch(place) => self.watch(place),
+            SimEvent::Watch(index) => self.watch(index),
             SimEvent::EndFaults => self.end_faults(),
         }
     }

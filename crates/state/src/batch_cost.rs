@@ -49,7 +49,7 @@ impl<E: Engine> BatchCost<'_, E> {
         let Ok(decoded) = Command::decode(bytes.clone()) else { return false };
         self.log_time_ms = self.log_time_ms.max(decoded.command.stamped_time_ms.unwrap_or_default());
         let Body::Write(write) = decoded.command.body else { return false };
-        // The first key of a map may cause a look at other maps.
+        // Creating a map checks whether other maps are empty, which may read from disk.
         let Some(map) = self.maps.id(&write.map) else { return false };
         let reads_response = write.session.is_some_and(|tag| self.sessions.has_kept_large(tag));
         let is_quick = match &write.request {

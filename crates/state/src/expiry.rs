@@ -87,7 +87,7 @@ impl DeadlineIndex {
         Self { span, earliest_ms: NEVER, first_row: Bytes::copy_from_slice(&span.1) }
     }
 
-    /// No row comes before this one.
+    /// Records that `row_key` is the first row of the index.
     fn begin_at(&mut self, row_key: &Bytes) -> Result<(), StateError> {
         self.earliest_ms = table::decode_deadline(row_key)?.0;
         // A copy, since the engine's key may be a slice of a larger buffer.
@@ -120,7 +120,7 @@ impl DeadlineIndex {
         }
         let max = EXPIRED_KEYS_PER_ENTRY.max(overlay.entry_changes());
         let is_due = |row_key: &Bytes| table::decode_deadline(row_key).is_ok_and(|row| row.0 <= reached_ms);
-        // One row more than can be removed, or the first one that is not due: that row is the next `first_row`.
+        // Reads one row beyond those that are removed. That row becomes the next `first_row`.
         let rows = overlay.first_rows_while(&self.first_row, &self.span.1, max + 1, is_due)?;
         *self = Self::empty(self.span);
         for (nth, (row_key, _)) in rows.into_iter().enumerate() {

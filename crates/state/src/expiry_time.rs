@@ -14,7 +14,7 @@ const PAUSE_MS: u64 = 1000;
 /// Marks a pause that the next command starts.
 const NOT_STARTED: u64 = u64::MAX;
 
-/// See the module documentation.
+/// The log time up to which keys and sessions have expired. It pauses in the first second of a term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ExpiryTime {
     reached_ms: u64,
@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_pauses_for_a_second_from_the_first_command_of_a_term() {
+    fn expiry_pauses_for_a_second_from_the_first_command_of_a_term() {
         let mut time = ExpiryTime::at(5_000);
         time.advance(6_000);
         assert_eq!(time.reached_ms(), 6_000);

@@ -92,7 +92,7 @@ impl Gaps {
 }
 
 impl State {
-    /// A key is set, so the gap that contains it ends before the key.
+    /// Shortens the gap that contains a newly set key, so that it ends before the key.
     fn set(&mut self, key: &Bytes) {
         if self.known.is_empty() {
             return;
@@ -108,7 +108,7 @@ impl State {
         }
     }
 
-    /// A key is removed, so the next scan extends the gaps beside it.
+    /// Marks the gaps next to a removed key as able to grow. The next scan extends them.
     fn removed(&mut self, key: &Bytes) {
         if let Some((_, gap)) = self.known.range_mut(..key.clone()).next_back()
             && gap.end == *key
@@ -149,7 +149,7 @@ impl State {
 }
 
 impl ActiveScan {
-    /// Notes keys that are set.
+    /// Records which of these newly set keys are in the scan's range.
     fn note(&mut self, keys: &[Bytes]) {
         let (start, end) = &self.range;
         for key in keys.iter().filter(|key| start <= *key && *key < end) {
@@ -249,19 +249,19 @@ mod tests {
         commit(&gaps, &[("c", true), ("m", false), ("x", true)]);
         assert_eq!(narrowed(&gaps, 7), [range("c", "z"), range("a", "z")]);
         gaps.register_scan(range("a", "z")).found_empty(range("c", "p"), LogIndex(8));
-        assert_eq!(narrowed(&gaps, 8), [range("x", "z"), range("a", "z")], "they are one now");
+        assert_eq!(narrowed(&gaps, 8), [range("x", "z"), range("a", "z")], "the gaps are merged");
         commit(&gaps, &[("a", true)]);
         assert_eq!(narrowed(&gaps, 9), [range("a", "z"), range("a", "z")]);
     }
 
     /// A snapshot can be from before or after a batch that is committed at the same time.
     #[test]
-    fn what_is_set_while_a_scan_looks_is_in_no_gap() {
-        for begins_beside_the_commit in [false, true] {
+    fn a_key_that_is_set_during_a_scan_is_in_no_gap() {
+        for begins_during_the_commit in [false, true] {
             let gaps = Arc::new(Gaps::default());
             let mut scan = gaps.register_scan(range("a", "z"));
             gaps.committing(&[(key("g"), Some(Bytes::new()))]);
-            if begins_beside_the_commit {
+            if begins_during_the_commit {
                 scan = gaps.register_scan(range("a", "z"));
             }
             gaps.committed();

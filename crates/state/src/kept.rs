@@ -24,7 +24,7 @@ pub(crate) const GROUP: u64 = 32;
 /// The longest encoded result in a shared row, in bytes. A constant of the format.
 const SMALL_BYTES_MAX: usize = 128;
 
-/// What errors call the row of a large result.
+/// The name of a large result's row in errors.
 const LARGE: &str = "row of a large answer";
 
 /// The size of a request's hash. It counts towards the session's limit together with the encoded result.

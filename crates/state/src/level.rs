@@ -11,7 +11,7 @@
 //! | 2 | raising the level, integrity scans |
 //! | 3 | commands that carry a trace context |
 //! | 4 | sessions with random IDs |
-//! | 5 | transactions that extend an expiry, add to a number, publish a message, or compare an expiry; nothing expires in the first second of a term |
+//! | 5 | transactions that extend or set an expiry, add to a number, publish a message, or compare an expiry; nothing expires in the first second of a term |
 //! | 6 | transactions that wait at the leader; an offset between log time and the times that clients see |
 //! | 7 | maps with names |
 //! | 8 | keys with elements; renaming a key |
@@ -33,7 +33,7 @@ pub const LEVEL_OF_DRAWN_SESSIONS: u8 = 4;
 /// [`Expected::ExpiresAt`](crate::Expected::ExpiresAt), and at which expiry pauses after an election.
 pub const LEVEL_OF_RENEWALS: u8 = 5;
 
-/// The lowest level of a program that holds transactions of other servers until their conditions are met.
+/// The lowest level at which a leader holds transactions of other servers until their conditions are met.
 pub const LEVEL_OF_WAITS: u8 = 6;
 
 /// The lowest level at which a leader may correct the times that clients see; see [`TimeOffset`](crate::TimeOffset).

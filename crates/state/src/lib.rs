@@ -7,7 +7,7 @@
 //! ```text
 //! validate ─► Command::encode ─► log ─► StateMachine::apply ─► Outcome
 //!                                          │
-//!                 sessions ─ map ─ expiry ─┤ all within an overlay of the entries at hand
+//!                 sessions ─ map ─ expiry ─┤ all within an overlay of the current batch
 //!                                          ▼
 //!                                 one batch of an Engine ─► Reader: snapshots
 //! ```

@@ -1,5 +1,5 @@
-//! Size limits. The response sizes and the constants influence the outcome of an entry, so changing them needs a new
-//! format version.
+//! Size limits. These constants, and how the size of a response is counted, influence the outcome of an entry, so
+//! changing them needs a new format version.
 
 use bytes::Bytes;
 

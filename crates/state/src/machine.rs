@@ -60,14 +60,14 @@ pub struct StateMachine<E: Engine> {
     stopped: bool,
 }
 
-/// Makes the entries durable that a state machine had applied when this was created.
+/// A task that persists all entries that were applied before it was created.
 pub struct Persistence<E: Engine> {
     engine: E,
     position: LogPosition,
 }
 
 impl<E: Engine> Persistence<E> {
-    /// Writes them to disk. Returns the last durable position.
+    /// Writes the entries to disk. Returns the last durable position.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
@@ -376,11 +376,11 @@ impl<E: Engine> StateMachine<E> {
         index: LogIndex,
         membership: &Membership,
     ) -> Result<(), StateError> {
-        let stays = membership.all();
+        let members_now = membership.all();
         let before = self.membership.as_ref().map(|(_, before)| before.all()).unwrap_or_default();
-        for gone in before.difference(&stays) {
-            overlay.set(table::removed_key(*gone), Bytes::new());
-            let introduction = table::introduction_key(*gone);
+        for removed in before.difference(&members_now) {
+            overlay.set(table::removed_key(*removed), Bytes::new());
+            let introduction = table::introduction_key(*removed);
             if overlay.get(&introduction)?.is_some() {
                 overlay.remove(introduction);
             }
@@ -408,7 +408,7 @@ impl<E: Engine> StateMachine<E> {
         match decoded.command.body {
             Body::Write(write) => self.apply_write(&mut step, write, &decoded.request),
             Body::OpenSession(limits) => {
-                // At the level of this command, the least recently used session is closed even if it is in use.
+                // This older command closes the least recently used session even if it is in use.
                 let session = NewSession { session_id: SessionId(index.0), limits, in_use_ms: 0 };
                 Ok(self.open_session(&mut step, session))
             }
@@ -462,8 +462,8 @@ impl<E: Engine> StateMachine<E> {
         let mut map =
             MapStep { overlay, deadlines, name, id, index, log_time_ms, expiry, offset, level, any_elements };
         let mut result = map.write(write.request, write.answer_bytes_max)?;
-        let begins = known_id.is_none() && overlay.has_set_key(before);
-        if begins && let Err(refusal) = self.record_map(overlay, name, id) {
+        let creates_map = known_id.is_none() && overlay.has_set_key(before);
+        if creates_map && let Err(refusal) = self.record_map(overlay, name, id) {
             overlay.roll_back(before);
             result = Err(refusal);
         }
@@ -478,7 +478,7 @@ impl<E: Engine> StateMachine<E> {
             }
             self.awaited.decided(tag);
         }
-        if begins && result.is_ok() {
+        if creates_map && result.is_ok() {
             self.maps.add(write.map, id);
             self.forget_empty_maps(overlay, index)?;
         } else if let Ok(Answer::MapDropped(dropped)) = &result {

@@ -148,7 +148,8 @@ impl<E: Engine> MapStep<'_, '_, E> {
         Ok(Answer::MapDropped(DropMapAnswer { revision: self.index, dropped: has_keys }))
     }
 
-    /// Whether the map has a key that has not expired. If the first rows are all expired, there may be one.
+    /// Whether the map has a key that has not expired. Only the first rows are read: if all of them have expired and
+    /// more may follow, this returns `true`.
     fn has_keys(&self) -> Result<bool, StateError> {
         let (start, end) = (table::map_key(self.id, &[]), table::map_end(self.id));
         let rows = self.overlay.first_rows(&start, &end, EXPIRED_KEYS_PER_ENTRY)?;
@@ -205,14 +206,14 @@ impl<E: Engine> MapStep<'_, '_, E> {
         Ok(self.row(&table::map_key(self.id, &key))?.and_then(|row| self.visible(row, key)))
     }
 
-    /// Sets a key. Returns the previous record if `wanted`. The old row may have to be read just to remove its
-    /// deadline or its elements.
-    fn put(&mut self, entry: PutEntry, wanted: bool) -> Result<Option<Record>, StateError> {
+    /// Sets a key. Returns the previous record if `returns_previous`. The old row may have to be read just to remove
+    /// its deadline or its elements.
+    fn put(&mut self, entry: PutEntry, returns_previous: bool) -> Result<Option<Record>, StateError> {
         let row_key = {
             let (id, bytes) = (self.id, table::map_key_bytes(self.id, &entry.key));
             self.overlay.encode(bytes, |out| table::put_map_key(out, id, &entry.key))
         };
-        let needed = wanted || self.any_elements || self.deadlines.any_may_exist(self.level);
+        let needed = returns_previous || self.any_elements || self.deadlines.any_may_exist(self.level);
         let old = if needed { self.row(&row_key)? } else { None };
         let row = MapRow {
             revision: self.index,

@@ -51,7 +51,7 @@ impl MapName {
     }
 }
 
-/// Quotes the name; `the default map` has none.
+/// Shows the name in quotes, or `the default map`.
 impl fmt::Display for MapName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0 {

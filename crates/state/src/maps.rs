@@ -10,12 +10,12 @@ use crate::error::StateError;
 use crate::format::{MapIdRow, table};
 use crate::map_name::{DEFAULT_MAP, MapId, MapName};
 
-/// See the module documentation.
+/// The names and IDs of all maps, and the dropped maps whose rows are still being removed.
 pub(crate) struct Maps {
     default: MapId,
     ids: BTreeMap<MapName, MapId>,
     names: BTreeMap<MapId, MapName>,
-    /// Dropped maps and elements that still have rows. All their keys are at or after this one.
+    /// Dropped maps and elements that still have rows. The value is the lowest key that may remain.
     dropped: BTreeMap<MapId, Bytes>,
     /// Whether any key may have elements. If not, setting a key need not look for old ones.
     pub(crate) any_elements: bool,
@@ -91,7 +91,7 @@ impl Maps {
         self.dropped.first_key_value().map(|(id, next)| (*id, next.clone()))
     }
 
-    /// The rows of a dropped map before `next` are removed; `None`: all of them.
+    /// Records that the rows of a dropped map before `next` were removed; `None`: all of its rows.
     pub(crate) fn removed_to(&mut self, id: MapId, next: Option<Bytes>) {
         match next {
             Some(next) => self.dropped.insert(id, next),
@@ -99,7 +99,7 @@ impl Maps {
         };
     }
 
-    /// Chooses `count` maps, others for each entry.
+    /// Chooses `count` maps. The choice rotates with the log index.
     pub(crate) fn choose(&self, index: LogIndex, count: usize) -> Vec<(MapName, MapId)> {
         let first = index.0.checked_rem(self.ids.len() as u64).unwrap_or_default();
         let from_first = self.ids.iter().cycle().skip(usize::try_from(first).unwrap_or_default());

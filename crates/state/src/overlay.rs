@@ -19,7 +19,7 @@ use crate::watch::{ChangeKind, KeyChange};
 /// The initial size of the shared buffer for encoded rows, in bytes.
 const BUFFER_BYTES: usize = 32 << 10;
 
-/// See the module documentation.
+/// The changes of a batch, layered over the engine's state before the batch.
 pub(crate) struct Overlay<'a, E: Engine> {
     engine: &'a E,
     /// The engine's state before the batch. Opened at the first read, since many batches read nothing.
@@ -182,7 +182,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
         }
     }
 
-    /// The elements that were dropped since the last call. That cannot be rolled back afterwards.
+    /// The elements that were dropped since the last call. Their drop cannot be rolled back after this call.
     pub(crate) fn take_dropped_elements(&mut self) -> Vec<MapId> {
         std::mem::take(&mut self.dropped_elements)
     }

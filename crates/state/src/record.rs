@@ -14,6 +14,6 @@ pub struct Record {
     pub value: Bytes,
     /// The log index of the write that set it.
     pub revision: LogIndex,
-    /// The log time in milliseconds at which the key expires; `None`: never.
+    /// The cluster time in milliseconds at which the key expires; `None`: never.
     pub expires_at_ms: Option<NonZeroU64>,
 }

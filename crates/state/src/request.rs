@@ -119,8 +119,8 @@ pub enum Expected {
     Revision(LogIndex),
     /// The key exists and has this value.
     Value(Bytes),
-    /// The key exists and expires at this log time, in milliseconds; `None`: it never expires. Use this to detect an
-    /// [`Operation::Extend`], which does not change the revision. Needs [`crate::LEVEL_OF_RENEWALS`].
+    /// The key exists and expires at this cluster time, in milliseconds; `None`: it never expires. Use this to detect
+    /// an [`Operation::Extend`], which does not change the revision. Needs [`crate::LEVEL_OF_RENEWALS`].
     ExpiresAt(Option<NonZeroU64>),
 }
 
@@ -201,7 +201,7 @@ pub struct ExtendEntry {
 pub struct ExpireAtEntry {
     /// The key.
     pub key: Bytes,
-    /// The log time, in milliseconds. If it has passed, the key expires at once.
+    /// The cluster time, in milliseconds. If it has passed, the key expires at once.
     pub time_ms: NonZeroU64,
 }
 
@@ -210,7 +210,7 @@ pub struct ExpireAtEntry {
 pub struct AddEntry {
     /// The key.
     pub key: Bytes,
-    /// The summand.
+    /// The amount to add.
     pub amount: i64,
 }
 

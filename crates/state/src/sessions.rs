@@ -36,8 +36,8 @@ use crate::request::{SessionId, SessionTag};
 #[derive(Default)]
 pub(crate) struct Sessions {
     open: BTreeMap<SessionId, Session>,
-    /// By last use and by deadline. Both only increase, and are updated when a session becomes the first in order, so
-    /// that writes need not reorder the sets.
+    /// The sessions in order of last use, and of deadline. Both keys only increase, so they are updated lazily, when a
+    /// session becomes the first in its set. Writes therefore need not reorder the sets.
     by_use: BTreeSet<(LogIndex, SessionId)>,
     by_deadline: BTreeSet<(u64, SessionId)>,
     /// Sessions whose rows the current batch changed.

@@ -29,7 +29,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_nearly_full_below_the_reserve_and_what_upkeep_needs() {
+    fn a_disk_is_nearly_full_below_the_reserve_plus_the_space_for_upkeep() {
         let space = |free_bytes| DiskSpace { free_bytes, reserve_bytes: 100, upkeep_bytes: 30 };
         assert_eq!([129, 130].map(|free_bytes| space(free_bytes).is_low()), [true, false]);
         assert!(!DiskSpace { upkeep_bytes: u64::MAX, ..space(u64::MAX) }.is_low());

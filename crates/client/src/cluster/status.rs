@@ -29,7 +29,7 @@ pub struct MemberStatus {
     pub client_address: String,
     /// Its role in the cluster.
     pub role: Role,
-    /// Its state in the consensus of its term.
+    /// Its Raft state in its current term.
     pub state: MemberState,
     /// Whether the leader reaches it. Always true for the server that responded.
     pub reachable: bool,
@@ -49,13 +49,13 @@ pub struct MemberStatus {
     pub state_lost: bool,
     /// Whether its copy of the map was wrong. It serves nothing until it has copied another one.
     pub quarantined: bool,
-    /// Whether the servers' copies of the map differ, and none is that of a majority. Requests are rejected.
+    /// Whether the servers' copies of the map differ, and no majority agrees on one. Requests are rejected.
     pub states_differ: bool,
     /// Whether it must copy the map, because the leader's log no longer has the entries that it lacks.
     pub needs_snapshot: bool,
     /// The server from which it currently copies the map.
     pub copies_from: Option<u64>,
-    /// How much of that it has received.
+    /// How many bytes of that copy it has received.
     pub copied_bytes: u64,
     /// Approximately how much there is to copy.
     pub copy_bytes: Option<u64>,
@@ -77,7 +77,7 @@ pub struct MemberStatus {
     pub disconnected_for: Option<Duration>,
     /// Whether one of these two servers rejects the other.
     pub is_rejected: bool,
-    /// Why it does not serve requests, or why there is no connection to it; empty if neither is so.
+    /// Why it does not serve requests, or why there is no connection to it; empty if it works and is connected.
     pub trouble: String,
     /// Whether it does not belong to a cluster yet.
     pub is_new: bool,
@@ -97,7 +97,7 @@ pub struct MemberStatus {
     pub disk_nearly_full: bool,
     /// The free space on its disk.
     pub disk_free_bytes: u64,
-    /// How much must be free.
+    /// The free space that writes require.
     pub disk_required_bytes: Option<u64>,
     /// How far its clock is ahead of the others, in milliseconds; 0 if the difference is normal.
     pub clock_ahead_ms: i64,
@@ -107,7 +107,7 @@ pub struct MemberStatus {
     pub running_digest: Bytes,
 }
 
-/// The state of a member in the consensus of its term.
+/// The Raft state of a member in its current term.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 #[non_exhaustive]
 pub enum MemberState {

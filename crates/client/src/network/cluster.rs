@@ -21,15 +21,15 @@ use crate::retry::{Failed, Next};
 /// flow-control window, and all of them together must leave room in the connection's window.
 pub const SCANS_MAX: usize = 8;
 
-/// The maximum number of reads in flight. Further ones wait before their first attempt, whose timeout is for the server
-/// alone.
+/// The maximum number of reads in flight. Further ones wait before their first attempt, so that the wait does not count
+/// towards its timeout.
 pub(crate) const READS_MAX: usize = 4096;
 
-/// How often to refresh the members without a reason.
+/// The interval of periodic refreshes of the members.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while a server cannot be reached, so that it is used again soon after it returns.
+/// The refresh interval while a server cannot be reached, so that it is used again soon after it returns.
 const RETRY_INTERVAL: Duration = Duration::from_secs(5);
-/// The same while the client is idle. It then asks one server only, and closes the connection again.
+/// The refresh interval while the client is idle. It then asks one server only, and closes the connection again.
 const IDLE_REFRESH_INTERVAL: Duration = Duration::from_secs(5 * 60);
 /// How long one server may take to return the members.
 const REFRESH_TIMEOUT: Duration = Duration::from_secs(2);
@@ -138,8 +138,8 @@ impl Cluster {
         }
     }
 
-    /// Returns `link`, unless it takes too long to connect while another server is connected: then returns that one. So
-    /// a newly learned address that is unreachable from here does not replace one that works.
+    /// Returns `link`, or another connected server if `link` takes too long to connect. This way, a newly learned
+    /// address that is unreachable from here does not replace one that works.
     pub(crate) async fn reachable(&self, link: Arc<Link>, deadline: Instant) -> Arc<Link> {
         if self.other_open_link(&link).is_none() {
             // After an idle time, what is known of the members may be outdated.
@@ -153,7 +153,7 @@ impl Cluster {
             Err(_) => Failed::not_sent(link.server(), "it takes too long to connect"),
         };
         match self.other_open_link(&link) {
-            // If the call has timed out, that says nothing about the server.
+            // A timeout of the whole call does not count against the server.
             Some(other) if Instant::now() < deadline => {
                 self.record_failure(&link, &failed);
                 other
@@ -419,8 +419,8 @@ mod tests {
     }
 
     fn members(term: u64, index: u64, addresses: &[&str], leader: Option<&str>) -> MembersResponse {
-        let member = |(place, address): (usize, &&str)| Member {
-            id: place as u64 + 1,
+        let member = |(position, address): (usize, &&str)| Member {
+            id: position as u64 + 1,
             client_address: (*address).to_owned(),
             leader: leader == Some(*address),
             ..Member::default()
@@ -449,7 +449,7 @@ mod tests {
         cluster.adopt(&members(5, 20, &["b:1", "c:1"], None));
         assert_eq!(leader(&cluster).as_deref(), Some("b:1"), "from before the election of this term was won");
         cluster.adopt(&members(6, 20, &["b:1", "c:1"], None));
-        assert_eq!(leader(&cluster), None, "a new term, in which nobody is known to have won");
+        assert_eq!(leader(&cluster), None, "a new term without a known leader");
     }
 
     #[tokio::test]
@@ -482,21 +482,22 @@ mod tests {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
         let listener = socket.listen(0).unwrap();
-        let hole = listener.local_addr().unwrap();
+        let unreachable_address = listener.local_addr().unwrap();
         let mut queue = Vec::new();
         while let Ok(connected) =
-            tokio::time::timeout(SLOW_CONNECT_TIMEOUT, tokio::net::TcpStream::connect(hole)).await
+            tokio::time::timeout(SLOW_CONNECT_TIMEOUT, tokio::net::TcpStream::connect(unreachable_address))
+                .await
         {
             queue.push(connected.unwrap());
         }
-        let hole = hole.to_string();
+        let unreachable_address = unreachable_address.to_string();
         let cluster = cluster(&["a:1"], true);
-        cluster.adopt(&members(1, 1, &[&hole], Some(&hole)));
+        cluster.adopt(&members(1, 1, &[&unreachable_address], Some(&unreachable_address)));
         let link = cluster.pick(Target::Leader);
-        assert_eq!(link.server(), hole);
+        assert_eq!(link.server(), unreachable_address);
         let connecting = tokio::spawn(async move { link.connect().await });
         let others = async {
-            while cluster.pick(Target::Leader).server() == hole {
+            while cluster.pick(Target::Leader).server() == unreachable_address {
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         };
@@ -520,7 +521,7 @@ mod tests {
         assert_eq!(
             leader(&cluster).as_deref(),
             Some("d:1"),
-            "a hint of a server that is not the leader, come late"
+            "a late hint from a server that is not the leader"
         );
         let d = cluster.pick(Target::Leader);
         cluster.record_failure(&d, &hint("d:1", "a:1"));
@@ -541,7 +542,10 @@ mod tests {
         let cluster = cluster(&["a:1"], true);
         let previous = Arc::clone(&cluster.servers().links[0]);
         cluster.adopt(&members(1, 1, &["b:1", "a:1"], None));
-        assert!(Arc::ptr_eq(&previous, &cluster.servers().links[1]), "its connection was lost");
+        assert!(
+            Arc::ptr_eq(&previous, &cluster.servers().links[1]),
+            "the link was replaced, and its connection with it"
+        );
     }
 
     #[tokio::test]

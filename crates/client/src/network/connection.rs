@@ -38,7 +38,7 @@ pub(super) struct Connection {
 #[derive(Default)]
 struct State {
     calls: Option<Arc<Calls>>,
-    /// When and why the last attempt to connect failed. Everyone who waited for it gets this error.
+    /// When and why the last attempt to connect failed. All callers that waited for that attempt get this error.
     failed: Option<(Instant, DialError)>,
 }
 
@@ -152,8 +152,8 @@ impl Connection {
 
     /// Returns a connection for a call that takes long.
     pub(super) async fn long_calls(&self) -> Result<LongCalls, Failed> {
-        let usual = self.calls().await?;
-        if let Some(permit) = LongCalls::on(usual) {
+        let main = self.calls().await?;
+        if let Some(permit) = LongCalls::on(main) {
             return Ok(permit);
         }
         let mut extra = self.extra.lock().await;
@@ -165,7 +165,7 @@ impl Connection {
         }
         let calls = Arc::new(self.dial().await.map_err(|error| self.not_connected(&error))?);
         extra.push(Arc::downgrade(&calls));
-        Ok(LongCalls::on(calls).expect("nobody else knows it yet"))
+        Ok(LongCalls::on(calls).expect("a new connection has free permits"))
     }
 
     /// Connects on the client's runtime. Stops if the caller stops waiting.
@@ -216,12 +216,12 @@ impl Connection {
         }
     }
 
-    /// The server does not respond to pending requests: another one may be the leader.
+    /// Triggers a refresh because the server does not respond to pending requests: another one may be the leader.
     pub(super) fn report_silence(&self) {
         self.refresh_requested.notify_one();
     }
 
-    /// The server reports that the members have changed.
+    /// Triggers a refresh because the server reported a membership change.
     pub(super) fn members_changed(&self) {
         self.refresh_requested.notify_one();
     }

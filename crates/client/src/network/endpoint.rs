@@ -27,7 +27,8 @@ impl Endpoint {
     pub(crate) fn parse_all(lists: &[String], secured: bool) -> Result<Vec<Self>, SetupError> {
         let parts = lists.iter().flat_map(|list| list.split(',')).map(str::trim);
         let endpoints = parts.filter(|part| !part.is_empty()).map(|part| {
-            // The opposite, `http://` with TLS, is accepted: it only protects more than was requested.
+            // `https://` without TLS is rejected. `http://` with TLS is accepted: it is only more secure than
+            // requested.
             if !secured && part.to_ascii_lowercase().starts_with("https://") {
                 let reason = "https needs TLS, and this client was set up without".to_owned();
                 return Err(SetupError::BadEndpoint { endpoint: part.to_owned(), reason });

@@ -120,7 +120,7 @@ impl Link {
 
     /// Sends `request` over the shared stream.
     async fn send_in_stream(&self, request: &Request, until: Instant) -> Result<Response, Failed> {
-        // The runtime of the task that sends requests has shut down.
+        // Restart the task that sends requests if its runtime has shut down.
         if self.calls.is_closed() && self.calls.reopen() {
             self.start_sending();
         }

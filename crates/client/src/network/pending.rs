@@ -43,12 +43,12 @@ pub(super) struct PendingCalls {
 struct State {
     slots: Vec<Slot>,
     free: Vec<usize>,
-    /// The slots of the calls to send, in order. If a call was given up, its number stays here. If another call has
+    /// The slots of the calls to send, in order. If a caller gives up, its slot number stays here. If another call has
     /// reused the slot since, that call is sent slightly earlier.
     queue: VecDeque<usize>,
     /// How many requests were sent and have no response yet, including those whose callers gave up.
     in_flight: usize,
-    /// The task that sends requests, if it waits for one.
+    /// The waker of the task that sends requests, while it waits for a call.
     sender: Option<Waker>,
     /// Whether no more calls can be made.
     is_abandoned: bool,
@@ -114,7 +114,7 @@ impl PendingCalls {
     }
 }
 
-/// Wakes the task that sends requests, if it waits for one.
+/// Wakes the task that sends requests, if it is waiting for a call.
 fn wake_sender(mut state: MutexGuard<'_, State>) {
     let sender = state.sender.take();
     drop(state);
@@ -247,8 +247,8 @@ impl PendingCalls {
         self.state().closed.take().is_some()
     }
 
-    /// Changes the table, and wakes the callers that `change` returns after unlocking it, because they lock it too.
-    /// Returns their number.
+    /// Changes the table, then wakes the callers that `change` returns, and returns their number. The table is unlocked
+    /// first, because they lock it too.
     fn change(&self, change: impl FnOnce(&mut State) -> Vec<Waker>) -> usize {
         let callers = change(&mut self.state());
         let count = callers.len();
@@ -421,7 +421,7 @@ mod tests {
     }
 
     #[test]
-    fn a_queued_call_that_is_given_up_is_not_sent_and_its_slot_is_sent_once() {
+    fn an_abandoned_queued_call_is_not_sent_and_the_next_call_in_its_slot_is_sent_once() {
         let calls = PendingCalls::new("a:1");
         let (mut first, second) = (call(&calls), call(&calls));
         assert!(!first.give_up());

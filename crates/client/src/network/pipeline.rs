@@ -31,7 +31,7 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
 /// regarded as broken.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// How many times the sender lets all ready tasks run while it waits for the callers that it just woke. In each pass,
+/// The maximum number of times that the sender yields while it waits for the callers that it just woke. Each time,
 /// about 60 of them make their next call.
 const GATHER_PASSES_MAX: usize = 32;
 
@@ -252,9 +252,9 @@ impl<'a> Stream<'a> {
         Failed::lost(self.server, "the client is shutting down")
     }
 
-    /// Waits until the callers woken by the last responses, or a group of them, have made their next calls. So calls
-    /// whose responses arrived together are sent together again. Otherwise they would split into smaller groups that
-    /// take turns, and the server's batches would be smaller.
+    /// Waits until the callers woken by the last responses, or a group of them, have made their next calls. This way,
+    /// calls whose responses arrived together are sent together again. Otherwise they would split into smaller groups
+    /// that take turns, and the server's batches would be smaller.
     async fn wait_for_callers(&self) {
         let woken_callers = self.woken_callers.swap(0, Ordering::Relaxed);
         if self.has_woken_group.load(Ordering::Relaxed) && self.calls.queued() >= woken_callers {

@@ -7,7 +7,7 @@ use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::task::JoinHandle;
 
 /// Runs on a thread of its own for as long as the program. `None` if the system allows no further thread.
-static LASTING: LazyLock<Option<Runtime>> = LazyLock::new(|| {
+static FALLBACK: LazyLock<Option<Runtime>> = LazyLock::new(|| {
     Builder::new_multi_thread().worker_threads(1).thread_name("raftmap-client").enable_all().build().ok()
 });
 
@@ -32,7 +32,7 @@ impl TaskRuntime {
         if !self.sentinel.is_finished() {
             return self.created_on.clone();
         }
-        LASTING.as_ref().map_or_else(Handle::current, |lasting| lasting.handle().clone())
+        FALLBACK.as_ref().map_or_else(Handle::current, |fallback| fallback.handle().clone())
     }
 }
 

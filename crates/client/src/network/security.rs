@@ -77,13 +77,14 @@ impl Tls {
             None => builder.with_no_client_auth(),
             Some(identity) => {
                 let chain = certificates(&identity.certificate, "the client's certificate")?;
-                let key = PrivateKeyDer::from_pem_slice(&in_lines(&identity.key)).map_err(|error| {
-                    let reason = match error {
-                        pem::Error::NoItemsFound => "no unencrypted private key in the PEM".to_owned(),
-                        error => error.to_string(),
-                    };
-                    SetupError::Tls(format!("the client's key: {reason}"))
-                })?;
+                let key =
+                    PrivateKeyDer::from_pem_slice(&with_line_breaks(&identity.key)).map_err(|error| {
+                        let reason = match error {
+                            pem::Error::NoItemsFound => "no unencrypted private key in the PEM".to_owned(),
+                            error => error.to_string(),
+                        };
+                        SetupError::Tls(format!("the client's key: {reason}"))
+                    })?;
                 builder.with_client_auth_cert(chain, key).map_err(tls)?
             }
         };
@@ -92,18 +93,18 @@ impl Tls {
     }
 }
 
-fn certificates(pem: &[u8], whose: &str) -> Result<Vec<CertificateDer<'static>>, SetupError> {
-    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&in_lines(pem)).collect();
+fn certificates(pem: &[u8], owner: &str) -> Result<Vec<CertificateDer<'static>>, SetupError> {
+    let found: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&with_line_breaks(pem)).collect();
     match found {
-        Ok(found) if found.is_empty() => Err(SetupError::Tls(format!("{whose}: no certificate in the PEM"))),
+        Ok(found) if found.is_empty() => Err(SetupError::Tls(format!("{owner}: no certificate in the PEM"))),
         Ok(found) => Ok(found),
-        Err(e) => Err(SetupError::Tls(format!("{whose}: {e}"))),
+        Err(e) => Err(SetupError::Tls(format!("{owner}: {e}"))),
     }
 }
 
-/// Puts each PEM delimiter at the start of a line. The parser skips sections for which this is not so. They occur when
-/// files were joined without a line break between them, or when a file starts with a byte-order mark.
-fn in_lines(pem: &[u8]) -> Vec<u8> {
+/// Puts each PEM delimiter at the start of a line. Otherwise the parser skips the section, as it would after a
+/// byte-order mark, or where files were joined without a line break between them.
+fn with_line_breaks(pem: &[u8]) -> Vec<u8> {
     let mut lines = Vec::with_capacity(pem.len());
     for (at, byte) in pem.iter().enumerate() {
         let rest = &pem[at..];

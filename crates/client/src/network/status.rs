@@ -11,7 +11,7 @@ use rustls::AlertDescription;
 use crate::error::with_causes;
 use crate::retry::{Failed, Next};
 
-/// For the details of an error status, in which Connect allows to omit the padding.
+/// Decodes the details of an error status. Connect allows them to omit the padding.
 const DETAIL_BASE64: GeneralPurpose = GeneralPurpose::new(
     &alphabet::STANDARD,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
@@ -33,9 +33,9 @@ pub(super) fn failed_call(server: &str, error: &ConnectError) -> Failed {
         ErrorCode::ResourceExhausted => Some(Code::TOO_LARGE),
         _ => None,
     };
-    // Handlers always add the detail. Without it, these codes come from the layers before the handlers, so that the
-    // request was not processed. If the headers have no status, the error did not come from the server, but from
-    // decoding its response here.
+    // Handlers always add the detail. So these codes come from a layer before the handlers, and the request was not
+    // processed. The exception is an error without a `grpc-status` header: the client raised it itself while decoding
+    // the response.
     let refused = code.is_some() && error.response_headers().contains_key("grpc-status");
     let reason = match error.code {
         ErrorCode::DeadlineExceeded => "no answer in time".to_owned(),
@@ -49,8 +49,8 @@ pub(super) fn failed_call(server: &str, error: &ConnectError) -> Failed {
     failed
 }
 
-/// Like [`failed_call`], for a stream with requests in flight. These were certainly not processed only if the stream
-/// never started, because the client was rejected or the server is full.
+/// Like [`failed_call`], for a stream with requests in flight. Their outcome is unknown, unless the stream never
+/// started because the client was rejected or the server is full.
 pub(super) fn failed_stream(server: &str, began: bool, error: &ConnectError) -> Failed {
     let failed = failed_call(server, error);
     match failed.cause.code {

@@ -35,9 +35,9 @@ const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a message waits for the program to take it. After that the watch leaves the server, and resumes when the
 /// program has taken the message.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
-/// Up to this long, clients wait at random before they turn to the next server. Otherwise all clients of a failed
-/// server would reconnect at the same moment.
-const SPREAD_MAX: Duration = Duration::from_millis(100);
+/// The maximum random delay before a watch moves to the next server. Without it, all clients of a failed server would
+/// reconnect at the same moment.
+const JITTER_MAX: Duration = Duration::from_millis(100);
 
 impl Client {
     /// Watches all keys, or only some of them if [`Watch::prefix`], [`Watch::key`] or [`Watch::range`] are used. The
@@ -177,7 +177,7 @@ fn retried_elsewhere(failed: Failed) -> Failed {
     if failed.cause.code == Some(Code::UNSUPPORTED) { failed.retry_elsewhere() } else { failed }
 }
 
-/// Forwards changes from one server after the other. Returns the error once none of them can continue.
+/// Forwards changes, and moves to another server whenever one fails. Returns the error once none of them can continue.
 async fn follow(
     client: &Client,
     mut resume: Resume,
@@ -209,15 +209,16 @@ async fn follow(
         };
         client.servers().record_failure(&server, &failed);
         match interruption.record(&failed) {
-            Ok(pause) => tokio::time::sleep(spread(pause, fastrand::f64())).await,
+            Ok(pause) => tokio::time::sleep(with_jitter(pause, fastrand::f64())).await,
             Err(error) => return error,
         }
     }
 }
 
-/// The pause before the next server is tried. `pause` is that of a call, `chance` is a random number below 1.
-fn spread(pause: Duration, chance: f64) -> Duration {
-    pause.max(SPREAD_MAX.mul_f64(chance))
+/// The pause before the next server is tried. `pause` is the backoff that a call would use; `random` is a random number
+/// below 1.
+fn with_jitter(pause: Duration, random: f64) -> Duration {
+    pause.max(JITTER_MAX.mul_f64(random))
 }
 
 /// Forwards changes from one server until it fails. Returns `None` if the watch left the server because the program was
@@ -312,13 +313,13 @@ impl Drop for Watching {
 mod tests {
     use super::*;
 
-    /// Without the spread, ten thousand watches of a failed server would reach the next one at the same moment.
+    /// Without jitter, ten thousand watches of a failed server would reach the next one at the same moment.
     #[test]
     fn clients_of_a_failed_server_reconnect_at_different_times() {
         assert_eq!(
-            [0.0, 0.25, 0.5].map(|chance| spread(Duration::ZERO, chance)),
-            [0, 1, 2].map(|n| SPREAD_MAX / 4 * n)
+            [0.0, 0.25, 0.5].map(|random| with_jitter(Duration::ZERO, random)),
+            [0, 1, 2].map(|n| JITTER_MAX / 4 * n)
         );
-        assert_eq!(spread(2 * SPREAD_MAX, 0.5), 2 * SPREAD_MAX, "a longer pause stays");
+        assert_eq!(with_jitter(2 * JITTER_MAX, 0.5), 2 * JITTER_MAX, "a longer pause stays");
     }
 }

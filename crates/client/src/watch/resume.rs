@@ -38,7 +38,7 @@ pub struct Change {
 /// All changes since the last [`Changes`], up to one revision.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Changes {
-    /// Whether `changes` is the complete current state and replaces everything returned before. This is so at the
+    /// Whether `changes` is the complete current state and replaces everything returned before. This happens at the
     /// start, and after an interruption for which the servers no longer have the changes.
     pub reset: bool,
     /// The changes, in order.

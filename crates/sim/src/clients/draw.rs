@@ -42,11 +42,11 @@ impl Clients {
             let (step, request) = locks::draw(self.clients[id].lock, &mut self.rng);
             return Call::Lock(step, self.maybe_await(MapName::default(), request));
         }
-        let place = self.history.len();
+        let history_index = self.history.len();
         let (request, kind, read) = if !self.closing && self.rng.u32(..100) < self.environment.reads {
             self.draw_read(id)
         } else {
-            let (request, write) = self.draw_write(place);
+            let (request, write) = self.draw_write(history_index);
             (request, self.maybe_await(self.environment.map.clone(), write), None)
         };
         let is_write = is_write(&kind);
@@ -67,13 +67,13 @@ impl Clients {
         });
         self.acknowledged_before.push(acknowledged);
         let deadline = now + CALL_TIMEOUT;
-        Call::Recorded(Recorded { place, kind, read, number, deadline, may_be_applied: false })
+        Call::Recorded(Recorded { history_index, kind, read, number, deadline, may_be_applied: false })
     }
 
     /// Makes some transactions wait for their conditions.
     fn maybe_await(&mut self, map: MapName, request: WriteRequest) -> RequestKind {
         let may_wait = matches!(&request, WriteRequest::Txn(txn) if txn.otherwise.is_empty());
-        match change(map, request) {
+        match untagged_write(map, request) {
             RequestKind::Write(write) if may_wait && self.rng.bool() => {
                 RequestKind::Await { write, wait_ms: self.rng.u64(1..WAIT_MS_MAX) }
             }
@@ -92,8 +92,8 @@ impl Clients {
         keys.into_iter().collect()
     }
 
-    fn value(&mut self, place: usize, nth: usize) -> Bytes {
-        let mut value = format!("v{place}.{nth}").into_bytes();
+    fn value(&mut self, history_index: usize, nth: usize) -> Bytes {
+        let mut value = format!("v{history_index}.{nth}").into_bytes();
         if self.rng.u32(..20) == 0 {
             value.resize(self.rng.usize(100..6_000).max(value.len()), b'.');
         }
@@ -109,7 +109,7 @@ impl Clients {
         } else {
             self.unrecorded_request()
         };
-        change(MapName::new(name).expect("the name is valid"), request)
+        untagged_write(MapName::new(name).expect("the name is valid"), request)
     }
 
     fn unrecorded_request(&mut self) -> WriteRequest {
@@ -147,7 +147,7 @@ impl Clients {
         Bytes::from(format!("expires{}", self.rng.u32(..5)))
     }
 
-    /// Mostly a few changes; rarely more elements than one entry removes when their key is gone.
+    /// Usually draws a few changes. Rarely draws so many elements that removing them takes several log entries.
     fn element_changes(&mut self) -> ElementChanges {
         let count = if self.rng.u32(..100) == 0 { 2 * DROPPED_ROWS_PER_ENTRY } else { self.rng.usize(..4) };
         let first = self.rng.usize(..4);
@@ -175,18 +175,21 @@ impl Clients {
         (request, kind, Some(ReadRequest::Get(Get { keys })))
     }
 
-    fn draw_write(&mut self, place: usize) -> (Request, WriteRequest) {
+    fn draw_write(&mut self, history_index: usize) -> (Request, WriteRequest) {
         match self.rng.u32(..10) {
             0 => {
                 let keys = self.keys();
                 let delete = Delete { keys: keys.clone(), return_previous: false };
                 (Request::Delete { keys }, WriteRequest::Delete(delete))
             }
-            1..4 => self.draw_txn(place),
+            1..4 => self.draw_txn(history_index),
             _ => {
                 let keys = self.keys();
-                let entries: Vec<_> =
-                    keys.into_iter().enumerate().map(|(nth, key)| (key, self.value(place, nth))).collect();
+                let entries: Vec<_> = keys
+                    .into_iter()
+                    .enumerate()
+                    .map(|(nth, key)| (key, self.value(history_index, nth)))
+                    .collect();
                 let put = entries.iter().cloned().map(|(key, value)| PutEntry { key, value, ttl_ms: None });
                 let put = Put { entries: put.collect(), return_previous: false };
                 (Request::Put { entries }, WriteRequest::Put(put))
@@ -195,14 +198,14 @@ impl Clients {
     }
 
     /// Draws a transaction such as a compare-and-swap.
-    fn draw_txn(&mut self, place: usize) -> (Request, WriteRequest) {
+    fn draw_txn(&mut self, history_index: usize) -> (Request, WriteRequest) {
         let key = self.key();
         let expected = match self.rng.u32(..3) {
             0 => Expected::Exists(self.rng.bool()),
             1 => Expected::Revision(self.clients[self.rng.usize(..self.clients.len())].seen),
             _ => {
-                let place = self.rng.usize(..=place);
-                Expected::Value(self.value(place, 0))
+                let history_index = self.rng.usize(..=history_index);
+                Expected::Value(self.value(history_index, 0))
             }
         };
         let conditions = vec![Condition { key: key.clone(), expected }];
@@ -211,7 +214,7 @@ impl Clients {
             steps.push(match self.rng.u32(..4) {
                 0 => MapOperation::Get(key),
                 1 => MapOperation::Delete(key),
-                _ => MapOperation::Put(PutEntry { key, value: self.value(place, nth), ttl_ms: None }),
+                _ => MapOperation::Put(PutEntry { key, value: self.value(history_index, nth), ttl_ms: None }),
             });
         }
         let otherwise = if self.rng.bool() { vec![MapOperation::Get(key)] } else { Vec::new() };
@@ -225,6 +228,6 @@ impl Clients {
 }
 
 /// A write that has no session tag yet.
-fn change(map: MapName, request: WriteRequest) -> RequestKind {
+fn untagged_write(map: MapName, request: WriteRequest) -> RequestKind {
     RequestKind::Write(Write { map, request, session: None, answer_bytes_max: RESPONSE_BYTES_MAX })
 }

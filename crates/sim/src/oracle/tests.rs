@@ -18,13 +18,13 @@ fn write(entries: Vec<Entry>) -> Write {
 }
 
 /// Appends entries to a server's log, and makes them durable.
-fn keep(oracle: &mut Oracle, id: NodeId, entries: Vec<Entry>) {
+fn append_durably(oracle: &mut Oracle, id: NodeId, entries: Vec<Entry>) {
     let write = write(entries);
     oracle.appends(id, &write).unwrap();
     oracle.durable(id, &write);
 }
 
-fn breaks(checked: Checked, rule: &str) {
+fn assert_violates(checked: Checked, rule: &str) {
     let violation = checked.expect_err(rule);
     assert!(violation.0.contains(rule), "{violation}");
 }
@@ -34,16 +34,16 @@ fn two_leaders_in_a_term_are_detected() {
     let mut oracle = Oracle::new(3, 3);
     oracle.leads(A, Term(1)).unwrap();
     oracle.leads(B, Term(2)).unwrap();
-    breaks(oracle.leads(B, Term(1)), "election safety");
+    assert_violates(oracle.leads(B, Term(1)), "election safety");
 }
 
 #[test]
 fn a_leader_that_truncates_its_log_is_detected() {
     let mut oracle = Oracle::new(3, 3);
-    keep(&mut oracle, A, vec![entry(1, 1, "a")]);
+    append_durably(&mut oracle, A, vec![entry(1, 1, "a")]);
     let cut = Write { truncate_to: Some(LogIndex(0)), ..Write::default() };
     oracle.leads(A, Term(1)).unwrap();
-    breaks(oracle.appends(A, &cut), "leaders only append");
+    assert_violates(oracle.appends(A, &cut), "leaders only append");
     oracle.follows(A);
     oracle.appends(A, &cut).unwrap();
 }
@@ -51,21 +51,21 @@ fn a_leader_that_truncates_its_log_is_detected() {
 #[test]
 fn logs_that_do_not_match_are_detected() {
     let mut oracle = Oracle::new(3, 3);
-    keep(&mut oracle, A, vec![entry(1, 1, "a"), entry(2, 2, "b")]);
-    breaks(oracle.appends(B, &write(vec![entry(1, 1, "other")])), "log matching");
+    append_durably(&mut oracle, A, vec![entry(1, 1, "a"), entry(2, 2, "b")]);
+    assert_violates(oracle.appends(B, &write(vec![entry(1, 1, "other")])), "log matching");
     let mut oracle = Oracle::new(3, 3);
-    keep(&mut oracle, A, vec![entry(1, 1, "a"), entry(2, 2, "b")]);
-    keep(&mut oracle, B, vec![entry(1, 2, "c")]);
-    breaks(oracle.appends(B, &write(vec![entry(2, 2, "b")])), "log matching");
+    append_durably(&mut oracle, A, vec![entry(1, 1, "a"), entry(2, 2, "b")]);
+    append_durably(&mut oracle, B, vec![entry(1, 2, "c")]);
+    assert_violates(oracle.appends(B, &write(vec![entry(2, 2, "b")])), "log matching");
 }
 
 #[test]
 fn a_leader_without_a_committed_entry_is_detected() {
     let mut oracle = Oracle::new(3, 3);
     oracle.leads(A, Term(1)).unwrap();
-    keep(&mut oracle, C, vec![entry(1, 1, "a")]);
+    append_durably(&mut oracle, C, vec![entry(1, 1, "a")]);
     oracle.applies(C, &[entry(1, 1, "a")]).unwrap();
-    breaks(oracle.leads(B, Term(2)), "leader completeness");
+    assert_violates(oracle.leads(B, Term(2)), "leader completeness");
 }
 
 #[test]
@@ -73,7 +73,7 @@ fn a_leader_that_counts_a_damaged_server_is_detected() {
     let leads_with = |is_damaged| {
         let mut oracle = Oracle::new(3, 3);
         for id in [A, B] {
-            keep(&mut oracle, id, vec![entry(1, 1, "a")]);
+            append_durably(&mut oracle, id, vec![entry(1, 1, "a")]);
         }
         oracle.leads(A, Term(1)).unwrap();
         oracle
@@ -90,18 +90,18 @@ fn a_leader_that_counts_a_damaged_server_is_detected() {
     let mut repaired = leads_with(true);
     repaired.repaired(B);
     repaired.applies(A, &[entry(1, 1, "a")]).unwrap();
-    let mut comes_back_whole = leads_with(true);
-    comes_back_whole.started(B, LogIndex(0), &[entry(1, 1, "a")], HardState::default()).unwrap();
-    comes_back_whole.applies(A, &[entry(1, 1, "a")]).unwrap();
+    let mut restarted_intact = leads_with(true);
+    restarted_intact.started(B, LogIndex(0), &[entry(1, 1, "a")], HardState::default()).unwrap();
+    restarted_intact.applies(A, &[entry(1, 1, "a")]).unwrap();
     leads_with(false).applies(A, &[entry(1, 1, "a")]).unwrap();
-    breaks(leads_with(true).applies(A, &[entry(1, 1, "a")]), "have acknowledged it");
+    assert_violates(leads_with(true).applies(A, &[entry(1, 1, "a")]), "have acknowledged it");
 }
 
 #[test]
-fn a_late_leader_of_an_earlier_term_need_not_have_what_was_committed_after_it() {
+fn a_late_leader_of_an_earlier_term_may_lack_entries_of_later_terms() {
     let mut oracle = Oracle::new(5, 5);
     oracle.leads(A, Term(3)).unwrap();
-    keep(&mut oracle, C, vec![entry(1, 3, "a")]);
+    append_durably(&mut oracle, C, vec![entry(1, 3, "a")]);
     oracle.applies(C, &[entry(1, 3, "a")]).unwrap();
     oracle.leads(B, Term(2)).unwrap();
 }
@@ -109,19 +109,19 @@ fn a_late_leader_of_an_earlier_term_need_not_have_what_was_committed_after_it() 
 #[test]
 fn two_entries_at_one_index_are_detected_when_applied() {
     let mut oracle = Oracle::new(3, 3);
-    keep(&mut oracle, A, vec![entry(1, 1, "a")]);
-    keep(&mut oracle, B, vec![entry(1, 2, "b")]);
+    append_durably(&mut oracle, A, vec![entry(1, 1, "a")]);
+    append_durably(&mut oracle, B, vec![entry(1, 2, "b")]);
     oracle.applies(A, &[entry(1, 1, "a")]).unwrap();
-    breaks(oracle.applies(B, &[entry(1, 2, "b")]), "state machine safety");
+    assert_violates(oracle.applies(B, &[entry(1, 2, "b")]), "state machine safety");
 }
 
 #[test]
 fn promises_and_applies_before_the_write_are_detected() {
     let mut oracle = Oracle::new(3, 3);
     oracle.appends(A, &write(vec![entry(1, 1, "a")])).unwrap();
-    breaks(oracle.acknowledges_entries(A, Term(1), LogIndex(1), false), "durable before promised");
-    breaks(oracle.applies(A, &[entry(1, 1, "a")]), "not on its disk");
-    breaks(oracle.votes(A, Term(1), B), "durable before promised");
+    assert_violates(oracle.acknowledges_entries(A, Term(1), LogIndex(1), false), "durable before promised");
+    assert_violates(oracle.applies(A, &[entry(1, 1, "a")]), "not on its disk");
+    assert_violates(oracle.votes(A, Term(1), B), "durable before promised");
     let vote = HardState { term: Term(1), vote: Some(B), damaged: false };
     oracle.durable(A, &Write { hard_state: Some(vote), ..Write::default() });
     oracle.votes(A, Term(1), B).unwrap();
@@ -130,14 +130,17 @@ fn promises_and_applies_before_the_write_are_detected() {
 #[test]
 fn an_unreported_loss_of_entries_is_detected() {
     let mut oracle = Oracle::new(3, 3);
-    keep(&mut oracle, A, vec![entry(1, 1, "a"), entry(2, 1, "b")]);
-    breaks(oracle.started(A, LogIndex(0), &[entry(1, 1, "a")], HardState::default()), "had 2 on disk");
+    append_durably(&mut oracle, A, vec![entry(1, 1, "a"), entry(2, 1, "b")]);
+    assert_violates(
+        oracle.started(A, LogIndex(0), &[entry(1, 1, "a")], HardState::default()),
+        "had 2 on disk",
+    );
     let damaged = HardState { damaged: true, ..HardState::default() };
     oracle.started(A, LogIndex(0), &[entry(1, 1, "a")], damaged).unwrap();
     let vote = HardState { term: Term(3), vote: Some(B), damaged: false };
     oracle.durable(A, &Write { hard_state: Some(vote), ..Write::default() });
     let forgotten = HardState { term: Term(3), vote: None, damaged: false };
-    breaks(oracle.started(A, LogIndex(0), &[entry(1, 1, "a")], forgotten), "on disk");
+    assert_violates(oracle.started(A, LogIndex(0), &[entry(1, 1, "a")], forgotten), "on disk");
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn a_pending_truncation_may_be_on_disk_or_not() {
     let before = [entry(1, 1, "a"), entry(2, 1, "b"), entry(3, 1, "c")];
     let with_cut = || {
         let mut oracle = Oracle::new(3, 3);
-        keep(&mut oracle, A, before.to_vec());
+        append_durably(&mut oracle, A, before.to_vec());
         let cut = Write {
             id: WriteId(2),
             truncate_to: Some(LogIndex(1)),
@@ -160,21 +163,21 @@ fn a_pending_truncation_may_be_on_disk_or_not() {
     started(&mut with_cut().0, &before).unwrap();
     started(&mut with_cut().0, &before[..1]).unwrap();
     started(&mut with_cut().0, &[entry(1, 1, "a"), entry(2, 2, "x")]).unwrap();
-    breaks(started(&mut with_cut().0, &before[..2]), "had 3 on disk");
-    breaks(started(&mut with_cut().0, &[entry(1, 1, "a"), entry(2, 2, "z")]), "had 3 on disk");
+    assert_violates(started(&mut with_cut().0, &before[..2]), "had 3 on disk");
+    assert_violates(started(&mut with_cut().0, &[entry(1, 1, "a"), entry(2, 2, "z")]), "had 3 on disk");
     let (mut oracle, cut) = with_cut();
     oracle.durable(A, &cut);
-    breaks(started(&mut oracle, &before[..1]), "had 3 on disk");
+    assert_violates(started(&mut oracle, &before[..1]), "had 3 on disk");
 }
 
 #[test]
 fn an_acknowledgement_without_a_majority_is_detected() {
     let mut oracle = Oracle::new(3, 3);
-    keep(&mut oracle, A, vec![entry(1, 1, "a")]);
-    breaks(oracle.client_receives(LogIndex(1), &BTreeSet::new()), "no server has applied it");
+    append_durably(&mut oracle, A, vec![entry(1, 1, "a")]);
+    assert_violates(oracle.client_receives(LogIndex(1), &BTreeSet::new()), "no server has applied it");
     oracle.applies(A, &[entry(1, 1, "a")]).unwrap();
-    breaks(oracle.client_receives(LogIndex(1), &BTreeSet::new()), "on disk on a majority");
-    keep(&mut oracle, B, vec![entry(1, 1, "a")]);
+    assert_violates(oracle.client_receives(LogIndex(1), &BTreeSet::new()), "on disk on a majority");
+    append_durably(&mut oracle, B, vec![entry(1, 1, "a")]);
     oracle.client_receives(LogIndex(1), &BTreeSet::new()).unwrap();
     assert_eq!(oracle.acknowledged(), 1);
 }
@@ -183,5 +186,5 @@ fn an_acknowledgement_without_a_majority_is_detected() {
 fn different_states_are_detected() {
     let mut oracle = Oracle::new(3, 3);
     oracle.applied(A, LogIndex(1), 7).unwrap();
-    breaks(oracle.applied(B, LogIndex(1), 8), "state mismatch");
+    assert_violates(oracle.applied(B, LogIndex(1), 8), "state mismatch");
 }

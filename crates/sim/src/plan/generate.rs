@@ -104,13 +104,13 @@ impl FaultGenerator<'_> {
             Class::Chaos | Class::Upgrades | Class::Wipes => return,
             Class::Pauses => Fault::Pause { target: self.target(), duration: self.duration() },
             Class::Clocks => {
-                let far = [100, 5_000, 3_600_000, 365 * 86_400_000][self.rng.usize(..4)];
+                let jump_max_ms = [100, 5_000, 3_600_000, 365 * 86_400_000][self.rng.usize(..4)];
                 let target = match self.rng.u32(..4) {
                     0 => None,
                     1 => Some(self.target()),
                     _ => Some(Target::Leader),
                 };
-                Fault::ClockJump { target, by_ms: self.rng.i64(-far..=far) }
+                Fault::ClockJump { target, by_ms: self.rng.i64(-jump_max_ms..=jump_max_ms) }
             }
             Class::Clients => Fault::ClientsCut { target: self.target(), duration: self.duration() },
             Class::Handovers => {

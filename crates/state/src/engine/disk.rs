@@ -31,7 +31,7 @@ const LAYER_BYTES: RangeInclusive<u64> = 16 << 20..=64 << 20;
 /// range, so each layer is merged with most tables. The fewer layers there are, the less is merged per row.
 const LAYER_FRACTION: u64 = 16;
 
-/// A commit that is not small fills a layer that has less free space than this, in bytes.
+/// With less free space than this in the newest layer, in bytes, a commit may fill it, so `has_room` is false.
 const ROOM_BYTES_MIN: u64 = 1 << 20;
 
 /// An engine on disk.
@@ -109,7 +109,7 @@ impl DiskEngine {
 
     /// Seals the newest layer, to be written to tables.
     fn seal(&self) {
-        // Before locking: this may wait for the disk, and commits must not wait for that.
+        // Reading the size may wait for the disk, so it is done before taking the lock that commits need.
         let next_full_at = layer_bytes(self.tables.disk_bytes());
         let mut layer_full_at = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
         self.flusher.seal();
@@ -118,7 +118,7 @@ impl DiskEngine {
     }
 }
 
-/// The size of a layer beside tables of `tables_bytes`.
+/// The size at which a layer is sealed when the tables take `tables_bytes`.
 fn layer_bytes(tables_bytes: u64) -> u64 {
     (tables_bytes / LAYER_FRACTION).clamp(*LAYER_BYTES.start(), *LAYER_BYTES.end())
 }

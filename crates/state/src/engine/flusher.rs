@@ -13,7 +13,7 @@ use super::recent::{Layer, Recent};
 const SEALED_MAX: usize = 2;
 /// With this many runs of tables, layers wait until some runs are merged.
 const RUNS_MAX: usize = 16;
-/// With more runs than this, merging has evidently stopped working, which is an error. See [`super::tables`] for what
+/// More runs than this mean that merging has stopped working, which is an error. See [`super::tables`] for what
 /// would happen at 256.
 const RUNS_ERROR: usize = 128;
 /// How long the flusher waits for readers of a layer that is already in tables.
@@ -35,7 +35,7 @@ pub(super) trait Store: Clone + Send + 'static {
     /// Adds the rows of a layer as a run of tables, atomically and durably.
     fn add(&self, layer: &Layer) -> Result<(), EngineError>;
 
-    /// Merges some tables. Returns whether there were any to merge, and space for it.
+    /// Merges some tables. Returns `false` if there was nothing to merge, or no space for the merge.
     fn merge_some(&self) -> Result<bool, EngineError>;
 
     /// Frees the space of removed rows, if that is worth a merge.
@@ -350,7 +350,7 @@ mod tests {
             add: fn(&Self) -> Result<(), EngineError>,
             merge: fn(&Self) -> Result<bool, EngineError>,
         ) -> (Self, Sender<()>) {
-            let (go, permits) = channel();
+            let (proceed, permits) = channel();
             (
                 Self {
                     add,
@@ -359,7 +359,7 @@ mod tests {
                     frees_much: false,
                     permits: Arc::new(Mutex::new(permits)),
                 },
-                go,
+                proceed,
             )
         }
 
@@ -401,12 +401,12 @@ mod tests {
     }
 
     #[test]
-    fn waiting_for_a_flush_returns_its_error_or_panic() {
+    fn waiting_for_a_flush_returns_an_error_if_it_fails_or_panics() {
         let fails = |_: &TestStore| Err(EngineError::new("write", "no disk"));
         let panics = |_: &TestStore| panic!("as planned");
         for add in [fails as fn(&TestStore) -> _, panics] {
             let recent = with_a_row();
-            let (store, _go) = TestStore::new(add, nothing_to_merge);
+            let (store, _proceed) = TestStore::new(add, nothing_to_merge);
             let flusher = Arc::new(Flusher::start(Arc::clone(&recent), store).expect("threads"));
             flusher.seal();
             let (sender, receiver) = channel();
@@ -421,27 +421,27 @@ mod tests {
     #[test]
     fn commits_wait_while_the_disk_lags() {
         let recent = with_a_row();
-        let (store, go) = TestStore::new(TestStore::wait, nothing_to_merge);
+        let (store, proceed) = TestStore::new(TestStore::wait, nothing_to_merge);
         let flusher = Flusher::start(Arc::clone(&recent), store).expect("threads");
         // Dropped before the flusher, whose threads wait for it.
-        let go = go;
+        let proceed = proceed;
         flusher.seal();
         flusher.wait_for_room().expect("there is room for one more");
         recent.commit(&[(Bytes::from_static(b"k"), None)]);
         flusher.seal();
         thread::scope(|scope| {
             let waits = scope.spawn(|| flusher.wait_for_room());
-            go.send(()).expect("it writes");
+            proceed.send(()).expect("it writes");
             waits.join().expect("no panic").expect("one was written");
         });
-        go.send(()).expect("it writes");
+        proceed.send(()).expect("it writes");
         flusher.wait_for_all().expect("both were written");
         assert!(recent.oldest_sealed().is_none());
     }
 
     #[test]
     fn a_failed_merge_is_reported_without_a_waiting_caller() {
-        let (store, _go) = TestStore::new(|_| Ok(()), |_| Err(EngineError::new("merge", "no disk")));
+        let (store, _proceed) = TestStore::new(|_| Ok(()), |_| Err(EngineError::new("merge", "no disk")));
         let flusher = Arc::new(Flusher::start(with_a_row(), store).expect("threads"));
         let (sender, receiver) = channel();
         let waits = Arc::clone(&flusher);
@@ -454,8 +454,8 @@ mod tests {
     }
 
     #[test]
-    fn rows_that_were_removed_go_to_tables_without_another_write_if_that_frees_much() {
-        let (mut store, _go) = TestStore::new(|store| store.add_runs(1), nothing_to_merge);
+    fn removals_are_flushed_without_another_write_if_that_frees_much_space() {
+        let (mut store, _proceed) = TestStore::new(|store| store.add_runs(1), nothing_to_merge);
         store.frees_much = true;
         let recent = with_a_row();
         let flusher = Flusher::start(Arc::clone(&recent), store.clone()).expect("threads");
@@ -487,18 +487,18 @@ mod tests {
             store.add_runs(-1)?;
             Ok(true)
         };
-        let (store, go) = TestStore::new(|store| store.add_runs(1), merge);
+        let (store, proceed) = TestStore::new(|store| store.add_runs(1), merge);
         let recent = Arc::new(Recent::default());
         let (sender, receiver) = channel();
         let flusher = Arc::new(Flusher::start(Arc::clone(&recent), store.clone()).expect("threads"));
         // Dropped before the flusher, whose threads wait for it.
-        let go = go;
-        let seals = Arc::clone(&flusher);
+        let proceed = proceed;
+        let sealer = Arc::clone(&flusher);
         thread::spawn(move || {
             for _ in 0..RUNS_MAX + 3 {
                 recent.commit(&[(Bytes::from_static(b"k"), None)]);
-                seals.seal();
-                seals.wait_for_all().expect("written in time");
+                sealer.seal();
+                sealer.wait_for_all().expect("written in time");
                 sender.send(()).expect("the test is running");
             }
         });
@@ -508,7 +508,7 @@ mod tests {
         for _ in 0..3 {
             assert!(receiver.recv_timeout(SHORT_TIME).is_err(), "the next one waits");
             assert_eq!(store.runs(), RUNS_MAX);
-            go.send(()).expect("it merges");
+            proceed.send(()).expect("it merges");
             receiver.recv_timeout(TIMEOUT).expect("there is room again");
         }
     }

@@ -34,8 +34,8 @@ enum End {
 impl Merged {
     /// Earlier sources hide later ones.
     pub(super) fn new(sources: impl IntoIterator<Item = Source>) -> Self {
-        let ends = |source| PeekableSource { source, front: None, back: None };
-        Self { sources: sources.into_iter().map(ends).collect() }
+        let peekable = |source| PeekableSource { source, front: None, back: None };
+        Self { sources: sources.into_iter().map(peekable).collect() }
     }
 
     fn next_at(&mut self, end: End) -> Option<Result<Row, EngineError>> {

@@ -95,8 +95,8 @@ impl Recent {
         let mut state = self.state();
         let since = state.committed + 1;
         let mut layer = state.newest.rows.write().unwrap_or_else(PoisonError::into_inner);
-        for ((key, value), place) in batch.iter().zip(layer.places(batch)) {
-            layer.put(key, place, since, value.as_deref(), &state.open);
+        for ((key, value), index) in batch.iter().zip(layer.indexes(batch)) {
+            layer.put(key, index, since, value.as_deref(), &state.open);
         }
         let bytes = layer.bytes;
         drop(layer);
@@ -104,16 +104,16 @@ impl Recent {
         bytes
     }
 
-    /// Opens a view of everything committed so far. Calls `below` to open a view of the tables at the same moment.
-    pub(super) fn view<T>(self: &Arc<Self>, below: impl FnOnce() -> T) -> (View, T) {
+    /// Opens a view of everything committed so far. Calls `open_tables` for a view of the tables at the same moment.
+    pub(super) fn view<T>(self: &Arc<Self>, open_tables: impl FnOnce() -> T) -> (View, T) {
         let mut state = self.state();
         let at = state.committed;
         *state.open.entry(at).or_default() += 1;
         let layers = std::iter::once(&state.newest).chain(state.sealed.iter().rev()).cloned().collect();
         // Still locked, so that no layer moves to the tables between the two views.
-        let below = below();
+        let tables = open_tables();
         drop(state);
-        (View { layers, open_view: Arc::new(OpenView { recent: Arc::clone(self), at }) }, below)
+        (View { layers, open_view: Arc::new(OpenView { recent: Arc::clone(self), at }) }, tables)
     }
 
     /// Seals the newest layer, unless it is empty. Must be called between two commits.
@@ -164,7 +164,7 @@ impl Layer {
         mut each: impl FnMut(&[u8], Option<&Bytes>) -> Result<(), E>,
     ) -> Result<(), E> {
         let rows = self.read();
-        let mut in_order = rows.in_order.iter().map(|(key, place)| (key, &rows.by_key[*place]));
+        let mut in_order = rows.in_order.iter().map(|(key, index)| (key, &rows.by_key[*index]));
         in_order.try_for_each(|(key, versions)| each(key, versions.now.value.as_ref()))
     }
 
@@ -178,7 +178,7 @@ impl Layer {
     ) -> Vec<RowChange> {
         let rows = self.read();
         let range = rows.in_order.range::<[u8], _>(between);
-        let range = range.map(|(key, place)| (&key[..], &rows.by_key[*place]));
+        let range = range.map(|(key, index)| (&key[..], &rows.by_key[*index]));
         let seen = |(key, versions): (&[u8], &Versions)| {
             Some((Bytes::copy_from_slice(key), versions.at(at)?.value.clone()))
         };
@@ -192,32 +192,32 @@ impl Layer {
 impl Rows {
     /// The indexes of the rows that exist. The work is split into simple loops, so that the processor can load several
     /// rows from memory in parallel.
-    fn places(&self, batch: &[RowChange]) -> Vec<Option<usize>> {
+    fn indexes(&self, batch: &[RowChange]) -> Vec<Option<usize>> {
         let hash = |(key, _): &RowChange| self.by_key.hasher().hash_one(&key[..]);
         let hashes: Vec<u64> = batch.iter().map(hash).collect();
-        let place = |((key, _), hash): (&RowChange, u64)| {
+        let index = |((key, _), hash): (&RowChange, u64)| {
             self.by_key.raw_entry_v1().index_from_hash(hash, |found| found[..] == key[..])
         };
-        batch.iter().zip(hashes).map(place).collect()
+        batch.iter().zip(hashes).map(index).collect()
     }
 
-    /// Sets or removes a row. `place` is its index, if it exists.
+    /// Sets or removes a row. `index` is `None` if the layer does not have it yet.
     fn put(
         &mut self,
         key: &[u8],
-        place: Option<usize>,
+        index: Option<usize>,
         since: Sequence,
         value: Option<&[u8]>,
         open: &BTreeMap<Sequence, usize>,
     ) {
         self.bytes += value.map_or(0, <[u8]>::len);
         self.removed += usize::from(value.is_none());
-        let Some(versions) = place.map(|place| &mut self.by_key[place]) else {
+        let Some(versions) = index.map(|index| &mut self.by_key[index]) else {
             self.bytes += key.len() + ROW_OVERHEAD_BYTES;
             let key = ByteView::from(key);
             let now = Version { since, value: value.map(Bytes::copy_from_slice) };
-            let (place, _) = self.by_key.insert_full(key.clone(), Versions { now, before: Vec::new() });
-            self.in_order.insert(key, place);
+            let (index, _) = self.by_key.insert_full(key.clone(), Versions { now, before: Vec::new() });
+            self.in_order.insert(key, index);
             return;
         };
         let now = &mut versions.now;
@@ -229,12 +229,12 @@ impl Rows {
             until = version.since;
             needed
         };
-        let stays = is_needed(now);
+        let keeps_current = is_needed(now);
         if !versions.before.is_empty() {
-            let gone = versions.before.extract_if(.., |version| !is_needed(version));
-            self.bytes -= gone.map(|version| version.value_bytes()).sum::<usize>();
+            let unneeded = versions.before.extract_if(.., |version| !is_needed(version));
+            self.bytes -= unneeded.map(|version| version.value_bytes()).sum::<usize>();
         }
-        if stays {
+        if keeps_current {
             let before = std::mem::replace(now, Version { since, value: value.map(Bytes::copy_from_slice) });
             versions.before.insert(0, before);
         } else {
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_an_open_view_needs_is_kept() {
+    fn old_versions_are_kept_only_while_an_open_view_needs_them() {
         let recent = Arc::new(Recent::default());
         let empty = recent.commit(&[set("a", "1")]);
         recent.commit(&[set("a", "2")]);
@@ -324,7 +324,11 @@ mod tests {
         assert_eq!(versions(&recent, "a"), 2, "no view needs the third");
         assert_eq!(second.get(b"a"), Some(Some(Bytes::from("2"))));
         drop(second);
-        assert_eq!(recent.commit(&[(Bytes::from("a"), None)]), empty - 1, "one value less");
+        assert_eq!(
+            recent.commit(&[(Bytes::from("a"), None)]),
+            empty - 1,
+            "the removed value no longer counts"
+        );
         assert_eq!((versions(&recent, "a"), recent.removed()), (1, 1));
         assert_eq!(view(&recent).get(b"a"), Some(None));
         assert_eq!(view(&recent).get(b"b"), None);
@@ -347,7 +351,7 @@ mod tests {
     #[test]
     fn a_view_keeps_the_layers_that_it_was_opened_on() {
         let recent = Arc::new(Recent::default());
-        assert!(!recent.seal(), "there is nothing");
+        assert!(!recent.seal(), "an empty layer is not sealed");
         recent.commit(&[set("a", "1"), set("b", "1")]);
         assert!(recent.seal());
         recent.commit(&[set("b", "2")]);

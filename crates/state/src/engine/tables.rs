@@ -47,7 +47,7 @@ const CURRENT: &str = "current";
 /// Files of an earlier version of this program, which used fjall: the tree, and other files beside it. fjall's journal
 /// has nothing that is not in the Raft log.
 const EARLIER_TREE: &str = "keyspaces/1";
-const EARLIER_REST: [&str; 2] = ["keyspaces", "version"];
+const EARLIER_OTHER_FILES: [&str; 2] = ["keyspaces", "version"];
 const EARLIER_JOURNAL: &str = "jnl";
 
 /// The size of tables when all are merged, in bytes; the same as in other merges.
@@ -182,8 +182,8 @@ impl Tables {
     /// See [`super::DiskEngine::upkeep_bytes`].
     pub(super) fn upkeep_bytes(&self) -> u64 {
         let free_before_bytes = self.free_before_bytes.load(Ordering::Relaxed);
-        // What a running merge has already written is no longer needed. If measuring fails, the caller will get the
-        // same error from other operations.
+        // A running merge needs no more space for what it has already written. If measuring fails, the caller will get
+        // the same error from other operations.
         let merged_bytes = free_before_bytes.saturating_sub(self.free_bytes().unwrap_or(free_before_bytes));
         let needs = *locked(&self.needs);
         needs.upkeep_bytes(self.recent.bytes(), merged_bytes)
@@ -330,7 +330,7 @@ impl Store for Tables {
             return Ok(Freed::All);
         }
         let bytes_max = room.merge_bytes_max();
-        // Without a shortage, leave half of the space to client writes.
+        // Unless the disk is nearly full, leave half of the space to client writes.
         let bytes_max = if room.is_low { bytes_max } else { bytes_max / 2 };
         if !self.merges_in_parts.load(Ordering::Relaxed) {
             if stats.bytes() <= bytes_max || self.rows_fit(bytes_max)? {
@@ -499,7 +499,7 @@ fn convert_earlier(directory: &Path) -> io::Result<bool> {
     for file in fs::read_dir(directory)? {
         let path = file?.path();
         let is_journal = path.extension().is_some_and(|extension| extension == EARLIER_JOURNAL);
-        if is_journal || EARLIER_REST.iter().any(|rest| path.ends_with(rest)) {
+        if is_journal || EARLIER_OTHER_FILES.iter().any(|rest| path.ends_with(rest)) {
             if path.is_dir() { fs::remove_dir_all(path)? } else { fs::remove_file(path)? }
         }
     }

@@ -21,15 +21,16 @@ const LEVEL_BYTES: u64 = 256 << 20;
 /// The largest size for which all tables are merged at once while there is enough disk space. No other merge can run
 /// meanwhile, so writes would have to wait.
 const MERGE_ALL_BYTES_MAX: u64 = 1 << 30;
-/// With enough disk space, fewer removed rows than this are left to regular merges, unless they are a large fraction of
-/// all rows and the tables have at least this size.
+/// With enough disk space, fewer than `REMOVED_MIN` removed rows are left to regular merges, unless they are a large
+/// fraction of all rows and the tables take at least `REMOVED_BYTES_MIN`.
 const REMOVED_MIN: u64 = 32_768;
 const REMOVED_BYTES_MIN: u64 = 64 << 20;
 
 /// The space that merges leave for the log on a nearly full disk, in bytes: two segments, for deletes during the merge.
 const LOG_BYTES: u64 = 32 << 20;
 
-/// The size of tables when a few are merged, in bytes, and how many there should be at most. Each is a file.
+/// The size limits of the tables that a partial merge writes, in bytes, and their intended maximum number, since each
+/// is a file.
 const PART_BYTES_MIN: u64 = 8 << 20;
 const PART_BYTES_MAX: u64 = 64 << 20;
 const PARTS_MAX: u64 = 256;
@@ -146,9 +147,10 @@ impl TableStats {
     /// count, too.
     pub(super) fn is_worth_merging(&self, room: &Room) -> bool {
         let bytes = self.bytes();
-        let settled_bytes = self.levels.last().map_or(0, |level| bytes_of(level));
-        let hides_much = room.is_low && bytes - settled_bytes > bytes / 8;
-        (bytes <= MERGE_ALL_BYTES_MAX || room.is_low) && (hides_much || self.frees_much(self.removed, room))
+        let last_level_bytes = self.levels.last().map_or(0, |level| bytes_of(level));
+        let has_many_overwrites = room.is_low && bytes - last_level_bytes > bytes / 8;
+        (bytes <= MERGE_ALL_BYTES_MAX || room.is_low)
+            && (has_many_overwrites || self.frees_much(self.removed, room))
     }
 
     /// Whether a merge is worthwhile if this many rows are removed.
@@ -207,8 +209,8 @@ impl TableStats {
     /// Whether there are new tables to slice, or a table that overlaps too many others.
     fn is_worth_slicing(&self, slices: &Slices) -> bool {
         let sliced_bytes = self.largest_pair_bytes() + 2 * slices.table_bytes;
-        let has_fresh = self.levels.first().is_some_and(|first| !first.is_empty());
-        has_fresh || self.part_bytes().is_some_and(|bytes| bytes > sliced_bytes)
+        let has_new_tables = self.levels.first().is_some_and(|first| !first.is_empty());
+        has_new_tables || self.part_bytes().is_some_and(|bytes| bytes > sliced_bytes)
     }
 
     /// The size of the two largest neighbors in the last level, in bytes: a slice can overlap both.
@@ -300,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn merges_leave_the_reserve_until_nothing_else_makes_room() {
+    fn merges_use_the_reserve_only_when_the_disk_is_nearly_full() {
         assert_eq!([119, 120, 200].map(|free| room(free, false).merge_bytes_max() / MIB), [0, 0, 80]);
         assert_eq!([200, 80, 40].map(|free| room(free, true).merge_bytes_max() / MIB), [148, 28, 5]);
         assert!(room(0, true).is_enough_for(0));
@@ -326,7 +328,7 @@ mod tests {
             "b to c, into a to h"
         );
         let all = Merge::Slice { table_bytes: 30 * MIB / 256 };
-        assert_eq!(sliced.next_part(&room(185, false)), Some(all), "also what is fresh");
+        assert_eq!(sliced.next_part(&room(185, false)), Some(all), "the first level is sliced too");
         let left_over = stats([fresh(), vec![table("x", "zz", 4)], last()], 1, 0);
         assert_eq!(
             left_over.next_part(&room(160, false)),
@@ -339,13 +341,13 @@ mod tests {
             [Some(Merge::Part { table_bytes: 8 * MIB }), Some(slice), Some(slice)]
         );
         let narrow = stats([vec![], vec![table("b", "c", 1)], last()], 1, 0);
-        assert_eq!(narrow.next_part(&room(184, false)), None, "its slices would need as much");
+        assert_eq!(narrow.next_part(&room(184, false)), None, "slicing would need as much space");
         let settled = stats([vec![], vec![], last()], 1, 0);
         assert_eq!(settled.next_part(&room(9_000, true)), None, "there is nothing to merge");
     }
 
     #[test]
-    fn what_upkeep_needs_grows_with_what_is_to_be_merged() {
+    fn upkeep_needs_more_space_for_larger_merges() {
         let needs = |levels| stats(levels, 1, 0).needs().upkeep_bytes(20 * MIB, 0) / MIB;
         assert_eq!(needs([vec![], vec![], vec![]]), 20);
         assert_eq!(needs([vec![table("a", "z", 16)], vec![], vec![table("a", "z", 64)]]), 20 + 64);
@@ -363,17 +365,20 @@ mod tests {
         let settled = || [vec![], vec![], vec![table("a", "z", 64)]];
         let worth = |stats: TableStats, is_low| stats.is_worth_merging(&room(1_000, is_low));
         assert!(worth(stats(settled(), 320_000, 40_000), false));
-        assert!(!worth(stats(settled(), 320_001, 39_999), false), "few of all");
-        assert!(!worth(stats(settled(), 300, 100), false), "few");
-        assert!(worth(stats(settled(), 299, 100), false), "few large ones");
+        assert!(!worth(stats(settled(), 320_001, 39_999), false), "too small a fraction of all rows");
+        assert!(!worth(stats(settled(), 300, 100), false), "too few removed rows");
+        assert!(worth(stats(settled(), 299, 100), false), "few removed rows, but large ones");
         let small = || [vec![], vec![], vec![table("a", "z", 63)]];
-        assert!(!worth(stats(small(), 100, 50), false), "few small ones");
-        assert!(worth(stats(settled(), 100_000, 1), true), "few, but room is low: it may be a large one");
+        assert!(!worth(stats(small(), 100, 50), false), "few removed rows, and small ones");
+        assert!(
+            worth(stats(settled(), 100_000, 1), true),
+            "the disk is nearly full, and the row may be large"
+        );
         assert!(!worth(stats(settled(), 100, 0), true), "nothing to free");
         assert!(!worth(TableStats::default(), true));
         let hidden = || [vec![table("a", "z", 16)], vec![], vec![table("a", "z", 64)]];
         assert!(worth(stats(hidden(), 100, 0), true) && !worth(stats(hidden(), 100, 0), false));
         let huge = || stats([vec![], vec![], vec![table("a", "z", 5_000)]], 80_000, 80_000);
-        assert!(worth(huge(), true) && !worth(huge(), false), "it holds up all other merges");
+        assert!(worth(huge(), true) && !worth(huge(), false), "so large a merge delays all others");
     }
 }

@@ -110,16 +110,16 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_added_to_new_tables_is_written_once() {
+    fn each_piece_of_a_new_table_is_written_once() {
         let tree = tempfile::tempdir().expect("a folder");
         let tables = tree.path().join(TABLES);
         fs::create_dir(&tables).expect("a folder");
         let table = |number: u64| File::create(tables.join(number.to_string())).expect("a table");
         let add = |mut file: &File, bytes: usize| file.write_all(&vec![1; bytes]).expect("written");
         add(&table(9), 100);
-        let mut behind = WriteBehind::new(tree.path());
+        let mut write_behind = WriteBehind::new(tree.path());
         let mut pieces =
-            || behind.pieces().iter().map(|(_, piece)| (piece.start, piece.end)).collect::<Vec<_>>();
+            || write_behind.pieces().iter().map(|(_, piece)| (piece.start, piece.end)).collect::<Vec<_>>();
         assert!(pieces().is_empty(), "the table existed before");
 
         let (merged, flushed) = (table(10), table(10 + GAP_MAX));

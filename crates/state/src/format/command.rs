@@ -204,8 +204,8 @@ impl Command {
         }
     }
 
-    /// Whether this encoded command reads no rows while no key has a deadline. `false` if that is not easy to tell:
-    /// only puts to the default map without expiry and without previous values are recognized.
+    /// Whether this encoded command reads no rows, provided that no key has a deadline. The check is conservative: only
+    /// puts to the default map without expiry and without previous values are recognized.
     pub(crate) fn reads_no_row(bytes: &[u8]) -> bool {
         match *bytes {
             [VERSION, PUT, flags, ..] if flags & IN_MAP == 0 => {
@@ -245,17 +245,17 @@ fn request_of(bytes: &[u8], flags: u8) -> Option<&[u8]> {
     let numbers = usize::from(flags & STAMPED != 0) + 1 + if flags & TAGGED == 0 { 0 } else { 3 };
     let mut rest = bytes.get(HEAD_BYTES + trace_bytes..)?;
     for _ in 0..numbers {
-        rest = number_in_front(rest)?.1;
+        rest = split_varint(rest)?.1;
     }
     Some(rest)
 }
 
 /// Whether no entry of a put has a time to live.
 fn never_expire(entries: &[u8]) -> Option<bool> {
-    let (count, mut rest) = number_in_front(entries)?;
+    let (count, mut rest) = split_varint(entries)?;
     for _ in 0..count {
         for _key_and_value in 0..2 {
-            let (bytes, after) = number_in_front(rest)?;
+            let (bytes, after) = split_varint(rest)?;
             rest = after.get(bytes..)?;
         }
         let (&ttl, after) = rest.split_first()?;
@@ -268,7 +268,7 @@ fn never_expire(entries: &[u8]) -> Option<bool> {
 }
 
 /// Decodes a valid varint and returns it with the remaining bytes.
-fn number_in_front(bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn split_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
     let last = bytes.iter().position(|byte| byte & 0x80 == 0)?;
     let (digits, rest) = bytes.split_at(last + 1);
     Some((digits.iter().rev().fold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)), rest))
@@ -350,7 +350,7 @@ fn put_session_limits(out: &mut BytesMut, limits: &SessionLimits) {
 fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, RequestBytes), DecodeError> {
     let answer_bytes_max = decoder.varint_u32("answer limit")?;
     let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(decoder)?) };
-    let mut written = RequestBytes { kind, bytes: decoder.rest() };
+    let mut request_bytes = RequestBytes { kind, bytes: decoder.rest() };
     let map = if flags & IN_MAP == 0 { MapName::default() } else { decode_map(decoder)? };
     let request = match kind {
         PUT => {
@@ -371,10 +371,10 @@ fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, Re
             };
             // If the client no longer waits, it sends the same write as a plain transaction: both must have the same
             // hash.
-            written.kind = kind_of_txn(&txn);
+            request_bytes.kind = kind_of_txn(&txn);
             match kind {
                 AWAITED_TXN => WriteRequest::AwaitedTxn(txn),
-                kind if kind == written.kind => WriteRequest::Txn(txn),
+                kind if kind == request_bytes.kind => WriteRequest::Txn(txn),
                 _ => return Err(DecodeError::Malformed { what: "txn" }),
             }
         }
@@ -382,7 +382,7 @@ fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, Re
     if (flags & WITH_ELEMENTS != 0) != (request.level() == LEVEL_OF_ELEMENTS) {
         return Err(DecodeError::Malformed { what: "command flags" });
     }
-    Ok((Write { map, request, session, answer_bytes_max }, written))
+    Ok((Write { map, request, session, answer_bytes_max }, request_bytes))
 }
 
 /// The name of a map other than the default one.
@@ -426,7 +426,7 @@ fn decode_session_limits(decoder: &mut Decoder) -> Result<SessionLimits, DecodeE
     })
 }
 
-/// The fields that the row of these addresses has, too.
+/// Encodes the fields that the command and the row of a member's addresses have in common.
 pub(super) fn put_introduction(out: &mut BytesMut, introduction: &Introduction) {
     put_bytes(out, introduction.peer_address.as_bytes());
     put_bytes(out, introduction.client_address.as_bytes());

@@ -34,14 +34,14 @@ pub(crate) struct Applied {
 impl Applied {
     /// The length of the encoding at a feature level.
     pub(crate) fn bytes(level: u8) -> usize {
-        const OF_ALL: usize = 49;
-        const OF_OFFSET: usize = size_of::<i64>();
-        const OF_MAP: usize = size_of::<u64>();
+        const BASE_BYTES: usize = 49;
+        const OFFSET_BYTES: usize = size_of::<i64>();
+        const MAP_ID_BYTES: usize = size_of::<u64>();
         match level {
-            ..LEVEL_OF_RENEWALS => OF_ALL,
-            LEVEL_OF_RENEWALS..LEVEL_OF_TIME_OFFSETS => OF_ALL + ExpiryTime::BYTES,
-            LEVEL_OF_TIME_OFFSETS..LEVEL_OF_MAPS => OF_ALL + ExpiryTime::BYTES + OF_OFFSET,
-            _ => OF_ALL + ExpiryTime::BYTES + OF_OFFSET + OF_MAP,
+            ..LEVEL_OF_RENEWALS => BASE_BYTES,
+            LEVEL_OF_RENEWALS..LEVEL_OF_TIME_OFFSETS => BASE_BYTES + ExpiryTime::BYTES,
+            LEVEL_OF_TIME_OFFSETS..LEVEL_OF_MAPS => BASE_BYTES + ExpiryTime::BYTES + OFFSET_BYTES,
+            _ => BASE_BYTES + ExpiryTime::BYTES + OFFSET_BYTES + MAP_ID_BYTES,
         }
     }
 
@@ -288,7 +288,7 @@ pub(crate) fn decode_scanned(bytes: Bytes) -> Result<u64, DecodeError> {
     Ok(log_time_ms)
 }
 
-/// How many keys have ever got elements. It is the number of the next one.
+/// The number of keys that have ever had elements. The next such key takes its ID from this count.
 pub(crate) fn encode_owners(count: u64) -> Bytes {
     Bytes::copy_from_slice(&count.to_le_bytes())
 }

@@ -52,7 +52,7 @@ impl<E: Engine> StateMachine<E> {
         self.awaited.all()
     }
 
-    /// Evaluates all conditions again, after a change of the expiry times that they see, or the drop of a map.
+    /// Evaluates all conditions again, after the time offset has changed or a map was dropped.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.

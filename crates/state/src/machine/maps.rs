@@ -12,7 +12,8 @@ use crate::limits::{DROPPED_ROWS_PER_ENTRY, MAPS_MAX};
 use crate::map_name::{MapId, MapName};
 use crate::overlay::Overlay;
 
-/// How many other maps each new one looks at, to forget those without keys. More than one, so that their number falls.
+/// How many existing maps are checked, and forgotten if empty, whenever a map is created. More than one, so that the
+/// number of empty maps falls.
 const CHECKED_PER_NEW_MAP: usize = 2;
 
 impl<E: Engine> StateMachine<E> {
@@ -46,7 +47,7 @@ impl<E: Engine> StateMachine<E> {
         Ok(())
     }
 
-    /// Ends a map. Its next key gets a new ID.
+    /// Drops a map. If it is written again, it gets a new ID.
     pub(super) fn drop_map(
         &mut self,
         overlay: &mut Overlay<'_, E>,

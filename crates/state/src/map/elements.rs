@@ -1,4 +1,4 @@
-//! Elements: an ordered map of names and values that belongs to a key, and ends with it.
+//! Elements: an ordered map of names and values that belongs to a key, and is removed with it.
 //!
 //! They let a large collection, such as a Redis hash, be changed without rewriting it. Their rows are those of a map
 //! without a name, whose ID is in the row of the key. So a key is renamed or deleted in constant time, and its elements

@@ -14,7 +14,7 @@ use crate::validate::KEY_BYTES_CEILING;
 /// The longest key of a row: that of a deadline, with table, time and map before the client's key.
 const ROW_KEY_BYTES_MAX: usize = 17 + KEY_BYTES_CEILING;
 
-/// What the rows say about the state as a whole.
+/// What is collected from the received rows, mainly to compare it with the header.
 #[derive(Default)]
 pub(super) struct SeenRows {
     pub(super) applied: Option<Applied>,

@@ -1,5 +1,5 @@
-//! What transactions wait for. The state machine compares each change with it. A server therefore learns at once when
-//! conditions hold, without reading any key.
+//! The conditions and outcomes that transactions wait for. The state machine compares each change with them. A server
+//! therefore learns at once when conditions hold, without reading any key.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
@@ -58,7 +58,7 @@ enum Waiting {
     Outcome(SessionTag),
 }
 
-/// The numbers of what is awaited of each key.
+/// For each key, the numbers of the waits that have a condition on it.
 type ByKey = HashMap<Bytes, BTreeSet<u64>, FixedState>;
 
 /// Everything that is awaited, by number.
@@ -163,7 +163,7 @@ impl AllAwaited {
         self.reached.extend(self.by_tag.get(&(tag.session_id, tag.sequence)).into_iter().flatten());
     }
 
-    /// The numbers of everything that is reached at present.
+    /// The numbers of the waits whose conditions hold or whose outcome is final.
     pub(crate) fn reached(&self) -> Vec<u64> {
         self.reached.iter().copied().collect()
     }

@@ -17,9 +17,9 @@ impl ChangedKeys {
         self.0.applied()
     }
 
-    /// Calls `take` with each key that changed after `after`, as [`crate::Watcher::interests`] has them, and the index
-    /// of the log entry. The key is `None` if a whole map was dropped. Returns the moment up to which it did, which is
-    /// [`Self::moment`]. `None`: some of these changes are no longer in memory.
+    /// Calls `take` with the log index and key of each change after `after`. Keys have the form that
+    /// [`crate::Watcher::interests`] uses; the key is `None` if a whole map was dropped. Returns [`Self::moment`], up
+    /// to which changes were reported, or `None` if some of them are no longer in memory.
     pub fn since(&self, after: Moment, take: impl FnMut(LogIndex, Option<&Bytes>)) -> Option<Moment> {
         self.0.keys(after, take)
     }

@@ -134,9 +134,9 @@ struct Kept {
     bytes: usize,
     /// Non-empty batches, in order. A single queue of changes would be copied each time it grows.
     batches: VecDeque<Vec<Change>>,
-    /// The log has all changes of later entries.
+    /// The change log has all changes of the entries after this index.
     complete_after: LogIndex,
-    /// What readers of the map see. The log receives changes before that.
+    /// The moment that readers of the map see. Changes are added to the log before they become visible.
     applied: Moment,
 }
 
@@ -192,8 +192,8 @@ impl ChangeLog {
         }
     }
 
-    /// The engine has committed the last batch. `times_changed_at` is the entry that changed the time offset, and with
-    /// it all expiry times that clients see. Earlier watchers then receive all records again.
+    /// Records that the engine has committed the last batch. `times_changed_at` is the entry that changed the time
+    /// offset, and with it all expiry times that clients see. Earlier watchers then receive all records again.
     pub(crate) fn applied_to(&self, applied: Moment, times_changed_at: Option<LogIndex>) {
         let mut kept = self.lock();
         kept.applied = applied;

@@ -19,13 +19,15 @@ use crate::request::{KeyRange, Scan, Watch, WatchFrom};
 #[derive(Clone, Debug)]
 pub struct Watcher {
     map: MapName,
-    /// Sorted and separate. Shared, so that clones are cheap.
+    /// Sorted, without overlaps. Shared, so that clones are cheap.
     ranges: Arc<[KeyRange]>,
     keys_only: bool,
     messages: bool,
+    /// Which current records were sent.
     sent: Sent,
+    /// The position in the change log up to which changes were sent.
     place: Place,
-    /// The latest known expiry time up to `place`.
+    /// The last log index seen, and the time up to which keys had expired there.
     at: Moment,
     /// Whether the next page tells the client to discard what it has.
     resets: bool,
@@ -45,7 +47,7 @@ impl Watcher {
         Some(Self { map: MapName::default(), ranges, keys_only, messages, sent, place, at, resets })
     }
 
-    /// Watches another map than the default one.
+    /// Watches `map` instead of the default map.
     #[must_use]
     pub fn in_map(self, map: MapName) -> Self {
         Self { map, ..self }
@@ -95,7 +97,7 @@ impl Watcher {
         }
     }
 
-    /// Updates the expiry time. Time never goes back; some positions come without it.
+    /// Updates the expiry time. It never decreases, because some moments carry no expiry time.
     fn update_time(&mut self, Moment { index, expired_ms }: Moment) {
         self.at = Moment { index: self.at.index.max(index), expired_ms: self.at.expired_ms.max(expired_ms) };
     }
@@ -228,7 +230,7 @@ impl Watcher {
             let scan = Scan { start, end: end.clone(), keys_only: self.keys_only, ..Scan::default() };
             let mut cursor = reader.scan_map(&self.map, &scan)?;
             let at = Moment::new(cursor.revision, cursor.expiry, cursor.offset);
-            // These changes are so few that the limit does not matter.
+            // Only the changes since the call above are added, so they may exceed the page limit.
             if !has_sent_nothing && self.add_changes(log, at, draft, false)?.is_none() {
                 return Ok(false);
             }

@@ -19,14 +19,14 @@ proptest! {
         let mut server = Server::in_memory();
         let mut time_ms = 100;
         server.run(&at(time_ms, Body::RaiseLevel(LEVEL))).unwrap();
-        for (number, (request, passes, new_term)) in steps.into_iter().enumerate() {
-            for (place, (conditions, begins)) in awaited.iter().enumerate() {
-                if *begins == number {
+        for (number, (request, elapsed_ms, new_term)) in steps.into_iter().enumerate() {
+            for (id, (conditions, first_step)) in awaited.iter().enumerate() {
+                if *first_step == number {
                     let conditions = Awaited::Conditions { map: MapName::default(), conditions: conditions.clone() };
-                    server.machine.await_for(place as u64, conditions).unwrap();
+                    server.machine.await_for(id as u64, conditions).unwrap();
                 }
             }
-            time_ms += passes;
+            time_ms += elapsed_ms;
             if new_term {
                 server.append(Payload::Noop);
                 server.catch_up(1);
@@ -34,14 +34,14 @@ proptest! {
                 let _refused = server.run(&at(time_ms, request.map_or(Body::Time, write)));
             }
             let view = server.machine.reader().open_view().unwrap();
-            let holds = |(conditions, begins): &(Vec<_>, usize)| {
-                *begins <= number && view.meets(&MapName::default(), conditions).unwrap()
+            let holds = |(conditions, first_step): &(Vec<_>, usize)| {
+                *first_step <= number && view.meets(&MapName::default(), conditions).unwrap()
             };
-            let there: Vec<u64> = (0..).zip(&awaited).filter(|(_, it)| holds(it)).map(|(place, _)| place).collect();
-            prop_assert_eq!(server.machine.reached(), there);
+            let expected: Vec<u64> = (0..).zip(&awaited).filter(|(_, wait)| holds(wait)).map(|(id, _)| id).collect();
+            prop_assert_eq!(server.machine.reached(), expected);
         }
-        for place in 0..awaited.len() as u64 {
-            server.machine.forget(place);
+        for id in 0..awaited.len() as u64 {
+            server.machine.forget(id);
         }
         prop_assert!(server.machine.reached().is_empty() && server.machine.awaited().is_empty());
     }

@@ -102,9 +102,9 @@ pub(crate) const SMALL_SESSIONS: SessionLimits =
     SessionLimits { idle_expiry_ms: 1000, in_flight_max: 3, kept_bytes_max: 1000, sessions_max: 2 };
 
 /// Stops another thread when this is dropped, also after a failed assertion.
-pub(crate) struct Done<'a>(pub(crate) &'a AtomicBool);
+pub(crate) struct StopOnDrop<'a>(pub(crate) &'a AtomicBool);
 
-impl Drop for Done<'_> {
+impl Drop for StopOnDrop<'_> {
     fn drop(&mut self) {
         self.0.store(true, Ordering::Relaxed);
     }
@@ -197,7 +197,7 @@ pub(crate) fn scan_all<E: Engine>(machine: &StateMachine<E>, scan: &Scan) -> Vec
 pub(crate) fn scan_map<E: Engine>(machine: &StateMachine<E>, map: &MapName, scan: &Scan) -> Vec<Record> {
     let mut cursor = machine.reader().scan_map(map, scan).unwrap();
     let records = cursor.next_page(u64::MAX).unwrap().records;
-    assert!(cursor.is_done(), "one page without a bound is all");
+    assert!(cursor.is_done(), "a page without a size limit has all records");
     records
 }
 
@@ -224,5 +224,5 @@ pub(crate) fn scan_with_elements<E: Engine>(
 pub(crate) fn content_digest<E: Engine>(machine: &StateMachine<E>) -> Digest {
     let mut digest = machine.reader().content_digest().unwrap();
     assert_eq!(digest.at(), machine.applied());
-    digest.advance(u64::MAX).unwrap().expect("no bound was given")
+    digest.advance(u64::MAX).unwrap().expect("without a limit, one step reads all rows")
 }

@@ -14,12 +14,12 @@ use raftmap_state::{
 };
 
 use crate::common::{
-    Done, SMALL_SESSIONS, Server, at, bytes, content_digest, delete, entry, entry_with_ttl, open, put,
+    SMALL_SESSIONS, Server, StopOnDrop, at, bytes, content_digest, delete, entry, entry_with_ttl, open, put,
     put_with_ttl, tag, tagged, timeless, txn, write,
 };
 use raftmap_state::{Body, Operation, SessionId};
 
-/// A log that uses every table of the engine.
+/// A log with puts, deletes, transactions, expiring keys, a session and several terms.
 pub(crate) fn eventful_log(entries: u64) -> Server<MemoryEngine> {
     let mut server = Server::in_memory();
     server.append_command(&timeless(Body::OpenSession(SMALL_SESSIONS)));
@@ -52,20 +52,20 @@ pub(crate) fn eventful_log(entries: u64) -> Server<MemoryEngine> {
     server
 }
 
-/// Content digest and running digest of a server without crashes after each entry.
+/// The content digest and the running digest after each entry, on a server that does not crash.
 fn digests_by_index(log: &Server<MemoryEngine>) -> Vec<(Digest, Digest)> {
-    let mut steady = Server::in_memory();
-    let mut digests = vec![(content_digest(&steady.machine), steady.machine.running_digest())];
+    let mut reference = Server::in_memory();
+    let mut digests = vec![(content_digest(&reference.machine), reference.machine.running_digest())];
     for entry in &log.log {
-        steady.machine.apply(std::slice::from_ref(entry)).unwrap();
-        digests.push((content_digest(&steady.machine), steady.machine.running_digest()));
+        reference.machine.apply(std::slice::from_ref(entry)).unwrap();
+        digests.push((content_digest(&reference.machine), reference.machine.running_digest()));
     }
     digests
 }
 
 /// Checks that the engine has exactly the state at its applied index, and reaches the same final state with the rest of
 /// the log.
-fn assert_whole_and_catch_up<E: Engine>(
+fn assert_consistent_and_catch_up<E: Engine>(
     mut machine: StateMachine<E>,
     log: &Server<MemoryEngine>,
     digests: &[(Digest, Digest)],
@@ -93,18 +93,18 @@ fn committed_entries_are_applied_again_when_a_server_restarts() {
     machine.persist().unwrap();
     machine.apply(&log.log[50..120]).unwrap();
     drop(machine);
-    let applied = assert_whole_and_catch_up(open_on_disk(directory.path()).unwrap(), &log, &digests);
-    assert_eq!(applied, 50, "what was persisted, and nothing that is not known to be on disk");
+    let applied = assert_consistent_and_catch_up(open_on_disk(directory.path()).unwrap(), &log, &digests);
+    assert_eq!(applied, 50, "exactly the persisted entries survive");
 }
 
 /// An engine on disk that makes each commit durable at once, and fails after some commits.
 #[derive(Clone)]
-struct Mortal {
+struct FailingEngine {
     engine: DiskEngine,
     commits_left: Arc<AtomicU32>,
 }
 
-impl Engine for Mortal {
+impl Engine for FailingEngine {
     type Snapshot = DiskSnapshot;
 
     fn snapshot(&self) -> DiskSnapshot {
@@ -128,34 +128,34 @@ impl Engine for Mortal {
 
 /// Scenario 47 on the real engine: after each durable commit, the applied index matches the rows.
 #[test]
-fn no_commit_leaves_the_applied_index_apart_from_the_rows() {
+fn the_applied_index_matches_the_rows_after_each_commit() {
     let log = eventful_log(30);
     let digests = digests_by_index(&log);
     for commits in 0..6 {
         let directory = tempfile::tempdir().unwrap();
         let engine = DiskEngine::open(directory.path(), DiskOptions::default()).unwrap();
-        let mut machine = open(Mortal { engine, commits_left: Arc::new(AtomicU32::new(commits)) });
+        let mut machine = open(FailingEngine { engine, commits_left: Arc::new(AtomicU32::new(commits)) });
         let died = log.log.chunks(3).any(|batch| machine.apply(batch).is_err());
         assert!(died);
         drop(machine);
-        let applied = assert_whole_and_catch_up(open_on_disk(directory.path()).unwrap(), &log, &digests);
+        let applied = assert_consistent_and_catch_up(open_on_disk(directory.path()).unwrap(), &log, &digests);
         assert_eq!(applied, 3 * usize::try_from(commits).unwrap(), "one commit for each batch");
     }
 }
 
 /// Scenario 47 again, with an engine that can flush between any two commits.
 #[test]
-fn the_applied_index_that_comes_back_is_that_of_the_rows() {
+fn the_recovered_applied_index_matches_the_rows() {
     let log = eventful_log(1500);
     let digests = digests_by_index(&log);
     let directory = tempfile::tempdir().unwrap();
-    let mut came_back = BTreeSet::from([0]);
-    while came_back.last().is_some_and(|applied| *applied < 1200) {
+    let mut recovered = BTreeSet::from([0]);
+    while recovered.last().is_some_and(|applied| *applied < 1200) {
         let engine = DiskEngine::open(directory.path(), DiskOptions::default()).unwrap();
         let mut machine = open(engine.clone());
         let from = usize::try_from(machine.applied().index.0).unwrap();
         assert_eq!((content_digest(&machine), machine.running_digest()), digests[from]);
-        came_back.insert(from);
+        recovered.insert(from);
         let done = AtomicBool::new(false);
         std::thread::scope(|scope| {
             scope.spawn(|| {
@@ -163,7 +163,7 @@ fn the_applied_index_that_comes_back_is_that_of_the_rows() {
                     engine.persist().unwrap();
                 }
             });
-            let _done = Done(&done);
+            let _done = StopOnDrop(&done);
             for (at, batch) in log.log[from..].chunks(3).take(100).enumerate() {
                 machine.apply(batch).unwrap();
                 if at == 50 {
@@ -172,8 +172,8 @@ fn the_applied_index_that_comes_back_is_that_of_the_rows() {
             }
         });
     }
-    assert!(came_back.len() > 3, "{came_back:?}");
-    assert_whole_and_catch_up(open_on_disk(directory.path()).unwrap(), &log, &digests);
+    assert!(recovered.len() > 3, "{recovered:?}");
+    assert_consistent_and_catch_up(open_on_disk(directory.path()).unwrap(), &log, &digests);
 }
 
 pub(crate) fn copy(from: &Path, to: &Path) {
@@ -225,16 +225,16 @@ fn the_tables_of_an_earlier_version_are_converted_without_its_journal() {
     assert!(names(&directory).contains("0.jnl"), "{:?}", names(&directory));
     drop(open_on_disk(&directory).unwrap());
     assert_eq!(names(&directory), ["lock", "tree"].map(str::to_owned).into());
-    assert_eq!(assert_whole_and_catch_up(open_on_disk(&directory).unwrap(), &log, &digests), 100);
+    assert_eq!(assert_consistent_and_catch_up(open_on_disk(&directory).unwrap(), &log, &digests), 100);
 }
 
 #[test]
-fn an_engine_in_memory_keeps_what_was_persisted_and_loses_a_random_rest() {
+fn a_memory_engine_keeps_persisted_batches_and_loses_a_random_number_of_later_ones() {
     let log = eventful_log(120);
     let digests = digests_by_index(&log);
     let engine = MemoryEngine::new();
     let mut machine = open(engine.clone());
-    let mut came_back = BTreeSet::new();
+    let mut recovered = BTreeSet::new();
     for (at, entry) in log.log.iter().enumerate() {
         machine.apply(std::slice::from_ref(entry)).unwrap();
         if at == 60 {
@@ -245,13 +245,13 @@ fn an_engine_in_memory_keeps_what_was_persisted_and_loses_a_random_rest() {
         let crashed = open(engine.crash(seed, Damage::None));
         let again = open(engine.crash(seed, Damage::None));
         assert_eq!(crashed.applied(), again.applied(), "a seed always causes the same crash");
-        came_back.insert(assert_whole_and_catch_up(crashed, &log, &digests));
+        recovered.insert(assert_consistent_and_catch_up(crashed, &log, &digests));
     }
-    assert!(came_back.first() >= Some(&61), "{came_back:?}");
-    assert!(came_back.len() > 15, "{came_back:?}");
+    assert!(recovered.first() >= Some(&61), "{recovered:?}");
+    assert!(recovered.len() > 15, "{recovered:?}");
 }
 
-fn three_members_are_recorded_among_writes(engine: impl Engine) {
+fn record_three_members_among_writes(engine: impl Engine) {
     let mut server = Server::on(engine);
     for id in 1..=3 {
         let member = Member { node_id: NodeId(id), incarnation: u128::from(id), founding_hash: 7 };
@@ -269,14 +269,12 @@ fn members_are_known_after_any_crash_before_the_log_is_applied_again() {
         machine.reader().members().unwrap().iter().map(|member| member.node_id.0).collect()
     };
     let engine = MemoryEngine::new();
-    three_members_are_recorded_among_writes(engine.clone());
+    record_three_members_among_writes(engine.clone());
     for seed in 0..20 {
         assert_eq!(ids(&open(engine.crash(seed, Damage::None))), [1, 2, 3]);
     }
     let directory = tempfile::tempdir().unwrap();
-    three_members_are_recorded_among_writes(
-        DiskEngine::open(directory.path(), DiskOptions::default()).unwrap(),
-    );
+    record_three_members_among_writes(DiskEngine::open(directory.path(), DiskOptions::default()).unwrap());
     let members = open_on_disk(directory.path()).unwrap().reader().members().unwrap();
     assert_eq!(members.len(), 3);
 }

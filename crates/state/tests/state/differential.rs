@@ -24,7 +24,7 @@ use crate::model::Model;
 #[derive(Clone, Debug)]
 pub(crate) enum Step {
     Write {
-        /// Only if the level allows it.
+        /// The default map is used instead if the feature level has no named maps.
         map: MapName,
         request: WriteRequest,
         time: Time,
@@ -38,7 +38,8 @@ pub(crate) enum Step {
     },
     OpenSession {
         limits: SessionLimits,
-        /// With an ID that is drawn: how long the others are in use after they were used.
+        /// `Some` opens the session with a random ID. Other sessions count as in use for this long after their last
+        /// use.
         in_use_ms: Option<u64>,
         time: Time,
     },
@@ -47,7 +48,7 @@ pub(crate) enum Step {
     },
     RecordMember(Member),
     RaiseLevel(u8),
-    /// Only if the level allows it.
+    /// Has no effect if the feature level has no time offsets.
     SetTimeOffset(i64),
     Noop,
     /// The number of voters.
@@ -64,7 +65,7 @@ pub(crate) enum Time {
 
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Tag {
-    /// An index in the opened sessions; above their number: an unknown session.
+    /// An index in the opened sessions; an index beyond them stands for an unknown session.
     session: usize,
     sequence: u64,
     acknowledges: u64,
@@ -170,9 +171,10 @@ fn step() -> impl Strategy<Value = Step> {
             sessions_max,
         },
     );
-    let member = (1u64..3, 1u128..3, prop::bool::weighted(0.1)).prop_map(|(id, incarnation, stranger)| {
-        Member { node_id: NodeId(id), incarnation, founding_hash: u128::from(stranger) }
-    });
+    let member =
+        (1u64..3, 1u128..3, prop::bool::weighted(0.1)).prop_map(|(id, incarnation, is_of_other_cluster)| {
+            Member { node_id: NodeId(id), incarnation, founding_hash: u128::from(is_of_other_cluster) }
+        });
     prop_oneof![
         12 => write,
         3 => (any::<usize>(), time()).prop_map(|(which, time)| Step::Repeat { which, time }),
@@ -189,7 +191,7 @@ fn step() -> impl Strategy<Value = Step> {
 
 /// Turns steps into log entries and the results that the model expects.
 #[derive(Default)]
-pub(crate) struct Scribe {
+pub(crate) struct LogBuilder {
     pub(crate) model: Model,
     clock_ms: u64,
     sessions: Vec<SessionId>,
@@ -197,7 +199,7 @@ pub(crate) struct Scribe {
     pub(crate) expected: Outcomes,
 }
 
-impl Scribe {
+impl LogBuilder {
     fn stamp(&mut self, time: Time) -> Option<u64> {
         match time {
             Time::Unstamped => None,
@@ -302,22 +304,22 @@ pub(crate) fn results<E: Engine>(server: &mut Server<E>, batch_max: usize) -> Ou
     server.catch_up(batch_max).into_iter().map(|outcome| outcome.result).collect()
 }
 
-/// Part of a history: its steps are in the log before they are applied in batches, and the server stops in some way
-/// afterwards.
+/// A part of a history. Its steps are appended to the log and then applied in batches. Afterwards, the server may
+/// persist its state, and may crash.
 #[derive(Clone, Debug)]
-pub(crate) struct Stretch {
+pub(crate) struct Phase {
     pub(crate) steps: Vec<Step>,
     pub(crate) batch_max: usize,
     pub(crate) persists: bool,
     crash_seed: Option<u64>,
 }
 
-pub(crate) fn history(stretches: usize) -> impl Strategy<Value = Vec<Stretch>> {
-    let stretch =
+pub(crate) fn history(phases: usize) -> impl Strategy<Value = Vec<Phase>> {
+    let phase =
         (vec(step(), 1..25), 1usize..9, prop::bool::weighted(0.3), prop::option::of(any::<u64>())).prop_map(
-            |(steps, batch_max, persists, crash_seed)| Stretch { steps, batch_max, persists, crash_seed },
+            |(steps, batch_max, persists, crash_seed)| Phase { steps, batch_max, persists, crash_seed },
         );
-    vec(stretch, 1..stretches)
+    vec(phase, 1..phases)
 }
 
 pub(crate) fn cases(default: u32) -> ProptestConfig {
@@ -331,34 +333,34 @@ proptest! {
     /// must return the same results and reach the same state as the server without crashes.
     #[test]
     fn a_server_that_crashes_and_one_that_does_not_agree_with_the_model(history in history(8)) {
-        let mut scribe = Scribe::default();
-        let mut steady = Server::in_memory();
+        let mut builder = LogBuilder::default();
+        let mut reference = Server::in_memory();
         let mut engine = MemoryEngine::new();
         let mut crashing = Server::on(engine.clone());
-        for stretch in &history {
-            for step in &stretch.steps {
-                let payload = scribe.payload(step);
-                steady.append(payload.clone());
+        for phase in &history {
+            for step in &phase.steps {
+                let payload = builder.payload(step);
+                reference.append(payload.clone());
                 crashing.append(payload);
             }
-            let from = scribe.expected.len() - stretch.steps.len();
-            prop_assert_eq!(&results(&mut steady, usize::MAX)[..], &scribe.expected[from..]);
-            prop_assert_eq!(&results(&mut crashing, stretch.batch_max)[..], &scribe.expected[from..]);
-            if stretch.persists {
+            let from = builder.expected.len() - phase.steps.len();
+            prop_assert_eq!(&results(&mut reference, usize::MAX)[..], &builder.expected[from..]);
+            prop_assert_eq!(&results(&mut crashing, phase.batch_max)[..], &builder.expected[from..]);
+            if phase.persists {
                 crashing.machine.persist().unwrap();
             }
-            if let Some(seed) = stretch.crash_seed {
-                let persisted = if stretch.persists { scribe.expected.len() } else { 0 };
+            if let Some(seed) = phase.crash_seed {
+                let persisted = if phase.persists { builder.expected.len() } else { 0 };
                 engine = engine.crash(seed, Damage::None);
                 crashing.machine = open(engine.clone());
                 let from = usize::try_from(crashing.machine.applied().index.0).unwrap();
                 prop_assert!(from >= persisted, "{from} of {persisted} that were persisted");
-                prop_assert_eq!(&results(&mut crashing, stretch.batch_max)[..], &scribe.expected[from..]);
+                prop_assert_eq!(&results(&mut crashing, phase.batch_max)[..], &builder.expected[from..]);
             }
-            assert_same_state(&steady.machine, &scribe.model);
-            assert_same_state(&crashing.machine, &scribe.model);
-            prop_assert_eq!(crashing.machine.running_digest(), steady.machine.running_digest());
-            prop_assert_eq!(content_digest(&crashing.machine), content_digest(&steady.machine));
+            assert_same_state(&reference.machine, &builder.model);
+            assert_same_state(&crashing.machine, &builder.model);
+            prop_assert_eq!(crashing.machine.running_digest(), reference.machine.running_digest());
+            prop_assert_eq!(content_digest(&crashing.machine), content_digest(&reference.machine));
         }
     }
 }
@@ -372,31 +374,31 @@ proptest! {
     fn disk_and_memory_agree_with_the_model(history in history(6)) {
         let directory = tempfile::tempdir().unwrap();
         let open_on_disk = || open(DiskEngine::open(directory.path(), DiskOptions::default()).unwrap());
-        let mut scribe = Scribe::default();
+        let mut builder = LogBuilder::default();
         let mut memory = Server::in_memory();
         let mut machine = Some(open_on_disk());
         let mut log = Vec::new();
-        for stretch in &history {
-            for step in &stretch.steps {
-                let payload = scribe.payload(step);
+        for phase in &history {
+            for step in &phase.steps {
+                let payload = builder.payload(step);
                 memory.append(payload);
             }
             let from = log.len();
             log.clone_from(&memory.log);
-            prop_assert_eq!(&results(&mut memory, 1)[..], &scribe.expected[from..]);
+            prop_assert_eq!(&results(&mut memory, 1)[..], &builder.expected[from..]);
             let mut disk = Server { log: log.clone(), machine: machine.take().unwrap() };
-            prop_assert_eq!(&results(&mut disk, stretch.batch_max)[..], &scribe.expected[from..]);
-            if stretch.persists {
+            prop_assert_eq!(&results(&mut disk, phase.batch_max)[..], &builder.expected[from..]);
+            if phase.persists {
                 disk.machine.persist().unwrap();
             }
-            if stretch.crash_seed.is_some() {
+            if phase.crash_seed.is_some() {
                 drop(disk.machine);
                 disk.machine = open_on_disk();
                 let from = usize::try_from(disk.machine.applied().index.0).unwrap();
-                prop_assert!(!stretch.persists || from == log.len());
-                prop_assert_eq!(&results(&mut disk, stretch.batch_max)[..], &scribe.expected[from..]);
+                prop_assert!(!phase.persists || from == log.len());
+                prop_assert_eq!(&results(&mut disk, phase.batch_max)[..], &builder.expected[from..]);
             }
-            assert_same_state(&disk.machine, &scribe.model);
+            assert_same_state(&disk.machine, &builder.model);
             prop_assert_eq!(disk.machine.applied(), memory.machine.applied());
             prop_assert_eq!(disk.machine.running_digest(), memory.machine.running_digest());
             prop_assert_eq!(content_digest(&disk.machine), content_digest(&memory.machine));
@@ -414,13 +416,13 @@ fn the_histories_reach_every_kind_of_result() {
     let mut runner = TestRunner::deterministic();
     let mut seen = std::collections::BTreeMap::<&str, usize>::new();
     for _ in 0..300 {
-        let mut scribe = Scribe::default();
-        for stretch in history(8).new_tree(&mut runner).unwrap().current() {
-            for step in &stretch.steps {
-                scribe.payload(step);
+        let mut builder = LogBuilder::default();
+        for phase in history(8).new_tree(&mut runner).unwrap().current() {
+            for step in &phase.steps {
+                builder.payload(step);
             }
         }
-        for result in &scribe.expected {
+        for result in &builder.expected {
             *seen.entry(name(result)).or_default() += 1;
         }
     }

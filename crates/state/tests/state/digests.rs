@@ -9,7 +9,7 @@ use crate::common::{
 use raftmap_raft::{Membership, NodeId, Payload};
 use raftmap_state::{Body, SessionId};
 
-fn a_history() -> Server<MemoryEngine> {
+fn server_with_history() -> Server<MemoryEngine> {
     let mut server = Server::in_memory();
     server.append(Payload::Noop);
     server.append_command(&at(1000, Body::OpenSession(SMALL_SESSIONS)));
@@ -28,7 +28,7 @@ fn a_history() -> Server<MemoryEngine> {
 /// new format version, and new numbers here.
 #[test]
 fn the_same_history_has_the_same_digests_in_every_version() {
-    let mut server = a_history();
+    let mut server = server_with_history();
     server.catch_up(usize::MAX);
     assert_eq!(server.machine.running_digest().to_string(), "48557d9261eb2fb75cc6bf406f185bc3");
     assert_eq!(content_digest(&server.machine).to_string(), "4ba6fbab1b3eacb40eab00d9f4ce8d93");
@@ -42,19 +42,19 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(64) })]
 
     #[test]
-    fn digests_do_not_depend_on_batches(cuts in prop::collection::vec(1usize..8, 40)) {
-        let mut one_by_one = a_history();
+    fn digests_do_not_depend_on_batches(batch_sizes in prop::collection::vec(1usize..8, 40)) {
+        let mut one_by_one = server_with_history();
         let expected = one_by_one.catch_up(1);
-        let mut cut = a_history();
+        let mut batched = server_with_history();
         let mut outcomes = Vec::new();
-        for size in cuts {
-            let from = usize::try_from(cut.machine.applied().index.0).unwrap();
-            let to = cut.log.len().min(from + size);
-            outcomes.extend(cut.machine.apply(&cut.log[from..to]).unwrap());
+        for size in batch_sizes {
+            let from = usize::try_from(batched.machine.applied().index.0).unwrap();
+            let to = batched.log.len().min(from + size);
+            outcomes.extend(batched.machine.apply(&batched.log[from..to]).unwrap());
         }
         prop_assert_eq!(outcomes, expected);
-        prop_assert_eq!(cut.machine.running_digest(), one_by_one.machine.running_digest());
-        prop_assert_eq!(content_digest(&cut.machine), content_digest(&one_by_one.machine));
+        prop_assert_eq!(batched.machine.running_digest(), one_by_one.machine.running_digest());
+        prop_assert_eq!(content_digest(&batched.machine), content_digest(&one_by_one.machine));
     }
 }
 
@@ -100,7 +100,7 @@ fn content_in_steps<E: Engine>(server: &Server<E>, bytes_max: u64) -> (Digest, u
 
 #[test]
 fn a_content_digest_covers_the_state_at_its_start() {
-    let mut server = a_history();
+    let mut server = server_with_history();
     server.catch_up(usize::MAX);
     let (whole, steps) = content_in_steps(&server, u64::MAX);
     assert_eq!(steps, 1);
@@ -116,7 +116,7 @@ fn a_content_digest_covers_the_state_at_its_start() {
 #[test]
 fn both_engines_have_the_same_content() {
     let directory = tempfile::tempdir().unwrap();
-    let mut memory = a_history();
+    let mut memory = server_with_history();
     memory.catch_up(usize::MAX);
     let engine = DiskEngine::open(directory.path(), DiskOptions::default()).unwrap();
     let mut disk = Server { log: memory.log.clone(), machine: open(engine) };

@@ -42,25 +42,25 @@ fn sizes(server: &Server<MemoryEngine>) -> Vec<(String, usize)> {
 }
 
 #[test]
-fn however_a_key_ends_the_rows_of_its_elements_are_removed_bit_by_bit() {
+fn elements_are_removed_gradually_however_their_key_is_removed() {
     let expire = Operation::Extend(ExtendEntry { key: bytes("a"), ttl_ms: 1.try_into().ok() });
-    let ends = [
+    let removals = [
         delete("a"),
         put("a", "text"),
         run(vec![expire]),
         run(vec![fill("b", 0), rename("b", "a")]),
         WriteRequest::DropMap,
     ];
-    for end in ends {
+    for removal in removals {
         let (engine, mut server) = server();
         server.write(run(vec![fill("a", MANY)])).unwrap();
         // A server that starts now must know that a put can replace elements.
         server.machine.persist().unwrap();
         server.machine = open(engine.clone());
-        server.write(end.clone()).unwrap();
+        server.write(removal.clone()).unwrap();
         server.run(&at(10, Body::Time)).unwrap();
-        assert!(sizes(&server).iter().all(|(_, elements)| *elements == 0), "{end:?}");
-        assert!(rows(&engine) > MANY / 2, "{end:?}");
+        assert!(sizes(&server).iter().all(|(_, elements)| *elements == 0), "{removal:?}");
+        assert!(rows(&engine) > MANY / 2, "{removal:?}");
 
         server.machine.persist().unwrap();
         let engine = engine.crash(1, Damage::None);
@@ -68,7 +68,7 @@ fn however_a_key_ends_the_rows_of_its_elements_are_removed_bit_by_bit() {
         while server.machine.next_deadline_ms().is_some() {
             server.run(&at(10, Body::Time)).unwrap();
         }
-        assert!(rows(&engine) < 5, "{end:?}: {} rows", rows(&engine));
+        assert!(rows(&engine) < 5, "{removal:?}: {} rows", rows(&engine));
     }
 }
 
@@ -114,7 +114,7 @@ fn a_view_reads_the_elements_of_a_renamed_key_at_its_revision() {
 }
 
 #[test]
-fn each_form_of_a_transaction_with_elements_needs_their_level() {
+fn every_transaction_with_elements_needs_the_level_of_elements() {
     let WriteRequest::Txn(inner) = run(vec![rename("a", "b")]) else { unreachable!() };
     let bodies = [
         write(run(vec![fill("a", 1)])),

@@ -91,7 +91,7 @@ proptest! {
     }
 }
 
-fn a_range_that_ends_before_it_starts_is_empty(engine: &impl Engine) {
+fn assert_empty_ranges_have_no_rows(engine: &impl Engine) {
     engine.commit(vec![set(b"a", b"1"), set(b"b", b"2")]).unwrap();
     let snapshot = engine.snapshot();
     assert_eq!(snapshot.range(b"b", b"a").count(), 0);
@@ -102,12 +102,12 @@ fn a_range_that_ends_before_it_starts_is_empty(engine: &impl Engine) {
 #[test]
 fn an_empty_range_has_no_rows_on_either_engine() {
     let directory = tempfile::tempdir().unwrap();
-    a_range_that_ends_before_it_starts_is_empty(&on_disk(&directory));
-    a_range_that_ends_before_it_starts_is_empty(&MemoryEngine::new());
+    assert_empty_ranges_have_no_rows(&on_disk(&directory));
+    assert_empty_ranges_have_no_rows(&MemoryEngine::new());
 }
 
 #[test]
-fn a_database_is_open_once_at_a_time() {
+fn a_database_cannot_be_opened_twice() {
     let directory = tempfile::tempdir().unwrap();
     let first = on_disk(&directory);
     let second = DiskEngine::open(directory.path(), DiskOptions::default());
@@ -137,7 +137,7 @@ fn a_database_without_its_version_file_is_damaged() {
 }
 
 #[test]
-fn rows_outlast_flushes_and_restarts() {
+fn rows_survive_flushes_and_restarts() {
     let directory = tempfile::tempdir().unwrap();
     let value = Bytes::from(vec![7; 300_000]);
     let key = |n: u32| Bytes::copy_from_slice(&(n + 1_000_000_000).to_be_bytes());
@@ -156,13 +156,13 @@ fn rows_outlast_flushes_and_restarts() {
 #[test]
 fn writes_after_a_restart_replace_earlier_ones() {
     let directory = tempfile::tempdir().unwrap();
-    for life in 0..5_u8 {
+    for restart in 0..5_u8 {
         let engine = on_disk(&directory);
-        let expected = life.checked_sub(1).map(|before| Bytes::from(vec![before]));
+        let expected = restart.checked_sub(1).map(|before| Bytes::from(vec![before]));
         assert_eq!(engine.snapshot().get(b"each start").unwrap(), expected);
-        let removed = (Bytes::from(vec![b'a' + life]), None);
-        let each = (Bytes::from_static(b"each start"), Some(Bytes::from(vec![life])));
-        let next = (Bytes::from(vec![b'b' + life]), Some(Bytes::new()));
+        let removed = (Bytes::from(vec![b'a' + restart]), None);
+        let each = (Bytes::from_static(b"each start"), Some(Bytes::from(vec![restart])));
+        let next = (Bytes::from(vec![b'b' + restart]), Some(Bytes::new()));
         engine.commit(vec![removed, next, each]).unwrap();
         engine.persist().unwrap();
     }
@@ -175,14 +175,15 @@ fn file_bytes(folder: &Path) -> u64 {
     let entries = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let sizes = entries.map(|path| match path.is_dir() {
         true => file_bytes(&path),
-        false => fs::metadata(&path).map_or(0, |about| about.len()),
+        false => fs::metadata(&path).map_or(0, |stat| stat.len()),
     });
     sizes.sum()
 }
 
-/// Independent of free disk space: a server that refuses writes has none that would trigger merges.
+/// This holds with any amount of free space. A server with a full disk refuses writes, so no write would trigger a
+/// merge.
 #[test]
-fn rows_that_are_removed_free_the_disk_without_another_write() {
+fn removed_rows_free_disk_space_without_another_write() {
     for reserve_bytes in [0, u64::MAX] {
         let directory = tempfile::tempdir().unwrap();
         let engine = on_disk(&directory);
@@ -193,7 +194,7 @@ fn rows_that_are_removed_free_the_disk_without_another_write() {
         engine.persist().unwrap();
         assert!(file_bytes(directory.path()) > 10_000_000);
         engine.commit((1..40_000).map(|n| (key(n), None)).collect()).unwrap();
-        wait_until_files_take(&directory, 100_000);
+        wait_until_files_shrink_to(&directory, 100_000);
         engine.check().unwrap();
         assert_eq!(all(&engine.snapshot()), [(key(0), value)]);
     }
@@ -201,7 +202,7 @@ fn rows_that_are_removed_free_the_disk_without_another_write() {
 
 /// The remaining half of the rows does not fit on the disk beside the tables, so a few are merged at a time.
 #[test]
-fn rows_that_are_removed_free_a_disk_that_has_no_room_for_what_is_left() {
+fn removed_rows_free_disk_space_even_if_a_full_merge_does_not_fit() {
     let directory = tempfile::tempdir().unwrap();
     let engine = on_disk(&directory);
     let row = |n: u32| (Bytes::from(format!("key {n:05}")), Bytes::from(vec![(n % 251) as u8; 100_000]));
@@ -212,12 +213,12 @@ fn rows_that_are_removed_free_a_disk_that_has_no_room_for_what_is_left() {
     engine.persist().unwrap();
     engine.set_space(DiskSpace { free_bytes: 200 << 20, reserve_bytes: u64::MAX, upkeep_bytes: 0 });
     engine.commit((0..4_000).step_by(2).map(|n| (row(n).0, None)).collect()).unwrap();
-    wait_until_files_take(&directory, 230_000_000);
+    wait_until_files_shrink_to(&directory, 230_000_000);
     engine.check().unwrap();
     assert!(all(&engine.snapshot()).into_iter().eq((1..4_000).step_by(2).map(row)));
 }
 
-fn wait_until_files_take(directory: &TempDir, bytes_max: u64) {
+fn wait_until_files_shrink_to(directory: &TempDir, bytes_max: u64) {
     let deadline = Instant::now() + Duration::from_secs(60);
     while file_bytes(directory.path()) > bytes_max {
         assert!(Instant::now() < deadline, "{} bytes are left", file_bytes(directory.path()));
@@ -227,12 +228,12 @@ fn wait_until_files_take(directory: &TempDir, bytes_max: u64) {
 
 /// A snapshot does not change, whatever happens to rows, layers and tables.
 #[test]
-fn a_view_stays_as_it_is_while_rows_go_to_tables() {
+fn a_view_does_not_change_while_rows_are_flushed() {
     let directory = tempfile::tempdir().unwrap();
     let engine = on_disk(&directory);
     let writer = engine.clone();
     let done = Arc::new(AtomicBool::new(false));
-    let ends = Arc::clone(&done);
+    let writer_done = Arc::clone(&done);
     let commits = std::thread::spawn(move || {
         for n in 0..3000_u32 {
             let row = |key: u8| (Bytes::from(vec![key]), Some(Bytes::copy_from_slice(&n.to_be_bytes())));
@@ -241,12 +242,12 @@ fn a_view_stays_as_it_is_while_rows_go_to_tables() {
                 writer.persist().unwrap();
             }
         }
-        ends.store(true, Ordering::Release);
+        writer_done.store(true, Ordering::Release);
     });
-    let (mut last, mut goes_on) = (Bytes::new(), true);
-    while goes_on {
+    let (mut last, mut is_writing) = (Bytes::new(), true);
+    while is_writing {
         // Once more after all commits.
-        goes_on = !done.load(Ordering::Acquire);
+        is_writing = !done.load(Ordering::Acquire);
         let view = engine.snapshot();
         let rows = all(&view);
         let Some((_, value)) = rows.first() else { continue };
@@ -261,7 +262,7 @@ fn a_view_stays_as_it_is_while_rows_go_to_tables() {
 
 /// Writes more tables than may stay unmerged, so that some are merged.
 #[test]
-fn a_view_outlasts_merges() {
+fn a_view_survives_merges() {
     let directory = tempfile::tempdir().unwrap();
     let engine = on_disk(&directory);
     let commit = |n: u8| {
@@ -278,16 +279,16 @@ fn a_view_outlasts_merges() {
     assert_eq!(engine.snapshot().get(b"row").unwrap(), Some(Bytes::from_static(&[59])));
 }
 
-/// Opens so many snapshots of two rows per batch that some are opened during a commit.
+/// Opens so many snapshots that some are opened during a commit, and compares two rows of the same batch in each.
 #[test]
 fn no_view_sees_a_part_of_a_batch() {
     let directory = tempfile::tempdir().unwrap();
     let engine = on_disk(&directory);
     let writer = engine.clone();
     let done = Arc::new(AtomicBool::new(false));
-    let enough = Arc::clone(&done);
+    let stop = Arc::clone(&done);
     let commits = std::thread::spawn(move || {
-        for n in (0..u64::MAX).take_while(|_| !enough.load(Ordering::Acquire)) {
+        for n in (0..u64::MAX).take_while(|_| !stop.load(Ordering::Acquire)) {
             let row = |key: u8| (Bytes::from(vec![key]), Some(Bytes::copy_from_slice(&n.to_be_bytes())));
             writer.commit((1..9).map(row).collect()).unwrap();
         }

@@ -10,15 +10,16 @@ use raftmap_state::{
 use crate::common::{
     Server, at, bytes, condition, delete, entry_with_ttl, open, put, put_with_ttl, timeless, txn, write,
 };
-use crate::marked::MarkedEngine;
+use crate::tombstones::TombstoneEngine;
 
+/// The number of rows in the default map, and in its index of deadlines.
 fn rows(engine: &MemoryEngine) -> (usize, usize) {
     let snapshot = engine.snapshot();
     (snapshot.range(&[2], &[3]).count(), snapshot.range(&[3], &[4]).count())
 }
 
 #[test]
-fn log_time_is_the_latest_that_was_stamped_and_never_goes_back() {
+fn log_time_is_the_highest_timestamp_and_never_decreases() {
     let mut server = Server::in_memory();
     let mut times = Vec::new();
     for stamped in [Some(50), Some(20), None, Some(50), Some(51), Some(0)] {
@@ -31,7 +32,7 @@ fn log_time_is_the_latest_that_was_stamped_and_never_goes_back() {
 }
 
 #[test]
-fn a_key_lives_for_its_time_from_the_log_time_of_its_write() {
+fn a_ttl_counts_from_the_log_time_of_its_write() {
     let mut server = Server::in_memory();
     server.run(&at(1000, write(put_with_ttl("a", "1", 500)))).unwrap();
     assert_eq!(server.get("a").unwrap().expires_at_ms, NonZeroU64::new(1500));
@@ -50,7 +51,7 @@ fn a_key_lives_for_its_time_from_the_log_time_of_its_write() {
 /// Reads the key in every way, at the entry whose log time is the deadline, while the row still exists.
 #[test]
 fn an_expired_key_is_absent_for_every_read_condition_and_scan() {
-    let looks: [(&str, WriteRequest); 5] = [
+    let requests: [(&str, WriteRequest); 5] = [
         ("exists", txn(vec![condition("a", Expected::Exists(false))], vec![], vec![])),
         (
             "revision",
@@ -60,7 +61,7 @@ fn an_expired_key_is_absent_for_every_read_condition_and_scan() {
         ("get", txn(vec![], vec![Operation::Get(bytes("a"))], vec![])),
         ("put", txn(vec![], vec![Operation::Put(entry_with_ttl("a", "2", 5))], vec![])),
     ];
-    for (name, request) in looks {
+    for (name, request) in requests {
         let mut server = Server::in_memory();
         server.run(&at(100, write(put_with_ttl("a", "1", 50)))).unwrap();
         let Ok(Answer::Txn(answer)) = server.run(&at(150, write(request))) else { panic!("{name}") };
@@ -75,7 +76,7 @@ fn an_expired_key_is_absent_for_every_read_condition_and_scan() {
 }
 
 #[test]
-fn a_key_that_expired_is_never_there_again_without_a_new_write() {
+fn an_expired_key_stays_absent_until_a_new_write() {
     let mut server = Server::in_memory();
     server.run(&at(100, write(put_with_ttl("a", "1", 50)))).unwrap();
     server.run(&at(150, Body::Time)).unwrap();
@@ -94,7 +95,7 @@ fn a_key_that_expired_is_never_there_again_without_a_new_write() {
 }
 
 #[test]
-fn a_write_without_a_time_to_live_takes_an_earlier_one_away() {
+fn a_write_without_a_ttl_removes_the_earlier_ttl() {
     let mut server = Server::in_memory();
     server.run(&at(100, write(put_with_ttl("a", "1", 50)))).unwrap();
     server.write(put("a", "2")).unwrap();
@@ -127,7 +128,7 @@ fn a_time_to_live_beyond_the_highest_time_never_ends() {
 }
 
 #[test]
-fn rows_of_expired_keys_are_removed_a_bounded_number_at_an_entry() {
+fn each_entry_removes_a_limited_number_of_expired_rows() {
     let engine = MemoryEngine::new();
     let mut server = Server::on(engine.clone());
     let entries = (0..600).map(|n| entry_with_ttl(&format!("k{n:03}"), "1", 50)).collect();
@@ -146,17 +147,17 @@ fn rows_of_expired_keys_are_removed_a_bounded_number_at_an_entry() {
 
 /// Otherwise, the last of a million keys with the same deadline would cost a million times as much as the first.
 #[test]
-fn an_entry_passes_over_no_row_that_an_earlier_one_removed() {
-    let engine = MarkedEngine::default();
+fn removing_expired_keys_does_not_visit_earlier_tombstones() {
+    let engine = TombstoneEngine::default();
     let mut server = Server::on(engine.clone());
     let entries = (0..2_000).map(|n| entry_with_ttl(&format!("k{n:04}"), "1", 50)).collect();
     server.run(&at(0, write(WriteRequest::Put(Put { entries, return_previous: false })))).unwrap();
     while server.machine.next_deadline_ms().is_some() {
         server.run(&at(50, Body::Time)).unwrap();
     }
-    assert_eq!(engine.passed(), 0);
+    assert_eq!(engine.skipped(), 0);
     assert_eq!(server.keys(), [""; 0]);
-    assert_eq!(engine.passed(), 2_000, "they are there to be passed over");
+    assert_eq!(engine.skipped(), 2_000, "the tombstones exist: a scan skips them");
 }
 
 /// Otherwise, rows would accumulate if each write sets more keys than one entry removes.
@@ -199,7 +200,7 @@ fn the_next_deadline_is_known_so_that_keys_expire_without_traffic() {
     server.write(delete("b")).unwrap();
     assert!(server.machine.next_deadline_ms() <= Some(150), "perhaps too early, never too late");
     server.run(&at(120, Body::Time)).unwrap();
-    assert_eq!(server.machine.next_deadline_ms(), Some(150), "one entry puts it right");
+    assert_eq!(server.machine.next_deadline_ms(), Some(150), "one entry corrects it");
     server.run(&at(150, Body::Time)).unwrap();
     assert_eq!(server.machine.next_deadline_ms(), None);
 }

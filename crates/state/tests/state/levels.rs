@@ -52,16 +52,19 @@ fn a_state_of_a_newer_level_is_not_opened() {
     let mut server = Server::on(engine.clone());
     server.run(&raise(LEVEL)).unwrap();
     let row = raftmap_state::Snapshot::get(&engine.snapshot(), APPLIED_ROW).unwrap().unwrap();
-    let with = |version: u8| {
+    let open_with_version = |version: u8| {
         let changed = Bytes::from([&[version], &row[1..]].concat());
         engine.commit(vec![(Bytes::from_static(APPLIED_ROW), Some(changed))]).unwrap();
         StateMachine::open(engine.clone(), GroupId::DEFAULT).err()
     };
-    let Some(StateError::Row(error)) = with(LEVEL + 1) else { panic!("it is opened") };
+    let Some(StateError::Row(error)) = open_with_version(LEVEL + 1) else { panic!("it is opened") };
     assert_eq!(error, DecodeError::TooNew { what: "state machine", level: LEVEL + 1 });
     assert!(error.to_string().contains("start the newer version that wrote it"), "{error}");
-    assert!(matches!(with(0), Some(StateError::Row(DecodeError::UnknownVersion { version: 0, .. }))));
-    assert!(with(LEVEL).is_none());
+    assert!(matches!(
+        open_with_version(0),
+        Some(StateError::Row(DecodeError::UnknownVersion { version: 0, .. }))
+    ));
+    assert!(open_with_version(LEVEL).is_none());
 }
 
 #[test]
@@ -88,7 +91,7 @@ fn a_raised_level_survives_every_crash() {
 }
 
 #[test]
-fn servers_of_two_levels_have_two_digests() {
+fn different_levels_give_different_digests() {
     let digests = |body| {
         let mut server = Server::in_memory();
         server.run(&timeless(body)).unwrap();
@@ -101,7 +104,7 @@ fn servers_of_two_levels_have_two_digests() {
 }
 
 #[test]
-fn a_snapshot_has_the_level_also_in_a_new_cluster() {
+fn a_snapshot_keeps_the_level_even_in_a_new_cluster() {
     let mut server = Server::in_memory();
     server.write(put("a", "1")).unwrap();
     server.run(&raise(2)).unwrap();
@@ -117,7 +120,7 @@ fn a_snapshot_has_the_level_also_in_a_new_cluster() {
 }
 
 #[test]
-fn the_bytes_of_a_command_say_which_level_they_need() {
+fn the_level_of_a_command_is_read_from_its_encoding() {
     let put_bytes = timeless(write(put("a", "1"))).encode();
     for (bytes, level) in [
         (&put_bytes, LEVEL_FIRST),
@@ -132,7 +135,7 @@ fn the_bytes_of_a_command_say_which_level_they_need() {
     ] {
         assert_eq!(Command::level_of(bytes), level, "{bytes:?}");
     }
-    // A leader may open the session with another ID.
+    // The random ID is optional: at a lower level, a leader uses the log index instead.
     let session_id = SessionId::drawn(7);
     let drawn = Body::OpenDrawnSession(NewSession { session_id, limits: SMALL_SESSIONS, in_use_ms: 1 });
     let bytes = timeless(drawn).encode();
@@ -142,7 +145,7 @@ fn the_bytes_of_a_command_say_which_level_they_need() {
 
 #[test]
 fn new_features_of_a_transaction_change_its_kind() {
-    let of = |conditions, then, otherwise| {
+    let levels_of = |conditions, then, otherwise| {
         let request = txn(conditions, then, otherwise);
         let bytes = timeless(write(request.clone())).encode();
         assert_eq!(Command::decode(bytes.clone()).unwrap().command, timeless(write(request.clone())));
@@ -153,12 +156,12 @@ fn new_features_of_a_transaction_change_its_kind() {
     let expires = condition("a", Expected::ExpiresAt(None));
     let (old, new) =
         ((LEVEL_FIRST, LEVEL_FIRST, LEVEL_FIRST), (LEVEL_OF_RENEWALS, LEVEL_OF_RENEWALS, LEVEL_OF_RENEWALS));
-    assert_eq!(of(vec![], vec![Operation::Get(bytes("a"))], vec![]), old);
-    assert_eq!(of(vec![expires], vec![], vec![]), new);
-    assert_eq!(of(vec![], vec![Operation::Get(bytes("a")), extend()], vec![]), new);
-    assert_eq!(of(vec![], vec![], vec![add()]), new);
+    assert_eq!(levels_of(vec![], vec![Operation::Get(bytes("a"))], vec![]), old);
+    assert_eq!(levels_of(vec![expires], vec![], vec![]), new);
+    assert_eq!(levels_of(vec![], vec![Operation::Get(bytes("a")), extend()], vec![]), new);
+    assert_eq!(levels_of(vec![], vec![], vec![add()]), new);
     let publish = Operation::Publish(PublishEntry { key: bytes("a"), value: bytes("1") });
-    assert_eq!(of(vec![], vec![publish], vec![]), new);
+    assert_eq!(levels_of(vec![], vec![publish], vec![]), new);
     // Neither may be encoded as the other.
     for (request, kind) in [(txn(vec![], vec![add()], vec![]), 3), (txn(vec![], vec![], vec![]), 11)] {
         let mut command = timeless(write(request)).encode().to_vec();

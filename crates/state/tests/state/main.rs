@@ -1,21 +1,20 @@
 //! Behaviour of the state machine, through its public interface.
 
-// Clippy allows it in test functions, not in what they share.
+// Clippy allows `unwrap` in test functions, but not in their helpers.
 #![allow(clippy::unwrap_used)]
 
 mod awaiting;
 mod common;
+mod copies;
 mod crash;
 mod differential;
 mod digests;
 mod elements;
-mod elsewhere;
 mod engines;
 mod expiry;
 mod levels;
 mod map;
 mod maps;
-mod marked;
 mod members;
 mod model;
 mod reads;
@@ -26,5 +25,6 @@ mod sessions;
 mod snapshot_stream;
 mod snapshots;
 mod time_offsets;
+mod tombstones;
 mod watching;
 mod without_disk;

@@ -65,7 +65,7 @@ fn a_value_may_be_empty_and_keys_may_be_any_bytes() {
 }
 
 #[test]
-fn each_condition_holds_exactly_when_it_says() {
+fn each_kind_of_condition_is_evaluated_correctly() {
     let mut server = Server::in_memory();
     server.write(put("a", "1")).unwrap();
     let cases = [
@@ -125,7 +125,7 @@ fn a_txn_runs_one_list_in_order_and_later_operations_see_earlier_ones() {
 }
 
 #[test]
-fn conditions_are_judged_before_any_operation_runs() {
+fn conditions_are_evaluated_before_any_operation_runs() {
     let mut server = Server::in_memory();
     let conditions = vec![condition("a", Expected::Exists(false))];
     let answer = server.write(txn(
@@ -141,7 +141,7 @@ fn conditions_are_judged_before_any_operation_runs() {
 }
 
 #[test]
-fn entries_of_one_batch_see_what_the_ones_before_them_did() {
+fn entries_see_the_effects_of_earlier_entries_of_their_batch() {
     let mut server = Server::in_memory();
     let swap = |from: &str, to: &str| {
         let conditions = vec![condition("a", Expected::Value(bytes(from)))];
@@ -196,7 +196,7 @@ fn a_write_whose_answer_would_be_too_large_changes_nothing() {
 }
 
 #[test]
-fn an_answer_never_counts_less_than_its_protobuf_message() {
+fn the_counted_size_of_a_response_is_at_least_its_protobuf_size() {
     // The largest encoding of a result in `map.proto`: tags of one byte, and the longest lengths and numbers.
     let entry_fields = (1 + 5) + (1 + 5) + (1 + 10) + (1 + 10);
     let operation_result = (1 + 5) + (1 + 5) + entry_fields + (1 + 1);

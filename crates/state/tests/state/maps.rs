@@ -1,4 +1,4 @@
-//! Maps with names: each has keys of its own, is there from its first key to its last, and is dropped at once.
+//! Maps with names: each has keys of its own, exists while it has any, and is dropped at once.
 
 use raftmap_raft::Payload;
 use raftmap_state::limits::{DROPPED_ROWS_PER_ENTRY, MAPS_MAX};
@@ -69,7 +69,7 @@ fn a_message_or_a_failed_transaction_creates_no_map() {
     assert_eq!(maps(&server), [""]);
 }
 
-/// Fills a map with more rows than one entry removes, and the half of them with a deadline.
+/// Fills a map with more rows than one entry removes, half of them with a deadline.
 fn fill<E: Engine>(server: &mut Server<E>, map: &str, rows: usize) {
     for chunk in (0..rows).collect::<Vec<_>>().chunks(100) {
         let ttl_ms = |nth: &usize| if nth.is_multiple_of(2) { 0 } else { 100 + *nth as u64 };
@@ -96,7 +96,7 @@ fn a_dropped_map_is_empty_at_once_and_its_rows_are_removed_later() {
             (dropped.dropped, keys(&first, map).len(), maps(&first)),
             (true, 0, vec!["other".to_owned()])
         );
-        assert_eq!(first.machine.next_deadline_ms(), Some(0), "the leader has to go on");
+        assert_eq!(first.machine.next_deadline_ms(), Some(0), "the leader must propose more entries");
         first.run(&at(12, write_to(map, put("00001", "new")))).unwrap();
         // Some of the old rows expire before they are removed.
         first.run(&at(300, Body::Time)).unwrap();
@@ -111,10 +111,10 @@ fn a_dropped_map_is_empty_at_once_and_its_rows_are_removed_later() {
         for batch_max in [2, 7, usize::MAX] {
             let engine = MemoryEngine::new();
             let mut second = Server { log: first.log.clone(), machine: open(engine.clone()) };
-            let half = second.log.split_off(first.log.len() - 4);
+            let rest = second.log.split_off(first.log.len() - 4);
             second.catch_up(batch_max);
             second.machine.persist().unwrap();
-            second.log.extend(half);
+            second.log.extend(rest);
             second.machine = open(engine.crash(7, Damage::None));
             second.catch_up(batch_max);
             assert_eq!(second.machine.running_digest(), first.machine.running_digest(), "{map} {batch_max}");
@@ -143,7 +143,7 @@ fn a_drop_of_a_map_without_keys_changes_nothing() {
 }
 
 #[test]
-fn a_watcher_sees_only_its_map_and_starts_anew_after_a_drop() {
+fn a_watcher_sees_only_its_map_and_is_reset_after_a_drop() {
     let mut server = server();
     server.run(&timeless(write_to("carts", put("a", "1")))).unwrap();
     let mut watcher = Watcher::new(Watch::default()).unwrap().in_map(map_name("carts"));
@@ -170,7 +170,7 @@ fn a_watcher_sees_only_its_map_and_starts_anew_after_a_drop() {
 }
 
 #[test]
-fn awaited_conditions_are_those_of_one_map() {
+fn awaited_conditions_apply_to_one_map() {
     let mut server = server();
     let absent = |map| Awaited::Conditions {
         map: map_name(map),
@@ -187,7 +187,7 @@ fn awaited_conditions_are_those_of_one_map() {
     assert_eq!(server.machine.reached(), [1, 2]);
 }
 
-/// Their number is limited, and maps without keys do not count for long.
+/// The number of maps is limited, so empty ones must soon stop counting.
 #[test]
 fn names_of_maps_without_keys_are_forgotten() {
     let mut server = server();

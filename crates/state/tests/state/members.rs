@@ -31,7 +31,7 @@ fn introduce(server: &mut Server<impl raftmap_state::Engine>, introduction: Intr
 }
 
 #[test]
-fn the_latest_addresses_of_a_member_count() {
+fn the_latest_addresses_of_a_member_replace_earlier_ones() {
     let mut server = Server::in_memory();
     introduce(&mut server, introduction(4, Some(2)));
     introduce(&mut server, introduction(3, None));
@@ -69,6 +69,6 @@ fn removed_members_are_recorded_but_their_addresses_are_not() {
     assert_eq!(
         server.machine.reader().introductions().unwrap(),
         (LogIndex(0), vec![]),
-        "it does not come back"
+        "a removed member gets no addresses again"
     );
 }

@@ -21,14 +21,14 @@ pub(crate) struct Model {
     /// Everything with a deadline up to this time has expired.
     expired_ms: u64,
     /// In a new term, nothing expires until log time reaches this value. The first command of the term sets it.
-    quiet: Option<Option<u64>>,
+    paused_until: Option<Option<u64>>,
     /// 0: the level was never raised.
     pub(crate) level: u8,
     /// Cluster time minus log time.
     pub(crate) ahead_ms: i64,
-    /// The keys of the map that is written, with expiry in log time.
+    /// The keys of the default map, with expiry in log time. During a write to another map, that map is swapped in.
     map: BTreeMap<Bytes, Key>,
-    /// Those of all other maps.
+    /// The keys of all other maps.
     other_maps: BTreeMap<MapName, BTreeMap<Bytes, Key>>,
     sessions: BTreeMap<SessionId, Session>,
     pub(crate) members: BTreeMap<NodeId, Member>,
@@ -44,7 +44,7 @@ struct Key {
     elements: Elements,
 }
 
-/// What identifies a write among the attempts with a sequence.
+/// The content by which attempts with the same sequence are recognized as the same write.
 type Sent = (MapName, WriteRequest);
 
 #[derive(Clone)]
@@ -70,7 +70,7 @@ impl Model {
     /// Starts a new term.
     pub(crate) fn begin_term(&mut self) -> Result<Answer, Refusal> {
         if self.level >= 5 {
-            self.quiet = Some(None);
+            self.paused_until = Some(None);
         }
         self.skip()
     }
@@ -91,13 +91,13 @@ impl Model {
         self.index += 1;
         if let Some(stamped_ms) = command.stamped_time_ms {
             self.log_time_ms = self.log_time_ms.max(stamped_ms);
-            if let Some(until) = &mut self.quiet {
+            if let Some(until) = &mut self.paused_until {
                 let until = *until.get_or_insert(self.log_time_ms + 1000);
                 if self.log_time_ms >= until {
-                    self.quiet = None;
+                    self.paused_until = None;
                 }
             }
-            if self.quiet.is_none() {
+            if self.paused_until.is_none() {
                 self.expired_ms = self.log_time_ms;
             }
         }
@@ -153,7 +153,7 @@ impl Model {
 
     /// The record with the expiry that clients see.
     fn shown(&self, record: Record) -> Record {
-        Record { expires_at_ms: record.expires_at_ms.and_then(|at| later(at, self.ahead_ms)), ..record }
+        Record { expires_at_ms: record.expires_at_ms.and_then(|at| shifted(at, self.ahead_ms)), ..record }
     }
 
     fn open_session(&mut self, session: NewSession) -> Result<Answer, Refusal> {
@@ -186,8 +186,9 @@ impl Model {
     fn record_member(&mut self, member: Member) -> Result<Answer, Refusal> {
         let node_id = member.node_id;
         let known = self.members.get(&node_id).is_none_or(|known| *known == member);
-        let founded = self.members.values().all(|other| other.founding_hash == member.founding_hash);
-        if !known || !founded {
+        let has_same_initial_members =
+            self.members.values().all(|other| other.founding_hash == member.founding_hash);
+        if !known || !has_same_initial_members {
             return Err(Refusal::MemberMismatch { node_id });
         }
         self.members.insert(node_id, member);
@@ -275,7 +276,7 @@ impl Model {
                             return Err(refusal);
                         }
                     }
-                    // The first reason counts.
+                    // A response that is too large takes precedence over the refusals of later operations.
                     if answer_bytes(&Answer::Txn(answer.clone())) > limit {
                         break;
                     }
@@ -364,7 +365,7 @@ impl Model {
             }
             Operation::ExpireAt(ExpireAtEntry { key, time_ms }) => {
                 if let Some(Key { record, .. }) = self.map.get_mut(key) {
-                    record.expires_at_ms = later(*time_ms, -self.ahead_ms);
+                    record.expires_at_ms = shifted(*time_ms, -self.ahead_ms);
                 }
                 let record = self.get(key);
                 // If that time has passed, later operations no longer find the key.
@@ -387,8 +388,8 @@ impl Model {
     }
 }
 
-/// Times are at least 1.
-fn later(time_ms: NonZeroU64, by_ms: i64) -> Option<NonZeroU64> {
+/// Moves a time by `by_ms`. The result is at least 1.
+fn shifted(time_ms: NonZeroU64, by_ms: i64) -> Option<NonZeroU64> {
     let time_ms = (i128::from(time_ms.get()) + i128::from(by_ms)).max(1);
     NonZeroU64::new(u64::try_from(time_ms).unwrap())
 }

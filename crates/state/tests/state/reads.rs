@@ -9,9 +9,9 @@ use raftmap_state::{
 };
 
 use crate::common::{
-    Done, Server, at, bytes, delete, entry, put, put_with_ttl, record, scan_all, txn, write,
+    Server, StopOnDrop, at, bytes, delete, entry, put, put_with_ttl, record, scan_all, txn, write,
 };
-use crate::marked::MarkedEngine;
+use crate::tombstones::TombstoneEngine;
 
 fn names(records: &[Record]) -> Vec<&str> {
     records.iter().map(|record| std::str::from_utf8(&record.key).unwrap()).collect()
@@ -134,7 +134,7 @@ fn an_empty_scan_is_one_empty_page() {
     assert_eq!((page.records.len(), page.more), (0, false));
 }
 
-fn a_scan_stays_at_its_revision(engine: impl Engine) {
+fn assert_scan_stays_at_its_revision(engine: impl Engine) {
     let mut server = Server::on(engine);
     for key in ["a", "b", "c"] {
         server.run(&at(0, write(put_with_ttl(key, "1", 100)))).unwrap();
@@ -151,14 +151,15 @@ fn a_scan_stays_at_its_revision(engine: impl Engine) {
 
 #[test]
 fn all_pages_of_a_scan_are_of_one_revision_and_one_log_time() {
-    a_scan_stays_at_its_revision(MemoryEngine::new());
+    assert_scan_stays_at_its_revision(MemoryEngine::new());
     let directory = tempfile::tempdir().unwrap();
-    a_scan_stays_at_its_revision(DiskEngine::open(directory.path(), DiskOptions::default()).unwrap());
+    assert_scan_stays_at_its_revision(DiskEngine::open(directory.path(), DiskOptions::default()).unwrap());
 }
 
-/// Each entry sets two keys to its own index. A reader that sees anything else has mixed two states.
+/// The entries set two keys alternately, so the keys always have the last two revisions. A reader that sees anything
+/// else has mixed two states.
 #[test]
-fn a_read_beside_writes_sees_exactly_the_state_at_its_revision() {
+fn a_read_during_writes_sees_exactly_the_state_at_its_revision() {
     let directory = tempfile::tempdir().unwrap();
     let mut server = Server::on(DiskEngine::open(directory.path(), DiskOptions::default()).unwrap());
     server.write(put("x", "1")).unwrap();
@@ -167,7 +168,7 @@ fn a_read_beside_writes_sees_exactly_the_state_at_its_revision() {
     let done = AtomicBool::new(false);
     let reads = AtomicU64::new(0);
     std::thread::scope(|scope| {
-        let watcher = scope.spawn(|| {
+        let reading = scope.spawn(|| {
             let mut last = LogIndex(0);
             while !done.load(Ordering::Relaxed) {
                 let get = Get { keys: vec![bytes("x"), bytes("y")] };
@@ -181,10 +182,10 @@ fn a_read_beside_writes_sees_exactly_the_state_at_its_revision() {
                 reads.fetch_add(1, Ordering::Relaxed);
             }
         });
-        let _done = Done(&done);
+        let _done = StopOnDrop(&done);
         // The scheduler may start the reader late, so write until there were enough concurrent reads.
         let mut x = true;
-        while reads.load(Ordering::Relaxed) < 1000 && !watcher.is_finished() {
+        while reads.load(Ordering::Relaxed) < 1000 && !reading.is_finished() {
             for _ in 0..100 {
                 server.write(put(if x { "x" } else { "y" }, "1")).unwrap();
                 x = !x;
@@ -198,13 +199,13 @@ fn a_read_beside_writes_sees_exactly_the_state_at_its_revision() {
 #[test]
 fn scans_do_not_visit_the_same_removed_keys_again() {
     for (reverse, item) in [(false, 0), (true, 0), (false, 1), (true, 1)] {
-        let engine = MarkedEngine::default();
+        let engine = TombstoneEngine::default();
         let mut server = Server::on(engine.clone());
         for n in 0..300 {
             server.write(put(&format!("q/{n:03}"), "job")).unwrap();
         }
         let scan = Scan { start: bytes("q/"), end: bytes("q0"), limit: 2, reverse, ..Scan::default() };
-        let next = |server: &Server<MarkedEngine>| {
+        let next = |server: &Server<TombstoneEngine>| {
             let page = server.machine.reader().scan(&scan).unwrap().next_page(u64::MAX).unwrap();
             String::from_utf8(page.records[item].key.to_vec()).unwrap()
         };
@@ -214,22 +215,22 @@ fn scans_do_not_visit_the_same_removed_keys_again() {
             assert_eq!(key, format!("q/{number:03}"));
             server.write(delete(&key)).unwrap();
         }
-        let passed = engine.passed();
-        assert!(passed <= 2 * 200, "{passed} removed keys were passed over by 200 scans, item {item}");
+        let skipped = engine.skipped();
+        assert!(skipped <= 2 * 200, "{skipped} removed keys were skipped by 200 scans, item {item}");
     }
 }
 
 /// Each entry sets one key and removes the previous one at varying places. A scan that skips a gap must not miss the
 /// key.
 #[test]
-fn a_scan_beside_writes_finds_the_one_key_that_is_there() {
+fn a_scan_during_writes_finds_the_only_existing_key() {
     let mut server = Server::in_memory();
     server.write(put("k50", "")).unwrap();
     let reader = server.machine.reader();
     let done = AtomicBool::new(false);
     let reads = AtomicU64::new(0);
     std::thread::scope(|scope| {
-        let watcher = scope.spawn(|| {
+        let reading = scope.spawn(|| {
             for reverse in [false, true].into_iter().cycle() {
                 let scan = Scan { start: bytes("k"), end: bytes("l"), reverse, ..Scan::default() };
                 let page = reader.scan(&scan).unwrap().next_page(u64::MAX).unwrap();
@@ -241,9 +242,9 @@ fn a_scan_beside_writes_finds_the_one_key_that_is_there() {
                 }
             }
         });
-        let _done = Done(&done);
+        let _done = StopOnDrop(&done);
         let mut before = 50;
-        while reads.load(Ordering::Relaxed) < 2_000 && !watcher.is_finished() {
+        while reads.load(Ordering::Relaxed) < 2_000 && !reading.is_finished() {
             for _ in 0..100 {
                 let next = (before + 37) % 100;
                 let operations = vec![

@@ -93,10 +93,10 @@ fn one_of_each() -> Vec<(Command, &'static str)> {
 
 /// The encodings in docs/format.md.
 #[test]
-fn commands_have_the_bytes_that_the_format_draws() {
-    for (command, drawn) in one_of_each() {
-        assert_eq!(hex(&command.encode()), hex(&unhex(drawn)), "{command:?}");
-        assert_eq!(Command::decode(unhex(drawn)).unwrap().command, command);
+fn commands_have_the_documented_encoding() {
+    for (command, documented) in one_of_each() {
+        assert_eq!(hex(&command.encode()), hex(&unhex(documented)), "{command:?}");
+        assert_eq!(Command::decode(unhex(documented)).unwrap().command, command);
     }
 }
 
@@ -113,7 +113,7 @@ fn keys_and_values_are_decoded_without_a_copy() {
 }
 
 /// A trace ID without a span.
-const NO_TRACE: &str = "01 05 04 01000000000000000000000000000000 0000000000000000";
+const TRACE_WITHOUT_SPAN: &str = "01 05 04 01000000000000000000000000000000 0000000000000000";
 
 #[test]
 fn a_command_of_a_newer_version_is_an_error() {
@@ -125,7 +125,7 @@ fn a_command_of_a_newer_version_is_an_error() {
         ("01 00 00", DecodeError::Unknown { what: "command kind", value: 0 }),
         ("01 05 08", DecodeError::Unknown { what: "command flags", value: 8 }),
         ("01 05 04", DecodeError::Truncated { what: "trace id" }),
-        (NO_TRACE, DecodeError::Malformed { what: "trace" }),
+        (TRACE_WITHOUT_SPAN, DecodeError::Malformed { what: "trace" }),
         ("01 05 02", DecodeError::Unknown { what: "command flags", value: 2 }),
         ("01 01 00 00 02", DecodeError::Unknown { what: "put flags", value: 2 }),
         ("01 03 00 00 01 0161 05", DecodeError::Unknown { what: "condition", value: 5 }),
@@ -144,7 +144,7 @@ fn a_command_of_a_newer_version_is_an_error() {
 }
 
 #[test]
-fn every_cut_and_every_extra_byte_of_a_command_is_an_error() {
+fn a_truncated_or_extended_command_is_an_error() {
     for (command, _) in one_of_each() {
         let encoded = command.encode();
         for len in 0..encoded.len() {
@@ -205,7 +205,7 @@ fn a_command_that_is_not_understood_stops_the_server() {
 }
 
 #[test]
-fn a_command_that_no_server_may_have_proposed_stops_the_server() {
+fn a_command_that_violates_the_fixed_limits_stops_the_server() {
     let puts = |entries| write(WriteRequest::Put(Put { entries, return_previous: false }));
     let deletes = |keys| write(WriteRequest::Delete(Delete { keys, return_previous: false }));
     let member = Member { node_id: NodeId(0), incarnation: 1, founding_hash: 1 };
@@ -430,19 +430,19 @@ fn each_operation_of_a_txn_is_refused_under_its_own_field() {
 }
 
 #[test]
-fn no_flag_goes_beyond_the_ceilings() {
-    let boundless = RequestLimits {
+fn configured_limits_cannot_exceed_the_ceilings() {
+    let unlimited = RequestLimits {
         key_bytes_max: usize::MAX,
         value_bytes_max: usize::MAX,
         request_bytes_max: usize::MAX,
         ..RequestLimits::default()
     };
-    let key = boundless.check_write(&put(&"k".repeat(KEY_BYTES_CEILING + 1), ""), None).unwrap_err();
+    let key = unlimited.check_write(&put(&"k".repeat(KEY_BYTES_CEILING + 1), ""), None).unwrap_err();
     assert_eq!((key.field(), key.limit()), ("entries.key", Some(KEY_BYTES_CEILING as u64)));
     let value = PutEntry { value: vec![0; VALUE_BYTES_CEILING + 1].into(), ..entry("a", "") };
-    let value = boundless.check_write(&puts(vec![value]), None).unwrap_err();
+    let value = unlimited.check_write(&puts(vec![value]), None).unwrap_err();
     assert_eq!((value.field(), value.limit()), ("entries.value", Some(VALUE_BYTES_CEILING as u64)));
-    assert_eq!(boundless.check_write(&put(&"k".repeat(KEY_BYTES_CEILING), ""), None), Ok(()));
+    assert_eq!(unlimited.check_write(&put(&"k".repeat(KEY_BYTES_CEILING), ""), None), Ok(()));
 }
 
 #[test]
@@ -488,7 +488,7 @@ fn a_watch_has_at_most_a_hundred_ranges() {
 }
 
 #[test]
-fn every_refusal_has_the_code_and_limit_of_the_contract() {
+fn every_refusal_has_the_code_and_limit_that_the_protocol_specifies() {
     let cases = [
         (Refusal::SessionUnknown { session_id: SessionId(1) }, Code::SessionUnknown, 13, None),
         (

@@ -110,7 +110,7 @@ fn a_condition_sees_an_extension() {
 }
 
 #[test]
-fn numbers_are_added_to() {
+fn an_addition_returns_the_sum_and_keeps_the_expiry() {
     let mut server = Server::in_memory();
     let sum = |amount| run(&mut server, 1000, add("n", amount)).unwrap().record().unwrap().value.clone();
     assert_eq!(
@@ -128,7 +128,7 @@ fn numbers_are_added_to() {
         "it had expired"
     );
     server.run(&at(9000, Body::Time)).unwrap();
-    assert_eq!(server.get("n"), Some(record("n", "1", 9)), "and so has its expiry");
+    assert_eq!(server.get("n"), Some(record("n", "1", 9)), "the old expiry no longer applies");
 }
 
 #[test]
@@ -150,7 +150,7 @@ fn adding_to_a_text_refuses_the_whole_transaction() {
 
 /// An entry that writes a large row many times would use much memory on every server, also after each restart.
 #[test]
-fn extensions_write_no_more_than_an_answer_may_hold() {
+fn the_response_limit_bounds_what_extensions_write() {
     let mut server = Server::in_memory();
     server.write(put("a", &"x".repeat(100_000))).unwrap();
     let request = txn(vec![], (1..100).map(|ttl_ms| extend("a", ttl_ms)).collect(), vec![]);
@@ -161,20 +161,20 @@ fn extensions_write_no_more_than_an_answer_may_hold() {
 
 /// A running server's knowledge of deadlines can differ from what a restarted one loads.
 #[test]
-fn a_deadline_at_the_end_of_time_is_one_everywhere() {
+fn the_highest_deadline_is_handled_the_same_after_a_restart() {
     let engine = MemoryEngine::new();
-    let mut steady = Server::on(engine.clone());
-    steady.run(&timeless(Body::RaiseLevel(LEVEL_OF_RENEWALS))).unwrap();
-    steady.run(&at(10, write(put_with_ttl("a", "1", u64::MAX)))).unwrap();
-    steady.run(&at(10, write(put_with_ttl("b", "1", 1_000)))).unwrap();
-    steady.write(delete("b")).unwrap();
-    steady.machine.persist().unwrap();
-    let mut restarted = Server { log: steady.log.clone(), machine: open(engine.crash(1, Damage::None)) };
-    for server in [&mut steady, &mut restarted] {
+    let mut running = Server::on(engine.clone());
+    running.run(&timeless(Body::RaiseLevel(LEVEL_OF_RENEWALS))).unwrap();
+    running.run(&at(10, write(put_with_ttl("a", "1", u64::MAX)))).unwrap();
+    running.run(&at(10, write(put_with_ttl("b", "1", 1_000)))).unwrap();
+    running.write(delete("b")).unwrap();
+    running.machine.persist().unwrap();
+    let mut restarted = Server { log: running.log.clone(), machine: open(engine.crash(1, Damage::None)) };
+    for server in [&mut running, &mut restarted] {
         server.write(put("a", "2")).unwrap();
     }
-    assert_eq!(steady.machine.running_digest(), restarted.machine.running_digest());
-    assert_eq!(content_digest(&steady.machine), content_digest(&restarted.machine));
+    assert_eq!(running.machine.running_digest(), restarted.machine.running_digest());
+    assert_eq!(content_digest(&running.machine), content_digest(&restarted.machine));
 }
 
 /// A retry returns the result of the first attempt.
@@ -190,7 +190,7 @@ fn a_repeated_addition_counts_once() {
     assert_eq!(server.get("n").unwrap().value, "2");
 }
 
-fn raised() -> Server<MemoryEngine> {
+fn server_with_renewals() -> Server<MemoryEngine> {
     let mut server = Server::in_memory();
     server.run(&timeless(Body::RaiseLevel(LEVEL_OF_RENEWALS))).unwrap();
     server
@@ -199,18 +199,22 @@ fn raised() -> Server<MemoryEngine> {
 /// An owner that keeps trying to renew must keep its lock through an outage that is longer than the expiry.
 #[test]
 fn nothing_expires_in_the_first_second_of_a_term() {
-    let mut server = raised();
+    let mut server = server_with_renewals();
     server.run(&at(10_000, write(put_with_ttl("lock", "ann", 5_000)))).unwrap();
     server.run(&at(10_000, write(put_with_ttl("other", "bob", 5_000)))).unwrap();
     // Seven seconds without a majority, then a new leader.
     server.append(Payload::Noop);
     server.catch_up(1);
-    assert_eq!(server.machine.next_deadline_ms(), Some(0), "a command is to begin the pause");
+    assert_eq!(server.machine.next_deadline_ms(), Some(0), "a command must start the pause");
     server.run(&at(17_000, Body::Time)).unwrap();
     assert_eq!(server.keys(), ["lock", "other"]);
     assert_eq!(server.machine.next_deadline_ms(), Some(18_000));
     let renewed = run(&mut server, 17_500, extend("lock", 5_000)).unwrap();
-    assert_eq!(renewed.record().unwrap().expires_at_ms, NonZeroU64::new(22_500), "from now on");
+    assert_eq!(
+        renewed.record().unwrap().expires_at_ms,
+        NonZeroU64::new(22_500),
+        "the TTL counts from the renewal"
+    );
     server.run(&at(17_999, Body::Time)).unwrap();
     assert_eq!(server.keys(), ["lock", "other"]);
     server.run(&at(18_000, Body::Time)).unwrap();
@@ -220,9 +224,9 @@ fn nothing_expires_in_the_first_second_of_a_term() {
 }
 
 #[test]
-fn sessions_outlast_an_outage_too() {
+fn sessions_survive_an_outage_too() {
     let limits = SessionLimits { idle_expiry_ms: 5_000, ..SessionLimits::default() };
-    let mut server = raised();
+    let mut server = server_with_renewals();
     server.run(&at(10_000, Body::Time)).unwrap();
     let session_id = server.open_session(limits);
     server.append(Payload::Noop);

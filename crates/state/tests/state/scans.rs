@@ -15,7 +15,7 @@ use raftmap_state::{
 use crate::common::{Server, at, open, put, write};
 
 #[test]
-fn a_scan_is_remembered_with_its_log_time_and_found_by_its_bytes() {
+fn a_scan_command_records_its_log_time_and_is_recognized_without_decoding() {
     let engine = MemoryEngine::new();
     let mut server = Server::on(engine.clone());
     assert_eq!(server.machine.scanned_ms(), None);
@@ -27,7 +27,7 @@ fn a_scan_is_remembered_with_its_log_time_and_found_by_its_bytes() {
     assert_eq!(server.machine.scanned_ms(), Some(2_000));
     let mut scan = server.machine.reader().content_digest().unwrap();
     assert_eq!(scan.at().index, LogIndex(3));
-    assert_ne!(scan.advance(u64::MAX).unwrap(), before, "another index is another digest");
+    assert_ne!(scan.advance(u64::MAX).unwrap(), before, "the digest changes with the index");
     assert_eq!(open(engine).scanned_ms(), Some(2_000), "after a restart");
 
     let is_scan = |command: &Command| Command::is_scan(&command.encode());
@@ -48,7 +48,7 @@ fn largest(folder: &Path) -> (u64, PathBuf) {
     sized.max().unwrap_or_default()
 }
 
-fn to_the_end(mut scan: ContentDigest) -> Result<Digest, EngineError> {
+fn finish_scan(mut scan: ContentDigest) -> Result<Digest, EngineError> {
     loop {
         if let Some(digest) = scan.advance(10_000)? {
             return Ok(digest);
@@ -57,7 +57,7 @@ fn to_the_end(mut scan: ContentDigest) -> Result<Digest, EngineError> {
 }
 
 #[test]
-fn a_scan_of_damaged_files_ends_and_says_that_they_are_damaged() {
+fn a_scan_of_damaged_files_fails_and_reports_damage() {
     let folder = tempfile::tempdir().unwrap();
     let open = || DiskEngine::open(folder.path(), DiskOptions::default()).unwrap();
     let engine = open();
@@ -67,10 +67,10 @@ fn a_scan_of_damaged_files_ends_and_says_that_they_are_damaged() {
     }
     engine.persist().unwrap();
     let scan = |engine| {
-        to_the_end(StateMachine::open(engine, GroupId::DEFAULT).unwrap().reader().content_digest().unwrap())
+        finish_scan(StateMachine::open(engine, GroupId::DEFAULT).unwrap().reader().content_digest().unwrap())
     };
     drop((server, engine));
-    let whole = scan(open()).unwrap();
+    let intact = scan(open()).unwrap();
     let (length, path) = largest(&folder.path().join("tree"));
     let mut bytes = fs::read(&path).unwrap();
     let at = usize::try_from(length).unwrap() / 3;
@@ -80,7 +80,7 @@ fn a_scan_of_damaged_files_ends_and_says_that_they_are_damaged() {
     assert!(error.is_damage(), "{error:?}");
     bytes[at] ^= 0x10;
     fs::write(&path, &bytes).unwrap();
-    assert_eq!(scan(open()).unwrap(), whole);
+    assert_eq!(scan(open()).unwrap(), intact);
 
     // A failing engine is not a damaged one.
     let engine = MemoryEngine::new();
@@ -110,7 +110,7 @@ fn tables(folder: &Path) -> Vec<PathBuf> {
 
 /// Covers all kinds of tables: flushed, merged and ingested ones.
 #[test]
-fn the_files_of_a_sound_engine_have_their_checksums() {
+fn the_files_of_an_intact_engine_match_their_checksums() {
     let folder = tempfile::tempdir().unwrap();
     let row = |round: u32, key: u32| {
         (Bytes::from(format!("key {key:05}")), Some(Bytes::from(format!("{round} {key} ").repeat(20))))
@@ -149,20 +149,20 @@ fn a_changed_byte_anywhere_in_a_file_is_found() {
         .unwrap();
     engine.persist().unwrap();
     let [path] = tables(&folder.path().join(ROWS)).try_into().unwrap();
-    let whole = fs::read(&path).unwrap();
+    let intact = fs::read(&path).unwrap();
     // The engine keeps the file open and has all it needs in memory, so only the check reads it.
-    for at in (0..whole.len()).step_by(whole.len() / 100) {
-        let mut bytes = whole.clone();
+    for at in (0..intact.len()).step_by(intact.len() / 100) {
+        let mut bytes = intact.clone();
         bytes[at] ^= 0x10;
         fs::write(&path, &bytes).unwrap();
         let error = check(&engine).unwrap_err();
         assert!(error.is_damage(), "byte {at}: {error:?}");
     }
-    fs::write(&path, &whole[..whole.len() - 1]).unwrap();
-    assert!(check(&engine).unwrap_err().is_damage(), "cut short");
+    fs::write(&path, &intact[..intact.len() - 1]).unwrap();
+    assert!(check(&engine).unwrap_err().is_damage(), "truncated");
     fs::remove_file(&path).unwrap();
-    assert!(check(&engine).unwrap_err().is_damage(), "gone");
-    fs::write(&path, &whole).unwrap();
+    assert!(check(&engine).unwrap_err().is_damage(), "deleted");
+    fs::write(&path, &intact).unwrap();
     check(&engine).unwrap();
 }
 

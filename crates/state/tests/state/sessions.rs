@@ -141,7 +141,7 @@ fn a_retry_through_another_server_is_the_same_write() {
 }
 
 #[test]
-fn a_session_with_too_many_answers_takes_no_more_until_they_are_acknowledged() {
+fn a_full_session_refuses_writes_until_responses_are_acknowledged() {
     let mut server = Server::in_memory();
     let session = server.open_session(SMALL_SESSIONS);
     for sequence in 1..=3 {
@@ -155,13 +155,13 @@ fn a_session_with_too_many_answers_takes_no_more_until_they_are_acknowledged() {
     assert_eq!(
         server.run(&timeless(tagged(put("a", "1"), tag(session, 3)))),
         put_at(4),
-        "a kept answer is given"
+        "a retry still gets its kept response"
     );
     assert!(server.run(&fourth(2)).is_ok());
     assert_eq!(server.value("a").as_deref(), Some("4"));
 }
 
-fn swallow(key: &str) -> WriteRequest {
+fn get_and_mark_seen(key: &str) -> WriteRequest {
     txn(vec![], vec![Operation::Get(bytes(key)), Operation::Put(entry("seen", "yes"))], vec![])
 }
 
@@ -170,13 +170,13 @@ fn a_write_whose_answer_the_session_cannot_keep_changes_nothing() {
     let mut server = Server::in_memory();
     server.write(put("big", &"x".repeat(600))).unwrap();
     let session = server.open_session(SMALL_SESSIONS);
-    server.run(&timeless(tagged(swallow("big"), tag(session, 1)))).unwrap();
+    server.run(&timeless(tagged(get_and_mark_seen("big"), tag(session, 1)))).unwrap();
     server.write(delete("seen")).unwrap();
-    let refused = server.run(&timeless(tagged(swallow("big"), tag(session, 2))));
+    let refused = server.run(&timeless(tagged(get_and_mark_seen("big"), tag(session, 2))));
     assert_eq!(refused, Err(Refusal::KeptAnswersFull { limit: 1000 }));
     assert_eq!(server.get("seen"), None);
     let acknowledging = SessionTag { acknowledged_below: 2, ..tag(session, 2) };
-    assert!(server.run(&timeless(tagged(swallow("big"), acknowledging))).is_ok());
+    assert!(server.run(&timeless(tagged(get_and_mark_seen("big"), acknowledging))).is_ok());
     assert_eq!(server.value("seen").as_deref(), Some("yes"));
 }
 
@@ -185,7 +185,7 @@ fn a_session_keeps_one_answer_however_large() {
     let mut server = Server::in_memory();
     server.write(put("big", &"x".repeat(5000))).unwrap();
     let session = server.open_session(SMALL_SESSIONS);
-    let command = timeless(tagged(swallow("big"), tag(session, 1)));
+    let command = timeless(tagged(get_and_mark_seen("big"), tag(session, 1)));
     let first = server.run(&command);
     assert!(first.is_ok());
     assert_eq!(server.run(&command), first);
@@ -199,7 +199,7 @@ fn a_refusal_caused_by_the_write_itself_is_kept_as_its_result() {
     let session = server.open_session(SMALL_SESSIONS);
     let limited = Write {
         map: MapName::default(),
-        request: swallow("big"),
+        request: get_and_mark_seen("big"),
         session: Some(tag(session, 1)),
         answer_bytes_max: 500,
     };
@@ -228,7 +228,7 @@ fn a_session_expires_by_log_time_since_its_last_use() {
 }
 
 #[test]
-fn a_refused_write_uses_its_session_too() {
+fn a_refused_write_keeps_its_session_alive() {
     let mut server = Server::in_memory();
     let session = server.open_session(SMALL_SESSIONS);
     server.run(&at(0, tagged(put("a", "1"), tag(session, 1)))).unwrap();
@@ -243,26 +243,26 @@ fn a_refused_write_uses_its_session_too() {
 /// after the crash.
 #[test]
 fn a_session_that_did_not_expire_does_not_expire_on_replay() {
-    let mut steady = Server::in_memory();
-    let session = steady.open_session(SMALL_SESSIONS);
+    let mut reference = Server::in_memory();
+    let session = reference.open_session(SMALL_SESSIONS);
     for (time, sequence) in [(500, 1), (1400, 2), (2300, 3), (4000, 4)] {
-        steady.append_command(&at(time, tagged(put("a", "1"), tag(session, sequence))));
+        reference.append_command(&at(time, tagged(put("a", "1"), tag(session, sequence))));
     }
-    let first: Vec<_> = steady.catch_up(usize::MAX).into_iter().map(|outcome| outcome.result).collect();
+    let first: Vec<_> = reference.catch_up(usize::MAX).into_iter().map(|outcome| outcome.result).collect();
     assert_eq!(first[..3], [put_at(2), put_at(3), put_at(4)]);
     assert_eq!(first[3], Err(Refusal::SessionUnknown { session_id: session }));
-    for survived in 0..steady.log.len() {
+    for survived in 0..reference.log.len() {
         let engine = MemoryEngine::new();
         let mut machine = open(engine.clone());
-        machine.apply(&steady.log[..survived]).unwrap();
+        machine.apply(&reference.log[..survived]).unwrap();
         let mut machine = open(engine);
-        let replayed = machine.apply(&steady.log[survived..]).unwrap();
+        let replayed = machine.apply(&reference.log[survived..]).unwrap();
         for outcome in replayed.iter().filter(|outcome| outcome.index > LogIndex(1)) {
             let at = usize::try_from(outcome.index.0).unwrap() - 2;
             assert_eq!(outcome.result, first[at], "after a restart at {survived}");
         }
-        assert_eq!(machine.running_digest(), steady.machine.running_digest());
-        assert_eq!(content_digest(&machine), content_digest(&steady.machine));
+        assert_eq!(machine.running_digest(), reference.machine.running_digest());
+        assert_eq!(content_digest(&machine), content_digest(&reference.machine));
     }
 }
 
@@ -306,13 +306,13 @@ fn a_new_session_does_not_replace_one_that_is_in_use() {
 }
 
 #[test]
-fn an_id_that_is_taken_opens_no_other_session() {
+fn opening_a_session_with_a_taken_id_is_refused() {
     let mut server = Server::in_memory();
     open_drawn(&mut server, 0, 1).unwrap();
     let write = timeless(tagged(put("a", "1"), tag(SessionId::drawn(1), 1)));
     assert_eq!(server.run(&write), put_at(2));
     assert_eq!(open_drawn(&mut server, 1, 1), Err(Refusal::SessionIdTaken));
-    assert_eq!(server.run(&write), put_at(2), "the first session is as it was");
+    assert_eq!(server.run(&write), put_at(2), "the first session is unchanged");
 }
 
 /// The ID may belong to another user.
@@ -325,11 +325,11 @@ fn the_error_for_an_unknown_session_does_not_contain_its_id() {
 #[test]
 fn a_new_session_replaces_an_expired_one_first() {
     let mut server = Server::in_memory();
-    let patient = server.open_session(SessionLimits { idle_expiry_ms: 10_000, ..SMALL_SESSIONS });
-    let hasty = server.open_session(SessionLimits { idle_expiry_ms: 10, ..SMALL_SESSIONS });
-    server.run(&at(5, tagged(put("a", "1"), tag(hasty, 1)))).unwrap();
+    let long_lived = server.open_session(SessionLimits { idle_expiry_ms: 10_000, ..SMALL_SESSIONS });
+    let short_lived = server.open_session(SessionLimits { idle_expiry_ms: 10, ..SMALL_SESSIONS });
+    server.run(&at(5, tagged(put("a", "1"), tag(short_lived, 1)))).unwrap();
     server.run(&at(100, Body::OpenSession(SMALL_SESSIONS))).unwrap();
-    assert!(server.run(&at(100, tagged(put("a", "1"), tag(patient, 1)))).is_ok());
+    assert!(server.run(&at(100, tagged(put("a", "1"), tag(long_lived, 1)))).is_ok());
 }
 
 #[test]
@@ -343,7 +343,7 @@ fn nothing_of_a_session_remains_when_it_is_gone() {
     assert_eq!(session_rows(&engine), 2, "the session, and its answers together");
     server.write(put("big", &"x".repeat(600))).unwrap();
     let acknowledging = SessionTag { acknowledged_below: 3, ..tag(first, 4) };
-    server.run(&timeless(tagged(swallow("big"), acknowledging))).unwrap();
+    server.run(&timeless(tagged(get_and_mark_seen("big"), acknowledging))).unwrap();
     assert_eq!(session_rows(&engine), 3, "and a large answer");
     let acknowledging = SessionTag { acknowledged_below: 32, ..tag(first, 32) };
     server.run(&timeless(tagged(put("a", "1"), acknowledging))).unwrap();
@@ -356,7 +356,7 @@ fn nothing_of_a_session_remains_when_it_is_gone() {
 }
 
 #[test]
-fn many_expired_sessions_are_removed_a_few_at_an_entry_and_unknown_at_once() {
+fn expired_sessions_are_unknown_at_once_and_removed_gradually() {
     const COUNT: u64 = 700;
     let engine = MemoryEngine::new();
     let mut server = Server::on(engine.clone());

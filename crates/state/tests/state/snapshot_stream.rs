@@ -16,9 +16,9 @@ use crate::common::{Server, put};
 use crate::snapshots::{an_eventful_server, chunks_of, install};
 
 /// An engine that records whether it was finished.
-struct Watched(MemoryIngest, Rc<Cell<bool>>);
+struct FinishRecorder(MemoryIngest, Rc<Cell<bool>>);
 
-impl Ingest for Watched {
+impl Ingest for FinishRecorder {
     type Engine = MemoryEngine;
 
     fn add(&mut self, key: Bytes, value: Bytes) -> Result<(), EngineError> {
@@ -35,11 +35,14 @@ impl Ingest for Watched {
 fn refused(header: &Bytes, chunks: &[Bytes]) -> SnapshotError {
     let finished = Rc::new(Cell::new(false));
     let installed = || -> Result<StateMachine<MemoryEngine>, SnapshotError> {
-        let watched = Watched(MemoryIngest::default(), finished.clone());
-        let mut install = SnapshotInstall::new(GroupId::DEFAULT, header, watched)?;
+        let recorder = FinishRecorder(MemoryIngest::default(), finished.clone());
+        let mut install = SnapshotInstall::new(GroupId::DEFAULT, header, recorder)?;
         for chunk in chunks {
             if let Err(error) = install.take(chunk) {
-                assert!(matches!(install.take(chunk), Err(SnapshotError::Refused)), "it takes nothing more");
+                assert!(
+                    matches!(install.take(chunk), Err(SnapshotError::Refused)),
+                    "no further chunk is accepted"
+                );
                 assert!(matches!(install.finish(), Err(SnapshotError::Refused)));
                 return Err(error);
             }
@@ -85,7 +88,7 @@ fn no_flipped_bit_is_installed() {
 }
 
 #[test]
-fn no_chunk_is_left_out_repeated_swapped_or_cut() {
+fn missing_repeated_swapped_or_truncated_chunks_are_refused() {
     let (header, chunks) = a_stream();
     for number in 0..chunks.len() {
         let mut without = chunks.clone();
@@ -136,7 +139,7 @@ fn a_chunk_of_another_stream_is_refused() {
 }
 
 #[test]
-fn a_stream_goes_on_from_every_chunk_with_the_same_bytes() {
+fn a_stream_resumes_from_every_chunk_with_the_same_bytes() {
     let server = an_eventful_server();
     let snapshot = server.machine.reader().snapshot().unwrap();
     let chunks = chunks_of(&snapshot, 400);
@@ -184,10 +187,10 @@ impl Forger {
     }
 
     fn seal(&mut self, version: u8, kind: u8, rows: u32, content: &[u8]) -> Bytes {
-        self.seal_as_long(version, kind, rows, content, content.len())
+        self.seal_with_length(version, kind, rows, content, content.len())
     }
 
-    fn seal_as_long(&mut self, version: u8, kind: u8, rows: u32, content: &[u8], len: usize) -> Bytes {
+    fn seal_with_length(&mut self, version: u8, kind: u8, rows: u32, content: &[u8], len: usize) -> Bytes {
         let mut head = vec![version, kind, 0, 0];
         head.extend(self.number.to_le_bytes());
         head.extend(u32::try_from(len).unwrap().to_le_bytes());
@@ -228,7 +231,7 @@ fn forged(rows: &[&[u8]]) -> (Bytes, Vec<Bytes>) {
 }
 
 #[test]
-fn the_stream_has_the_bytes_that_the_format_draws() {
+fn the_stream_has_the_documented_encoding() {
     let (header, chunks) = forged(&[]);
     let forged = install(&header, &chunks, MemoryIngest::default()).unwrap();
     assert_eq!(forged.applied().index, LogIndex(9));
@@ -243,7 +246,7 @@ fn invalid_rows_are_refused() {
     let long_key = [b'k'; 100];
     let cases: [(&str, Vec<Vec<u8>>); 18] = [
         ("no table 0", vec![row(&[0], b"")]),
-        ("no table 9", vec![row(&[9, 1], b"")]),
+        ("a short key of a removed member", vec![row(&[9, 1], b"")]),
         ("an empty key", vec![row(b"", b"")]),
         ("a second applied position", vec![row(&[1, 0], &applied_row(1, 9))]),
         ("a short map row", vec![row(b"\x02a", &[0; 15])]),
@@ -254,11 +257,11 @@ fn invalid_rows_are_refused() {
         ("a session's long key", vec![row(&[&[4][..], &[0; 9]].concat(), &[0; 44])]),
         ("answers that end early", vec![row(&[&[5][..], &[0; 16]].concat(), &[0; 10])]),
         (
-            "an answer of no kind",
+            "an answer of an unknown kind",
             vec![row(&[&[5][..], &[0; 16]].concat(), &[&[0][..], &[0; 16], &[1, 50]].concat())],
         ),
         (
-            "a large answer of no kind",
+            "a large answer of an unknown kind",
             vec![row(&[&[6][..], &[0; 16]].concat(), &[&[0; 16][..], &[50]].concat())],
         ),
         ("a short member", vec![row(&[7, 0, 0, 0, 0, 0, 0, 0, 1], &[0; 39])]),
@@ -281,7 +284,7 @@ fn invalid_rows_are_refused() {
 }
 
 #[test]
-fn a_key_beyond_what_engines_take_is_refused() {
+fn a_key_that_is_too_long_for_the_engines_is_refused() {
     let mut forger = Forger::new();
     let header = forger.seal(1, 1, 0, &applied_row(1, 9));
     // 70,000 as a varint.
@@ -292,8 +295,8 @@ fn a_key_beyond_what_engines_take_is_refused() {
 
 #[test]
 fn a_length_beyond_the_end_takes_no_memory() {
-    const ALL_OF_IT: [u8; 10] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
-    for content in [ALL_OF_IT.to_vec(), [&[1, 1][..], &ALL_OF_IT].concat()] {
+    const LONGEST_LENGTH: [u8; 10] = [0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
+    for content in [LONGEST_LENGTH.to_vec(), [&[1, 1][..], &LONGEST_LENGTH].concat()] {
         let mut forger = Forger::new();
         let header = forger.seal(1, 1, 0, &applied_row(1, 9));
         let chunk = forger.seal(1, 2, u32::MAX, &content);
@@ -320,9 +323,12 @@ fn unknown_and_contradictory_chunks_are_refused() {
     assert!(matches!(&error, SnapshotError::Format(found) if *found == too_new), "{error}");
     assert!(matches!(refused(&header(1, 4, 0, &row), &[]), SnapshotError::UnknownKind { value: 4 }));
     assert!(matches!(refused(&header(1, 2, 0, &row), &[]), SnapshotError::Malformed(_)), "no header");
-    assert!(matches!(refused(&header(1, 1, 1, &row), &[]), SnapshotError::Malformed(_)), "rows in it");
+    assert!(
+        matches!(refused(&header(1, 1, 1, &row), &[]), SnapshotError::Malformed(_)),
+        "a header with rows"
+    );
     for len in [0, row.len() - 1, row.len() + 1] {
-        let of_other_length = Forger::new().seal_as_long(1, 1, 0, &row, len);
+        let of_other_length = Forger::new().seal_with_length(1, 1, 0, &row, len);
         assert!(matches!(refused(&of_other_length, &[]), SnapshotError::Malformed(_)), "{len}");
     }
     for at in [6, 7] {
@@ -372,7 +378,10 @@ fn header_rows_and_trailer_must_agree() {
     let with_members = [&applied_row(1, 9)[..], &members].concat();
     assert!(contradicted(refused_parts(&with_members, &applied, 1, [1, 50])), "members in the header alone");
     let rows_with_members = [&applied[..], &row(&[8], &members)].concat();
-    assert!(contradicted(refused_parts(&applied_row(1, 9), &rows_with_members, 2, [2, 72])), "in rows alone");
+    assert!(
+        contradicted(refused_parts(&applied_row(1, 9), &rows_with_members, 2, [2, 72])),
+        "members in the rows alone"
+    );
     let (header, chunks) = of_parts(&with_members, &rows_with_members, 2, [2, 72]);
     let machine = install(&header, &chunks, MemoryIngest::default()).unwrap();
     assert_eq!(machine.membership().unwrap().0, LogIndex(4));
@@ -391,7 +400,7 @@ fn header_rows_and_trailer_must_agree() {
 
 /// Each row is valid, but a result has no session.
 #[test]
-fn rows_that_contradict_each_other_are_found_when_it_is_opened() {
+fn contradictory_rows_are_found_when_the_installed_state_is_opened() {
     let answer = row(&[&[6][..], &[0; 16]].concat(), &[&[0; 16][..], &[0]].concat());
     let (header, chunks) = forged(&[&answer]);
     let installed = install(&header, &chunks, MemoryIngest::default());
@@ -399,7 +408,7 @@ fn rows_that_contradict_each_other_are_found_when_it_is_opened() {
 }
 
 #[test]
-fn a_stream_of_another_servers_state_is_the_same_bytes() {
+fn servers_with_the_same_state_produce_the_same_stream() {
     let mut two = [Server::in_memory(), Server::in_memory()];
     let log = an_eventful_server().log;
     let streams = two.each_mut().map(|server| {
@@ -413,9 +422,9 @@ fn a_stream_of_another_servers_state_is_the_same_bytes() {
 proptest! {
     #![proptest_config(crate::differential::cases(256))]
 
-    /// Any bytes with correct checksums cause an error or a valid state.
+    /// The checksums are correct, so the content reaches the decoder. The trailer never matches it.
     #[test]
-    fn any_content_is_refused_or_taken(content in prop::collection::vec(0u8..12, 0..60), rows in 0u32..4) {
+    fn random_content_is_refused_without_a_panic(content in prop::collection::vec(0u8..12, 0..60), rows in 0u32..4) {
         let (header, chunks) = of_parts(&applied_row(1, 9), &content, rows, [0, 0]);
         refused(&header, &chunks);
     }

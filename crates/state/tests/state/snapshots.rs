@@ -1,4 +1,5 @@
-//! Snapshots from one engine to another: the installed state is the same, and develops in the same way.
+//! Snapshots from one engine to another: the installed state is the same, and later entries have the same effects on
+//! it.
 
 use std::path::Path;
 use std::time::Instant;
@@ -14,7 +15,7 @@ use raftmap_state::{
 
 use crate::common::{SMALL_SESSIONS, Server, at, content_digest, open, put, tag, tagged, timeless, write};
 use crate::crash::{copy, eventful_log, open_on_disk};
-use crate::differential::{Scribe, assert_same_state, cases, history, results};
+use crate::differential::{LogBuilder, assert_same_state, cases, history, results};
 
 /// All chunks except the header.
 pub(crate) fn chunks_of(snapshot: &SnapshotReader<impl Snapshot>, bytes: usize) -> Vec<Bytes> {
@@ -39,39 +40,39 @@ fn on_disk(directory: &Path) -> DiskEngine {
 }
 
 /// Everything in which two equal state machines must agree.
-type Standing = (LogPosition, u64, Option<(LogIndex, Membership)>, [Digest; 2]);
+type ComparedState = (LogPosition, u64, Option<(LogIndex, Membership)>, [Digest; 2]);
 
-fn state_of<E: Engine>(machine: &StateMachine<E>) -> Standing {
+fn state_of<E: Engine>(machine: &StateMachine<E>) -> ComparedState {
     let digests = [machine.running_digest(), content_digest(machine)];
     (machine.applied(), machine.log_time_ms(), machine.membership(), digests)
 }
 
 /// Applies half of a history on one engine, opens a snapshot, and applies the other half before the snapshot is read.
 /// The installed state must equal the sender's at the snapshot, and the other half must have the same effects on it.
-fn a_snapshot_goes_on_as_its_sender<E: Engine, I: Ingest>(
-    history: &[crate::differential::Stretch],
+fn assert_receiver_matches_sender<E: Engine, I: Ingest>(
+    history: &[crate::differential::Phase],
     chunk_bytes: usize,
     engine: E,
     ingest: I,
 ) {
-    let mut scribe = Scribe::default();
+    let mut builder = LogBuilder::default();
     let mut sender = Server::on(engine.clone());
     let (before, after) = history.split_at(history.len() / 2);
-    for step in before.iter().flat_map(|stretch| &stretch.steps) {
-        sender.append(scribe.payload(step));
+    for step in before.iter().flat_map(|phase| &phase.steps) {
+        sender.append(builder.payload(step));
     }
-    assert_eq!(results(&mut sender, 5), scribe.expected);
+    assert_eq!(results(&mut sender, 5), builder.expected);
     let at_snapshot = state_of(&sender.machine);
     let deadline = open(engine).next_deadline_ms();
     let snapshot = sender.machine.reader().snapshot().unwrap();
     assert_eq!(snapshot.header().applied, sender.machine.reader().applied().unwrap());
     let content = content_digest(&sender.machine);
-    let (model, taken) = (scribe.model.clone(), scribe.expected.len());
+    let (model, taken) = (builder.model.clone(), builder.expected.len());
 
-    for step in after.iter().flat_map(|stretch| &stretch.steps) {
-        sender.append(scribe.payload(step));
+    for step in after.iter().flat_map(|phase| &phase.steps) {
+        sender.append(builder.payload(step));
     }
-    assert_eq!(&results(&mut sender, 3)[..], &scribe.expected[taken..]);
+    assert_eq!(&results(&mut sender, 3)[..], &builder.expected[taken..]);
 
     let chunks = chunks_of(&snapshot, chunk_bytes);
     let machine = install(snapshot.header_bytes(), &chunks, ingest).unwrap();
@@ -81,17 +82,17 @@ fn a_snapshot_goes_on_as_its_sender<E: Engine, I: Ingest>(
     assert_same_state(&machine, &model);
 
     let mut receiver = Server { log: sender.log.clone(), machine };
-    assert_eq!(&results(&mut receiver, 7)[..], &scribe.expected[taken..]);
+    assert_eq!(&results(&mut receiver, 7)[..], &builder.expected[taken..]);
     assert_eq!(state_of(&receiver.machine), state_of(&sender.machine));
-    assert_same_state(&receiver.machine, &scribe.model);
+    assert_same_state(&receiver.machine, &builder.model);
 }
 
 proptest! {
     #![proptest_config(cases(48))]
 
     #[test]
-    fn a_snapshot_from_memory_goes_on_in_memory(history in history(8), chunk_bytes in 0usize..2000) {
-        a_snapshot_goes_on_as_its_sender(&history, chunk_bytes, MemoryEngine::new(), MemoryIngest::default());
+    fn a_snapshot_from_memory_is_installed_in_memory(history in history(8), chunk_bytes in 0usize..2000) {
+        assert_receiver_matches_sender(&history, chunk_bytes, MemoryEngine::new(), MemoryIngest::default());
     }
 }
 
@@ -99,20 +100,20 @@ proptest! {
     #![proptest_config(cases(10))]
 
     #[test]
-    fn a_snapshot_from_memory_goes_on_on_disk(history in history(8), chunk_bytes in 0usize..2000) {
+    fn a_snapshot_from_memory_is_installed_on_disk(history in history(8), chunk_bytes in 0usize..2000) {
         let directory = tempfile::tempdir().unwrap();
         let fresh = DiskEngine::fresh(&directory.path().join("new"), DiskOptions::default()).unwrap();
-        a_snapshot_goes_on_as_its_sender(&history, chunk_bytes, MemoryEngine::new(), fresh.ingest().unwrap());
+        assert_receiver_matches_sender(&history, chunk_bytes, MemoryEngine::new(), fresh.ingest().unwrap());
     }
 
     #[test]
-    fn a_snapshot_from_disk_goes_on_in_memory(history in history(8), chunk_bytes in 0usize..2000) {
+    fn a_snapshot_from_disk_is_installed_in_memory(history in history(8), chunk_bytes in 0usize..2000) {
         let directory = tempfile::tempdir().unwrap();
-        a_snapshot_goes_on_as_its_sender(&history, chunk_bytes, on_disk(directory.path()), MemoryIngest::default());
+        assert_receiver_matches_sender(&history, chunk_bytes, on_disk(directory.path()), MemoryIngest::default());
     }
 }
 
-/// A server that uses every table.
+/// A server with rows in each of the tables 1 to 8.
 pub(crate) fn an_eventful_server() -> Server<MemoryEngine> {
     let mut server = eventful_log(60);
     server.append(Payload::Membership(Box::new(Membership::of_voters([NodeId(1), NodeId(2), NodeId(3)]))));
@@ -128,12 +129,12 @@ pub(crate) fn an_eventful_server() -> Server<MemoryEngine> {
 }
 
 #[test]
-fn every_table_has_rows_in_the_eventful_server() {
+fn the_eventful_server_has_rows_in_tables_1_to_8() {
     let server = an_eventful_server();
     let snapshot = server.machine.reader().snapshot().unwrap();
     let mut tables = std::collections::BTreeSet::new();
     for chunk in chunks_of(&snapshot, 0) {
-        // The header of a chunk with one row: 40 bytes, the length of the key, the key.
+        // Byte 5 is the chunk's kind (2: rows). Byte 41, after the header and the key's length, is the table.
         if chunk[5] == 2 {
             tables.insert(chunk[41]);
         }
@@ -142,7 +143,7 @@ fn every_table_has_rows_in_the_eventful_server() {
 }
 
 #[test]
-fn what_was_installed_is_on_disk_when_it_is_finished() {
+fn a_finished_installation_is_durable() {
     let mut server = an_eventful_server();
     let snapshot = server.machine.reader().snapshot().unwrap();
     let directory = tempfile::tempdir().unwrap();
@@ -152,7 +153,7 @@ fn what_was_installed_is_on_disk_when_it_is_finished() {
         install(snapshot.header_bytes(), &chunks_of(&snapshot, 300), fresh.ingest().unwrap()).unwrap();
     let expected = state_of(&server.machine);
     assert_eq!(state_of(&machine), expected);
-    // The process does not flush anything at its end that could hide an error.
+    // Dropping the engine flushes nothing, so only what `finish` made durable survives.
     drop((machine, fresh));
 
     let mut again = open_on_disk(&new).unwrap();
@@ -166,14 +167,14 @@ fn what_was_installed_is_on_disk_when_it_is_finished() {
     again.persist().unwrap();
     drop(again);
     let mut again = open_on_disk(&new).unwrap();
-    assert_eq!(again.applied().index, LogIndex(from as u64 + 20), "it persists as any other");
+    assert_eq!(again.applied().index, LogIndex(from as u64 + 20), "it persists like any other engine");
     again.apply(&server.log[from + 20..]).unwrap();
     assert_eq!(state_of(&again), state_of(&server.machine));
 }
 
 /// A crash leaves no valid state, only files that can be deleted.
 #[test]
-fn before_it_is_finished_a_database_holds_nothing_and_can_be_removed() {
+fn an_unfinished_installation_has_no_state_and_can_be_deleted() {
     let server = an_eventful_server();
     let snapshot = server.machine.reader().snapshot().unwrap();
     let chunks = chunks_of(&snapshot, 300);
@@ -231,7 +232,7 @@ fn an_empty_snapshot_can_be_installed() {
 }
 
 #[test]
-fn chunks_keep_their_size_and_a_larger_row_travels_alone() {
+fn chunks_respect_their_size_limit_and_a_larger_row_is_sent_alone() {
     let mut server = an_eventful_server();
     server.write(put("k5", &"w".repeat(3000))).unwrap();
     let snapshot = server.machine.reader().snapshot().unwrap();
@@ -257,17 +258,17 @@ fn chunks_keep_their_size_and_a_larger_row_travels_alone() {
 
 /// An engine that fails after a few rows were read.
 #[derive(Clone)]
-struct Rotten(MemoryEngine);
+struct UnreadableEngine(MemoryEngine);
 
-struct RottenView(MemorySnapshot);
+struct UnreadableSnapshot(MemorySnapshot);
 
 const ROWS_UNTIL_IT_FAILS: usize = 12;
 
-impl Engine for Rotten {
-    type Snapshot = RottenView;
+impl Engine for UnreadableEngine {
+    type Snapshot = UnreadableSnapshot;
 
-    fn snapshot(&self) -> RottenView {
-        RottenView(self.0.snapshot())
+    fn snapshot(&self) -> UnreadableSnapshot {
+        UnreadableSnapshot(self.0.snapshot())
     }
 
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
@@ -279,7 +280,7 @@ impl Engine for Rotten {
     }
 }
 
-impl Snapshot for RottenView {
+impl Snapshot for UnreadableSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         self.0.get(key)
     }
@@ -290,10 +291,10 @@ impl Snapshot for RottenView {
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
         let rows: Vec<_> = self.0.range(start, end).collect();
-        let rotten = || EngineError { doing: "range", source: "a block that rotted".into() };
+        let corrupted = || EngineError { doing: "range", source: "a corrupted block".into() };
         rows.into_iter()
             .enumerate()
-            .map(move |(at, row)| if at < ROWS_UNTIL_IT_FAILS { row } else { Err(rotten()) })
+            .map(move |(at, row)| if at < ROWS_UNTIL_IT_FAILS { row } else { Err(corrupted()) })
     }
 }
 
@@ -301,13 +302,13 @@ impl Snapshot for RottenView {
 fn a_row_that_cannot_be_read_ends_the_stream_without_a_trailer() {
     let server = an_eventful_server();
     let engine = MemoryEngine::new();
-    let mut reading = open(Rotten(engine.clone()));
+    let mut reading = open(UnreadableEngine(engine.clone()));
     reading.apply(&server.log).unwrap();
     let snapshot = reading.reader().snapshot().unwrap();
     let chunks: Vec<_> = snapshot.chunks(150).collect();
     let (last, before) = chunks.split_last().unwrap();
     assert!(before.len() > 2 && before.iter().all(Result::is_ok));
-    assert!(matches!(last, Err(SnapshotError::Engine(_))), "and nothing behind it");
+    assert!(matches!(last, Err(SnapshotError::Engine(_))), "the error is the last item");
     engine.fail();
     assert!(reading.reader().snapshot().is_err());
 }
@@ -341,7 +342,7 @@ impl Ingest for Full {
 }
 
 #[test]
-fn a_store_that_fails_while_it_is_filled_takes_nothing_more() {
+fn an_installation_accepts_no_more_chunks_after_its_engine_fails() {
     let server = an_eventful_server();
     let snapshot = server.machine.reader().snapshot().unwrap();
     let mut install =

@@ -26,7 +26,7 @@ fn expires_at_ms(server: &Server<MemoryEngine>) -> Option<u64> {
 }
 
 #[test]
-fn clients_see_other_times_and_keys_live_as_long_as_before() {
+fn an_offset_changes_visible_times_but_not_when_keys_expire() {
     let mut server = server(MemoryEngine::new());
     for (offset, seen) in
         [(LATER, 1_001_500), (TimeOffset(-300), 1200), (TimeOffset(0), 1500), (LATER, 1_001_500)]
@@ -41,7 +41,7 @@ fn clients_see_other_times_and_keys_live_as_long_as_before() {
 }
 
 #[test]
-fn times_that_clients_give_are_those_that_they_see() {
+fn times_in_requests_are_cluster_times() {
     let mut server = server(MemoryEngine::new());
     server.run(&at(1010, Body::SetTimeOffset(LATER))).unwrap();
     let seen = condition("a", Expected::ExpiresAt(NonZeroU64::new(1_001_500)));
@@ -57,7 +57,7 @@ fn times_that_clients_give_are_those_that_they_see() {
 }
 
 #[test]
-fn watchers_get_all_entries_again_with_their_new_times() {
+fn watchers_get_all_records_again_with_their_new_times() {
     let mut server = server(MemoryEngine::new());
     server.machine.keep_changes(1 << 20);
     let mut watcher = Watcher::new(Watch::default()).unwrap();
@@ -65,7 +65,7 @@ fn watchers_get_all_entries_again_with_their_new_times() {
     let mut next = || watcher.next(&reader, 1 << 20).unwrap();
     assert_eq!(next().unwrap().expired_ms, 1000);
     server.run(&at(1010, Body::SetTimeOffset(LATER))).unwrap();
-    assert!(next().unwrap().reset, "the entries follow");
+    assert!(next().unwrap().reset, "the records follow");
     let page = next().unwrap();
     assert_eq!(page.changes[0].record.expires_at_ms, NonZeroU64::new(1_001_500));
     assert_eq!((page.through, page.expired_ms), (Some(LogIndex(3)), 1_001_010));
@@ -77,7 +77,7 @@ fn watchers_get_all_entries_again_with_their_new_times() {
 }
 
 #[test]
-fn a_restart_and_a_snapshot_keep_the_times() {
+fn a_restart_and_a_snapshot_keep_the_offset() {
     let engine = MemoryEngine::new();
     let mut server = server(engine.clone());
     server.run(&at(1010, Body::SetTimeOffset(LATER))).unwrap();

@@ -15,7 +15,7 @@ use raftmap_state::{
 
 use crate::common::{Server, at, bytes, delete, entry, put, put_with_ttl, scan_all, txn, write};
 use crate::differential::request;
-use crate::marked::MarkedEngine;
+use crate::tombstones::TombstoneEngine;
 
 /// The map after each entry, and what the entry published.
 type History = Vec<(BTreeMap<Bytes, Record>, Vec<PublishEntry>)>;
@@ -49,7 +49,7 @@ struct Client {
     ranges: Vec<KeyRange>,
     watcher: Watcher,
     mirror: BTreeMap<Bytes, Record>,
-    held: Vec<MapChange>,
+    pending: Vec<MapChange>,
     resets: bool,
     through: Option<LogIndex>,
     next: Option<Bytes>,
@@ -59,12 +59,12 @@ impl Client {
     fn new(ranges: Vec<KeyRange>) -> Self {
         let watch = Watch { ranges: ranges.clone(), messages: true, ..Watch::default() };
         let watcher = Watcher::new(watch).unwrap();
-        let (mirror, held) = (BTreeMap::new(), Vec::new());
-        Self { ranges, watcher, mirror, held, resets: false, through: None, next: None }
+        let (mirror, pending) = (BTreeMap::new(), Vec::new());
+        Self { ranges, watcher, mirror, pending, resets: false, through: None, next: None }
     }
 
     /// Requests a page and compares the result.
-    fn look<E: Engine>(&mut self, machine: &StateMachine<E>, bytes_max: u64, history: &History) {
+    fn poll<E: Engine>(&mut self, machine: &StateMachine<E>, bytes_max: u64, history: &History) {
         match self.watcher.next(&machine.reader(), bytes_max).unwrap() {
             Some(page) => {
                 let is_new = machine.applied().index == LogIndex(0);
@@ -81,25 +81,28 @@ impl Client {
 
     fn take(&mut self, page: WatchPage, history: &History) {
         if page.reset {
-            self.held.clear();
+            self.pending.clear();
             self.resets = true;
         }
-        self.held.extend(page.changes);
+        self.pending.extend(page.changes);
         self.next = page.next;
         let Some(through) = page.through else { return };
-        assert!(self.resets || self.through.is_some_and(|before| before < through), "nothing comes twice");
+        assert!(
+            self.resets || self.through.is_some_and(|before| before < through),
+            "no revision is reported twice"
+        );
         let (messages, changes): (Vec<_>, Vec<_>) =
-            self.held.drain(..).partition(|change| change.cause == ChangeCause::Published);
+            self.pending.drain(..).partition(|change| change.cause == ChangeCause::Published);
         if std::mem::take(&mut self.resets) {
             self.mirror.clear();
         } else {
             let [from, to] = [self.through.unwrap(), through].map(|at| usize::try_from(at.0).unwrap() + 1);
             let all = history[from..to].iter().flat_map(|(_, messages)| messages);
             let all: Vec<_> = all.filter(|message| contains(&self.ranges, &message.key)).collect();
-            let told = messages
+            let reported = messages
                 .into_iter()
                 .map(|MapChange { record: Record { key, value, .. }, .. }| PublishEntry { key, value });
-            assert!(told.eq(all.into_iter().cloned()), "from {from} to {to}");
+            assert!(reported.eq(all.into_iter().cloned()), "from {from} to {to}");
         }
         for MapChange { cause, record, .. } in changes {
             match cause {
@@ -107,7 +110,7 @@ impl Client {
                     drop(self.mirror.insert(record.key.clone(), record))
                 }
                 ChangeCause::Deleted | ChangeCause::Expired => drop(self.mirror.remove(&record.key)),
-                ChangeCause::Published => unreachable!("it is not among them"),
+                ChangeCause::Published => unreachable!("messages were separated above"),
             }
         }
         self.through = Some(through);
@@ -141,7 +144,7 @@ enum Step {
     /// Changes the expiry of all keys, as clients see it.
     SetTimeOffset(i64),
     /// A client requests a page of this size from one of the servers.
-    Look {
+    Poll {
         client: usize,
         server: usize,
         bytes_max: u64,
@@ -156,14 +159,14 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let look = (0..3usize, 0..2usize, prop_oneof![Just(1), 200..900u64])
-        .prop_map(|(client, server, bytes_max)| Step::Look { client, server, bytes_max });
+    let poll = (0..3usize, 0..2usize, prop_oneof![Just(1), 200..900u64])
+        .prop_map(|(client, server, bytes_max)| Step::Poll { client, server, bytes_max });
     prop_oneof![
-        5 => (request(), 0..9u64).prop_map(|(request, passes)| Step::Write(request, passes)),
+        5 => (request(), 0..9u64).prop_map(|(request, elapsed_ms)| Step::Write(request, elapsed_ms)),
         1 => (0..40u64).prop_map(Step::Time),
         1 => Just(Step::NewTerm),
         1 => (-90..90i64).prop_map(Step::SetTimeOffset),
-        8 => look,
+        8 => poll,
         2 => (0..3usize).prop_map(|client| Step::Reconnect { client }),
         1 => (0..2usize).prop_map(|server| Step::Restart { server }),
     ]
@@ -192,13 +195,13 @@ fn run(steps: Vec<Step>, kept: [usize; 2], lag: usize) {
     for step in steps {
         let mut messages = Vec::new();
         match step {
-            Step::Write(request, passes) => {
-                time_ms += passes;
+            Step::Write(request, elapsed_ms) => {
+                time_ms += elapsed_ms;
                 let answer = server.run(&at(time_ms, write(request.clone())));
                 messages = published(request, &answer);
             }
-            Step::Time(passes) => {
-                time_ms += passes;
+            Step::Time(elapsed_ms) => {
+                time_ms += elapsed_ms;
                 server.run(&at(time_ms, Body::Time)).unwrap();
             }
             Step::SetTimeOffset(ms) => {
@@ -208,7 +211,7 @@ fn run(steps: Vec<Step>, kept: [usize; 2], lag: usize) {
                 server.append(Payload::Noop);
                 server.catch_up(1);
             }
-            Step::Look { client, server: which, bytes_max } => {
+            Step::Poll { client, server: which, bytes_max } => {
                 let (client, machine) = (&mut clients[client], &mut machines[which]);
                 let applied = usize::try_from(machine.applied().index.0).unwrap();
                 // The second server lags, unless the client waits for it.
@@ -217,7 +220,7 @@ fn run(steps: Vec<Step>, kept: [usize; 2], lag: usize) {
                 if applied < to {
                     machine.apply(&server.log[applied..to]).unwrap();
                 }
-                client.look(machine, bytes_max, &history);
+                client.poll(machine, bytes_max, &history);
             }
             Step::Reconnect { client } => clients[client].reconnect(),
             Step::Restart { server } => {
@@ -235,7 +238,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(400))]
 
     #[test]
-    fn what_a_watcher_builds_equals_a_scan(
+    fn a_copy_built_from_a_watch_equals_a_scan(
         steps in vec(step(), 1..120),
         kept in prop_oneof![Just([0, 0]), Just([600, 2000]), Just([1 << 20, 1 << 20])],
         lag in 0..5usize,
@@ -244,24 +247,24 @@ proptest! {
     }
 }
 
-fn watched(server: &mut Server<MemoryEngine>) -> Watcher {
+fn new_watcher(server: &mut Server<MemoryEngine>) -> Watcher {
     server.machine.keep_changes(1 << 20);
     Watcher::new(Watch::default()).unwrap()
 }
 
 fn causes(page: &WatchPage) -> Vec<(&str, ChangeCause, u64)> {
-    let told = |change: &MapChange| (change.cause, change.revision.0);
+    let reported = |change: &MapChange| (change.cause, change.revision.0);
     let key = |change: &MapChange| match change.record.key[0] {
         b'a' => "a",
         _ => "b",
     };
-    page.changes.iter().map(|change| (key(change), told(change).0, told(change).1)).collect()
+    page.changes.iter().map(|change| (key(change), reported(change).0, reported(change).1)).collect()
 }
 
 #[test]
 fn each_change_has_its_cause() {
     let mut server = Server::in_memory();
-    let mut watcher = watched(&mut server);
+    let mut watcher = new_watcher(&mut server);
     server.run(&at(100, write(put_with_ttl("a", "1", 50)))).unwrap();
     let page = watcher.next(&server.machine.reader(), 1000).unwrap().unwrap();
     assert!(page.reset);
@@ -281,7 +284,7 @@ fn each_change_has_its_cause() {
         ("a", ChangeCause::Expired, 5),
     ];
     assert_eq!(causes(&page), expected);
-    assert_eq!(page.changes[2].record.revision, LogIndex(1), "the token of a lock stays");
+    assert_eq!(page.changes[2].record.revision, LogIndex(1), "an extension keeps the revision");
     assert_eq!((page.through, page.expired_ms), (Some(LogIndex(5)), 180));
     assert_eq!(watcher.next(&server.machine.reader(), 10_000).unwrap(), None);
 }
@@ -289,7 +292,7 @@ fn each_change_has_its_cause() {
 #[test]
 fn messages_follow_the_changes_of_their_transaction() {
     let mut server = Server::in_memory();
-    let mut others = watched(&mut server);
+    let mut others = new_watcher(&mut server);
     let mut watcher = Watcher::new(Watch { messages: true, ..Watch::default() }).unwrap();
     for watcher in [&mut others, &mut watcher] {
         watcher.next(&server.machine.reader(), 1000).unwrap().unwrap();
@@ -306,14 +309,14 @@ fn messages_follow_the_changes_of_their_transaction() {
     let values: Vec<_> = page.changes.iter().map(|change| &change.record.value[..]).collect();
     assert_eq!(values, [&b"1"[..], b"first", b"second"]);
     assert_eq!(causes(&others.next(&reader, 10_000).unwrap().unwrap()), [("a", ChangeCause::Put, 1)]);
-    assert_eq!(server.keys(), ["a"], "nothing of them is stored");
+    assert_eq!(server.keys(), ["a"], "messages are not stored");
 }
 
-/// Clients must not act on half of a transaction, so it must not count as complete up to the previous entry.
+/// Clients must not act on half of a transaction, so a page that ends within an entry has no `through`.
 #[test]
 fn a_watch_that_stops_within_an_entry_resumes_only_where_it_is_applied() {
     let mut server = Server::in_memory();
-    let mut watcher = watched(&mut server);
+    let mut watcher = new_watcher(&mut server);
     server.write(put("a", "1")).unwrap();
     watcher.next(&server.machine.reader(), u64::MAX).unwrap().unwrap();
     server.append(Payload::Noop);
@@ -338,9 +341,9 @@ fn a_range_without_keys_is_watched_like_any_other() {
 }
 
 #[test]
-fn a_page_ends_with_an_entry_unless_that_does_not_fit_alone() {
+fn a_page_splits_a_log_entry_only_if_it_exceeds_a_whole_page() {
     let mut server = Server::in_memory();
-    let mut watcher = watched(&mut server);
+    let mut watcher = new_watcher(&mut server);
     watcher.next(&server.machine.reader(), 1000).unwrap().unwrap();
     server.write(put("a", "1")).unwrap();
     let many: Vec<_> = (0..9).map(|n| entry(&format!("b{n}"), "0123456789")).collect();
@@ -354,7 +357,7 @@ fn a_page_ends_with_an_entry_unless_that_does_not_fit_alone() {
 }
 
 /// A client that resumes after an entry.
-fn behind(index: u64) -> Watcher {
+fn watcher_after(index: u64) -> Watcher {
     Watcher::new(Watch { from: WatchFrom::After(LogIndex(index)), ..Watch::default() }).unwrap()
 }
 
@@ -366,9 +369,12 @@ fn changes_are_kept_up_to_the_limit() {
         server.write(put("a", &"x".repeat(100))).unwrap();
     }
     let reader = server.machine.reader();
-    let page = behind(99).next(&reader, u64::MAX).unwrap().unwrap();
+    let page = watcher_after(99).next(&reader, u64::MAX).unwrap().unwrap();
     assert_eq!((page.reset, causes(&page)), (false, vec![("a", ChangeCause::Put, 100)]));
-    assert!(behind(1).next(&reader, u64::MAX).unwrap().unwrap().reset, "it keeps more than it may");
+    assert!(
+        watcher_after(1).next(&reader, u64::MAX).unwrap().unwrap().reset,
+        "changes beyond the limit were kept"
+    );
 }
 
 /// A client that polls resumes after what it already has.
@@ -377,14 +383,14 @@ fn a_watch_without_changes_reports_the_expiry_time() {
     let mut server = Server::in_memory();
     server.machine.keep_changes(1 << 20);
     server.run(&at(100, write(put_with_ttl("a", "1", 50)))).unwrap();
-    let mut watcher = behind(1);
+    let mut watcher = watcher_after(1);
     assert_eq!(watcher.next(&server.machine.reader(), u64::MAX).unwrap(), None);
     assert_eq!(watcher.through(), Some(Moment { index: LogIndex(1), expired_ms: 100 }));
 }
 
 /// Changes are read in batches of a thousand, so that applying entries does not have to wait for long.
 #[test]
-fn a_change_is_found_behind_thousands_of_others() {
+fn a_change_is_found_after_thousands_of_others() {
     let mut server = Server::in_memory();
     server.machine.keep_changes(1 << 20);
     for _ in 0..3 {
@@ -399,13 +405,13 @@ fn a_change_is_found_behind_thousands_of_others() {
     assert_eq!(causes(&page), [("b", ChangeCause::Put, 4)]);
     let mut keys = 0;
     reader.changed_keys().since(Moment::default(), |_, _| keys += 1).unwrap();
-    assert_eq!(keys, 3001, "these wake who watches them");
+    assert_eq!(keys, 3001, "every changed key is reported");
 }
 
 #[test]
 fn compaction_does_not_remove_changes() {
     let mut server = Server::in_memory();
-    let mut watcher = watched(&mut server);
+    let mut watcher = new_watcher(&mut server);
     server.write(put("a", "1")).unwrap();
     watcher.next(&server.machine.reader(), u64::MAX).unwrap().unwrap();
     server.write(put("b", "1")).unwrap();
@@ -418,25 +424,25 @@ fn compaction_does_not_remove_changes() {
 /// Otherwise, a client that is notified of a change could still read the old value.
 #[test]
 fn changes_are_not_reported_before_they_are_applied() {
-    let engine = MarkedEngine::default();
+    let engine = TombstoneEngine::default();
     let mut server = Server::on(engine.clone());
     server.machine.keep_changes(1 << 20);
-    let (reader, mut watcher) = (server.machine.reader(), behind(0));
-    let (looked, looks) = mpsc::channel();
+    let (reader, mut watcher) = (server.machine.reader(), watcher_after(0));
+    let (sender, receiver) = mpsc::channel();
     engine.before_commit(move || {
-        let told = watcher.next(&reader, u64::MAX).unwrap();
-        looked.send((told, watcher)).unwrap();
+        let reported = watcher.next(&reader, u64::MAX).unwrap();
+        sender.send((reported, watcher)).unwrap();
     });
     server.write(put("a", "1")).unwrap();
-    let (told, mut watcher) = looks.try_recv().unwrap();
-    assert_eq!(told, None);
+    let (reported, mut watcher) = receiver.try_recv().unwrap();
+    assert_eq!(reported, None);
     let page = watcher.next(&server.machine.reader(), u64::MAX).unwrap().unwrap();
     assert_eq!(causes(&page), [("a", ChangeCause::Put, 1)]);
 }
 
-/// Independent of the number of records, and of concurrent writes.
+/// However many records there are and despite concurrent writes, the watch is never reset a second time.
 #[test]
-fn changes_have_to_outlast_one_page_only() {
+fn the_change_log_only_needs_to_cover_the_time_between_two_pages() {
     let mut server = Server::in_memory();
     for number in 0..40 {
         server.write(put(&format!("a{number:02}"), "1")).unwrap();
@@ -455,7 +461,7 @@ fn changes_have_to_outlast_one_page_only() {
             server.write(put("a00", value)).unwrap();
         }
         pages += 1;
-        assert!(pages < 100, "it does not come to an end");
+        assert!(pages < 100, "the watch never completes");
     }
-    assert!(pages > 5, "the entries fit in {pages} pages");
+    assert!(pages > 5, "the records fit in {pages} pages");
 }

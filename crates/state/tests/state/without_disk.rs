@@ -15,26 +15,26 @@ use crate::common::{
     SMALL_SESSIONS, Server, at, bytes, delete, entry, entry_with_ttl, put, put_with_ttl, tag, tagged, txn,
     write,
 };
-use crate::differential::{Scribe, cases, history};
+use crate::differential::{LogBuilder, cases, history};
 
-/// An engine that keeps rows in memory which changed since the last call of `cool`, and detects reads of other rows.
+/// An engine that treats the rows changed since the last `evict_all` as in memory. Other reads count as disk reads.
 #[derive(Clone, Default)]
-struct Cold {
+struct CachingEngine {
     engine: MemoryEngine,
-    warm: Arc<Mutex<HashSet<Bytes>>>,
+    in_memory: Arc<Mutex<HashSet<Bytes>>>,
     /// Whether reads from the disk are detected at present.
     is_watched: Arc<AtomicBool>,
     was_read: Arc<AtomicBool>,
 }
 
-struct ColdSnapshot {
-    of: Cold,
+struct CachingSnapshot {
+    of: CachingEngine,
     snapshot: MemorySnapshot,
 }
 
-impl Cold {
-    fn cool(&self) {
-        self.warm.lock().unwrap().clear();
+impl CachingEngine {
+    fn evict_all(&self) {
+        self.in_memory.lock().unwrap().clear();
     }
 
     fn read(&self) {
@@ -44,15 +44,15 @@ impl Cold {
     }
 }
 
-impl Engine for Cold {
-    type Snapshot = ColdSnapshot;
+impl Engine for CachingEngine {
+    type Snapshot = CachingSnapshot;
 
-    fn snapshot(&self) -> ColdSnapshot {
-        ColdSnapshot { of: self.clone(), snapshot: self.engine.snapshot() }
+    fn snapshot(&self) -> CachingSnapshot {
+        CachingSnapshot { of: self.clone(), snapshot: self.engine.snapshot() }
     }
 
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
-        self.warm.lock().unwrap().extend(batch.iter().map(|(key, _)| Bytes::copy_from_slice(key)));
+        self.in_memory.lock().unwrap().extend(batch.iter().map(|(key, _)| Bytes::copy_from_slice(key)));
         self.engine.commit(batch)
     }
 
@@ -61,22 +61,22 @@ impl Engine for Cold {
     }
 }
 
-impl ColdSnapshot {
-    fn is_warm(&self, key: &[u8]) -> bool {
-        self.of.warm.lock().unwrap().contains(key)
+impl CachingSnapshot {
+    fn is_in_memory(&self, key: &[u8]) -> bool {
+        self.of.in_memory.lock().unwrap().contains(key)
     }
 }
 
-impl Snapshot for ColdSnapshot {
+impl Snapshot for CachingSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if !self.is_warm(key) {
+        if !self.is_in_memory(key) {
             self.of.read();
         }
         self.snapshot.get(key)
     }
 
     fn bytes_in_memory(&self, key: &[u8]) -> Option<usize> {
-        self.is_warm(key).then(|| self.snapshot.bytes_in_memory(key)).flatten()
+        self.is_in_memory(key).then(|| self.snapshot.bytes_in_memory(key)).flatten()
     }
 
     fn range(
@@ -90,14 +90,14 @@ impl Snapshot for ColdSnapshot {
 }
 
 /// Applies the log in batches. Returns how many entries needed no disk access.
-fn apply(server: &mut Server<Cold>, cold: &Cold, batch_max: usize) -> usize {
+fn apply(server: &mut Server<CachingEngine>, cache: &CachingEngine, batch_max: usize) -> usize {
     let from = usize::try_from(server.machine.applied().index.0).unwrap();
     let mut without_disk = 0;
     for batch in server.log[from..].chunks(batch_max) {
-        cold.is_watched.store(true, Ordering::Relaxed);
+        cache.is_watched.store(true, Ordering::Relaxed);
         let applied = server.machine.apply_without_disk(batch);
-        cold.is_watched.store(false, Ordering::Relaxed);
-        assert!(!cold.was_read.load(Ordering::Relaxed), "it reads from the disk: {batch:?}");
+        cache.is_watched.store(false, Ordering::Relaxed);
+        assert!(!cache.was_read.load(Ordering::Relaxed), "it reads from the disk: {batch:?}");
         match applied {
             Some(outcomes) => without_disk += outcomes.unwrap().len(),
             None => drop(server.machine.apply(batch).unwrap()),
@@ -111,107 +111,107 @@ proptest! {
 
     #[test]
     fn entries_applied_without_the_disk_read_nothing_from_it(history in history(8)) {
-        let cold = Cold::default();
-        let (mut scribe, mut server) = (Scribe::default(), Server::on(cold.clone()));
-        for stretch in &history {
-            for step in &stretch.steps {
-                let payload = scribe.payload(step);
+        let cache = CachingEngine::default();
+        let (mut builder, mut server) = (LogBuilder::default(), Server::on(cache.clone()));
+        for phase in &history {
+            for step in &phase.steps {
+                let payload = builder.payload(step);
                 server.append(payload);
             }
-            apply(&mut server, &cold, stretch.batch_max);
-            if stretch.persists {
-                cold.cool();
+            apply(&mut server, &cache, phase.batch_max);
+            if phase.persists {
+                cache.evict_all();
             }
         }
     }
 }
 
 /// Appends commands with this timestamp and applies them together. Returns whether that needed no disk access.
-fn needs_none<const N: usize>(
-    server: &mut Server<Cold>,
-    cold: &Cold,
+fn needs_no_disk<const N: usize>(
+    server: &mut Server<CachingEngine>,
+    cache: &CachingEngine,
     time_ms: u64,
     bodies: [Body; N],
 ) -> bool {
     bodies.into_iter().for_each(|body| server.append_command(&at(time_ms, body)));
-    apply(server, cold, N) == N
+    apply(server, cache, N) == N
 }
 
 #[test]
 fn rows_in_memory_need_no_disk() {
-    let cold = Cold::default();
-    let mut server = Server::on(cold.clone());
-    let mut alone = |body| needs_none(&mut server, &cold, 1000, [body]);
+    let cache = CachingEngine::default();
+    let mut server = Server::on(cache.clone());
+    let mut alone = |body| needs_no_disk(&mut server, &cache, 1000, [body]);
     assert!(alone(write(put("a", "1"))), "no key expires: a put reads nothing");
     assert!(alone(write(delete("a"))));
     assert!(!alone(write(delete("b"))));
     let many = Put { entries: vec![entry("x", "1"), entry("y", "1")], return_previous: false };
-    assert!(alone(write(WriteRequest::Put(many.clone()))), "nor does one of many keys");
+    assert!(alone(write(WriteRequest::Put(many.clone()))), "a put of many keys reads nothing either");
     let returning = Put { return_previous: true, ..many };
     assert!(alone(write(WriteRequest::Put(returning.clone()))));
-    cold.cool();
+    cache.evict_all();
     assert!(!alone(write(WriteRequest::Put(returning))));
     let both = [put_with_ttl("a", "1", 5000), put("c", "1")].map(write);
     assert!(
-        !needs_none(&mut server, &cold, 1000, both),
-        "the second may have had a deadline, as the first has one"
+        !needs_no_disk(&mut server, &cache, 1000, both),
+        "once any key has a deadline, the second put must read its old row"
     );
-    assert!(needs_none(&mut server, &cold, 1000, [write(put("c", "2"))]));
-    cold.cool();
-    assert!(!needs_none(&mut server, &cold, 1000, [write(put("c", "3"))]));
-    assert!(!needs_none(&mut server, &cold, 6000, [write(put("c", "4"))]), "a deadline has passed");
-    assert!(needs_none(&mut server, &cold, 6000, [write(put("c", "5"))]));
+    assert!(needs_no_disk(&mut server, &cache, 1000, [write(put("c", "2"))]));
+    cache.evict_all();
+    assert!(!needs_no_disk(&mut server, &cache, 1000, [write(put("c", "3"))]));
+    assert!(!needs_no_disk(&mut server, &cache, 6000, [write(put("c", "4"))]), "a deadline has passed");
+    assert!(needs_no_disk(&mut server, &cache, 6000, [write(put("c", "5"))]));
 }
 
 #[test]
-fn a_put_reads_the_row_before_it_if_that_may_have_a_deadline() {
+fn a_put_reads_the_previous_row_if_it_may_have_a_deadline() {
     let put_all = |entries| write(WriteRequest::Put(Put { entries, return_previous: false }));
-    let lives = || entry_with_ttl("b", "1", 5000);
+    let with_ttl = || entry_with_ttl("b", "1", 5000);
     for (entries, reads) in [
         (vec![entry("a", "1"), entry("b", "1")], false),
-        (vec![lives()], true),
-        (vec![entry("a", "1"), lives()], true),
-        (vec![lives(), entry("a", "1")], true),
+        (vec![with_ttl()], true),
+        (vec![entry("a", "1"), with_ttl()], true),
+        (vec![with_ttl(), entry("a", "1")], true),
     ] {
-        let cold = Cold::default();
-        let mut server = Server::on(cold.clone());
+        let cache = CachingEngine::default();
+        let mut server = Server::on(cache.clone());
         let both = [put_all(entries), write(put("c", "1"))];
-        assert_eq!(!needs_none(&mut server, &cold, 1000, both), reads);
+        assert_eq!(!needs_no_disk(&mut server, &cache, 1000, both), reads);
     }
 }
 
-/// Applying entries at once makes other requests wait.
+/// Entries that need no disk are applied on the replica's thread, where a large batch would delay other requests.
 #[test]
-fn large_batches_are_not_applied_at_once() {
-    let cold = Cold::default();
-    let mut server = Server::on(cold.clone());
+fn large_batches_are_left_to_the_state_thread() {
+    let cache = CachingEngine::default();
+    let mut server = Server::on(cache.clone());
     let large = put("a", &"1".repeat(100_000));
     let read = || write(txn(Vec::new(), vec![Operation::Get(bytes("a"))], Vec::new()));
-    assert!(needs_none(&mut server, &cold, 1, [write(large.clone())]));
-    assert!(needs_none(&mut server, &cold, 1, [read(), read()]));
-    assert!(!needs_none(&mut server, &cold, 1, [read(), read(), read()]));
+    assert!(needs_no_disk(&mut server, &cache, 1, [write(large.clone())]));
+    assert!(needs_no_disk(&mut server, &cache, 1, [read(), read()]));
+    assert!(!needs_no_disk(&mut server, &cache, 1, [read(), read(), read()]));
     let small = || write(txn(Vec::new(), vec![Operation::Put(entry("a", "1"))], Vec::new()));
-    assert!(needs_none(&mut server, &cold, 1, [small()]));
+    assert!(needs_no_disk(&mut server, &cache, 1, [small()]));
     assert!(
-        !needs_none(&mut server, &cold, 1, [write(large), read(), read(), read()]),
-        "the first one sets it"
+        !needs_no_disk(&mut server, &cache, 1, [write(large), read(), read(), read()]),
+        "the reads see the large value that the batch sets"
     );
     let many = vec![Operation::Get(bytes("b")); 5000];
-    assert!(needs_none(&mut server, &cold, 1, [write(put("b", "1")), small()]));
-    assert!(!needs_none(&mut server, &cold, 1, [write(txn(Vec::new(), many, Vec::new()))]));
+    assert!(needs_no_disk(&mut server, &cache, 1, [write(put("b", "1")), small()]));
+    assert!(!needs_no_disk(&mut server, &cache, 1, [write(txn(Vec::new(), many, Vec::new()))]));
 }
 
 #[test]
 fn a_repeated_large_response_is_read_from_the_disk() {
-    let cold = Cold::default();
-    let mut server = Server::on(cold.clone());
+    let cache = CachingEngine::default();
+    let mut server = Server::on(cache.clone());
     let session = server.open_session(SMALL_SESSIONS);
     let large = put("a", &"1".repeat(200));
     let get = || tagged(txn(Vec::new(), vec![Operation::Get(bytes("a"))], Vec::new()), tag(session, 1));
-    assert!(needs_none(&mut server, &cold, 1, [write(large.clone())]));
-    assert!(needs_none(&mut server, &cold, 1, [get()]));
-    assert!(!needs_none(&mut server, &cold, 1, [get()]), "nothing says that its row is in memory");
-    cold.cool();
-    assert!(needs_none(&mut server, &cold, 1, [write(large)]));
-    assert!(!needs_none(&mut server, &cold, 1, [get()]));
+    assert!(needs_no_disk(&mut server, &cache, 1, [write(large.clone())]));
+    assert!(needs_no_disk(&mut server, &cache, 1, [get()]));
+    assert!(!needs_no_disk(&mut server, &cache, 1, [get()]), "the kept response may be on disk");
+    cache.evict_all();
+    assert!(needs_no_disk(&mut server, &cache, 1, [write(large)]));
+    assert!(!needs_no_disk(&mut server, &cache, 1, [get()]));
 }

@@ -32,7 +32,7 @@ fn a_new_cluster_keeps_everything_except_the_old_members() {
     assert_eq!(new.reader().applied().unwrap(), old.reader().applied().unwrap());
     let rows = |machine: &StateMachine<_>| {
         let snapshot = machine.reader().snapshot().unwrap();
-        // The header of a chunk with one row: 40 bytes, the length of the key, the key.
+        // Each chunk has one row: the header, the key's length, then the key, whose first byte is the table.
         let rows = chunks_of(&snapshot, 0).into_iter().map(|chunk| chunk.slice(CHUNK_HEAD_BYTES..));
         rows.filter(|row| !row.is_empty() && !matches!(row.get(1), Some(7..=9))).collect::<Vec<_>>()
     };
@@ -50,7 +50,7 @@ fn a_new_cluster_keeps_everything_except_the_old_members() {
 }
 
 #[test]
-fn a_snapshot_that_is_only_checked_tells_how_many_keys_it_has() {
+fn verifying_a_snapshot_counts_its_keys() {
     let server = an_eventful_server();
     let snapshot = server.machine.reader().snapshot().unwrap();
     let mut check = SnapshotInstall::new(GroupId::DEFAULT, snapshot.header_bytes(), Discarded).unwrap();
@@ -65,7 +65,7 @@ fn a_snapshot_that_is_only_checked_tells_how_many_keys_it_has() {
 }
 
 #[test]
-fn the_header_of_a_chunk_has_its_length_up_to_a_limit() {
+fn a_chunk_header_gives_the_length_unless_it_exceeds_the_limit() {
     let server = an_eventful_server();
     for chunk in chunks_of(&server.machine.reader().snapshot().unwrap(), 400) {
         assert_eq!(chunk_bytes(chunk.first_chunk().unwrap()).unwrap(), chunk.len());
@@ -87,13 +87,13 @@ fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
 
 /// Writes so much to the copy that it flushes, and merges tables that it shares with the original.
 #[test]
-fn a_shadow_holds_what_its_original_holds_and_never_changes_it() {
+fn a_shadow_copy_equals_its_original_and_never_changes_it() {
     let folder = tempfile::tempdir().unwrap();
     let (original, target) = (folder.path().join("original"), folder.path().join("shadow"));
     let log = eventful_log(60).log;
     let mut machine = open_on_disk(&original).unwrap();
-    for some in log.chunks(10) {
-        machine.apply(some).unwrap();
+    for batch in log.chunks(10) {
+        machine.apply(batch).unwrap();
         machine.persist().unwrap();
     }
     let (applied, content) = (machine.applied(), content_digest(&machine));
@@ -107,8 +107,8 @@ fn a_shadow_holds_what_its_original_holds_and_never_changes_it() {
     assert_eq!((machine.applied(), content_digest(&machine)), (applied, content));
     let mut more = eventful_log(400).log.split_off(log.len());
     more.retain(|entry| entry.index > applied.index);
-    for some in more.chunks(40) {
-        machine.apply(some).unwrap();
+    for batch in more.chunks(40) {
+        machine.apply(batch).unwrap();
         machine.persist().unwrap();
     }
     assert!(machine.applied().index > applied.index);

@@ -1,5 +1,5 @@
-//! An engine that keeps a marker for each removed row, as tables do until they are merged. It counts the markers that
-//! reads skip.
+//! An engine that keeps a tombstone for each removed row, as tables do until they are merged. It counts the tombstones
+//! that reads skip.
 
 use std::collections::BTreeMap;
 use std::ops::Bound;
@@ -10,37 +10,37 @@ use bytes::Bytes;
 use raftmap_state::{Engine, EngineError, Row, RowChange, Snapshot};
 
 type Rows = BTreeMap<Bytes, Option<Bytes>>;
-type Act = Box<dyn FnOnce() + Send>;
+type Hook = Box<dyn FnOnce() + Send>;
 
 #[derive(Clone, Default)]
-pub(crate) struct MarkedEngine {
+pub(crate) struct TombstoneEngine {
     rows: Arc<Mutex<Arc<Rows>>>,
-    passed: Arc<AtomicUsize>,
-    before_commit: Arc<Mutex<Option<Act>>>,
+    skipped: Arc<AtomicUsize>,
+    before_commit: Arc<Mutex<Option<Hook>>>,
 }
 
-impl MarkedEngine {
-    /// The number of markers skipped since the last call.
-    pub(crate) fn passed(&self) -> usize {
-        self.passed.swap(0, Ordering::Relaxed)
+impl TombstoneEngine {
+    /// The number of tombstones skipped since the last call.
+    pub(crate) fn skipped(&self) -> usize {
+        self.skipped.swap(0, Ordering::Relaxed)
     }
 
     /// Runs this before the next commit.
-    pub(crate) fn before_commit(&self, act: impl FnOnce() + Send + 'static) {
-        *self.before_commit.lock().unwrap() = Some(Box::new(act));
+    pub(crate) fn before_commit(&self, hook: impl FnOnce() + Send + 'static) {
+        *self.before_commit.lock().unwrap() = Some(Box::new(hook));
     }
 }
 
-impl Engine for MarkedEngine {
-    type Snapshot = MarkedSnapshot;
+impl Engine for TombstoneEngine {
+    type Snapshot = TombstoneSnapshot;
 
-    fn snapshot(&self) -> MarkedSnapshot {
-        MarkedSnapshot { rows: Arc::clone(&self.rows.lock().unwrap()), passed: Arc::clone(&self.passed) }
+    fn snapshot(&self) -> TombstoneSnapshot {
+        TombstoneSnapshot { rows: Arc::clone(&self.rows.lock().unwrap()), skipped: Arc::clone(&self.skipped) }
     }
 
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
-        let act = self.before_commit.lock().unwrap().take();
-        act.into_iter().for_each(|act| act());
+        let hook = self.before_commit.lock().unwrap().take();
+        hook.into_iter().for_each(|hook| hook());
         let mut rows = self.rows.lock().unwrap();
         Arc::make_mut(&mut rows).extend(batch);
         Ok(())
@@ -51,12 +51,12 @@ impl Engine for MarkedEngine {
     }
 }
 
-pub(crate) struct MarkedSnapshot {
+pub(crate) struct TombstoneSnapshot {
     rows: Arc<Rows>,
-    passed: Arc<AtomicUsize>,
+    skipped: Arc<AtomicUsize>,
 }
 
-impl Snapshot for MarkedSnapshot {
+impl Snapshot for TombstoneSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         Ok(self.rows.get(key).cloned().flatten())
     }
@@ -66,24 +66,24 @@ impl Snapshot for MarkedSnapshot {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        MarkedRange {
+        TombstoneRange {
             rows: Arc::clone(&self.rows),
-            passed: Arc::clone(&self.passed),
+            skipped: Arc::clone(&self.skipped),
             start: start.to_vec(),
             end: end.to_vec(),
         }
     }
 }
 
-struct MarkedRange {
+struct TombstoneRange {
     rows: Arc<Rows>,
-    passed: Arc<AtomicUsize>,
+    skipped: Arc<AtomicUsize>,
     /// The remaining range: from the first (inclusive) to the second (exclusive).
     start: Vec<u8>,
     end: Vec<u8>,
 }
 
-impl MarkedRange {
+impl TombstoneRange {
     fn step(&mut self, from_back: bool) -> Option<Result<Row, EngineError>> {
         while self.start < self.end {
             let left = (Bound::Included(&self.start[..]), Bound::Excluded(&self.end[..]));
@@ -98,13 +98,13 @@ impl MarkedRange {
             if let Some(value) = value {
                 return Some(Ok((key, value)));
             }
-            self.passed.fetch_add(1, Ordering::Relaxed);
+            self.skipped.fetch_add(1, Ordering::Relaxed);
         }
         None
     }
 }
 
-impl Iterator for MarkedRange {
+impl Iterator for TombstoneRange {
     type Item = Result<Row, EngineError>;
 
     fn next(&mut self) -> Option<Self::Item> {
@@ -112,7 +112,7 @@ impl Iterator for MarkedRange {
     }
 }
 
-impl DoubleEndedIterator for MarkedRange {
+impl DoubleEndedIterator for TombstoneRange {
     fn next_back(&mut self) -> Option<Self::Item> {
         self.step(true)
     }
