@@ -364,6 +364,13 @@ impl<'a> Total<'a> {
             }
             Operation::Elements(ElementsEntry { key, value, changes }) => {
                 self.entry(fields.elements, position, [key, value])?;
+                // Otherwise a scan could not return an element.
+                let largest = changes.iter().filter_map(|(_, value)| value).map(|value| value.len()).max();
+                self.limits.size(
+                    "elements.changes",
+                    largest.unwrap_or(0),
+                    self.limits.value_bytes_max.min(VALUE_BYTES_CEILING),
+                )?;
                 self.add(changes.bytes().len())
             }
             Operation::Rename(RenameEntry { key, to }) => {

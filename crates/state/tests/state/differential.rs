@@ -415,7 +415,7 @@ fn the_histories_reach_every_kind_of_result() {
 
     let mut runner = TestRunner::deterministic();
     let mut seen = std::collections::BTreeMap::<&str, usize>::new();
-    for _ in 0..300 {
+    for _ in 0..900 {
         let mut builder = LogBuilder::default();
         for phase in history(8).new_tree(&mut runner).unwrap().current() {
             for step in &phase.steps {

@@ -122,9 +122,8 @@ fn a_dropped_map_is_empty_at_once_and_its_rows_are_removed_later() {
         }
         let snapshot = first.machine.into_engine().snapshot();
         let count = |table: u8| snapshot.range(&[table], &[table + 1]).count();
-        let default = usize::from(map.is_empty());
         let [rows, named, dropped] = [2, 15, 17].map(count);
-        assert_eq!((rows, named, dropped), (0, 1 + 5, 0), "{default}");
+        assert_eq!((rows, named, dropped), (0, 1 + 5, 0), "{map:?}");
     }
 }
 

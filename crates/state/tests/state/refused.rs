@@ -130,7 +130,7 @@ fn a_command_of_a_newer_version_is_an_error() {
         ("01 01 00 00 02", DecodeError::Unknown { what: "put flags", value: 2 }),
         ("01 03 00 00 01 0161 05", DecodeError::Unknown { what: "condition", value: 5 }),
         ("01 03 00 00 01 0161 01 02", DecodeError::Unknown { what: "condition", value: 2 }),
-        ("01 03 00 00 00 01 08", DecodeError::Unknown { what: "operation", value: 8 }),
+        ("01 03 00 00 00 01 0a", DecodeError::Unknown { what: "operation", value: 10 }),
         ("01 05 00 00", DecodeError::Trailing { what: "command", bytes: 1 }),
         ("01 05 01 8000", DecodeError::Number { what: "stamped time" }),
         ("01 04 00 00 8080808010 00 01", DecodeError::Number { what: "in-flight limit" }),
