@@ -80,16 +80,21 @@ pub(crate) struct ConnectArgs {
 }
 
 impl ConnectArgs {
+    /// The name of the chosen map; empty for the default one.
+    pub(crate) fn map(&self) -> Result<String, Failure> {
+        match (&self.map, std::env::var("RAFTMAP_MAP")) {
+            (Some(map), _) => Ok(map.clone()),
+            (None, Ok(map)) => Ok(map),
+            (None, Err(VarError::NotPresent)) => Ok(String::new()),
+            (None, Err(VarError::NotUnicode(_))) => {
+                Err(Failure::Usage("RAFTMAP_MAP is not valid UTF-8".to_owned()))
+            }
+        }
+    }
+
     /// Connects to a map of the cluster.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
-        let map = match (&self.map, std::env::var("RAFTMAP_MAP")) {
-            (Some(map), _) => map.clone(),
-            (None, Ok(map)) => map,
-            (None, Err(VarError::NotPresent)) => String::new(),
-            (None, Err(VarError::NotUnicode(_))) => {
-                return Err(Failure::Usage("RAFTMAP_MAP is not valid UTF-8".to_owned()));
-            }
-        };
+        let map = self.map()?;
         Ok(self.connected().await?.map(map))
     }
 

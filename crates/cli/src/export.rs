@@ -5,6 +5,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Args, ValueEnum};
+use data_encoding::BASE64;
 use indicatif::{ProgressBar, ProgressStyle};
 use raftmap::text::{Utf16, without_mark};
 use raftmap_client::{Client, Entry};
@@ -167,7 +168,7 @@ impl Export {
 /// Writes all entries of a range at one revision.
 async fn take(client: &Client, range: &Range, lines: Lines, sink: &mut Sink) -> Result<Written, Stop> {
     // Until a server has started the scan, the client itself retries.
-    let mut pages = range.scan(client).await.map_err(Failure::of_read)?;
+    let mut pages = range.scan(client).elements().await.map_err(Failure::of_read)?;
     let bar = progress_bar();
     let (mut written, mut line) = (Written::default(), Vec::new());
     if let Some(header) = lines.header() {
@@ -184,7 +185,7 @@ async fn take(client: &Client, range: &Range, lines: Lines, sink: &mut Sink) -> 
             line.clear();
             lines.write(entry, written.keys == 0, &mut line).map_err(Stop::Unsupported)?;
             sink.write(&line)?;
-            written.keys += 1;
+            written.keys += u64::from(entry.revision > 0);
             written.bytes += line.len() as u64;
         }
         bar.inc(page.entries.len() as u64);
@@ -248,6 +249,13 @@ impl Lines {
             Unsupported::Entry(format!("key {key}: {reason}, which {format} cannot contain"))
         };
         match self.format {
+            // After the entry of a large Redis collection, a scan returns its elements with revision 0.
+            OutputFormat::Jsonl if entry.revision == 0 => {
+                line.extend_from_slice(
+                    json!({ "elements_base64": BASE64.encode(&entry.value) }).to_string().as_bytes(),
+                );
+            }
+            _ if entry.revision == 0 => return Err(cannot("it is a large Redis collection", "a table")),
             OutputFormat::Tsv => {
                 let start = line.len();
                 line.extend_from_slice(&entry.key);

@@ -23,7 +23,7 @@ pub use snapshot::snapshot;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 10] = [
+pub const TARGETS: [Target; 14] = [
     ("command", command),
     ("answer", response),
     ("payload", payload),
@@ -34,6 +34,10 @@ pub const TARGETS: [Target; 10] = [
     ("snapshot", snapshot),
     ("backup", backup),
     ("history", history),
+    ("redis_requests", raftmap_redis::fuzz::requests),
+    ("lua_json", raftmap_redis::fuzz::json),
+    ("lua_message_pack", raftmap_redis::fuzz::message_pack),
+    ("lua_struct", raftmap_redis::fuzz::structs),
 ];
 
 /// A command in a log entry.

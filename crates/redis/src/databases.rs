@@ -2,41 +2,24 @@
 //! map of its own.
 
 use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 
-use bytes::Bytes;
-use raftmap::node::ClusterClock;
+use raftmap::node::Node;
 use raftmap::users::Rights;
-use raftmap_client::Client;
 use tokio::task::JoinSet;
 
 use crate::Shared;
-use crate::map::{Common, Map, MapError};
-use crate::refusal::{NOT_AN_INTEGER, Refusal};
-use crate::request::integer;
-
-/// The number of databases, which is the default of Redis.
-pub(crate) const DATABASES: usize = 16;
-
-const OUT_OF_RANGE: Refusal = Refusal::new("ERR DB index is out of range");
+use crate::map::{Map, MapError};
+use crate::refusal::Refusal;
+use crate::source::DATABASES;
 
 pub(crate) struct Databases(Vec<Map>);
 
-/// The name of the map for a database.
-fn map_name(database: usize) -> String {
-    if database == 0 { String::new() } else { format!("redis-{database}") }
-}
-
-/// Parses the number of a database.
-pub(crate) fn database_of(word: &[u8]) -> Result<usize, Refusal> {
-    let number = integer(word).ok_or(NOT_AN_INTEGER)?;
-    usize::try_from(number).ok().filter(|number| *number < DATABASES).ok_or(OUT_OF_RANGE)
-}
-
 impl Databases {
-    pub(crate) fn new(client: &Client, clock: ClusterClock, timeout: Duration) -> Self {
-        let common = Arc::new(Common::new(clock, timeout));
-        let map = |database| Map::new(client, database, &map_name(database), Arc::clone(&common));
+    pub(crate) fn new(node: &Node, timeout: Duration) -> Self {
+        let last_write = Arc::new(AtomicU64::new(0));
+        let map = |database| Map::new(node, database, Arc::clone(&last_write), timeout);
         Self((0..DATABASES).map(map).collect())
     }
 
@@ -80,25 +63,4 @@ pub(crate) async fn clear_all(shared: &Arc<Shared>, rights: &Rights) -> Result<b
 pub(crate) fn none_selected() -> Refusal {
     let last = DATABASES - 1;
     Refusal(format!("ERR the last SELECT failed: select a database from 0 to {last} first").into())
-}
-
-/// Checks the database of `COPY`, which must be that of the connection.
-pub(crate) fn check_same(word: &Bytes, own: usize) -> Result<(), Refusal> {
-    if database_of(word)? == own {
-        return Ok(());
-    }
-    Err(Refusal("ERR COPY to another database is not supported".into()))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn databases_are_numbered_from_0_to_15() {
-        assert_eq!([database_of(b"0"), database_of(b"15")], [Ok(0), Ok(15)]);
-        assert_eq!([database_of(b"16"), database_of(b"-1")], [Err(OUT_OF_RANGE), Err(OUT_OF_RANGE)]);
-        assert_eq!([database_of(b"a"), database_of(b"")], [Err(NOT_AN_INTEGER), Err(NOT_AN_INTEGER)]);
-        assert_eq!([map_name(0), map_name(15)], ["", "redis-15"]);
-    }
 }

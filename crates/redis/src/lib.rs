@@ -1,50 +1,55 @@
-//! The Redis protocol on a replicated map. Unmodified Redis clients can use strings, counters, hashes, expiry and
-//! transactions. A failover loses no acknowledged write.
+//! The Redis protocol on a replicated map. Unmodified Redis clients can use strings, counters, hashes, sets, sorted
+//! sets, expiry, transactions and scripts. A failover loses no acknowledged write.
 //!
-//! Commands run on this server, on entries that were read for them. Their changes become one transaction of the map,
-//! with the condition that these entries are still the same. If they are not, the commands run again. The map itself
+//! Commands run on this server, on a snapshot of its state. Their changes become one transaction of the map, with the
+//! condition that the keys they have read are still the same. If they are not, the commands run again. The map itself
 //! knows nothing of Redis.
 //!
 //! | module | contents |
 //! |---|---|
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
+//! | `run` | runs neighbouring commands in one step |
+//! | `command` | the table of commands, and those on keys, which change a `draft` |
+//! | `collection` | how hashes, sets and sorted sets are stored |
+//! | `databases`, `map`, `source` | which map of the cluster a database is, and how it is read and written |
+//! | `scan` | keys in order: `SCAN`, `KEYS`, `DBSIZE` |
+//! | `pubsub` | published messages and keyspace notifications |
+//! | `script` | Lua scripts |
 //! | `server`, `info`, `stats`, `key_count` | commands about the server, and what it has counted |
 //! | `clients` | the connected clients |
 //! | `cluster` | whether this server can serve requests, and which server is the primary |
 //! | `sentinel`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
-//! | `command` | the data commands, which change a `draft` |
-//! | `databases` | which map of the cluster a database is |
-//! | `map` | reads entries, runs commands on them, and writes the changes |
-//! | `scan` | keys in order: `SCAN`, `KEYS`, `DBSIZE`, `FLUSHALL` |
-//! | `pubsub` | published messages and keyspace notifications |
-//! | `script` | Lua scripts |
-//! | `hash`, `decimal`, `glob` | the encoding of hashes, decimal sums, patterns |
+//! | `number`, `decimal`, `glob` | floating-point numbers, decimal sums, patterns |
 //!
-//! This is not a cache: nothing is evicted, and each write is synced on a majority. Lists, sets and streams are not
-//! supported.
+//! This is not a cache: nothing is evicted, and each write is synced on a majority. Lists and streams are not supported.
 
 mod clients;
 mod cluster;
+mod collection;
 mod command;
 mod connection;
 mod databases;
 mod decimal;
 mod draft;
+#[doc(hidden)]
+pub mod fuzz;
 mod glob;
-mod hash;
 mod info;
 mod key_count;
 mod map;
+mod number;
 mod pubsub;
 mod refusal;
 mod reply;
 mod request;
+mod run;
 mod scan;
 mod script;
 mod sentinel;
 mod server;
 mod slots;
+mod source;
 mod stats;
 
 use std::io;
@@ -62,15 +67,19 @@ use tracing::{debug, warn};
 
 use self::clients::Clients;
 use self::cluster::Cluster;
+#[expect(deprecated, reason = "released programs may use it")]
+pub use self::collection::hash_of;
+pub use self::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, encode_score};
 use self::connection::Connection;
 use self::databases::Databases;
-pub use self::hash::hash_of;
 use self::key_count::KeyCount;
 use self::pubsub::Hub;
+use self::run::Runner;
 use self::scan::Cursors;
 use self::script::Scripts;
 use self::sentinel::Way;
 use self::server::Server;
+pub use self::source::{DATABASES, map_of_database};
 use self::stats::Stats;
 
 /// The pause after accepting a connection failed, for example because too many files are open. Further attempts would
@@ -105,6 +114,7 @@ enum Purpose {
 struct Shared {
     purpose: Purpose,
     databases: Databases,
+    runner: Runner,
     cluster: Cluster,
     clients: Clients,
     stats: Stats,
@@ -157,7 +167,8 @@ impl RedisPort {
         let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(Shared {
             purpose,
-            databases: Databases::new(&node.client(), node.cluster_clock(), reception.request_timeout()),
+            databases: Databases::new(node, reception.request_timeout()),
+            runner: Runner::new(),
             cluster: Cluster::new(node.clone()),
             clients: Clients::default(),
             stats: Stats::default(),

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use raftmap::api::Code;
 
+use crate::reply::REPLY_BYTES_MAX;
+
 /// The text of an error, starting with its code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal(pub(crate) Cow<'static, str>);
@@ -43,4 +45,10 @@ pub(crate) const BIT: Refusal = Refusal::new("ERR bit is not an integer or out o
 pub(crate) const HASH_NOT_AN_INTEGER: Refusal = Refusal::new("ERR hash value is not an integer");
 pub(crate) const HASH_NOT_A_FLOAT: Refusal = Refusal::new("ERR hash value is not a float");
 pub(crate) const RESERVED: Refusal =
-    Refusal::new("ERR a string must not begin as the hashes of this server do");
+    Refusal::new("ERR a string must not begin as the hashes and sets of this server do");
+pub(crate) const NO_PERMISSION: Refusal = Refusal::new("NOPERM No permissions to access a key");
+
+/// A reply is in memory as a whole, so its size is limited.
+pub(crate) fn reply_too_large() -> Refusal {
+    Refusal(format!("ERR the reply is too large: it is limited to {REPLY_BYTES_MAX} bytes").into())
+}

@@ -4,6 +4,8 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use crate::number::format_double;
+
 /// The protocol version of a connection. It is 2 until the client requests 3.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Version {
@@ -22,11 +24,15 @@ pub(crate) enum Reply {
     /// Starts with an error code in capitals, which clients evaluate.
     Error(Cow<'static, str>),
     Integer(i64),
+    /// In version 2, its digits.
+    Double(f64),
     Bulk(Bytes),
     Nothing,
     /// A null reply in place of an array.
     NullArray,
     Array(Vec<Self>),
+    /// In version 2, an array.
+    Set(Vec<Self>),
     /// In version 2, an array with alternating keys and values.
     Map(Vec<(Self, Self)>),
     /// An array of pairs. In version 2, a flat array.
@@ -60,7 +66,9 @@ impl Reply {
         const OWN_BYTES: usize = 16;
         let content = match self {
             Self::Bulk(bytes) => bytes.len(),
-            Self::Array(all) | Self::Push(all) | Self::Multiple(all) => all.iter().map(Self::bytes).sum(),
+            Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Multiple(all) => {
+                all.iter().map(Self::bytes).sum()
+            }
             Self::Map(pairs) | Self::Pairs(pairs) => {
                 pairs.iter().map(|(one, other)| one.bytes() + other.bytes()).sum()
             }
@@ -75,6 +83,10 @@ impl Reply {
             Self::Status(text) => put_text(out, b'+', text),
             Self::Error(text) => put_text(out, b'-', text),
             Self::Integer(number) => put_number(out, b':', *number),
+            Self::Double(number) if is_version_three => {
+                put_line(out, b',', format_double(*number).as_bytes())
+            }
+            Self::Double(number) => Self::text(format_double(*number)).put(out, version),
             Self::Bulk(bytes) => {
                 put_length(out, b'$', bytes.len());
                 out.put_slice(bytes);
@@ -83,9 +95,13 @@ impl Reply {
             Self::Nothing | Self::NullArray if is_version_three => out.put_slice(b"_\r\n"),
             Self::Nothing => out.put_slice(b"$-1\r\n"),
             Self::NullArray => out.put_slice(b"*-1\r\n"),
-            Self::Array(all) | Self::Push(all) => {
-                let is_push = is_version_three && matches!(self, Self::Push(_));
-                put_length(out, if is_push { b'>' } else { b'*' }, all.len());
+            Self::Array(all) | Self::Set(all) | Self::Push(all) => {
+                let kind = match self {
+                    Self::Set(_) if is_version_three => b'~',
+                    Self::Push(_) if is_version_three => b'>',
+                    _ => b'*',
+                };
+                put_length(out, kind, all.len());
                 all.iter().for_each(|reply| reply.put(out, version));
             }
             Self::Multiple(all) => all.iter().for_each(|reply| reply.put(out, version)),
@@ -146,14 +162,15 @@ mod tests {
             Reply::Map(vec![(Reply::text("k"), Reply::bool(true))]),
             Reply::Pairs(vec![(Reply::text("f"), Reply::bool(false))]),
             Reply::Push(vec![]),
+            Reply::Set(vec![Reply::Double(1.5)]),
         ]);
         let written = |version| {
             let mut out = BytesMut::new();
             reply.put(&mut out, version);
             String::from_utf8(out.to_vec()).unwrap().replace("\r\n", " ")
         };
-        let begins = "*9 +OK -ERR a  b :-7 $1 x ";
-        assert_eq!(written(Version::Two), format!("{begins}$-1 *-1 *2 $1 k :1 *2 $1 f :0 *0 "));
-        assert_eq!(written(Version::Three), format!("{begins}_ _ %1 $1 k :1 *1 *2 $1 f :0 >0 "));
+        let begins = "*10 +OK -ERR a  b :-7 $1 x ";
+        assert_eq!(written(Version::Two), format!("{begins}$-1 *-1 *2 $1 k :1 *2 $1 f :0 *0 *1 $3 1.5 "));
+        assert_eq!(written(Version::Three), format!("{begins}_ _ %1 $1 k :1 *1 *2 $1 f :0 >0 ~1 ,1.5 "));
     }
 }

@@ -8,14 +8,14 @@ use raftmap::users::MapRights;
 use raftmap_client::{Client, Entry, Scan};
 use xxhash_rust::xxh3::xxh3_64;
 
+use crate::collection::Kind;
 use crate::command::{Outcome, is};
-use crate::databases::DATABASES;
 use crate::glob::{matches, prefix};
-use crate::hash::Hash;
 use crate::map::{Map, MapError};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::request::integer;
+use crate::source::DATABASES;
 
 /// The maximum number of known cursors, and the maximum size of their keys. Others are searched for.
 const CURSORS_MAX: usize = 1 << 18;
@@ -24,8 +24,6 @@ const CURSORS_BYTES_MAX: usize = 32 << 20;
 const FOLLOWING_MAX: usize = CURSORS_MAX / 2;
 /// The maximum number of keys to read for one request of a scan.
 const COUNT_MAX: u32 = 10_000;
-/// How many keys are deleted in one request.
-const DELETE_BATCH: usize = 1000;
 
 /// The cursor of a page that begins with `key`: a hash of the key, the same at all servers. Some clients can only store
 /// integers up to 2^53.
@@ -85,18 +83,13 @@ pub(crate) struct KeyFilter {
 
 impl KeyFilter {
     fn is_match(&self, entry: &Entry, rights: &MapRights) -> bool {
-        let is_of_kind = |kind: &String| match &kind[..] {
-            "string" => !Hash::is_encoded(&entry.value),
-            "hash" => Hash::is_encoded(&entry.value),
-            _ => false,
-        };
-        rights.read().contains(&entry.key)
-            && self.is_name_match(&entry.key)
-            && self.kind.as_ref().is_none_or(is_of_kind)
+        rights.read().contains(&entry.key) && self.selects(&entry.key, Kind::of(&entry.value))
     }
 
-    pub(crate) fn is_name_match(&self, key: &[u8]) -> bool {
+    /// Whether it selects a key with this name and type.
+    pub(crate) fn selects(&self, key: &[u8], kind: Option<Kind>) -> bool {
         self.pattern.as_ref().is_none_or(|pattern| matches(pattern, key))
+            && self.kind.as_ref().is_none_or(|name| name == Kind::name(kind))
     }
 
     /// A scan of the range that contains all keys that can match.
@@ -237,18 +230,6 @@ pub(crate) async fn for_each(
         }
     }
     Ok(Ok(()))
-}
-
-/// Deletes all keys in several steps, for clusters that cannot remove them at once.
-pub(crate) async fn remove_all(client: &Client) -> Result<(), MapError> {
-    let mut pages = client.scan().keys_only().await?;
-    while let Some(page) = pages.next_page().await? {
-        let keys: Vec<Bytes> = page.entries.into_iter().map(|entry| entry.key).collect();
-        for keys in keys.chunks(DELETE_BATCH) {
-            client.delete_many(keys.iter().cloned()).await?;
-        }
-    }
-    Ok(())
 }
 
 /// Parses the arguments of `SCAN`: cursor, count and filter.

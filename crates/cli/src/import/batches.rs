@@ -2,8 +2,9 @@
 
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use bytes::Bytes;
 use futures::future::try_join_all;
-use raftmap_client::{Client, Error};
+use raftmap_client::{Client, Error, Expected, Operation};
 
 use super::lines::{Line, LineError};
 use super::progress::{Witness, Written};
@@ -17,6 +18,9 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 /// The maximum size of the keys and values of all requests in flight. A single request may be larger. Other clients'
 /// writes have to wait for these.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
+
+/// How long the temporary key of an interrupted import stays.
+const TEMPORARY_TTL: Duration = Duration::from_secs(3600);
 
 /// The requests in flight.
 pub(super) struct InFlight {
@@ -48,7 +52,10 @@ impl InFlight {
 
 /// The size of the keys and values.
 pub(super) fn bytes_of(batch: &[Line]) -> usize {
-    batch.iter().map(|line| line.key.len() + line.value.len()).sum()
+    batch
+        .iter()
+        .map(|line| line.key.len() + line.value.len() + line.elements.iter().map(Bytes::len).sum::<usize>())
+        .sum()
 }
 
 /// Groups lines with distinct keys into requests.
@@ -93,11 +100,11 @@ impl<I: Iterator<Item = Result<Line, LineError>>> Iterator for Batches<I> {
 /// With the line that caused the failure, and what to do.
 pub(super) async fn write_batch(client: &Client, request: u64, batch: Vec<Line>) -> Result<Written, Failure> {
     let (lines, through) = (batch.len() as u64, batch.last().map_or(0, |line| line.number));
-    let (permanent, expiring): (Vec<_>, Vec<_>) =
-        batch.into_iter().partition(|line| line.expires_at_ms.is_none());
-    // A request has one expiry time for all its keys, so each expiring line needs its own.
-    let writes = expiring.len() + usize::from(!permanent.is_empty());
-    let each = try_join_all(expiring.iter().map(|line| put_expiring(client, line)));
+    let (permanent, others): (Vec<_>, Vec<_>) =
+        batch.into_iter().partition(|line| line.expires_at_ms.is_none() && line.elements.is_empty());
+    // A request has one expiry time for all its keys, so each expiring line needs its own, like one with elements.
+    let writes = others.len() + usize::from(!permanent.is_empty());
+    let each = try_join_all(others.iter().map(|line| put_alone(client, line)));
     let written = tokio::try_join!(put_permanent(client, &permanent), each);
     let (witness, was_written) =
         written.map_err(|failure| if writes > 1 { failure.after_a_write() } else { failure })?;
@@ -129,13 +136,52 @@ async fn put_permanent(client: &Client, lines: &[Line]) -> Result<Option<Witness
     Err(failure(&error, &lines[0]))
 }
 
-/// Writes a line that expires. Returns `false` if it has already expired.
-async fn put_expiring(client: &Client, line: &Line) -> Result<bool, Failure> {
+/// Writes a line that expires or has elements. Returns `false` if it has already expired.
+async fn put_alone(client: &Client, line: &Line) -> Result<bool, Failure> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let until = Duration::from_millis(line.expires_at_ms.unwrap_or(u64::MAX));
     let Some(ttl) = until.checked_sub(now).filter(|ttl| ttl.as_millis() > 0) else { return Ok(false) };
-    let put = client.put(line.key.clone(), line.value.clone()).ttl(ttl).await;
-    put.map(|_| true).map_err(|error| failure(&error, line))
+    if line.elements.is_empty() {
+        client
+            .put(line.key.clone(), line.value.clone())
+            .ttl(ttl)
+            .await
+            .map_err(|error| failure(&error, line))?;
+    } else {
+        put_with_elements(client, line, line.expires_at_ms.map(|_| ttl)).await?;
+    }
+    Ok(true)
+}
+
+/// Writes the elements to a temporary key, part by part, and then renames it. So no client sees half of a collection.
+async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
+    // It begins with the key, because rights are granted by prefix.
+    let temporary =
+        Bytes::from([&line.key[..], format!("\0import {:016x}", fastrand::u64(..)).as_bytes()].concat());
+    let mut expected = Expected::Absent;
+    for (nth, part) in line.elements.iter().enumerate() {
+        let elements = Operation::elements(temporary.clone(), line.value.clone(), part.clone());
+        let mut txn = client.txn().when(temporary.clone(), expected).then(elements);
+        if nth + 1 < line.elements.len() {
+            txn = txn.then(Operation::extend(temporary.clone(), TEMPORARY_TTL));
+        } else {
+            let key = line.key.clone();
+            txn = txn.then(Operation::rename(temporary.clone(), key.clone()));
+            txn = txn.then(match ttl {
+                Some(ttl) => Operation::extend(key, ttl),
+                None => Operation::persist(key),
+            });
+        }
+        let response = txn.await.map_err(|error| failure(&error, line))?;
+        if !response.succeeded {
+            let number = line.number;
+            return Err(Failure::Failed(format!(
+                "line {number}: its temporary key was deleted\nRun the import again."
+            )));
+        }
+        expected = Expected::Revision(response.revision);
+    }
+    Ok(())
 }
 
 fn failure(error: &Error, line: &Line) -> Failure {

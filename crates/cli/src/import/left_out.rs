@@ -6,9 +6,6 @@ use raftmap_state::validate::RequestLimits;
 
 use crate::output::counted;
 
-/// The minimum size of a hash field.
-const FIELD_BYTES: usize = 8;
-
 const TOO_LARGE: &str = "whose value is too large";
 
 /// The keys that the map cannot store, by reason: their number and one example.
@@ -26,7 +23,7 @@ impl LeftOut {
         let why = match kind {
             _ if key.is_empty() => "without a name".to_owned(),
             _ if key.len() > RequestLimits::default().key_bytes_max => "whose name is too long".to_owned(),
-            "hash" | "string" => return true,
+            "string" | "hash" | "set" | "zset" => return true,
             _ => format!("of type {kind}"),
         };
         self.add(&why, key);
@@ -40,11 +37,6 @@ impl LeftOut {
             self.add(TOO_LARGE, key);
         }
         fits
-    }
-
-    /// Whether the map may be able to store a hash with this many fields. Adds the key if not.
-    pub(super) fn accepts_fields(&mut self, key: &[u8], fields: usize) -> bool {
-        self.accepts_size(key, fields.saturating_mul(FIELD_BYTES))
     }
 
     pub(super) fn keys(&self) -> u64 {

@@ -6,6 +6,7 @@ use std::path::Path;
 use bytes::Bytes;
 use data_encoding::{BASE64, DecodeError, HEXLOWER_PERMISSIVE};
 use raftmap::text::without_mark;
+use raftmap_state::ElementChanges;
 use serde::{Deserialize, Serialize};
 
 use crate::text::{self, LINE_BYTES_MAX};
@@ -39,6 +40,8 @@ pub(crate) struct Line {
     pub(crate) value: Bytes,
     /// When the key expires, in milliseconds since the Unix epoch; `None` if never.
     pub(crate) expires_at_ms: Option<u64>,
+    /// The elements of a large Redis collection, in parts, from the lines after this one.
+    pub(crate) elements: Vec<Bytes>,
 }
 
 /// Why a line is invalid.
@@ -65,6 +68,8 @@ enum Reason {
     OneOf(&'static str),
     #[error("the {0} is not encoded correctly: {1}")]
     Encoding(&'static str, DecodeError),
+    #[error("the elements are damaged: {0}")]
+    Elements(#[from] raftmap_state::DecodeError),
 }
 
 impl LineError {
@@ -79,16 +84,21 @@ pub(crate) struct Lines<R> {
     reader: R,
     format: Format,
     number: u64,
+    /// The next line, if it was read to see whether it has elements.
+    ahead: Option<Vec<u8>>,
     failed: bool,
 }
 
 impl<R: BufRead> Lines<R> {
     pub(crate) fn new(reader: R, format: Format) -> Self {
-        Self { reader, format, number: 0, failed: false }
+        Self { reader, format, number: 0, ahead: None, failed: false }
     }
 
     /// The next line that is not empty, without its line break.
     fn next_text(&mut self) -> Result<Option<Vec<u8>>, Reason> {
+        if let Some(text) = self.ahead.take() {
+            return Ok(Some(text));
+        }
         loop {
             let Some(mut text) = text::read_line(&mut self.reader)? else { return Ok(None) };
             self.number += 1;
@@ -120,7 +130,24 @@ impl<R: BufRead> Lines<R> {
         if key.is_empty() {
             return Err(Reason::EmptyKey);
         }
-        Ok(Some(Line { number: self.number, key, value, expires_at_ms }))
+        let number = self.number;
+        let elements = if self.format == Format::Jsonl { self.read_elements()? } else { Vec::new() };
+        Ok(Some(Line { number, key, value, expires_at_ms, elements }))
+    }
+
+    /// Reads the lines with elements that follow an entry.
+    fn read_elements(&mut self) -> Result<Vec<Bytes>, Reason> {
+        let mut elements = Vec::new();
+        while let Some(text) = self.next_text()? {
+            // This fails at the first field of an entry, so entries are not parsed twice.
+            let Ok(ElementsLine { elements_base64 }) = serde_json::from_slice(&text) else {
+                self.ahead = Some(text);
+                break;
+            };
+            let bytes = decode("list of elements", None, Some(elements_base64), None)?;
+            elements.push(ElementChanges::decode(bytes)?.bytes().clone());
+        }
+        Ok(elements)
     }
 }
 
@@ -167,6 +194,13 @@ struct JsonLine {
     #[serde(rename = "revision")]
     _revision: Option<u64>,
     expires_at_ms: Option<u64>,
+}
+
+/// Some elements of the entry before it.
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ElementsLine {
+    elements_base64: String,
 }
 
 impl JsonLine {
@@ -269,6 +303,26 @@ mod tests {
         assert_eq!(read("\u{feff}tea\t12\r\n\u{feff}\t15\r\n".as_bytes(), Format::Tsv), expected);
         let json = "\u{feff}{\"key\":\"tea\",\"value\":\"12\"}";
         assert_eq!(read(json.as_bytes(), Format::Jsonl), Ok(vec![line(1, b"tea", b"12")]));
+    }
+
+    #[test]
+    fn lines_with_elements_belong_to_the_entry_before_them() {
+        let (entry, elements) = (r#"{"key":"a","value":"1"}"#, r#"{"elements_base64":"AW4BAXY="}"#);
+        let text = [entry, elements, "", elements, entry].join("\n");
+        let lines = Lines::new(text.as_bytes(), Format::Jsonl).map(Result::unwrap);
+        assert_eq!(
+            lines.map(|line| (line.number, line.elements.len())).collect::<Vec<_>>(),
+            [(1, 2), (5, 0)]
+        );
+        assert!(
+            read(elements.as_bytes(), Format::Jsonl).unwrap_err().starts_with("line 1: not a valid entry")
+        );
+        let damaged = format!("{entry}\n{}", elements.replace("AW4BAXY=", "AW4B"));
+        assert!(
+            read(damaged.as_bytes(), Format::Jsonl)
+                .unwrap_err()
+                .starts_with("line 2: the elements are damaged")
+        );
     }
 
     #[test]

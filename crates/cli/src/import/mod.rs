@@ -17,6 +17,7 @@ mod last_lines;
 mod left_out;
 pub(super) mod lines;
 mod progress;
+mod redis_value;
 mod running_redis;
 mod source;
 mod tabs;
@@ -55,7 +56,7 @@ Examples:
     raftmap import dump.rdb
     consul kv export config/ | raftmap import -
     etcdctl get --prefix '' -w json | raftmap import -
-  The strings and hashes of a running Redis server:
+  All databases of a running Redis server:
     raftmap import --from-redis host:6379
   After an interruption, run the same command to continue, or start over:
     raftmap import prices.tsv --restart";
@@ -76,7 +77,8 @@ Examples:
 /// file is recognized, or if it can be both, rejected: then choose --format tsv or sheet. A JSON line has `key`, `key_base64` or `key_hex`, the same for `value`, and optionally `expires_at_ms` (Unix time). Entries
 /// that have expired by this machine's clock are skipped.
 ///
-/// --from-redis first copies all keys to a temporary file. Lists, sets, sorted sets and streams are left out, and so is what is too large;
+/// --from-redis first copies all keys to temporary files. Database 0 goes to the default map, database 1 to the map redis-1, and so on. With
+/// --map, or a database in the address, only one database is imported. Lists and streams are left out, and so is what is too large;
 /// standard error says how many. What changes in Redis meanwhile can be missing: stop the writers first.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
@@ -121,6 +123,9 @@ pub(crate) struct Import {
 /// The result of an import.
 #[derive(Default)]
 struct Counts {
+    lines: u64,
+    keys: u64,
+    left_out: u64,
     /// Keys that an earlier run had written.
     skipped: u64,
     /// Keys that this run has written, or skipped because they have expired.
@@ -143,22 +148,37 @@ impl From<Failure> for Stop {
 
 impl Import {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Source { mut file, format, left_out } = match &self.from_redis {
-            Some(address) => Source::of_redis(address)?,
-            None => Source::open(self.path(), self.format, self.empty_values)?,
+        let sources = match &self.from_redis {
+            Some(address) => Source::of_redis(address, self.connect.map()?.is_empty())?,
+            None => vec![Source::open(self.path(), self.format, self.empty_values)?],
         };
+        let (began, mut counts) = (Instant::now(), Counts::default());
+        for source in sources {
+            let is_partly_written = counts.done > 0;
+            let imported = self.import(source, &mut counts);
+            imported.map_err(|failure| if is_partly_written { failure.after_a_write() } else { failure })?;
+        }
+        if counts.lines == 0 {
+            note!("raftmap: {} has no entries", self.path().display());
+        }
+        self.report(&counts, began.elapsed().as_secs_f64()).map_err(Failure::after_a_write)
+    }
+
+    /// Writes the lines of one source, and adds to `total`.
+    fn import(
+        &self,
+        Source { mut file, format, left_out, map }: Source,
+        total: &mut Counts,
+    ) -> Result<(), Failure> {
         let mut content = Hashed::new(&file);
         let last_lines = LastLines::read(Lines::new(&mut content, format), fastrand::u64(..))
             .map_err(|error| self.malformed(&error))?;
-        if last_lines.lines() == 0 {
-            note!("raftmap: {} has no entries", self.path().display());
-        }
         let content = content.digest();
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
-        let began = Instant::now();
         let counts = block_on_all_cores(async {
             let client = self.connect.client().await?;
+            let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
             let mut progress = self.progress(&ImportIdentity::new(content, format, &members))?;
             if let Some(progress) = &progress {
@@ -175,8 +195,16 @@ impl Import {
             }
             written.map_err(|stop| self.failure(stop))
         })?;
-        let reported = self.report(&last_lines, &counts, left_out, began.elapsed().as_secs_f64());
-        reported.map_err(Failure::after_a_write)
+        if let Some(map) = map {
+            note!("raftmap: wrote {} to the map {map}", counted(counts.done - counts.expired, "key"));
+        }
+        total.lines += last_lines.lines();
+        total.keys += last_lines.keys();
+        total.left_out += left_out;
+        total.skipped += counts.skipped;
+        total.done += counts.done;
+        total.expired += counts.expired;
+        Ok(())
     }
 
     fn path(&self) -> &Path {
@@ -272,15 +300,8 @@ impl Import {
         if check.is_complete() { Ok(counts) } else { Err(Stop::Changed(String::new())) }
     }
 
-    fn report(
-        &self,
-        last_lines: &LastLines,
-        counts: &Counts,
-        left_out: u64,
-        seconds: f64,
-    ) -> Result<(), Failure> {
-        let (keys, lines) = (last_lines.keys(), last_lines.lines());
-        let Counts { skipped, done, expired } = counts;
+    fn report(&self, counts: &Counts, seconds: f64) -> Result<(), Failure> {
+        let Counts { lines, keys, left_out, skipped, done, expired } = *counts;
         let written = done - expired;
         if self.json {
             return output::json(&json!({
@@ -297,8 +318,8 @@ impl Import {
         let mut text = format!("imported {written} from {all} in {seconds:.2} s");
         for (count, what, why) in [
             (lines - keys, "line", "overridden by later lines"),
-            (*skipped, "key", "skipped (already imported)"),
-            (*expired, "key", "skipped (expired)"),
+            (skipped, "key", "skipped (already imported)"),
+            (expired, "key", "skipped (expired)"),
             (left_out, "key", "left out"),
         ] {
             if count > 0 {

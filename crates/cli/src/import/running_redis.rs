@@ -3,14 +3,14 @@
 use std::io::{self, Write};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use data_encoding::BASE64;
 use indicatif::ProgressBar;
 use raftmap_client::look_up_within;
+use raftmap_redis::DATABASES;
 use raftmap_state::validate::RequestLimits;
 use redis::{Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError, RedisResult, Value};
-use serde_json::json;
 
 use super::left_out::LeftOut;
+use super::redis_value::RedisValue;
 
 /// The environment variable that `redis-cli` uses.
 const PASSWORD: &str = "REDISCLI_AUTH";
@@ -18,6 +18,9 @@ const PASSWORD: &str = "REDISCLI_AUTH";
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many keys to read at once. Redis serves no other client meanwhile.
 const BATCH_KEYS: usize = 64;
+
+/// How many databases are looked at, on a server that refuses no number.
+const DATABASES_MAX: usize = 1024;
 
 /// Why not all keys could be read.
 #[derive(Debug, thiserror::Error)]
@@ -41,93 +44,123 @@ pub(super) fn address_of(text: &str) -> RedisResult<ConnectionInfo> {
     })
 }
 
-/// Copies all keys that the map can store. Returns the others.
-pub(super) fn read(
-    address: ConnectionInfo,
-    output: &mut impl Write,
-    bar: &ProgressBar,
-) -> Result<LeftOut, ReadError> {
-    // The Redis library has no timeout for DNS lookups.
-    if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = address.addr() {
-        look_up_within(host, *port, REQUEST_TIMEOUT)
-            .map_err(|reason| RedisError::from(io::Error::other(reason)))?;
-    }
-    let mut redis = redis::Client::open(address)?.get_connection_with_timeout(REQUEST_TIMEOUT)?;
-    redis.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-    bar.set_length(redis::cmd("DBSIZE").query(&mut redis)?);
-    let mut reading = Reading { redis, output, left_out: LeftOut::default() };
-    let mut cursor = 0;
-    loop {
-        let mut scan = redis::cmd("SCAN");
-        scan.arg(cursor).arg("COUNT").arg(BATCH_KEYS);
-        let (next, keys): (u64, Vec<Vec<u8>>) = scan.query(&mut reading.redis)?;
-        for keys in keys.chunks(BATCH_KEYS) {
-            reading.take(keys.to_vec())?;
-            bar.inc(keys.len() as u64);
-        }
-        cursor = next;
-        if cursor == 0 {
-            break;
-        }
-    }
-    bar.finish_and_clear();
-    Ok(reading.left_out)
+/// Whether an address names a database.
+pub(super) fn names_database(text: &str) -> bool {
+    let (place, query) = text.split_once('?').unwrap_or((text, ""));
+    let path = place
+        .strip_prefix("redis://")
+        .or(place.strip_prefix("rediss://"))
+        .and_then(|rest| rest.rsplit_once('/'));
+    path.is_some_and(|(_, database)| database.parse::<u32>().is_ok())
+        || query.split('&').any(|pair| pair.starts_with("db="))
 }
 
-struct Reading<'a, W> {
+/// A connection to a running Redis server.
+pub(super) struct RunningRedis {
     redis: Connection,
-    output: &'a mut W,
-    left_out: LeftOut,
+    pub(super) left_out: LeftOut,
 }
 
-impl<W: Write> Reading<'_, W> {
-    fn take(&mut self, mut keys: Vec<Vec<u8>>) -> Result<(), ReadError> {
-        // Keys whose type changed since it was queried are read again.
-        while !keys.is_empty() {
-            let known = self.with_types(keys)?;
-            keys = self.read(known)?;
+impl RunningRedis {
+    pub(super) fn connect(address: ConnectionInfo) -> Result<Self, ReadError> {
+        // The Redis library has no timeout for DNS lookups.
+        if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = address.addr() {
+            look_up_within(host, *port, REQUEST_TIMEOUT)
+                .map_err(|reason| RedisError::from(io::Error::other(reason)))?;
         }
+        let redis = redis::Client::open(address)?.get_connection_with_timeout(REQUEST_TIMEOUT)?;
+        redis.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+        Ok(Self { redis, left_out: LeftOut::default() })
+    }
+
+    /// Selects the next database after `last` that has keys, and returns its number.
+    pub(super) fn select_next(&mut self, last: usize) -> Result<Option<usize>, ReadError> {
+        for database in last + 1..DATABASES_MAX {
+            match redis::cmd("SELECT").arg(database).exec(&mut self.redis) {
+                // The server has no more databases, or the user may not select any.
+                Err(error) if error.code().is_some() => break,
+                selected => selected?,
+            }
+            if redis::cmd("DBSIZE").query::<u64>(&mut self.redis)? == 0 {
+                continue;
+            }
+            if database < DATABASES {
+                return Ok(Some(database));
+            }
+            let why = format!("of database {database}");
+            self.scan(|this, keys| {
+                keys.iter().for_each(|key| this.left_out.add(&why, key));
+                Ok(())
+            })?;
+        }
+        Ok(None)
+    }
+
+    /// Copies all keys of the selected database that the map can store.
+    pub(super) fn copy(&mut self, output: &mut impl Write, bar: &ProgressBar) -> Result<(), ReadError> {
+        bar.set_length(redis::cmd("DBSIZE").query(&mut self.redis)?);
+        self.scan(|this, keys| {
+            // Keys whose type changed since it was queried are read again.
+            let mut remaining = keys.to_vec();
+            while !remaining.is_empty() {
+                let known = this.with_types(remaining)?;
+                remaining = this.copy_keys(known, output)?;
+            }
+            bar.inc(keys.len() as u64);
+            Ok(())
+        })?;
+        bar.finish_and_clear();
         Ok(())
     }
 
-    /// The keys that can be stored, and whether each of them is a hash.
-    fn with_types(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, bool)>, ReadError> {
-        let mut commands = redis::pipe();
-        for key in &keys {
-            commands.cmd("TYPE").arg(key).cmd("HLEN").arg(key);
-        }
-        // HLEN returns an error for keys that are not hashes.
-        let replies: Vec<RedisResult<Value>> = commands.ignore_errors().query(&mut self.redis)?;
-        let mut replies = replies.into_iter();
-        let mut supported = Vec::new();
-        for key in keys {
-            let (Some(kind), Some(fields)) = (replies.next(), replies.next()) else { break };
-            let kind: String = redis::from_redis_value(kind?).map_err(RedisError::from)?;
-            let fields: usize =
-                fields.ok().and_then(|fields| redis::from_redis_value(fields).ok()).unwrap_or(0);
-            // A key of type `none` has expired since it was listed.
-            if kind != "none"
-                && self.left_out.accepts(&key, &kind)
-                && self.left_out.accepts_fields(&key, fields)
-            {
-                supported.push((key, kind == "hash"));
+    fn scan(
+        &mut self,
+        mut each: impl FnMut(&mut Self, &[Vec<u8>]) -> Result<(), ReadError>,
+    ) -> Result<(), ReadError> {
+        let mut cursor = 0;
+        loop {
+            let keys: Vec<Vec<u8>>;
+            (cursor, keys) =
+                redis::cmd("SCAN").arg::<u64>(cursor).arg("COUNT").arg(BATCH_KEYS).query(&mut self.redis)?;
+            keys.chunks(BATCH_KEYS).try_for_each(|keys| each(self, keys))?;
+            if cursor == 0 {
+                return Ok(());
             }
         }
-        Ok(supported)
+    }
+
+    /// The keys that can be stored, with their types.
+    fn with_types(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, String)>, ReadError> {
+        let mut commands = redis::pipe();
+        for key in &keys {
+            commands.cmd("TYPE").arg(key);
+        }
+        let kinds: Vec<String> = commands.query(&mut self.redis)?;
+        // A key of type `none` has expired since it was listed.
+        Ok(keys
+            .into_iter()
+            .zip(kinds)
+            .filter(|(key, kind)| kind != "none" && self.left_out.accepts(key, kind))
+            .collect())
     }
 
     /// Copies these keys. Returns those whose type has changed.
-    fn read(&mut self, keys: Vec<(Vec<u8>, bool)>) -> Result<Vec<Vec<u8>>, ReadError> {
+    fn copy_keys(
+        &mut self,
+        keys: Vec<(Vec<u8>, String)>,
+        output: &mut impl Write,
+    ) -> Result<Vec<Vec<u8>>, ReadError> {
         if keys.is_empty() {
             return Ok(Vec::new());
         }
-        let value_bytes_max = RequestLimits::default().value_bytes_max;
         let mut commands = redis::pipe();
-        for (key, is_hash) in &keys {
-            match is_hash {
-                true => commands.cmd("HGETALL").arg(key),
+        for (key, kind) in &keys {
+            match &kind[..] {
+                "hash" => commands.cmd("HGETALL").arg(key),
+                "set" => commands.cmd("SMEMBERS").arg(key),
+                "zset" => commands.cmd("ZRANGE").arg(key).arg(0).arg(-1).arg("WITHSCORES"),
                 // One byte more than the map can store, to detect larger values.
-                false => commands.cmd("GETRANGE").arg(key).arg(0).arg(value_bytes_max),
+                _ => commands.cmd("GETRANGE").arg(key).arg(0).arg(RequestLimits::default().value_bytes_max),
             };
             commands.cmd("PTTL").arg(key);
         }
@@ -135,46 +168,52 @@ impl<W: Write> Reading<'_, W> {
         let replies: Vec<RedisResult<Value>> = commands.atomic().ignore_errors().query(&mut self.redis)?;
         let mut replies = replies.into_iter();
         let mut changed = Vec::new();
-        for (key, is_hash) in keys {
-            let (Some(value), Some(left)) = (replies.next(), replies.next()) else { break };
+        for (key, kind) in keys {
+            let (Some(value), Some(left_ms)) = (replies.next(), replies.next()) else { break };
             let value = match value {
                 Err(error) if error.code() == Some("WRONGTYPE") => {
                     changed.push(key);
                     continue;
                 }
-                value => value?,
+                value => value_of(value?, &kind).map_err(RedisError::from)?,
             };
-            let value = value_of(value, is_hash).map_err(RedisError::from)?;
-            let left: i64 = redis::from_redis_value(left?).map_err(RedisError::from)?;
-            match left {
-                // The key does not exist any more.
-                -2 => {}
-                _ if !self.left_out.accepts_size(&key, value.len()) => {}
-                _ => self.write(&key, &value, u64::try_from(left).ok())?,
+            let left_ms: i64 = redis::from_redis_value(left_ms?).map_err(RedisError::from)?;
+            // The key does not exist any more.
+            if left_ms == -2 {
+                continue;
+            }
+            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+            let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
+            let expires_at_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
+            for line in value.lines(&key, expires_at_ms, &mut self.left_out) {
+                writeln!(output, "{line}")?;
             }
         }
         Ok(changed)
     }
+}
 
-    fn write(&mut self, key: &[u8], value: &[u8], left_ms: Option<u64>) -> io::Result<()> {
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-        let expires_at_ms = left_ms.map(|left| {
-            let end = now.saturating_add(Duration::from_millis(left));
-            u64::try_from(end.as_millis()).unwrap_or(u64::MAX)
-        });
-        let entry = json!({
-            "key_base64": BASE64.encode(key),
-            "value_base64": BASE64.encode(value),
-            "expires_at_ms": expires_at_ms,
-        });
-        writeln!(self.output, "{entry}")
+fn value_of(value: Value, kind: &str) -> Result<RedisValue, redis::ParsingError> {
+    match kind {
+        "hash" => redis::from_redis_value(value).map(RedisValue::Hash),
+        "set" => redis::from_redis_value(value).map(RedisValue::Set),
+        "zset" => redis::from_redis_value(value).map(RedisValue::SortedSet),
+        _ => redis::from_redis_value(value).map(RedisValue::String),
     }
 }
 
-fn value_of(value: Value, is_hash: bool) -> Result<Vec<u8>, redis::ParsingError> {
-    if !is_hash {
-        return redis::from_redis_value(value);
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_url_can_name_a_database() {
+        for address in ["redis://host/0", "rediss://ann:secret@host:6380/3", "unix:///run/redis?user=a&db=2"]
+        {
+            assert!(names_database(address), "{address}");
+        }
+        for address in ["host:6379", "redis://host:6379", "redis://host:6379/", "unix:///run/7"] {
+            assert!(!names_database(address), "{address}");
+        }
     }
-    let fields: Vec<(Vec<u8>, Vec<u8>)> = redis::from_redis_value(value)?;
-    Ok(raftmap_redis::hash_of(fields.into_iter().map(|(field, value)| (field.into(), value.into()))).into())
 }

@@ -11,6 +11,7 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use flate2::read::MultiGzDecoder;
 use raftmap::text::{self, Utf16};
+use raftmap_redis::map_of_database;
 
 use super::detect::{detect_format, is_array, is_on_several_lines, unusable};
 use super::foreign::csv::Table;
@@ -19,7 +20,8 @@ use super::input_format::InputFormat;
 use super::left_out::LeftOut;
 use super::lines::Format;
 use super::progress::progress_bar;
-use super::{running_redis, tabs};
+use super::running_redis::{self, ReadError, RunningRedis};
+use super::tabs;
 use crate::exit::Failure;
 
 /// How much of a file is read to detect its format.
@@ -33,6 +35,8 @@ pub(super) struct Source {
     pub(super) format: Format,
     /// The number of keys that are missing because the map cannot store them.
     pub(super) left_out: u64,
+    /// The map for the lines, if it is not the one that the user has chosen.
+    pub(super) map: Option<String>,
 }
 
 impl Source {
@@ -80,7 +84,7 @@ impl Source {
         };
         if is_native {
             let format = if input == InputFormat::Tsv { Format::Tsv } else { Format::Jsonl };
-            return Ok(Self { file, format, left_out: 0 });
+            return Ok(Self { file, format, left_out: 0, map: None });
         }
         let conversion = Conversion {
             format: input,
@@ -100,20 +104,40 @@ impl Source {
         left_out.lines().for_each(|line| note!("raftmap: {line}"));
         let mut file = copy.into_inner().map_err(io::IntoInnerError::into_error)?;
         file.rewind()?;
-        Ok(Self { file, format: Format::Jsonl, left_out: left_out.keys() })
+        Ok(Self { file, format: Format::Jsonl, left_out: left_out.keys(), map: None })
     }
 
-    /// Copies the keys of a running Redis server.
-    pub(super) fn of_redis(address: &str) -> Result<Self, Failure> {
+    /// Copies the keys of a running Redis server: of the database that the address names, or else of database 0 and,
+    /// with `all_databases`, of each other one that has keys.
+    pub(super) fn of_redis(address: &str, all_databases: bool) -> Result<Vec<Self>, Failure> {
         let unusable =
             |error| Failure::Usage(format!("{address} is not the address of a Redis server: {error}"));
         let info = running_redis::address_of(address).map_err(unusable)?;
         let place = info.addr().to_string();
-        let failed =
-            |error| Failure::Failed(format!("cannot read Redis at {place}: {error}\nNothing was written."));
-        let mut copy = BufWriter::new(temporary().map_err(|error| failed(error.into()))?);
-        let left_out = running_redis::read(info, &mut copy, &progress_bar(0, 0)).map_err(failed)?;
-        Self::of_copy(copy, &left_out).map_err(|error| failed(error.into()))
+        let copy_all = || {
+            let mut redis = RunningRedis::connect(info)?;
+            let (mut sources, mut next) = (Vec::new(), Some(0));
+            while let Some(database) = next {
+                let mut copy = BufWriter::new(temporary()?);
+                redis.copy(&mut copy, &progress_bar(0, 0))?;
+                next = if running_redis::names_database(address) {
+                    None
+                } else {
+                    redis.select_next(database)?
+                };
+                if let Some(other) = next.take_if(|_| !all_databases) {
+                    note!(
+                        "raftmap: database {other} has keys, too; without --map and RAFTMAP_MAP, all databases are imported"
+                    );
+                }
+                let source = Self::of_copy(copy, &std::mem::take(&mut redis.left_out))?;
+                sources.push(Self { map: (database > 0).then(|| map_of_database(database)), ..source });
+            }
+            Ok(sources)
+        };
+        copy_all().map_err(|error: ReadError| {
+            Failure::Failed(format!("cannot read Redis at {place}: {error}\nNothing was written."))
+        })
     }
 }
 

@@ -365,22 +365,17 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
     let printed = import();
     let left_out = [
         "raftmap: left out 2 keys of type list, such as ",
-        "raftmap: left out 1 key of type zset, such as ranking",
         "raftmap: left out 1 key whose value is too large, such as big",
     ];
     assert!(left_out.into_iter().all(|line| printed.err.contains(line)), "{}", printed.err);
     let text = printed.text();
-    assert!(text.starts_with("imported 1004 keys from 1004 lines"), "{text}");
-    assert!(text.ends_with("; 4 keys left out\n"), "{text}");
+    assert!(text.starts_with("imported 1005 keys from 1005 lines"), "{text}");
+    assert!(text.ends_with("; 3 keys left out\n"), "{text}");
     let end = one.run("get code --json").json()["expires_at_ms"].as_u64().unwrap();
     let left = Duration::from_millis(end).saturating_sub(UNIX_EPOCH.elapsed().unwrap());
     assert!((Duration::from_secs(3000)..=Duration::from_secs(3600)).contains(&left), "{left:?}");
     assert_eq!(one.run("get --hex ff").text(), "00");
-    let ready = fs::read(one.cluster.data_dir(SERVER).with_file_name("ready")).unwrap();
-    let ready: serde_json::Value = serde_json::from_slice(&ready).unwrap();
-    let (_, port) = ready["redis"].as_str().unwrap().rsplit_once(':').unwrap();
-    let fields = run(Command::new("redis-cli").args(["-p", port, "hgetall", "ann"])).text();
-    assert_eq!(fields, "age\n30\ntown\nRome\n");
+    assert_eq!(redis_reply(&one, "hgetall ann"), "age\n30\ntown\nRome\n");
 
     // Imports again, after some keys have changed.
     redis.run("SET greeting bye\n");
@@ -389,4 +384,50 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
     drop(redis);
     let error = import().failure(1);
     assert!(error.contains("cannot read Redis at ") && error.contains("Nothing was written"), "{error}");
+}
+
+/// What the Redis port of a server replies to a command, as `redis-cli` prints it.
+fn redis_reply(one: &OneServer, line: &str) -> String {
+    let ready = fs::read(one.cluster.data_dir(SERVER).with_file_name("ready")).unwrap();
+    let ready: serde_json::Value = serde_json::from_slice(&ready).unwrap();
+    let (_, port) = ready["redis"].as_str().unwrap().rsplit_once(':').unwrap();
+    run(Command::new("redis-cli").args(["-p", port]).args(line.split(' '))).text()
+}
+
+#[test]
+fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported() {
+    let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
+    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    let fill =
+        "for n = 1, 3000 do redis.call('ZADD', 'z', -n, n) redis.call('HSET', 'h', n, ('x'):rep(500)) end";
+    redis.run(&format!("SET a 0\nSELECT 3\nSET a 3\nSADD s 2 1\nEVAL \"{fill}\" 0\nEXPIRE z 3600\n"));
+    let address = format!("unix://{}", redis.1.display());
+    let only_one = run(&mut one.command(["import", "--from-redis", &address, "--map", "one"]));
+    assert!(only_one.err.contains("database 3 has keys, too"), "{only_one:?}");
+    assert_eq!(one.run("map list").text(), "one\n");
+    let text = run(&mut one.command(["import", "--from-redis", &address])).text();
+    assert!(text.starts_with("imported 5 keys"), "{text}");
+    assert_eq!(redis_reply(&one, "get a"), "0\n");
+
+    let exported = one.folder.path().join("3.jsonl");
+    run(one.command(["export", "--map", "redis-3", "--out"]).arg(&exported)).text();
+    let text = run(one.command(["import", "--map", "redis-4"]).arg(&exported)).text();
+    assert!(text.starts_with("imported 4 keys"), "{text}");
+    for database in [3, 4] {
+        let commands = [
+            "get a",
+            "smembers s",
+            "hlen h",
+            "hstrlen h 3000",
+            "ttl h",
+            "zrank z 1000",
+            "zrange z 9 9",
+            "dbsize",
+        ];
+        let replies = commands.map(|line| redis_reply(&one, &format!("-n {database} {line}"))).concat();
+        assert_eq!(replies, "3\n1\n2\n3000\n500\n-1\n2000\n2991\n4\n", "{database}");
+        assert_ne!(redis_reply(&one, &format!("-n {database} ttl z")), "-1\n");
+    }
+    let refused = one.run("export --map redis-3 --format csv --base64 --start h --end i");
+    assert!(refused.err.contains("large Redis collection"), "{refused:?}");
 }

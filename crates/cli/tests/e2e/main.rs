@@ -39,6 +39,7 @@ mod partitions;
 mod ports;
 mod redis;
 mod redis_databases;
+mod redis_pipelines;
 mod renewals;
 mod retries;
 mod scans;

@@ -8,7 +8,7 @@ use crate::redis::{ARGUMENTS, Redis};
 use crate::support::load::{must_get, must_put};
 use crate::support::{TEST_TIMEOUT, World, soon};
 
-fn connect(address: &str, database: u8) -> Connection {
+pub(crate) fn connect(address: &str, database: u8) -> Connection {
     let client = redis::Client::open(format!("redis://{address}/{database}")).unwrap();
     let connection = client.get_connection_with_timeout(TEST_TIMEOUT).unwrap();
     connection.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
@@ -24,7 +24,7 @@ fn try_ask<T: FromRedisValue>(client: &mut Connection, line: &str) -> RedisResul
     command.query(client)
 }
 
-fn ask<T: FromRedisValue>(client: &mut Connection, line: &str) -> T {
+pub(crate) fn ask<T: FromRedisValue>(client: &mut Connection, line: &str) -> T {
     try_ask(client, line).unwrap_or_else(|error| panic!("{line}: {error}"))
 }
 

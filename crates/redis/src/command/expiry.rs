@@ -158,7 +158,7 @@ pub(super) fn pexpire_time(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 /// Replies with a value that `of` computes from the remaining milliseconds and the current time; -1 if the key never
 /// expires, -2 if it is absent.
-fn expiry_reply(draft: &mut Draft, key: &[u8], of: impl Fn(u64, u64) -> u64) -> Outcome {
+fn expiry_reply(draft: &mut Draft, key: &Bytes, of: impl Fn(u64, u64) -> u64) -> Outcome {
     let number = match draft.expires(key) {
         None => -2,
         Some(expires) => match draft.remaining_ms(expires) {

@@ -2,16 +2,14 @@
 
 use bytes::Bytes;
 
-use super::{Outcome, bulk, is, number, strings, wrong_number};
+use super::collections::{collect, names, pairs};
+use super::{Outcome, bulk, number, strings, wrong_number};
+use crate::collection::Kind::Hash;
 use crate::draft::Draft;
-use crate::glob::matches;
-use crate::hash::Hash;
-use crate::refusal::{HASH_NOT_A_FLOAT, HASH_NOT_AN_INTEGER, OVERFLOW, Refusal, SYNTAX};
+use crate::number::parse_double;
+use crate::refusal::{HASH_NOT_A_FLOAT, HASH_NOT_AN_INTEGER, OVERFLOW, Refusal};
 use crate::reply::{OK, Reply};
 use crate::request::integer;
-
-/// The maximum number of random fields in a reply.
-const FIELDS_MAX: i64 = 1 << 20;
 
 pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     set_fields(draft, words, "hset").map(Reply::count)
@@ -27,140 +25,74 @@ fn set_fields(draft: &mut Draft, words: &[Bytes], command: &str) -> Result<usize
     if !pairs.len().is_multiple_of(2) {
         return Err(wrong_number(command));
     }
-    draft.change_hash(key, |hash| {
+    draft.change(key, Hash, |hash| {
         Ok(pairs.chunks(2).filter(|pair| hash.set(pair[0].clone(), pair[1].clone())).count())
     })
 }
 
 pub(super) fn set_new(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    if draft.hash(&words[0])?.get(&words[1]).is_some() {
+    if draft.collection(&words[0], Hash)?.get(&words[1]).is_some() {
         return Ok(Reply::bool(false));
     }
     set_fields(draft, words, "hsetnx").map(|_| Reply::bool(true))
 }
 
 pub(super) fn get(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(bulk(draft.hash(&words[0])?.get(&words[1]).cloned()))
+    Ok(bulk(draft.collection(&words[0], Hash)?.get(&words[1])))
 }
 
 pub(super) fn get_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let hash = draft.hash(&words[0])?;
-    Ok(Reply::Array(words[1..].iter().map(|field| bulk(hash.get(field).cloned())).collect()))
+    let hash = draft.collection(&words[0], Hash)?;
+    let mut are_present = Vec::with_capacity(words.len());
+    let found =
+        words[1..].iter().map(|field| hash.get(field)).inspect(|value| are_present.push(value.is_some()));
+    let values = collect(found.map(|value| (Bytes::new(), value.unwrap_or_default())))?;
+    let replies =
+        values.into_iter().zip(are_present).map(|((_, value), is_present)| bulk(is_present.then_some(value)));
+    Ok(Reply::Array(replies.collect()))
 }
 
 pub(super) fn get_all(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let hash = draft.hash(&words[0])?;
-    Ok(Reply::Map(hash.fields().map(pair).collect()))
+    Ok(Reply::Map(pairs(Hash, collect(draft.collection(&words[0], Hash)?.iter())?)))
 }
 
 pub(super) fn keys(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let hash = draft.hash(&words[0])?;
-    Ok(Reply::Array(hash.fields().map(|(field, _)| Reply::Bulk(field.clone())).collect()))
+    // The copy frees the value, which shares its memory.
+    let fields = draft
+        .collection(&words[0], Hash)?
+        .iter()
+        .map(|(field, _)| (Bytes::copy_from_slice(&field), Bytes::new()));
+    Ok(Reply::Array(names(collect(fields)?)))
 }
 
 pub(super) fn values(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let hash = draft.hash(&words[0])?;
-    Ok(Reply::Array(hash.fields().map(|(_, value)| Reply::Bulk(value.clone())).collect()))
-}
-
-pub(super) fn len(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(Reply::count(draft.hash(&words[0])?.len()))
-}
-
-pub(super) fn exists(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(Reply::bool(draft.hash(&words[0])?.get(&words[1]).is_some()))
+    let fields = collect(draft.collection(&words[0], Hash)?.iter())?;
+    Ok(Reply::Array(fields.into_iter().map(|(_, value)| Reply::Bulk(value)).collect()))
 }
 
 pub(super) fn str_len(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(Reply::count(draft.hash(&words[0])?.get(&words[1]).map_or(0, Bytes::len)))
-}
-
-pub(super) fn del(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let hash = draft.hash(&words[0])?;
-    if words[1..].iter().all(|field| hash.get(field).is_none()) {
-        return Ok(Reply::Integer(0));
-    }
-    let remove = |hash: &mut Hash| Ok(words[1..].iter().filter(|field| hash.remove(field)).count());
-    draft.change_hash(&words[0], remove).map(Reply::count)
+    Ok(Reply::count(draft.collection(&words[0], Hash)?.get(&words[1]).map_or(0, |value| value.len())))
 }
 
 pub(super) fn incr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let amount = number(&words[2])?;
-    let sum = draft.change_hash(&words[0], |hash| {
+    draft.change(&words[0], Hash, |hash| {
         let before =
-            hash.get(&words[1]).map_or(Ok(0), |digits| integer(digits).ok_or(HASH_NOT_AN_INTEGER))?;
+            hash.get(&words[1]).map_or(Ok(0), |digits| integer(&digits).ok_or(HASH_NOT_AN_INTEGER))?;
         let sum = before.checked_add(amount).ok_or(OVERFLOW)?;
         hash.set(words[1].clone(), sum.to_string().into());
-        Ok(sum)
-    });
-    sum.map(Reply::Integer)
-}
-
-pub(super) fn incr_by_float(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let sum = draft.change_hash(&words[0], |hash| {
-        let before = hash.get(&words[1]).cloned().unwrap_or_else(|| "0".into());
-        let sum = Bytes::from(strings::sum(&before, &words[2], HASH_NOT_A_FLOAT)?);
-        hash.set(words[1].clone(), sum.clone());
-        Ok(sum)
-    });
-    sum.map(Reply::Bulk)
-}
-
-/// Returns one random field, `count` distinct ones, or if `count` is negative, that many which may repeat.
-pub(super) fn random_field(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let hash = draft.hash(&words[0])?;
-    let Some(count) = words.get(1) else {
-        let place = fastrand::usize(..hash.len().max(1));
-        return Ok(bulk(hash.at(place).map(|(field, _)| field.clone())));
-    };
-    let count = number(count)?;
-    let with_values = match words.get(2..).unwrap_or_default() {
-        [] => false,
-        [option] if is(option, "WITHVALUES") => true,
-        _ => return Err(SYNTAX),
-    };
-    if !(-FIELDS_MAX..=FIELDS_MAX).contains(&count) {
-        return Err(Refusal("ERR value is out of range".into()));
-    }
-    let places: Vec<usize> = if hash.is_empty() {
-        Vec::new()
-    } else if count < 0 {
-        (count..0).map(|_| fastrand::usize(..hash.len())).collect()
-    } else {
-        fastrand::choose_multiple(0..hash.len(), usize::try_from(count).unwrap_or(0))
-    };
-    let fields = places.into_iter().filter_map(|place| hash.at(place));
-    Ok(match with_values {
-        true => Reply::Pairs(fields.map(pair).collect()),
-        false => Reply::Array(fields.map(|(field, _)| Reply::Bulk(field.clone())).collect()),
+        Ok(Reply::Integer(sum))
     })
 }
 
-fn pair((field, value): (&Bytes, &Bytes)) -> (Reply, Reply) {
-    (Reply::Bulk(field.clone()), Reply::Bulk(value.clone()))
-}
-
-/// Returns all fields at once, as Redis does for small hashes.
-pub(super) fn scan(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let (mut pattern, mut with_values, mut options) = (None, true, words[2..].iter());
-    integer(&words[1]).ok_or(Refusal("ERR invalid cursor".into()))?;
-    while let Some(option) = options.next() {
-        if is(option, "MATCH") {
-            pattern = Some(options.next().ok_or(SYNTAX)?);
-        } else if is(option, "COUNT") {
-            number(options.next().ok_or(SYNTAX)?)?;
-        } else if is(option, "NOVALUES") {
-            with_values = false;
-        } else {
-            return Err(SYNTAX);
-        }
+pub(super) fn incr_by_float(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    if parse_double(&words[2]).is_some_and(f64::is_infinite) {
+        return Err(Refusal::new("ERR value is NaN or Infinity"));
     }
-    let hash = draft.hash(&words[0])?;
-    let matching = hash.fields().filter(|(field, _)| pattern.is_none_or(|pattern| matches(pattern, field)));
-    let mut words = Vec::new();
-    for (field, value) in matching {
-        words.push(Reply::Bulk(field.clone()));
-        words.extend(with_values.then(|| Reply::Bulk(value.clone())));
-    }
-    Ok(Reply::Array(vec![Reply::text("0"), Reply::Array(words)]))
+    draft.change(&words[0], Hash, |hash| {
+        let before = hash.get(&words[1]).unwrap_or_else(|| "0".into());
+        let sum = Bytes::from(strings::sum(&before, &words[2], HASH_NOT_A_FLOAT)?);
+        hash.set(words[1].clone(), sum.clone());
+        Ok(Reply::Bulk(sum))
+    })
 }

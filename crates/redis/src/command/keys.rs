@@ -3,10 +3,11 @@
 use bytes::Bytes;
 
 use super::{Outcome, is};
-use crate::databases::check_same;
-use crate::draft::{Draft, Expires};
+use crate::collection::Kind;
+use crate::draft::Draft;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
+use crate::source::database_of;
 
 pub(super) fn del(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     Ok(Reply::count(words.iter().filter(|key| draft.delete(key)).count()))
@@ -17,18 +18,14 @@ pub(super) fn exists(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn type_of(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let kind = match draft.exists(&words[0]) {
-        false => "none",
-        true if draft.is_hash(&words[0]) => "hash",
-        true => "string",
-    };
-    Ok(Reply::Status(kind.into()))
+    Ok(Reply::Status(draft.kind(&words[0]).map_or("none", Kind::name).into()))
 }
 
 pub(super) fn rename(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let (value, expires) = draft.value_and_expiry(&words[0]).ok_or(NO_SUCH_KEY)?;
-    draft.delete(&words[0]);
-    draft.set(&words[1], value, expires);
+    if !draft.exists(&words[0]) {
+        return Err(NO_SUCH_KEY);
+    }
+    draft.rename(&words[0], &words[1]);
     Ok(OK)
 }
 
@@ -46,7 +43,9 @@ pub(super) fn copy(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         if is(option, "REPLACE") {
             replaces = true;
         } else if is(option, "DB") {
-            check_same(options.next().ok_or(SYNTAX)?, draft.database)?;
+            if database_of(options.next().ok_or(SYNTAX)?)? != draft.database {
+                return Err(Refusal::new("ERR COPY to another database is not supported"));
+            }
         } else {
             return Err(SYNTAX);
         }
@@ -54,24 +53,14 @@ pub(super) fn copy(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if words[0] == words[1] {
         return Err(Refusal("ERR source and destination objects are the same".into()));
     }
-    let Some((value, expires)) = draft.value_and_expiry(&words[0]) else { return Ok(Reply::Integer(0)) };
-    if !replaces && draft.exists(&words[1]) {
+    if !draft.exists(&words[0]) || (!replaces && draft.exists(&words[1])) {
         return Ok(Reply::Integer(0));
     }
-    draft.set(&words[1], value, expires);
-    Ok(Reply::Integer(1))
+    draft.copy(&words[0], &words[1]).map(|()| Reply::Integer(1))
 }
 
 /// The connection replaces the reply with the number of subscribers.
 pub(super) fn publish(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.publish(words[0].clone(), words[1].clone());
     Ok(Reply::Integer(0))
-}
-
-impl Draft {
-    /// The value and the expiry time of a key.
-    fn value_and_expiry(&mut self, key: &[u8]) -> Option<(Bytes, Expires)> {
-        let expires = self.expires(key)?;
-        Some((self.raw(key)?, expires))
-    }
 }

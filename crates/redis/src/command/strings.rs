@@ -4,9 +4,9 @@ use bytes::{Bytes, BytesMut};
 
 use super::expiry::ExpiryOption;
 use super::{Outcome, bulk, is, number};
+use crate::collection::Kind;
 use crate::decimal::{self, SumError};
 use crate::draft::{Draft, Expires};
-use crate::hash::Hash;
 use crate::refusal::{
     BIT, BIT_OFFSET, NOT_A_FLOAT, NOT_AN_INTEGER, NOT_FINITE, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX,
     TOO_LONG,
@@ -17,9 +17,9 @@ use crate::request::integer;
 /// Longer strings are rejected before they use memory. The limit of a server is usually lower.
 const STRING_BYTES_MAX: usize = 8 << 20;
 
-/// Checks that a value from a client is not in the format of a hash.
+/// Checks that a value from a client is not in the format of a collection.
 fn string(value: &Bytes) -> Result<Bytes, Refusal> {
-    if Hash::is_encoded(value) { Err(RESERVED) } else { Ok(value.clone()) }
+    if Kind::of(value).is_some() { Err(RESERVED) } else { Ok(value.clone()) }
 }
 
 pub(super) fn get(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -231,7 +231,7 @@ pub(super) fn decr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     add(draft, &words[0], amount.ok_or(Refusal("ERR decrement would overflow".into()))?)
 }
 
-fn add(draft: &mut Draft, key: &[u8], amount: i64) -> Outcome {
+fn add(draft: &mut Draft, key: &Bytes, amount: i64) -> Outcome {
     let before = draft.string(key)?.map_or(Ok(0), |digits| integer(&digits).ok_or(NOT_AN_INTEGER))?;
     let sum = before.checked_add(amount).ok_or(OVERFLOW)?;
     draft.replace(key, sum.to_string().into());
@@ -251,32 +251,4 @@ pub(super) fn sum(before: &[u8], amount: &[u8], wrong: Refusal) -> Result<String
         .map_err(|error| if error == SumError::NotFinite { NOT_FINITE } else { NOT_A_FLOAT })?;
     decimal::sum(before, amount)
         .map_err(|error| if error == SumError::NotFinite { NOT_FINITE } else { wrong })
-}
-
-/// Whether a value from a client can be stored as a string.
-pub(crate) fn is_string(value: &Bytes) -> bool {
-    string(value).is_ok()
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::refusal::WRONG_TYPE;
-
-    #[test]
-    fn commands_for_another_type_are_rejected() {
-        let hash = {
-            let mut hash = Hash::default();
-            hash.set("f".into(), "1".into());
-            hash.encode()
-        };
-        let entry = raftmap_client::Entry { value: hash.clone(), revision: 1, ..Default::default() };
-        let mut draft = Draft::new(0, [("a".into(), Some(entry))], 0);
-        let words = ["a".into(), "1".into()];
-        for command in [get, append, incr, incr_by_float, get_del] {
-            assert_eq!(command(&mut draft, &words), Err(WRONG_TYPE));
-        }
-        assert_eq!(set(&mut draft, &["a".into(), hash]), Err(RESERVED), "nobody forges one");
-        assert_eq!(set(&mut draft, &words), Ok(OK), "it is replaced");
-    }
 }

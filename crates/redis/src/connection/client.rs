@@ -6,10 +6,10 @@ use bytes::Bytes;
 use raftmap::users::Rights;
 use tokio::time::Instant;
 
-use super::{Connection, no_permission};
+use super::Connection;
 use crate::clients::{ClientFilter, ClientState};
 use crate::command::{Outcome, is, wrong_number};
-use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
+use crate::refusal::{NO_PERMISSION, NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::request::integer;
 use crate::slots;
@@ -75,7 +75,7 @@ impl Connection<'_> {
             [_, options @ ..] if is_one_of(&["KILL"]) => {
                 let filter = ClientFilter::of_kill(options)?;
                 if !is_operator {
-                    return Err(no_permission());
+                    return Err(NO_PERMISSION);
                 }
                 Ok(Reply::count(self.shared.clients.kill(&filter, self.id)))
             }

@@ -5,50 +5,62 @@ use std::time::Instant;
 use raftmap::api::Code;
 use raftmap::front::{AcceptedConnection, RunningRequest};
 
-use crate::command;
-use crate::map::MapError;
 use crate::reply::Reply;
-use crate::request::Request;
 use crate::stats::{Stats, metric_of};
 
-/// A running request, or several of the same command that run together.
+/// Requests that run together. Neighbours with the same command are counted at once.
 pub(super) struct Measured {
-    /// The command; empty if it is unknown.
-    pub(super) name: &'static str,
     since: Instant,
     running: RunningRequest,
-}
-
-fn error_of(reply: &Reply) -> Option<&str> {
-    if let Reply::Error(text) = reply { Some(text) } else { None }
+    /// The command of the last requests, which are not counted yet; empty if it is unknown.
+    name: &'static str,
+    requests: usize,
+    errors: Vec<String>,
 }
 
 impl Measured {
-    pub(super) fn begin(request: &Request, visitor: &AcceptedConnection) -> Self {
-        let name = command::find(request).map_or("", |command| command.name);
-        Self { name, since: Instant::now(), running: visitor.begin() }
+    pub(super) fn begin(visitor: &AcceptedConnection) -> Self {
+        Self { since: Instant::now(), running: visitor.begin(), name: "", requests: 0, errors: Vec::new() }
     }
 
-    /// Counts the replies to this many requests.
-    pub(super) fn end(
-        &self,
-        replies: &Result<Vec<Reply>, MapError>,
-        requests: usize,
+    pub(super) fn add(
+        &mut self,
+        name: &'static str,
+        reply: &Reply,
         visitor: &AcceptedConnection,
         stats: &Stats,
     ) {
-        let errors: Vec<&str> = match replies {
-            Ok(replies) => replies.iter().filter_map(error_of).collect(),
-            Err(MapError::Refused(reply) | MapError::Invalid(reply)) => {
-                error_of(reply).into_iter().cycle().take(requests).collect()
-            }
-            // The client receives no reply.
-            Err(MapError::Unknown(_)) => {
-                return visitor.answered(&self.running, self.name, requests, &vec![Code::Deadline; requests]);
-            }
-        };
+        if name != self.name {
+            self.count(visitor, stats);
+        }
+        (self.name, self.requests) = (name, self.requests + 1);
+        if let Reply::Error(text) = reply {
+            self.errors.push(text.to_string());
+        }
+    }
+
+    /// Counts the requests so far, and one that gets no reply.
+    pub(super) fn add_unknown(&mut self, name: &'static str, visitor: &AcceptedConnection, stats: &Stats) {
+        self.count(visitor, stats);
+        visitor.answered(&self.running, name, 1, &[Code::Deadline]);
+    }
+
+    /// Counts the requests so far, and starts to measure the next ones.
+    pub(super) fn restart(&mut self, visitor: &AcceptedConnection, stats: &Stats) {
+        self.count(visitor, stats);
+        *self = Self::begin(visitor);
+    }
+
+    fn count(&mut self, visitor: &AcceptedConnection, stats: &Stats) {
+        let (requests, errors) = (std::mem::take(&mut self.requests), std::mem::take(&mut self.errors));
+        if requests == 0 {
+            return;
+        }
+        let errors: Vec<&str> = errors.iter().map(String::as_str).collect();
         stats.count(self.name, requests, self.since.elapsed(), &errors);
         let codes: Vec<Code> = errors.iter().map(|error| metric_of(error)).collect();
         visitor.answered(&self.running, self.name, requests, &codes);
+        // The time of a step counts once, for its first command.
+        self.since = Instant::now();
     }
 }

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use raftmap::users::Rights;
 
-use super::{Connection, no_permission};
+use super::Connection;
 use crate::command::{Outcome, is};
 use crate::glob::matches;
 use crate::map::MapError;
 use crate::pubsub::Topic;
-use crate::refusal::SYNTAX;
+use crate::refusal::{NO_PERMISSION, SYNTAX};
 use crate::reply::{Reply, Version};
 
 impl Connection<'_> {
@@ -23,7 +23,7 @@ impl Connection<'_> {
         rights: &Rights,
     ) -> Result<Outcome, MapError> {
         if !topics.iter().all(|topic| topic.is_readable_by(rights)) {
-            return Ok(Err(no_permission()));
+            return Ok(Err(NO_PERMISSION));
         }
         // The client gets everything that is published after this revision.
         let needs_map = !self.shared.is_sentinel() && !topics.iter().all(Topic::is_primary_channel);

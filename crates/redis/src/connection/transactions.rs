@@ -7,13 +7,15 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftmap::users::Rights;
 
-use super::{Connection, check};
-use crate::command::{ConnectionCommand, Outcome, Run};
-use crate::databases::database_of;
-use crate::map::{Map, MapError, Step, Task};
+use super::Connection;
+use super::pipeline::{Finish, Planned};
+use crate::command::{Command, ConnectionCommand as Of, Outcome, Run};
+use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply};
+use crate::run::{Step, Task, Unit};
 use crate::script;
+use crate::source::database_of;
 
 /// The maximum number and size of the commands in a transaction. The map has lower limits for what they may change.
 const QUEUED_MAX: usize = 10_000;
@@ -24,22 +26,20 @@ const ONE_DATABASE: Refusal =
     Refusal::new("ERR a transaction can only use keys of one database, including those it watches");
 const QUEUED: Reply = Reply::Status(Cow::Borrowed("QUEUED"));
 
+/// The commands of a transaction that use no keys, each with the number of steps before it.
+pub(super) type Others = VecDeque<(usize, Of, Vec<Bytes>)>;
+
 /// The commands since `MULTI`.
 #[derive(Default)]
 pub(super) struct Queued {
-    steps: Vec<Step>,
+    /// Commands on keys and scripts, with their arguments.
+    steps: Vec<(&'static Command, Vec<Bytes>)>,
     /// The database that the transaction selects, if any.
     database: Option<usize>,
-    /// Commands that do not use the map, each with the number of steps before it.
-    others: VecDeque<(usize, ConnectionCommand, Vec<Bytes>)>,
+    others: Others,
     pub(super) bytes: usize,
     /// Whether a command was rejected. Then `EXEC` fails.
     is_failed: bool,
-}
-
-/// Whether a step is a script, and not a command on a draft.
-fn is_script(step: &Step) -> bool {
-    matches!(step.command.run, Run::Connection(_))
 }
 
 impl Queued {
@@ -51,11 +51,11 @@ impl Queued {
 
 impl<'a> Connection<'a> {
     /// Marks an open transaction as failed, because it must not run without the rejected command.
-    pub(super) fn refuse(&mut self, refusal: Refusal) -> Outcome {
+    pub(super) fn refuse(&mut self, refusal: Refusal) -> Refusal {
         if let Some(queued) = &mut self.queued {
             queued.is_failed = true;
         }
-        Err(refusal)
+        refusal
     }
 
     /// The map whose keys a command uses, also if it is part of a transaction that selects another database.
@@ -67,7 +67,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Selects the database of a transaction. All its keys must be in the same one.
-    pub(super) fn select_for_transaction(&mut self, word: &[u8]) -> Result<(), Refusal> {
+    fn select_for_transaction(&mut self, word: &[u8]) -> Result<(), Refusal> {
         let (database, current) = (database_of(word)?, self.map_for_keys().database);
         let queued = self.queued.get_or_insert_default();
         if database != current && !queued.steps.is_empty() {
@@ -77,19 +77,24 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
-    pub(super) fn queue(&mut self, step: Step) -> Outcome {
-        self.reserve(&step.words)?.steps.push(step);
-        Ok(QUEUED)
-    }
-
-    /// Adds a command that does not use the map.
-    pub(super) fn queue_other(
-        &mut self,
-        connection_command: ConnectionCommand,
-        words: Vec<Bytes>,
-    ) -> Outcome {
-        let queued = self.reserve(&words)?;
-        queued.others.push_back((queued.steps.len(), connection_command, words));
+    /// Adds a command to the open transaction.
+    pub(super) fn queue(&mut self, command: &'static Command, words: Vec<Bytes>) -> Outcome {
+        match command.run {
+            Run::Connection(
+                Of::DbSize | Of::FlushAll | Of::FlushDb | Of::Keys | Of::RandomKey | Of::Scan,
+            ) => {
+                let reason = format!("ERR {} is not supported in a transaction", command.name.to_uppercase());
+                return Err(self.refuse(Refusal(reason.into())));
+            }
+            Run::Connection(of) if !of.is_script() => {
+                if of == Of::Select {
+                    self.select_for_transaction(&words[0]).map_err(|refusal| self.refuse(refusal))?;
+                }
+                let queued = self.reserve(&words)?;
+                queued.others.push_back((queued.steps.len(), of, words));
+            }
+            _ => self.reserve(&words)?.steps.push((command, words)),
+        }
         Ok(QUEUED)
     }
 
@@ -109,92 +114,69 @@ impl<'a> Connection<'a> {
     /// `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
     pub(super) async fn transact(
         &mut self,
-        connection_command: ConnectionCommand,
+        of: Of,
         words: Vec<Bytes>,
         rights: Arc<Rights>,
-    ) -> Result<Outcome, MapError> {
-        let refused = |reason: &'static str| Ok(Err(Refusal(reason.into())));
-        Ok(match (connection_command, self.queued.is_some()) {
-            (ConnectionCommand::Multi, false) => {
-                self.queued = Some(Queued::default());
-                Ok(OK)
-            }
-            (ConnectionCommand::Multi, true) => return refused("ERR MULTI calls can not be nested"),
-            (ConnectionCommand::Discard, true) => {
-                (self.queued, self.watched) = (None, Vec::new());
-                Ok(OK)
-            }
-            (ConnectionCommand::Discard, false) => return refused("ERR DISCARD without MULTI"),
-            (ConnectionCommand::Exec, false) => return refused("ERR EXEC without MULTI"),
-            (ConnectionCommand::Exec, true) => {
-                let map = self.map_for_keys();
-                let queued = self.queued.take().unwrap_or_default();
-                let watched = std::mem::take(&mut self.watched);
-                if queued.is_failed {
-                    return refused("EXECABORT Transaction discarded because of previous errors.");
-                }
-                if !watched.is_empty() && self.watched_database != map.database {
-                    return Ok(Err(ONE_DATABASE));
-                }
-                // The rights may have changed since the commands were queued.
-                let may_run = |step: &Step| check(&rights, map, step.command, &step.words);
-                if let Err(refusal) = queued.steps.iter().try_for_each(may_run) {
-                    return Ok(Err(refusal));
-                }
-                if !queued.steps.is_empty()
-                    && let Err(refusal) = self.shared.cluster.check_ready().await
-                {
-                    return Ok(Err(refusal));
-                }
-                let replies = if queued.steps.iter().any(is_script) {
-                    let tasks: Vec<Task> =
-                        queued.steps.into_iter().map(|step| self.task(step, &rights)).collect();
-                    map.run_with_scripts(self.shared, &tasks, &watched).await?
-                } else {
-                    map.run(&queued.steps, &watched).await?
-                };
-                match replies {
-                    Some(replies) => Ok(Reply::Array(self.add_others(replies, queued.others, rights).await?)),
-                    None => Ok(Reply::NullArray),
-                }
-            }
-            (ConnectionCommand::Watch, true) => return refused("ERR WATCH inside MULTI is not allowed"),
-            (ConnectionCommand::Watch, false) => {
-                let is_new = |key: &Bytes| !self.watched.iter().any(|(watched, _)| watched == key);
-                let keys: Vec<Bytes> = words.into_iter().filter(is_new).collect();
-                if self.watched.len() + keys.len() > WATCHED_MAX {
-                    let reason = format!("ERR a client can watch up to {WATCHED_MAX} keys");
-                    return Ok(Err(Refusal(reason.into())));
-                }
-                if !self.watched.is_empty() && self.watched_database != self.map.database {
-                    return Ok(Err(ONE_DATABASE));
-                }
-                let states = self.map.key_states(keys).await?;
-                self.watched_database = self.map.database;
-                self.watched.extend(states);
-                Ok(OK)
-            }
-            _ => {
-                self.watched.clear();
-                Ok(OK)
-            }
-        })
+    ) -> Result<Result<Planned<'a>, Refusal>, MapError> {
+        let refused = |reason| Ok(Err(Refusal::new(reason)));
+        match (of, self.queued.is_some()) {
+            (Of::Multi, false) => self.queued = Some(Queued::default()),
+            (Of::Multi, true) => return refused("ERR MULTI calls can not be nested"),
+            (Of::Discard, true) => (self.queued, self.watched) = (None, Vec::new()),
+            (Of::Discard, false) => return refused("ERR DISCARD without MULTI"),
+            (Of::Exec, true) => return Ok(self.exec(rights).await),
+            (Of::Exec, false) => return refused("ERR EXEC without MULTI"),
+            (Of::Watch, true) => return refused("ERR WATCH inside MULTI is not allowed"),
+            (Of::Watch, false) => return Ok(self.watch(words).await?.map(Planned::Reply)),
+            _ => self.watched.clear(),
+        }
+        Ok(Ok(Planned::Reply(OK)))
     }
 
-    /// A step of a transaction with scripts.
-    fn task(&self, step: Step, rights: &Arc<Rights>) -> Task {
-        let Run::Connection(command) = step.command.run else { return Task::Command(step) };
-        match script::call_of(&self.shared.scripts, command, &step.words, Arc::clone(rights)) {
-            Ok(call) => Task::Script(Arc::new(call)),
-            Err(refusal) => Task::Refused(refusal),
+    async fn watch(&mut self, mut keys: Vec<Bytes>) -> Result<Outcome, MapError> {
+        keys.retain(|key| !self.watched.iter().any(|(watched, _)| watched == key));
+        if self.watched.len() + keys.len() > WATCHED_MAX {
+            return Ok(Err(Refusal(format!("ERR a client can watch up to {WATCHED_MAX} keys").into())));
         }
+        if !self.watched.is_empty() && self.watched_database != self.map.database {
+            return Ok(Err(ONE_DATABASE));
+        }
+        let states = self.map.key_states(keys).await?;
+        self.watched_database = self.map.database;
+        self.watched.extend(states);
+        Ok(Ok(OK))
+    }
+
+    /// Ends the open transaction, and returns it as a unit.
+    async fn exec(&mut self, rights: Arc<Rights>) -> Result<Planned<'a>, Refusal> {
+        let map = self.map_for_keys();
+        let Queued { steps, others, is_failed, .. } = self.queued.take().unwrap_or_default();
+        let watched = std::mem::take(&mut self.watched);
+        if is_failed {
+            return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
+        }
+        if !watched.is_empty() && self.watched_database != map.database {
+            return Err(ONE_DATABASE);
+        }
+        // The rights may have changed since the commands were queued.
+        steps.iter().try_for_each(|(command, words)| map.check_rights(&rights, command, words))?;
+        if !steps.is_empty() {
+            self.shared.cluster.check_ready().await?;
+        }
+        let task = |(command, words): (&'static Command, Vec<Bytes>)| match command.run {
+            Run::Draft(_) => Task::Command(Step::new(command, words)),
+            Run::Connection(of) => script::call_of(&self.shared.scripts, of, &words, Arc::clone(&rights))
+                .map_or_else(Task::Refused, |call| Task::Script(Arc::new(call))),
+        };
+        let unit = Unit { tasks: steps.into_iter().map(task).collect(), watched };
+        Ok(Planned::Unit(Some(map), unit, Finish::Transaction(others, rights)))
     }
 
     /// Merges the replies to all commands of a transaction in order.
-    async fn add_others(
+    pub(super) async fn add_others(
         &mut self,
         replies: Vec<Reply>,
-        mut others: VecDeque<(usize, ConnectionCommand, Vec<Bytes>)>,
+        mut others: Others,
         rights: Arc<Rights>,
     ) -> Result<Vec<Reply>, MapError> {
         let mut all = Vec::with_capacity(replies.len() + others.len());
@@ -203,7 +185,7 @@ impl<'a> Connection<'a> {
             while let Some((_, connection_command, mut words)) =
                 others.pop_front_if(|(before, ..)| *before == place)
             {
-                if matches!(connection_command, ConnectionCommand::Wait | ConnectionCommand::WaitAof)
+                if matches!(connection_command, Of::Wait | Of::WaitAof)
                     && let Some(timeout_ms) = words.last_mut()
                 {
                     // A transaction does not wait.

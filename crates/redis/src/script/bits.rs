@@ -2,7 +2,7 @@
 
 use mlua::{Lua, Table, Variadic};
 
-use super::engine::table;
+use super::tables::table;
 
 /// The lowest 32 bits of a number.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "that is what it is for")]

@@ -6,15 +6,16 @@ use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
 
-use super::engine::{sequence, table};
 use super::json_settings::{InvalidNumbers, JsonSettings, functions};
-use super::values::general;
+use super::tables::{sequence, table};
+use crate::number::general;
 
 /// The maximum size of encoded data, in bytes.
 pub(super) const BYTES_MAX: usize = 16 << 20;
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let settings = Rc::new(RefCell::new(JsonSettings::new(lua)?));
+    lua.set_app_data(Rc::clone(&settings));
     let of_encode = Rc::clone(&settings);
     let encode = lua.create_function(move |lua, value: Value| {
         let settings = of_encode.borrow();
@@ -34,6 +35,15 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     }
     library.raw_set("null", Value::NULL)?;
     Ok(library)
+}
+
+/// Restores the default settings, for the next run of a script.
+pub(super) fn reset(lua: &Lua) -> mlua::Result<()> {
+    let defaults = JsonSettings::new(lua)?;
+    if let Some(settings) = lua.app_data_ref::<Rc<RefCell<JsonSettings>>>() {
+        settings.replace(defaults);
+    }
+    Ok(())
 }
 
 /// Encodes a value.

@@ -1,12 +1,15 @@
 //! Lua 5.1 scripts, with the libraries that Redis provides. Like a command, a script runs on a draft and is atomic.
 
 mod bits;
+mod call;
 mod engine;
 mod header;
+mod host;
 mod json;
 mod json_settings;
 mod pack;
 mod structs;
+mod tables;
 mod values;
 
 use std::collections::VecDeque;
@@ -16,7 +19,8 @@ use aws_lc_rs::digest;
 use bytes::Bytes;
 use raftmap::users::Rights;
 
-pub(crate) use self::engine::{Call as ScriptCall, check, execute, prepare};
+pub(crate) use self::call::Call as ScriptCall;
+pub(crate) use self::engine::{Interpreter, check, prepare, run_with_input};
 use self::header::Header;
 use crate::command::{ConnectionCommand, wrong_number};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
@@ -31,7 +35,8 @@ const SCRIPTS_BYTES_MAX: usize = 32 << 20;
 /// The SHA-1 hash of a script in hexadecimal, which clients use as its name.
 pub(crate) fn hash(source: &[u8]) -> String {
     let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, source);
-    digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
+    let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
+    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
 }
 
 /// The cached scripts, the latest one last.
@@ -45,7 +50,7 @@ impl Scripts {
         }
         let hash = hash(source);
         let mut scripts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !scripts.iter().any(|(known, _)| *known == hash) {
+        if !scripts.iter().rev().any(|(known, _)| *known == hash) {
             scripts.push_back((hash.clone(), Bytes::copy_from_slice(source)));
             let mut bytes: usize = scripts.iter().map(|(_, source)| source.len()).sum();
             while scripts.len() > SCRIPTS_MAX || bytes > SCRIPTS_BYTES_MAX {

@@ -2,8 +2,8 @@
 
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
-use super::engine::table;
 use super::json::BYTES_MAX;
+use super::tables::table;
 
 /// The maximum nesting depth. Deeper values are encoded as nil, as in Redis.
 const DEPTH_MAX: usize = 16;

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::engine::table;
+use super::tables::table;
 
 /// The maximum length in a format.
 const SIZE_MAX: usize = 1 << 20;

@@ -32,11 +32,3 @@ impl<W: Write> NumberedLines<W> {
 pub(super) fn entry(key: &[u8], value: &[u8]) -> Value {
     json!({ "key_base64": BASE64.encode(key), "value_base64": BASE64.encode(value) })
 }
-
-pub(super) fn expiring(key: &[u8], value: &[u8], expires_at_ms: Option<u64>) -> Value {
-    let mut entry = entry(key, value);
-    if let Some(at) = expires_at_ms {
-        entry["expires_at_ms"] = at.into();
-    }
-    entry
-}

@@ -4,12 +4,12 @@ use std::cell::{Cell, RefCell};
 use std::io::{BufRead, Read, Write};
 
 use crc::{CRC_64_REDIS, Crc, Table};
-use raftmap_redis::hash_of;
 use rdb::{Filter, RdbDecoder, RdbValue, Type};
 
 use super::error::ForeignError;
-use super::output::{NumberedLines, expiring};
+use super::output::NumberedLines;
 use crate::import::left_out::LeftOut;
+use crate::import::redis_value::RedisValue;
 
 const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 const CHECKSUM_BYTES: usize = 8;
@@ -108,15 +108,19 @@ pub(super) fn convert(
     };
     for item in RdbDecoder::new(input, &selection).map_err(unreadable)? {
         let (key, value, expires_at_ms) = match item.map_err(unreadable)? {
-            RdbValue::String { key, value, expiry } => (key, value, expiry),
+            RdbValue::String { key, value, expiry } => (key, RedisValue::String(value), expiry),
             RdbValue::Hash { key, values, expiry } => {
-                let fields = values.into_iter().map(|(field, value)| (field.into(), value.into()));
-                (key, hash_of(fields).into(), expiry)
+                (key, RedisValue::Hash(values.into_iter().collect()), expiry)
+            }
+            RdbValue::Set { key, members, expiry } => (key, RedisValue::Set(members), expiry),
+            RdbValue::SortedSet { key, values, expiry } => {
+                let members = values.into_iter().map(|(score, member)| (member, score));
+                (key, RedisValue::SortedSet(members.collect()), expiry)
             }
             _ => continue,
         };
-        if selection.left_out.borrow_mut().accepts_size(&key, value.len()) {
-            output.write(0, &expiring(&key, &value, expires_at_ms))?;
+        for line in value.lines(&key, expires_at_ms, &mut selection.left_out.borrow_mut()) {
+            output.write(0, &line)?;
         }
     }
     Ok(())

@@ -2,13 +2,13 @@
 
 use std::io::{BufRead, Write};
 
-use raftmap_redis::hash_of;
 use serde::Deserialize;
-use serde_json::{Map, Value};
+use serde_json::Value;
 
 use super::error::ForeignError;
-use super::output::{NumberedLines, entry, expiring};
+use super::output::{NumberedLines, entry};
 use crate::import::left_out::LeftOut;
+use crate::import::redis_value::RedisValue;
 use crate::text::read_line;
 
 /// Converts the output of `redis-cli --csv`, which has all elements of a response on one line.
@@ -110,25 +110,31 @@ pub(super) fn of_dump(
         if !left_out.accepts(key, &dumped.kind) {
             continue;
         }
-        let value = match dumped.value {
-            Value::String(text) => text.into_bytes(),
-            Value::Object(fields) => hash(fields),
-            other => return Err(invalid(format!("{other} is not the value of a {}", dumped.kind))),
-        };
-        if left_out.accepts_size(key, value.len()) {
-            let ttl_ms = u64::try_from(dumped.ttl).ok().map(|seconds| seconds.saturating_mul(1000));
-            let expires_at_ms = ttl_ms.map(|ttl| written_at_ms.saturating_add(ttl));
-            output.write(number, &expiring(key, &value, expires_at_ms))?;
+        let not_a_value = || invalid(format!("{} is not the value of a {}", dumped.value, dumped.kind));
+        let value = value_of(&dumped.kind, &dumped.value).ok_or_else(not_a_value)?;
+        let ttl_ms = u64::try_from(dumped.ttl).ok().map(|seconds| seconds.saturating_mul(1000));
+        for line in value.lines(key, ttl_ms.map(|ttl| written_at_ms.saturating_add(ttl)), left_out) {
+            output.write(number, &line)?;
         }
     }
     Ok(())
 }
 
-/// A hash in the format in which the map stores it.
-fn hash(fields: Map<String, Value>) -> Vec<u8> {
-    let text = |value: Value| match value {
-        Value::String(text) => text,
-        other => other.to_string(),
-    };
-    hash_of(fields.into_iter().map(|(field, value)| (field.into(), text(value).into()))).into()
+/// Converts the value of a key of this type. A sorted set is a list of pairs of member and score.
+fn value_of(kind: &str, value: &Value) -> Option<RedisValue> {
+    let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+    let scored = |pair: &Value| Some((text(pair.get(0)?).into_bytes(), text(pair.get(1)?).parse().ok()?));
+    Some(match (kind, value) {
+        ("string", Value::String(text)) => RedisValue::String(text.clone().into_bytes()),
+        ("hash", Value::Object(fields)) => RedisValue::Hash(
+            fields.iter().map(|(field, value)| (field.clone().into(), text(value).into())).collect(),
+        ),
+        ("set", Value::Array(members)) => {
+            RedisValue::Set(members.iter().map(|member| text(member).into()).collect())
+        }
+        ("zset", Value::Array(pairs)) => {
+            RedisValue::SortedSet(pairs.iter().map(scored).collect::<Option<_>>()?)
+        }
+        _ => return None,
+    })
 }

@@ -1,3 +1,5 @@
+use raftmap_redis::{Kind, encode_collection};
+
 use super::redis::redis_fields;
 use super::*;
 use crate::import::lines::{Format, Lines};
@@ -206,7 +208,7 @@ fn keys_of_redis_dump_expire_when_redis_would_have_deleted_them() {
     assert_eq!(left_out.lines().collect::<Vec<_>>(), ["left out 1 key of type list, such as c"]);
     let lines: Vec<_> = Lines::new(&lines[..], Format::Jsonl).map(Result::unwrap).collect();
     let found: Vec<_> = lines.iter().map(|line| (line.number, &line.value[..], line.expires_at_ms)).collect();
-    let hash = raftmap_redis::hash_of([("f".into(), "1".into())]);
+    let (hash, _) = encode_collection(Kind::Hash, [("f".into(), "1".into())]);
     assert_eq!(found, [(1, &b"blue"[..], None), (3, b"red", Some(61_000)), (5, &hash, None)]);
 }
 
@@ -227,12 +229,13 @@ fn dumps_of_redis_are_read_from_their_first_database() {
     rdb::check(&dump[..]).unwrap();
     let mut lines = Vec::new();
     let left_out = conversion(InputFormat::Rdb, &dump).run(&dump[..], &mut lines).unwrap();
-    let reasons = ["left out 1 key of database 4, such as c", "left out 1 key of type set, such as s"];
+    let reasons = ["left out 1 key of database 4, such as c"];
     assert_eq!(left_out.lines().collect::<Vec<_>>(), reasons);
     let lines: Vec<_> = Lines::new(&lines[..], Format::Jsonl).map(Result::unwrap).collect();
     let found: Vec<_> =
         lines.iter().map(|line| (&line.key[..], &line.value[..], line.expires_at_ms)).collect();
-    assert_eq!(found, [(&b"a"[..], &b"1"[..], Some(5000)), (b"b", b"12", None)]);
+    let (set, _) = encode_collection(Kind::Set, [("m".into(), "".into())]);
+    assert_eq!(found, [(&b"a"[..], &b"1"[..], Some(5000)), (b"b", b"12", None), (b"s", &set, None)]);
 }
 
 #[test]

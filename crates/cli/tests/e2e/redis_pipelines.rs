@@ -1,0 +1,177 @@
+//! Redis commands that arrive together, on one connection or on many, run together.
+
+use std::collections::BTreeSet;
+
+use redis::{Connection, Pipeline, Value};
+
+use crate::redis::{ARGUMENTS, Redis};
+use crate::redis_databases::{ask, connect};
+use crate::support::{World, soon};
+
+/// Runs `test` on a thread that may block, with the Redis addresses of all servers, the leader's first.
+async fn with_addresses<T: Send + 'static>(
+    world: &World,
+    test: impl FnOnce(Vec<String>) -> T + Send + 'static,
+) -> T {
+    let leader = world.leader().await.unwrap();
+    let ids = std::iter::once(leader).chain(world.others(&[leader]));
+    let addresses = ids.map(|id| Redis::address_of(world, id).unwrap()).collect();
+    soon("the Redis clients", tokio::task::spawn_blocking(move || test(addresses))).await.unwrap()
+}
+
+/// The number of entries in the log.
+async fn revision(world: &World) -> u64 {
+    world.client_among(&world.ids()).await.get_many(["any"]).await.unwrap().revision
+}
+
+/// Commands of words without spaces, separated by commas.
+fn pipeline(lines: &str) -> Pipeline {
+    let mut pipeline = redis::pipe();
+    for line in lines.split(", ") {
+        let mut command = redis::Cmd::new();
+        line.split(' ').for_each(|word| drop(command.arg(word)));
+        pipeline.add_command(command);
+    }
+    pipeline.ignore_errors();
+    pipeline
+}
+
+fn text(reply: Value) -> String {
+    match reply {
+        Value::Array(replies) => format!("[{}]", replies.into_iter().map(text).collect::<Vec<_>>().join(" ")),
+        Value::ServerError(error) => error.code().to_owned(),
+        Value::Nil => "nil".to_owned(),
+        reply => redis::from_redis_value(reply).unwrap(),
+    }
+}
+
+/// Sends the commands at once, and returns their replies. Of an error, only its code is returned.
+fn send(client: &mut Connection, lines: &str) -> Vec<String> {
+    pipeline(lines).query::<Vec<Value>>(client).unwrap().into_iter().map(text).collect()
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_commands_of_a_pipeline_share_log_entries() {
+    const COUNT: usize = 500;
+    let world = World::start_with(&ARGUMENTS).await;
+    let kinds = [
+        ("SET a# v EX 600", "OK"),
+        ("INCR b#", "1"),
+        ("HSET c# f v", "1"),
+        ("ZADD large 1 m#", "1"),
+        ("EXPIRE a# 600, GET a#", "1 v"),
+        ("SET d# v NX, PING, PUBLISH news #", "OK PONG 0"),
+        ("EVAL return(redis.call('incr',KEYS[1])) 1 b#", "2"),
+        ("MULTI, SADD e# m, INCR b#, EXEC", "OK QUEUED QUEUED [1 3]"),
+    ];
+    for (lines, expected) in kinds {
+        let before = revision(&world).await;
+        let all: Vec<String> = (0..COUNT).map(|nth| lines.replace('#', &nth.to_string())).collect();
+        let replies =
+            with_addresses(&world, move |servers| send(&mut connect(&servers[1], 0), &all.join(", "))).await;
+        assert_eq!(replies.join(" "), [expected; COUNT].join(" "), "{lines}");
+        let entries = revision(&world).await - before;
+        assert!(entries < COUNT as u64 / 4, "{lines}: {entries} log entries");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_fails_does_not_affect_its_neighbours() {
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        let mut client = connect(&servers[1], 0);
+        let too_large = "x".repeat((1 << 20) + 1);
+        let cases = [
+            ("SET a x, INCR n, INCR a, INCR n, GET a".to_owned(), "OK 1 ERR 2 x"),
+            (
+                format!("HSET h f 1, SET a {too_large}, HINCRBY h f 1, SETRANGE a 1048576 y, GET a"),
+                "1 ERR 2 ERR x",
+            ),
+            (format!("HSET h g {too_large}, HLEN h"), "ERR 1"),
+            (
+                "INCR n, EVAL return(redis.call('hlen','n')) 0, NONSENSE, INCR n".to_owned(),
+                "3 WRONGTYPE ERR 4",
+            ),
+            // The script uses another database, so it needs a transaction of its own.
+            (
+                "INCR n, EVAL redis.call('select',1)return(redis.call('incr','n')) 0, INCR n".to_owned(),
+                "5 1 6",
+            ),
+            ("SELECT 1, INCR n, SELECT 0, INCR n, DBSIZE".to_owned(), "OK 2 OK 7 3"),
+            ("WATCH n, INCR n, MULTI, INCR n, EXEC, GET n".to_owned(), "OK 8 OK QUEUED nil 8"),
+            ("MULTI, SELECT 1, INCR n, EXEC, GET n".to_owned(), "OK QUEUED QUEUED [OK 3] 3"),
+        ];
+        for (lines, expected) in cases {
+            assert_eq!(send(&mut client, &lines).join(" "), expected, "{lines:.80}");
+        }
+        let settings = "EVAL return(cjson.encode_number_precision()..cjson.encode_number_precision(3)) 0";
+        assert_eq!(
+            send(&mut client, &[settings; 2].join(", ")),
+            ["143", "143"],
+            "each run starts with the defaults"
+        );
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_can_write_a_long_pipeline_before_it_reads() {
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        // Requests and replies are both larger than the buffers of the sockets.
+        let word = "x".repeat(100_000);
+        let lines = vec![format!("ECHO {word}"); 400].join(", ");
+        assert!(send(&mut connect(&servers[0], 0), &lines) == vec![word; 400]);
+    })
+    .await;
+}
+
+/// Each client increments the same field 20 times. Returns the sums that they received.
+fn increment(servers: &[String], clients: usize) -> BTreeSet<u64> {
+    let mut clients: Vec<Connection> =
+        servers.iter().cycle().take(clients).map(|server| connect(server, 0)).collect();
+    std::thread::scope(|scope| {
+        let count =
+            |client: &mut Connection| (0..20).map(|_| ask(client, "HINCRBY h f 1")).collect::<Vec<u64>>();
+        let threads: Vec<_> = clients.iter_mut().map(|client| scope.spawn(move || count(client))).collect();
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_clients_of_one_key_share_log_entries_and_lose_no_change() {
+    let world = World::start_with(&ARGUMENTS).await;
+    let before = revision(&world).await;
+    assert_eq!(with_addresses(&world, |servers| increment(&servers[..1], 32)).await, (1..=640).collect());
+    let entries = revision(&world).await - before;
+    assert!(entries < 320, "{entries} log entries");
+    assert_eq!(with_addresses(&world, |servers| increment(&servers, 6)).await, (641..=760).collect());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hash_larger_than_a_value_survives_a_failover_and_ends_with_its_key() {
+    let mut world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        let field = |nth| format!("HSET h f{nth} {}", "v".repeat(1000));
+        let lines: Vec<String> = (0..3000).map(field).chain(["RENAME h large".to_owned()]).collect();
+        assert_eq!(send(&mut connect(&servers[0], 0), &lines.join(", ")).pop().unwrap(), "OK");
+    })
+    .await;
+    let leader = world.leader().await.unwrap();
+    world.kill(leader).unwrap();
+    world.start(leader).await.unwrap();
+    world.agree(&world.ids()).await;
+    with_addresses(&world, |servers| {
+        for server in servers {
+            let replies =
+                send(&mut connect(&server, 0), "HLEN large, HSTRLEN large f2999, TYPE large, KEYS *");
+            assert_eq!(replies, ["3000", "1000", "hash", "[large]"]);
+        }
+    })
+    .await;
+    world.client_among(&world.ids()).await.delete("large").await.unwrap();
+    let replies =
+        with_addresses(&world, |servers| send(&mut connect(&servers[1], 0), "HSET large a 1, HKEYS large"))
+            .await;
+    assert_eq!(replies, ["1", "[a]"]);
+}

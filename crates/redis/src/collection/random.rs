@@ -1,0 +1,41 @@
+//! Chooses random elements of a collection.
+
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
+
+use super::large::RANDOM_WINDOW;
+use super::{Collection, Form};
+use crate::source::Pairs;
+
+impl Collection {
+    /// Chooses `count` elements that may repeat, or up to `count` distinct ones.
+    pub(crate) fn random(&self, count: usize, are_distinct: bool) -> Pairs<'_> {
+        let len = self.len();
+        match &self.form {
+            _ if len == 0 => Box::new(std::iter::empty()),
+            // For more elements, it is faster to read all of them once.
+            Form::Large(large) if count < len / RANDOM_WINDOW => {
+                let mut seen = std::collections::HashSet::new();
+                let is_new = move |(name, _): &(Bytes, Bytes)| !are_distinct || seen.insert(name.clone());
+                // The number of attempts is limited, because an unfinished import has fewer rows than its length.
+                let attempts = (0..RANDOM_WINDOW * (count + 1)).map_while(|_| large.random());
+                Box::new(attempts.filter(is_new).take(count))
+            }
+            _ if are_distinct && count >= len => self.iter(),
+            _ => {
+                let mut places = match are_distinct {
+                    true => fastrand::choose_multiple(0..len, count),
+                    false => (0..count).map(|_| fastrand::usize(..len)).collect(),
+                };
+                fastrand::shuffle(&mut places);
+                let mut chosen: BTreeMap<usize, Option<(Bytes, Bytes)>> =
+                    places.iter().map(|place| (*place, None)).collect();
+                for (place, element) in self.iter().enumerate() {
+                    chosen.entry(place).and_modify(|chosen| *chosen = Some(element));
+                }
+                Box::new(places.into_iter().filter_map(move |place| chosen[&place].clone()))
+            }
+        }
+    }
+}

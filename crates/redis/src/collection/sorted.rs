@@ -1,0 +1,73 @@
+//! Reads a sorted set in its order. A *position* is an encoded score followed by a member.
+
+use bytes::Bytes;
+use indexmap::IndexMap;
+
+use super::ranks::{self, LAST_POSITION};
+use super::score::{SCORE_BYTES, position};
+use super::{Collection, Form};
+use crate::source::Pairs;
+
+/// Skipping up to this many members is faster than looking up a rank.
+const SKIPPED_MAX: usize = 64;
+
+/// The number of members of a small sorted set before a position.
+pub(super) fn small_rank(members: &IndexMap<Bytes, Bytes>, position: &[u8]) -> usize {
+    members.partition_point(|member, score| score.iter().chain(member).lt(position))
+}
+
+impl Collection {
+    /// The number of members before a position.
+    pub(crate) fn rank(&self, position: &[u8]) -> usize {
+        match &self.form {
+            Form::Small(small) => small_rank(&small.elements, position),
+            Form::Large(large) if position == LAST_POSITION => large.len,
+            Form::Large(large) => ranks::rank(&large.rows, position),
+        }
+    }
+
+    /// The position of the member with this rank; after the last one if there are fewer.
+    fn position_at(&self, rank: usize) -> Bytes {
+        match &self.form {
+            _ if rank >= self.len() => Bytes::from_static(LAST_POSITION),
+            Form::Small(small) => small
+                .elements
+                .get_index(rank)
+                .map(|(member, score)| position(score, member))
+                .unwrap_or_default(),
+            Form::Large(large) => ranks::position_at(&large.rows, rank),
+        }
+    }
+
+    /// The members and their encoded scores from the position `start` (inclusive) to `end` (exclusive), without the
+    /// first `skipped` ones in the order of reading.
+    pub(crate) fn range<'a>(
+        &'a self,
+        (start, end): (&[u8], &[u8]),
+        reverse: bool,
+        skipped: usize,
+    ) -> Pairs<'a> {
+        if skipped > SKIPPED_MAX {
+            return match reverse {
+                true => {
+                    self.range((start, &self.position_at(self.rank(end).saturating_sub(skipped))), true, 0)
+                }
+                false => {
+                    self.range((&self.position_at(self.rank(start).saturating_add(skipped)), end), false, 0)
+                }
+            };
+        }
+        match &self.form {
+            Form::Small(small) => {
+                let members = small.elements.get_range(self.rank(start)..self.rank(end)).unwrap_or_default();
+                let members = members.iter().map(|(member, score)| (member.clone(), score.clone()));
+                if reverse { Box::new(members.rev().skip(skipped)) } else { Box::new(members.skip(skipped)) }
+            }
+            Form::Large(large) => Box::new(
+                ranks::level(&large.rows, 0, (start, end), reverse)
+                    .skip(skipped)
+                    .map(|(mut score, _)| (score.split_off(SCORE_BYTES.min(score.len())), score)),
+            ),
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What the commands on hashes, sets and sorted sets have in common.
+
+use bytes::Bytes;
+
+use super::{Outcome, bulk, is, number};
+use crate::collection::{Kind, decode_score};
+use crate::draft::Draft;
+use crate::glob::matches;
+use crate::number::format_double;
+use crate::refusal::{Refusal, SYNTAX, reply_too_large};
+use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::request::integer;
+
+/// The maximum number of random elements in a reply, if they may repeat.
+const REPEATED_MAX: i64 = 1 << 20;
+/// What an element counts towards the size of a reply, besides its name and value.
+pub(super) const ELEMENT_BYTES: usize = 32;
+
+pub(super) const OUT_OF_RANGE: Refusal = Refusal::new("ERR value is out of range");
+
+pub(super) type Elements = Vec<(Bytes, Bytes)>;
+
+/// Collects elements, unless they are too many for one reply.
+pub(super) fn collect(elements: impl Iterator<Item = (Bytes, Bytes)>) -> Result<Elements, Refusal> {
+    let mut bytes = 0;
+    let check = |(name, value): (Bytes, Bytes)| {
+        bytes += ELEMENT_BYTES + name.len() + value.len();
+        if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok((name, value)) }
+    };
+    elements.map(check).collect()
+}
+
+pub(super) fn names(elements: Elements) -> Vec<Reply> {
+    elements.into_iter().map(|(name, _)| Reply::Bulk(name)).collect()
+}
+
+/// Names with their values or scores.
+pub(super) fn pairs(kind: Kind, elements: Elements) -> Vec<(Reply, Reply)> {
+    let value = |value: Bytes| {
+        if kind == Kind::SortedSet { Reply::Double(decode_score(&value)) } else { Reply::Bulk(value) }
+    };
+    elements.into_iter().map(|(name, content)| (Reply::Bulk(name), value(content))).collect()
+}
+
+/// Parses a number that must be at least `min`.
+pub(super) fn at_least(min: usize, word: &[u8], refusal: &'static str) -> Result<usize, Refusal> {
+    integer(word)
+        .and_then(|count| usize::try_from(count).ok())
+        .filter(|count| *count >= min)
+        .ok_or(Refusal::new(refusal))
+}
+
+/// Parses the number of elements to pop.
+pub(super) fn pop_count(words: &[Bytes]) -> Result<Option<usize>, Refusal> {
+    match words {
+        [] => Ok(None),
+        [count] => at_least(0, count, "ERR value is out of range, must be positive").map(Some),
+        _ => Err(SYNTAX),
+    }
+}
+
+pub(super) fn len(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
+    Ok(Reply::count(draft.collection(&words[0], kind)?.len()))
+}
+
+pub(super) fn contains(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
+    Ok(Reply::bool(draft.collection(&words[0], kind)?.get(&words[1]).is_some()))
+}
+
+pub(super) fn remove(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
+    draft.change(&words[0], kind, |collection| {
+        Ok(Reply::count(words[1..].iter().filter(|name| collection.remove(name)).count()))
+    })
+}
+
+/// Removes elements that the collection contains.
+pub(super) fn remove_found(
+    draft: &mut Draft,
+    key: &Bytes,
+    kind: Kind,
+    found: &Elements,
+) -> Result<(), Refusal> {
+    if found.len() == draft.collection(key, kind)?.len() {
+        draft.delete(key);
+        return Ok(());
+    }
+    draft.change(key, kind, |collection| {
+        for (name, _) in found {
+            collection.remove(name);
+        }
+        Ok(())
+    })
+}
+
+/// Returns one random element, `count` distinct ones, or if `count` is negative, that many which may repeat.
+pub(super) fn random(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
+    let Some(count) = words.get(1) else {
+        return Ok(bulk(draft.collection(&words[0], kind)?.random(1, false).next().map(|(name, _)| name)));
+    };
+    let count = number(count)?;
+    let with_values = match (&words[2..], kind) {
+        ([], _) => false,
+        ([option], Kind::Hash) if is(option, "WITHVALUES") => true,
+        ([option], Kind::SortedSet) if is(option, "WITHSCORES") => true,
+        _ => return Err(SYNTAX),
+    };
+    if count < -REPEATED_MAX {
+        return Err(OUT_OF_RANGE);
+    }
+    let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
+    let elements = collect(draft.collection(&words[0], kind)?.random(wanted, count > 0))?;
+    Ok(if with_values { Reply::Pairs(pairs(kind, elements)) } else { Reply::Array(names(elements)) })
+}
+
+/// `HSCAN`, `SSCAN` and `ZSCAN`.
+pub(super) fn scan(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
+    const COUNT_MAX: usize = 100_000;
+    let cursor = std::str::from_utf8(&words[1]).ok().and_then(|digits| digits.parse().ok());
+    let cursor = cursor.ok_or(Refusal::new("ERR invalid cursor"))?;
+    let (mut pattern, mut count, mut with_values, mut options) =
+        (None, 10, kind != Kind::Set, words[2..].iter());
+    while let Some(option) = options.next() {
+        if is(option, "MATCH") {
+            pattern = Some(options.next().ok_or(SYNTAX)?);
+        } else if is(option, "COUNT") {
+            count = usize::try_from(number(options.next().ok_or(SYNTAX)?)?)
+                .ok()
+                .filter(|count| *count > 0)
+                .ok_or(SYNTAX)?;
+        } else if is(option, "NOVALUES") && kind == Kind::Hash {
+            with_values = false;
+        } else {
+            return Err(SYNTAX);
+        }
+    }
+    let (next, elements) = draft.collection(&words[0], kind)?.page(cursor, count.min(COUNT_MAX));
+    let mut page = Vec::new();
+    for (name, value) in
+        elements.into_iter().filter(|(name, _)| pattern.is_none_or(|pattern| matches(pattern, name)))
+    {
+        page.push(Reply::Bulk(name));
+        page.extend(with_values.then(|| match kind {
+            Kind::SortedSet => Reply::text(format_double(decode_score(&value))),
+            _ => Reply::Bulk(value),
+        }));
+    }
+    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(page)]))
+}

@@ -1,0 +1,102 @@
+//! The commands that a connection runs itself, and not on a draft.
+
+/// Commands that concern the connection, the server or an unknown number of keys.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum ConnectionCommand {
+    Asking,
+    Auth,
+    Client,
+    Cluster,
+    Command,
+    Config,
+    DbSize,
+    Discard,
+    Echo,
+    Eval,
+    EvalReadOnly,
+    EvalSha,
+    EvalShaReadOnly,
+    Exec,
+    FlushAll,
+    FlushDb,
+    Function,
+    Hello,
+    Info,
+    Keys,
+    Multi,
+    Ping,
+    PSubscribe,
+    PUnsubscribe,
+    PubSub,
+    Quit,
+    RandomKey,
+    Reset,
+    Role,
+    Scan,
+    Script,
+    Select,
+    Sentinel,
+    Subscribe,
+    Time,
+    Unsubscribe,
+    Unwatch,
+    Wait,
+    WaitAof,
+    Watch,
+}
+
+impl ConnectionCommand {
+    /// Whether it runs a script.
+    pub(crate) fn is_script(self) -> bool {
+        matches!(self, Self::Eval | Self::EvalReadOnly | Self::EvalSha | Self::EvalShaReadOnly)
+    }
+
+    /// Whether it starts or ends a session. Such a command needs no permission, and is never queued.
+    pub(crate) fn is_handshake(self) -> bool {
+        matches!(self, Self::Auth | Self::Hello | Self::Quit | Self::Reset)
+    }
+
+    /// Whether Sentinels have it, too.
+    pub(crate) fn is_of_sentinels(self) -> bool {
+        matches!(
+            self,
+            Self::Auth
+                | Self::Client
+                | Self::Command
+                | Self::Hello
+                | Self::Info
+                | Self::Ping
+                | Self::PSubscribe
+                | Self::PUnsubscribe
+                | Self::Quit
+                | Self::Reset
+                | Self::Role
+                | Self::Sentinel
+                | Self::Subscribe
+                | Self::Unsubscribe
+        )
+    }
+
+    /// Whether it needs the map, or is how clients check a server.
+    pub(crate) fn needs_ready_server(self) -> bool {
+        matches!(
+            self,
+            Self::DbSize
+                | Self::Eval
+                | Self::EvalReadOnly
+                | Self::EvalSha
+                | Self::EvalShaReadOnly
+                | Self::FlushAll
+                | Self::FlushDb
+                | Self::Keys
+                | Self::Ping
+                | Self::PSubscribe
+                | Self::RandomKey
+                | Self::Scan
+                | Self::Subscribe
+                | Self::Wait
+                | Self::WaitAof
+                | Self::Watch
+        )
+    }
+}

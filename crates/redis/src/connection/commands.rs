@@ -1,0 +1,169 @@
+//! Commands that concern all keys, the server or the connection.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftmap::users::Rights;
+
+use super::Connection;
+use crate::command::{self, ConnectionCommand, Outcome, is};
+use crate::map::MapError;
+use crate::pubsub::Topic;
+use crate::refusal::{NO_PERMISSION, Refusal, SYNTAX};
+use crate::reply::{OK, Reply};
+use crate::request::integer;
+use crate::scan::{self, KeyFilter};
+use crate::source::database_of;
+use crate::{databases, info, script, sentinel, server};
+
+impl Connection<'_> {
+    /// Runs a command that concerns all keys, the server or the connection.
+    pub(super) async fn run_connection_command(
+        &mut self,
+        connection_command: ConnectionCommand,
+        words: Vec<Bytes>,
+        rights: Arc<Rights>,
+    ) -> Result<Outcome, MapError> {
+        let (client, map_rights) = (&self.map.client, self.map.rights(&rights));
+        Ok(match connection_command {
+            ConnectionCommand::Ping if self.is_subscribed_mode() => {
+                let message = words.into_iter().next().unwrap_or_default();
+                Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(message)]))
+            }
+            ConnectionCommand::Ping => match &words[..] {
+                [] => Ok(Reply::Status("PONG".into())),
+                [message] => Ok(Reply::Bulk(message.clone())),
+                _ => Err(command::wrong_number("ping")),
+            },
+            ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
+            ConnectionCommand::Select => match database_of(&words[0]) {
+                Ok(database) => {
+                    self.map = self.shared.databases.get(database);
+                    Ok(OK)
+                }
+                Err(refusal) => Err(refusal),
+            },
+            ConnectionCommand::Asking => Ok(OK),
+            ConnectionCommand::Client => self.client(&words, &rights),
+            ConnectionCommand::Cluster => {
+                self.shared.cluster.wait_for_start().await;
+                self.cluster(&words)
+            }
+            ConnectionCommand::Command => server::command(&words),
+            // This setting applies to all clients, so it requires permission to write all keys.
+            ConnectionCommand::Config if is(&words[0], "SET") && !rights.write().cover(b"", b"") => {
+                Err(NO_PERMISSION)
+            }
+            ConnectionCommand::Config => self.shared.server.config(&words),
+            ConnectionCommand::Info => Ok(info::info(self.shared, &self.way, &words).await),
+            ConnectionCommand::Script => self.script(&words),
+            // There are no functions to delete.
+            ConnectionCommand::Function if is(&words[0], "FLUSH") => check_mode(&words[1..]).map(|()| OK),
+            ConnectionCommand::Function => Err(Refusal("ERR functions are not supported: use EVAL".into())),
+            ConnectionCommand::Time => Ok(server::time()),
+            ConnectionCommand::Sentinel => {
+                self.shared.cluster.wait_for_start().await;
+                sentinel::sentinel(&words, self.shared, &self.way)
+            }
+            ConnectionCommand::Subscribe => {
+                return self.subscribe(words.into_iter().map(Topic::Channel).collect(), &rights).await;
+            }
+            ConnectionCommand::PSubscribe => {
+                return self.subscribe(words.into_iter().map(Topic::Pattern).collect(), &rights).await;
+            }
+            ConnectionCommand::Unsubscribe => Ok(self.unsubscribe(words, Topic::Channel)),
+            ConnectionCommand::PUnsubscribe => Ok(self.unsubscribe(words, Topic::Pattern)),
+            ConnectionCommand::PubSub => self.about_topics(&words, &rights),
+            ConnectionCommand::Role => Ok(sentinel::role(self.shared)),
+            ConnectionCommand::Wait => self.wait(&words).await.map(Reply::count),
+            // Every acknowledged write is on the disks of a majority.
+            ConnectionCommand::WaitAof => match integer(&words[0]) {
+                Some(0 | 1) => self
+                    .wait(&words[1..])
+                    .await
+                    .map(|copies| Reply::Array(vec![Reply::Integer(1), Reply::count(copies)])),
+                _ => Err(Refusal("ERR value is out of range, value must between 0 and 1".into())),
+            },
+            ConnectionCommand::Scan => match scan::parse(&words) {
+                Err(refusal) => Err(refusal),
+                Ok((cursor, count, filter)) => {
+                    let cursors = &self.shared.cursors;
+                    let (next, keys) =
+                        scan::scan_page(client, cursors, cursor, count, &filter, map_rights).await?;
+                    let keys = keys.into_iter().map(Reply::Bulk).collect();
+                    Ok(Reply::Array(vec![Reply::text(next.to_string()), Reply::Array(keys)]))
+                }
+            },
+            ConnectionCommand::Keys => {
+                let filter = KeyFilter { pattern: words.into_iter().next(), kind: None };
+                scan::all_keys(client, &filter, map_rights).await?
+            }
+            ConnectionCommand::DbSize => {
+                let mut count = 0;
+                let count_key = |_| {
+                    count += 1;
+                    Ok(())
+                };
+                scan::for_each(client, &KeyFilter::default(), map_rights, count_key)
+                    .await?
+                    .map(|()| Reply::Integer(count))
+            }
+            ConnectionCommand::RandomKey => {
+                let key = scan::random_key(self.map, &self.shared.cursors, map_rights).await?;
+                Ok(key.map_or(Reply::Nothing, Reply::Bulk))
+            }
+            ConnectionCommand::FlushDb | ConnectionCommand::FlushAll => match check_mode(&words) {
+                Ok(()) => self.clear(connection_command, &rights).await?,
+                Err(refusal) => Err(refusal),
+            },
+            _ => Err(Refusal::new("ERR Command not allowed inside a transaction")),
+        })
+    }
+
+    /// Removes the keys of the selected database, or of all.
+    async fn clear(
+        &self,
+        connection_command: ConnectionCommand,
+        rights: &Rights,
+    ) -> Result<Outcome, MapError> {
+        let is_permitted = match connection_command {
+            ConnectionCommand::FlushAll => databases::clear_all(self.shared, rights).await?,
+            _ if self.map.may_clear(rights) => {
+                self.map.clear().await?;
+                true
+            }
+            _ => false,
+        };
+        Ok(if is_permitted { Ok(OK) } else { Err(NO_PERMISSION) })
+    }
+
+    fn script(&self, words: &[Bytes]) -> Outcome {
+        let scripts = &self.shared.scripts;
+        match words {
+            [load, source] if is(load, "LOAD") => {
+                script::check(source)?;
+                scripts.add(source).map(Reply::text)
+            }
+            [exists, hashes @ ..] if is(exists, "EXISTS") && !hashes.is_empty() => {
+                let is_known = |hash: &Bytes| Reply::bool(scripts.find(hash).is_some());
+                Ok(Reply::Array(hashes.iter().map(is_known).collect()))
+            }
+            [flush, mode @ ..] if is(flush, "FLUSH") => {
+                check_mode(mode)?;
+                scripts.forget_all();
+                Ok(OK)
+            }
+            [kill] if is(kill, "KILL") => Err(Refusal("NOTBUSY No scripts in execution right now.".into())),
+            _ => Err(SYNTAX),
+        }
+    }
+}
+
+/// Checks the argument of commands that delete everything: `ASYNC` or `SYNC`, without a difference here.
+fn check_mode(words: &[Bytes]) -> Result<(), Refusal> {
+    match words {
+        [] => Ok(()),
+        [mode] if is(mode, "ASYNC") || is(mode, "SYNC") => Ok(()),
+        _ => Err(SYNTAX),
+    }
+}

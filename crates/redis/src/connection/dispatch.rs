@@ -1,0 +1,166 @@
+//! Checks whether a request may run, and decides how.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftmap::users::Rights;
+
+use super::Connection;
+use super::pipeline::{Finish, Planned};
+use crate::command::{self, Command, ConnectionCommand as Of, Run, is};
+use crate::map::MapError;
+use crate::pubsub::Topic;
+use crate::refusal::Refusal;
+use crate::reply::Reply;
+use crate::request::Request;
+use crate::run::{Step, Task, Unit};
+use crate::source::database_of;
+use crate::{databases, script};
+
+impl<'a> Connection<'a> {
+    /// Whether a command can be planned while the units of earlier requests have not run yet: it does not depend on
+    /// them, or it becomes a unit itself.
+    pub(super) fn may_overtake(&self, command: &Command) -> bool {
+        match command.run {
+            Run::Draft(_)
+            | Run::Connection(Of::Multi | Of::Exec | Of::Discard | Of::Ping | Of::Echo | Of::Select) => true,
+            Run::Connection(of) => of.is_script() || (self.queued.is_some() && !of.is_handshake()),
+        }
+    }
+
+    /// Runs a request, unless it is a unit. `found` is its command.
+    pub(super) async fn plan(
+        &mut self,
+        request: Request,
+        found: Result<&'static Command, Refusal>,
+    ) -> Result<Planned<'a>, MapError> {
+        let name = found.as_ref().map_or("", |command| command.name);
+        let is_select = is(&request[0], "SELECT")
+            && self.queued.is_none()
+            && !self.is_subscribed_mode()
+            && !self.shared.is_sentinel();
+        let keeps_database =
+            is_select && request.get(1).is_some_and(|word| database_of(word) == Ok(self.map.database));
+        let planned = self.try_plan(request, found).await?;
+        if is_select {
+            self.is_select_refused = planned.is_err() && !keeps_database;
+        }
+        Ok(planned.unwrap_or_else(|refusal| {
+            if let Some(code) = refusal.of_rights() {
+                self.visitor.refused(name, code, &refusal.0);
+            }
+            Planned::Reply(Reply::Error(refusal.0))
+        }))
+    }
+
+    async fn try_plan(
+        &mut self,
+        mut request: Request,
+        found: Result<&'static Command, Refusal>,
+    ) -> Result<Result<Planned<'a>, Refusal>, MapError> {
+        let command = match self.check_mode(&request, found) {
+            Ok(command) => command,
+            Err(refusal) => return Ok(Err(refusal)),
+        };
+        request.remove(0);
+        let words = request;
+        if let Run::Connection(of) = command.run
+            && of.is_handshake()
+        {
+            return Ok(self.handshake(of, &words).map(Planned::Reply));
+        }
+        let rights = match self.admit(command, &words).await {
+            Ok(rights) => rights,
+            Err(refusal) => return Ok(Err(self.refuse(refusal))),
+        };
+        Ok(match command.run {
+            Run::Connection(of @ (Of::Multi | Of::Exec | Of::Discard | Of::Watch | Of::Unwatch)) => {
+                self.transact(of, words, rights).await?
+            }
+            _ if self.queued.is_some() => self.queue(command, words).map(Planned::Reply),
+            Run::Draft(_) => {
+                // A message is published in the default map, whichever database its neighbours use.
+                let (map, finish) = match command.name {
+                    "publish" => (None, Finish::Publish(words[0].clone())),
+                    _ => (Some(self.map), Finish::Single),
+                };
+                Ok(Planned::Unit(map, Unit::of(Task::Command(Step::new(command, words))), finish))
+            }
+            Run::Connection(of) if of.is_script() => {
+                script::call_of(&self.shared.scripts, of, &words, rights).map(|call| {
+                    Planned::Unit(Some(self.map), Unit::of(Task::Script(Arc::new(call))), Finish::Single)
+                })
+            }
+            Run::Connection(of) => self.run_connection_command(of, words, rights).await?.map(Planned::Reply),
+        })
+    }
+
+    /// Checks that the port and the state of the connection allow the command of a request.
+    fn check_mode(
+        &mut self,
+        request: &Request,
+        found: Result<&'static Command, Refusal>,
+    ) -> Result<&'static Command, Refusal> {
+        // A web page in a browser on this machine may have sent an HTTP request with commands in its body.
+        if is(&request[0], "POST") || is(&request[0], "Host:") {
+            self.is_closing = true;
+            return Err(Refusal::new("ERR this port does not take HTTP"));
+        }
+        let command = found.map_err(|refusal| self.refuse(refusal))?;
+        let of = if let Run::Connection(of) = command.run { Some(of) } else { None };
+        if self.shared.is_sentinel() && !of.is_some_and(Of::is_of_sentinels) {
+            return Err(command::unknown(request));
+        }
+        if self.is_select_refused && !self.is_allowed_without_database(command) {
+            return Err(databases::none_selected());
+        }
+        let is_for_subscribers = matches!(
+            of,
+            Some(Of::Ping | Of::Subscribe | Of::PSubscribe | Of::Unsubscribe | Of::PUnsubscribe)
+        );
+        if self.is_subscribed_mode() && !is_for_subscribers && !of.is_some_and(Of::is_handshake) {
+            let reason = format!(
+                "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
+                 context",
+                command.name
+            );
+            return Err(Refusal(reason.into()));
+        }
+        Ok(command)
+    }
+
+    /// Checks that the user may run a command, and that this server can. Returns the user's rights.
+    async fn admit(&mut self, command: &Command, words: &[Bytes]) -> Result<Arc<Rights>, Refusal> {
+        let rights = self.visitor.rights().map_err(|failure| self.unauthenticated(&failure))?;
+        self.map_for_keys().check_rights(&rights, command, words)?;
+        if command.grows {
+            self.shared.server.check_memory()?;
+        }
+        if self.needs_ready_server(command, words) {
+            self.shared.cluster.check_ready().await?;
+        }
+        Ok(rights)
+    }
+
+    /// Whether a command can run while no database is selected: one that selects one or ends the connection, or that the
+    /// client needs before these.
+    fn is_allowed_without_database(&self, command: &Command) -> bool {
+        match command.run {
+            Run::Connection(Of::Select | Of::Quit | Of::Reset) => true,
+            Run::Connection(Of::Auth | Of::Hello) => self.visitor.rights().is_err(),
+            _ => false,
+        }
+    }
+
+    /// Whether a command cannot run while this server is cut off. Queued commands run later.
+    fn needs_ready_server(&self, command: &Command, words: &[Bytes]) -> bool {
+        match command.run {
+            _ if self.queued.is_some() || self.shared.is_sentinel() => false,
+            Run::Draft(_) => true,
+            Run::Connection(Of::Subscribe) => {
+                !words.iter().all(|name| Topic::Channel(name.clone()).is_primary_channel())
+            }
+            Run::Connection(of) => of.needs_ready_server(),
+        }
+    }
+}

@@ -1,0 +1,159 @@
+//! Handles the requests that have arrived together. Their commands on keys wait for each other, and run in one step.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftmap::front::Io;
+use raftmap::users::Rights;
+use tracing::info;
+
+use super::measured::Measured;
+use super::transactions::Others;
+use super::{Connection, ConnectionEnd};
+use crate::command;
+use crate::map::{Map, MapError};
+use crate::reply::Reply;
+use crate::request::Request;
+use crate::run::{self, Unit};
+
+/// Replies above this size are sent before further ones are added. So a client that does not read its replies gets no
+/// more.
+const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
+
+/// What a request leads to.
+pub(super) enum Planned<'a> {
+    Reply(Reply),
+    /// A unit to run in a database; `None` if any will do.
+    Unit(Option<&'a Map>, Unit, Finish),
+}
+
+/// How the replies to the tasks of a unit become the reply to its request.
+pub(super) enum Finish {
+    /// It has one task.
+    Single,
+    /// The reply is the number of subscribers to this channel.
+    Publish(Bytes),
+    /// `EXEC`, with the commands of its transaction that do not use keys.
+    Transaction(Others, Arc<Rights>),
+}
+
+/// A request whose reply is not written yet.
+enum Waiting {
+    Reply(Result<Reply, MapError>),
+    Unit(Finish),
+}
+
+/// The requests whose replies are not written yet, in order.
+#[derive(Default)]
+struct Pending<'a> {
+    requests: VecDeque<(&'static str, Waiting)>,
+    /// The units of these requests, and their database.
+    units: Vec<Arc<Unit>>,
+    map: Option<&'a Map>,
+}
+
+impl<'a> Connection<'a> {
+    /// Handles requests in order.
+    pub(super) async fn handle_batch(
+        &mut self,
+        requests: Vec<Request>,
+        io: &mut Io,
+    ) -> Result<(), ConnectionEnd> {
+        let (mut pending, mut measured) = (Pending::default(), Measured::begin(&self.visitor));
+        for request in requests {
+            if self.is_closing {
+                break;
+            }
+            let found = command::find(&request);
+            let name = found.as_ref().map_or("", |command| command.name);
+            let mut runs_alone = found.as_ref().is_ok_and(|command| !self.may_overtake(command));
+            if runs_alone {
+                self.flush(&mut pending, &mut measured, io).await?;
+            }
+            self.last_command = name;
+            let waiting = match self.plan(request, found).await {
+                Ok(Planned::Reply(reply)) => Waiting::Reply(Ok(reply)),
+                Err(error) => Waiting::Reply(Err(error)),
+                Ok(Planned::Unit(map, unit, finish)) => {
+                    if map.zip(pending.map).is_some_and(|(map, other)| map.database != other.database) {
+                        self.flush(&mut pending, &mut measured, io).await?;
+                    }
+                    // Commands such as `SELECT` in a transaction affect the requests after it.
+                    runs_alone = matches!(&finish, Finish::Transaction(others, _) if !others.is_empty());
+                    pending.map = pending.map.or(map);
+                    pending.units.push(Arc::new(unit));
+                    Waiting::Unit(finish)
+                }
+            };
+            pending.requests.push_back((name, waiting));
+            if runs_alone {
+                self.flush(&mut pending, &mut measured, io).await?;
+            }
+        }
+        self.flush(&mut pending, &mut measured, io).await
+    }
+
+    /// Runs the pending units, and writes all pending replies.
+    async fn flush(
+        &mut self,
+        pending: &mut Pending<'a>,
+        measured: &mut Measured,
+        io: &mut Io,
+    ) -> Result<(), ConnectionEnd> {
+        let Pending { requests, units, map } = std::mem::take(pending);
+        if requests.is_empty() {
+            return Ok(());
+        }
+        let map = map.unwrap_or(self.shared.databases.default_map());
+        let (mut units, mut results) = (&units[..], Vec::new().into_iter());
+        let mut window = units.len();
+        for (name, waiting) in requests {
+            let reply = match waiting {
+                Waiting::Reply(reply) => reply,
+                Waiting::Unit(finish) => loop {
+                    if let Some(result) = results.next() {
+                        break match result {
+                            Ok(replies) => self.finish(finish, replies).await,
+                            Err(error) => Err(error),
+                        };
+                    }
+                    results = run::run(self.shared, map, &units[..window.min(units.len())]).await.into_iter();
+                    units = &units[results.len()..];
+                    // If only a few fitted or succeeded, trying all the others each time would take quadratic time.
+                    window = if results.len() == 0 { window } else { 2 * results.len() };
+                },
+            };
+            let reply = match reply {
+                Ok(reply) => reply,
+                Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),
+                Err(MapError::Unknown(error)) => {
+                    measured.add_unknown(name, &self.visitor, &self.shared.stats);
+                    info!(address = %self.address, %error, "closing a Redis connection: the outcome of a write is unknown");
+                    self.send(io).await?;
+                    return Err(ConnectionEnd::Unknown);
+                }
+            };
+            measured.add(name, &reply, &self.visitor, &self.shared.stats);
+            reply.put(&mut self.out, self.version);
+            if self.out.len() > REPLY_BUFFER_BYTES_MAX {
+                self.send(io).await?;
+            }
+        }
+        measured.restart(&self.visitor, &self.shared.stats);
+        Ok(())
+    }
+
+    async fn finish(&mut self, finish: Finish, replies: Option<Vec<Reply>>) -> Result<Reply, MapError> {
+        let Some(mut replies) = replies else { return Ok(Reply::NullArray) };
+        Ok(match (finish, replies.last()) {
+            (Finish::Transaction(others, rights), _) => {
+                Reply::Array(self.add_others(replies, others, rights).await?)
+            }
+            (Finish::Publish(channel), Some(Reply::Integer(_))) => {
+                Reply::count(self.shared.hub.count(&channel))
+            }
+            (Finish::Single | Finish::Publish(_), _) => replies.pop().unwrap_or(Reply::Nothing),
+        })
+    }
+}

@@ -1,0 +1,135 @@
+//! The collections of a draft's keys.
+
+use std::sync::LazyLock;
+
+use bytes::Bytes;
+use raftmap::state::{Operation, RenameEntry};
+
+use super::Draft;
+use super::slot::{Content, Current, Expires, Read};
+use crate::collection::{Collection, Kind};
+use crate::refusal::{Refusal, WRONG_TYPE};
+
+/// What an absent key contains.
+static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, false));
+
+/// What an element adds to a transaction at least, besides its name and value.
+const ELEMENT_BYTES_MIN: usize = 24;
+
+impl Draft {
+    /// Decodes the collection of a key, if it exists. It must have one of these types.
+    pub(crate) fn load(&mut self, key: &Bytes, kinds: &[Kind]) -> Result<(), Refusal> {
+        let index = self.read_index(key, Read::Value);
+        let Some(Current { content, .. }) = &mut self.slots[index].now else { return Ok(()) };
+        if !content.kind().is_some_and(|kind| kinds.contains(&kind)) {
+            return Err(WRONG_TYPE);
+        }
+        if let Content::Value(value, elements) = content {
+            *content = Content::Collection(Box::new(Collection::decode(value, *elements, &self.source)?));
+        }
+        Ok(())
+    }
+
+    /// The collection of a key after [`Self::load`]; empty if the key is absent.
+    pub(crate) fn loaded(&self, key: &Bytes) -> &Collection {
+        match self.slots.get(key).and_then(|slot| slot.now.as_ref()) {
+            Some(Current { content: Content::Collection(collection), .. }) => collection,
+            _ => &EMPTY,
+        }
+    }
+
+    /// The collection of a key; empty if the key is absent.
+    pub(crate) fn collection(&mut self, key: &Bytes, kind: Kind) -> Result<&Collection, Refusal> {
+        self.load(key, &[kind])?;
+        Ok(self.loaded(key))
+    }
+
+    /// Changes or creates the collection of a key, which keeps its expiry time. If `change` returns an error, it must
+    /// not have changed anything. An empty collection is deleted.
+    pub(crate) fn change<T>(
+        &mut self,
+        key: &Bytes,
+        kind: Kind,
+        change: impl FnOnce(&mut Collection) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        self.load(key, &[kind])?;
+        let may_grow = self.source.supports_elements();
+        let slot = self.read(key, Read::ValueAndExpiry);
+        let (mut collection, expires) = match slot.now.take() {
+            Some(Current { content: Content::Collection(collection), expires }) => (collection, expires),
+            _ => (Box::new(Collection::new(kind, may_grow)), Expires::Never),
+        };
+        let result = change(&mut collection);
+        if collection.take_is_changed() {
+            (slot.is_changed, slot.is_content_changed) = (true, true);
+        }
+        slot.now =
+            (!collection.is_empty()).then_some(Current { content: Content::Collection(collection), expires });
+        result
+    }
+
+    /// Builds a collection. Fails early if it is too large for one transaction.
+    pub(crate) fn build(
+        &self,
+        kind: Kind,
+        elements: impl Iterator<Item = (Bytes, Bytes)>,
+    ) -> Result<Collection, Refusal> {
+        let (mut collection, mut bytes) = (Collection::new(kind, self.source.supports_elements()), 0);
+        let bytes_max = self.limits.request_bytes_max;
+        for (name, value) in elements {
+            bytes += ELEMENT_BYTES_MIN + name.len() + value.len();
+            if bytes > bytes_max {
+                return Err(Refusal(format!("ERR a command can write up to {bytes_max} bytes").into()));
+            }
+            collection.set(name, value);
+        }
+        collection.take_is_changed();
+        Ok(collection)
+    }
+
+    /// Replaces a key by a collection, or deletes it if that is empty. Returns the number of elements.
+    pub(crate) fn store(&mut self, key: &Bytes, collection: Collection) -> usize {
+        let len = collection.len();
+        if len == 0 {
+            self.delete(key);
+        } else {
+            let content = Content::Collection(Box::new(collection));
+            self.slot(key).replace(Some(Current { content, expires: Expires::Never }));
+        }
+        len
+    }
+
+    /// Replaces the key `to` by a copy of `key`, if that exists.
+    pub(crate) fn copy(&mut self, key: &Bytes, to: &Bytes) -> Result<(), Refusal> {
+        let Some(expires) = self.expires(key) else { return Ok(()) };
+        let content = match self.kind(key).flatten() {
+            None => Content::Value(self.string(key)?.unwrap_or_default(), None),
+            Some(kind) => {
+                self.load(key, &[kind])?;
+                Content::Collection(Box::new(self.build(kind, self.loaded(key).iter())?))
+            }
+        };
+        self.slot(to).replace(Some(Current { content, expires }));
+        Ok(())
+    }
+
+    /// Moves a key that exists. Stored rows are not copied: the state machine gives them to the new key.
+    pub(crate) fn rename(&mut self, key: &Bytes, to: &Bytes) {
+        let index = self.read_index(key, Read::ValueAndExpiry);
+        if key == to {
+            return;
+        }
+        let slot = &mut self.slots[index];
+        let moves_rows = slot.now.as_ref().is_some_and(|current| current.content.has_stored_rows());
+        if moves_rows {
+            slot.flush(key, &mut self.operations);
+            self.operations.push(Operation::Rename(RenameEntry { key: key.clone(), to: to.clone() }));
+        }
+        let moved = slot.now.take();
+        for (key, now) in [(key, None), (to, moved)] {
+            let slot = self.slot(key);
+            slot.replace(now);
+            (slot.is_content_changed, slot.is_expiry_changed) = (!moves_rows, false);
+        }
+    }
+}

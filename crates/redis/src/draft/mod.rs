@@ -1,0 +1,241 @@
+//! Changes that commands make before they are committed. The commands read the state at one revision, and see each
+//! other's changes. The result is one transaction, with the condition that the keys they have read are unchanged.
+
+mod collections;
+mod slot;
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+use raftmap::state::validate::RequestLimits;
+use raftmap::state::{Operation, PublishEntry, Txn};
+
+use self::slot::{Content, Current, Read, Slot};
+pub(crate) use self::slot::{Expires, KeyState};
+use crate::collection::Kind;
+use crate::refusal::{Refusal, WRONG_TYPE};
+use crate::reply::REPLY_BYTES_MAX;
+use crate::source::Source;
+
+/// The uncommitted changes of some commands.
+pub(crate) struct Draft {
+    /// The database of the keys.
+    pub(crate) database: usize,
+    source: Arc<dyn Source>,
+    limits: RequestLimits,
+    now_ms: u64,
+    slots: IndexMap<Bytes, Slot, RandomState>,
+    /// The operations up to the last rename of stored rows. All others are made at the end, one for each key.
+    operations: Vec<Operation>,
+    messages: Vec<PublishEntry>,
+    /// The size of the values that were read. Above [`REPLY_BYTES_MAX`], no more are read, and the draft is invalid.
+    pub(crate) read_bytes: usize,
+    /// A key that was read although its expiry time has passed.
+    pub(crate) overdue: Option<Bytes>,
+}
+
+impl Draft {
+    pub(crate) fn new(source: Arc<dyn Source>, database: usize, limits: RequestLimits, now_ms: u64) -> Self {
+        let (slots, operations, messages) = Default::default();
+        Self { database, source, limits, now_ms, slots, operations, messages, read_bytes: 0, overdue: None }
+    }
+
+    /// An empty draft of another database, at the same revision.
+    pub(crate) fn for_database(&self, database: usize) -> Self {
+        Self::new(Arc::clone(&self.source), database, self.limits, self.now_ms)
+    }
+
+    /// Combines the drafts of a script for several databases. Only one of them can have used keys, because a transaction
+    /// is limited to one map.
+    pub(crate) fn combine(self, others: Vec<Self>) -> Result<Self, Refusal> {
+        let mut combined = self;
+        for mut other in others {
+            if !other.slots.is_empty() {
+                if !combined.slots.is_empty() {
+                    return Err(Refusal::new("ERR a script can only use keys of one database"));
+                }
+                std::mem::swap(&mut combined, &mut other);
+            }
+            combined.messages.append(&mut other.messages);
+        }
+        Ok(combined)
+    }
+
+    /// Checks that the map can store a key. Call this for each key before a command uses it.
+    pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
+        match (key.len(), self.limits.key_bytes_max) {
+            (0, _) => Err(Refusal::new("ERR the key is empty")),
+            (bytes, limit) if bytes > limit => {
+                Err(Refusal(format!("ERR the key has {bytes} bytes, but the limit is {limit}").into()))
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// The number of keys that commands have used.
+    pub(crate) fn len(&self) -> usize {
+        self.slots.len()
+    }
+
+    /// Whether commands have deleted a key.
+    pub(crate) fn is_deleted(&self, key: &[u8]) -> bool {
+        self.slots.get(key).is_some_and(|slot| slot.existed() && slot.now.is_none())
+    }
+
+    /// The keys that commands have created, with their types.
+    pub(crate) fn created(&self) -> impl Iterator<Item = (&Bytes, Option<Kind>)> {
+        let new = self.slots.iter().filter(|(_, slot)| !slot.existed());
+        new.filter_map(|(key, slot)| Some((key, slot.now.as_ref()?.content.kind())))
+    }
+
+    /// The original states of all keys that were read.
+    pub(crate) fn read_states(&self) -> Vec<(Bytes, KeyState)> {
+        let read = self.slots.iter().filter(|(_, slot)| slot.read > Read::Nothing);
+        read.map(|(key, slot)| (key.clone(), slot.before)).collect()
+    }
+
+    /// Reads the state of a key, without keeping its value.
+    pub(crate) fn read_state(&mut self, key: Bytes) -> Result<(Bytes, KeyState), Refusal> {
+        self.check_key(&key)?;
+        let state = self.slot(&key).before;
+        (self.read_bytes, self.slots) = Default::default();
+        Ok((key, state))
+    }
+
+    /// The index of a key's slot. Reads the key at its first use.
+    fn index(&mut self, key: &Bytes) -> usize {
+        if let Some(index) = self.slots.get_index_of(key) {
+            return index;
+        }
+        let found =
+            (self.read_bytes <= REPLY_BYTES_MAX).then(|| self.source.get(self.database, key)).flatten();
+        if let Some((record, _)) = &found {
+            self.read_bytes += record.value.len();
+            if record.expires_at_ms.is_some_and(|time_ms| time_ms.get() <= self.now_ms) {
+                self.overdue = Some(key.clone());
+            }
+        }
+        self.slots.insert_full(key.clone(), Slot::of(found)).0
+    }
+
+    /// Like [`Self::index`], for a command whose result depends on the key.
+    fn read_index(&mut self, key: &Bytes, read: Read) -> usize {
+        let index = self.index(key);
+        let slot = &mut self.slots[index];
+        if !slot.is_replaced {
+            slot.read = slot.read.max(read);
+        }
+        index
+    }
+
+    fn slot(&mut self, key: &Bytes) -> &mut Slot {
+        let index = self.index(key);
+        &mut self.slots[index]
+    }
+
+    fn read(&mut self, key: &Bytes, read: Read) -> &mut Slot {
+        let index = self.read_index(key, read);
+        &mut self.slots[index]
+    }
+
+    /// Cluster time, in milliseconds since the Unix epoch.
+    pub(crate) fn now_ms(&self) -> u64 {
+        self.now_ms
+    }
+
+    pub(crate) fn exists(&mut self, key: &Bytes) -> bool {
+        self.read(key, Read::Value).now.is_some()
+    }
+
+    /// The type of a key, if it exists; `Some(None)` for a string.
+    pub(crate) fn kind(&mut self, key: &Bytes) -> Option<Option<Kind>> {
+        self.read(key, Read::Value).now.as_ref().map(|current| current.content.kind())
+    }
+
+    /// The string of a key.
+    pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Refusal> {
+        match &self.read(key, Read::Value).now {
+            None => Ok(None),
+            Some(Current { content: Content::Value(value, _), .. }) if Kind::of(value).is_none() => {
+                Ok(Some(value.clone()))
+            }
+            Some(_) => Err(WRONG_TYPE),
+        }
+    }
+
+    /// When a key expires; `None` if it is absent.
+    pub(crate) fn expires(&mut self, key: &Bytes) -> Option<Expires> {
+        self.read(key, Read::ValueAndExpiry).now.as_ref().map(|current| current.expires)
+    }
+
+    /// The remaining time before a key expires, in milliseconds; `None` if it never does.
+    pub(crate) fn remaining_ms(&self, expires: Expires) -> Option<u64> {
+        match expires {
+            Expires::Never => None,
+            Expires::In(ms) => Some(ms),
+            Expires::At(time_ms) => Some(time_ms.saturating_sub(self.now_ms)),
+        }
+    }
+
+    /// Sets a key, or deletes it if its expiry time has passed.
+    pub(crate) fn set(&mut self, key: &Bytes, value: Bytes, expires: Expires) {
+        let is_live = self.remaining_ms(expires) != Some(0);
+        self.slot(key).replace(is_live.then_some(Current { content: Content::Value(value, None), expires }));
+    }
+
+    /// Sets a key, which keeps its expiry time.
+    pub(crate) fn replace(&mut self, key: &Bytes, value: Bytes) {
+        let expires = self.expires(key).unwrap_or(Expires::Never);
+        self.slot(key).replace(Some(Current { content: Content::Value(value, None), expires }));
+    }
+
+    /// Sets the expiry time of a key. Returns whether the key exists.
+    pub(crate) fn expire(&mut self, key: &Bytes, expires: Expires) -> bool {
+        if self.remaining_ms(expires) == Some(0) {
+            return self.delete(key);
+        }
+        let slot = self.read(key, Read::Value);
+        let Some(current) = &mut slot.now else { return false };
+        (current.expires, slot.is_expiry_changed, slot.is_changed) = (expires, true, true);
+        true
+    }
+
+    /// Deletes a key. Returns whether it existed.
+    pub(crate) fn delete(&mut self, key: &Bytes) -> bool {
+        let slot = self.read(key, Read::Value);
+        let exists = slot.now.is_some();
+        if exists {
+            slot.replace(None);
+        }
+        exists
+    }
+
+    /// Publishes a message when the draft is committed.
+    pub(crate) fn publish(&mut self, channel: Bytes, message: Bytes) {
+        self.messages.push(PublishEntry { key: channel, value: message });
+    }
+
+    /// Removes the messages to publish, and returns them as operations.
+    pub(crate) fn take_messages(&mut self) -> Vec<Operation> {
+        self.messages.drain(..).map(Operation::Publish).collect()
+    }
+
+    /// Returns whether a key is still in this state. The draft then depends on that.
+    pub(crate) fn is_unchanged(&mut self, key: &Bytes, state: KeyState) -> bool {
+        let slot = self.read(key, Read::ValueAndExpiry);
+        !slot.is_changed && slot.before == state
+    }
+
+    /// The resulting transaction; `None` if it would change nothing.
+    pub(crate) fn take_transaction(&mut self) -> Option<Txn> {
+        let mut then = std::mem::take(&mut self.operations);
+        for (key, slot) in &mut self.slots {
+            slot.flush(key, &mut then);
+        }
+        then.extend(self.take_messages());
+        let conditions = || self.slots.iter().flat_map(|(key, slot)| slot.conditions(key)).collect();
+        (!then.is_empty()).then(|| Txn { conditions: conditions(), then, otherwise: Vec::new() })
+    }
+}

@@ -1,0 +1,155 @@
+//! One key in a draft: its state when it was read, its current content, and the operations that lead there.
+
+use std::num::NonZeroU64;
+
+use bytes::Bytes;
+use raftmap::state::{
+    Condition, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, Operation, PutEntry, Record,
+};
+use raftmap_raft::LogIndex;
+
+use crate::collection::{Collection, Encoded, Kind};
+
+/// When a key expires.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Expires {
+    Never,
+    /// This many milliseconds after the transaction is applied.
+    In(u64),
+    /// At this cluster time, in milliseconds since the Unix epoch.
+    At(u64),
+}
+
+/// The revision and the expiry time of a key. Each change to the key changes one of them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct KeyState {
+    /// 0 if the key is absent.
+    revision: LogIndex,
+    expires_at_ms: Option<NonZeroU64>,
+}
+
+impl KeyState {
+    pub(crate) fn of(record: Option<&Record>) -> Self {
+        record.map_or_else(Self::default, |record| Self {
+            revision: record.revision,
+            expires_at_ms: record.expires_at_ms,
+        })
+    }
+}
+
+/// A key that exists.
+pub(super) struct Current {
+    pub(super) content: Content,
+    pub(super) expires: Expires,
+}
+
+pub(super) enum Content {
+    /// A string, or a collection that no command has used yet.
+    Value(Bytes, Option<ElementsId>),
+    Collection(Box<Collection>),
+}
+
+impl Content {
+    /// The type; `None` for a string.
+    pub(super) fn kind(&self) -> Option<Kind> {
+        match self {
+            Self::Value(value, _) => Kind::of(value),
+            Self::Collection(collection) => Some(collection.kind()),
+        }
+    }
+
+    pub(super) fn has_stored_rows(&self) -> bool {
+        match self {
+            Self::Value(_, elements) => elements.is_some(),
+            Self::Collection(collection) => collection.has_stored_rows(),
+        }
+    }
+}
+
+/// What commands have read of a key. Each level includes the one before.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Read {
+    #[default]
+    Nothing,
+    /// The value, or whether the key exists.
+    Value,
+    ValueAndExpiry,
+}
+
+#[derive(Default)]
+pub(super) struct Slot {
+    pub(super) before: KeyState,
+    /// What the results of the commands depend on.
+    pub(super) read: Read,
+    pub(super) now: Option<Current>,
+    /// Whether a command has replaced the key, so that later ones do not depend on `before`.
+    pub(super) is_replaced: bool,
+    /// Whether a command has changed the key in any way.
+    pub(super) is_changed: bool,
+    /// What has changed since the last [`Self::flush`].
+    pub(super) is_content_changed: bool,
+    pub(super) is_expiry_changed: bool,
+}
+
+impl Slot {
+    pub(super) fn of(found: Option<(Record, Option<ElementsId>)>) -> Self {
+        let before = KeyState::of(found.as_ref().map(|(record, _)| record));
+        let now = found.map(|(record, elements)| Current {
+            content: Content::Value(record.value, elements),
+            expires: record.expires_at_ms.map_or(Expires::Never, |time_ms| Expires::At(time_ms.get())),
+        });
+        Self { before, now, ..Self::default() }
+    }
+
+    pub(super) fn existed(&self) -> bool {
+        self.before.revision > LogIndex(0)
+    }
+
+    /// Sets or deletes the key.
+    pub(super) fn replace(&mut self, now: Option<Current>) {
+        (self.now, self.is_replaced, self.is_changed, self.is_content_changed) = (now, true, true, true);
+    }
+
+    /// Adds the operations for the changes since the last call.
+    pub(super) fn flush(&mut self, key: &Bytes, operations: &mut Vec<Operation>) {
+        let (is_content_changed, mut sets_expiry) =
+            (std::mem::take(&mut self.is_content_changed), std::mem::take(&mut self.is_expiry_changed));
+        let Some(Current { content, expires }) = &mut self.now else {
+            return operations.extend(is_content_changed.then(|| Operation::Delete(key.clone())));
+        };
+        let ttl_ms = if let Expires::In(ms) = *expires { NonZeroU64::new(ms) } else { None };
+        let encoded = is_content_changed.then(|| match content {
+            Content::Value(value, _) => Encoded::Value(value.clone()),
+            Content::Collection(collection) => collection.encode(),
+        });
+        match encoded {
+            None => {}
+            Some(Encoded::Value(value)) => {
+                operations.push(Operation::Put(PutEntry { key: key.clone(), value, ttl_ms }));
+                sets_expiry = matches!(expires, Expires::At(_));
+            }
+            Some(Encoded::Rows { value, changes, is_new }) => {
+                if is_new {
+                    operations.push(Operation::Delete(key.clone()));
+                    sets_expiry = *expires != Expires::Never;
+                }
+                operations.push(Operation::Elements(ElementsEntry { key: key.clone(), value, changes }));
+            }
+        }
+        operations.extend(sets_expiry.then(|| match *expires {
+            Expires::At(time_ms) => {
+                let time_ms = NonZeroU64::new(time_ms).unwrap_or(NonZeroU64::MIN);
+                Operation::ExpireAt(ExpireAtEntry { key: key.clone(), time_ms })
+            }
+            Expires::Never | Expires::In(_) => Operation::Extend(ExtendEntry { key: key.clone(), ttl_ms }),
+        }));
+    }
+
+    /// The conditions that what was read is unchanged.
+    pub(super) fn conditions(&self, key: &Bytes) -> impl Iterator<Item = Condition> {
+        let revision = (self.read >= Read::Value).then_some(Expected::Revision(self.before.revision));
+        let expiry = (self.read == Read::ValueAndExpiry && self.existed())
+            .then_some(Expected::ExpiresAt(self.before.expires_at_ms));
+        revision.into_iter().chain(expiry).map(|expected| Condition { key: key.clone(), expected })
+    }
+}

@@ -1,0 +1,52 @@
+//! Checks the parsers with arbitrary input, for `raftmap-fuzz`. A failed check panics.
+
+use bytes::BytesMut;
+
+use crate::reply::{Reply, Version};
+use crate::request::{Request, Requests};
+use crate::script::run_with_input;
+
+/// The requests in some bytes that arrive in parts of this size, and whether an error follows them.
+fn parse(bytes: &[u8], part_bytes: usize) -> (Vec<Request>, bool) {
+    let (mut requests, mut parsed) = (Requests::default(), Vec::new());
+    for part in bytes.chunks(part_bytes) {
+        requests.buffer().extend_from_slice(part);
+        loop {
+            match requests.next(false) {
+                Ok(Some(request)) => parsed.push(request),
+                Ok(None) => break,
+                Err(_) => return (parsed, true),
+            }
+        }
+    }
+    (parsed, false)
+}
+
+/// Requests of a client.
+pub fn requests(bytes: &[u8]) {
+    let (parsed, has_failed) = parse(bytes, usize::MAX);
+    assert_eq!(parse(bytes, 3), (parsed.clone(), has_failed), "it does not matter how the bytes arrive");
+    let mut encoded = BytesMut::new();
+    for request in &parsed {
+        Reply::Array(request.iter().cloned().map(Reply::Bulk).collect()).put(&mut encoded, Version::Two);
+    }
+    assert_eq!(parse(&encoded, usize::MAX), (parsed, false), "requests round-trip through their encoding");
+}
+
+/// Input of `cjson.decode`.
+pub fn json(bytes: &[u8]) {
+    run_with_input("return pcall(cjson.encode, cjson.decode(...))", bytes);
+}
+
+/// Input of `cmsgpack.unpack`.
+pub fn message_pack(bytes: &[u8]) {
+    run_with_input("return cmsgpack.unpack_limit(..., 3), cmsgpack.pack(cmsgpack.unpack(...))", bytes);
+}
+
+/// A format of `struct`, a line feed, and the data to unpack.
+pub fn structs(bytes: &[u8]) {
+    let script = r"local format, data = string.match(..., '^([^\n]*)\n?(.*)$')
+        pcall(struct.size, format)
+        return struct.pack(format, struct.unpack(format, data))";
+    run_with_input(script, bytes);
+}

@@ -1,0 +1,41 @@
+//! Why a command has no reply of its own.
+
+use raftmap::api::{self, Failure};
+use raftmap_client::{Code, Error};
+
+use crate::refusal::Refusal;
+
+#[derive(Clone, Debug)]
+pub(crate) enum MapError {
+    /// The cluster rejects requests at present or cannot be reached. Nothing was applied.
+    Refused(Refusal),
+    /// This request is rejected, and nothing was applied. If it combined several commands, some of them may succeed alone.
+    Invalid(Refusal),
+    /// It is unknown whether the write was applied. The connection is closed, which tells the client so.
+    Unknown(String),
+}
+
+impl From<Error> for MapError {
+    fn from(error: Error) -> Self {
+        if error.maybe_applied() {
+            return Self::Unknown(error.to_string());
+        }
+        let cause = error.cause();
+        let refusal = |prefix| Refusal(format!("{prefix} {}", cause.reason).into());
+        match cause.code {
+            Some(Code::TOO_LARGE | Code::INVALID) => Self::Invalid(refusal("ERR")),
+            Some(Code::DISK_FULL) => Self::Invalid(refusal("OOM")),
+            Some(Code::DENIED) => Self::Refused(refusal("NOPERM")),
+            // Clients retry after this error code.
+            _ => Self::Refused(refusal("LOADING")),
+        }
+    }
+}
+
+/// The failure of a read.
+impl From<Failure> for MapError {
+    fn from(failure: Failure) -> Self {
+        let prefix = if failure.code == api::Code::Invalid { "ERR" } else { "LOADING" };
+        Self::Refused(Refusal(format!("{prefix} {}", failure.reason).into()))
+    }
+}

@@ -1,0 +1,191 @@
+//! A database: one map of the cluster. Reads use this server's state directly; writes go through its client, which
+//! retries them after a failover without applying any twice.
+
+mod error;
+mod write;
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftmap::ReadAndWrite;
+use raftmap::api::{Call, Consistency, ReadOptions};
+use raftmap::node::{Node, StateView};
+use raftmap::state::MapName;
+use raftmap::users::{MapRights, Rights};
+use raftmap_client::{Client, Code};
+use raftmap_raft::LogIndex;
+
+pub(crate) use self::error::MapError;
+pub(crate) use self::write::Committed;
+use crate::command::Command;
+use crate::draft::{Draft, KeyState};
+use crate::refusal::{NO_PERMISSION, Refusal};
+use crate::source::{Source, ViewSource, map_of_database};
+
+/// How many keys are deleted in one request, if the cluster cannot remove all at once.
+const DELETE_BATCH: usize = 1000;
+
+/// One map of a cluster, shared by all connections of a server.
+pub(crate) struct Map {
+    pub(crate) client: Client,
+    pub(crate) database: usize,
+    name: MapName,
+    node: Node,
+    /// The revision of the latest write of this server, which its stale reads include. All databases share it, because
+    /// revisions are those of the cluster.
+    last_write: Arc<AtomicU64>,
+    /// The time limit for a request to the map.
+    pub(crate) timeout: Duration,
+}
+
+/// The state of this server at one revision.
+#[derive(Clone)]
+pub(crate) struct Snapshot(Arc<ViewSource<StateView>>);
+
+impl Snapshot {
+    /// Fails if a read from it has failed. What was read is then invalid, and the server stops.
+    pub(crate) fn check(&self) -> Result<(), MapError> {
+        self.0.take_error().map_or(Ok(()), |error| Err(self.0.view.fail(error).into()))
+    }
+}
+
+impl Map {
+    pub(crate) fn new(node: &Node, database: usize, last_write: Arc<AtomicU64>, timeout: Duration) -> Self {
+        let name = MapName::new(&map_of_database(database)).expect("the names of databases are valid");
+        Self {
+            client: node.client().map(name.as_str()),
+            database,
+            name,
+            node: node.clone(),
+            last_write,
+            timeout,
+        }
+    }
+
+    /// What a user may do in this map.
+    pub(crate) fn rights<'a>(&self, rights: &'a Rights) -> &'a MapRights {
+        rights.in_map(&self.name)
+    }
+
+    /// Checks the permission to read all keys of a command in this map, and to write them if it writes. Channels are
+    /// keys of the default map.
+    pub(crate) fn check_rights(
+        &self,
+        rights: &Rights,
+        command: &Command,
+        words: &[Bytes],
+    ) -> Result<(), Refusal> {
+        let is_channel = command.name == "publish";
+        let rights = if is_channel { rights.in_map(&MapName::default()) } else { self.rights(rights) };
+        let may =
+            |key: &Bytes| rights.read().contains(key) && (!command.writes || rights.write().contains(key));
+        if command.keys.of(words).all(may) { Ok(()) } else { Err(NO_PERMISSION) }
+    }
+
+    /// Opens a snapshot. A fresh one has all acknowledged writes; any other one has at least those of this server.
+    pub(crate) async fn snapshot(&self, is_fresh: bool) -> Result<Snapshot, MapError> {
+        let options = match is_fresh {
+            true => ReadOptions::default(),
+            false => ReadOptions {
+                consistency: Consistency::Stale,
+                min_revision: LogIndex(self.last_write.load(Ordering::Relaxed)),
+            },
+        };
+        let call = Call { request_id: String::new(), deadline: Instant::now() + self.timeout, trace: None };
+        Ok(Snapshot(Arc::new(ViewSource::new(self.node.open_state(options, call).await?))))
+    }
+
+    /// Starts a draft on a snapshot.
+    pub(crate) fn draft(&self, snapshot: &Snapshot) -> Draft {
+        let source: Arc<dyn Source> = Arc::clone(&snapshot.0) as _;
+        Draft::new(source, self.database, *self.node.limits(), self.node.cluster_clock().now_ms())
+    }
+
+    /// Runs `read`, which reads about `rows` rows, on a thread where it blocks no other clients.
+    pub(crate) async fn read_rows<T: Send + 'static>(
+        &self,
+        rows: usize,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, MapError> {
+        Ok(self.node.read_rows(rows, Instant::now() + self.timeout, read).await?)
+    }
+
+    /// The current revision. It includes everything acknowledged so far.
+    pub(crate) async fn revision(&self) -> Result<u64, MapError> {
+        // A read of any key returns it.
+        Ok(self.client.get_many([Bytes::from_static(b"0")]).timeout(self.timeout).await?.revision)
+    }
+
+    /// The current states of keys, and one of them whose expiry time has passed, if any.
+    async fn read_states(
+        &self,
+        keys: Vec<Bytes>,
+    ) -> Result<(Vec<(Bytes, KeyState)>, Option<Bytes>), MapError> {
+        let snapshot = self.snapshot(true).await?;
+        let (mut draft, rows) = (self.draft(&snapshot), keys.len());
+        let read = move || {
+            let states = keys.into_iter().map(|key| draft.read_state(key)).collect::<Result<Vec<_>, _>>();
+            Ok((states?, draft.overdue))
+        };
+        let states = self.read_rows(rows, read).await?.map_err(MapError::Invalid);
+        snapshot.check().and(states)
+    }
+
+    /// The states of keys, for a client that starts to watch them.
+    pub(crate) async fn key_states(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, KeyState)>, MapError> {
+        let (states, overdue) = self.read_states(keys.clone()).await?;
+        let Some(overdue) = overdue else { return Ok(states) };
+        self.advance_time(overdue).await?;
+        Ok(self.read_states(keys).await?.0)
+    }
+
+    /// Whether keys still have these states.
+    pub(crate) async fn are_unchanged(&self, states: Vec<(Bytes, KeyState)>) -> Result<bool, MapError> {
+        Ok(states.is_empty()
+            || self.read_states(states.iter().map(|(key, _)| key.clone()).collect()).await?.0 == states)
+    }
+
+    /// Whether a user may remove all keys at once.
+    pub(crate) fn may_clear(&self, rights: &Rights) -> bool {
+        self.rights(rights).write().cover(b"", b"")
+    }
+
+    pub(crate) async fn has_keys(&self) -> Result<bool, MapError> {
+        match self.client.scan().keys_only().limit(1).await {
+            Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => Ok(false),
+            pages => Ok(pages?.next_page().await?.is_some_and(|page| !page.entries.is_empty())),
+        }
+    }
+
+    /// Removes all keys at once.
+    pub(crate) async fn clear(&self) -> Result<(), MapError> {
+        match self.client.clear().await {
+            Ok(cleared) => self.record_write(cleared.revision),
+            // Until all servers of the cluster support named maps, there is only the default one.
+            Err(error) if error.cause().code == Some(Code::UNSUPPORTED) => {
+                if self.name.is_default() {
+                    self.delete_all().await?;
+                }
+            }
+            Err(error) => return Err(error.into()),
+        }
+        Ok(())
+    }
+
+    /// Deletes all keys in several steps, for clusters that cannot remove them at once.
+    async fn delete_all(&self) -> Result<(), MapError> {
+        let mut pages = self.client.scan().keys_only().await?;
+        while let Some(page) = pages.next_page().await? {
+            for entries in page.entries.chunks(DELETE_BATCH) {
+                self.delete(entries.iter().map(|entry| &entry.key)).await?;
+            }
+        }
+        Ok(())
+    }
+
+    fn record_write(&self, revision: u64) {
+        self.last_write.fetch_max(revision, Ordering::Relaxed);
+    }
+}

@@ -1,0 +1,148 @@
+//! Writes to a map.
+
+use std::collections::BTreeSet;
+use std::num::NonZeroU64;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use foldhash::fast::RandomState;
+use indexmap::IndexMap;
+use raftmap::state::{Expected, Operation, Txn};
+use raftmap_client::{self as client, Code, OperationResult};
+use tokio::time::sleep;
+
+use super::{Map, MapError};
+use crate::refusal::Refusal;
+
+/// How long to wait until all servers of a new cluster know each other, and the pause between two attempts.
+const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
+const STARTUP_PAUSE: Duration = Duration::from_millis(50);
+
+/// The outcome of a transaction.
+pub(crate) enum Committed {
+    /// The results of its operations; none if it only had puts.
+    Yes(Vec<OperationResult>),
+    /// A condition did not hold.
+    Conflict,
+    /// An addition found no number, or would overflow.
+    AdditionFailed,
+}
+
+fn duration(ms: NonZeroU64) -> Duration {
+    Duration::from_millis(ms.get())
+}
+
+fn client_operation(operation: &Operation) -> client::Operation {
+    use client::Operation as To;
+    let key = operation.key().clone();
+    match operation {
+        Operation::Put(entry) => match entry.ttl_ms {
+            Some(ms) => To::put_with_ttl(key, entry.value.clone(), duration(ms)),
+            None => To::put(key, entry.value.clone()),
+        },
+        Operation::Delete(_) => To::delete(key),
+        Operation::Get(_) => To::get(key),
+        Operation::Extend(entry) => match entry.ttl_ms {
+            Some(ms) => To::extend(key, duration(ms)),
+            None => To::persist(key),
+        },
+        Operation::Add(entry) => To::add(key, entry.amount),
+        Operation::Publish(entry) => To::publish(key, entry.value.clone()),
+        Operation::ExpireAt(entry) => To::expire_at(key, entry.time_ms.get()),
+        Operation::Elements(entry) => To::elements(key, entry.value.clone(), entry.changes.bytes().clone()),
+        Operation::Rename(entry) => To::rename(key, entry.to.clone()),
+    }
+}
+
+fn client_expected(expected: &Expected) -> client::Expected {
+    match expected {
+        Expected::Exists(true) => client::Expected::Present,
+        Expected::Exists(false) => client::Expected::Absent,
+        Expected::Revision(revision) => client::Expected::Revision(revision.0),
+        Expected::Value(value) => client::Expected::Value(value.clone()),
+        Expected::ExpiresAt(time_ms) => client::Expected::ExpiresAt(time_ms.map(NonZeroU64::get)),
+    }
+}
+
+/// The time to live that all operations share, if they are puts without conditions.
+fn shared_ttl(txn: &Txn) -> Option<Option<NonZeroU64>> {
+    let mut ttls = txn
+        .then
+        .iter()
+        .map(|operation| if let Operation::Put(entry) = operation { Some(entry.ttl_ms) } else { None });
+    let first = ttls.next()??;
+    (txn.conditions.is_empty() && ttls.all(|ttl| ttl == Some(first))).then_some(first)
+}
+
+impl Map {
+    /// Commits a transaction.
+    pub(crate) async fn commit(&self, txn: &Txn) -> Result<Committed, MapError> {
+        if let Some(ttl_ms) = shared_ttl(txn) {
+            return self.put(&txn.then, ttl_ms).await.map(|()| Committed::Yes(Vec::new()));
+        }
+        let began = Instant::now();
+        loop {
+            let mut request = self.client.txn();
+            for condition in &txn.conditions {
+                request = request.when(condition.key.clone(), client_expected(&condition.expected));
+            }
+            let request = txn
+                .then
+                .iter()
+                .map(client_operation)
+                .fold(request, |request, operation| request.then(operation));
+            let error = match request.timeout(self.timeout).await {
+                Ok(response) => {
+                    self.record_write(response.revision);
+                    return Ok(if response.succeeded {
+                        Committed::Yes(response.results)
+                    } else {
+                        Committed::Conflict
+                    });
+                }
+                Err(error) => error,
+            };
+            match error.cause().code {
+                Some(Code::NOT_A_NUMBER | Code::OUT_OF_RANGE) => return Ok(Committed::AdditionFailed),
+                // A new cluster supports all operations only after its servers have connected, shortly after the start.
+                Some(Code::UNSUPPORTED) if began.elapsed() < STARTUP_TIMEOUT => sleep(STARTUP_PAUSE).await,
+                _ => return Err(error.into()),
+            }
+        }
+    }
+
+    /// Runs puts as one request, which unlike a transaction neither reads nor returns the previous values.
+    async fn put(&self, puts: &[Operation], ttl_ms: Option<NonZeroU64>) -> Result<(), MapError> {
+        // If a key occurs several times, the last value applies.
+        let mut entries = IndexMap::with_capacity_and_hasher(puts.len(), RandomState::default());
+        for put in puts {
+            if let Operation::Put(entry) = put {
+                entries.insert(entry.key.clone(), entry.value.clone());
+            }
+        }
+        let request = self.client.put_many(entries).timeout(self.timeout);
+        let request = if let Some(ms) = ttl_ms { request.ttl(duration(ms)) } else { request };
+        self.record_write(request.await?.revision);
+        Ok(())
+    }
+
+    /// Deletes keys without returning their values, which could be too large for a response. Returns how many existed.
+    pub(crate) async fn delete(&self, keys: impl Iterator<Item = &Bytes>) -> Result<u64, MapError> {
+        let keys: BTreeSet<Bytes> = keys.cloned().collect();
+        let deleted = self.client.delete_many(keys).timeout(self.timeout).await?;
+        self.record_write(deleted.revision);
+        Ok(deleted.deleted)
+    }
+
+    /// Adds a log entry, because a key whose time has passed expires only with the next one. The leader's clock decides,
+    /// so that a lock is not taken from its owner too early.
+    pub(crate) async fn advance_time(&self, overdue: Bytes) -> Result<(), MapError> {
+        let request = self.client.txn().when(overdue, client::Expected::Absent);
+        // Whatever has happened to it, it changes no key.
+        let failed = |error: client::Error| {
+            MapError::Refused(Refusal(format!("LOADING {}", error.cause().reason).into()))
+        };
+        self.record_write(request.timeout(self.timeout).await.map_err(failed)?.revision);
+        Ok(())
+    }
+}

@@ -1,0 +1,118 @@
+//! Commands that are operations of the map themselves. They need no read, and never conflict with other servers.
+
+use std::num::NonZeroU64;
+
+use bytes::Bytes;
+use raftmap::state::{AddEntry, ExtendEntry, Operation, PutEntry};
+use raftmap_client::OperationResult;
+
+use crate::collection::Kind;
+use crate::command::{Command, is};
+use crate::refusal::{NOT_AN_INTEGER, WRONG_TYPE};
+use crate::reply::{OK, Reply};
+use crate::request::integer;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Direct {
+    Get,
+    GetAll,
+    Exists,
+    /// The value is the argument with this index.
+    Put {
+        value_at: usize,
+        ttl_ms: Option<NonZeroU64>,
+    },
+    PutAll,
+    Add(i64),
+    Delete,
+    Extend(NonZeroU64),
+}
+
+/// Parses a time to live in units of `unit_ms`. Others, which are errors or delete the key, are left to the draft.
+fn ttl_ms(word: &[u8], unit_ms: u64) -> Option<NonZeroU64> {
+    const MAX: u64 = 1 << 52;
+    let ms = u64::try_from(integer(word)?).ok()?.checked_mul(unit_ms)?;
+    NonZeroU64::new(ms).filter(|ms| ms.get() <= MAX)
+}
+
+fn is_string(value: &Bytes) -> bool {
+    Kind::of(value).is_none()
+}
+
+impl Direct {
+    /// The direct form of a command with these arguments, if it has one.
+    pub(super) fn of(command: &Command, words: &[Bytes]) -> Option<Self> {
+        let put =
+            |value_at: usize, ttl_ms| is_string(&words[value_at]).then_some(Self::Put { value_at, ttl_ms });
+        match (command.name, words) {
+            ("get", _) => Some(Self::Get),
+            ("mget", _) => Some(Self::GetAll),
+            ("exists" | "touch", _) => Some(Self::Exists),
+            ("set", [_, _]) => put(1, None),
+            ("set", [_, _, unit, time]) if is(unit, "EX") => put(1, Some(ttl_ms(time, 1000)?)),
+            ("set", [_, _, unit, time]) if is(unit, "PX") => put(1, Some(ttl_ms(time, 1)?)),
+            ("setex", [_, time, _]) => put(2, Some(ttl_ms(time, 1000)?)),
+            ("psetex", [_, time, _]) => put(2, Some(ttl_ms(time, 1)?)),
+            ("mset", _) => words.iter().skip(1).step_by(2).all(is_string).then_some(Self::PutAll),
+            ("incr", _) => Some(Self::Add(1)),
+            ("decr", _) => Some(Self::Add(-1)),
+            ("incrby", [_, amount]) => integer(amount).map(Self::Add),
+            ("decrby", [_, amount]) => integer(amount)?.checked_neg().map(Self::Add),
+            ("del" | "unlink", _) => Some(Self::Delete),
+            ("expire", [_, time]) => ttl_ms(time, 1000).map(Self::Extend),
+            ("pexpire", [_, time]) => ttl_ms(time, 1).map(Self::Extend),
+            _ => None,
+        }
+    }
+
+    /// Adds the operations of the command.
+    pub(super) fn add_operations(self, words: &[Bytes], operations: &mut Vec<Operation>) {
+        let key = words[0].clone();
+        let put = |key, value: &Bytes, ttl_ms| Operation::Put(PutEntry { key, value: value.clone(), ttl_ms });
+        match self {
+            Self::Get | Self::GetAll | Self::Exists => {
+                operations.extend(words.iter().cloned().map(Operation::Get))
+            }
+            Self::Put { value_at, ttl_ms } => operations.push(put(key, &words[value_at], ttl_ms)),
+            Self::PutAll => {
+                operations.extend(words.chunks(2).map(|pair| put(pair[0].clone(), &pair[1], None)))
+            }
+            Self::Add(amount) => operations.push(Operation::Add(AddEntry { key, amount })),
+            Self::Delete => operations.extend(words.iter().cloned().map(Operation::Delete)),
+            Self::Extend(ms) => operations.push(Operation::Extend(ExtendEntry { key, ttl_ms: Some(ms) })),
+        }
+    }
+
+    /// Takes the results of the command's operations, and returns its reply.
+    pub(super) fn reply(self, words: &[Bytes], results: &mut impl Iterator<Item = OperationResult>) -> Reply {
+        let count = match self {
+            Self::Put { .. } | Self::Add(_) | Self::Extend(_) => 1,
+            Self::PutAll => words.len() / 2,
+            Self::Get | Self::GetAll | Self::Exists | Self::Delete => words.len(),
+        };
+        let results = results.take(count);
+        if self == Self::Delete {
+            return Reply::count(results.filter(|result| result.previous.is_some()).count());
+        }
+        let mut values = results.map(|result| result.entry.map(|entry| entry.value));
+        match self {
+            Self::Get => match values.next().flatten() {
+                Some(value) if !is_string(&value) => Reply::Error(WRONG_TYPE.0),
+                value => value.map_or(Reply::Nothing, Reply::Bulk),
+            },
+            Self::GetAll => Reply::Array(
+                values.map(|value| value.filter(is_string).map_or(Reply::Nothing, Reply::Bulk)).collect(),
+            ),
+            Self::Add(_) => values
+                .next()
+                .flatten()
+                .and_then(|sum| integer(&sum))
+                .map_or(Reply::Error(NOT_AN_INTEGER.0), Reply::Integer),
+            Self::Exists | Self::Extend(_) | Self::Delete => Reply::count(values.flatten().count()),
+            Self::Put { .. } | Self::PutAll => {
+                values.for_each(drop);
+                OK
+            }
+        }
+    }
+}

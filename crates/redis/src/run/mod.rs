@@ -1,0 +1,200 @@
+//! Runs commands, scripts and transactions on a database. Neighbouring ones share one read and one log entry.
+//!
+//! If all are operations of the map (`direct`), they are sent as they are. Otherwise they run on a draft (`execute`),
+//! whose transaction fails if another server has changed what they read. Then they run again.
+
+mod direct;
+mod execute;
+mod locks;
+mod unit;
+
+use std::sync::Arc;
+
+use raftmap::state::Txn;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, oneshot};
+
+use self::direct::Direct;
+use self::execute::{Executed, Failed, execute};
+use self::locks::Locks;
+pub(crate) use self::unit::{Step, Task, Unit, UnitResult};
+use crate::Shared;
+use crate::map::{Committed, Map, MapError, Snapshot};
+use crate::refusal::Refusal;
+use crate::reply::Reply;
+use crate::script::{self, Interpreter};
+
+/// The maximum number of threads that run scripts. Each uses memory, too.
+const SCRIPT_THREADS_MAX: usize = 32;
+/// No further unit joins a request whose arguments have this size.
+const REQUEST_BYTES_MAX: usize = 1 << 20;
+
+/// What the runs of all connections share.
+pub(crate) struct Runner {
+    locks: Locks,
+    script_threads: Semaphore,
+}
+
+impl Runner {
+    pub(crate) fn new() -> Self {
+        Self { locks: Locks::new(), script_threads: Semaphore::new(SCRIPT_THREADS_MAX) }
+    }
+}
+
+/// Runs the first units, in order and in one step. Returns their results. If there are fewer than units, or none, the
+/// others have had no effect: call it again for them.
+pub(crate) async fn run(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>]) -> Vec<UnitResult> {
+    let units = within_size(units);
+    if !units.iter().any(|unit| unit.writes()) || units.iter().all(|unit| unit.is_direct()) {
+        return Run::new(shared, map, units).finish().await;
+    }
+    let run = |all: Vec<Arc<Unit>>| async move { Run::new(shared, map, within_size(&all)).finish().await };
+    shared.runner.locks.run((map.database, map.timeout), units, run).await
+}
+
+/// The first units, up to the size of a request.
+fn within_size(units: &[Arc<Unit>]) -> &[Arc<Unit>] {
+    let mut bytes = 0;
+    let fitting = units.iter().take_while(|unit| {
+        bytes += unit.bytes();
+        bytes <= REQUEST_BYTES_MAX
+    });
+    &units[..fitting.count().max(1)]
+}
+
+/// The attempts to run some units.
+struct Run<'a> {
+    shared: &'a Arc<Shared>,
+    map: &'a Map,
+    /// Those of the next attempt. After a failure, there are fewer.
+    units: &'a [Arc<Unit>],
+    may_be_direct: bool,
+    conflicts: usize,
+    has_advanced_time: bool,
+}
+
+/// The replies to the first units; `None` if another attempt is needed.
+type Attempt = Result<Option<Vec<Option<Vec<Reply>>>>, MapError>;
+
+impl<'a> Run<'a> {
+    fn new(shared: &'a Arc<Shared>, map: &'a Map, units: &'a [Arc<Unit>]) -> Self {
+        Self { shared, map, units, may_be_direct: true, conflicts: 0, has_advanced_time: false }
+    }
+
+    async fn finish(mut self) -> Vec<UnitResult> {
+        loop {
+            let writes = self.units.iter().any(|unit| unit.writes());
+            let is_direct = writes && self.may_be_direct && self.units.iter().all(|unit| unit.is_direct());
+            let attempt =
+                if is_direct { self.attempt_direct().await } else { self.attempt_draft(writes).await };
+            match attempt {
+                Ok(Some(replies)) => return replies.into_iter().map(Ok).collect(),
+                Ok(None) => {}
+                // The error may be that of a later unit, or all together may be too large.
+                Err(MapError::Invalid(_)) if self.units.len() > 1 => self.keep(self.units.len() / 2),
+                Err(error) => return self.units.iter().map(|_| Err(error.clone())).collect(),
+            }
+        }
+    }
+
+    fn keep(&mut self, units: usize) {
+        self.units = &self.units[..units];
+    }
+
+    async fn attempt_direct(&mut self) -> Attempt {
+        let directs =
+            |unit: &'a Arc<Unit>| unit.steps().filter_map(|step| Some((step.direct?, &step.words[..])));
+        if let [unit] = self.units
+            && let [Task::Command(Step { direct: Some(Direct::Delete), words, .. })] = &unit.tasks[..]
+        {
+            let deleted = self.map.delete(words.iter()).await?;
+            return Ok(Some(vec![Some(vec![Reply::Integer(i64::try_from(deleted).unwrap_or(i64::MAX))])]));
+        }
+        let mut txn = Txn { then: Vec::with_capacity(self.units.len()), ..Txn::default() };
+        self.units
+            .iter()
+            .flat_map(directs)
+            .for_each(|(direct, words)| direct.add_operations(words, &mut txn.then));
+        let Committed::Yes(results) = self.map.commit(&txn).await? else {
+            // A draft finds out which command fails, and why.
+            self.may_be_direct = false;
+            return Ok(None);
+        };
+        let mut results = results.into_iter();
+        let replies =
+            |unit| Some(directs(unit).map(|(direct, words)| direct.reply(words, &mut results)).collect());
+        Ok(Some(self.units.iter().map(replies).collect()))
+    }
+
+    async fn attempt_draft(&mut self, writes: bool) -> Attempt {
+        // The first read of a write may be stale, because the conditions of its transaction reveal that.
+        let is_fresh = !writes || self.conflicts > 0;
+        let snapshot = self.map.snapshot(is_fresh).await?;
+        let executed = self.execute(&snapshot).await?;
+        snapshot.check()?;
+        let Executed { replies, mut draft } = match executed {
+            Ok(executed) => executed,
+            Err(Failed { nth, error }) => {
+                self.keep(nth.max(1));
+                return if nth == 0 { Err(error) } else { Ok(None) };
+            }
+        };
+        self.keep(replies.len());
+        // A script may have selected another database.
+        let map = self.shared.databases.get(draft.database);
+        if let Some(overdue) = draft.overdue.take().filter(|_| !self.has_advanced_time) {
+            self.has_advanced_time = true;
+            return map.advance_time(overdue).await.map(|()| None);
+        }
+        // All messages are published in the default map, so those of another database follow its changes.
+        let messages = if map.database == 0 { Vec::new() } else { draft.take_messages() };
+        let txn = draft.take_transaction();
+        let to_verify = if txn.is_none() && !is_fresh { draft.read_states() } else { Vec::new() };
+        drop((draft, snapshot));
+        let is_done = match &txn {
+            Some(txn) => matches!(map.commit(txn).await?, Committed::Yes(_)),
+            None => map.are_unchanged(to_verify).await?,
+        };
+        if !is_done {
+            self.after_conflict();
+            return Ok(None);
+        }
+        if !messages.is_empty() {
+            let messages = Txn { then: messages, ..Txn::default() };
+            match self.shared.databases.default_map().commit(&messages).await {
+                // The changes are committed, so the client must not be told that nothing was applied.
+                Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) if txn.is_some() => {
+                    return Err(MapError::Unknown(refusal.0.into_owned()));
+                }
+                published => drop(published?),
+            }
+        }
+        Ok(Some(replies))
+    }
+
+    /// The first conflict may come from a stale read. After further ones, fewer units have a better chance.
+    fn after_conflict(&mut self) {
+        self.conflicts += 1;
+        if self.conflicts > 1 {
+            self.keep(self.units.len().div_ceil(2));
+        }
+    }
+
+    async fn execute(&self, snapshot: &Snapshot) -> Result<Result<Executed, Failed>, MapError> {
+        let (units, draft) = (self.units.to_vec(), self.map.draft(snapshot));
+        if !units.iter().any(|unit| unit.has_scripts()) {
+            let rows = units.iter().map(|unit| unit.rows()).sum();
+            return self.map.read_rows(rows, move || execute(&units, draft, None)).await;
+        }
+        // Scripts may take long, so they do not use the threads of reads.
+        let _permit = self.shared.runner.script_threads.acquire().await.expect("it is never closed");
+        let (sender, executed) = oneshot::channel();
+        let (shared, runtime) = (Arc::clone(self.shared), Handle::current());
+        tokio::task::spawn_blocking(move || {
+            // The client may have disconnected.
+            drop(sender.send(execute(&units, draft, Some(Interpreter::new(shared, runtime)))));
+            script::prepare();
+        });
+        executed.await.map_err(|_| MapError::Invalid(Refusal::new("ERR the script failed")))
+    }
+}

@@ -1,0 +1,247 @@
+//! What a running script can call: the commands of Redis, on its draft.
+
+use std::cell::RefCell;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use mlua::{Lua, MultiValue, Value};
+use tokio::runtime::Handle;
+
+use super::call::Call;
+use super::values::from_reply;
+use crate::command::{self, Command, ConnectionCommand, Run};
+use crate::databases::none_selected;
+use crate::draft::Draft;
+use crate::map::MapError;
+use crate::number::format_double;
+use crate::refusal::Refusal;
+use crate::reply::{OK, Reply, Version};
+use crate::scan::{self, KeyFilter};
+use crate::source::database_of;
+use crate::{Shared, server};
+
+/// The maximum number of keys that a script gets at once.
+const SCRIPT_KEYS_MAX: usize = 1 << 20;
+/// How often `RANDOMKEY` looks for a key that the script has not deleted.
+const RANDOM_ATTEMPTS_MAX: usize = 100;
+
+/// The state of the running script, which its functions use.
+struct Running {
+    /// The changes in the selected database.
+    draft: Draft,
+    /// Those in databases that were selected before.
+    others: Vec<Draft>,
+    /// Whether the last `SELECT` failed. Then other commands do, too.
+    is_select_refused: bool,
+    shared: Arc<Shared>,
+    call: Arc<Call>,
+    runtime: Handle,
+    /// The protocol version of replies, which `redis.setresp` changes.
+    version: Version,
+    /// An error that ends the run, whatever the script returns.
+    error: Option<MapError>,
+}
+
+thread_local! {
+    static RUNNING: RefCell<Option<Running>> = const { RefCell::new(None) };
+}
+
+/// Calls `run`, which runs a script on this thread. Returns its reply, and the draft with its changes.
+pub(super) fn with_script(
+    draft: Draft,
+    (shared, runtime): (&Arc<Shared>, &Handle),
+    call: &Arc<Call>,
+    run: impl FnOnce() -> Reply,
+) -> Result<(Reply, Draft), MapError> {
+    let database = draft.database;
+    RUNNING.replace(Some(Running {
+        draft,
+        others: Vec::new(),
+        is_select_refused: false,
+        shared: Arc::clone(shared),
+        call: Arc::clone(call),
+        runtime: runtime.clone(),
+        version: Version::Two,
+        error: None,
+    }));
+    let reply = run();
+    let Some(mut running) = RUNNING.take() else { unreachable!("nothing else takes it") };
+    running.select(database);
+    let Running { draft, others, error, .. } = running;
+    error.map_or(Ok(()), Err)?;
+    Ok((reply, draft.combine(others).map_err(MapError::Invalid)?))
+}
+
+/// Makes the running script fail as a whole, even if it catches all errors.
+pub(super) fn abort(error: MapError) {
+    RUNNING.with_borrow_mut(|running| {
+        running.iter_mut().for_each(|running| running.error = Some(error.clone()))
+    });
+}
+
+/// `redis.call`, which returns errors as values.
+pub(super) fn run_command(lua: &Lua, arguments: MultiValue) -> mlua::Result<Value> {
+    let words = arguments.iter().map(word).collect::<Option<Vec<Bytes>>>();
+    let outcome = match words {
+        Some(words) if !words.is_empty() => {
+            RUNNING.with_borrow_mut(|running| running.as_mut().map(|running| running.run(&words)))
+        }
+        Some(_) => {
+            Some(Err(Refusal("ERR Please specify at least one argument for this redis.call() call".into())))
+        }
+        None => {
+            let reason = "ERR Lua redis lib command arguments must be strings or integers";
+            Some(Err(Refusal(reason.into())))
+        }
+    };
+    let reply = outcome.unwrap_or(Ok(Reply::Nothing)).unwrap_or_else(|refusal| Reply::Error(refusal.0));
+    let version = RUNNING.with_borrow(|running| running.as_ref().map_or(Version::Two, |it| it.version));
+    from_reply(lua, &reply, version)
+}
+
+/// `redis.setresp`.
+pub(super) fn set_protocol(_: &Lua, version: f64) -> mlua::Result<()> {
+    let version = if version > 2.0 { Version::Three } else { Version::Two };
+    RUNNING.with_borrow_mut(|running| running.iter_mut().for_each(|running| running.version = version));
+    Ok(())
+}
+
+/// `redis.acl_check_cmd`: whether the user may run a command.
+pub(super) fn may_run(_: &Lua, arguments: MultiValue) -> mlua::Result<bool> {
+    let words = arguments.iter().map(word).collect::<Option<Vec<Bytes>>>().unwrap_or_default();
+    let command = if words.is_empty() { None } else { command::find(&words).ok() };
+    let invalid = || mlua::Error::runtime("ERR Invalid command passed to redis.acl_check_cmd()");
+    let command = command.ok_or_else(invalid)?;
+    Ok(RUNNING.with_borrow(|running| {
+        running.as_ref().is_some_and(|running| running.check_rights(command, &words[1..]).is_ok())
+    }))
+}
+
+fn word(value: &Value) -> Option<Bytes> {
+    match value {
+        Value::String(text) => Some(Bytes::copy_from_slice(&text.as_bytes())),
+        Value::Integer(number) => Some(number.to_string().into()),
+        Value::Number(number) => Some(format_double(*number).into()),
+        _ => None,
+    }
+}
+
+impl Running {
+    fn run(&mut self, request: &Vec<Bytes>) -> Result<Reply, Refusal> {
+        let command = command::find(request)?;
+        let words = &request[1..];
+        if self.is_select_refused && command.name != "select" {
+            return Err(none_selected());
+        }
+        self.check_rights(command, words)?;
+        if command.writes && !self.call.writes {
+            return Err(Refusal("ERR Write commands are not allowed from read-only scripts.".into()));
+        }
+        if command.grows && !self.call.allows_oom {
+            self.shared.server.check_memory()?;
+        }
+        let connection_command = match command.run {
+            Run::Draft(_) => return command.run_on(&mut self.draft, words),
+            Run::Connection(connection_command) => connection_command,
+        };
+        match connection_command {
+            ConnectionCommand::Ping => Ok(Reply::Status("PONG".into())),
+            ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
+            ConnectionCommand::Time => Ok(server::time()),
+            ConnectionCommand::Select => {
+                let database = database_of(&words[0]);
+                self.is_select_refused = database.is_err();
+                self.select(database?);
+                Ok(OK)
+            }
+            ConnectionCommand::Keys
+            | ConnectionCommand::Scan
+            | ConnectionCommand::DbSize
+            | ConnectionCommand::RandomKey => self.find_keys(connection_command, words),
+            _ => Err(Refusal("ERR This Redis command is not allowed from script".into())),
+        }
+    }
+
+    /// Checks the rights in the selected database.
+    fn check_rights(&self, command: &Command, words: &[Bytes]) -> Result<(), Refusal> {
+        let map = self.shared.databases.get(self.draft.database);
+        map.check_rights(&self.call.rights, command, words)
+    }
+
+    /// Selects a database for the following commands of the script.
+    fn select(&mut self, database: usize) {
+        if database != self.draft.database {
+            let known = self.others.iter().position(|draft| draft.database == database);
+            let selected = match known {
+                Some(place) => self.others.swap_remove(place),
+                None => self.draft.for_database(database),
+            };
+            self.others.push(std::mem::replace(&mut self.draft, selected));
+        }
+    }
+
+    /// Runs a command on all keys: as the map has them, with what the script has changed.
+    fn find_keys(&mut self, of: ConnectionCommand, words: &[Bytes]) -> Result<Reply, Refusal> {
+        let (shared, rights) = (Arc::clone(&self.shared), Arc::clone(&self.call.rights));
+        let map = shared.databases.get(self.draft.database);
+        let (client, cursors, rights) = (&map.client, &shared.cursors, map.rights(&rights));
+        let (cursor, count, filter) = match of {
+            ConnectionCommand::Scan => scan::parse(words)?,
+            _ => (0, 0, KeyFilter { pattern: words.first().cloned(), kind: None }),
+        };
+        let (next, mut keys) = match of {
+            ConnectionCommand::Scan => {
+                self.wait_for(scan::scan_page(client, cursors, cursor, count, &filter, rights))?
+            }
+            ConnectionCommand::RandomKey => {
+                let mut found = None;
+                // The script may have deleted the key that is found.
+                for _ in 0..RANDOM_ATTEMPTS_MAX {
+                    found = self.wait_for(scan::random_key(map, cursors, rights))?;
+                    if found.as_ref().is_none_or(|key| !self.draft.is_deleted(key)) {
+                        break;
+                    }
+                }
+                (0, found.into_iter().collect())
+            }
+            _ => {
+                let mut keys = Vec::new();
+                let mut take = |key: Bytes| {
+                    keys.push(Bytes::copy_from_slice(&key));
+                    if keys.len() > SCRIPT_KEYS_MAX {
+                        return Err(Refusal("ERR too many keys match: use SCAN".into()));
+                    }
+                    Ok(())
+                };
+                self.wait_for(scan::for_each(client, &filter, rights, &mut take))??;
+                (0, keys)
+            }
+        };
+        keys.retain(|key| !self.draft.is_deleted(key));
+        // New keys are on the last page.
+        if next == 0 {
+            let created = self
+                .draft
+                .created()
+                .filter(|(key, kind)| rights.read().contains(key) && filter.selects(key, *kind));
+            keys.extend(created.map(|(key, _)| key.clone()));
+        }
+        Ok(match of {
+            ConnectionCommand::DbSize => Reply::count(keys.len()),
+            ConnectionCommand::RandomKey => keys.pop().map_or(Reply::Nothing, Reply::Bulk),
+            ConnectionCommand::Scan => {
+                let keys = Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
+                Reply::Array(vec![Reply::text(next.to_string()), keys])
+            }
+            _ => Reply::Array(keys.into_iter().map(Reply::Bulk).collect()),
+        })
+    }
+
+    fn wait_for<T>(&mut self, future: impl Future<Output = Result<T, MapError>>) -> Result<T, Refusal> {
+        self.runtime.clone().block_on(future).map_err(|error| {
+            // Set here, because the script might catch the error.
+            self.error = Some(error);
+            Refusal("ERR the cluster cannot be read".into())
+        })
+    }
+}
