@@ -35,6 +35,7 @@ use self::load::{Load, Mix};
 use self::locks::LockReport;
 use self::machine::MachineReport;
 use self::report::Report;
+use self::stores::RedisWrite;
 use self::target::{Store, Targets};
 use self::watchers::{Beside, BesideReport, WatchReport};
 use super::connect::{ConnectArgs, block_on_half_of_the_cores};
@@ -116,6 +117,10 @@ pub(crate) struct Bench {
     /// Requests that each client sends at once, before it waits for their responses; only for Redis, and without gets or without puts
     #[arg(long, value_name = "COUNT", default_value_t = 1, conflicts_with_all = ["rate", "watchers", "lock"], value_parser = clap::value_parser!(u16).range(1..=1000))]
     pipeline: u16,
+
+    /// Command of a put; only for Redis [default: set]
+    #[arg(long, value_name = "COMMAND", value_enum, conflicts_with = "fill")]
+    redis_write: Option<RedisWrite>,
 
     /// Write all keys, without a measurement
     #[arg(long, conflicts_with_all = ["mix", "event", "copy", "local", "rate"])]
@@ -230,13 +235,22 @@ impl Bench {
         if self.pipeline > 1 && (self.store != Store::Redis || !matches!(self.mix.gets_percent, 0 | 100)) {
             return Err(Failure::Usage("--pipeline requires --store redis, and --mix put or get".to_owned()));
         }
+        if self.redis_write.is_some() && (self.store != Store::Redis || self.mix.gets_percent > 0) {
+            return Err(Failure::Usage("--redis-write requires --store redis, and --mix put".to_owned()));
+        }
         if self.machine {
             return machine::measure(&std::env::temp_dir()).map(Measured::Machine);
         }
         if self.local {
             return self.measure_local().await;
         }
-        let targets = Targets::connect(self.store, &self.connect, self.connections).await?;
+        let targets = Targets::connect(
+            self.store,
+            &self.connect,
+            self.connections,
+            self.redis_write.unwrap_or_default(),
+        )
+        .await?;
         if self.fill {
             self.load().fill(&targets).await?;
             return Ok(Measured::Filled);

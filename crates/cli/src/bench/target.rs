@@ -1,6 +1,6 @@
 //! The store under test: raftmap, or another one for comparison.
 
-use super::stores::{Etcd, Redis};
+use super::stores::{Etcd, Redis, RedisWrite};
 use bytes::Bytes;
 use clap::ValueEnum;
 use raftmap::Node;
@@ -27,7 +27,7 @@ const NO_PIPELINES: &str = "this store has no pipelines";
 pub(super) enum Targets {
     Raftmap(Vec<Client>),
     Etcd(Vec<Etcd>),
-    Redis(String),
+    Redis(String, RedisWrite),
     /// The leader, in this process.
     Embedded(Node),
 }
@@ -50,6 +50,7 @@ impl Targets {
         store: Store,
         connect: &ConnectArgs,
         connections: u16,
+        redis_write: RedisWrite,
     ) -> Result<Self, Failure> {
         match store {
             Store::Raftmap => {
@@ -66,7 +67,7 @@ impl Targets {
                 }
                 Ok(Self::Etcd(etcds))
             }
-            Store::Redis => Ok(Self::Redis(connect.endpoints()?[0].clone())),
+            Store::Redis => Ok(Self::Redis(connect.endpoints()?[0].clone(), redis_write)),
         }
     }
 
@@ -76,7 +77,9 @@ impl Targets {
             Self::Raftmap(clients) => Target::Raftmap(clients[n % clients.len()].clone()),
             Self::Etcd(etcds) => Target::Etcd(Box::new(etcds[n % etcds.len()].clone())),
             Self::Embedded(node) => Target::Embedded(node.clone()),
-            Self::Redis(server) => Target::Redis(Redis::connect(server).await.map_err(failed)?),
+            Self::Redis(server, write) => {
+                Target::Redis(Redis::connect(server, *write).await.map_err(failed)?)
+            }
         })
     }
 }

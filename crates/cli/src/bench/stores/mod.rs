@@ -12,4 +12,4 @@ mod etcd;
 mod redis;
 
 pub(super) use etcd::{Etcd, EtcdWatch};
-pub(super) use redis::Redis;
+pub(super) use redis::{Redis, RedisWrite};

@@ -4,6 +4,7 @@
 use std::io;
 
 use bytes::{Bytes, BytesMut};
+use clap::ValueEnum;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
@@ -14,9 +15,40 @@ const PRIMARIES: &[u8] = b"1";
 const REPLICAS: &[u8] = b"1";
 const WAIT_MS: &[u8] = b"10000";
 
+/// The command of a put.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
+pub(crate) enum RedisWrite {
+    /// SET key value
+    #[default]
+    Set,
+    /// SET key value EX 3600
+    SetEx,
+    /// INCR of a counter for each key
+    Incr,
+    /// HSET of one hash, with each key as a field
+    Hset,
+    /// ZADD to one sorted set, with each key as a member, and a random score
+    Zadd,
+}
+
+impl RedisWrite {
+    fn append(self, out: &mut BytesMut, key: &[u8], value: &[u8]) {
+        match self {
+            Self::Set => command(out, &[b"SET", key, value]),
+            Self::SetEx => command(out, &[b"SET", key, value, b"EX", b"3600"]),
+            Self::Incr => command(out, &[b"INCR", &[key, b"/count"].concat()]),
+            Self::Hset => command(out, &[b"HSET", b"rbench/hash", key, value]),
+            Self::Zadd => {
+                command(out, &[b"ZADD", b"rbench/sorted", fastrand::u32(..).to_string().as_bytes(), key])
+            }
+        }
+    }
+}
+
 /// A connection to Redis for one caller.
 pub(crate) struct Redis {
     server: String,
+    write: RedisWrite,
     stream: BufReader<TcpStream>,
     out: BytesMut,
 }
@@ -37,11 +69,11 @@ impl Redis {
     ///
     /// # Errors
     /// If the connection fails.
-    pub(crate) async fn connect(server: &str) -> Result<Self, StoreError> {
+    pub(crate) async fn connect(server: &str, write: RedisWrite) -> Result<Self, StoreError> {
         let failed = |source| StoreError::Connection { server: server.to_owned(), source };
         let stream = TcpStream::connect(server).await.map_err(failed)?;
         stream.set_nodelay(true).map_err(failed)?;
-        Ok(Self { server: server.to_owned(), stream: BufReader::new(stream), out: BytesMut::new() })
+        Ok(Self { server: server.to_owned(), write, stream: BufReader::new(stream), out: BytesMut::new() })
     }
 
     /// Sets `key` to `value`, and waits until the primary and a replica have synced it.
@@ -49,7 +81,7 @@ impl Redis {
     /// # Errors
     /// If Redis returns an error, no replica has synced the write in time, or the connection is lost.
     pub(crate) async fn put(&mut self, key: &[u8], value: &[u8]) -> Result<(), StoreError> {
-        command(&mut self.out, &[b"SET", key, value]);
+        self.write.append(&mut self.out, key, value);
         self.send_and_sync(1).await
     }
 
@@ -59,7 +91,7 @@ impl Redis {
     /// Like [`Self::put`].
     pub(crate) async fn put_each(&mut self, entries: &[(Bytes, Bytes)]) -> Result<(), StoreError> {
         for (key, value) in entries {
-            command(&mut self.out, &[b"SET", key, value]);
+            self.write.append(&mut self.out, key, value);
         }
         self.send_and_sync(entries.len()).await
     }
@@ -146,7 +178,7 @@ impl Redis {
 }
 
 fn is_ok(reply: &Reply) -> bool {
-    matches!(reply, Reply::Status(ok) if ok == "OK")
+    matches!(reply, Reply::Status(ok) if ok == "OK") || matches!(reply, Reply::Integer(_))
 }
 
 /// Whether a key exists.
@@ -256,7 +288,7 @@ mod tests {
             stream.write_all(responses).await.unwrap();
             stream
         });
-        let put = Redis::connect(&server).await.unwrap().put(b"k", b"v").await;
+        let put = Redis::connect(&server, RedisWrite::Set).await.unwrap().put(b"k", b"v").await;
         drop(responded.await.unwrap());
         put.map_err(|error| error.to_string())
     }
