@@ -104,8 +104,5 @@ async fn delete_all(client: &Client, prefix: Bytes) -> Result<(u64, u64), Failur
 }
 
 fn partly_deleted(failure: &Failure, deleted: u64) -> Failure {
-    Failure::OutcomeUnknown(format!(
-        "{failure}\n{} were deleted before that.",
-        output::counted(deleted, "key")
-    ))
+    Failure::OutcomeUnknown(format!("{failure}\nDeleted before that: {}.", output::counted(deleted, "key")))
 }

@@ -96,12 +96,13 @@ impl Request for DropMap {
             ));
         }
         let cleared = to.cluster_client().await?.map(&name).clear().await?;
-        if self.json {
-            return output::json(&json!({ "revision": cleared.revision, "had_keys": cleared.had_keys }));
-        }
-        match cleared.had_keys {
+        let printed = match cleared.had_keys {
+            _ if self.json => {
+                output::json(&json!({ "revision": cleared.revision, "had_keys": cleared.had_keys }))
+            }
             true => output::line(&format!("revision {}", cleared.revision)),
             false => output::line("the map has no keys"),
-        }
+        };
+        printed.map_err(Failure::after_a_write)
     }
 }

@@ -134,7 +134,8 @@ struct OutputFormat {
 
 impl OutputFormat {
     fn print(self, text: &str, change: Value) -> Result<(), Failure> {
-        if self.json { output::json(&change) } else { output::line(text) }
+        let printed = if self.json { output::json(&change) } else { output::line(text) };
+        printed.map_err(Failure::after_a_write)
     }
 }
 

@@ -93,9 +93,12 @@ impl Connection {
 
     /// The client, for a request that concerns the whole cluster.
     pub(crate) async fn cluster_client(&self) -> Result<&Client, Failure> {
-        if !self.is_shell {
-            self.options.refuse_map()?;
-        }
+        self.refuse_map()?;
         self.client().await
+    }
+
+    /// Rejects `--map`, for a request that concerns the whole cluster. In the shell, the option is for other requests.
+    pub(crate) fn refuse_map(&self) -> Result<(), Failure> {
+        if self.is_shell { Ok(()) } else { self.options.refuse_map() }
     }
 }

@@ -43,7 +43,7 @@ impl Request for Status {
     const WRITES: bool = false;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
-        to.options().refuse_map()?;
+        to.refuse_map()?;
         let (endpoints, security) = (to.options().endpoints()?, to.options().security()?);
         let timeout = to.options().timeout().min(TIMEOUT_MAX);
         let view = survey::ask(endpoints, &security, timeout).await;

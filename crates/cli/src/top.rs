@@ -44,6 +44,7 @@ const KEYS: [(&str, &str); 1] = [("q", "quit")];
 
 impl Top {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        self.connect.refuse_map()?;
         let (endpoints, security) = (self.connect.endpoints()?.to_vec(), self.connect.security()?);
         if !Terminal::is_available() {
             let message = "`raftmap top` needs a terminal: without one, use `raftmap status --json`";

@@ -46,6 +46,7 @@ pub(crate) struct Console {
 
 impl Console {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        self.connect.refuse_map()?;
         self.connect.block_on(async {
             let (endpoints, security) = (self.connect.endpoints()?.to_vec(), self.connect.security()?);
             let proxy = ConsoleProxy::open(self.port, endpoints, security).await?;

@@ -33,8 +33,10 @@ Examples:
 
 /// Run commands at a prompt or from standard input, over one connection
 ///
-/// The commands are get, put, del, cas, scan, status, members (like `member list`), help and quit, with the same options and output as on
-/// the command line. Quote words as in a shell ('...', \"...\", \\). A # starts a comment. Ctrl-C discards the line or interrupts the
+/// The commands are get, put, del, cas, add, extend, scan, count, watch, status, members (like `member list`), help and quit, with the
+/// same options and output as on the command line.
+///
+/// Quote words as in a shell ('...', \"...\", \\). A # starts a comment. Ctrl-C discards the line or interrupts the
 /// request. Ctrl-D exits.
 ///
 /// The history is kept in ~/.local/state/raftmap/history (or under XDG_STATE_HOME), readable only by its owner. Lines that start with a

@@ -25,6 +25,7 @@ mod settings;
 mod shell;
 mod stopped;
 mod support;
+mod tls;
 mod token;
 mod watch;
 mod wording;

@@ -169,7 +169,7 @@ fn plaintext_clients_of_tls_servers_get_a_clear_error() {
 #[test]
 fn a_write_whose_output_fails_is_not_reported_as_not_applied() {
     let one = OneServer::start();
-    for line in ["put k 1", "cas k 2 --present", "del k --json"] {
+    for line in ["put k 1", "cas k 2 --present", "del k --json", "map drop carts"] {
         let full = OpenOptions::new().write(true).open("/dev/full").unwrap();
         let ended = one.command(line.split(' ')).stdout(full).output().unwrap();
         assert_eq!(ended.status.code(), Some(3), "{line}: {ended:?}");
@@ -246,7 +246,7 @@ fn an_interrupted_deletion_reports_how_much_was_deleted() {
     let file = one.file("lines.tsv", lines + "k/b\tv\n");
     run(one.command(["import", "--as", "operator"]).arg(file)).text();
     let error = one.run("del --prefix k/").failure(3);
-    assert!(error.contains("DENIED") && error.contains("100 keys were deleted before that"), "{error}");
+    assert!(error.contains("DENIED") && error.contains("Deleted before that: 100 keys"), "{error}");
     assert_eq!(one.run("count").text(), "51\n");
 }
 

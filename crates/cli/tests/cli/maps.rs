@@ -42,10 +42,17 @@ fn a_map_is_dropped_only_if_it_is_named_explicitly() {
 #[test]
 fn commands_for_the_whole_cluster_refuse_a_map() {
     let one = OneServer::start();
-    for line in ["status --map carts", "member list --map carts", "map list --map carts"] {
+    for line in [
+        "status --map carts",
+        "member list --map carts",
+        "map list --map carts",
+        "top --map carts",
+        "console --map carts",
+    ] {
         let refused = one.run(line).failure(2);
         assert!(refused.contains("--map has no effect here"), "{line}: {refused}");
     }
+    run_with(&mut one.command(["shell", "--map", "carts"]), b"status\nmembers\n").text();
     let refused = one.run("put a 1 --map=\u{1}").failure(2);
     assert!(refused.contains("map"), "{refused}");
 }

@@ -134,7 +134,6 @@ async fn the_status_is_requested_from_a_server() {
     let cluster = TestCluster::start(2).await;
     let client = cluster.client().await;
     assert_eq!(client.cluster_status().await.unwrap().responded_by, 1);
-    cluster.servers[0].script_requests([Act::Apply]);
 }
 
 #[tokio::test]
