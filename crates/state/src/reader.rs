@@ -19,7 +19,6 @@ use crate::gaps::Gaps;
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::lookup::{map_id, read_key, read_membership};
 use crate::map_name::MapName;
-use crate::record::Record;
 use crate::request::{Condition, Get, Scan};
 use crate::scan::{ScanCursor, elements_reader, live_rows};
 use crate::snapshot::SnapshotReader;

@@ -72,7 +72,7 @@ impl Calls {
     }
 
     #[expect(clippy::cast_precision_loss, reason = "a count of requests, shown to a few digits")]
-    fn per_second(&self, measured: Duration) -> f64 {
+    pub(super) fn per_second(&self, measured: Duration) -> f64 {
         (self.latency_us.len() as f64 / measured.as_secs_f64() * 10.0).round() / 10.0
     }
 

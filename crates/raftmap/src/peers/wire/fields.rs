@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex, MessageError, NodeId, PayloadError, Term};
 
 /// Upper limit of terms and log indexes. No cluster reaches it, and additions to smaller numbers do not overflow.
-const NUMBER_END: u64 = 1 << 62;
+pub(super) const NUMBER_END: u64 = 1 << 62;
 
 /// Maximum length of a reason. The rest is cut off.
 pub(super) const REASON_BYTES_MAX: usize = 1024;

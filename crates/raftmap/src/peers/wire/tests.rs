@@ -4,8 +4,8 @@ use proptest::prelude::*;
 use raftmap_log::FormationRecord;
 use raftmap_raft::{
     Append, AppendReply, AppendResult, Body, Conflict, DamageId, Entry, Heartbeat, HeartbeatReply,
-    LogPosition, Membership, Message, Outcome, Payload, ReadIndex, ReadIndexReply, Repair, SnapshotOffer,
-    VoteReply, VoteRequest,
+    LogPosition, Membership, Message, MessageError, Outcome, Payload, ReadIndex, ReadIndexReply, Repair,
+    SnapshotOffer, Term, VoteReply, VoteRequest,
 };
 use raftmap_replica::{Failure, FormationMessage, Forward, ForwardReply, Reason, StateDigest};
 use raftmap_state::{
@@ -13,6 +13,7 @@ use raftmap_state::{
     TxnAnswer,
 };
 
+use super::fields::NUMBER_END;
 use super::*;
 
 const BYTES_MAX: usize = 8 << 20;
