@@ -15,14 +15,15 @@ pub const EXPIRED_KEYS_PER_ENTRY: usize = 256;
 /// An entry closes expired sessions until it has removed this many rows. It never removes only a part of a session.
 pub const EXPIRED_SESSION_ROWS_PER_ENTRY: usize = 256;
 
-/// How many rows of dropped maps and elements an entry removes. An entry that changed more rows may remove as many.
+/// The maximum number of rows of dropped maps and elements that an entry removes. If the entry changed more rows than
+/// this, that number is the limit.
 pub const DROPPED_ROWS_PER_ENTRY: usize = 256;
 
 /// The maximum number of maps besides the default one.
 pub const MAPS_MAX: u32 = 10_000;
 
-/// The base size of a response. This is more than `map.proto` needs for all fields except the records, including a request
-/// ID of up to 128 bytes.
+/// The base size of a response. This is more than `map.proto` needs for all fields except the records, including a
+/// request ID of up to 128 bytes.
 pub const ANSWER_BASE_BYTES: u64 = 192;
 
 /// The size of a result in addition to key and value. This is more than `map.proto` needs for numbers and lengths.

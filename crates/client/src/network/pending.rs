@@ -301,7 +301,8 @@ impl State {
         }
     }
 
-    /// Frees the slot of a caller that stops waiting, unless a response is still due. Returns whether the request was sent.
+    /// Frees the slot of a caller that stops waiting, unless a response is still due. Returns whether the request was
+    /// sent.
     fn give_up(&mut self, slot: usize) -> bool {
         if let Slot::Sent(caller) = &mut self.slots[slot] {
             *caller = None;

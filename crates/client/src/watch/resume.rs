@@ -45,8 +45,8 @@ pub struct Changes {
     pub changes: Vec<Change>,
     /// Changes up to this revision are complete. A later watch can start [after it](crate::Watch::after).
     pub revision: u64,
-    /// The cluster time, in milliseconds since the Unix epoch. Entries that have expired by then are absent, even if there
-    /// was no change for them yet.
+    /// The cluster time, in milliseconds since the Unix epoch. Entries that have expired by then are absent, even if
+    /// there was no change for them yet.
     pub time_ms: u64,
 }
 
