@@ -106,7 +106,7 @@ fn make_group<D: Disk>(
         }
     };
     SegmentFolder { disk: disk.clone(), path: group_path(dir, group) }.create(bytes, &content)?;
-    // No entry may follow in an earlier term.
+    // The hard state starts in the base's term, so that no later entry has an earlier term.
     let term = base.map(|base| base.position.term).unwrap_or_default();
     let hard_state = HardState { term, ..HardState::default() };
     HardStateFile::create(disk, &hard_state_path(dir, group), ids, hard_state)?;
@@ -190,7 +190,7 @@ pub(crate) fn open<D: Disk>(disk: &D, dir: &Path) -> Result<(D::Lock, Identity),
         return Err(OpenError::Fenced { path: dir.to_owned(), reason });
     }
     if names.iter().any(|name| name == UNFINISHED) {
-        // Its sync also makes the name of the identity file durable.
+        // The directory sync of this removal also makes the name of the identity file durable.
         remove_marker(disk, dir)?;
     }
     Ok((lock, identity))
@@ -204,10 +204,10 @@ pub(crate) fn lock<D: Disk>(disk: &D, dir: &Path) -> Result<Locked<D>, OpenError
         }
         names => names.map_err(LogError::io("list", dir))?,
     };
-    let there = |name: &str| names.iter().any(|there| there == name);
-    if !there(IDENTITY) {
+    let exists = |name: &str| names.iter().any(|found| found == name);
+    if !exists(IDENTITY) {
         let path = dir.to_owned();
-        let cut_short = there(UNFINISHED);
+        let cut_short = exists(UNFINISHED);
         return Err(if cut_short { OpenError::InitCutShort(path) } else { OpenError::NotInitialised(path) });
     }
     let path = dir.join(LOCK);

@@ -76,8 +76,8 @@ impl<D: Disk> Log<D> {
 
     /// Creates a data directory for a cluster that continues from an existing state: its log starts after `base`, in
     /// the same term. `make_state` must durably create the state machine that `base` refers to. It is called once the
-    /// directory is known to be empty, before it becomes a valid data directory. After a crash it is not one, as with
-    /// [`Self::init`].
+    /// directory is known to be empty, before it becomes a valid data directory. A crash before that leaves no valid
+    /// data directory, as with [`Self::init`].
     ///
     /// # Errors
     /// See [`Self::init`]; also any error of `make_state`.
@@ -223,8 +223,8 @@ impl<D: Disk> Log<D> {
         !self.marked
     }
 
-    /// Returns the task that creates the next segment, if one is needed. Run it on another thread than the one that
-    /// writes: [`Self::write`] waits for it if it needs the segment before it is ready.
+    /// Returns the task that creates the next segment, if one is needed. Run it on a thread other than the writer's:
+    /// [`Self::write`] waits for it if it needs the segment before it is ready.
     ///
     /// # Errors
     /// See [`Self::write`].
@@ -252,9 +252,9 @@ impl<D: Disk> Log<D> {
         })
     }
 
-    /// Returns the task that removes segments which the log no longer needs, if there are any. Run it on another thread
-    /// than the one that writes. There is one at a time. If it is dropped, the next call returns the same segments
-    /// again, also after a restart.
+    /// Returns the task that removes segments which the log no longer needs, if there are any. Run it on a thread other
+    /// than the writer's. There is one at a time. If it is dropped, the next call returns the same segments again, also
+    /// after a restart.
     ///
     /// # Errors
     /// See [`Self::write`].
@@ -384,7 +384,7 @@ impl<D: Disk> Log<D> {
     fn index_batch(&self, at: &Position, records: &[Record<'_>]) -> Result<(), OutOfOrder> {
         let mut index = self.shared.index_mut();
         let mut start = batch::BATCH_HEADER_BYTES;
-        let narrow = |position: usize| u32::try_from(position).expect("a batch fits a segment");
+        let to_u32 = |position: usize| u32::try_from(position).expect("a batch fits a segment");
         for record in records {
             let end = start + record.size_bytes();
             match record {
@@ -398,8 +398,8 @@ impl<D: Disk> Log<D> {
                         segment: at.generation,
                         sequence: at.sequence,
                         place: at.place,
-                        start: narrow(start),
-                        end: narrow(end),
+                        start: to_u32(start),
+                        end: to_u32(end),
                     };
                     index.append(span, entry.term)?;
                 }
@@ -419,7 +419,7 @@ impl<D: Disk> Log<D> {
             Spare::Pending(done) => done.recv().ok(),
             Spare::None => None,
         };
-        // Creating it may have failed.
+        // The preparation of the segment may have failed.
         self.shared.check()?;
         self.shared.reuse.filled(self.segment.number);
         self.written_bytes += u64::from(self.free_blocks()) * BLOCK_BYTES as u64;
@@ -442,7 +442,7 @@ impl<D: Disk> Preparation<D> {
     /// Creates the segment and passes it to the log.
     ///
     /// # Errors
-    /// If the disk fails now or failed before. This is final for the log, too.
+    /// If the disk fails now or failed before. The log then fails too.
     pub fn run(self) -> Result<(), LogError> {
         let Self { shared, number, bytes, done, lock } = self;
         shared.check()?;

@@ -1,5 +1,5 @@
-//! Everything that leaves the core. Roles pass messages as [`Free`] or [`Promise`]. Only this file turns them into an
-//! [`Action`], and it sends no promise before the writes that it depends on are durable.
+//! Collects the actions of the core. A [`Free`] message is sent at once. A [`Promise`] is a message that waits until
+//! the writes that it depends on are durable. Only this file turns either into an [`Action`].
 
 use std::collections::VecDeque;
 
@@ -167,10 +167,10 @@ impl Outbox {
         }
         // Called after every step, so it does not allocate if there is nothing to return.
         let mut actions = std::mem::take(&mut self.actions);
-        while let Some(kept) = self.waiting.pop_front_if(|waiting| waiting.after <= self.persisted) {
-            if kept.term == term {
-                let message = Message { term, body: kept.promise.into_body() };
-                actions.push(Action::Send { to: kept.to, message });
+        while let Some(ready) = self.waiting.pop_front_if(|waiting| waiting.after <= self.persisted) {
+            if ready.term == term {
+                let message = Message { term, body: ready.promise.into_body() };
+                actions.push(Action::Send { to: ready.to, message });
             }
         }
         actions

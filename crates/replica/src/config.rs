@@ -26,13 +26,14 @@ pub struct ReplicaConfig {
     /// load. With two large batches, one is on the network while the followers sync the other. One, or more than two,
     /// were slower in `raftmap bench`.
     pub batches_max: usize,
-    /// With this many concurrent requests, requests wait up to 2 ms for others to share a batch. With 64 clients of
-    /// the Redis protocol, this gave about a quarter more `SET` per second.
+    /// With at least this many concurrent requests, each waits up to 2 ms for others to share a batch. With 64
+    /// clients of the Redis protocol, this gave about a quarter more `SET` per second.
     pub concurrent_requests_min: usize,
     /// The maximum size of keys and values in a batch.
     pub batch_bytes_max: usize,
-    /// How long requests wait for a leader before they fail, in milliseconds. An election takes less than a second. A
-    /// waiting request has certainly not been applied, and clients would retry too early or too late.
+    /// How long requests wait for a leader before they fail, in milliseconds. An election takes less than a second.
+    /// Waiting is safe, since the request has not been applied, and faster than a client's retry, which would come too
+    /// early or too late.
     pub leaderless_wait_ms: u64,
     /// The maximum difference between a server's clock and the median of all members' clocks, in milliseconds. Beyond
     /// it, the clock is reported. Cluster time that differs more is corrected.

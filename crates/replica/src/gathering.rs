@@ -10,7 +10,7 @@ const WAITING_MAX: usize = 32;
 /// The maximum wait, since clients may have stopped. It takes 1 to 2 ms, as the clock counts whole milliseconds.
 const WAIT_MS: u64 = 2;
 
-/// The wait of requests of one kind.
+/// Tracks how long the requests of one kind, reads or writes, have waited.
 #[derive(Debug)]
 pub(crate) struct Gathering {
     /// With fewer concurrent requests, none waits.
@@ -25,17 +25,17 @@ impl Gathering {
         Self { concurrent_requests_min, concurrency: 0, since_ms: None }
     }
 
-    /// Whether to send the waiting requests now. `under_way` is the number of requests that have been sent and not
+    /// Whether to send the waiting requests now. `in_flight` is the number of requests that have been sent and not
     /// answered.
-    pub(crate) fn is_over(&mut self, waiting: usize, under_way: usize, now_ms: u64) -> bool {
-        self.concurrency = self.concurrency.max(waiting + under_way);
+    pub(crate) fn is_over(&mut self, waiting: usize, in_flight: usize, now_ms: u64) -> bool {
+        self.concurrency = self.concurrency.max(waiting + in_flight);
         let since_ms = *self.since_ms.get_or_insert(now_ms);
         if self.concurrency < self.concurrent_requests_min || waiting >= WAITING_MAX.min(self.concurrency / 2)
         {
             self.concurrency -= self.concurrency.div_ceil(8);
         } else if now_ms >= since_ms + WAIT_MS {
             // The other clients have stopped.
-            self.concurrency = waiting + under_way;
+            self.concurrency = waiting + in_flight;
         } else {
             return false;
         }

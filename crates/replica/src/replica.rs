@@ -73,7 +73,7 @@ pub struct Replica {
     kept_for: Vec<NodeId>,
     copying: Copying,
     state: StateCheck,
-    /// The last value that the driver received.
+    /// What the state may be used for, as last reported to the driver.
     serves: Serves,
     gossip: Gossip,
     scans: ScanSchedule,
@@ -173,11 +173,11 @@ impl Replica {
 
     /// Returns the effects of all events since the last call, in order.
     pub fn take_effects(&mut self, now: Now) -> Vec<Effect> {
-        self.pump(now);
+        self.process_queue(now);
         for action in self.raft.take_actions() {
             self.act(action);
         }
-        if self.cluster().leader_in_reach().is_some() {
+        if self.cluster().reachable_leader().is_some() {
             self.leader_watch.found();
         }
         let health = self.health();
@@ -195,8 +195,8 @@ impl Replica {
         self.outbox.take(&PeerBatch { clock_ms, log_time_ms, ..self.state.own_digests(&self.view) })
     }
 
-    /// The number of following ticks that only count time if nothing else happens; see [`Raft::quiet_ticks`]. 0 while
-    /// a request is pending or a key may expire, because these deadlines are not counted in ticks.
+    /// The number of upcoming ticks that cause no action unless another event arrives; see [`Raft::quiet_ticks`]. 0
+    /// while a request is pending or a key may expire, because these deadlines are not counted in ticks.
     pub fn quiet_ticks(&self) -> u32 {
         let (leads, health) = (self.raft.is_leader(), self.health());
         let expires = leads && self.view.next_deadline_ms.is_some();
@@ -250,8 +250,8 @@ impl Replica {
         self.raft.id()
     }
 
-    /// The conditions of waiting transactions, except where one of these is being tried. At a leader that has
-    /// processed the last applied entries, none of them holds.
+    /// The conditions of waiting transactions that could be tried next. The simulator checks that none of them holds
+    /// at a leader that has processed the last applied entries.
     pub fn untried_conditions(&self, now: Now) -> Vec<(&MapName, &[Condition])> {
         // Without log time, a leader cannot propose anything.
         let may_try = !self.is_level_due() && self.clock.log_time_ms(now).is_some();
@@ -313,8 +313,8 @@ impl Replica {
         for (ctx, failure) in self.requests.overdue(now.monotonic_ms, applied, leader) {
             self.respond(ctx, Err(failure));
         }
-        let in_reach = self.cluster().leader_in_reach().is_some();
-        if self.leader_watch.tick(now, in_reach, self.formation.is_new()) {
+        let has_leader = self.cluster().reachable_leader().is_some();
+        if self.leader_watch.tick(now, has_leader, self.formation.is_new()) {
             self.fail_queued(&Failure::not_applied(self.cluster().no_leader(), None));
             self.fail_waits_at_leader();
         }
@@ -331,15 +331,15 @@ impl Replica {
             }
         }
         if self.gossip.tick(self.view.applied) {
-            self.peers.ids().for_each(|peer| self.outbox.send_head(peer));
+            self.peers.ids().for_each(|peer| self.outbox.send_even_if_empty(peer));
         }
-        // A removed leader stayed until another one was elected.
+        // A removed leader stays connected until another one is elected, so check again.
         if self.peers.any_removed(&self.view) {
             self.check_members();
         }
         self.compare_clocks(now);
         if self.raft.is_leader() {
-            self.run_next_chore(now);
+            self.run_next_task(now);
         }
     }
 
@@ -427,12 +427,12 @@ impl Replica {
         let expired_remain =
             self.view.next_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.view.log_time_ms);
         if (expired_remain || self.is_raising_level()) && self.raft.is_leader() {
-            self.run_next_chore(now);
+            self.run_next_task(now);
         }
     }
 
     fn scanned(&mut self, digest: StateDigest) {
-        self.gossip.hurry();
+        self.gossip.send_soon();
         let notices = self.state.scanned(digest, Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
     }

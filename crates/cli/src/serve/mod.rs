@@ -1,9 +1,9 @@
 //! `raftmap serve`: one server of a cluster.
 
+mod addresses;
 mod check;
 mod files;
 mod limits;
-mod place;
 mod security;
 mod stop;
 mod traces;
@@ -31,9 +31,9 @@ use raftmap_redis::RedisPort;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
+use self::addresses::{bind_for_clients, bind_for_metrics, bind_for_redis};
+pub(crate) use self::addresses::{own_entry, read_identity};
 use self::limits::{LimitArgs, TimingArgs};
-use self::place::{bind_for_clients, bind_for_metrics, bind_for_redis};
-pub(crate) use self::place::{own_entry, read_identity};
 use self::security::SecurityArgs;
 use self::stop::Stop;
 use self::traces::{TraceArgs, Traces};
@@ -150,8 +150,7 @@ impl Serve {
         let identity = read_identity(&self.data)?;
         self.accept_loss_warning(&identity).iter().for_each(|warning| tracing::warn!("{warning}"));
         let stop = Stop::listen(self.stop_with_stdin)?;
-        // As a task of its own: the server must be able to exit even while something takes long, for example opening
-        // its data.
+        // This is a separate task, so that the server can exit even during a slow step, such as opening its data.
         let stop = tokio::spawn(stop.wait(self.timing.shutdown_timeout()));
         self.remove_ready_file()?;
         let server = Server::open(&self, &identity).await?;
@@ -207,7 +206,7 @@ impl Serve {
             "redis_sentinel": server.sentinel.as_ref().map(RedisPort::address),
             "pid": std::process::id(),
         });
-        // On a thread of its own: the file may be a pipe that nobody reads, which must not block the server.
+        // A separate thread writes the file, because a pipe without a reader must not block the server.
         let write = move || {
             let mut file = OutFile::create(&path, true)?;
             file.write(format!("{ready}\n").as_bytes())?;
@@ -241,7 +240,7 @@ impl Serve {
         config
     }
 
-    fn front_door_config(&self, connections_max: usize, audit: Audit, tracer: Tracer) -> ClientPortConfig {
+    fn client_port_config(&self, connections_max: usize, audit: Audit, tracer: Tracer) -> ClientPortConfig {
         let request_timeout = Duration::from_millis(self.timing.request_timeout_ms);
         let defaults = ClientPortConfig::default();
         ClientPortConfig {
@@ -272,7 +271,7 @@ fn exit_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
 struct Server {
     id: u64,
     node: Node,
-    door: ClientPort,
+    client_port: ClientPort,
     redis: Option<RedisPort>,
     sentinel: Option<RedisPort>,
     observation: Option<Observation>,
@@ -289,7 +288,7 @@ impl Server {
         let ports = 1 + [serve.redis_listen, serve.redis_sentinel_listen].iter().flatten().count();
         let connections_max = files::connections_max(serve.limits.connections_max, ports);
         // Bind the ports before the data directory is opened, so that conflicts are reported before it is touched.
-        let door_listener = bind_for_clients(client_listen).await?;
+        let client_listener = bind_for_clients(client_listen).await?;
         let metrics_listener = match serve.metrics_listen {
             Some(address) => Some(bind_for_metrics(address).await?),
             None => None,
@@ -302,7 +301,7 @@ impl Server {
             Some(address) => Some(bind_for_redis(address, "--redis-sentinel-listen").await?),
             None => None,
         };
-        let (door_security, admission) = checked.front_door()?;
+        let (client_port_security, admission) = checked.client_port()?;
         let audit = serve.security.audit()?;
         let traces = serve.traces.begin(identity);
         let mut config = serve.node_config(peer_listen, checked.files);
@@ -311,43 +310,49 @@ impl Server {
         let peer_address = config.peer_listen;
         let node = Node::start(config).await?;
         let unusable = |error: io::Error| Failure::Failed(format!("cannot use a port: {error}"));
-        let config = serve.front_door_config(connections_max, audit, traces.tracer.clone());
-        let of_redis = ClientPortConfig {
+        let config = serve.client_port_config(connections_max, audit, traces.tracer.clone());
+        let redis_config = ClientPortConfig {
             connections_per_address_max: serve.limits.redis_connections_per_address_max(connections_max),
             ..config.clone()
         };
-        let reception = |listener: &TcpListener| {
-            let secured = security::for_redis(listener, &door_security, &admission);
-            secured.map(|(security, admission)| ConnectionAcceptor::new(security, admission, &of_redis))
+        let acceptor = |listener: &TcpListener| {
+            let secured = security::for_redis(listener, &client_port_security, &admission);
+            secured.map(|(security, admission)| ConnectionAcceptor::new(security, admission, &redis_config))
         };
         let redis = match redis_listener {
             Some(listener) => {
-                let reception = reception(&listener).map_err(unusable)?;
-                Some(RedisPort::open(listener, reception, &node).map_err(unusable)?)
+                let acceptor = acceptor(&listener).map_err(unusable)?;
+                Some(RedisPort::open(listener, acceptor, &node).map_err(unusable)?)
             }
             None => None,
         };
         let sentinel = match (sentinel_listener, &redis) {
             (Some(listener), Some(redis)) => {
-                let reception = reception(&listener).map_err(unusable)?;
+                let acceptor = acceptor(&listener).map_err(unusable)?;
                 let port = redis.address().port();
-                Some(RedisPort::open_sentinel(listener, reception, &node, port).map_err(unusable)?)
+                Some(RedisPort::open_sentinel(listener, acceptor, &node, port).map_err(unusable)?)
             }
             _ => None,
         };
-        let door = ClientPort::open(door_listener, door_security, admission, config, Arc::new(node.clone()))
-            .map_err(unusable)?;
+        let client_port = ClientPort::open(
+            client_listener,
+            client_port_security,
+            admission,
+            config,
+            Arc::new(node.clone()),
+        )
+        .map_err(unusable)?;
         let observation = match metrics_listener {
             Some(listener) => {
                 Some(Observation::open(listener, recorder, readiness(&node)).map_err(unusable)?)
             }
             None => None,
         };
-        let client_address = door.address();
+        let client_address = client_port.address();
         Ok(Self {
             id: identity.node().0,
             node,
-            door,
+            client_port,
             redis,
             sentinel,
             observation,
@@ -357,17 +362,17 @@ impl Server {
         })
     }
 
-    /// Shuts down gracefully: first the requests, then the node.
+    /// Shuts the ports and the node down gracefully. Running requests have `timeout` to finish.
     async fn close(self, timeout: Duration) {
         let redis = async {
             join_all(self.redis.into_iter().chain(self.sentinel).map(RedisPort::close)).await;
         };
-        tokio::join!(self.door.close(), redis, self.node.shut_down(timeout));
+        tokio::join!(self.client_port.close(), redis, self.node.shut_down(timeout));
         self.traces.end().await;
     }
 }
 
-/// Returns whether the node can serve requests.
+/// Returns a probe that checks whether the node can serve requests.
 fn readiness(node: &Node) -> Readiness {
     let node = node.clone();
     Arc::new(move || {

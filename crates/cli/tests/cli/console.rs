@@ -39,10 +39,10 @@ impl Running {
 
     /// Stops the command like Ctrl-C.
     fn interrupt(self) {
-        self.end_by(Signal::INT);
+        self.stop_with(Signal::INT);
     }
 
-    fn end_by(mut self, signal: Signal) {
+    fn stop_with(mut self, signal: Signal) {
         kill_process(Pid::from_child(&self.child), signal).unwrap();
         assert_eq!(wait_exit(&mut self.child).code(), Some(0), "{signal:?}");
     }
@@ -56,7 +56,7 @@ impl Drop for Running {
 }
 
 /// The address and the token of a console.
-fn parts(url: &str) -> (String, String) {
+fn address_and_token(url: &str) -> (String, String) {
     let (address, token) = url.strip_prefix("http://").unwrap().split_once("/console/#token=").unwrap();
     (address.to_owned(), token.to_owned())
 }
@@ -82,7 +82,7 @@ fn a_development_server_serves_local_programs_and_its_console() {
     let mut dev = Running::start(command);
     let address = dev.wait_for("A server is ready at ");
     let address = address.split(". ").next().unwrap().to_owned();
-    let (console, token) = parts(&dev.wait_for("Console: "));
+    let (console, token) = address_and_token(&dev.wait_for("Console: "));
     let program = |line: &str| {
         let mut command = raftmap();
         command.env("RAFTMAP_ENDPOINTS", &address).env("RAFTMAP_INSECURE", "true");
@@ -98,7 +98,7 @@ fn a_development_server_serves_local_programs_and_its_console() {
     let evil = [("authorization", bearer.as_str()), ("host", "evil.example")];
     assert_eq!(call(&console, "Cluster/Status", &evil).0, 403);
 
-    // Sends a request from a web page to the port for programs.
+    // The client port serves programs, but rejects requests whose headers show that they come from a web page.
     assert_eq!(call(&address, "Cluster/Status", &[]).0, 200);
     for page in
         [("origin", "http://evil.example"), ("sec-fetch-site", "same-origin"), ("host", "evil.example")]
@@ -112,15 +112,15 @@ fn a_development_server_serves_local_programs_and_its_console() {
 #[test]
 fn a_stopped_development_server_leaves_nothing_behind() {
     let folder = tempfile::tempdir().unwrap();
-    let left = || fs::read_dir(folder.path()).unwrap().count();
+    let file_count = || fs::read_dir(folder.path()).unwrap().count();
     for signal in [Signal::INT, Signal::TERM, Signal::HUP] {
         let mut command = raftmap();
         command.args(["dev", "--port", "0"]).env("TMPDIR", folder.path());
         let mut dev = Running::start(command);
         let address = dev.wait_for("A server is ready at ");
-        assert!(left() > 0, "its data is elsewhere");
-        dev.end_by(signal);
-        assert_eq!(left(), 0, "{signal:?}");
+        assert!(file_count() > 0, "the data is not in TMPDIR");
+        dev.stop_with(signal);
+        assert_eq!(file_count(), 0, "{signal:?}");
         assert!(TcpStream::connect(address.split(". ").next().unwrap()).is_err(), "{signal:?}");
     }
 }
@@ -151,7 +151,7 @@ fn the_browser_opens_the_console_through_a_private_file() {
     assert!(Path::new(lines[1]).starts_with(&temporary) && Path::new(lines[1]).exists(), "{text}");
     assert!(!lines[1].contains("token") && lines[2].contains(&url), "{text}");
     console.interrupt();
-    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the file is left");
+    assert_eq!(fs::read_dir(&temporary).unwrap().count(), 0, "the file was not removed");
 }
 
 #[test]
@@ -181,7 +181,7 @@ fn development_data_is_kept_in_the_given_folder() {
 fn the_console_uses_the_certificate_of_the_command_line() {
     let mut one = OneServer::start();
     let mut console = Running::start(one.command(["console", "--no-open"]));
-    let (address, token) = parts(&console.wait_for("Console: "));
+    let (address, token) = address_and_token(&console.wait_for("Console: "));
     let bearer = format!("Bearer {token}");
     let status = || call(&address, "Cluster/Status", &[("authorization", &bearer)]).0;
     assert_eq!(status(), 200);
@@ -200,7 +200,7 @@ fn the_console_uses_the_certificate_of_the_command_line() {
     one.cluster.kill(NodeId(1)).unwrap();
     assert_eq!(status(), 503);
     runtime.block_on(one.cluster.start(NodeId(1))).unwrap();
-    wait_until("the console has found the server again", || {
+    wait_until("the console has reconnected", || {
         std::thread::sleep(Duration::from_millis(50));
         status() == 200
     });
@@ -208,7 +208,7 @@ fn the_console_uses_the_certificate_of_the_command_line() {
 }
 
 #[test]
-fn a_console_without_a_server_reports_that() {
+fn a_console_without_a_server_reports_the_connection_error() {
     let mut command = raftmap();
     command.args(["console", "--no-open", "--insecure", "--endpoints", "127.0.0.1:1"]);
     let error = run(&mut command).failure(1);

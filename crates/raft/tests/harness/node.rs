@@ -21,7 +21,7 @@ pub(crate) struct Node {
     pub(crate) durable: LogIndex,
     pub(crate) state: StateId,
     /// The requested snapshot.
-    pub(crate) asked: Option<Asked>,
+    pub(crate) snapshot_request: Option<SnapshotRequest>,
     /// Snapshots that are stored beside the state machine.
     pub(crate) snapshots: Vec<Snapshot>,
     /// The last of the entries that are being applied.
@@ -42,10 +42,10 @@ pub(crate) struct Held {
 
 /// A requested snapshot.
 #[derive(Clone, Debug)]
-pub(crate) struct Asked {
+pub(crate) struct SnapshotRequest {
     pub(crate) from: NodeId,
     pub(crate) at_least: LogIndex,
-    /// The state at its source, once taken. It arrives later.
+    /// The snapshot, once its source has taken it. It arrives later.
     pub(crate) taken: Option<Snapshot>,
 }
 
@@ -69,7 +69,7 @@ impl Node {
             applied: LogIndex(0),
             durable: LogIndex(0),
             state: StateId(0),
-            asked: None,
+            snapshot_request: None,
             snapshots: Vec::new(),
             applying: None,
             fetches: VecDeque::new(),
@@ -80,7 +80,7 @@ impl Node {
     /// Starts or restarts from what is on disk. Each start uses another seed.
     pub(crate) fn start(&mut self, voters: &[NodeId]) {
         self.starts += 1;
-        self.install_named();
+        self.install_recorded_snapshot();
         self.snapshots.clear();
         let durable = self.disk.state().1;
         if durable == Base::STATE_INVALID {
@@ -89,7 +89,7 @@ impl Node {
         }
         assert!(
             durable <= self.applied || self.applied == LogIndex(0),
-            "a log that names more than there is"
+            "the log records more applied entries than the state machine has"
         );
         let seed = self.config.seed.wrapping_mul(1_000_003).wrapping_add(self.id.0 * 1009 + self.starts);
         let config = Config { seed, ..self.config.clone() };
@@ -98,11 +98,11 @@ impl Node {
     }
 
     /// Installs the snapshot that the log records, if that has not happened yet.
-    pub(crate) fn install_named(&mut self) {
+    pub(crate) fn install_recorded_snapshot(&mut self) {
         let (state, _) = self.disk.state();
         if state != self.state {
             let at = self.snapshots.iter().position(|snapshot| snapshot.state == state);
-            let snapshot = self.snapshots.remove(at.expect("the log names a state machine that is there"));
+            let snapshot = self.snapshots.remove(at.expect("the snapshot that the log records exists"));
             self.state = state;
             self.applied = snapshot.position.index;
             self.durable = self.applied;
@@ -115,7 +115,7 @@ impl Node {
         self.disk.crash(kept);
         self.applied = applied.min(self.applied).max(self.durable);
         self.applying = None;
-        self.asked = None;
+        self.snapshot_request = None;
         self.fetches.clear();
     }
 }
