@@ -6,14 +6,14 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from ports import connect
+from ports import RedisServers, connect
 from redis import Redis
 from servers import Servers
 
 
 @pytest.fixture
 def servers(tmp_path: Path) -> Iterator[Servers]:
-    servers = Servers(tmp_path / "servers", options=("--redis-listen", "127.0.0.1:0"))
+    servers = RedisServers(tmp_path / "servers")
     yield servers
     servers.stop()
 

@@ -78,22 +78,6 @@ test("node-redis returns to a server that is restarted", (context) =>
     return client;
   }));
 
-test("Sentinel leads ioredis on to another server", async (context) => {
-  const cluster = await start(context);
-  const { leader, addresses } = await find(cluster);
-  const client = new Redis({ sentinels: addresses, name: "mymaster" }).on("error", ignore);
-  context.after(() => client.disconnect());
-  /** @type {number[]} */
-  const told = [];
-  await together(async () => {
-    while (told.length < 200) {
-      told.push(await client.incr("hits"));
-      if (told.length === 100) await cluster.kill(leader);
-    }
-  });
-  assert.equal(new Set(told).size, told.length, "a lost increment makes a number return");
-});
-
 test("Express keeps its sessions", async (context) => {
   const cluster = await start(context);
   const { addresses } = await find(cluster);

@@ -3,9 +3,22 @@
 from __future__ import annotations
 
 import json
+from pathlib import Path
 
 from redis import Redis
-from servers import PATIENCE, Servers
+from servers import PATIENCE, Servers, free_ports
+
+
+class RedisServers(Servers):
+    """Three servers that keep their Redis ports when they restart, so that clients find them again."""
+
+    def __init__(self, folder: Path) -> None:
+        self._redis_ports = free_ports(3)
+        super().__init__(folder)
+
+    def start(self, id: int, *, wait: bool = True) -> None:
+        self._options = ("--redis-listen", f"127.0.0.1:{self._redis_ports[id - 1]}")
+        super().start(id, wait=wait)
 
 
 def address(servers: Servers, id: int) -> tuple[str, int]:

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import threading
-import time
 from collections.abc import Callable
 from importlib import import_module
 from typing import Any
@@ -12,11 +11,6 @@ import django
 from django.conf import settings
 from django.core.cache import caches
 from ports import address, connect
-from redis import Redis
-from redis.cluster import ClusterNode, RedisCluster
-from redis.exceptions import ConnectionError as Disconnected
-from redis.exceptions import RedisError
-from redis.sentinel import Sentinel
 from servers import PATIENCE, Servers
 
 
@@ -62,45 +56,6 @@ def test_a_lock_excludes(servers: Servers) -> None:
     servers.kill(leader)
     join()
     assert connect(servers, followers[0]).get("sum") == "100"
-
-
-def test_sentinel_leads_on_to_another_server(servers: Servers) -> None:
-    """If the server dies, the client does not know the outcome of one call, and continues at another server."""
-    sentinel = Sentinel([address(servers, id) for id in (1, 2, 3)])
-    # After its own timeout, the library would repeat a call without a word.
-    redis: Redis = sentinel.master_for("mymaster", decode_responses=True, socket_timeout=PATIENCE)
-    host, port = redis.connection_pool.get_master_address()
-    told = [redis.incr("hits") for _ in range(20)]
-    servers.kill(next(id for id in (1, 2, 3) if address(servers, id) == (host, port)))
-    unknown = 0
-    deadline = time.monotonic() + PATIENCE
-    while len(told) < 40:
-        try:
-            told.append(redis.incr("hits"))
-        except Disconnected:
-            unknown += 1
-            # Until another server leads, the Sentinels name the one that died.
-            assert time.monotonic() < deadline
-            time.sleep(0.05)
-    assert told == sorted(set(told))
-    assert len(told) <= told[-1] <= len(told) + unknown
-
-
-def test_a_client_in_cluster_mode_continues_at_another_server(servers: Servers) -> None:
-    leader = servers.leader()
-    nodes = [ClusterNode(*address(servers, id)) for id in (1, 2, 3)]
-    redis: RedisCluster = RedisCluster(startup_nodes=nodes, decode_responses=True, socket_timeout=PATIENCE)
-    keys = [f"key-{number}" for number in range(20)]
-    for key in keys:
-        redis.set(key, key)
-    servers.kill(leader)
-    deadline = time.monotonic() + PATIENCE
-    while True:
-        try:
-            assert [redis.get(key) for key in keys] == keys
-            break
-        except RedisError:
-            assert time.monotonic() < deadline
 
 
 def test_django_keeps_its_sessions(servers: Servers) -> None:

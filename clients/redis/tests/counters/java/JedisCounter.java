@@ -1,0 +1,28 @@
+import java.time.Duration;
+import java.util.Arrays;
+import java.util.Set;
+import java.util.stream.Collectors;
+import redis.clients.jedis.HostAndPort;
+import redis.clients.jedis.RedisClusterClient;
+import redis.clients.jedis.RedisSentinelClient;
+import redis.clients.jedis.UnifiedJedis;
+
+/** The counter of Jedis. */
+final class JedisCounter {
+  private JedisCounter() {}
+
+  public static void main(String[] args) {
+    Set<HostAndPort> nodes = Arrays.stream(args).skip(1).map(HostAndPort::from).collect(Collectors.toSet());
+    UnifiedJedis client = args[0].equals("sentinel") ? sentinel(nodes) : cluster(nodes);
+    Counter.count(client::incr);
+  }
+
+  private static UnifiedJedis sentinel(Set<HostAndPort> nodes) {
+    return RedisSentinelClient.builder().masterName("mymaster").sentinels(nodes).build();
+  }
+
+  /** By default, this client sends a command again if its connection breaks. One that does not must poll for the primary. */
+  private static UnifiedJedis cluster(Set<HostAndPort> nodes) {
+    return RedisClusterClient.builder().nodes(nodes).maxAttempts(1).topologyRefreshPeriod(Duration.ofSeconds(1)).build();
+  }
+}
