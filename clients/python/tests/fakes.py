@@ -154,10 +154,18 @@ class OpenGate:
     async def enter(self, until: float) -> bool:
         return True
 
-    async def enter_before(self, deadline: Callable[[], float]) -> bool:
+    def leave(self) -> None:
+        pass
+
+
+class OpenTurns:
+    async def take(self, timeout: float) -> bool:
         return True
 
-    def leave(self) -> None:
+    def end(self) -> None:
+        pass
+
+    def responded(self) -> None:
         pass
 
 
@@ -205,6 +213,9 @@ class FakeIo:
 
     def gate(self, places: int) -> OpenGate:
         return OpenGate()
+
+    def turns(self, places: int) -> OpenTurns:
+        return OpenTurns()
 
     def flag(self) -> FakeFlag:
         return FakeFlag(self)

@@ -3,20 +3,21 @@
 from __future__ import annotations
 
 import asyncio
+import math
 import socket
 import time
-from collections import deque
-from collections.abc import Awaitable, Callable
+from collections import OrderedDict, deque
+from collections.abc import Awaitable
 from contextlib import suppress
-from typing import Any, TypeVar
+from typing import Any, Generic, TypeVar
 
 from ._io import RECEIVE_BYTES, TICK, Address, Io, LookupTimeout, Receiver
 from ._lookup import LOOKUPS, literal
 
 T = TypeVar("T")
 
-#: Seconds by which a timer is late if the event loop is busy.
-LATE = 0.5
+#: Seconds between two checks whether calls have waited too long for their turn.
+CHECK_INTERVAL = 0.1
 
 
 async def within(operation: Awaitable[T], until: float) -> T:
@@ -106,64 +107,122 @@ class AsyncioChannel:
         self._raw.close()
 
 
-class Timer:
-    """Ends the wait for a turn at a deadline, which can move meanwhile. The task that waits does not notice."""
+class Places(Generic[T]):
+    """A limited number of places, and the queue for them. `T` is what the owner notes about a task that waits."""
 
-    def __init__(self, turn: asyncio.Future[bool], deadline: Callable[[], float]) -> None:
-        self._turn, self._deadline = turn, deadline
-        self._start(deadline())
+    def __init__(self, count: int) -> None:
+        self._free = count
+        #: In order of arrival. A task leaves the queue when its future is set to `False`.
+        self.waiting: OrderedDict[asyncio.Future[bool], T] = OrderedDict()
 
-    def _start(self, until: float) -> None:
-        left = max(0.0, until - time.monotonic())
-        self._handle = asyncio.get_running_loop().call_later(left, self._look, until)
+    def take_at_once(self) -> bool:
+        if not self._free:
+            return False
+        self._free -= 1
+        return True
 
-    def _look(self, until: float) -> None:
-        now, deadline = time.monotonic(), self._deadline()
-        if now > until + LATE:
-            # The event loop was busy, and has not read what arrived meanwhile.
-            deadline = max(deadline, now + 2 * LATE)
-        if deadline > now:
-            self._start(deadline)
-        else:
-            _settle(self._turn, False)
-
-    def cancel(self) -> None:
-        self._handle.cancel()
-
-
-class AsyncioGate:
-    """Cheaper than an `asyncio.Semaphore` with a time limit: tens of thousands of calls can wait here."""
-
-    def __init__(self, places: int) -> None:
-        self._free = places
-        self._waiting: deque[asyncio.Future[bool]] = deque()
-
-    async def enter(self, until: float) -> bool:
-        return await self.enter_before(lambda: until)
-
-    async def enter_before(self, deadline: Callable[[], float]) -> bool:
-        if self._free:
-            self._free -= 1
-            return True
-        turn: asyncio.Future[bool] = asyncio.get_running_loop().create_future()
-        self._waiting.append(turn)
-        timer = Timer(turn, deadline)
+    async def wait(self, turn: asyncio.Future[bool], note: T) -> bool:
+        """Waits in the queue. Returns whether it got a place."""
+        self.waiting[turn] = note
         try:
             return await turn
         except asyncio.CancelledError:
             if not turn.cancelled() and turn.result():
-                self.leave()
+                self.give()
             raise
         finally:
-            timer.cancel()
+            self.waiting.pop(turn, None)
 
-    def leave(self) -> None:
-        while self._waiting:
-            turn = self._waiting.popleft()
+    def give(self) -> None:
+        while self.waiting:
+            turn, _ = self.waiting.popitem(last=False)
             if not turn.done():
                 turn.set_result(True)
                 return
         self._free += 1
+
+
+class AsyncioGate:
+    """Cheaper than an `asyncio.Semaphore` with a time limit."""
+
+    def __init__(self, places: int) -> None:
+        self._places: Places[None] = Places(places)
+
+    async def enter(self, until: float) -> bool:
+        if self._places.take_at_once():
+            return True
+        loop = asyncio.get_running_loop()
+        turn: asyncio.Future[bool] = loop.create_future()
+        timer = loop.call_later(until - time.monotonic(), _settle, turn, False)
+        try:
+            return await self._places.wait(turn, None)
+        finally:
+            timer.cancel()
+
+    def leave(self) -> None:
+        self._places.give()
+
+
+class AsyncioTurns:
+    """Tens of thousands of calls can wait here. They share one timer, and cost nothing while the servers respond.
+
+    A program that starts so many calls is busy for seconds, and reads no response meanwhile. That time does not count.
+    """
+
+    def __init__(self, places: int) -> None:
+        #: Notes when each call came, and its timeout.
+        self._places: Places[tuple[float, float]] = Places(places)
+        #: When the last check was, by the system's clock and by that of `_now`.
+        self._checked_at, self._counted = time.monotonic(), 0.0
+        self._responded_at = 0.0
+        #: No call that waits has a shorter timeout.
+        self._shortest = math.inf
+        self._is_checking = False
+
+    async def take(self, timeout: float) -> bool:
+        if self._places.take_at_once():
+            try:
+                # Calls that were started together with this one use up none of its time.
+                await asyncio.sleep(0)
+            except asyncio.CancelledError:
+                self.end()
+                raise
+            return True
+        self._shortest = min(self._shortest, timeout)
+        if not self._is_checking:
+            self._check_later()
+        return await self._places.wait(asyncio.get_running_loop().create_future(), (self._now(), timeout))
+
+    def end(self) -> None:
+        self._places.give()
+
+    def responded(self) -> None:
+        self._responded_at = self._now()
+
+    def _now(self) -> float:
+        """A clock that stops while a check is overdue."""
+        return self._counted + min(time.monotonic() - self._checked_at, 2 * CHECK_INTERVAL)
+
+    def _check_later(self) -> None:
+        self._checked_at, self._counted = time.monotonic(), self._now()
+        self._is_checking = True
+        asyncio.get_running_loop().call_later(CHECK_INTERVAL, self._check)
+
+    def _check(self) -> None:
+        self._is_checking = False
+        now = self._now()
+        if now >= self._responded_at + self._shortest:
+            self._expire(now)
+        if self._places.waiting:
+            self._check_later()
+
+    def _expire(self, now: float) -> None:
+        self._shortest = math.inf
+        for turn, (came, timeout) in self._places.waiting.items():
+            if now >= max(came, self._responded_at) + timeout:
+                _settle(turn, False)
+            else:
+                self._shortest = min(self._shortest, timeout)
 
 
 class AsyncioFlag:
@@ -200,6 +259,9 @@ def _settle(waiting: asyncio.Future[bool], result: bool) -> None:
 class AsyncioIo(Io):
     def gate(self, places: int) -> AsyncioGate:
         return AsyncioGate(places)
+
+    def turns(self, places: int) -> AsyncioTurns:
+        return AsyncioTurns(places)
 
     def flag(self) -> AsyncioFlag:
         return AsyncioFlag()

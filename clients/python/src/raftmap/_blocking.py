@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import math
 import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Callable, Coroutine
+from collections.abc import Coroutine
 
 # Another class in Python 3.10.
 from concurrent.futures import TimeoutError as FutureTimeout
@@ -105,14 +106,28 @@ class BlockingGate:
     async def enter(self, until: float) -> bool:
         return self._places.acquire(timeout=min(max(0.0, until - time.monotonic()), threading.TIMEOUT_MAX))
 
-    async def enter_before(self, deadline: Callable[[], float]) -> bool:
-        while not await self.enter(deadline()):
-            if time.monotonic() >= deadline():
-                return False
-        return True
-
     def leave(self) -> None:
         self._places.release()
+
+
+class BlockingTurns:
+    def __init__(self, places: int) -> None:
+        self._gate = BlockingGate(places)
+        self._responded_at = -math.inf
+
+    async def take(self, timeout: float) -> bool:
+        since = time.monotonic()
+        while not await self._gate.enter(since + timeout):
+            if self._responded_at <= since:
+                return False
+            since = self._responded_at
+        return True
+
+    def end(self) -> None:
+        self._gate.leave()
+
+    def responded(self) -> None:
+        self._responded_at = time.monotonic()
 
 
 class BlockingFlag:
@@ -129,6 +144,9 @@ class BlockingFlag:
 class BlockingIo(Io):
     def gate(self, places: int) -> BlockingGate:
         return BlockingGate(places)
+
+    def turns(self, places: int) -> BlockingTurns:
+        return BlockingTurns(places)
 
     def flag(self) -> BlockingFlag:
         return BlockingFlag()

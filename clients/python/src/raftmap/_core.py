@@ -54,33 +54,6 @@ class Run:
     waits_until: float = -math.inf
 
 
-class Turns:
-    """Lets some calls run, while others wait. These have no time limit as long as the servers respond.
-
-    A program that starts tens of thousands of calls at once is busy for seconds, and reads no response meanwhile. So
-    the time of a call begins when all have started.
-    """
-
-    def __init__(self, io: Io) -> None:
-        self._io, self._places = io, io.gate(CALLS_MAX)
-        self._responded_at = -math.inf
-
-    async def take(self, timeout: float) -> bool:
-        """Waits for a turn. Returns whether it came before no server had responded for `timeout` seconds."""
-        came = self._io.now()
-        if not await self._places.enter_before(lambda: max(came, self._responded_at) + timeout):
-            return False
-        await self._io.sleep(0)
-        return True
-
-    def end(self) -> None:
-        self._places.leave()
-
-    def responded(self) -> None:
-        """A server has responded to a call."""
-        self._responded_at = self._io.now()
-
-
 class Core:
     """The calls of a client to its cluster, and there to one map."""
 
@@ -88,7 +61,7 @@ class Core:
         self._settings, self._io = settings, io
         self._cluster = Cluster(settings.endpoints, discover=settings.discover, chance=random.random())
         self._network = Network(settings, io, self._cluster)
-        self._turns, self._waiting_places = Turns(io), io.gate(CALLS_MAX)
+        self._turns, self._waiting_places = io.turns(CALLS_MAX), io.gate(CALLS_MAX)
         self._sessions, self._waiting_sessions = Sessions(io.gate(1)), WaitingSessions(io)
         self._polls: set[Poll] = set()
         #: Empty: the default one.

@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from collections import deque
-from collections.abc import Callable
 from typing import Any, Protocol
 
 from ._clock import uptime
@@ -62,10 +61,19 @@ class Gate(Protocol):
     async def enter(self, until: float) -> bool:
         """Waits for a place until `until`. Returns whether there was one."""
 
-    async def enter_before(self, deadline: Callable[[], float]) -> bool:
-        """The same with a deadline that can move."""
-
     def leave(self) -> None: ...
+
+
+class Turns(Protocol):
+    """Lets a limited number of calls run. The others wait, without a time limit as long as the servers respond."""
+
+    async def take(self, timeout: float) -> bool:
+        """Waits for a turn. Returns `False` if no server responds for `timeout` seconds meanwhile."""
+
+    def end(self) -> None: ...
+
+    def responded(self) -> None:
+        """A server has responded to a call."""
 
 
 class Flag(Protocol):
@@ -81,6 +89,8 @@ class Io(Protocol):
     """One way to wait."""
 
     def gate(self, places: int) -> Gate: ...
+
+    def turns(self, places: int) -> Turns: ...
 
     def flag(self) -> Flag: ...
 
