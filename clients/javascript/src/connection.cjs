@@ -300,7 +300,10 @@ function read(stream) {
       .on("data", (piece) => pieces.push(piece))
       .on("end", () => status && resolve({ status, text: Buffer.concat(pieces).toString() }))
       .on("error", reject)
-      .on("close", () => reject(new Error("the connection was lost")));
+      .on("close", () => {
+        // An error is expensive, because of its stack trace.
+        if (!status || !stream.readableEnded) reject(new Error("the connection was lost"));
+      });
   });
 }
 

@@ -24,10 +24,12 @@ class Turns {
   #room = new Room(BYTES_MAX);
   /** @type {Set<{ limit: Limit, since: number, timeoutMs: number }>} */
   #waiting = new Set();
-  /** How much time has counted, and how much had when a server answered last. */
-  #now = 0;
-  #answered = 0;
-  #lookedAt = 0;
+  /** No call that waits has a shorter timeout. While the servers answer within it, the calls cost nothing. */
+  #shortestMs = Infinity;
+  /** When the last look was, by the system's clock and by that of `#now`. */
+  #lookedAt = performance.now();
+  #counted = 0;
+  #answeredAt = 0;
   /** @type {NodeJS.Timeout | undefined} */
   #looking;
 
@@ -48,10 +50,13 @@ class Turns {
    * @param {Limit} limit
    */
   async take(share, timeoutMs, limit) {
+    if (!this.#looking) {
+      this.#count();
+      this.#looking = setInterval(() => this.#look(), LOOK_EVERY_MS).unref();
+    }
     const waiting = { limit, since: this.#now, timeoutMs };
     this.#waiting.add(waiting);
-    this.#lookedAt ||= performance.now();
-    this.#looking ??= setInterval(() => this.#look(), LOOK_EVERY_MS).unref();
+    this.#shortestMs = Math.min(this.#shortestMs, timeoutMs);
     try {
       await this.#room.take(share, limit);
     } finally {
@@ -66,22 +71,37 @@ class Turns {
 
   /** A server has answered a call. */
   answered() {
-    this.#answered = this.#now;
+    this.#answeredAt = this.#now;
+  }
+
+  /** A clock that stops while a look is overdue. */
+  get #now() {
+    return this.#counted + Math.min(performance.now() - this.#lookedAt, 2 * LOOK_EVERY_MS);
+  }
+
+  #count() {
+    this.#counted = this.#now;
+    this.#lookedAt = performance.now();
   }
 
   #look() {
-    const now = performance.now();
-    this.#now += Math.min(now - this.#lookedAt, 2 * LOOK_EVERY_MS);
-    this.#lookedAt = now;
-    for (const { limit, since, timeoutMs } of this.#waiting) {
-      if (this.#now < Math.max(since, this.#answered) + timeoutMs) continue;
-      const reason = `${CALLS_MAX} other calls of this client are in progress, and no server has answered any for ${timeoutMs} ms`;
-      limit.stop(new Failed(reason, { next: "stop" }));
-    }
+    this.#count();
+    if (this.#counted >= this.#answeredAt + this.#shortestMs) this.#expire();
     if (this.#waiting.size > 0) return;
     clearInterval(this.#looking);
     this.#looking = undefined;
-    this.#lookedAt = 0;
+  }
+
+  #expire() {
+    this.#shortestMs = Infinity;
+    for (const { limit, since, timeoutMs } of this.#waiting) {
+      if (this.#counted < Math.max(since, this.#answeredAt) + timeoutMs) {
+        this.#shortestMs = Math.min(this.#shortestMs, timeoutMs);
+      } else {
+        const reason = `${CALLS_MAX} other calls of this client are in progress, and no server has answered any for ${timeoutMs} ms`;
+        limit.stop(new Failed(reason, { next: "stop" }));
+      }
+    }
   }
 }
 

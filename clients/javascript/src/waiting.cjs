@@ -124,11 +124,15 @@ class Changes {
   }
 }
 
+/** @typedef {{ share: number, enter: () => void, isIn: boolean, isGone: boolean, next: Place | undefined }} Place */
+
 /** Limits what is in progress at the same time. Others wait, in the order in which they came. */
 class Room {
   #free;
-  /** @type {{ share: number, enter: () => void, isIn: boolean, isGone: boolean }[]} */
-  #queue = [];
+  /** The queue is a linked list, because `shift` copies a long array. @type {Place | undefined} */
+  #first;
+  /** @type {Place | undefined} */
+  #last;
 
   /** @param {number} size */
   constructor(size) {
@@ -137,16 +141,19 @@ class Room {
 
   /** Takes a share if nobody has to wait for that. @param {number} share */
   takeAtOnce(share) {
-    if (this.#queue.length > 0 || share > this.#free) return false;
+    if (this.#first || share > this.#free) return false;
     this.#free -= share;
     return true;
   }
 
   /** @param {number} share @param {Limit} limit */
   async take(share, limit) {
-    const place = { share, enter: () => {}, isIn: false, isGone: false };
+    /** @type {Place} */
+    const place = { share, enter: () => {}, isIn: false, isGone: false, next: undefined };
     const entered = new Promise((resolve) => (place.enter = () => resolve(undefined)));
-    this.#queue.push(place);
+    if (this.#last) this.#last.next = place;
+    else this.#first = place;
+    this.#last = place;
     this.give(0);
     if (place.isIn) return;
     try {
@@ -161,8 +168,9 @@ class Room {
   /** Returns a share, and lets in who fits. @param {number} share */
   give(share) {
     this.#free += share;
-    for (let [first] = this.#queue; first && (first.isGone || first.share <= this.#free); [first] = this.#queue) {
-      this.#queue.shift();
+    for (let first = this.#first; first && (first.isGone || first.share <= this.#free); first = this.#first) {
+      this.#first = first.next;
+      if (!first.next) this.#last = undefined;
       if (first.isGone) continue;
       this.#free -= first.share;
       first.isIn = true;

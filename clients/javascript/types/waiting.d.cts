@@ -46,6 +46,14 @@ declare class Changes {
     next(): Promise<void>;
     notify(): void;
 }
+export type Place = {
+    share: number;
+    enter: () => void;
+    isIn: boolean;
+    isGone: boolean;
+    next: Place | undefined;
+};
+/** @typedef {{ share: number, enter: () => void, isIn: boolean, isGone: boolean, next: Place | undefined }} Place */
 /** Limits what is in progress at the same time. Others wait, in the order in which they came. */
 declare class Room {
     #private;
