@@ -48,6 +48,7 @@ const { Watching } = require("./watching.cjs");
  * @property {number} [attemptTimeoutMs] How long one server may take before another one is asked: 2,000 by default.
  * @property {boolean} [discover] Whether to use the addresses that the members tell: yes by default. The given endpoints remain in use
  *   if those cannot be reached.
+ * @property {string} [map] The map to read and write. The default map has the name `""`.
  * @typedef {Credentials & OwnOptions} ClientOptions
  */
 
@@ -120,6 +121,7 @@ const { Watching } = require("./watching.cjs");
  * @property {string} version
  */
 
+const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "timeoutMs", "attemptTimeoutMs", "discover", "map"];
 const READ_OPTIONS = [...CALL_OPTIONS, "stale", "minRevision"];
 
 /** @param {ReadOptions} options */
@@ -144,8 +146,8 @@ class Client {
    * @param {ClientOptions} [options]
    */
   constructor(endpoints, options = {}) {
-    const { ca, certificate, key, token, timeoutMs = 10_000, attemptTimeoutMs = 2000, discover = true, ...others } = options;
-    check({ timeoutMs, attemptTimeoutMs, ...others }, ["ca", "certificate", "key", "token", "timeoutMs", "attemptTimeoutMs", "discover"]);
+    const { ca, certificate, key, token, timeoutMs = 10_000, attemptTimeoutMs = 2000, discover = true, map = "", ...others } = options;
+    check({ timeoutMs, attemptTimeoutMs, ...others }, CLIENT_OPTIONS);
     this.#defaults = { timeoutMs, attemptTimeoutMs };
     if (endpoints instanceof Calls) {
       this.#calls = endpoints; // of `map`
@@ -153,12 +155,13 @@ class Client {
     }
     const security = secure({ ca, certificate, key, token });
     const settings = { security, discover, ...this.#defaults };
-    this.#calls = new Calls(new Runner(readEndpoints(endpoints, security !== undefined), settings));
+    this.#calls = new Calls(new Runner(readEndpoints(endpoints, security !== undefined), settings), map);
   }
 
   /**
    * A client with the settings of the command `raftmap`: `RAFTMAP_ENDPOINTS`, with `RAFTMAP_CERTS` and `RAFTMAP_AS`, or `RAFTMAP_CA`,
-   * `RAFTMAP_CERT` and `RAFTMAP_KEY`, or `RAFTMAP_TOKEN` or `RAFTMAP_TOKEN_FILE`, or `RAFTMAP_INSECURE`; and `RAFTMAP_TIMEOUT_MS`.
+   * `RAFTMAP_CERT` and `RAFTMAP_KEY`, or `RAFTMAP_TOKEN` or `RAFTMAP_TOKEN_FILE`, or `RAFTMAP_INSECURE`; and `RAFTMAP_TIMEOUT_MS`
+   * and `RAFTMAP_MAP`.
    * @param {ClientOptions} [options] These take precedence.
    */
   static fromEnvironment(options = {}) {

@@ -54,7 +54,7 @@ function readVariables(variables) {
   const {
     RAFTMAP_ENDPOINTS: endpoints = "", RAFTMAP_CERTS: folder, RAFTMAP_AS: name, RAFTMAP_CA: ca, RAFTMAP_CERT: certificate,
     RAFTMAP_KEY: key, RAFTMAP_TOKEN: tokenText, RAFTMAP_TOKEN_FILE: tokenFile, RAFTMAP_INSECURE: insecure = "false",
-    RAFTMAP_TIMEOUT_MS: timeout = "10000",
+    RAFTMAP_TIMEOUT_MS: timeout = "10000", RAFTMAP_MAP: map,
   } = variables;
   for (const variable of ["CERTS", "CA", "CERT", "KEY", "TOKEN_FILE"].map((part) => `RAFTMAP_${part}`)) {
     if (variables[variable] === "") throw new Error(`${variable} is empty: set it to a path, or unset it`);
@@ -64,7 +64,7 @@ function readVariables(variables) {
 
   const text = tokenFile === undefined ? tokenText : readFile(tokenFile).toString();
   const token = text === undefined ? {} : { token: readToken(text) };
-  const settings = { endpoints, options: { timeoutMs: Number(timeout), ...token } };
+  const settings = { endpoints, options: { timeoutMs: Number(timeout), ...token, ...(map ? { map } : {}) } };
   if (readBoolean("RAFTMAP_INSECURE", insecure)) return settings;
 
   if (!ca && !folder) {

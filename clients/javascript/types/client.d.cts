@@ -56,6 +56,10 @@ export type OwnOptions = {
      * if those cannot be reached.
      */
     discover?: boolean;
+    /**
+     * The map to read and write. The default map has the name `""`.
+     */
+    map?: string;
 };
 export type ClientOptions = Credentials & OwnOptions;
 export type OwnReadOptions = {
@@ -184,7 +188,8 @@ declare class Client {
     constructor(endpoints: string | string[], options?: ClientOptions);
     /**
      * A client with the settings of the command `raftmap`: `RAFTMAP_ENDPOINTS`, with `RAFTMAP_CERTS` and `RAFTMAP_AS`, or `RAFTMAP_CA`,
-     * `RAFTMAP_CERT` and `RAFTMAP_KEY`, or `RAFTMAP_TOKEN` or `RAFTMAP_TOKEN_FILE`, or `RAFTMAP_INSECURE`; and `RAFTMAP_TIMEOUT_MS`.
+     * `RAFTMAP_CERT` and `RAFTMAP_KEY`, or `RAFTMAP_TOKEN` or `RAFTMAP_TOKEN_FILE`, or `RAFTMAP_INSECURE`; and `RAFTMAP_TIMEOUT_MS`
+     * and `RAFTMAP_MAP`.
      * @param {ClientOptions} [options] These take precedence.
      */
     static fromEnvironment(options?: ClientOptions): Client;

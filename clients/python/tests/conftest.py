@@ -2,6 +2,7 @@ from __future__ import annotations
 
 import asyncio
 import inspect
+import os
 import threading
 from collections.abc import Callable, Coroutine, Iterator
 from pathlib import Path
@@ -17,8 +18,8 @@ from raftmap._lock import AsyncLost
 @pytest.fixture(autouse=True)
 def _no_settings(monkeypatch: pytest.MonkeyPatch) -> None:
     """The settings of whoever runs the tests do not count."""
-    for name in ("ENDPOINTS", "CERTS", "AS", "CA", "CERT", "KEY", "TOKEN", "TOKEN_FILE", "INSECURE", "TIMEOUT_MS"):
-        monkeypatch.delenv(f"RAFTMAP_{name}", raising=False)
+    for name in [name for name in os.environ if name.startswith("RAFTMAP_") and name != "RAFTMAP_BIN"]:
+        monkeypatch.delenv(name)
 
 
 @pytest.fixture(scope="session")

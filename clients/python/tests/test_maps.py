@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
 import pytest
 from fakes import LOST
 from mock_server import MockServer
-from servers import PATIENCE, Servers
+from servers import PATIENCE, Servers, until
 
-from raftmap import absent, put
+from raftmap import AsyncClient, Client, absent, put
 
 ENTRY = {"entry": {"key": "YQ==", "value": "MQ==", "revision": "5"}}
 RESPONSES: dict[str, Any] = {
@@ -53,6 +54,24 @@ def test_each_request_names_its_map(kind: Any, name: str) -> None:
         server.requests.clear()
         client.get("a")
         assert {request.get("map", "") for _, request in server.requests} == {""}
+
+
+@pytest.mark.parametrize("name", ["carts", ""])
+def test_the_environment_names_the_map(name: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    async def main() -> None:
+        async with AsyncClient.from_environment(timeout=PATIENCE) as client:
+            await client.get("a")
+            await client.map("").get("a")
+
+    with MockServer(**RESPONSES) as server:
+        for variable, value in {"ENDPOINTS": server.address, "INSECURE": "true", "MAP": name}.items():
+            monkeypatch.setenv(f"RAFTMAP_{variable}", value)
+        with Client.from_environment(timeout=PATIENCE) as client:
+            client.get("a")
+            client.map("").get("a")
+        until("the connection to be closed", lambda: server.open == 0)
+        asyncio.run(main())
+        assert [request.get("map", "") for request in server.requests_of("Get")] == [name, "", name, ""]
 
 
 def test_maps_share_connections_and_sessions_but_not_their_end(kind: Any) -> None:

@@ -3,6 +3,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 import { Client, absent, put } from "../../src/index.js";
+import { until } from "../servers.js";
 import { startMock } from "./mock.js";
 
 const METHODS = ["Delete", "DropMap", "Get", "Put", "Scan", "Txn", "WatchPage"];
@@ -43,6 +44,23 @@ for (const name of ["carts", "", "Wägen/1"]) {
     client.close();
   });
 }
+
+test("the environment names the map, unless an option does", async (context) => {
+  const mock = await startMock(context);
+  const before = process.env;
+  context.after(() => (process.env = before));
+  for (const [RAFTMAP_MAP, options] of [["carts"], [""], ["carts", { map: "" }], ["carts", { map: "orders" }]]) {
+    process.env = { RAFTMAP_ENDPOINTS: mock.address, RAFTMAP_INSECURE: "true", RAFTMAP_TIMEOUT_MS: "60000", RAFTMAP_MAP };
+    const client = Client.fromEnvironment(options);
+    await client.get("a");
+    await client.map("").delete("a");
+    client.close();
+    await assert.rejects(client.map("").get("a"), /closed/);
+  }
+  const named = (/** @type {string} */ name) => mock.requests.filter(({ method }) => method === name).map(({ request }) => request.map ?? "");
+  assert.deepEqual([named("Get"), named("Delete")], [["carts", "", "", "orders"], ["", "", "", ""]]);
+  await until("the connections are closed", () => mock.open === 0);
+});
 
 test("maps share connections and sessions, but not their end", async (context) => {
   const mock = await startMock(context, { WatchPage: ({ after }) => (after === "0" ? { through: "5", reset: true } : undefined) });

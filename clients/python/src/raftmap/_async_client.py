@@ -37,7 +37,6 @@ class AsyncClient(Configured):
         # By event loop: sockets and locks belong to one.
         self._cores: dict[asyncio.AbstractEventLoop, Core] = {}
         self._owner: AsyncClient | None = None
-        self._map = ""
         self._watches: weakref.WeakSet[AsyncWatch] = weakref.WeakSet()
         self._is_closed = False
         renew_in_children(self)

@@ -40,7 +40,6 @@ class Client(Configured):
         self._core = Core(self._settings, BlockingIo())
         #: Of a client for another map: the one that has the connections.
         self._owner: Client | None = None
-        self._map = ""
         self._watches: weakref.WeakSet[Watch] = weakref.WeakSet()
         self._is_closed = False
         renew_in_children(self)

@@ -47,6 +47,7 @@ class Configured:
         timeout: float = 10.0,
         attempt_timeout: float = 2.0,
         discover: bool = True,
+        map: str = "",
     ) -> None:
         """Creates a client. It connects when it is first used.
 
@@ -62,6 +63,7 @@ class Configured:
             attempt_timeout: Seconds after which an attempt without a response moves to another server. Large requests
                 have more time.
             discover: Whether to use servers that are not among `endpoints`.
+            map: The map to read and write. The default map has the empty name.
 
         Without `certs` and `ca`, connections are not encrypted. This is for servers that run with `--insecure`.
 
@@ -88,6 +90,7 @@ class Configured:
             attempt_timeout=attempt_timeout,
             discover=discover,
         )
+        self._map = map
         self._start()
 
     def _start(self) -> None:
@@ -103,7 +106,7 @@ class Configured:
         `RAFTMAP_ENDPOINTS` names the servers. The certificates are in the folder `RAFTMAP_CERTS`, under the name
         `RAFTMAP_AS`, or in the files `RAFTMAP_CA`, `RAFTMAP_CERT` and `RAFTMAP_KEY`. `RAFTMAP_TOKEN` or
         `RAFTMAP_TOKEN_FILE` replaces the client certificate. `RAFTMAP_INSECURE=true` is for servers without TLS.
-        `RAFTMAP_TIMEOUT_MS` is the default of `timeout`.
+        `RAFTMAP_TIMEOUT_MS` is the default of `timeout`. `RAFTMAP_MAP` names the map to use instead of the default one.
         """
         certs, name, ca = _variable("CERTS"), _variable("AS"), _variable("CA")
         certificate, key, token = _variable("CERT"), _variable("KEY"), _variable("TOKEN")
@@ -133,6 +136,7 @@ class Configured:
             timeout=timeout,
             attempt_timeout=attempt_timeout,
             discover=discover,
+            map=_variable("MAP") or "",
         )
 
 
