@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import time
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing, suppress
 from typing import Any
 
 import pytest
@@ -58,6 +61,26 @@ def test_threads_share_a_connection_which_closes_when_it_is_idle(monkeypatch: py
             client.put("a", "1")
             assert server.open == 1
             until("the connection to be closed", lambda: server.open == 0)
+
+
+def test_threads_with_short_lived_loops_share_an_async_client() -> None:
+    """Flask and Django run each async view in a loop of its own."""
+    client = AsyncClient("127.0.0.1:1")
+    both = threading.Barrier(2)
+
+    class Ended(asyncio.SelectorEventLoop):
+        """Holds up a thread that finds it closed, until another one does so, too, if that is possible."""
+
+        def is_closed(self) -> bool:
+            if threading.current_thread() is not threading.main_thread():
+                with suppress(threading.BrokenBarrierError):
+                    both.wait(0.2)
+            return super().is_closed()
+
+    with closing(Ended()) as loop:
+        loop.run_until_complete(client.get_many([]))
+    with ThreadPoolExecutor(2) as threads:
+        assert list(threads.map(lambda _: asyncio.run(client.get_many([])), range(2))) == [[], []]
 
 
 def test_the_time_of_a_call_begins_when_it_is_sent(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import multiprocessing
 from typing import Any
 
 import pytest
 from mock_server import MockServer
-from servers import PATIENCE
+from servers import PATIENCE, Servers
 
 from raftmap import Client, NotApplied
 
@@ -42,3 +43,34 @@ def test_a_mirror_keeps_what_it_has_while_no_server_responds() -> None:
         assert entry_kept.value == b"1"
         assert mirror.age > 0.5
         assert {request["map"] for request in server.requests_of("WatchPage")} == {"carts"}
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_forked_process_can_use_the_mirror_of_its_parent(servers: Servers) -> None:
+    """A web server loads its program, with a mirror of its settings, and then forks its workers."""
+    context = multiprocessing.get_context("fork")
+    is_changed, results = context.Event(), context.Queue()
+
+    def work() -> None:
+        is_changed.wait(PATIENCE)
+        results.put([entry.key_text for entry in mirror.entries()])
+        revision = client.put("preloaded/c", "3")
+        while mirror.revision < revision and mirror.changed(timeout=PATIENCE):
+            pass
+        results.put([entry.key_text for entry in mirror.entries()])
+        mirror.close()
+
+    with Client(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
+        client.put("preloaded/a", "1")
+        with client.mirror("preloaded/") as mirror:
+            worker = context.Process(target=work, daemon=True)
+            worker.start()
+            client.delete("preloaded/a")
+            revision = client.put("preloaded/b", "2")
+            is_changed.set()
+            assert results.get(timeout=PATIENCE) == ["preloaded/b"]
+            assert results.get(timeout=PATIENCE) == ["preloaded/b", "preloaded/c"]
+            worker.join(PATIENCE)
+            assert worker.exitcode == 0
+            while mirror.revision <= revision:
+                assert mirror.changed(timeout=PATIENCE)

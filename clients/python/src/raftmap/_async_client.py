@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import asyncio
+import threading
 import weakref
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mapping
 from copy import copy
@@ -36,6 +37,8 @@ class AsyncClient(Configured):
     def _start(self) -> None:
         # By event loop: sockets and locks belong to one.
         self._cores: dict[asyncio.AbstractEventLoop, Core] = {}
+        #: Each thread can have a loop. Reentrant: a task of a closed loop can use the client while it is destroyed.
+        self._cores_lock = threading.RLock()
         self._owner: AsyncClient | None = None
         self._watches: weakref.WeakSet[AsyncWatch] = weakref.WeakSet()
         self._is_closed = False
@@ -171,8 +174,9 @@ class AsyncClient(Configured):
         for watch in list(self._watches):
             await watch.close()
         if not self._owner:
-            for core in self._cores.values():
-                core.close()
+            with self._cores_lock:
+                for core in self._cores.values():
+                    core.close()
 
     async def __aenter__(self: C) -> C:
         return self
@@ -191,18 +195,21 @@ class AsyncClient(Configured):
 
     def _core(self) -> Core:
         self._check_open()
-        cores = (self._owner or self)._cores
-        loop = asyncio.get_running_loop()
-        if loop not in cores:
-            for ended in [other for other in cores if other.is_closed()]:
-                cores.pop(ended).abandon()
-            cores[loop] = Core(self._settings, AsyncioIo())
-        return cores[loop].of_map(self._map) if self._map else cores[loop]
+        core = (self._owner or self)._core_of(asyncio.get_running_loop())
+        return core.of_map(self._map) if self._map else core
+
+    def _core_of(self, loop: asyncio.AbstractEventLoop) -> Core:
+        with self._cores_lock:
+            if loop not in self._cores:
+                for ended in [other for other in self._cores if other.is_closed()]:
+                    self._cores.pop(ended).abandon()
+                self._cores[loop] = Core(self._settings, AsyncioIo())
+            return self._cores[loop]
 
     def _renew(self) -> None:
         for core in self._cores.values():
             core.abandon()
-        self._cores = {}
+        self._cores, self._cores_lock = {}, threading.RLock()
 
 
 class AsyncScan:

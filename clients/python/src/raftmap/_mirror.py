@@ -22,7 +22,7 @@ class Mirrored:
 
     def __init__(self, watching: Watching) -> None:
         self._watching = watching
-        self._renew()
+        self._lock = threading.Lock()
         self._entries: dict[bytes, Entry] = {}
         self._revision = 0
         #: How many times something has changed, and how many of these `changed` has told.
@@ -33,25 +33,32 @@ class Mirrored:
     def _renew(self) -> None:
         self._lock = threading.Lock()
 
+    def _resume(self) -> None:
+        """Resumes the updates if a fork has stopped them, and if that is possible."""
+
     def get(self, key: Text) -> Entry | None:
         """Returns the entry of `key`; `None` if the key does not exist."""
+        self._resume()
         with self._lock:
             entry = self._entries.get(to_bytes(key))
             return entry if entry and self._exists(entry) else None
 
     def entries(self) -> list[Entry]:
         """Returns all entries, in key order."""
+        self._resume()
         with self._lock:
             return sorted(filter(self._exists, self._entries.values()), key=lambda entry: entry.key)
 
     @property
     def revision(self) -> int:
         """The revision of the last change in this copy."""
+        self._resume()
         return self._revision
 
     @property
     def age(self) -> float:
         """Seconds since a server has confirmed that nothing is missing: a few, while the servers can be reached."""
+        self._resume()
         return self._watching.age
 
     def _exists(self, entry: Entry) -> bool:
@@ -83,15 +90,41 @@ class Mirrored:
 
 
 class Mirror(Mirrored):
-    """A copy of the entries under a prefix, which a thread keeps up to date until `close()`."""
+    """A copy of the entries under a prefix, which a thread keeps up to date until `close()`.
+
+    In a forked process, the first use loads the entries again, and starts another thread.
+    """
 
     def __init__(self, watch: Watch) -> None:
-        super().__init__(watch)
         self._watch = watch
         self._news = threading.Condition()
+        super().__init__(watch)
         self._apply(next(watch))
         self._told = self._changes
+        self._start_thread()
+
+    def _start_thread(self) -> None:
         threading.Thread(target=self._follow, name="raftmap mirror", daemon=True).start()
+        self._has_thread = True
+
+    def _renew(self) -> None:
+        super()._renew()
+        self._news, self._has_thread = threading.Condition(), False
+        # The parent's thread may have received changes that it had not applied yet.
+        self._watch._start_over()
+
+    def _resume(self) -> None:
+        if self._has_thread:
+            return
+        with self._news:
+            if self._has_thread:
+                return
+            try:
+                if entries := next(self._watch, None):
+                    self._apply(entries)
+            except NotApplied as error:
+                self._error = error
+            self._start_thread()
 
     def changed(self, *, timeout: float | None = None) -> int | None:
         """Waits until something has changed since the last call, and returns the revision; `None` after `timeout`
@@ -100,6 +133,7 @@ class Mirror(Mirrored):
         Raises:
             NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
         """
+        self._resume()
         with self._news:
             self._news.wait_for(lambda: self._has_news or self._watch.has_ended, timeout)
             return self._take_news() if self._has_news else None

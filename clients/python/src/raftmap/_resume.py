@@ -20,6 +20,10 @@ class Resume:
         self._held: list[Change] = []
         self._resets = False
 
+    def start_over(self) -> None:
+        """The next server is to send all entries."""
+        self.revision, self._next, self._held, self._resets = 0, "", [], False
+
     def place(self) -> Message:
         """Where the next server is to continue."""
         return {"after": str(self.revision), "from": self._next}

@@ -61,6 +61,12 @@ class Watching:
     def _end(self) -> None:
         self._poll.end()
 
+    def _start_over(self) -> None:
+        """Begins with the entries again, and forgets the request that is in progress."""
+        self._resume.start_over()
+        if not self._poll.has_ended:
+            self._poll = Poll()
+
     async def _next(self) -> Changes | None:
         """The next changes; `None` once the watch or the client is closed."""
         while not self._poll.has_ended:
