@@ -120,6 +120,8 @@ class Attempts {
   #attemptTimeoutMs;
   #deadline;
   #sent = 0;
+  /** How many attempts a server has ended because their time was over. */
+  #tooSlow = 0;
   #maybeApplied = false;
   #isOutOfTime = false;
   /** @type {Failed | undefined} */
@@ -144,13 +146,16 @@ class Attempts {
   }
 
   /**
-   * How long an attempt that starts now may take. A large request gets more time, because sending it again would take as long.
+   * How long an attempt that starts now may take. A large request gets more time, because sending it again would take as long. So does a
+   * slow server, which starts over with each attempt.
    * @param {number} now
    * @param {number} [bytes]
    * @param {number} [waitMs] how long the server may wait
+   * @param {boolean} [hasOneMember] whether no other server can do better
    */
-  attemptTimeoutMs(now, bytes = 0, waitMs = 0) {
-    return Math.max(1, Math.min(this.#deadline - now, this.#attemptTimeoutMs + bytes * PER_BYTE + waitMs));
+  attemptTimeoutMs(now, bytes = 0, waitMs = 0, hasOneMember = false) {
+    const slowMs = hasOneMember ? Infinity : this.#attemptTimeoutMs * 2 ** this.#tooSlow;
+    return Math.max(1, Math.min(this.#deadline - now, (waitMs > 0 ? this.#attemptTimeoutMs + waitMs : slowMs) + bytes * PER_BYTE));
   }
 
   /**
@@ -161,7 +166,8 @@ class Attempts {
    * @returns {number | undefined}
    */
   record(failed, now, chance) {
-    const { next, server, maybeApplied, isTimeout } = failed.facts;
+    const { next, server, maybeApplied, isTimeout, code } = failed.facts;
+    if (code === "DEADLINE") this.#tooSlow += 1;
     if (server) this.#sent += 1;
     this.#maybeApplied ||= this.#isWrite && maybeApplied;
     // What a server said, or why none was reached, tells more than that time ran out.

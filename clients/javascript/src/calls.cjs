@@ -107,7 +107,7 @@ class Calls {
     };
     try {
       return await this.#run(options, { isWrite: true, bytes: JSON.stringify(message).length, waitMs }, async (call) => {
-        const place = taken.place ??= await sessions.begin(call.limit);
+        const place = taken.place ??= await sessions.begin(call);
         try {
           // If it was applied, its conditions need not hold any more. The server would wait for them before it says so.
           return await runner.ask(call, method, tagged(message, place, call.attempts.maybeApplied ? 0 : waitMs));

@@ -28,7 +28,7 @@ const { Watching } = require("./watching.cjs");
 /**
  * @typedef {object} CallOptions
  * @property {number} [timeoutMs] How long the call may take, with all its attempts.
- * @property {number} [attemptTimeoutMs] How long one server may take before another one is asked. A large write gets more time.
+ * @property {number} [attemptTimeoutMs] How long one server may take before another one is asked. Large writes and slow servers get more time.
  * @property {AbortSignal} [signal] Ends the call. A write that was already sent may be applied all the same.
  */
 

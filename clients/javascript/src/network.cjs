@@ -41,6 +41,10 @@ class Network {
     this.#security = security;
   }
 
+  get hasOneMember() {
+    return this.#servers.hasOneMember;
+  }
+
   close() {
     this.#isClosed = true;
     clearTimeout(this.#timer);

@@ -178,7 +178,7 @@ class Runner {
   async askAt(connection, { attempts, limit }, method, message) {
     const text = JSON.stringify(message);
     const { waitMs = 0 } = message;
-    const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs);
+    const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs, this.network.hasOneMember);
     try {
       if (waitMs > 0) return await connection.callWaiting(method, text, timeoutMs, limit);
       return await connection.call(method, text, timeoutMs, limit);

@@ -52,6 +52,8 @@ class Servers {
   #leader = "";
   #refreshedAt = -Infinity;
   #refreshMs = REFRESH_FIRST;
+  /** Whether the cluster is known to consist of one server. */
+  hasOneMember = false;
 
   /**
    * @param {string[]} given the addresses that the client starts with
@@ -96,6 +98,7 @@ class Servers {
         if (address) this.#members.set(id, address);
       }
     }
+    this.hasOneMember = members.length === 1;
     const leader = normalize(members.find((member) => member.leader)?.clientAddress) ?? "";
     // Two responses of one term can differ: one may be from before the election.
     if (BigInt(term) > this.#term || (BigInt(term) === this.#term && leader)) this.#leader = leader;

@@ -2,10 +2,12 @@
 
 "use strict";
 
+const { performance } = require("node:perf_hooks");
 const { Failed } = require("./attempts.cjs");
 const { Session } = require("./session.cjs");
 const { Changes } = require("./waiting.cjs");
 
+/** @typedef {import("./runner.cjs").Call} Call */
 /** @typedef {{ session: Session, sequence: number }} Place */
 
 /** A session, which is opened when a write needs it, and again when the servers have forgotten it. */
@@ -18,19 +20,19 @@ class Sessions {
   #opening;
   #writeEnded = new Changes();
 
-  /** @param {import("./network.cjs").Network} network @param {number} timeoutMs how long opening one may take */
+  /** @param {import("./network.cjs").Network} network @param {number} timeoutMs the least time that opening one gets */
   constructor(network, timeoutMs) {
     this.#network = network;
     this.#timeoutMs = timeoutMs;
   }
 
-  /** A sequence for a new write. @param {import("./waiting.cjs").Limit} limit @returns {Promise<Place>} */
-  async begin(limit) {
+  /** A sequence for a new write. @param {Call} call @returns {Promise<Place>} */
+  async begin(call) {
     for (;;) {
-      const session = this.#session ?? await this.#open(limit);
+      const session = this.#session ?? await this.#open(call);
       const sequence = session.begin();
       if (sequence) return { session, sequence };
-      await limit.wait(this.#writeEnded.next());
+      await call.limit.wait(this.#writeEnded.next());
     }
   }
 
@@ -45,12 +47,13 @@ class Sessions {
     if (this.#session === session) this.#session = undefined;
   }
 
-  /** Opens a session, once for all who wait for it. @param {import("./waiting.cjs").Limit} limit */
-  async #open(limit) {
+  /** Opens a session, once for all who wait for it. @param {Call} call */
+  async #open({ attempts, limit }) {
     const connection = await this.#network.pick(false, limit);
+    const timeoutMs = Math.max(this.#timeoutMs, attempts.attemptTimeoutMs(performance.now(), 0, 0, this.#network.hasOneMember));
     const open = async () => {
       try {
-        return (this.#session = new Session(await connection.call("Map/OpenSession", "{}", this.#timeoutMs)));
+        return (this.#session = new Session(await connection.call("Map/OpenSession", "{}", timeoutMs)));
       } catch (error) {
         this.#network.learn(connection, error);
         // The write itself was not sent. A session that nobody uses expires.

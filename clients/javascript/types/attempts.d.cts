@@ -68,12 +68,14 @@ declare class Attempts {
     /** Whether the write may have been applied by an earlier attempt, or may still be. */
     get maybeApplied(): boolean;
     /**
-     * How long an attempt that starts now may take. A large request gets more time, because sending it again would take as long.
+     * How long an attempt that starts now may take. A large request gets more time, because sending it again would take as long. So does a
+     * slow server, which starts over with each attempt.
      * @param {number} now
      * @param {number} [bytes]
      * @param {number} [waitMs] how long the server may wait
+     * @param {boolean} [hasOneMember] whether no other server can do better
      */
-    attemptTimeoutMs(now: number, bytes?: number, waitMs?: number): number;
+    attemptTimeoutMs(now: number, bytes?: number, waitMs?: number, hasOneMember?: boolean): number;
     /**
      * Records a failure. Returns the pause before the next attempt, or nothing if there is none.
      * @param {Failed} failed

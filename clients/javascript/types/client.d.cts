@@ -15,7 +15,7 @@ export type CallOptions = {
      */
     timeoutMs?: number;
     /**
-     * How long one server may take before another one is asked. A large write gets more time.
+     * How long one server may take before another one is asked. Large writes and slow servers get more time.
      */
     attemptTimeoutMs?: number;
     /**

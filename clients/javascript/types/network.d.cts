@@ -10,6 +10,7 @@ declare class Network {
         security: import("./tls.cjs").Security | undefined;
         discover: boolean;
     });
+    get hasOneMember(): boolean;
     close(): void;
     /** A call begins. Until `leave`, the connections stay open. */
     enter(): void;

@@ -12,6 +12,8 @@ export type Members = {
 };
 declare class Servers {
     #private;
+    /** Whether the cluster is known to consist of one server. */
+    hasOneMember: boolean;
     /**
      * @param {string[]} given the addresses that the client starts with
      * @param {{ discover?: boolean, turn?: number }} [options] `discover`: whether to use the members' own addresses; `turn`: which

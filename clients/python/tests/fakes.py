@@ -29,6 +29,8 @@ SILENT, LOST = "no response", "the connection breaks"
 SLOW, EARLY = "slow", "early"
 #: The seconds before the whole response.
 DELAY = "delay"
+#: The same, but the server responds with `DEADLINE` if the request has less time.
+WORK = "work"
 
 Response = Mapping[str, Any] | str
 Respond = Callable[[Mapping[str, Any]], Response]
@@ -77,6 +79,7 @@ class FakeChannel:
         self._http = H2Connection(H2Configuration(client_side=False, header_encoding="utf-8"))
         self._http.initiate_connection()
         self._paths: dict[int, str] = {}
+        self._timeouts: dict[int, float] = {}
         self._bodies: dict[int, bytes] = {}
         self._receiver: Receiver | None = None
         self.is_closed = False
@@ -94,6 +97,7 @@ class FakeChannel:
         for event in [] if self.is_closed else self._http.receive_data(data):
             if isinstance(event, RequestReceived):
                 self._paths[event.stream_id] = dict(event.headers)[":path"]
+                self._timeouts[event.stream_id] = int(dict(event.headers)["connect-timeout-ms"]) / 1000
                 self._bodies[event.stream_id] = b""
             elif isinstance(event, DataReceived):
                 self._bodies[event.stream_id] += event.data
@@ -106,6 +110,10 @@ class FakeChannel:
         self._send()
 
     def _respond(self, stream: int, response: Response) -> None:
+        if not isinstance(response, str) and (work := response.get(WORK)):
+            timeout = self._timeouts[stream]
+            outcome: Any = {**response, WORK: 0} if work <= timeout else failure("DEADLINE", applied=None)
+            response = {**outcome, DELAY: min(work, timeout)}
         if not isinstance(response, str) and (delay := response.get(DELAY)):
             self._io.after(delay, lambda: self._respond(stream, {**response, DELAY: 0}))
             return

@@ -86,3 +86,13 @@ test("an attempt has the time of an attempt, more for a large request, and no mo
   assert.equal(call().attemptTimeoutMs(9500, 1_000_000), 500);
   assert.equal(call().attemptTimeoutMs(10_500), 1);
 });
+
+test("attempts get longer while servers run out of time", () => {
+  const attempts = new Attempts({ now: 0, isWrite: true, timeoutMs: 10_000, attemptTimeoutMs: 2000 });
+  const after = (/** @type {string} */ code) => {
+    attempts.record(new Failed("why", { server: "a:1", code, isTimeout: true }), 0, 0);
+    return attempts.attemptTimeoutMs(0);
+  };
+  assert.deepEqual(["", "DEADLINE", "NO_LEADER", "DEADLINE", "DEADLINE"].map(after), [2000, 4000, 4000, 8000, 10_000]);
+  assert.equal(attempts.attemptTimeoutMs(0, 0, 500, true), 2500, "a request that waits at its server keeps its time");
+});

@@ -35,6 +35,13 @@ test("the time of a call begins when it is sent", async (context) => {
   client.close();
 });
 
+test("the only server of a cluster has all the time of a call", async (context) => {
+  const mock = await startMock(context, { delayMs: 300, Members: { term: "1", members: [{ id: "1" }] } });
+  const client = new Client(mock.address, { timeoutMs, attemptTimeoutMs: 100 });
+  assert.equal(await client.put("a", "1"), 5n);
+  client.close();
+});
+
 test("a call that waits for its turn fails when no server answers", async (context) => {
   const mock = await startMock(context, { Get: undefined });
   const client = new Client(mock.address, { timeoutMs });

@@ -49,6 +49,8 @@ class Cluster:
         self._leader: Server | None = None
         self._term = self._membership_index = 0
         self._refresh_at = -math.inf
+        #: Whether the cluster is known to consist of one server.
+        self.has_one_member = False
         self._lock = threading.Lock()
 
     def servers(self) -> list[Server]:
@@ -112,6 +114,7 @@ class Cluster:
             if self._discover and known.members and known.membership_index >= self._membership_index:
                 self._membership_index = known.membership_index
                 self._servers = self._with_members(known)
+            self.has_one_member = len(known.members) == 1
             is_led = any(member.leader for member in known.members)
             # Of two responses of one term, one may be from before its leader was elected.
             if known.term > self._term or (known.term == self._term and is_led):

@@ -62,7 +62,7 @@ class Connection:
         self._exchanges: dict[int, Exchange] = {}
         self._channel: Channel | None = None
         self._ready = io.flag()
-        self._is_retired = self._has_received = False
+        self._is_retired = self._has_received = self._is_pinged = False
         self._streams_max = STREAMS_AT_FIRST
         self._error: BaseException | None = None
         self._received_at = io.now()
@@ -146,6 +146,19 @@ class Connection:
             self._rest()
         self._flush()
 
+    def ping(self) -> None:
+        """Asks the server for a sign of life, unless an earlier ping still awaits one."""
+        with self.lock:
+            if self._error or self._is_pinged:
+                return
+            self._is_pinged = True
+            self._http.ping(bytes(8))
+            self._write()
+        self._flush()
+
+    def is_silent_since(self, time: float) -> bool:
+        return self._received_at < time
+
     def doubt(self, exchange: Exchange) -> None:
         """A response did not come in time. If nothing else came, either, the connection takes no more requests."""
         if self._received_at <= exchange.began:
@@ -168,7 +181,7 @@ class Connection:
 
     def received(self, data: bytes) -> None:
         with self.lock:
-            self._received_at = self._io.now()
+            self._received_at, self._is_pinged = self._io.now(), False
             try:
                 self._take(data)
             except (OSError, H2Error) as error:

@@ -28,8 +28,8 @@ from ._types import Committed
 
 T = TypeVar("T")
 
-#: Asks a server, until a deadline.
-Ask = Callable[[Server, float], Awaitable[T]]
+#: Makes one attempt of a call at a server.
+Ask = Callable[[Server, "Run"], Awaitable[T]]
 
 #: How many calls run at once; others wait for their turn. The time of a call begins with it.
 CALLS_MAX = 64
@@ -136,9 +136,9 @@ class Core:
         """
         asking = self._asking(call, call.request, wait=wait, poll=poll)
 
-        async def ask(server: Server, deadline: float) -> T:
+        async def ask(server: Server, run: Run) -> T:
             try:
-                return await asking(server, deadline)
+                return await asking(server, run)
             except Failed as failed:
                 if failed.code in NEXT_IN_WATCH:
                     # It is of an older version. While a cluster is upgraded, others know the call.
@@ -170,10 +170,10 @@ class Core:
     ) -> Pages:
         """Starts a scan."""
 
-        async def ask(server: Server, deadline: float) -> Pages:
+        async def ask(server: Server, run: Run) -> Pages:
             addressed = self._addressed("Map/Scan", request)
             try:
-                return await Pages.open(self._network, server, addressed, deadline, ahead_bytes)
+                return await Pages.open(self._network, server, addressed, run.deadline, ahead_bytes)
             except Failed as failed:
                 failed.next = NEXT_IN_SCAN.get(failed.code, failed.next)
                 raise
@@ -206,8 +206,11 @@ class Core:
     def _asking(self, call: Call[T], request: Message, *, wait: float = 0.0, poll: Poll | None = None) -> Ask[T]:
         request = self._addressed(call.method, request)
 
-        async def ask(server: Server, deadline: float) -> T:
-            response = await self._network.request(server, call.method, request, deadline, wait=wait, poll=poll)
+        async def ask(server: Server, run: Run) -> T:
+            extra = 0.0 if wait else self._extra_time(run)
+            response = await self._network.request(
+                server, call.method, request, run.deadline, wait=wait, extra=extra, poll=poll
+            )
             try:
                 return call.read(response)
             except (AttributeError, LookupError, TypeError, ValueError):
@@ -215,6 +218,13 @@ class Core:
                 raise Failed(server.name, reason, maybe_applied=True, next=Next.END) from None
 
         return ask
+
+    def _extra_time(self, run: Run) -> float:
+        """The seconds beyond `attempt_timeout` that the next attempt gets, if its server shows signs of life."""
+        if self._cluster.has_one_member:
+            # No other server can do better.
+            return math.inf
+        return self._settings.attempt_timeout * (run.history.time_factor - 1)
 
     async def _repeat(self, ask: Ask[T], run: Run, *, any_server: bool) -> T:
         """Attempts until a server responds, for what can be asked any number of times."""
@@ -296,7 +306,7 @@ class Core:
 
     async def _ask(self, server: Server, ask: Ask[T], run: Run) -> T:
         try:
-            response = await ask(server, run.deadline)
+            response = await ask(server, run)
             self._turns.responded()
             return response
         except Failed as failed:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 import os
 import socket
 import ssl
@@ -27,6 +28,8 @@ from ._tls import ProtocolMismatch
 CONNECT_TIMEOUT, UNPROVEN_CONNECT_TIMEOUT = 2.0, 1.0
 #: Seconds more for each byte of a request: 2 for a megabyte. To repeat one that is only slow would slow down others.
 SECONDS_PER_BYTE = 2e-6
+#: The longest timeout that is sent to a server: a day. A call can have an infinite one.
+TIMEOUT_MAX_MS = 24 * 60 * 60 * 1000
 #: OpenSSL's codes for a server certificate that no trusted CA has signed.
 _OTHER_CA = (2, 7, 18, 19, 20, 21, 24, 30)
 
@@ -78,16 +81,17 @@ class Network:
         deadline: float,
         *,
         wait: float = 0.0,
+        extra: float = 0.0,
         poll: Poll | None = None,
     ) -> Any:
         """Sends a request that has one response, and returns that. The server may wait for `wait` seconds before it
-        responds."""
+        responds. It gets `extra` seconds more than usual, as long as it responds to pings."""
         body = _messages.encode(message)
-        exchange, until = await self.post(server, method, "application/json", body, deadline, wait=wait)
+        exchange, until = await self.post(server, method, "application/json", body, deadline, wait=wait, extra=extra)
         try:
             if poll:
                 poll.begin(exchange)
-            status = await exchange.head(until)
+            status = await (self._head_while_alive(exchange, until, len(body)) if extra else exchange.head(until))
             response = await self.read_all(exchange, deadline)
             if poll:
                 poll.finish()
@@ -98,15 +102,41 @@ class Network:
                 return json.loads(response)
         raise _messages.refused(server.name, response, status)
 
+    async def _head_while_alive(self, exchange: Exchange, until: float, size: int) -> int:
+        """The status of a response. A connection that is silent is given up within the usual time of an attempt."""
+        connection, interval = exchange.connection, self._settings.attempt_timeout / 2
+        # A ping would have to wait behind a large request.
+        check_at, pinged_at = self._io.now() + interval + size * SECONDS_PER_BYTE, -math.inf
+        while True:
+            try:
+                return await exchange.head(min(until, check_at))
+            except TimeoutError:
+                if exchange.error or check_at >= until:
+                    raise
+                if connection.is_silent_since(pinged_at):
+                    connection.retire()
+                    raise
+            pinged_at = self._io.now()
+            check_at = pinged_at + interval
+            connection.ping()
+
     async def post(
-        self, server: Server, method: str, content: str, body: bytes, deadline: float, *, wait: float = 0.0
+        self,
+        server: Server,
+        method: str,
+        content: str,
+        body: bytes,
+        deadline: float,
+        *,
+        wait: float = 0.0,
+        extra: float = 0.0,
     ) -> tuple[Exchange, float]:
         """Sends a request. Returns with it until when its response has to begin."""
         while True:
             connection = await self._connect(server, deadline)
-            until = self.until(deadline, len(body), wait)
+            until = self.until(deadline, len(body), wait + extra)
             # A little less than the time that is left, so that the server's own error arrives in time.
-            timeout_ms = max(1, int((until - self._io.now() - wait) * 900 + wait * 1000))
+            timeout_ms = max(1, int(min((until - self._io.now() - wait) * 900 + wait * 1000, TIMEOUT_MAX_MS)))
             headers = [("content-type", content), ("connect-timeout-ms", str(timeout_ms)), *self._settings.headers]
             try:
                 exchange = connection.request(f"/raftmap.v1.{method}", headers, body)

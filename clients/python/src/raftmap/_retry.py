@@ -75,7 +75,7 @@ class History:
 
     def __init__(self, *, is_write: bool) -> None:
         self._is_write = is_write
-        self._attempts = 0
+        self._attempts = self._too_slow = 0
         self._maybe_applied = False
         self._last: Failed | None = None
         self._silent: dict[str, str] = {}
@@ -86,9 +86,16 @@ class History:
         """Whether any of them may have been applied."""
         return self._maybe_applied
 
+    @property
+    def time_factor(self) -> int:
+        """How many times the usual time the next attempt gets. A server that is merely slow starts over with each
+        attempt, and would never finish within the same time."""
+        return 1 << min(self._too_slow, 16)
+
     def record(self, failed: Failed, servers: Collection[str] = ()) -> Next:
         """Takes in a failed attempt. `servers` are all that could be asked."""
         self._attempts += 1
+        self._too_slow += failed.code == "DEADLINE"
         self._maybe_applied |= failed.maybe_applied and self._is_write
         if not failed.code:
             self._silent[failed.server] = failed.reason

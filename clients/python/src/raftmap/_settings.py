@@ -61,7 +61,7 @@ class Configured:
             token: A user's token, instead of a client certificate.
             timeout: Seconds that a call can take, with all its attempts.
             attempt_timeout: Seconds after which an attempt without a response moves to another server. Large requests
-                have more time.
+                and slow servers have more time.
             discover: Whether to use servers that are not among `endpoints`.
             map: The map to read and write. The default map has the empty name.
 
