@@ -74,6 +74,7 @@ const FILES: &[File] = &files![
     "keyboard.js",
     "keys-view.js",
     "main.js",
+    "map-chooser.js",
     "map.js",
     "route.js",
     "series.js",

@@ -1,18 +1,18 @@
-// Keeps unsaved text for each key while the page is open.
+// Keeps unsaved text for each key of each map while the page is open.
 
 import { toHex } from './bytes.js';
 import { isEnding } from './user.js';
 
 const drafts = new Map();
 /** A new key has no name yet. */
-const nameOf = (key) => (key ? toHex(key) : 'new');
+const nameOf = ({ map, key }) => `${key ? toHex(key) : 'new'} ${map}`;
 
 /** `{ base, fields }`: the entry as it was when editing started, and the contents of the fields. */
-export const draftOf = (key) => drafts.get(nameOf(key)) ?? null;
+export const draftOf = (entry) => drafts.get(nameOf(entry)) ?? null;
 
-export const keepDraft = (key, draft) => drafts.set(nameOf(key), draft);
+export const keepDraft = (draft) => drafts.set(nameOf(draft.base), draft);
 
-export const dropDraft = (key) => drafts.delete(nameOf(key));
+export const dropDraft = (entry) => drafts.delete(nameOf(entry));
 
 /**
  * Makes the browser ask before the page is closed with unsaved text. `isTyping()`: whether a form with unsaved text is

@@ -1,5 +1,6 @@
 // The dialog for creating, changing and deleting keys. A key is only written if it has not changed since it was read.
-// Otherwise, the dialog shows both values, and the user decides.
+// Otherwise, the dialog shows both values, and the user decides. It keeps to the map for which it was opened, even if
+// the back button changes the view behind it.
 
 import { decode, isEqual, keyLabel } from './bytes.js';
 import * as conflict from './conflict.js';
@@ -40,16 +41,16 @@ dialog.addEventListener('close', () => {
 guardDrafts(() => open?.isChanged() ?? false);
 
 /** The base for a key that does not exist. */
-const absent = (key) => ({ key, value: new Uint8Array(), revision: '0', expiresAtMs: 0 });
+const absent = (map, key) => ({ map, key, value: new Uint8Array(), revision: '0', expiresAtMs: 0 });
 
-/** Creates a new key, which may start with `prefix`. `done({ key, isRemoved })` is called once it is written. */
-export function create(prefix, done) {
-  resume({ ...absent(null), prefix }, done);
+/** Creates a new key, which may start with `prefix`. `done({ map, key, isRemoved })` is called once it is written. */
+export function create(map, prefix, done) {
+  resume({ ...absent(map, null), prefix }, done);
 }
 
 /** Creates this key, if it still does not exist. */
-export function createKey(key, done) {
-  resume(absent(key), done);
+export function createKey(map, key, done) {
+  resume(absent(map, key), done);
 }
 
 /** Changes an entry, if it still has this revision. */
@@ -63,9 +64,9 @@ export function remove(entry, done) {
   const place = el('div', { class: 'sheet-state' });
   const submitter = el('button', { type: 'submit', class: 'danger filled' }, 'Delete');
   const task = {
-    place, submitter, done, key: entry.key, isRemoval: true,
+    place, submitter, done, map: entry.map, key: entry.key, isRemoval: true,
     fields: [], verb: 'Delete',
-    write: () => write.remove(entry.key, entry.revision),
+    write: () => write.remove(entry),
     onConflict: (current) => {
       if (!current) finish(task, 'The key was deleted already.');
       else {
@@ -76,6 +77,7 @@ export function remove(entry, done) {
   };
   const content = el('form', { submit: (event) => submit(event, task) },
     el('h2', { id: 'editor-title' }, 'Delete this key?'),
+    mapNote(entry),
     el('p', { class: 'sheet-key' }, label),
     el('p', { class: 'note' },
       `Revision ${grouped(entry.revision)}, ${size(entry.value.length)}. It is deleted only if it has not changed.`),
@@ -96,10 +98,10 @@ function openForm(base, done, fields = null) {
   const submitter = el('button', { type: 'submit', class: 'primary' }, isNew ? 'Create' : 'Save');
   const read = () => ({ key: key ? key.read() : base.key, value: value.read(), ttlMs: expiry.read() });
   const task = {
-    base, place, submitter, done, isRemoval: false, verb: isNew ? 'Create' : 'Save',
+    base, place, submitter, done, map: base.map, isRemoval: false, verb: isNew ? 'Create' : 'Save',
     fields: [key && key.input, value.input, expiry.choice, expiry.count, expiry.unit].filter(Boolean),
     typed: () => ({ key: key && key.draft(), value: value.draft(), expiry: expiry.draft() }),
-    drop: () => dropDraft(base.key),
+    drop: () => dropDraft(base),
     write: () => {
       const wanted = read();
       if (!wanted.key || !wanted.value || wanted.ttlMs === null) return null;
@@ -108,7 +110,7 @@ function openForm(base, done, fields = null) {
         return null;
       }
       Object.assign(task, wanted);
-      return write.put(wanted.key, wanted.value, base.revision, wanted.ttlMs);
+      return write.put({ ...base, key: wanted.key }, wanted.value, wanted.ttlMs);
     },
     onConflict: (current) => meet(task, base, current),
     onExpiring: () => expiry.refuseToKeep(),
@@ -116,15 +118,16 @@ function openForm(base, done, fields = null) {
   const isChanged = () => [key, value, expiry].some((field) => field && field.isChanged());
   const leave = () => {
     if (isChanged()) {
-      keepDraft(base.key, { base, fields: task.typed() });
+      keepDraft({ base, fields: task.typed() });
       toast('Your text is kept until you close this page.');
-    } else dropDraft(base.key);
+    } else dropDraft(base);
     close();
   };
   const stands = base.revision === '0' ? 'still does not exist' : `is still at revision ${grouped(base.revision)}`;
   const hint = el('span', { class: 'hint' }, el('kbd', {}, 'Ctrl'), ' ', el('kbd', {}, 'Enter'), isNew ? ' to create' : ' to save');
   show(el('form', { submit: (event) => submit(event, task), keydown: submitByKeys },
     el('h2', { id: 'editor-title' }, isNew ? 'New key' : 'Edit key'),
+    mapNote(base),
     key ? key.element : el('p', { class: 'sheet-key' }, keyLabel(base.key).label),
     value.element, expiry.element,
     !key && el('p', { class: 'note' }, `It is saved only if the key ${stands}.`),
@@ -136,15 +139,15 @@ function openForm(base, done, fields = null) {
 
 /** Opens the form with the unsaved text for this key, if there is any. */
 function resume(base, done) {
-  const draft = draftOf(base.key);
+  const draft = draftOf(base);
   if (!draft || isWritten(draft, base)) {
-    dropDraft(base.key);
+    dropDraft(base);
     openForm(base, done);
     return;
   }
   const { place } = openForm(draft.base, done, draft.fields);
   const startOver = () => {
-    dropDraft(draft.base.key);
+    dropDraft(draft.base);
     openForm(base, done);
   };
   place.replaceChildren(el('p', { class: 'reminder', role: 'status' },
@@ -166,7 +169,7 @@ function remind(place) {
 
 /** Another client has changed the key first. `current`: the current entry; `null` if there is none. */
 function meet(task, base, current) {
-  const entry = current ?? absent(task.key);
+  const entry = current ?? absent(task.map, task.key);
   const isExpiryMet = task.ttlMs === write.UNCHANGED || (task.ttlMs === 0 && current?.expiresAtMs === 0);
   if (current && isExpiryMet && isEqual(current.value, task.value)) {
     finish(task, `The key has this value already, since revision ${grouped(current.revision)}.`);
@@ -179,7 +182,7 @@ function meet(task, base, current) {
     seen: base, current, mine: task.value, isNew: base.revision === '0', editFurther,
     keep: () => {
       finish(task, current ? 'Your value was not written.' : 'The key stays deleted.');
-      keepDraft(entry.key, { base: entry, fields });
+      keepDraft({ base: entry, fields });
     },
     overwrite: () => {
       editFurther();
@@ -266,10 +269,10 @@ function look(task) {
   if (!task.isRemoval) {
     task.drop();
     // The new key has a name by now.
-    keepDraft(task.key, { base: { ...task.base, key: task.key }, fields: task.typed() });
+    keepDraft({ base: { ...task.base, key: task.key }, fields: task.typed() });
   }
   close();
-  task.done({ key: task.key, isRemoved: false });
+  task.done({ map: task.map, key: task.key, isRemoved: false });
 }
 
 function finish(task, text) {
@@ -277,7 +280,7 @@ function finish(task, text) {
   close();
   toast(text);
   announce(text);
-  task.done({ key: task.key, isRemoved: task.isRemoval });
+  task.done({ map: task.map, key: task.key, isRemoved: task.isRemoval });
 }
 
 function escape() {
@@ -297,6 +300,11 @@ function show(content, { escape = close, isChanged = () => false } = {}) {
   dialog.setAttribute('aria-labelledby', 'editor-title');
   if (!dialog.open) dialog.showModal();
   dialog.querySelector('.safe')?.focus();
+}
+
+/** Names the map of an entry, unless it is the default one. */
+function mapNote({ map }) {
+  return map ? el('p', { class: 'note sheet-map' }, 'In the map ', el('strong', {}, map)) : null;
 }
 
 /** `leave()` handles Cancel. A running write is ended first. */

@@ -7,7 +7,7 @@ import { failurePanel } from './explain.js';
 import { Failure } from './failure.js';
 import { dayAndClock, grouped, size, span } from './format.js';
 import { indented, indentedText, isJson } from './json.js';
-import * as map from './map.js';
+import { get } from './map.js';
 
 const FORMS = { text: 'Text', json: 'JSON', hex: 'Hex', base64: 'Base64' };
 /** How much of a value is shown at first. */
@@ -27,15 +27,15 @@ let loading = null;
 /** The last selected format, if this value supports it. */
 let formChosen = null;
 
-/** `isStale()`: whether to use stale reads. `changed({ key, isRemoved })` and `leave()` are callbacks. */
+/** `isStale()`: whether to use stale reads. `changed({ map, key, isRemoved })` and `leave()` are callbacks. */
 export function start(options) {
   ({ isStale, changed, leave } = options);
   setInterval(drawExpiry, 1000);
   narrow.addEventListener('change', () => shown && draw(shown));
 }
 
-/** Shows a key, or none. */
-export async function show(key) {
+/** Shows a key of a map, or none. */
+export async function show(map, key) {
   loading?.abort();
   if (!key) {
     shown = null;
@@ -44,23 +44,23 @@ export async function show(key) {
   }
   loading = new AbortController();
   const { signal } = loading;
-  if (!shown || !isEqual(shown.key, key)) {
+  if (shown?.map !== map || !isEqual(shown.key, key)) {
     shown = null;
     byId('entry').replaceChildren(back(), title(key), el('p', { class: 'note' }, 'Loading'));
   }
   try {
-    const entry = await map.get(key, { isStale: isStale(), signal });
+    const entry = await get(map, key, { isStale: isStale(), signal });
     if (signal.aborted) return;
     const isDrawn = entry && shown?.revision === entry.revision && byId('value');
     shown = entry;
     // Unchanged elements are kept, since the user may be clicking on them.
     if (isDrawn) drawExpiry();
     else if (entry) draw(entry);
-    else drawAbsent(key);
+    else drawAbsent(map, key);
   } catch (failure) {
     if (!(failure instanceof Failure)) throw failure;
     if (signal.aborted) return;
-    const again = button('Try again', () => show(key));
+    const again = button('Try again', () => show(map, key));
     byId('entry').replaceChildren(back(), title(key), failurePanel(failure, { actions: [again] }));
   }
 }
@@ -84,10 +84,10 @@ function title(key) {
   return el('h2', { class: label.length > LONG_KEY ? 'entry-key long' : 'entry-key' }, label, !isText && el('span', { class: 'tag' }, 'hex'));
 }
 
-function drawAbsent(key) {
+function drawAbsent(map, key) {
   byId('entry').replaceChildren(back(), title(key),
     el('p', { class: 'note' }, isStale() ? 'This server does not have this key.' : 'This key does not exist.'),
-    el('div', { class: 'buttons' }, button('Create it', () => editor.createKey(key, changed))));
+    el('div', { class: 'buttons' }, button('Create it', () => editor.createKey(map, key, changed))));
 }
 
 function draw(entry) {
@@ -97,6 +97,7 @@ function draw(entry) {
   if (text !== null && isJson(text)) forms.unshift('json');
   const form = forms.includes(formChosen) ? formChosen : forms[0];
   const facts = el('dl', { class: 'entry-facts' },
+    entry.map ? fact('Map', entry.map) : null,
     fact('Revision', grouped(entry.revision)),
     fact('Size', size(entry.value.length)),
     fact('Content', text === null ? 'binary' : forms[0] === 'json' ? 'JSON' : 'text'),
@@ -104,7 +105,7 @@ function draw(entry) {
   const actions = el('div', { class: 'buttons' },
     button('Edit', edit, 'primary'),
     button('Copy', () => copy(entry)),
-    button('Reload', () => show(entry.key)),
+    button('Reload', () => show(entry.map, entry.key)),
     button('Delete', remove, 'danger'));
   const place = byId('entry');
   const focused = place.contains(document.activeElement) ? document.activeElement.textContent : null;

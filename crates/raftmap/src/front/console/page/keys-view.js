@@ -1,4 +1,4 @@
-// The key browser: a search by prefix, a tree of folders, and the selected key.
+// The key browser: a map, a search by prefix, a tree of folders, and the selected key.
 
 import { decode, isEqual, toHex, typedText, utf8 } from './bytes.js';
 import { includes, nextChange } from './changes.js';
@@ -11,7 +11,8 @@ import { MALFORMED } from './fields.js';
 import { counted } from './format.js';
 import { KeyList } from './key-list.js';
 import { KeyTree, isFolder } from './key-tree.js';
-import * as map from './map.js';
+import { scanner } from './map.js';
+import * as mapChooser from './map-chooser.js';
 import { current, go, onRoute, toKeys } from './route.js';
 
 /** Delay after typing before the search starts. */
@@ -20,7 +21,7 @@ const TYPING_MS = 180;
 const REFRESH_MS = 1000;
 
 /** The search and its results. `reads` aborts running reads for `tree`; `chosen` is the key in the URL. */
-const shown = { prefix: '', encoding: 'text', tree: null, reads: null, chosen: null };
+const shown = { map: '', prefix: '', encoding: 'text', tree: null, reads: null, chosen: null };
 /** Aborts the running search. Earlier results remain usable until it has finished. */
 let search = null;
 let typing = 0;
@@ -45,6 +46,7 @@ export function start() {
   byId('prefix-encoding').addEventListener('change', respell);
   byId('stale').addEventListener('change', reload);
   byId('new-key').addEventListener('click', create);
+  mapChooser.start((map) => go(toKeys({ ...shown, map, key: null })));
   entryView.start({ isStale, changed, leave });
   onRoute(follow);
 }
@@ -52,13 +54,14 @@ export function start() {
 /** Refreshes the results. */
 export function reload() {
   load();
-  if (shown.chosen) entryView.show(shown.chosen);
+  mapChooser.load();
+  if (shown.chosen) entryView.show(shown.map, shown.chosen);
 }
 
 /** Creates a new key, which starts with the current prefix. */
 export function create() {
   const prefix = decode(shown.prefix, shown.encoding);
-  editor.create(prefix ?? new Uint8Array(), changed);
+  editor.create(shown.map, prefix ?? new Uint8Array(), changed);
 }
 
 /** The URL of the last search. */
@@ -68,22 +71,27 @@ const tab = () => byId('tabs').querySelector('[data-view=keys]');
 
 export const isStale = () => byId('stale').checked;
 
-function follow({ view, key, ...asked }) {
+function follow({ view, map, key, ...asked }) {
   if (view !== 'keys') return;
   // The field has one line, and would remove line breaks.
   const isTyped = asked.encoding === 'hex' || !/[\r\n]/.test(asked.prefix);
   const { prefix, encoding } = isTyped ? asked : { prefix: toHex(utf8(asked.prefix)), encoding: 'hex' };
   const isOther = prefix !== shown.prefix || encoding !== shown.encoding;
-  Object.assign(shown, { prefix, encoding });
+  const isOtherMap = map !== shown.map;
+  if (isOtherMap || !(search || shown.tree)) mapChooser.load();
+  Object.assign(shown, { map, prefix, encoding });
+  mapChooser.show(map);
+  // Unlike those of another prefix, the keys of another map must not stay in the list while it loads.
+  if (isOtherMap) replace(null, null);
   if (document.activeElement !== byId('prefix')) byId('prefix').value = prefix;
   byId('prefix-encoding').value = encoding;
   const isSame = key && shown.chosen ? isEqual(key, shown.chosen) : key === shown.chosen;
   shown.chosen = key;
   byId('browser').classList.toggle('has-entry', key !== null);
-  tab().href = toKeys({ prefix, encoding, key });
-  if (isOther || !(search || shown.tree)) load({ isOther: true });
+  tab().href = toKeys({ map, prefix, encoding, key });
+  if (isOther || isOtherMap || !(search || shown.tree)) load({ isOther: true });
   else if (key && !isSame) reveal(key);
-  if (!isSame || !key) entryView.show(key);
+  if (isOtherMap || !isSame || !key) entryView.show(map, key);
   draw();
 }
 
@@ -99,7 +107,7 @@ function typed() {
   typing = 0;
   const [prefix, encoding] = [byId('prefix').value, byId('prefix-encoding').value];
   complain(faultOf({ prefix, encoding }));
-  const wanted = toKeys({ prefix, encoding, key: shown.chosen });
+  const wanted = toKeys({ map: shown.map, prefix, encoding, key: shown.chosen });
   // The user may have left the view meanwhile.
   if (current().view === 'keys') go(wanted, false);
   else tab().href = wanted;
@@ -127,7 +135,7 @@ function complain(text) {
   setAttribute(byId('prefix'), 'aria-invalid', text !== '');
 }
 
-/** `isOther`: the prefix has changed. Otherwise, the same folders stay open. */
+/** `isOther`: the map or the prefix has changed. Otherwise, the same folders stay open. */
 async function load({ isOther = false } = {}) {
   search?.abort();
   search = null;
@@ -142,7 +150,7 @@ async function load({ isOther = false } = {}) {
   const reads = new AbortController();
   const { signal } = reads;
   search = reads;
-  const tree = new KeyTree(prefix, map.scanner({ isStale: isStale(), signal }));
+  const tree = new KeyTree(prefix, scanner(shown.map, { isStale: isStale(), signal }));
   byId('keys').setAttribute('aria-busy', 'true');
   const isDone = await attempt(signal, async () => {
     if (isOther || !shown.tree) await tree.load(tree.root);
@@ -179,12 +187,12 @@ function replace(tree, reads) {
 /** Refreshes the results once they have changed. */
 async function refresh(tree, signal) {
   const earliest = performance.now() + REFRESH_MS;
-  const keys = await nextChange({ prefix: tree.root.prefix, revision: tree.scan.since(), signal });
+  const keys = await nextChange({ map: shown.map, prefix: tree.root.prefix, revision: tree.scan.since(), signal });
   if (keys === null) return;
   await new Promise((done) => setTimeout(done, earliest - performance.now()));
   if (signal.aborted || search) return;
   const { chosen } = shown;
-  if (chosen && (keys.length === 0 || includes(keys, chosen))) entryView.show(chosen);
+  if (chosen && (keys.length === 0 || includes(keys, chosen))) entryView.show(shown.map, chosen);
   await load();
 }
 
@@ -202,10 +210,10 @@ async function attempt(signal, read) {
 
 function refuse(failure) {
   const actions = [button('Try again', () => load())];
-  if (!isStale() && failure.code !== 'DENIED' && failure.code !== 'UNAUTHENTICATED') {
+  if (!isStale() && !['DENIED', 'UNAUTHENTICATED', 'INVALID', 'TOO_LARGE'].includes(failure.code)) {
     actions.push(button('Read only from this server', readHere));
   }
-  const note = failure.code === 'DENIED' ? 'If you have access to some keys only, search for their prefix.' : '';
+  const note = failure.code === 'DENIED' ? 'If you have access to some keys only, choose their map and search for their prefix.' : '';
   byId('keys-failure').replaceChildren(failurePanel(failure, { actions, note }));
 }
 
@@ -280,11 +288,13 @@ export function leave() {
 }
 
 /** A key was written or deleted on this page. */
-async function changed({ key, isRemoved }) {
-  const isHere = current().view === 'keys' && shown.chosen && isEqual(shown.chosen, key);
-  if (isRemoved) go(toKeys({ ...shown, key: null }), false);
-  else if (isHere) entryView.show(key);
-  else go(toKeys({ ...shown, key }));
+async function changed({ map, key, isRemoved }) {
+  const isHere = current().view === 'keys' && map === shown.map && shown.chosen && isEqual(shown.chosen, key);
+  if (isRemoved) go(toKeys({ ...shown, map, key: null }), false);
+  else if (isHere) entryView.show(map, key);
+  else go(toKeys({ ...shown, map, key }));
+  // A map exists from its first key to its last.
+  mapChooser.load();
   await load();
   if (document.activeElement === document.body) list.focus();
 }

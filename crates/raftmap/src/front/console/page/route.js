@@ -13,22 +13,24 @@ function claim() {
 }
 claim();
 
-/** `{ view, prefix, encoding, key }` from the URL. */
+/** `{ view, map, prefix, encoding, key }` from the URL. The default map has the empty name. */
 export function current() {
   const [path, query = ''] = location.hash.replace(/^#\/?/, '').split('?');
   const asked = new URLSearchParams(query);
   const key = asked.get('key');
   return {
     view: ['keys', 'events'].includes(path) ? path : 'cluster',
+    map: asked.get('map') ?? '',
     prefix: asked.get('prefix') ?? '',
     encoding: asked.get('in') === 'hex' ? 'hex' : 'text',
     key: key ? fromBase64(key) : null,
   };
 }
 
-/** The URL for the keys with `prefix`, and one selected key. */
-export function toKeys({ prefix = '', encoding = 'text', key = null }) {
+/** The URL for the keys with `prefix` in `map`, and one selected key. */
+export function toKeys({ map = '', prefix = '', encoding = 'text', key = null }) {
   const query = new URLSearchParams();
+  if (map) query.set('map', map);
   if (prefix) query.set('prefix', prefix);
   if (encoding === 'hex') query.set('in', 'hex');
   if (key) query.set('key', toBase64Url(key));

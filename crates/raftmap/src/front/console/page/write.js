@@ -28,25 +28,26 @@ const PASSING = new Set([
 let session = null;
 
 /**
- * Sets `key`, if its revision still equals `revision`; `'0'` means that it must not exist. `ttlMs` can be `UNCHANGED`
- * for an existing key.
+ * Sets `key` in `map`, if its revision still equals `revision`; `'0'` means that it must not exist. `ttlMs` can be
+ * `UNCHANGED` for an existing key.
  */
-export function put(key, value, revision, ttlMs = 0) {
+export function put({ map, key, revision }, value, ttlMs = 0) {
   const isKept = ttlMs === UNCHANGED;
   const entry = { key: toBase64(key), value: toBase64(value), ttlMs: isKept ? '0' : String(ttlMs) };
-  return new Write(key, revision, { put: entry }, isKept);
+  return new Write({ map, key, revision }, { put: entry }, isKept);
 }
 
-/** Deletes `key`, if its revision still equals `revision`. */
-export function remove(key, revision) {
-  return new Write(key, revision, { delete: toBase64(key) });
+/** Deletes `key` in `map`, if its revision still equals `revision`. */
+export function remove({ map, key, revision }) {
+  return new Write({ map, key, revision }, { delete: toBase64(key) });
 }
 
 /** A write, from the first attempt to its result. */
 class Write {
-  constructor(key, revision, operation, keepsExpiry = false) {
-    Object.assign(this, { key, revision, operation, keepsExpiry });
+  constructor({ map, key, revision }, operation, keepsExpiry = false) {
+    Object.assign(this, { map, key, revision, operation, keepsExpiry });
     this.request = {
+      map,
       conditions: [{ key: toBase64(key), revision }],
       then: [operation],
       otherwise: [{ get: toBase64(key) }],
@@ -95,7 +96,7 @@ class Write {
     return {
       succeeded: answer.succeeded === true,
       revision: answer.revision ?? '0',
-      current: answer.succeeded ? null : entryIn(answer),
+      current: answer.succeeded ? null : entryIn(this.map, answer),
     };
   }
 
@@ -104,7 +105,7 @@ class Write {
    * ends the write.
    */
   async takeExpiry(signal) {
-    const current = await get(this.key, { isStale: false, signal });
+    const current = await get(this.map, this.key, { isStale: false, signal });
     if (current?.revision !== this.revision) return { succeeded: false, revision: '0', current };
     const isForEver = current.expiresAtMs === 0;
     const leftMs = current.expiresAtMs - Date.now();
@@ -126,8 +127,8 @@ class Write {
   }
 }
 
-function entryIn({ results = [] }) {
-  return results[0]?.entry ? entryOf(results[0].entry) : null;
+function entryIn(map, { results = [] }) {
+  return results[0]?.entry ? entryOf(map, results[0].entry) : null;
 }
 
 /** The page runs one write at a time, so the server need not remember earlier ones. */
