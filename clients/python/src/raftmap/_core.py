@@ -28,8 +28,8 @@ from ._types import Committed
 
 T = TypeVar("T")
 
-#: Asks a server, until a deadline.
-Ask = Callable[[Server, float], Awaitable[T]]
+#: Makes one attempt of a call at a server.
+Ask = Callable[[Server, "Run"], Awaitable[T]]
 
 #: How many calls run at once; others wait for their turn. The time of a call begins with it.
 CALLS_MAX = 64
@@ -54,33 +54,6 @@ class Run:
     waits_until: float = -math.inf
 
 
-class Turns:
-    """Lets some calls run, while others wait. These have no time limit as long as the servers respond.
-
-    A program that starts tens of thousands of calls at once is busy for seconds, and reads no response meanwhile. So
-    the time of a call begins when all have started.
-    """
-
-    def __init__(self, io: Io) -> None:
-        self._io, self._places = io, io.gate(CALLS_MAX)
-        self._responded_at = -math.inf
-
-    async def take(self, timeout: float) -> bool:
-        """Waits for a turn. Returns whether it came before no server had responded for `timeout` seconds."""
-        came = self._io.now()
-        if not await self._places.enter_before(lambda: max(came, self._responded_at) + timeout):
-            return False
-        await self._io.sleep(0)
-        return True
-
-    def end(self) -> None:
-        self._places.leave()
-
-    def responded(self) -> None:
-        """A server has responded to a call."""
-        self._responded_at = self._io.now()
-
-
 class Core:
     """The calls of a client to its cluster, and there to one map."""
 
@@ -88,7 +61,7 @@ class Core:
         self._settings, self._io = settings, io
         self._cluster = Cluster(settings.endpoints, discover=settings.discover, chance=random.random())
         self._network = Network(settings, io, self._cluster)
-        self._turns, self._waiting_places = Turns(io), io.gate(CALLS_MAX)
+        self._turns, self._waiting_places = io.turns(CALLS_MAX), io.gate(CALLS_MAX)
         self._sessions, self._waiting_sessions = Sessions(io.gate(1)), WaitingSessions(io)
         self._polls: set[Poll] = set()
         #: Empty: the default one.
@@ -163,9 +136,9 @@ class Core:
         """
         asking = self._asking(call, call.request, wait=wait, poll=poll)
 
-        async def ask(server: Server, deadline: float) -> T:
+        async def ask(server: Server, run: Run) -> T:
             try:
-                return await asking(server, deadline)
+                return await asking(server, run)
             except Failed as failed:
                 if failed.code in NEXT_IN_WATCH:
                     # It is of an older version. While a cluster is upgraded, others know the call.
@@ -197,10 +170,10 @@ class Core:
     ) -> Pages:
         """Starts a scan."""
 
-        async def ask(server: Server, deadline: float) -> Pages:
+        async def ask(server: Server, run: Run) -> Pages:
             addressed = self._addressed("Map/Scan", request)
             try:
-                return await Pages.open(self._network, server, addressed, deadline, ahead_bytes)
+                return await Pages.open(self._network, server, addressed, run.deadline, ahead_bytes)
             except Failed as failed:
                 failed.next = NEXT_IN_SCAN.get(failed.code, failed.next)
                 raise
@@ -233,8 +206,11 @@ class Core:
     def _asking(self, call: Call[T], request: Message, *, wait: float = 0.0, poll: Poll | None = None) -> Ask[T]:
         request = self._addressed(call.method, request)
 
-        async def ask(server: Server, deadline: float) -> T:
-            response = await self._network.request(server, call.method, request, deadline, wait=wait, poll=poll)
+        async def ask(server: Server, run: Run) -> T:
+            extra = 0.0 if wait else self._extra_time(run)
+            response = await self._network.request(
+                server, call.method, request, run.deadline, wait=wait, extra=extra, poll=poll
+            )
             try:
                 return call.read(response)
             except (AttributeError, LookupError, TypeError, ValueError):
@@ -242,6 +218,13 @@ class Core:
                 raise Failed(server.name, reason, maybe_applied=True, next=Next.END) from None
 
         return ask
+
+    def _extra_time(self, run: Run) -> float:
+        """The seconds beyond `attempt_timeout` that the next attempt gets, if its server shows signs of life."""
+        if self._cluster.has_one_member:
+            # No other server can do better.
+            return math.inf
+        return self._settings.attempt_timeout * (run.history.time_factor - 1)
 
     async def _repeat(self, ask: Ask[T], run: Run, *, any_server: bool) -> T:
         """Attempts until a server responds, for what can be asked any number of times."""
@@ -323,7 +306,7 @@ class Core:
 
     async def _ask(self, server: Server, ask: Ask[T], run: Run) -> T:
         try:
-            response = await ask(server, run.deadline)
+            response = await ask(server, run)
             self._turns.responded()
             return response
         except Failed as failed:
