@@ -76,6 +76,10 @@ impl<'a> Attempts<'a> {
         if next == Next::End {
             return Err(std::mem::take(&mut self.history).into_error());
         }
+        if failed.needs_more_time {
+            // Otherwise a cluster that is slower than one attempt would fail every call, whatever its timeout.
+            self.timeouts = Timeouts::new(self.timeouts.call, 2 * self.timeouts.attempt);
+        }
         let next_attempt = Instant::now() + self.history.pause(failed, fastrand::f64());
         if next_attempt >= self.deadline {
             return Err(self.give_up());

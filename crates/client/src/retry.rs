@@ -40,6 +40,8 @@ pub(crate) struct Failed {
     pub(crate) leader: Option<String>,
     /// The pause that the server requests.
     pub(crate) retry_after: Duration,
+    /// Whether the server responded that it ran out of time: it is slow, not gone.
+    pub(crate) needs_more_time: bool,
 }
 
 impl Failed {
@@ -50,6 +52,7 @@ impl Failed {
             cause: Box::new(Cause { reason, server: server.to_owned(), ..Cause::default() }),
             leader: None,
             retry_after: Duration::ZERO,
+            needs_more_time: false,
         }
     }
 
@@ -97,6 +100,7 @@ impl Failed {
             leader: Some(failure.leader)
                 .filter(|leader| !leader.is_empty() && !leader.eq_ignore_ascii_case(server)),
             retry_after: Duration::from_millis(failure.retry_after_ms.into()).min(RETRY_AFTER_MAX),
+            needs_more_time: code == Some(Code::DEADLINE),
         }
     }
 

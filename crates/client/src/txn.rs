@@ -208,6 +208,11 @@ impl Client {
         Txn { client: self, request, wait: Duration::ZERO, timeout: None }
     }
 
+    /// The same as [`Self::txn`], under the name that it has in the clients for Python and JavaScript.
+    pub fn transact(&self) -> Txn<'_> {
+        self.txn()
+    }
+
     /// Sets `key` to `value` if the key is as expected. The new value never expires.
     pub fn compare_and_swap(
         &self,

@@ -37,6 +37,26 @@ impl Client {
         Delete { client: self, key: key.into(), return_previous: false, timeout: None }
     }
 
+    /// Sets `key` to `value`, and returns its previous entry. For more options, see [`Put::return_previous`].
+    ///
+    /// # Errors
+    /// Those of [`Self::put`].
+    pub async fn exchange(
+        &self,
+        key: impl Into<Bytes>,
+        value: impl Into<Bytes>,
+    ) -> Result<Option<Entry>, Error> {
+        Ok(self.put(key, value).return_previous().await?.previous)
+    }
+
+    /// Deletes `key`, and returns its entry. For more options, see [`Delete::return_previous`].
+    ///
+    /// # Errors
+    /// Those of [`Self::delete`].
+    pub async fn pop(&self, key: impl Into<Bytes>) -> Result<Option<Entry>, Error> {
+        Ok(self.delete(key).return_previous().await?.previous)
+    }
+
     /// Deletes several keys atomically.
     pub fn delete_many<K: Into<Bytes>>(&self, keys: impl IntoIterator<Item = K>) -> DeleteMany<'_> {
         let keys = keys.into_iter().map(Into::into).collect();

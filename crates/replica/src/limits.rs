@@ -108,7 +108,9 @@ fn mostly_removes(changes: &ElementChanges) -> bool {
 mod tests {
     use bytes::Bytes;
     use raftmap_raft::{Config, NodeId};
-    use raftmap_state::{Delete, ExtendEntry, MapName, Member, Put, PutEntry, SessionLimits, Txn};
+    use raftmap_state::{
+        Delete, ElementsEntry, ExtendEntry, MapName, Member, Put, PutEntry, SessionLimits, Txn,
+    };
 
     use super::*;
 
@@ -150,7 +152,13 @@ mod tests {
     #[test]
     fn a_nearly_full_disk_refuses_what_grows_the_map() {
         let mut limits = limits();
+        let elements = |changes: &[Option<&str>]| {
+            let changes = ElementChanges::new(changes.iter().map(|value| ("name", *value)));
+            txn(Operation::Elements(ElementsEntry { changes, ..ElementsEntry::default() }))
+        };
         let grows = [
+            elements(&[Some("1")]),
+            elements(&[None, Some("1"), Some("2"), Some("3")]),
             write(WriteRequest::Put(Put { entries: vec![put(1)], return_previous: false })),
             txn(Operation::Put(put(1))),
         ];
@@ -161,6 +169,7 @@ mod tests {
             txn(Operation::Extend(extend)),
             Body::OpenSession(SessionLimits::default()),
             Body::Time,
+            elements(&[None, Some("1"), Some("2")]),
         ];
         let space = |free_bytes, upkeep_bytes| DiskSpace { free_bytes, reserve_bytes: 100, upkeep_bytes };
         let told = [100, 99, 98, 100, 101].map(|free_bytes| limits.measured(space(free_bytes, 0)));

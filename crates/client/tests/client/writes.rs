@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap_client::{Code, Error, Expected, Operation};
+use raftmap_client::{Client, Code, Error, Expected, Operation, Security};
 use raftmap_proto::v1::failure::Outcome;
 use raftmap_proto::v1::{Failure, SessionTag};
 
@@ -279,6 +279,21 @@ async fn a_call_ends_at_its_deadline_with_an_unknown_outcome_if_it_was_sent() {
     assert!((1..1500).contains(&timeout_ms), "the server received a timeout of {timeout_ms} ms");
     let error = client.get("k").timeout(SHORT).await.unwrap_err();
     assert!(matches!(error, Error::NotApplied(_)), "a read changes nothing: {error}");
+}
+
+#[tokio::test]
+async fn a_server_that_runs_out_of_time_gets_more_for_the_next_attempt() {
+    let cluster = TestCluster::start(1).await;
+    let client = Client::builder([cluster.servers[0].address()], Security::Insecure)
+        .timeout(LONG)
+        .connect()
+        .await
+        .unwrap();
+    let too_slow = || Act::Fail(Failure { code: Code::DEADLINE.into(), ..Failure::default() });
+    cluster.servers[0].script_requests([too_slow(), too_slow()]);
+    client.put("k", "v").await.unwrap();
+    let timeout_ms = cluster.servers[0].received().last().unwrap().timeout_ms;
+    assert!(timeout_ms > 4000, "the third attempt had {timeout_ms} ms");
 }
 
 #[tokio::test]

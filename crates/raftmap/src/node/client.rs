@@ -49,3 +49,21 @@ impl EmbeddedNode for Weak<Shared> {
         shut_down.then(|| "this node was shut down".to_owned())
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use raftmap_client::Operation;
+
+    use crate::node::watches::tests::start;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_key_is_exchanged_renamed_and_popped() {
+        let (_folder, _node, client) = start().await;
+        assert_eq!(client.exchange("a", "1").await.unwrap(), None);
+        assert_eq!(client.exchange("a", "2").await.unwrap().unwrap().value, "1");
+        client.transact().then(Operation::rename("a", "b")).await.unwrap();
+        assert_eq!(client.pop("a").await.unwrap(), None);
+        assert_eq!(client.pop("b").await.unwrap().unwrap().value, "2");
+        assert_eq!(client.get("b").await.unwrap(), None);
+    }
+}

@@ -380,7 +380,7 @@ impl fmt::Display for Quoted<'_> {
 #[cfg(test)]
 mod tests {
     use proptest::prelude::*;
-    use raftmap_state::{Expected, PutEntry};
+    use raftmap_state::{Expected, PutEntry, RenameEntry};
 
     use super::*;
 
@@ -450,6 +450,10 @@ mod tests {
             Txn { then: vec![entry("prices/1")], ..fine.clone() },
             // It would return the previous value.
             Txn { then: vec![entry("inbox/1")], ..fine.clone() },
+            Txn {
+                then: vec![Operation::Rename(RenameEntry { key: key("orders/1"), to: key("prices/1") })],
+                ..fine.clone()
+            },
             Txn { otherwise: vec![Operation::Delete(key("prices/1"))], ..fine.clone() },
             Txn { otherwise: vec![Operation::Get(key("stock/1"))], ..fine },
         ];
