@@ -16,7 +16,7 @@ pub(crate) struct Ports(BTreeMap<u16, u16>);
 
 impl Ports {
     /// Replaces the page's ports in a command by free ones.
-    pub(crate) fn to_real(&mut self, text: &str) -> String {
+    pub(crate) fn allocate(&mut self, text: &str) -> String {
         replace(text, |port| match port {
             7000..=7999 => Some(*self.0.entry(port).or_insert_with(free)),
             _ => None,
@@ -68,7 +68,7 @@ fn ports_of_pages_are_replaced_and_restored() {
     let text = "--member 1=127.0.0.1:7101,127.0.0.1:7100 [::1]:7000 https://localhost:7100/raftmap.v1.Map/Get {\"a\":7100} 1:71000 b:80 \
                 --redis-port 7379 redis-cli -p 7379";
     let mut ports = Ports::default();
-    let free = ports.to_real(text);
+    let free = ports.allocate(text);
     for kept in ["{\"a\":7100}", "1:71000", "b:80"] {
         assert!(free.contains(kept), "{free}");
     }

@@ -104,7 +104,7 @@ impl<'a> Running<'a> {
             let command = with_program(&step.command).replace("cargo run --profile quick -- ", "raftmap ");
             let command = self.indexes.to_real(&command).map_err(|reason| format!("{at}: {reason}"))?;
             let began = Instant::now();
-            let result = self.session.run(&self.ports.to_real(&command));
+            let result = self.session.run(&self.ports.allocate(&command));
             let CommandResult { output, code } = result
                 .map_err(|reason| format!("{at}: $ {}\n{reason}\n{}", step.command, self.session.logs()))?;
             let output = self.ports.to_page(&output);
