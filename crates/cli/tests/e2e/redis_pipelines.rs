@@ -29,7 +29,7 @@ fn pipeline(lines: &str) -> Pipeline {
     let mut pipeline = redis::pipe();
     for line in lines.split(", ") {
         let mut command = redis::Cmd::new();
-        line.split(' ').for_each(|word| drop(command.arg(word)));
+        line.split(' ').for_each(|word| _ = command.arg(word));
         pipeline.add_command(command);
     }
     pipeline.ignore_errors();
