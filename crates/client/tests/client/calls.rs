@@ -8,7 +8,7 @@ use raftmap_proto::v1::Consistency;
 use raftmap_proto::v1::tagged_request::Request;
 
 use crate::TestCluster;
-use crate::server::{Act, Server};
+use crate::server::Server;
 
 #[tokio::test]
 async fn a_get_returns_what_was_put() {
