@@ -68,7 +68,7 @@ pub(crate) struct Export {
     connect: ConnectArgs,
 }
 
-/// How often the command starts an export, each time at any server, before it gives up.
+/// The maximum number of attempts to export. Each may use a different server.
 const ATTEMPTS_MAX: u32 = 5;
 
 /// What was exported.
@@ -119,7 +119,7 @@ impl Export {
             let client = self.connect.client().await?;
             let mut attempt = 1;
             loop {
-                match take(&client, &range, lines, &mut sink).await {
+                match export_range(&client, &range, lines, &mut sink).await {
                     Ok(written) => return Ok(written),
                     Err(Stop::Failed(failure)) => return Err(failure),
                     Err(Stop::Unsupported(Unsupported::Expiry)) if sink.restart()? => {
@@ -166,7 +166,12 @@ impl Export {
 }
 
 /// Writes all entries of a range at one revision.
-async fn take(client: &Client, range: &Range, lines: Lines, sink: &mut Sink) -> Result<Written, Stop> {
+async fn export_range(
+    client: &Client,
+    range: &Range,
+    lines: Lines,
+    sink: &mut Sink,
+) -> Result<Written, Stop> {
     // Until a server has started the scan, the client itself retries.
     let mut pages = range.scan(client).elements().await.map_err(Failure::of_read)?;
     let bar = progress_bar();
@@ -363,12 +368,12 @@ mod tests {
             entry(b"k", b"1\r", None),
             entry(b"k", b"1", Some(1_900_000_000_000)),
         ];
-        for (format, lines, sayable) in
+        for (format, lines, supported) in
             [(OutputFormat::Tsv, Format::Tsv, 4), (OutputFormat::Jsonl, Format::Jsonl, entries.len())]
         {
             for (place, entry) in entries.iter().enumerate() {
                 let line = line(format, entry);
-                assert_eq!(line.is_ok(), place < sayable, "{format:?} {entry:?} {line:?}");
+                assert_eq!(line.is_ok(), place < supported, "{format:?} {entry:?} {line:?}");
                 let Ok(line) = line else { continue };
                 let read: Vec<_> = ReadLines::new(&line[..], lines).map(Result::unwrap).collect();
                 let [read] = &read[..] else { panic!("{format:?} {entry:?}: {read:?}") };

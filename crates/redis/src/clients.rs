@@ -29,7 +29,7 @@ pub(crate) struct ClientState {
     pub(crate) active: Instant,
 }
 
-/// A connected client. It leaves the list when this is dropped.
+/// A connected client.
 pub(crate) struct ClientEntry {
     pub(crate) id: u64,
     address: SocketAddr,
@@ -184,7 +184,7 @@ impl ClientFilter {
         Self { address: Some(address.clone()), ..Self::default() }
     }
 
-    /// Leaves out all clients but this one.
+    /// Restricts the filter to the client with this ID.
     pub(crate) fn only(self, id: u64) -> Self {
         let ids = self.ids.is_none_or(|ids| ids.contains(&id)).then_some(id);
         Self { ids: Some(ids.into_iter().collect()), ..self }

@@ -12,8 +12,8 @@ use tokio::time::{Instant, sleep, timeout_at};
 use crate::pubsub::Hub;
 use crate::refusal::Refusal;
 
-/// How long a server must be unable to serve requests before its clients are disconnected. An election that takes a
-/// little longer than usual is not worth it.
+/// How long a server must be unable to serve requests before its clients are disconnected. A slightly slow election
+/// should not disconnect them.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
 /// The name of the primary, as with Sentinels.
 pub(crate) const PRIMARY_NAME: &str = "mymaster";
@@ -36,7 +36,7 @@ pub(crate) struct Cluster {
     node: Node,
     ready: watch::Receiver<bool>,
     began: Instant,
-    /// Whether this server could serve requests, and has not been able to for a while.
+    /// Whether this server was ready once, but has not been for [`CUT_OFF_AFTER`].
     cut_off: watch::Sender<bool>,
     /// The last primary that clients on other machines can reach.
     last: Mutex<Option<RedisServer>>,
@@ -143,8 +143,8 @@ impl Cluster {
     }
 }
 
-/// Chooses the primary: the leader, or until there is another the last one, even if it is disconnected. If the leader has
-/// no Redis port, the first server that has one.
+/// Chooses the leader as the primary. The last primary stays until another leader is elected, even if it is
+/// disconnected. If the leader has no Redis port, chooses the first server that has one.
 fn choose(leader: Option<NodeId>, servers: &[RedisServer], last: Option<RedisServer>) -> Option<RedisServer> {
     if let Some(leading) = servers.iter().find(|server| Some(server.id) == leader) {
         return Some(leading.clone());
@@ -160,7 +160,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_leader_is_the_primary_and_stays_it_until_there_is_another() {
+    fn the_leader_is_the_primary_until_another_is_elected() {
         let server = |id: u64| RedisServer { id: NodeId(id), host: format!("host{id}"), port: 6379 };
         let all = [server(1), server(2), server(3)];
         assert_eq!(choose(Some(NodeId(2)), &all, None), Some(server(2)));
@@ -168,7 +168,7 @@ mod tests {
         assert_eq!(
             choose(Some(NodeId(2)), &all[..1], Some(server(2))),
             Some(server(2)),
-            "it is disconnected"
+            "the leader is disconnected"
         );
         assert_eq!(choose(Some(NodeId(3)), &all, Some(server(2))), Some(server(3)));
         assert_eq!(choose(Some(NodeId(9)), &all, Some(server(2))), Some(server(1)), "9 has no Redis port");

@@ -172,7 +172,7 @@ impl<'a> Connection<'a> {
             }
             tokio::select! {
                 handled = self.handle_batch(batch, io) => handled?,
-                // A request that began before would wait for its timeout.
+                // Without this, a request that began before the server was cut off would wait for its timeout.
                 () = async { drop(cut_off.wait_for(|cut_off| *cut_off).await) }, if was_served => {
                     return Err(ConnectionEnd::Unknown);
                 }

@@ -1,6 +1,6 @@
 //! Exact sums of decimal numbers: 0.1 + 0.2 is 0.3.
 
-/// How many decimal places are exact, and how many digits before them.
+/// Sums are exact with up to `PLACES` digits after the decimal point, and `DIGITS` digits before it.
 const PLACES: usize = 17;
 const ONE: i128 = 10_i128.pow(17);
 const DIGITS: u32 = 20;

@@ -11,7 +11,7 @@ use tracing::debug;
 use crate::Shared;
 use crate::map::MapError;
 
-/// A count is reused for this many times its own duration.
+/// A count is reused for this multiple of the time that counting took.
 const REUSE_FACTOR: u32 = 20;
 /// How long a client waits for a new count. After that, it gets the previous one.
 const WAIT: Duration = Duration::from_secs(1);

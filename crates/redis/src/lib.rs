@@ -9,7 +9,7 @@
 //! |---|---|
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
-//! | `run` | runs neighbouring commands in one step |
+//! | `run` | runs consecutive commands in one step |
 //! | `command` | the table of commands, and those on keys, which change a `draft` |
 //! | `collection` | how hashes, sets and sorted sets are stored |
 //! | `databases`, `map`, `source` | which map of the cluster a database is, and how it is read and written |
@@ -105,8 +105,8 @@ pub struct RedisPort {
 enum Purpose {
     /// All commands. Clients can also use it as a Sentinel.
     Data,
-    /// The commands of a Sentinel, which name the Redis port with this number. Some libraries only take a port for a
-    /// Sentinel that is nothing else.
+    /// The commands of a Sentinel, which name the Redis port with this number. Some libraries reject a Sentinel port
+    /// that also serves data.
     Sentinel { redis_port: u16 },
 }
 

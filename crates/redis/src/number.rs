@@ -7,13 +7,13 @@ pub(crate) fn parse_double(text: &[u8]) -> Option<f64> {
     (!number.is_nan() && !has_overflowed).then_some(number)
 }
 
-/// Formats a score, or a number that a script passes to a command: with as few digits as identify it, and without an exponent unless it is
-/// very large or small.
+/// Formats a score, or a number that a script passes to a command: with the fewest digits that round-trip, and without
+/// an exponent unless it is very large or small.
 pub(crate) fn format_double(number: f64) -> String {
-    /// Beyond it, not all integers have a number.
+    /// Whole numbers below this limit (2⁶²) are formatted as integers.
     const INTEGER_MAX: f64 = 4_611_686_018_427_387_904.0;
     if number.fract() == 0.0 && number.abs() < INTEGER_MAX {
-        // Without the sign of a negative zero.
+        // Adding 0.0 turns -0 into 0.
         return format!("{:.0}", number + 0.0);
     }
     if !number.is_finite() {

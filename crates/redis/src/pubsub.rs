@@ -22,7 +22,7 @@ const QUEUE_BYTES_MAX: usize = 32 << 20;
 const MESSAGE_BYTES: usize = 256;
 /// The maximum number of ranges in a watch.
 const RANGES_MAX: usize = 64;
-/// Some servers may not accept longer keys.
+/// The maximum length of a range's start. Some servers may not accept longer keys.
 const RANGE_BYTES_MAX: usize = 64;
 /// The overhead of a topic, in addition to its name.
 const TOPIC_BYTES: usize = 128;
@@ -30,7 +30,8 @@ const TOPIC_BYTES: usize = 128;
 const KEYSPACE_PREFIX: &[u8] = b"__key";
 const KEYSPACE_CHANNEL: &[u8] = b"__keyspace@0__:";
 const KEYEVENT_CHANNEL: &[u8] = b"__keyevent@0__:";
-/// The channel on which Sentinels announce a new primary. This server publishes there itself, and not by the map.
+/// The channel on which Sentinels announce a new primary. This server delivers these messages directly, not through the
+/// map.
 const PRIMARY_CHANNEL: &[u8] = b"+switch-master";
 /// The pause before a failed watch is retried.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
@@ -302,8 +303,8 @@ impl Hub {
     fn deliver(&self, changes: Changes) {
         let mut state = self.state();
         if changes.reset {
-            // It contains the current entries. What was published in between is lost, which subscribers can only learn
-            // from the end of their connection.
+            // A reset contains only the current entries, so the messages in the gap are lost. Closing the connection is
+            // the only way to tell a subscriber.
             for (topic, subscribers) in &state.topics {
                 let missed = subscribers.by_connection.values().filter(|it| it.since < changes.revision);
                 missed.for_each(|subscriber| subscriber.queue.lose(topic));
@@ -432,7 +433,7 @@ mod tests {
         hub.deliver(published(12, "b"));
         hub.deliver(published(13, "a"));
         assert_eq!(hub.state().include_all(), 11);
-        // The same again, after the new watch has failed.
+        // If the new watch fails, the next one starts at the same revision.
         assert_eq!(hub.state().include_all(), 11);
         for (revision, channel) in [(12, "b"), (13, "a"), (14, "a"), (15, "b")] {
             hub.deliver(published(revision, channel));

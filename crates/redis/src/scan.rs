@@ -17,10 +17,10 @@ use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::request::integer;
 use crate::source::DATABASES;
 
-/// The maximum number of known cursors, and the maximum size of their keys. Others are searched for.
+/// The maximum number of cached cursors, and the maximum size of their keys. Any other cursor needs a search.
 const CURSORS_MAX: usize = 1 << 18;
 const CURSORS_BYTES_MAX: usize = 32 << 20;
-/// How many of the cursors that follow a searched one are remembered.
+/// After a search finds a cursor, this many following cursors are cached, too.
 const FOLLOWING_MAX: usize = CURSORS_MAX / 2;
 /// The maximum number of keys to read for one request of a scan.
 const COUNT_MAX: u32 = 10_000;
@@ -39,7 +39,7 @@ pub(crate) struct Cursors(Mutex<Positions>);
 
 #[derive(Default)]
 struct Positions {
-    /// The latest one last.
+    /// In insertion order, oldest first.
     first_keys: IndexMap<u64, Bytes>,
     bytes: usize,
     /// The position after the page from which the last random key was chosen, by database.
@@ -66,7 +66,7 @@ impl Cursors {
         }
         let Positions { first_keys, bytes, .. } = &mut *positions;
         if first_keys.len() > CURSORS_MAX || *bytes > CURSORS_BYTES_MAX {
-            // Half of them, so that this is rare.
+            // Evict the older half, so that eviction is rare.
             let forgotten = first_keys.len().div_ceil(2);
             *bytes -= first_keys.drain(..forgotten).map(|(_, key)| key.len()).sum::<usize>();
         }
@@ -119,7 +119,7 @@ pub(crate) async fn scan_page(
         (_, Some(first)) => first,
         (_, None) => search(client, cursors, cursor, filter).await?,
     };
-    // One more, which begins the next page.
+    // Read one extra key, which begins the next page.
     let scan = filter.scan(client).limit(count + 1);
     let scan = if first.is_empty() { scan } else { scan.start(first) };
     let (mut keys, mut read, mut next) = (Vec::new(), 0, 0);

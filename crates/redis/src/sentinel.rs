@@ -1,4 +1,4 @@
-//! `SENTINEL` and `ROLE`: by them, client libraries find the primary. Each server answers for all of them.
+//! `SENTINEL` and `ROLE`: client libraries use them to find the primary. Any server can respond for the cluster.
 
 use std::net::SocketAddr;
 
@@ -24,7 +24,7 @@ impl Way {
     }
 }
 
-/// The place of the primary for a client that came this way.
+/// The host and port of the primary, for a client that reached this server by `way`.
 fn place(primary: Primary, way: &Way) -> (String, u16) {
     match primary {
         Primary::Here => (way.host.clone(), way.port),
@@ -133,7 +133,8 @@ pub(crate) fn info_lines(cluster: &Cluster, way: &Way) -> Vec<String> {
     ]
 }
 
-/// `ROLE`. A server that can serve requests takes writes, whether it leads or not; any other one has lost the primary.
+/// `ROLE`. A ready server reports `master`, because it accepts writes even as a follower. Any other server reports a
+/// replica that has lost its primary.
 pub(crate) fn role(shared: &Shared) -> Reply {
     if shared.is_sentinel() {
         return Reply::Array(vec![Reply::text("sentinel"), Reply::Array(vec![Reply::text(PRIMARY_NAME)])]);

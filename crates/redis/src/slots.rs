@@ -1,5 +1,5 @@
-//! `CLUSTER`: for clients in cluster mode, all slots belong to the primary, and the other servers are its replicas. Every
-//! server takes every command, so a client is never sent elsewhere, and a command may use keys of several slots.
+//! `CLUSTER`: for clients in cluster mode, all slots belong to the primary, and the other servers are its replicas.
+//! Every server accepts every command, so a client is never redirected, and a command may use keys of several slots.
 
 use std::net::SocketAddr;
 

@@ -98,7 +98,8 @@ fn grows_the_map(body: &Body) -> bool {
     }
 }
 
-/// Whether changes remove elements, and set at most two for each: removing from a sorted set also updates its index.
+/// Whether changes remove elements, and set at most two elements per removed one. Setting is allowed because a
+/// removal from a sorted set also updates its index.
 fn mostly_removes(changes: &ElementChanges) -> bool {
     let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
     removed > 0 && changes.iter().count() <= 3 * removed
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_and_bytes_are_bounded_and_a_large_write_passes_alone() {
+    fn requests_and_bytes_are_limited_but_an_empty_queue_accepts_a_large_write() {
         let mut limits = limits();
         let large = write(WriteRequest::Put(Put { entries: vec![put(2_000)], return_previous: false }));
         assert_eq!([3, 4].map(|requests| limits.check_requests(requests).is_ok()), [true, false]);
@@ -172,9 +173,9 @@ mod tests {
             elements(&[None, Some("1"), Some("2")]),
         ];
         let space = |free_bytes, upkeep_bytes| DiskSpace { free_bytes, reserve_bytes: 100, upkeep_bytes };
-        let told = [100, 99, 98, 100, 101].map(|free_bytes| limits.measured(space(free_bytes, 0)));
+        let notices = [100, 99, 98, 100, 101].map(|free_bytes| limits.measured(space(free_bytes, 0)));
         let (low, enough) = (Notice::SpaceLow(space(99, 0)), Notice::SpaceEnough(space(100, 0)));
-        assert_eq!(told, [None, Some(low), None, Some(enough), None]);
+        assert_eq!(notices, [None, Some(low), None, Some(enough), None]);
         assert!(grows.iter().chain(&shrinks).all(|body| limits.check_space(body).is_ok()));
         limits.measured(space(150, 80));
         let full = Err(Reason::DiskFull { free_bytes: 150, reserve_bytes: 180 });

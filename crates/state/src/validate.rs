@@ -32,7 +32,7 @@ pub struct RequestLimits {
     pub operations_max: usize,
 }
 
-/// The highest `key_bytes_max`, in bytes. The engine's keys end at 64 KiB, including the table's prefix.
+/// The highest `key_bytes_max`, in bytes. The engine limits keys to 64 KiB, including the table's prefix.
 pub const KEY_BYTES_CEILING: usize = 32 << 10;
 
 /// The highest `value_bytes_max`, in bytes.
@@ -364,7 +364,7 @@ impl<'a> Total<'a> {
             }
             Operation::Elements(ElementsEntry { key, value, changes }) => {
                 self.entry(fields.elements, position, [key, value])?;
-                // Otherwise a scan could not return an element.
+                // Each element must fit the value limit, or a scan could not return it.
                 let largest = changes.iter().filter_map(|(_, value)| value).map(|value| value.len()).max();
                 self.limits.size(
                     "elements.changes",

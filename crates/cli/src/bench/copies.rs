@@ -25,8 +25,8 @@ pub(super) struct CopyReport {
     took: Duration,
 }
 
-/// Writes all keys of `load`, measures normally, deletes the state of a follower, and measures until it has a state
-/// again.
+/// Writes all keys of `load` and measures a baseline. Then deletes the state of a follower, and measures until it has
+/// installed a snapshot.
 pub(super) async fn measure(
     cluster: &mut LocalCluster,
     targets: &Targets,
@@ -35,13 +35,13 @@ pub(super) async fn measure(
     load.fill(targets).await?;
     let normal = load.run(targets).await?;
     let leader = cluster.leader().await?;
-    let loser = cluster.ids().into_iter().find(|id| *id != leader);
-    let loser = loser.ok_or_else(|| Failure::Failed("there is no follower".to_owned()))?;
-    cluster.stop(loser).await?;
-    let bytes = remove_state(cluster, loser).map_err(|error| Failure::Failed(error.to_string()))?;
-    cluster.start(loser).await?;
+    let follower = cluster.ids().into_iter().find(|id| *id != leader);
+    let follower = follower.ok_or_else(|| Failure::Failed("there is no follower".to_owned()))?;
+    cluster.stop(follower).await?;
+    let bytes = remove_state(cluster, follower).map_err(|error| Failure::Failed(error.to_string()))?;
+    cluster.start(follower).await?;
     let load = Load { warm_up: Duration::ZERO, ..load };
-    let (meanwhile, took) = load.run_until(targets, has_state(cluster, loser)).await?;
+    let (meanwhile, took) = load.run_until(targets, wait_for_state(cluster, follower)).await?;
     Ok(CopyReport { normal, meanwhile, bytes, took: took? })
 }
 
@@ -59,7 +59,7 @@ fn remove_state(cluster: &LocalCluster, id: NodeId) -> std::io::Result<u64> {
 }
 
 /// Waits until a server has a state. Returns how long that took.
-async fn has_state(cluster: &LocalCluster, id: NodeId) -> Result<Duration, Failure> {
+async fn wait_for_state(cluster: &LocalCluster, id: NodeId) -> Result<Duration, Failure> {
     let began = Instant::now();
     while began.elapsed() < COPY_TIMEOUT {
         if cluster.status(id).await.is_some_and(|status| !status.state_lost) {
@@ -71,7 +71,7 @@ async fn has_state(cluster: &LocalCluster, id: NodeId) -> Result<Duration, Failu
 }
 
 impl CopyReport {
-    /// The latency of puts during the copy, relative to normal: median and p99.
+    /// The latency of puts during the snapshot transfer, relative to the baseline: median and p99.
     fn ratios(&self) -> [f64; 2] {
         [50.0, 99.0].map(|percentile| {
             let ratio = self.meanwhile.put_us(percentile) / self.normal.put_us(percentile).max(1.0);

@@ -31,7 +31,7 @@ const SETTLE_TIME: Duration = Duration::from_secs(1);
 const RECOVERY_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL: Duration = Duration::from_millis(5);
 
-/// The times at which writes of all clients were acknowledged.
+/// The acknowledgements of all clients' writes: the latest one, the longest gap, and the counts.
 #[derive(Debug)]
 struct Acknowledged {
     last: Instant,
@@ -71,8 +71,8 @@ pub(super) async fn measure(
     event: LeaderEvent,
     count: u16,
 ) -> Result<GapReport, Failure> {
-    let began = Acknowledged { last: Instant::now(), longest_gap: Duration::ZERO, writes: 0, failed: 0 };
-    let shared: Shared = Arc::new(Mutex::new(began));
+    let initial = Acknowledged { last: Instant::now(), longest_gap: Duration::ZERO, writes: 0, failed: 0 };
+    let shared: Shared = Arc::new(Mutex::new(initial));
     let mut writers = JoinSet::new();
     for client in connections.iter().cycle().take(usize::from(load.clients)) {
         writers.spawn(write(client.clone(), load, Arc::clone(&shared)));

@@ -100,7 +100,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_are_of_sixteen_bytes() {
+    fn keys_are_sixteen_bytes_long() {
         assert_eq!(key(0).len(), 16);
         assert_eq!(key(KEYS_MAX - 1), "rbench/999999999");
         assert_eq!(key(1_020), "rbench/000001020");
@@ -117,7 +117,7 @@ mod tests {
     }
 
     #[test]
-    fn sequential_keys_come_round() {
+    fn sequential_keys_wrap_around() {
         let keys = Keys::new(Distribution::Sequential, 3);
         let picked: Vec<_> = (0..4).map(|_| keys.clone().pick()).collect();
         assert_eq!(picked, [key(0), key(1), key(2), key(0)]);

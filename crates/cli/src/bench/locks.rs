@@ -67,7 +67,7 @@ pub(super) async fn measure(targets: &Targets, load: Load) -> Result<LockReport,
 }
 
 impl LockReport {
-    #[expect(clippy::cast_precision_loss, reason = "a count of some seconds")]
+    #[expect(clippy::cast_precision_loss, reason = "a count of acquisitions")]
     fn per_second(&self) -> f64 {
         (self.contended.count() as f64 / self.measured.as_secs_f64() * 10.0).round() / 10.0
     }

@@ -32,7 +32,7 @@ pub(super) struct MachineReport {
     stalls: Stalls,
 }
 
-/// The times at which a busy thread did not run.
+/// The longest and the total time for which a busy thread did not run.
 #[derive(Clone, Copy, Default)]
 struct Stalls {
     longest: Duration,
@@ -48,7 +48,7 @@ fn measured(folder: &std::path::Path) -> io::Result<MachineReport> {
     let mut disk = Disk::new(folder)?;
     let mut peer = Peer::new()?;
     let [mut sync, mut round_trip, mut put] = [(); 3].map(|()| histogram());
-    // In turn, so that other load affects all measurements equally.
+    // The measurements are interleaved, so that other load affects them equally.
     for _ in 0..REPETITIONS {
         timed(&mut sync, || disk.write())?;
         timed(&mut round_trip, || peer.round_trip())?;
@@ -69,7 +69,7 @@ fn stalls(mut disk: Disk) -> io::Result<Stalls> {
     let until = Instant::now() + BUSY;
     let cores = std::thread::available_parallelism()?.get();
     std::thread::scope(|scope| {
-        let cores: Vec<_> = (0..cores).map(|_| scope.spawn(move || watch_the_clock(until))).collect();
+        let cores: Vec<_> = (0..cores).map(|_| scope.spawn(move || detect_stalls(until))).collect();
         while Instant::now() < until {
             disk.write()?;
         }
@@ -78,7 +78,7 @@ fn stalls(mut disk: Disk) -> io::Result<Stalls> {
     })
 }
 
-fn watch_the_clock(until: Instant) -> Stalls {
+fn detect_stalls(until: Instant) -> Stalls {
     let (mut stalls, mut last) = (Stalls::default(), Instant::now());
     while last < until {
         let now = Instant::now();
@@ -120,7 +120,7 @@ impl Disk {
     }
 }
 
-/// A thread that returns everything it receives.
+/// A connection to a thread that echoes everything it receives.
 struct Peer(TcpStream);
 
 impl Peer {

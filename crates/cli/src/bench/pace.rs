@@ -8,8 +8,8 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
-/// How long the pacer sleeps, so that it uses little CPU time. Requests that become due meanwhile keep their exact
-/// scheduled time.
+/// The minimum time that the pacer sleeps, so that it uses little CPU time. Requests that become due meanwhile keep
+/// their exact scheduled time.
 const STEP: Duration = Duration::from_micros(200);
 
 /// Notifies `clients` in turn when a request is due, `per_second` times in total per second, until the load ends.
@@ -31,7 +31,7 @@ fn pace(per_second: f64, clients: &[UnboundedSender<Instant>], over: &AtomicBool
     let mut due = (0_u64..).map(|n| began + after(n, per_second)).zip(clients.iter().cycle()).peekable();
     while !over.load(Ordering::Acquire) {
         while let Some((at, client)) = due.next_if(|(at, _)| *at <= Instant::now()) {
-            // The client has failed, which is reported elsewhere.
+            // Sending fails only if the client has stopped. Its failure is reported elsewhere.
             let _closed = client.send(at);
         }
         let next = due.peek().map_or(STEP, |(at, _)| at.saturating_duration_since(Instant::now()));

@@ -11,7 +11,7 @@ use super::latencies::{Second, Worked, ms};
 use super::load::Load;
 use super::report::Report;
 
-/// How many histograms the clients share. With one for each client, they would fill most of the CPU caches.
+/// How many histograms the clients share. One histogram per client would fill most of the CPU caches.
 const SHARES: usize = 4;
 
 const SECOND: Duration = Duration::from_secs(1);

@@ -20,8 +20,8 @@ impl Report {
         Self { load, all: Worked::new(), measured: Duration::ZERO, seconds: Vec::new() }
     }
 
-    /// Adds new measurements. `measured` is the total time so far. `second` has the same data as a point in time, if
-    /// the interval was long enough.
+    /// Adds new measurements. `measured` is the total time so far. `second` is their point in the time series, or
+    /// `None` if the interval was too short.
     pub(super) fn add(&mut self, worked: &Worked, measured: Duration, second: Option<Second>) {
         self.all.add(worked);
         self.measured = measured;

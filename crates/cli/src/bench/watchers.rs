@@ -60,7 +60,7 @@ pub(super) struct WatchReport {
 
 /// The revision of a change, and when it arrived at a watcher.
 type Arrival = (u64, Instant);
-/// Stands for the revision in the message that a watch has started.
+/// A watcher sends this in place of a revision once its watch has started.
 const STARTED: u64 = u64::MAX;
 type Arrivals = mpsc::UnboundedSender<Result<Arrival, Failure>>;
 
@@ -113,10 +113,10 @@ pub(super) async fn measure_beside(
     let (sender, mut arrivals) = mpsc::unbounded_channel();
     let mut watching = watch_all(targets, watchers, watched, &sender).await?;
     wait_for_all(&mut arrivals, watchers, STARTED).await?;
-    let taken = tokio::spawn(async move { while arrivals.recv().await.is_some() {} });
+    let draining = tokio::spawn(async move { while arrivals.recv().await.is_some() {} });
     let beside = load.run(targets).await?.puts_per_second();
     watching.shutdown().await;
-    taken.abort();
+    draining.abort();
     let after = load.run(targets).await?.puts_per_second();
     Ok(BesideReport { watchers, puts: [before, beside, after] })
 }

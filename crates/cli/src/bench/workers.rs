@@ -117,7 +117,7 @@ struct Worker {
 }
 
 impl Worker {
-    /// Sends requests until `over` is set. Only those sent after `begin` and completed by then count.
+    /// Sends requests until `over` is set. Only those sent after `begin` and completed before the end count.
     async fn run(mut self, begin: Instant, over: Arc<AtomicBool>) {
         loop {
             let due = match &mut self.due {

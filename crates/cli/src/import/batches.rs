@@ -19,7 +19,7 @@ const BATCH_BYTES_MAX: usize = 64 << 10;
 /// writes have to wait for these.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
-/// How long the temporary key of an interrupted import stays.
+/// The time to live of a temporary key, so that an interrupted import does not leave it behind.
 const TEMPORARY_TTL: Duration = Duration::from_secs(3600);
 
 /// The requests in flight.
@@ -102,7 +102,8 @@ pub(super) async fn write_batch(client: &Client, request: u64, batch: Vec<Line>)
     let (lines, through) = (batch.len() as u64, batch.last().map_or(0, |line| line.number));
     let (permanent, others): (Vec<_>, Vec<_>) =
         batch.into_iter().partition(|line| line.expires_at_ms.is_none() && line.elements.is_empty());
-    // A request has one expiry time for all its keys, so each expiring line needs its own, like one with elements.
+    // A request has one expiry time for all its keys, so each expiring line needs its own request. So does each line
+    // with elements.
     let writes = others.len() + usize::from(!permanent.is_empty());
     let each = try_join_all(others.iter().map(|line| put_alone(client, line)));
     let written = tokio::try_join!(put_permanent(client, &permanent), each);
@@ -155,7 +156,7 @@ async fn put_alone(client: &Client, line: &Line) -> Result<bool, Failure> {
 
 /// Writes the elements to a temporary key, part by part, and then renames it. So no client sees half of a collection.
 async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
-    // It begins with the key, because rights are granted by prefix.
+    // The temporary key begins with the final key, because permissions are granted by prefix.
     let temporary =
         Bytes::from([&line.key[..], format!("\0import {:016x}", fastrand::u64(..)).as_bytes()].concat());
     let mut expected = Expected::Absent;
@@ -223,7 +224,7 @@ mod tests {
 
     #[test]
     fn requests_in_flight_are_limited_by_number_and_size() {
-        let begun = |bytes: usize| {
+        let requests_allowed = |bytes: usize| {
             let mut in_flight = InFlight::new(64);
             while in_flight.has_room() {
                 in_flight.begin(bytes);
@@ -232,7 +233,7 @@ mod tests {
             assert!(in_flight.has_room());
             in_flight.requests + 1
         };
-        assert_eq!([100, BATCH_BYTES_MAX, 1_000_000, 64 << 20].map(begun), [64, 64, 5, 1]);
+        assert_eq!([100, BATCH_BYTES_MAX, 1_000_000, 64 << 20].map(requests_allowed), [64, 64, 5, 1]);
     }
 
     #[test]

@@ -25,7 +25,7 @@ const BINARY: [(usize, &[u8], &str); 10] = [
     (0, b"7z\xbc\xaf\x27\x1c", "a 7-Zip archive: unpack it first"),
 ];
 
-/// What a file is that cannot be imported, and what to do instead.
+/// If a file cannot be imported, returns its type and what to do instead.
 pub(super) fn unusable(head: &[u8]) -> Option<&'static str> {
     let is_at =
         |(at, magic, _): &&(usize, &[u8], _)| head.get(*at..).is_some_and(|rest| rest.starts_with(magic));
@@ -86,7 +86,7 @@ pub(super) fn detect_format(path: &Path, head: &[u8]) -> Result<InputFormat, &'s
         () if !has_tab && elements(head).is_some_and(|rest| rest.starts_with(b"\"")) => {
             return Err("a list of keys without values: export the values, too");
         }
-        // A long line may be incomplete.
+        // This fails for a long line that `head` cuts off. The next case handles that.
         () if lines::is_json_entry(first) => InputFormat::Jsonl,
         () if first.starts_with(b"{") && !has_tab => of_object(&json::names(text), &extension),
         () if Table::find(head).is_ok() && (!has_tab || is_csv) => InputFormat::Csv,
@@ -112,7 +112,8 @@ fn of_object(names: &[String], extension: &OsStr) -> InputFormat {
     match &names[..] {
         ["header"] | ["header", "kvs" | "count" | "more", ..] => InputFormat::Etcd,
         _ if has("key") && has("type") && has("ttl") => InputFormat::RedisDump,
-        // With a misspelled field, it is no object of keys and values.
+        // One known field is enough, so that an entry with a misspelled field is reported, not imported as several
+        // keys.
         _ if COLUMNS.iter().any(|name| has(name)) || names.is_empty() => InputFormat::Jsonl,
         _ if extension == "jsonl" || extension == "ndjson" => InputFormat::Jsonl,
         _ => InputFormat::Json,
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn files_that_are_no_text_are_named() {
+    fn the_type_of_a_binary_file_is_reported() {
         let tar = [&[b'a'; 257][..], b"ustar"].concat();
         for (head, name) in [
             (&b"PK\x03\x04\x14"[..], "Excel"),

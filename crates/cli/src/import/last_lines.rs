@@ -70,7 +70,7 @@ impl Check<'_> {
         is_last
     }
 
-    /// Whether the second pass had the same lines as the first, as far as their keys show.
+    /// Whether the second pass had the same lines as the first. Only keys and line numbers are compared.
     pub(super) fn is_complete(&self) -> bool {
         !self.is_changed && (self.lines, self.last) == (self.last_lines.lines, self.last_lines.keys())
     }

@@ -18,7 +18,7 @@ impl LeftOut {
         self.0.entry(why.to_owned()).or_insert_with(example).0 += 1;
     }
 
-    /// Whether the map can store a key of Redis of this type, going by its name. Adds the key if not.
+    /// Whether the map can store a Redis key with this name and type. If not, records the key as left out.
     pub(super) fn accepts(&mut self, key: &[u8], kind: &str) -> bool {
         let why = match kind {
             _ if key.is_empty() => "without a name".to_owned(),
@@ -30,7 +30,7 @@ impl LeftOut {
         false
     }
 
-    /// Whether the map can store a value of this size. Adds the key if not.
+    /// Whether the map can store a value of this size. If not, records the key as left out.
     pub(super) fn accepts_size(&mut self, key: &[u8], bytes: usize) -> bool {
         let fits = bytes <= RequestLimits::default().value_bytes_max;
         if !fits {

@@ -160,7 +160,7 @@ impl<R: BufRead> Iterator for Lines<R> {
         }
         let line = self.next_line().transpose()?;
         self.failed = line.is_err();
-        // A line that cannot be read has not been counted yet.
+        // If the first line cannot be read, the count is still 0.
         let number = self.number.max(1);
         Some(line.map_err(|reason| LineError { number, reason }))
     }
@@ -196,7 +196,7 @@ struct JsonLine {
     expires_at_ms: Option<u64>,
 }
 
-/// Some elements of the entry before it.
+/// A line with some elements of the preceding entry.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct ElementsLine {

@@ -353,7 +353,7 @@ impl Import {
 /// Saves the progress after an import, or removes it if a later run cannot continue from it.
 fn save_progress(mut progress: Progress, written: &Result<Counts, Stop>) -> Result<(), Failure> {
     match written {
-        // An invalid file must be corrected, so its content will be a different one.
+        // The progress is useless after a success, and for a file that has changed or must be corrected.
         Ok(_) | Err(Stop::Changed(_) | Stop::Failed(Failure::Usage(_))) => progress.remove(),
         Err(Stop::Failed(_)) => {
             // If this fails, the previous mark applies, and the next run skips fewer lines.

@@ -51,8 +51,8 @@ impl ImportIdentity {
 /// not included, because they can change.
 fn cluster(members: &Members) -> String {
     let mut text = HEXLOWER.encode(&members.cluster_id);
-    for founder in &members.initial_members {
-        text.push_str(&format!("\n{} {} {}", founder.id, founder.peer_address, founder.client_address));
+    for member in &members.initial_members {
+        text.push_str(&format!("\n{} {} {}", member.id, member.peer_address, member.client_address));
     }
     if let Some(from) = &members.restored_from {
         text.push_str(&format!("\n{} {} {}", from.revision, from.term, HEXLOWER.encode(&from.digest)));
@@ -60,7 +60,7 @@ fn cluster(members: &Members) -> String {
     HEXLOWER.encode(&xxh3_128(text.as_bytes()).to_be_bytes())
 }
 
-/// How far the import has come.
+/// A checkpoint of the import.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Mark {
@@ -198,8 +198,8 @@ impl Progress {
         }
     }
 
-    /// Up to which line an earlier import has come. Without a witness, this is 0: then nothing that it wrote is
-    /// permanent.
+    /// The last line that an earlier import completed. Without a witness, this is 0, because nothing shows that the map
+    /// still has those lines.
     pub(super) fn through(&self) -> u64 {
         self.mark.witness.as_ref().map_or(0, |_| self.mark.through)
     }
@@ -211,7 +211,7 @@ impl Progress {
             self.next += 1;
             self.is_marked = false;
             self.mark.through = through;
-            // The latest one in the log. If the map has lost anything that was written, it has lost this key, too.
+            // Keep the witness with the highest revision. If the map has lost any write, it has lost this one, too.
             let known = self.mark.witness.as_ref().map_or(0, |known| known.revision);
             if let Some(witness) = witness.filter(|witness| witness.revision > known) {
                 self.mark.witness = Some(witness);
@@ -243,7 +243,7 @@ impl Progress {
 fn append(file: &mut File, line: &impl Serialize) -> io::Result<()> {
     let mut text = serde_json::to_vec(line)?;
     text.push(b'\n');
-    // With a single call, so that a killed process has written either the whole line or nothing.
+    // A single write ensures that a killed process has written either the whole line or nothing.
     file.write_all(&text)
 }
 
@@ -316,9 +316,9 @@ mod tests {
     use super::*;
 
     fn identity(content: u128, cluster: &'static [u8]) -> ImportIdentity {
-        let founder = MemberAddresses { id: 1, ..MemberAddresses::default() };
+        let member = MemberAddresses { id: 1, ..MemberAddresses::default() };
         let mut members = Members::default();
-        (members.cluster_id, members.initial_members) = (cluster.into(), vec![founder]);
+        (members.cluster_id, members.initial_members) = (cluster.into(), vec![member]);
         ImportIdentity::new(content, Format::Tsv, &members)
     }
 
@@ -385,7 +385,7 @@ mod tests {
         for torn in [&b"{\"through\":99"[..], b"\0\0\0\0\n", b"\n"] {
             fs::write(&path, [&whole, torn].concat()).unwrap();
             assert_eq!(Progress::open(&path, &identity, false).unwrap().through(), 10);
-            assert_eq!(fs::read(&path).unwrap(), whole, "what is added is not behind half a line");
+            assert_eq!(fs::read(&path).unwrap(), whole, "the torn mark is truncated");
         }
         let first = serde_json::to_vec(&identity).unwrap();
         for end in 0..=first.len() {

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 
 use super::left_out::LeftOut;
 
-/// The size of the elements in one line, which is one request. A single element can be larger.
+/// The maximum size of the elements in one line, which is one request. A single element can be larger.
 const LINE_BYTES_MAX: usize = 64 << 10;
-/// What a row adds to the name and the value of its element.
+/// The overhead of a row, in addition to the name and the value of its element.
 const ELEMENT_BYTES: usize = 4;
 
 pub(super) enum RedisValue {

@@ -14,12 +14,12 @@ use super::redis_value::RedisValue;
 
 /// The environment variable that `redis-cli` uses.
 const PASSWORD: &str = "REDISCLI_AUTH";
-/// For each request. The server may still be loading its data, or running a script.
+/// The timeout of each request. The server may still be loading its data, or running a script.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// How many keys to read at once. Redis serves no other client meanwhile.
 const BATCH_KEYS: usize = 64;
 
-/// How many databases are looked at, on a server that refuses no number.
+/// The maximum number of databases to try, in case the server accepts `SELECT` with any number.
 const DATABASES_MAX: usize = 1024;
 
 /// Why not all keys could be read.

@@ -47,8 +47,8 @@ impl Source {
         allows_empty_values: bool,
     ) -> Result<Self, Failure> {
         let failed = |error: io::Error| Failure::io("read", path, &error);
-        let refused = |reason: &dyn std::fmt::Display, sign: char| {
-            Failure::Usage(format!("{}{sign} {reason}\nNothing was written.", path.display()))
+        let refused = |reason: &dyn std::fmt::Display, punctuation: char| {
+            Failure::Usage(format!("{}{punctuation} {reason}\nNothing was written.", path.display()))
         };
         let mut file = open_uncompressed(path).map_err(failed)?;
         let mut head = head_of(&mut file).map_err(failed)?;
@@ -107,8 +107,8 @@ impl Source {
         Ok(Self { file, format: Format::Jsonl, left_out: left_out.keys(), map: None })
     }
 
-    /// Copies the keys of a running Redis server: of the database that the address names, or else of database 0 and,
-    /// with `all_databases`, of each other one that has keys.
+    /// Copies the keys of a running Redis server. If the address names a database, copies only that one. Otherwise
+    /// copies database 0 and, with `all_databases`, every other database that has keys.
     pub(super) fn of_redis(address: &str, all_databases: bool) -> Result<Vec<Self>, Failure> {
         let unusable =
             |error| Failure::Usage(format!("{address} is not the address of a Redis server: {error}"));

@@ -12,7 +12,7 @@ use super::foreign::error::ForeignError;
 use super::input_format::InputFormat;
 use crate::text::read_line;
 
-/// A cell, as far as quotes are concerned.
+/// How a cell is quoted.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Quotes {
     /// It does not begin with a quote.
@@ -27,7 +27,7 @@ enum Quotes {
     Open,
 }
 
-/// What the rows of a file have in common. Each field with a number has that of the first such line.
+/// What was found in the rows of a file. Each `Option<u64>` is the number of the first line with that property.
 #[derive(Default)]
 struct Rows {
     count: u64,
@@ -43,7 +43,7 @@ struct Rows {
     columns_max: usize,
     /// Content in the third or a later column.
     third_column: Option<u64>,
-    /// No content there.
+    /// An empty cell in the third or a later column.
     trailing_tab: Option<u64>,
     has_quoted_key: bool,
     has_doubled_quotes: bool,
@@ -79,7 +79,7 @@ impl Rows {
             self.without_tab.get_or_insert(number);
             return;
         };
-        // Binary values have control characters, too.
+        // Invalid UTF-8 with control characters is a binary value, not text in another encoding.
         let is_text = || line.iter().all(|byte| *byte == b'\t' || !byte.is_ascii_control());
         if std::str::from_utf8(line).is_err() && is_text() {
             self.other_encoding.get_or_insert(number);
@@ -134,7 +134,7 @@ impl Rows {
         }
         let is_cell_with_line_break = self.has_open_quote && self.without_tab.is_some();
         let is_sheet = self.has_quoted_key || self.has_doubled_quotes || is_cell_with_line_break;
-        // As JSON strings, which `raftmap export` writes like any other value.
+        // Such quotes suggest values that are JSON strings, which `raftmap export` writes unchanged.
         let is_plain = self.has_needless_quotes || (self.has_open_quote && !is_cell_with_line_break);
         match self.needed_quotes {
             Some(number) if is_sheet == is_plain && !self.has_quoted_key => {
@@ -203,7 +203,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_of_spreadsheets_are_told_from_exports() {
+    fn spreadsheets_are_distinguished_from_exports() {
         let sheet = Ok(InputFormat::Sheet);
         let tsv = Ok(InputFormat::Tsv);
         for (text, expected) in [
@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn what_can_be_both_is_asked_with_its_line() {
+    fn an_ambiguous_file_is_rejected_with_a_line_number() {
         for (text, reason) in [
             (&b"a\t1\ntea\t\"12,5\"\n"[..], "line 2: do the quotes belong to the value?"),
             (b"tea\t12\tEUR\nmilk\t15\tEUR\n", "line 1: a third column"),

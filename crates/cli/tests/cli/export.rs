@@ -14,7 +14,7 @@ fn export(one: &OneServer, arguments: &[&str], out: &Path) -> serde_json::Value 
     run(one.command(["export", "--json", "--out"]).arg(out).args(arguments)).json()
 }
 
-fn names(folder: &Path) -> Vec<String> {
+fn export_file_names(folder: &Path) -> Vec<String> {
     let names = fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().file_name().into_string().unwrap());
     names.filter(|name| name.contains("map")).collect()
 }
@@ -50,7 +50,7 @@ fn an_imported_export_is_exported_again_unchanged() {
     assert!(got.out == large);
 
     let ended = other.run("export");
-    assert!(ended.out == content, "standard output has the same");
+    assert!(ended.out == content, "standard output differs from the file");
     assert!(ended.err.starts_with("revision ") && ended.err.contains(", 505 keys, "), "{}", ended.err);
 }
 
@@ -77,7 +77,7 @@ fn the_format_of_an_export_follows_the_file_name_or_the_option() {
 }
 
 #[test]
-fn entries_that_do_not_fit_the_format_change_it_or_end_the_export() {
+fn an_unsupported_entry_switches_to_json_lines_unless_the_format_is_set() {
     let one = OneServer::start();
     one.run("put before 1").text();
     run(&mut one.command(["put", "poem", "two\nlines"])).text();
@@ -97,7 +97,7 @@ fn entries_that_do_not_fit_the_format_change_it_or_end_the_export() {
     fs::remove_file(&out).unwrap();
     let error = run(one.command(["export", "--format", "tsv", "--out"]).arg(&out)).failure(2);
     assert!(error.contains("key poem: its value has a line break") && error.contains("jsonl"), "{error}");
-    assert_eq!(names(one.folder.path()), [""; 0]);
+    assert_eq!(export_file_names(one.folder.path()), [""; 0]);
 }
 
 #[test]
@@ -109,8 +109,8 @@ fn expiries_survive_an_import_and_expired_keys_are_omitted() {
     let first = expiry(&one);
     let file = one.folder.path().join("map.jsonl");
     export(&one, &[], &file);
-    let passed = "{\"key\":\"gone\",\"value\":\"1\",\"expires_at_ms\":1000}\n";
-    fs::write(&file, fs::read_to_string(&file).unwrap() + passed).unwrap();
+    let expired_line = "{\"key\":\"gone\",\"value\":\"1\",\"expires_at_ms\":1000}\n";
+    fs::write(&file, fs::read_to_string(&file).unwrap() + expired_line).unwrap();
 
     let other = OneServer::start();
     let counts = run(other.command(["import", "--json"]).arg(&file)).json();
@@ -124,12 +124,12 @@ fn expiries_survive_an_import_and_expired_keys_are_omitted() {
     let line = format!("{{\"key\":\"soon\",\"value\":\"1\",\"expires_at_ms\":{}}}\n", now + 1500);
     let file = other.file("soon.jsonl", line);
     run(other.command(["import"]).arg(&file)).text();
-    wait_until("it has expired", || other.run("get soon").code == Some(4));
+    wait_until("the key has expired", || other.run("get soon").code == Some(4));
 }
 
 /// An export that is killed leaves no file with the final name. The next one is complete.
 #[test]
-fn an_export_that_is_killed_leaves_no_half_of_a_file() {
+fn a_killed_export_leaves_no_incomplete_output_file() {
     let one = OneServer::start();
     let large = one.file("large", vec![b'x'; 1 << 20]);
     for n in 0..24 {
@@ -138,16 +138,18 @@ fn an_export_that_is_killed_leaves_no_half_of_a_file() {
     let (out, partial) = (one.folder.path().join("map.jsonl"), one.folder.path().join("map.jsonl.partial"));
     let mut export = one.command(["export", "--out"]);
     let mut export = export.arg(&out).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
-    wait_until("it has begun", || fs::metadata(&partial).is_ok_and(|file| file.len() > 0) || out.exists());
+    wait_until("the export has started", || {
+        fs::metadata(&partial).is_ok_and(|file| file.len() > 0) || out.exists()
+    });
     export.kill().unwrap();
     if !export.wait().unwrap().success() {
-        assert!(!out.exists(), "a part of the map has the file's name");
+        assert!(!out.exists(), "an incomplete export has the final file name");
         run(one.command(["export", "--out"]).arg(&out)).text();
     }
     assert!(!partial.exists());
     let lines = fs::read_to_string(&out).unwrap();
     assert_eq!(lines.lines().count(), 24);
-    assert!(lines.lines().all(|line| line.len() > 1 << 20), "a line is cut");
+    assert!(lines.lines().all(|line| line.len() > 1 << 20), "a line is truncated");
 }
 
 /// `raftmap export | gzip > map.gz` shows its progress on the terminal, and writes only data into the pipe.
@@ -164,7 +166,7 @@ fn progress_is_shown_on_the_terminal_while_the_output_goes_into_a_pipe() {
     let mut export = Screen::start_with(&arguments, &environment, |command| command.stdout(Stdio::piped()));
     let mut piped = String::new();
     export.child.stdout.take().unwrap().read_to_string(&mut piped).unwrap();
-    assert!(piped == lines, "not the lines alone: {}", &piped[..piped.len().min(200)]);
+    assert!(piped == lines, "the pipe has more than the exported lines: {}", &piped[..piped.len().min(200)]);
     wait_until("the progress was shown", || export.written().contains(" keys, "));
     assert_eq!(export.end().0, Some(0));
 }

@@ -65,7 +65,7 @@ fn a_malformed_line_is_reported_before_anything_is_written() {
 }
 
 #[test]
-fn files_are_imported_however_they_are_saved() {
+fn formats_encodings_and_compression_are_detected() {
     let one = OneServer::start();
     let gzip = |text: &[u8]| {
         let mut encoder = flate2::write::GzEncoder::new(Vec::new(), flate2::Compression::fast());
@@ -104,8 +104,8 @@ fn an_import_reports_once_that_etcd_leases_are_not_imported() {
         ended.err
     };
     let leased = |key: &str| format!("{{\"key\":\"{key}\",\"value\":\"MQ==\",\"lease\":7587}}");
-    let said = import(&format!("{},{}", leased("YQ=="), leased("Yg==")));
-    assert_eq!(said.matches("some keys have a lease in etcd").count(), 1, "{said}");
+    let stderr = import(&format!("{},{}", leased("YQ=="), leased("Yg==")));
+    assert_eq!(stderr.matches("some keys have a lease in etcd").count(), 1, "{stderr}");
     assert_eq!(import("{\"key\":\"Yw==\",\"value\":\"MQ==\"}"), "");
 }
 
@@ -125,7 +125,7 @@ fn a_failed_import_reports_whether_anything_was_applied() {
     let users = "[roles.a]\nread = [\"\"]\nwrite = [\"a/\"]\n[users.client]\nroles = [\"a\"]\n";
     let users = write(folder.path(), "users.toml", users);
     let one = OneServer::start_with(&["--users", users.to_str().unwrap()]);
-    // More than one request can hold.
+    // These lines need several requests.
     let allowed: String = (0..200).map(|place| format!("a/{place}\tv\n")).collect();
     let mut import = one.command(["import", "--in-flight", "1"]);
     let error = run(import.arg(one.file("both.tsv", format!("{allowed}b/1\tv\n")))).failure(3);
@@ -149,27 +149,27 @@ fn a_killed_and_repeated_import_results_in_exactly_the_file() {
     let file = one.file("large.tsv", &text);
     let began = Instant::now();
     run(one.command(["import"]).arg(&file)).text();
-    let mut whole = began.elapsed();
+    let mut import_time = began.elapsed();
 
-    let mut cut_short = 0;
+    let mut interrupted = 0;
     for round in 1..=ROUNDS {
         let (text, expected) = large_file(round);
         let file = one.file("large.tsv", &text);
         let mut import = one.command(["import"]);
         let mut import = import.arg(&file).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
-        std::thread::sleep(whole.mul_f64(fastrand::f64()).max(Duration::from_millis(1)));
+        std::thread::sleep(import_time.mul_f64(fastrand::f64()).max(Duration::from_millis(1)));
         import.kill().unwrap();
         if import.wait().unwrap().success() {
             // The import was faster than the previous ones, since the machine was less busy.
-            whole /= 2;
+            import_time /= 2;
         } else {
-            cut_short += 1;
+            interrupted += 1;
         }
 
         run(one.command(["import"]).arg(&file)).text();
         assert!(content(&one) == expected, "round {round}");
     }
-    assert!(cut_short > 0, "all {ROUNDS} imports ended before they were killed");
+    assert!(interrupted > 0, "all {ROUNDS} imports ended before they were killed");
 }
 
 fn progress_of(file: &Path) -> PathBuf {
@@ -217,11 +217,11 @@ fn a_killed_import_continues_where_it_stopped() {
     let counts = ended.json();
     let (skipped, written) = (counts["skipped"].as_u64().unwrap(), counts["written"].as_u64().unwrap());
     assert!(skipped > 0 && written > 0 && skipped + written == KEYS as u64, "{counts}");
-    assert!(content(&one) == expected, "not what the file says");
+    assert!(content(&one) == expected, "the map differs from the file");
     let after = revisions(&one);
     let kept = before.iter().filter(|(key, revision)| after[*key] == **revision).count() as u64;
     // Lines that were acknowledged after the last record are written again.
-    assert!(kept >= skipped, "{kept} keys are as they were, {skipped} were skipped");
+    assert!(kept >= skipped, "{kept} keys kept their revision, {skipped} were skipped");
     assert!(!progress_of(&file).exists());
 
     let text = run(one.command(["import"]).arg(&file)).text();
@@ -259,11 +259,11 @@ fn an_import_does_not_continue_with_a_changed_file_or_other_options() {
     one.file("large.tsv", &changed);
     let text = run(one.command(["import", "--restart"]).arg(&file)).text();
     assert!(text.starts_with("imported 12000 keys"), "{text}");
-    assert!(content(&one) == expected, "not what the file says");
+    assert!(content(&one) == expected, "the map differs from the file");
 }
 
 #[test]
-fn an_import_does_not_continue_at_another_cluster_or_after_a_loss() {
+fn an_import_does_not_continue_at_another_cluster_or_after_data_loss() {
     let mut one = OneServer::start();
     let (text, expected) = large_file(0);
     let file = one.file("large.tsv", &text);
@@ -289,7 +289,7 @@ fn an_import_does_not_continue_at_another_cluster_or_after_a_loss() {
     );
     assert!(content(&one).is_empty());
     run(one.command(["import", "--restart"]).arg(&file)).text();
-    assert!(content(&one) == expected, "not what the file says");
+    assert!(content(&one) == expected, "the map differs from the file");
 }
 
 #[test]

@@ -129,7 +129,11 @@ async fn a_counter_matches_its_responses_when_leaders_are_killed() {
     let unknown: u64 = all.iter().map(|results| results.unknown).sum();
     let sums: Vec<u64> = all.into_iter().flat_map(|results| results.sums).collect();
     let results = sums.len() as u64;
-    assert_eq!(sums.into_iter().collect::<BTreeSet<_>>().len() as u64, results, "two got the same number");
+    assert_eq!(
+        sums.into_iter().collect::<BTreeSet<_>>().len() as u64,
+        results,
+        "two increments returned the same sum"
+    );
     let leader = world.leader().await.unwrap();
     let hits: u64 =
         Redis::connect(&world, leader).await.unwrap().ask("GET hits").await.unwrap().parse().unwrap();
@@ -193,7 +197,7 @@ async fn a_client_that_reads_no_replies_does_not_block_others() {
     assert!(kib < 300 << 10, "{kib} KiB");
     let mut first = [0; 6];
     greedy.read_exact(&mut first).await.unwrap();
-    assert_eq!(&first, b"$50000", "it may continue");
+    assert_eq!(&first, b"$50000", "the client can still read its replies");
 }
 
 /// A TLS connection, as this user or without one.
@@ -308,20 +312,20 @@ async fn unfinished_requests_use_limited_memory() {
     assert!(client.ask("EXEC").await.unwrap().starts_with("-EXECABORT"));
 
     // Each client sends most of a request and then waits. Twenty of them use up the server's limit.
-    let begun = format!("*9\r\n$4\r\nMSET\r\n{}", format!("${VALUE_BYTES}\r\n{value}\r\n").repeat(7));
+    let incomplete = format!("*9\r\n$4\r\nMSET\r\n{}", format!("${VALUE_BYTES}\r\n{value}\r\n").repeat(7));
     let mut waiting = Vec::new();
     let refused = loop {
         assert!(waiting.len() < 30, "the server has no limit");
         let mut greedy = Redis::connect_to(&address).await.unwrap();
         // The server closes the connection before it has read everything, so the client may not receive the reason.
-        let _sent = greedy.0.get_mut().write_all(begun.as_bytes()).await;
+        let _sent = greedy.0.get_mut().write_all(incomplete.as_bytes()).await;
         if let Ok(refused) = timeout(std::time::Duration::from_millis(200), greedy.line()).await {
             break refused.unwrap_or_else(|_| "-OOM".to_owned());
         }
         waiting.push(greedy);
     };
     assert!(waiting.len() >= 20 && refused.starts_with("-OOM"), "{} {refused}", waiting.len());
-    assert_eq!(client.ask("SET small 1").await.unwrap(), "+OK", "others are served");
+    assert_eq!(client.ask("SET small 1").await.unwrap(), "+OK", "other clients are still served");
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -361,8 +365,8 @@ async fn large_results_are_read_in_parts() {
         let (count, all): (u64, Vec<String>) =
             redis::pipe().atomic().cmd("EXISTS").arg(&keys).cmd("MGET").arg(&keys).query(&mut one).unwrap();
         assert_eq!((count, all.len()), (8, 8));
-        let again_and_again = redis::cmd("MGET").arg(vec!["large-0"; 1000]).exec(&mut one);
-        assert!(again_and_again.unwrap_err().to_string().contains("too large"));
+        let repeated_key = redis::cmd("MGET").arg(vec!["large-0"; 1000]).exec(&mut one);
+        assert!(repeated_key.unwrap_err().to_string().contains("too large"));
 
         let scan = |redis: &mut redis::Connection, cursor: u64, count: u32| -> (u64, Vec<String>) {
             redis::cmd("SCAN").arg(cursor).arg("COUNT").arg(count).query(redis).unwrap()
@@ -370,7 +374,11 @@ async fn large_results_are_read_in_parts() {
         let (cursor, first) = scan(&mut one, 0, 3);
         scan(&mut other, 0, 3);
         assert_eq!(first, keys[..3]);
-        assert_eq!(scan(&mut other, cursor, 100), (0, keys[3..].to_vec()), "it continues at another server");
+        assert_eq!(
+            scan(&mut other, cursor, 100),
+            (0, keys[3..].to_vec()),
+            "the cursor is valid at another server"
+        );
         assert_eq!(scan(&mut one, cursor, 100), (0, keys[3..].to_vec()));
     });
     soon("the clients", asked).await.unwrap();
@@ -380,7 +388,7 @@ async fn large_results_are_read_in_parts() {
 async fn scripts_are_atomic_and_limited() {
     let world = World::start_with(&ARGUMENTS).await;
     let mut adding = tokio::task::JoinSet::new();
-    // The client reads and then writes, at all servers concurrently.
+    // The script reads and then writes. It runs at all servers concurrently.
     const ADD: &str =
         "EVAL \"local n = redis.call('GET', 'n') or 0 redis.call('SET', 'n', n + 1) return n + 1\" 1 n";
     for id in world.ids() {
@@ -420,5 +428,9 @@ async fn scripts_are_atomic_and_limited() {
     assert_eq!(client.ask("GET n").await.unwrap(), "180");
     let other = "EVAL \"string.rep = nil math.pi = 3 return 1\" 0";
     assert_eq!(client.ask(other).await.unwrap(), ":1");
-    assert_eq!(client.ask("EVAL \"return ('x'):rep(3)\" 0").await.unwrap(), "xxx", "nothing is left of it");
+    assert_eq!(
+        client.ask("EVAL \"return ('x'):rep(3)\" 0").await.unwrap(),
+        "xxx",
+        "a script's changes to the libraries do not persist"
+    );
 }

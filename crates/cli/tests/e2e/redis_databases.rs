@@ -15,7 +15,7 @@ pub(crate) fn connect(address: &str, database: u8) -> Connection {
     connection
 }
 
-/// Sends a command of words without spaces.
+/// Sends a command whose arguments are separated by spaces.
 fn try_ask<T: FromRedisValue>(client: &mut Connection, line: &str) -> RedisResult<T> {
     let mut command = redis::Cmd::new();
     for word in line.split(' ') {
@@ -110,7 +110,7 @@ async fn each_database_is_a_map_of_its_own() {
     assert_eq!(
         must_get(&client.map("carts"), "ann").await.as_deref(),
         Some("3 apples"),
-        "FLUSHALL spares it"
+        "FLUSHALL does not clear maps that are not Redis databases"
     );
 }
 

@@ -24,7 +24,7 @@ async fn revision(world: &World) -> u64 {
     world.client_among(&world.ids()).await.get_many(["any"]).await.unwrap().revision
 }
 
-/// Commands of words without spaces, separated by commas.
+/// Parses a pipeline. Commas separate its commands, and spaces their arguments.
 fn pipeline(lines: &str) -> Pipeline {
     let mut pipeline = redis::pipe();
     for line in lines.split(", ") {
@@ -45,7 +45,7 @@ fn text(reply: Value) -> String {
     }
 }
 
-/// Sends the commands at once, and returns their replies. Of an error, only its code is returned.
+/// Sends the commands at once, and returns their replies. An error is returned as its code.
 fn send(client: &mut Connection, lines: &str) -> Vec<String> {
     pipeline(lines).query::<Vec<Value>>(client).unwrap().into_iter().map(text).collect()
 }
@@ -149,7 +149,7 @@ async fn the_clients_of_one_key_share_log_entries_and_lose_no_change() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_hash_larger_than_a_value_survives_a_failover_and_ends_with_its_key() {
+async fn a_hash_larger_than_a_value_survives_a_failover_and_is_deleted_with_its_key() {
     let mut world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
         let field = |nth| format!("HSET h f{nth} {}", "v".repeat(1000));

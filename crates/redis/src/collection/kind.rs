@@ -19,7 +19,7 @@ pub(super) const HEADER_BYTES: usize = 16;
 pub(super) enum Layout {
     /// In the value, after the header.
     Inline,
-    /// In rows; the value has their number.
+    /// In separate rows. The value holds the number of elements.
     Rows,
 }
 

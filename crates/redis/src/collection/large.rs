@@ -16,7 +16,8 @@ const ELEMENTS: u8 = 0;
 const END: &[u8] = &[ELEMENTS + 1];
 /// A cursor has the highest bits of a digest. Some clients can only store integers up to 2⁵³.
 const CURSOR_SHIFT: u32 = u128::BITS - 52;
-/// A random element is one of this many after a random digest. The gaps between digests differ, and this evens them out.
+/// A random element is chosen among this many elements after a random digest. This reduces the bias from unequal gaps
+/// between digests.
 pub(super) const RANDOM_WINDOW: usize = 32;
 
 pub(super) struct Large {

@@ -1,6 +1,7 @@
 //! Hashes, sets and sorted sets. Each is a map of names to values: a set's values are empty, a sorted set's are scores.
 //!
-//! A small collection is one value of the map. Once it grows, it has a row for each element (`large`), and stays so.
+//! A small collection is one value of the map. Above a size limit, it is converted to one row per element (`large`),
+//! and is never converted back.
 //! `docs/format.md` describes both encodings.
 
 mod kind;
@@ -41,7 +42,7 @@ const NO_ELEMENTS: Refusal = Refusal::new(
 pub(crate) struct Collection {
     kind: Kind,
     form: Form,
-    /// Whether it may get rows. Not while the cluster has servers of an earlier version.
+    /// Whether it may be converted to rows. This is false while the cluster has servers of an earlier version.
     may_grow: bool,
     /// Whether an element has changed since [`Self::take_is_changed`].
     is_changed: bool,
@@ -180,7 +181,7 @@ impl Collection {
         previous.is_some()
     }
 
-    /// Gives a small collection rows, if it is over the limits.
+    /// Converts a small collection to rows if it exceeds the limits.
     fn grow(&mut self) {
         if let Form::Small(small) = &self.form
             && self.may_grow

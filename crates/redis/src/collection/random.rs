@@ -14,7 +14,7 @@ impl Collection {
         let len = self.len();
         match &self.form {
             _ if len == 0 => Box::new(std::iter::empty()),
-            // For more elements, it is faster to read all of them once.
+            // Sample only for a small count. For a larger one, reading all elements once is faster.
             Form::Large(large) if count < len / RANDOM_WINDOW => {
                 let mut seen = std::collections::HashSet::new();
                 let is_new = move |(name, _): &(Bytes, Bytes)| !are_distinct || seen.insert(name.clone());

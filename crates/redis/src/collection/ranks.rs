@@ -16,7 +16,7 @@ const BITS_PER_LEVEL: u32 = 5;
 /// The first byte of the rows of level 0. The rows of fields come before it.
 const FIRST_PREFIX: u8 = 1;
 
-/// After all positions: no score has this encoding.
+/// Sorts after all positions, because no score has this encoding.
 pub(crate) const LAST_POSITION: &[u8] = &[0xff; 8];
 
 /// The highest level that has a row for the member with this digest.

@@ -14,7 +14,7 @@ pub(super) struct Rows {
     stored: Option<(Arc<dyn Source>, ElementsId)>,
     /// New values by name; `None` removes a row.
     changes: BTreeMap<Bytes, Change>,
-    /// Whether the key owns these rows, once the changes that were taken so far are committed.
+    /// Whether the rows are stored under the key, or will be once the result of [`Self::take_changes`] is committed.
     is_owned: bool,
 }
 

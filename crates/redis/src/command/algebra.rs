@@ -43,7 +43,7 @@ struct Query<'a> {
     limit: usize,
 }
 
-/// As in Redis, the sum of both infinities, and the product of one with zero, is 0.
+/// As in Redis, `inf + -inf` and `inf * 0` are 0, not NaN.
 fn or_zero(score: f64) -> f64 {
     if score.is_nan() { 0.0 } else { score }
 }
@@ -204,7 +204,7 @@ pub(super) fn store_sorted_sets(
 ) -> Outcome {
     let members =
         Query::parse(operator, &words[1..], command, &["WEIGHTS", "AGGREGATE"])?.run(draft, SortedSet)?;
-    // Members of sets can be longer.
+    // A member of an input set can exceed the length limit of sorted sets.
     members.iter().try_for_each(|(member, _)| super::sorted_sets::check_member(member))?;
     let sorted_set = draft.build(SortedSet, members.into_iter())?;
     Ok(Reply::count(draft.store(&words[0], sorted_set)))

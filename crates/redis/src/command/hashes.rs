@@ -57,7 +57,7 @@ pub(super) fn get_all(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn keys(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    // The copy frees the value, which shares its memory.
+    // A field shares its buffer with its value. Copying the field frees that buffer.
     let fields = draft
         .collection(&words[0], Hash)?
         .iter()

@@ -8,12 +8,12 @@ use crate::request::integer;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Keys {
     None,
-    /// This many, from the first.
+    /// The first n arguments.
     First(usize),
     All,
     /// Every other one; each is followed by its value.
     WithValues,
-    /// This many from the first, then a number, and that many more.
+    /// The first n arguments. They are followed by a count, and by that many more keys.
     Counted(usize),
 }
 

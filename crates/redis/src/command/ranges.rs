@@ -34,7 +34,7 @@ enum MemberBound {
     Last,
 }
 
-/// Parses a score, which `(` excludes, into the position at that end of a range.
+/// Parses a score into the start or end position of a range. The prefix `(` makes the bound exclusive.
 fn score_bound(word: &[u8], is_end: bool) -> Result<Bytes, Refusal> {
     let (digits, is_excluded) = word.strip_prefix(b"(").map_or((word, false), |digits| (digits, true));
     // Redis reads an empty bound as 0.

@@ -1,4 +1,4 @@
-//! Commands on single members of sorted sets, and on their ends.
+//! Commands on single members of sorted sets, and commands that pop the lowest or highest members.
 
 use bytes::Bytes;
 

@@ -22,7 +22,7 @@ const NOW_MS: u64 = 1_000_000;
 
 struct Database(StateMachine<MemoryEngine>);
 
-/// A reply as words.
+/// Formats a reply as words separated by spaces.
 fn text(reply: &Reply) -> String {
     let join = |replies: &mut dyn Iterator<Item = &Reply>| replies.map(text).collect::<Vec<_>>().join(" ");
     match reply {
@@ -46,7 +46,7 @@ fn run_on(draft: &mut Draft, line: &str) -> String {
     text(&reply.unwrap_or_else(|refusal| Reply::Error(refusal.0)))
 }
 
-/// The words `each` makes for the numbers below `count`.
+/// Joins the results of `each` for `0..count` with spaces.
 fn words(count: usize, each: impl Fn(usize) -> String) -> String {
     (0..count).map(each).collect::<Vec<_>>().join(" ")
 }
@@ -148,7 +148,7 @@ fn commands_for_another_type_are_rejected() {
     assert!(find(&vec!["SET".into(); 3]).unwrap().run_on(&mut draft, &["a".into(), forged]).is_err());
 }
 
-/// Each script runs with small collections, and with large ones that had many more elements before.
+/// Checks a script twice: with small collections, and with collections that were converted to rows.
 fn in_both_layouts(script: &str) {
     Database::new().check(script);
     let mut database = Database::new();
@@ -296,7 +296,7 @@ fn a_change_to_a_large_collection_writes_only_what_it_changes() {
 }
 
 #[test]
-fn a_scan_returns_each_element_that_stays_and_random_elements_vary() {
+fn a_scan_misses_no_element_during_changes_and_random_elements_vary() {
     let mut database = Database::new();
     database.run(&format!("SADD s {}", words(2000, |nth| nth.to_string())));
     let (mut seen, mut cursor, mut pages) = (Vec::new(), "0".to_owned(), 0);

@@ -1,4 +1,4 @@
-//! `CLIENT`, `CLUSTER` and `WAIT`: commands about a connection and what it can reach.
+//! `CLIENT`, `CLUSTER` and `WAIT`: commands about connections and servers.
 
 use std::time::Duration;
 
@@ -14,7 +14,7 @@ use crate::reply::{OK, Reply};
 use crate::request::integer;
 use crate::slots;
 
-/// The name under which StackExchange.Redis introduces itself.
+/// The name that StackExchange.Redis uses in its client name or library name.
 const STACK_EXCHANGE: &[u8] = b"SE.Redis";
 
 /// Checks a name for `CLIENT SETNAME`: it must fit into a line of `CLIENT LIST`.

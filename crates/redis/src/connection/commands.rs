@@ -159,7 +159,7 @@ impl Connection<'_> {
     }
 }
 
-/// Checks the argument of commands that delete everything: `ASYNC` or `SYNC`, without a difference here.
+/// Checks the argument of commands that delete everything: `ASYNC` or `SYNC`, which behave the same here.
 fn check_mode(words: &[Bytes]) -> Result<(), Refusal> {
     match words {
         [] => Ok(()),

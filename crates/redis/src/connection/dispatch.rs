@@ -28,7 +28,7 @@ impl<'a> Connection<'a> {
         }
     }
 
-    /// Runs a request, unless it is a unit. `found` is its command.
+    /// Runs a request at once, or returns it as a [`Unit`] to run later. `found` is its command.
     pub(super) async fn plan(
         &mut self,
         request: Request,
@@ -79,7 +79,7 @@ impl<'a> Connection<'a> {
             }
             _ if self.queued.is_some() => self.queue(command, words).map(Planned::Reply),
             Run::Draft(_) => {
-                // A message is published in the default map, whichever database its neighbours use.
+                // A message is published in the default map, so it can run with commands for any database.
                 let (map, finish) = match command.name {
                     "publish" => (None, Finish::Publish(words[0].clone())),
                     _ => (Some(self.map), Finish::Single),
@@ -142,8 +142,8 @@ impl<'a> Connection<'a> {
         Ok(rights)
     }
 
-    /// Whether a command can run while no database is selected: one that selects one or ends the connection, or that the
-    /// client needs before these.
+    /// Whether a command can run after a failed `SELECT`: `SELECT`, `QUIT`, `RESET`, and authentication if the client
+    /// still needs it.
     fn is_allowed_without_database(&self, command: &Command) -> bool {
         match command.run {
             Run::Connection(Of::Select | Of::Quit | Of::Reset) => true,

@@ -8,7 +8,7 @@ use raftmap::front::{AcceptedConnection, RunningRequest};
 use crate::reply::Reply;
 use crate::stats::{Stats, metric_of};
 
-/// Requests that run together. Neighbours with the same command are counted at once.
+/// Requests that run together. Consecutive requests with the same command are counted together.
 pub(super) struct Measured {
     since: Instant,
     running: RunningRequest,

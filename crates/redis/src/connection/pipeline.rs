@@ -1,4 +1,4 @@
-//! Handles the requests that have arrived together. Their commands on keys wait for each other, and run in one step.
+//! Handles the requests that have arrived together. Their commands on keys are collected, and run in one step.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use crate::run::{self, Unit};
 /// more.
 const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
 
-/// What a request leads to.
+/// The result of planning a request.
 pub(super) enum Planned<'a> {
     Reply(Reply),
     /// A unit to run in a database; `None` if any will do.
@@ -120,7 +120,8 @@ impl<'a> Connection<'a> {
                     }
                     results = run::run(self.shared, map, &units[..window.min(units.len())]).await.into_iter();
                     units = &units[results.len()..];
-                    // If only a few fitted or succeeded, trying all the others each time would take quadratic time.
+                    // Limit the next attempt. If only a few units complete each time, passing all remaining ones would
+                    // take quadratic time.
                     window = if results.len() == 0 { window } else { 2 * results.len() };
                 },
             };

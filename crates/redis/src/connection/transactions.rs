@@ -188,7 +188,7 @@ impl<'a> Connection<'a> {
                 if matches!(connection_command, Of::Wait | Of::WaitAof)
                     && let Some(timeout_ms) = words.last_mut()
                 {
-                    // A transaction does not wait.
+                    // `WAIT` must not block in a transaction, and a timeout of 0 would mean no limit.
                     *timeout_ms = Bytes::from_static(b"1");
                 }
                 let outcome =

@@ -10,10 +10,10 @@ use super::slot::{Content, Current, Expires, Read};
 use crate::collection::{Collection, Kind};
 use crate::refusal::{Refusal, WRONG_TYPE};
 
-/// What an absent key contains.
+/// The collection that an absent key is read as.
 static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, false));
 
-/// What an element adds to a transaction at least, besides its name and value.
+/// The minimum overhead of an element in a transaction, in addition to its name and value.
 const ELEMENT_BYTES_MIN: usize = 24;
 
 impl Draft {

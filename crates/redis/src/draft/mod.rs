@@ -27,7 +27,8 @@ pub(crate) struct Draft {
     limits: RequestLimits,
     now_ms: u64,
     slots: IndexMap<Bytes, Slot, RandomState>,
-    /// The operations up to the last rename of stored rows. All others are made at the end, one for each key.
+    /// The operations up to the last rename of stored rows. Later changes become operations in
+    /// [`Self::take_transaction`], key by key.
     operations: Vec<Operation>,
     messages: Vec<PublishEntry>,
     /// The size of the values that were read. Above [`REPLY_BYTES_MAX`], no more are read, and the draft is invalid.

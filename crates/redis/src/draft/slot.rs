@@ -1,4 +1,4 @@
-//! One key in a draft: its state when it was read, its current content, and the operations that lead there.
+//! One key in a draft: its state when it was read, its current content, and the operations that write the changes.
 
 use std::num::NonZeroU64;
 

@@ -1,4 +1,4 @@
-//! Why a command has no reply of its own.
+//! Why a request to the map failed.
 
 use raftmap::api::{self, Failure};
 use raftmap_client::{Code, Error};

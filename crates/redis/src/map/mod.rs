@@ -34,7 +34,7 @@ pub(crate) struct Map {
     name: MapName,
     node: Node,
     /// The revision of the latest write of this server, which its stale reads include. All databases share it, because
-    /// revisions are those of the cluster.
+    /// revisions are cluster-wide.
     last_write: Arc<AtomicU64>,
     /// The time limit for a request to the map.
     pub(crate) timeout: Duration,

@@ -138,7 +138,7 @@ impl Map {
     /// so that a lock is not taken from its owner too early.
     pub(crate) async fn advance_time(&self, overdue: Bytes) -> Result<(), MapError> {
         let request = self.client.txn().when(overdue, client::Expected::Absent);
-        // Whatever has happened to it, it changes no key.
+        // The transaction changes no key, so even an unknown outcome is reported as not applied.
         let failed = |error: client::Error| {
             MapError::Refused(Refusal(format!("LOADING {}", error.cause().reason).into()))
         };

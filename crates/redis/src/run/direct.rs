@@ -1,4 +1,4 @@
-//! Commands that are operations of the map themselves. They need no read, and never conflict with other servers.
+//! Commands that translate directly to operations of the map. They need no read, and never conflict with other servers.
 
 use std::num::NonZeroU64;
 
@@ -28,7 +28,8 @@ pub(super) enum Direct {
     Extend(NonZeroU64),
 }
 
-/// Parses a time to live in units of `unit_ms`. Others, which are errors or delete the key, are left to the draft.
+/// Parses a time to live in units of `unit_ms`. Returns `None` if it is invalid, not positive or very large: such a
+/// command runs on a draft.
 fn ttl_ms(word: &[u8], unit_ms: u64) -> Option<NonZeroU64> {
     const MAX: u64 = 1 << 52;
     let ms = u64::try_from(integer(word)?).ok()?.checked_mul(unit_ms)?;

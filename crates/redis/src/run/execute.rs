@@ -10,8 +10,8 @@ use crate::refusal::{Refusal, reply_too_large};
 use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::script::Interpreter;
 
-/// No further unit joins a draft that has reached one of these. They keep a transaction within the default limits of
-/// the map, and keep others from waiting long for its keys.
+/// No further unit joins a draft that has reached one of these limits. They keep a transaction within the default
+/// limits of the map, and keep others from waiting long for its keys.
 const KEYS_MAX: usize = 2000;
 const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(50);

@@ -19,7 +19,7 @@ use crate::refusal::Refusal;
 
 /// The number of locks. Keys share them by their hash.
 const LOCKS: usize = 1 << 16;
-/// No more units of others are taken once there are this many.
+/// A connection stops taking the units of other connections once it has this many in total.
 const COMBINED_MAX: usize = 1024;
 
 pub(super) struct Locks {
@@ -68,8 +68,8 @@ impl Locks {
         Self { locks: (0..LOCKS).map(|_| Lock::default()).collect(), hasher: RandomState::default() }
     }
 
-    /// Calls `run` while it holds the locks of the units' keys, or lets another connection do that. `run` returns the
-    /// results of the first units, and so does this function; here, they may be none.
+    /// Calls `run` while it holds the locks of the units' keys, or lets another connection do that. Like `run`, this
+    /// returns results for a prefix of the units. Here the prefix may be empty.
     pub(super) async fn run<F: Future<Output = Vec<UnitResult>>>(
         &self,
         (database, timeout): (usize, Duration),

@@ -1,4 +1,4 @@
-//! Runs commands, scripts and transactions on a database. Neighbouring ones share one read and one log entry.
+//! Runs commands, scripts and transactions on a database. Consecutive ones share one read and one log entry.
 //!
 //! If all are operations of the map (`direct`), they are sent as they are. Otherwise they run on a draft (`execute`),
 //! whose transaction fails if another server has changed what they read. Then they run again.
@@ -41,8 +41,8 @@ impl Runner {
     }
 }
 
-/// Runs the first units, in order and in one step. Returns their results. If there are fewer than units, or none, the
-/// others have had no effect: call it again for them.
+/// Runs a prefix of `units`, in order and in one step, and returns its results. The prefix may be empty. The remaining
+/// units have had no effect: call this again for them.
 pub(crate) async fn run(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>]) -> Vec<UnitResult> {
     let units = within_size(units);
     if !units.iter().any(|unit| unit.writes()) || units.iter().all(|unit| unit.is_direct()) {
@@ -66,7 +66,7 @@ fn within_size(units: &[Arc<Unit>]) -> &[Arc<Unit>] {
 struct Run<'a> {
     shared: &'a Arc<Shared>,
     map: &'a Map,
-    /// Those of the next attempt. After a failure, there are fewer.
+    /// The units of the next attempt. A failure reduces their number.
     units: &'a [Arc<Unit>],
     may_be_direct: bool,
     conflicts: usize,
@@ -146,7 +146,8 @@ impl<'a> Run<'a> {
             self.has_advanced_time = true;
             return map.advance_time(overdue).await.map(|()| None);
         }
-        // All messages are published in the default map, so those of another database follow its changes.
+        // All messages are published in the default map, so for another database they need a second transaction, after
+        // its changes.
         let messages = if map.database == 0 { Vec::new() } else { draft.take_messages() };
         let txn = draft.take_transaction();
         let to_verify = if txn.is_none() && !is_fresh { draft.read_states() } else { Vec::new() };

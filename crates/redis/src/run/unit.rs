@@ -23,7 +23,7 @@ pub(crate) struct Unit {
 pub(crate) enum Task {
     Command(Step),
     Script(Arc<ScriptCall>),
-    /// A script of a transaction that cannot run. The other tasks do.
+    /// A script in a transaction that was rejected. The other tasks still run.
     Refused(Refusal),
 }
 

@@ -5,7 +5,7 @@ use mlua::{Lua, Table, Variadic};
 use super::tables::table;
 
 /// The lowest 32 bits of a number.
-#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "that is what it is for")]
+#[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "truncation is intended")]
 fn bits(number: f64) -> u32 {
     (number.rem_euclid(4_294_967_296.0)) as u32
 }

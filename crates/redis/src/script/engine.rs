@@ -35,7 +35,7 @@ thread_local! {
     static NEXT_ENGINE: RefCell<Option<Lua>> = const { RefCell::new(None) };
 }
 
-/// Runs the scripts of neighbouring requests on the current thread, which may block.
+/// Runs the scripts of consecutive requests on the current thread, which may block.
 ///
 /// A script never sees what another script or another user has left in an engine. But creating one takes much longer
 /// than most scripts run, so the runs of one script by one user share it.

@@ -18,8 +18,8 @@ pub(super) struct Header {
 const FLAGS: [&str; 5] = ["no-writes", "allow-oom", "allow-stale", "no-cluster", "allow-cross-slot-keys"];
 
 impl Header {
-    /// Splits a script into its header and its code, which begins with a line break if there is a header. So the numbers
-    /// of lines stay right.
+    /// Splits a script into its header and its code, which begins with a line break if there is a header. This
+    /// preserves the line numbers.
     pub(super) fn parse(source: &Bytes) -> Result<(Self, Bytes), Refusal> {
         let refused = |reason: String| Err(Refusal(format!("ERR {reason}").into()));
         if !source.starts_with(b"#!") {
@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_header_is_checked_and_leaves_the_line_numbers() {
+    fn a_header_is_validated_and_line_numbers_are_preserved() {
         let parse = |text: &'static str| Header::parse(&Bytes::from_static(text.as_bytes()));
         assert_eq!(parse("return 1"), Ok((Header::default(), "return 1".into())));
         let header = Header { is_present: true, is_read_only: true, allows_oom: false };

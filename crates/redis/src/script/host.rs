@@ -29,7 +29,7 @@ const RANDOM_ATTEMPTS_MAX: usize = 100;
 struct Running {
     /// The changes in the selected database.
     draft: Draft,
-    /// Those in databases that were selected before.
+    /// The changes in previously selected databases.
     others: Vec<Draft>,
     /// Whether the last `SELECT` failed. Then other commands do, too.
     is_select_refused: bool,
@@ -180,7 +180,7 @@ impl Running {
         }
     }
 
-    /// Runs a command on all keys: as the map has them, with what the script has changed.
+    /// Runs a command that lists keys. Reads them from the map, and applies the script's uncommitted changes.
     fn find_keys(&mut self, of: ConnectionCommand, words: &[Bytes]) -> Result<Reply, Refusal> {
         let (shared, rights) = (Arc::clone(&self.shared), Arc::clone(&self.call.rights));
         let map = shared.databases.get(self.draft.database);

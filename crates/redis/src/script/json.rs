@@ -98,7 +98,7 @@ impl Writer<'_> {
                 #[expect(
                     clippy::cast_possible_truncation,
                     clippy::cast_sign_loss,
-                    reason = "it is looked at"
+                    reason = "the range is checked"
                 )]
                 Value::Number(place) if place.fract() == 0.0 && (1.0..1e15).contains(&place) => {
                     place as usize

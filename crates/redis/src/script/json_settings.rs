@@ -11,7 +11,7 @@ const DECODE_DEPTH_MAX: usize = 127;
 /// The maximum values of the settings for sparse lists.
 const SPARSE_MAX: usize = 1 << 30;
 
-/// How numbers are encoded that JSON does not have.
+/// How NaN and infinity are encoded, which JSON cannot represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InvalidNumbers {
     Refuse,
@@ -70,7 +70,7 @@ fn number(setting: &mut usize, argument: Option<&Value>, min: usize, max: usize)
     let requested = match argument {
         None | Some(Value::Nil) => None,
         Some(Value::Integer(number)) => Some(usize::try_from(*number).ok()),
-        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "it is looked at")]
+        #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the range is checked")]
         Some(Value::Number(number)) if (0.0..1e9).contains(number) => Some(Some(*number as usize)),
         Some(_) => Some(None),
     };
@@ -79,7 +79,7 @@ fn number(setting: &mut usize, argument: Option<&Value>, min: usize, max: usize)
             || mlua::Error::runtime(format!("bad argument (expected integer between {min} and {max})"));
         *setting = requested.filter(|number| (min..=max).contains(number)).ok_or_else(refused)?;
     }
-    #[expect(clippy::cast_precision_loss, reason = "all numbers of Lua 5.1 are like that")]
+    #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
     Ok(Value::Number(*setting as f64))
 }
 
@@ -100,7 +100,7 @@ fn invalid_numbers(setting: &mut InvalidNumbers, argument: Option<&Value>) -> ml
     })
 }
 
-/// The parser refuses such numbers, so the setting can only be off.
+/// The parser rejects NaN and infinity, so the setting can only be off.
 fn decode_invalid_numbers(argument: Option<&Value>) -> mlua::Result<Value> {
     let mut is_on = false;
     switch(&mut is_on, argument)?;

@@ -52,7 +52,7 @@ fn unpack_some(lua: &Lua, text: &[u8], limit: i64, offset: i64) -> mlua::Result<
         all.push(decode(lua, &mut rest, 0)?);
     }
     let next = i64::try_from(text.len() - rest.len()).unwrap_or(i64::MAX);
-    #[expect(clippy::cast_precision_loss, reason = "all numbers of Lua 5.1 are like that")]
+    #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
     let next = Value::Number(if rest.is_empty() { -1.0 } else { next as f64 });
     all[0] = next;
     Ok(MultiValue::from_iter(all))
@@ -89,7 +89,7 @@ fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
     match value {
         Value::Boolean(is_so) => out.push(if *is_so { 0xc3 } else { 0xc2 }),
         Value::Integer(number) => put_integer(out, *number),
-        #[expect(clippy::cast_possible_truncation, reason = "it was looked at")]
+        #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
         Value::Number(number) if number.fract() == 0.0 && number.abs() < 9e18 => {
             put_integer(out, *number as i64)
         }
@@ -162,7 +162,7 @@ fn length(rest: &mut &[u8], count: usize) -> mlua::Result<usize> {
     unsigned(rest, count).map(|length| usize::try_from(length).unwrap_or(usize::MAX))
 }
 
-#[expect(clippy::cast_precision_loss, reason = "all numbers of Lua 5.1 are like that")]
+#[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
 fn decode(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
     if depth > DEPTH_MAX {
         return Err(mlua::Error::runtime("the input is nested too deeply"));

@@ -182,7 +182,7 @@ fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<
             Ok::<_, mlua::Error>(u64::from_le_bytes(bytes.try_into().unwrap_or_default()))
         };
         let (value, taken) = match part {
-            #[expect(clippy::cast_precision_loss, reason = "all numbers of Lua 5.1 are like that")]
+            #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
             Part::Integer { bytes, is_signed } => {
                 let (number, unused) = (ordered(bytes)?, 64 - 8 * bytes);
                 let number =
@@ -219,7 +219,7 @@ fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<
         values.push(value);
         place += taken;
     }
-    #[expect(clippy::cast_precision_loss, reason = "all numbers of Lua 5.1 are like that")]
+    #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
     values.push(Value::Number((place + 1) as f64));
     Ok(MultiValue::from_iter(values))
 }

@@ -23,7 +23,7 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Re
     match reply {
         Reply::Status(text) => one("ok", text),
         Reply::Error(text) => one("err", text),
-        #[expect(clippy::cast_precision_loss, reason = "all numbers of Lua 5.1 are like that")]
+        #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
         Reply::Bulk(bytes) => Ok(Value::String(lua.create_string(bytes)?)),
         Reply::Nothing | Reply::NullArray if version == Version::Three => Ok(Value::Nil),

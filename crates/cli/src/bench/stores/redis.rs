@@ -181,7 +181,7 @@ fn is_ok(reply: &Reply) -> bool {
     matches!(reply, Reply::Status(ok) if ok == "OK") || matches!(reply, Reply::Integer(_))
 }
 
-/// Whether a key exists.
+/// Whether the reply to a `GET` has a value.
 fn value(reply: Result<Reply, String>) -> Result<bool, StoreError> {
     match reply.map_err(StoreError::Redis)? {
         Reply::Bulk(value) => Ok(value.is_some()),

@@ -55,7 +55,7 @@ impl Table {
         Err(error.unwrap_or_else(|| ForeignError::Header(1, "it is empty".to_owned())))
     }
 
-    /// Finds the first row of a tab-separated table, which may not name the columns `key` and `value`.
+    /// Finds the first row of a tab-separated table. Without a header row, the columns are `key` and `value`.
     pub(in crate::import) fn find_tabs(head: &[u8]) -> Self {
         let (skipped, first) = rows(head).next().unwrap_or_default();
         Self::find(head).ok().filter(|table| table.separator == b'\t').unwrap_or_else(|| Self {
@@ -85,7 +85,7 @@ impl Table {
         if self.has_title {
             note!("raftmap: the column names are in line {}: skipping the title above", self.skipped + 1);
         }
-        // Appended to detect an unclosed quote: without one, this comes back as a row of its own.
+        // The end marker detects an unclosed quote: it is read as a row of its own only if all quotes are closed.
         let input = input.chain(&b"\n"[..]).chain(END_OF_FILE).chain(&b"\n"[..]);
         let mut rows = ReaderBuilder::new()
             .delimiter(self.separator)

@@ -1,5 +1,5 @@
-//! `.env` files: lines such as `NAME=value`. The crates for them replace `$NAME` by variables of this process, which
-//! would import something else on each machine.
+//! `.env` files: lines such as `NAME=value`. Existing crates expand `$NAME` from the environment, so an import would
+//! have a different result on each machine.
 
 use std::io::{BufRead, Write};
 
@@ -76,7 +76,7 @@ pub(super) fn convert(
     Ok(())
 }
 
-/// The place of the closing quote.
+/// The byte offset of the closing quote.
 fn closing(text: &str, quote: char) -> Option<usize> {
     let mut is_escaped = false;
     text.char_indices().find_map(|(place, letter)| {
@@ -86,7 +86,7 @@ fn closing(text: &str, quote: char) -> Option<usize> {
     })
 }
 
-/// Resolves escapes. Programs differ in whether they replace variables, so a text with one is an error.
+/// Resolves escapes. Programs differ in whether they replace variables, so a variable is returned as an error.
 fn unescaped(text: &str, has_escapes: bool) -> Result<String, String> {
     let mut plain = String::new();
     let mut letters = text.chars();

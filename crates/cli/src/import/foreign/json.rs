@@ -11,7 +11,7 @@ use serde_json::{Map, Value, json};
 use super::error::ForeignError;
 use super::output::NumberedLines;
 
-/// An object of names and values is read into memory.
+/// The maximum size of an object of names and values, which is read into memory.
 const OBJECT_BYTES_MAX: u64 = 96 << 20;
 
 /// The names of the fields of the first object in a text, which may be cut off.
@@ -166,7 +166,7 @@ pub(super) fn of_object(
             "a JSON object has at most {OBJECT_BYTES_MAX} bytes: use one line for each entry, such as {{\"key\": \"a\", \"value\": \"1\"}}"
         )));
     }
-    // Checks the whole text, so that errors have their place in it.
+    // Parse the whole text first, so that a syntax error reports its position in the file.
     serde_json::from_slice::<HashMap<String, IgnoredAny>>(&text)?;
     let mut fields = Fields { text: &text, at: 0 };
     let mut has_nested = false;
@@ -196,7 +196,7 @@ pub(super) fn of_object(
     Ok(())
 }
 
-/// Reads the fields of an object with their text: `Value` rounds numbers.
+/// Reads the fields of an object with their source text, because `Value` rounds numbers.
 struct Fields<'a> {
     text: &'a [u8],
     at: usize,
@@ -211,7 +211,7 @@ impl<'a> Fields<'a> {
         is_there
     }
 
-    /// The next value, and how it is written.
+    /// The source text of the next value, and the value.
     fn next<T: Deserialize<'a>>(&mut self) -> Result<(&'a [u8], T), ForeignError> {
         let rest = &self.text[self.at..];
         let mut values = serde_json::Deserializer::from_slice(rest).into_iter();

@@ -24,23 +24,23 @@ pub(in crate::import) fn is_dump(head: &[u8]) -> bool {
 pub(in crate::import) fn check(mut file: impl BufRead) -> Result<(), ForeignError> {
     let mut checksum = CHECKSUM.digest();
     let mut end = Vec::new();
-    let mut has_more_changes = false;
+    let mut is_append_only_file = false;
     loop {
         let bytes = file.fill_buf()?;
         if bytes.is_empty() {
             break;
         }
-        has_more_changes |= end.is_empty() && bytes.windows(12).any(|part| part == b"aof-preamble");
+        is_append_only_file |= end.is_empty() && bytes.windows(12).any(|part| part == b"aof-preamble");
         checksum.update(bytes);
         end.extend_from_slice(&bytes[bytes.len().saturating_sub(CHECKSUM_BYTES)..]);
         end.drain(..end.len().saturating_sub(CHECKSUM_BYTES));
         let length = bytes.len();
         file.consume(length);
     }
-    // The checksum of a text and its checksum is 0. Redis writes zeros if checksums are disabled.
+    // The CRC of data followed by its own CRC is 0. Redis writes zeros if checksums are disabled.
     match () {
         () if checksum.finalize() == 0 || end == [0; CHECKSUM_BYTES] => Ok(()),
-        () if has_more_changes => Err(ForeignError::Unusable(
+        () if is_append_only_file => Err(ForeignError::Unusable(
             "it is an append-only file of Redis: import the dump that BGSAVE writes, or use --from-redis"
                 .to_owned(),
         )),
@@ -87,7 +87,7 @@ impl Filter for &Selection<'_> {
             Ok(Type::SortedSet) => "zset",
             Ok(Type::Stream) => "stream",
             Ok(Type::Module) => "module",
-            // Reading its value fails with the reason.
+            // An unknown type is selected, so that the decoder reports the error when it reads the value.
             Err(_) => return true,
         };
         left_out.accepts(key, kind)

@@ -42,13 +42,13 @@ pub(super) fn redis_fields(line: &[u8]) -> Option<Vec<Vec<u8>>> {
         if let Some(quoted) = rest.strip_prefix(b"\"") {
             rest = quoted;
             loop {
-                let (first, behind) = rest.split_first()?;
-                rest = behind;
+                let (first, tail) = rest.split_first()?;
+                rest = tail;
                 match first {
                     b'"' => break,
                     b'\\' => {
-                        let (escaped, behind) = rest.split_first()?;
-                        rest = behind;
+                        let (escaped, tail) = rest.split_first()?;
+                        rest = tail;
                         field.push(match escaped {
                             b'n' => b'\n',
                             b'r' => b'\r',
@@ -56,8 +56,8 @@ pub(super) fn redis_fields(line: &[u8]) -> Option<Vec<Vec<u8>>> {
                             b'a' => 7,
                             b'b' => 8,
                             b'x' => {
-                                let (digits, behind) = rest.split_at_checked(2)?;
-                                rest = behind;
+                                let (digits, tail) = rest.split_at_checked(2)?;
+                                rest = tail;
                                 u8::from_str_radix(std::str::from_utf8(digits).ok()?, 16).ok()?
                             }
                             other => *other,

@@ -120,14 +120,14 @@ fn tables_with_tabs_are_read_without_the_quotes_of_their_cells() {
 }
 
 #[test]
-fn consuls_http_answer_is_read_like_its_export() {
+fn a_consul_http_response_is_read_like_a_consul_export() {
     let text = r#"[{"LockIndex":0,"Key":"color","Flags":0,"Value":"Ymx1ZQ==","CreateIndex":12,"ModifyIndex":12},
 {"LockIndex":0,"Key":"folder/","Flags":0,"Value":null,"CreateIndex":12,"ModifyIndex":12}]"#;
     assert_eq!(read(InputFormat::Consul, text), entries(&[(1, "color", "blue"), (2, "folder/", "")]));
 }
 
 #[test]
-fn lists_of_keys_without_values_are_questioned() {
+fn keys_without_values_require_the_empty_values_option() {
     for (format, text) in [
         (InputFormat::Etcd, r#"{"header":{},"kvs":[{"key":"YQ=="},{"key":"Yg=="}]}"#),
         (InputFormat::Etcd, "a\n\nb\n\n"),
@@ -143,7 +143,7 @@ fn lists_of_keys_without_values_are_questioned() {
 }
 
 #[test]
-fn objects_give_an_entry_for_each_name_as_it_is_written() {
+fn each_field_of_an_object_becomes_an_entry_with_its_literal_value() {
     let text = "\u{feff}{\n  \"color\": \"light \\\"blue\\\"\",\n  \"price\": 1.10, \"id\": 12345678901234567890123,\n  \"on\": true,\n \"sizes\": [1, 2.50]\n}\n";
     let expected = [
         (2, "color", "light \"blue\""),
@@ -172,7 +172,7 @@ fn entries_on_several_lines_are_read_like_lines() {
 }
 
 #[test]
-fn assignments_are_read_as_shells_and_libraries_do() {
+fn env_files_are_parsed_like_in_shells_and_dotenv_libraries() {
     let text = "# colors\n\nCOLOR=light blue # comment\nexport SIZE = \"a\\tb\\\"\\$1\"\nKEY='-----\n$A#\\n-----' # end\napp.url=http://a/#b?c=d\nPRICE=5$\nEMPTY=\n";
     let expected = [
         (3, "COLOR", "light blue"),
