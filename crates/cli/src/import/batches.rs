@@ -5,6 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use raftmap_client::{Client, Error, Expected, Operation};
+use raftmap_state::validate::RequestLimits;
 
 use super::lines::{Line, LineError};
 use super::progress::{Witness, Written};
@@ -157,8 +158,9 @@ async fn put_alone(client: &Client, line: &Line) -> Result<bool, Failure> {
 /// Writes the elements to a temporary key, part by part, and then renames it. So no client sees half of a collection.
 async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
     // The temporary key begins with the final key, because permissions are granted by prefix.
-    let temporary =
-        Bytes::from([&line.key[..], format!("\0import {:016x}", fastrand::u64(..)).as_bytes()].concat());
+    let suffix = format!("\0import {:016x}", fastrand::u64(..));
+    let prefix_bytes = line.key.len().min(RequestLimits::default().key_bytes_max - suffix.len());
+    let temporary = Bytes::from([&line.key[..prefix_bytes], suffix.as_bytes()].concat());
     let mut expected = Expected::Absent;
     for (nth, part) in line.elements.iter().enumerate() {
         let elements = Operation::elements(temporary.clone(), line.value.clone(), part.clone());

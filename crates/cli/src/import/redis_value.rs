@@ -62,7 +62,7 @@ impl RedisValue {
                     .iter()
                     .any(|(member, score)| member.len() > SORTED_MEMBER_BYTES_MAX || score.is_nan())
                 {
-                    left_out.add("with a member that is too long", key);
+                    left_out.add("with a member that is too long, or whose score is not a number", key);
                     return None;
                 }
                 (

@@ -110,8 +110,9 @@ impl Source {
     /// Copies the keys of a running Redis server. If the address names a database, copies only that one. Otherwise
     /// copies database 0 and, with `all_databases`, every other database that has keys.
     pub(super) fn of_redis(address: &str, all_databases: bool) -> Result<Vec<Self>, Failure> {
+        // The address may contain a password, so the message does not repeat it.
         let unusable =
-            |error| Failure::Usage(format!("{address} is not the address of a Redis server: {error}"));
+            |error| Failure::Usage(format!("--from-redis is not the address of a Redis server: {error}"));
         let info = running_redis::address_of(address).map_err(unusable)?;
         let place = info.addr().to_string();
         let copy_all = || {

@@ -81,6 +81,7 @@ async fn a_command_that_fails_does_not_affect_its_neighbours() {
     with_addresses(&world, |servers| {
         let mut client = connect(&servers[1], 0);
         let too_large = "x".repeat((1 << 20) + 1);
+        let large = "x".repeat(1 << 20);
         let cases = [
             ("SET a x, INCR n, INCR a, INCR n, GET a".to_owned(), "OK 1 ERR 2 x"),
             (
@@ -99,7 +100,10 @@ async fn a_command_that_fails_does_not_affect_its_neighbours() {
             ),
             ("SELECT 1, INCR n, SELECT 0, INCR n, DBSIZE".to_owned(), "OK 2 OK 7 3"),
             ("WATCH n, INCR n, MULTI, INCR n, EXEC, GET n".to_owned(), "OK 8 OK QUEUED nil 8"),
+            ("WATCH n, INCR n, MULTI, UNWATCH, EXEC, DECR n".to_owned(), "OK 9 OK QUEUED nil 8"),
+            (format!("SET b {large}, MULTI, INCR m, EXISTS b b b b b, EXEC"), "OK OK QUEUED QUEUED [1 5]"),
             ("MULTI, SELECT 1, INCR n, EXEC, GET n".to_owned(), "OK QUEUED QUEUED [OK 3] 3"),
+            (format!("INCR n, PUBLISH news {too_large}, INCR n"), "4 ERR 5"),
         ];
         for (lines, expected) in cases {
             assert_eq!(send(&mut client, &lines).join(" "), expected, "{lines:.80}");

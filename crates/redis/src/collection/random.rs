@@ -1,11 +1,12 @@
 //! Chooses random elements of a collection.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashSet};
 
 use bytes::Bytes;
 
 use super::large::RANDOM_WINDOW;
 use super::{Collection, Form};
+use crate::reply::REPLY_BYTES_MAX;
 use crate::source::Pairs;
 
 impl Collection {
@@ -16,7 +17,7 @@ impl Collection {
             _ if len == 0 => Box::new(std::iter::empty()),
             // Sample only for a small count. For a larger one, reading all elements once is faster.
             Form::Large(large) if count < len / RANDOM_WINDOW => {
-                let mut seen = std::collections::HashSet::new();
+                let mut seen = HashSet::new();
                 let is_new = move |(name, _): &(Bytes, Bytes)| !are_distinct || seen.insert(name.clone());
                 // The number of attempts is limited, because an unfinished import has fewer rows than its length.
                 let attempts = (0..RANDOM_WINDOW * (count + 1)).map_while(|_| large.random());
@@ -31,8 +32,15 @@ impl Collection {
                 fastrand::shuffle(&mut places);
                 let mut chosen: BTreeMap<usize, Option<(Bytes, Bytes)>> =
                     places.iter().map(|place| (*place, None)).collect();
-                for (place, element) in self.iter().enumerate() {
-                    chosen.entry(place).and_modify(|chosen| *chosen = Some(element));
+                let mut bytes = 0;
+                for (place, (name, value)) in self.iter().enumerate() {
+                    let Some(element) = chosen.get_mut(&place) else { continue };
+                    bytes += name.len() + value.len();
+                    *element = Some((name, value));
+                    // These are already too large for a reply, so the command fails.
+                    if bytes > REPLY_BYTES_MAX {
+                        break;
+                    }
                 }
                 Box::new(places.into_iter().filter_map(move |place| chosen[&place].clone()))
             }

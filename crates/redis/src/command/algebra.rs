@@ -114,28 +114,39 @@ impl<'a> Query<'a> {
         }
     }
 
-    /// The elements of the result, which has this type. Sorted sets can have sets as inputs.
-    fn run(&self, draft: &mut Draft, kind: Kind) -> Result<Elements, Refusal> {
+    /// The inputs for a result of this type. Sorted sets can have sets as inputs.
+    fn inputs<'d>(&self, draft: &'d mut Draft, kind: Kind) -> Result<Vec<&'d Collection>, Refusal> {
         self.keys.iter().try_for_each(|key| draft.load(key, &[Set, kind]))?;
-        let inputs: Vec<&Collection> = self.keys.iter().map(|key| draft.loaded(key)).collect();
+        Ok(self.keys.iter().map(|key| draft.loaded(key)).collect())
+    }
+
+    fn intersection(&self, inputs: &[&Collection]) -> impl Iterator<Item = (Bytes, f64)> {
+        let smallest =
+            inputs.iter().min_by_key(|input| input.len()).into_iter().flat_map(|input| input.iter());
+        let in_all = smallest.filter_map(|(member, _)| {
+            let score =
+                |(nth, input): (usize, &&Collection)| Some(self.score(nth, input, &input.get(&member)?));
+            let mut scores = inputs.iter().enumerate().map(score);
+            let first = scores.next()??;
+            let score = scores.try_fold(first, |total, score| Some(self.aggregate(total, score?)))?;
+            Some((member, score))
+        });
+        in_all.take(self.limit)
+    }
+
+    /// The number of members of an intersection.
+    fn count(&self, draft: &mut Draft, kind: Kind) -> Outcome {
+        Ok(Reply::count(self.intersection(&self.inputs(draft, kind)?).count()))
+    }
+
+    /// The elements of the result, which has this type.
+    fn run(&self, draft: &mut Draft, kind: Kind) -> Result<Elements, Refusal> {
+        let inputs = self.inputs(draft, kind)?;
         let element =
             |(member, score)| (member, if kind == Set { Bytes::new() } else { encode_score(score) });
         match self.operator {
             Operator::Union => Ok(self.union(&inputs)?.into_iter().map(element).collect()),
-            Operator::Intersection => {
-                let smallest =
-                    inputs.iter().min_by_key(|input| input.len()).into_iter().flat_map(|input| input.iter());
-                let in_all = smallest.filter_map(|(member, _)| {
-                    let mut scores = inputs
-                        .iter()
-                        .enumerate()
-                        .map(|(nth, input)| Some(self.score(nth, input, &input.get(&member)?)));
-                    let first = scores.next()??;
-                    let score = scores.try_fold(first, |total, score| Some(self.aggregate(total, score?)))?;
-                    Some((member, score))
-                });
-                collect(in_all.take(self.limit).map(element))
-            }
+            Operator::Intersection => collect(self.intersection(&inputs).map(element)),
             Operator::Difference => {
                 let only_first = inputs[0]
                     .iter()
@@ -181,7 +192,7 @@ pub(super) fn count_of_sets(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let too_few = Refusal::new("ERR Number of keys can't be greater than number of args");
     let (keys, options) = words[1..].split_at_checked(count).ok_or(too_few)?;
     let query = Query::new(Operator::Intersection, keys).with_options(options, &["LIMIT"])?;
-    Ok(Reply::count(query.run(draft, Set)?.len()))
+    query.count(draft, Set)
 }
 
 pub(super) fn of_sorted_sets(
@@ -212,5 +223,5 @@ pub(super) fn store_sorted_sets(
 
 pub(super) fn count_of_sorted_sets(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let query = Query::parse(Operator::Intersection, words, "zintercard", &["LIMIT"])?;
-    Ok(Reply::count(query.run(draft, SortedSet)?.len()))
+    query.count(draft, SortedSet)
 }

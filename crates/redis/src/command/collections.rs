@@ -1,5 +1,8 @@
 //! What the commands on hashes, sets and sorted sets have in common.
 
+use std::cmp::Reverse;
+use std::collections::BTreeSet;
+
 use bytes::Bytes;
 
 use super::{Outcome, bulk, is, number};
@@ -68,9 +71,14 @@ pub(super) fn contains(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcom
 }
 
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
-    draft.change(&words[0], kind, |collection| {
-        Ok(Reply::count(words[1..].iter().filter(|name| collection.remove(name)).count()))
-    })
+    let collection = draft.collection(&words[0], kind)?;
+    let names: BTreeSet<&Bytes> = words[1..].iter().collect();
+    // Only the scores of a sorted set are needed, and the values of a hash may be large.
+    let needed = |value| if kind == Kind::SortedSet { value } else { Bytes::new() };
+    let found =
+        names.into_iter().filter_map(|name| Some((name.clone(), needed(collection.get(name)?)))).collect();
+    remove_found(draft, &words[0], kind, &found)?;
+    Ok(Reply::count(found.len()))
 }
 
 /// Removes elements that the collection contains.
@@ -80,12 +88,20 @@ pub(super) fn remove_found(
     kind: Kind,
     found: &Elements,
 ) -> Result<(), Refusal> {
+    if found.is_empty() {
+        return Ok(());
+    }
     if found.len() == draft.collection(key, kind)?.len() {
         draft.delete(key);
         return Ok(());
     }
+    let sorted_bytes = |(member, _): &(Bytes, Bytes)| if kind == Kind::SortedSet { member.len() } else { 0 };
+    draft.reserve(found.len(), found.iter().map(sorted_bytes).sum())?;
+    // Each removal from a sorted set looks for the rows before it. In ascending order, it would pass all removed ones.
+    let mut descending: Vec<&(Bytes, Bytes)> = found.iter().collect();
+    descending.sort_unstable_by_key(|(name, value)| Reverse((value, name)));
     draft.change(key, kind, |collection| {
-        for (name, _) in found {
+        for (name, _) in descending {
             collection.remove(name);
         }
         Ok(())

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{
-    Body, Command, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, StateMachine, Txn,
-    Write, WriteRequest,
+    Body, Command, ElementsId, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, Record,
+    StateMachine, Txn, Write, WriteRequest,
 };
 use raftmap_raft::{Entry, GroupId, Payload, Term};
 
@@ -16,7 +17,7 @@ use crate::collection::{Kind, encode_collection};
 use crate::draft::Draft;
 use crate::number::format_double;
 use crate::reply::Reply;
-use crate::source::ViewSource;
+use crate::source::{Pairs, Source, ViewSource};
 
 const NOW_MS: u64 = 1_000_000;
 
@@ -76,9 +77,12 @@ impl Database {
         self.apply(Body::Write(write)).into_txn().succeeded
     }
 
+    fn source(&self) -> Arc<dyn Source> {
+        Arc::new(ViewSource::new(Box::new(self.0.reader().open_element_view().unwrap())))
+    }
+
     fn draft(&self) -> Draft {
-        let view = Box::new(self.0.reader().open_element_view().unwrap());
-        Draft::new(Arc::new(ViewSource::new(view)), 0, RequestLimits::default(), NOW_MS)
+        Draft::new(self.source(), 0, RequestLimits::default(), NOW_MS)
     }
 
     /// The transaction of some commands, which is not committed.
@@ -372,4 +376,64 @@ fn a_large_hash_of_an_earlier_version_is_read_and_gets_rows_when_it_changes() {
     database.commit(Txn { then: vec![put("old", value), put("broken", without_elements)], ..Txn::default() });
     database
         .check("HGETALL old -> f xy \n HLEN broken -> ERR the key has the value of a large collection...");
+}
+
+#[test]
+fn a_large_collection_whose_new_expiry_time_passes_is_not_lost_during_a_rename() {
+    let mut database = Database::new();
+    database.run_all(&[format!("SADD a {}", words(200, |nth| nth.to_string())), "SET b old".to_owned()]);
+    // The draft's clock is behind, as if the commit took long.
+    let mut draft = Draft::new(database.source(), 0, RequestLimits::default(), NOW_MS - 1000);
+    for line in [&format!("PEXPIREAT a {}", NOW_MS - 500), "RENAME a b", "SADD b new"] {
+        run_on(&mut draft, line);
+    }
+    assert!(database.commit(draft.take_transaction().unwrap()));
+    database.check("EXISTS a b -> 0");
+}
+
+#[test]
+fn removing_many_members_reads_few_rows_for_each() {
+    /// Counts the rows that ranges return.
+    struct Counting(Arc<dyn Source>, AtomicUsize);
+
+    impl Source for Counting {
+        fn supports_elements(&self) -> bool {
+            true
+        }
+
+        fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
+            self.0.get(database, key)
+        }
+
+        fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {
+            self.0.element(id, name)
+        }
+
+        fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
+            Box::new(
+                self.0.elements(id, range, reverse).inspect(|_| _ = self.1.fetch_add(1, Ordering::Relaxed)),
+            )
+        }
+    }
+
+    let mut database = Database::new();
+    database.run(&format!("ZADD z {}", words(4000, |nth| format!("{nth} {nth}"))));
+    for line in
+        ["ZREMRANGEBYRANK z 0 2999".to_owned(), format!("ZREM z {}", words(3000, |nth| nth.to_string()))]
+    {
+        let source = Arc::new(Counting(database.source(), AtomicUsize::new(0)));
+        let mut draft = Draft::new(Arc::clone(&source) as _, 0, RequestLimits::default(), NOW_MS);
+        assert_eq!(run_on(&mut draft, &line), "3000");
+        assert!(source.1.load(Ordering::Relaxed) < 10 * 3000, "{line:.20}: {:?} rows", source.1);
+    }
+}
+
+#[test]
+fn copies_that_no_transaction_can_hold_are_refused_early() {
+    let mut database = Database::new();
+    database.run(&format!("SADD s {}", words(100, |nth| format!("{nth:010000}"))));
+    let mut draft = database.draft();
+    let replies: Vec<String> = (0..10).map(|nth| run_on(&mut draft, &format!("COPY s copy{nth}"))).collect();
+    assert_eq!(replies[0], "1");
+    assert!(replies[9].starts_with("ERR a command or transaction can write up to"), "{}", replies[9]);
 }

@@ -44,6 +44,10 @@ impl Connection<'_> {
                 Err(refusal) => Err(refusal),
             },
             ConnectionCommand::Asking => Ok(OK),
+            ConnectionCommand::Unwatch => {
+                self.watched.clear();
+                Ok(OK)
+            }
             ConnectionCommand::Client => self.client(&words, &rights),
             ConnectionCommand::Cluster => {
                 self.shared.cluster.wait_for_start().await;

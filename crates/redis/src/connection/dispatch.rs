@@ -74,7 +74,7 @@ impl<'a> Connection<'a> {
             Err(refusal) => return Ok(Err(self.refuse(refusal))),
         };
         Ok(match command.run {
-            Run::Connection(of @ (Of::Multi | Of::Exec | Of::Discard | Of::Watch | Of::Unwatch)) => {
+            Run::Connection(of @ (Of::Multi | Of::Exec | Of::Discard | Of::Watch)) => {
                 self.transact(of, words, rights).await?
             }
             _ if self.queued.is_some() => self.queue(command, words).map(Planned::Reply),

@@ -111,7 +111,7 @@ impl<'a> Connection<'a> {
         Err(Refusal(reason.into()))
     }
 
-    /// `MULTI`, `EXEC`, `DISCARD`, `WATCH` and `UNWATCH`.
+    /// `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
     pub(super) async fn transact(
         &mut self,
         of: Of,
@@ -127,8 +127,7 @@ impl<'a> Connection<'a> {
             (Of::Exec, true) => return Ok(self.exec(rights).await),
             (Of::Exec, false) => return refused("ERR EXEC without MULTI"),
             (Of::Watch, true) => return refused("ERR WATCH inside MULTI is not allowed"),
-            (Of::Watch, false) => return Ok(self.watch(words).await?.map(Planned::Reply)),
-            _ => self.watched.clear(),
+            _ => return Ok(self.watch(words).await?.map(Planned::Reply)),
         }
         Ok(Ok(Planned::Reply(OK)))
     }

@@ -14,7 +14,7 @@ use crate::refusal::{Refusal, WRONG_TYPE};
 static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, false));
 
 /// The minimum overhead of an element in a transaction, in addition to its name and value.
-const ELEMENT_BYTES_MIN: usize = 24;
+const ELEMENT_BYTES_MIN: usize = 19;
 
 impl Draft {
     /// Decodes the collection of a key, if it exists. It must have one of these types.
@@ -68,19 +68,30 @@ impl Draft {
         result
     }
 
+    /// Counts changes to elements that the request does not contain itself. Fails before they take much time or memory,
+    /// if no transaction can have them.
+    pub(crate) fn reserve(&self, elements: usize, bytes: usize) -> Result<(), Refusal> {
+        let written = self.written_bytes.get() + elements * ELEMENT_BYTES_MIN + bytes;
+        // Earlier commands have changes of their own, and may have undone some.
+        let bytes_max = self.limits.request_bytes_max;
+        if written > 2 * bytes_max {
+            return Err(Refusal(
+                format!("ERR a command or transaction can write up to {bytes_max} bytes").into(),
+            ));
+        }
+        self.written_bytes.set(written);
+        Ok(())
+    }
+
     /// Builds a collection. Fails early if it is too large for one transaction.
     pub(crate) fn build(
         &self,
         kind: Kind,
         elements: impl Iterator<Item = (Bytes, Bytes)>,
     ) -> Result<Collection, Refusal> {
-        let (mut collection, mut bytes) = (Collection::new(kind, self.source.supports_elements()), 0);
-        let bytes_max = self.limits.request_bytes_max;
+        let mut collection = Collection::new(kind, self.source.supports_elements());
         for (name, value) in elements {
-            bytes += ELEMENT_BYTES_MIN + name.len() + value.len();
-            if bytes > bytes_max {
-                return Err(Refusal(format!("ERR a command can write up to {bytes_max} bytes").into()));
-            }
+            self.reserve(1, name.len() + value.len())?;
             collection.set(name, value);
         }
         collection.take_is_changed();
@@ -121,6 +132,8 @@ impl Draft {
         }
         let slot = &mut self.slots[index];
         let moves_rows = slot.now.as_ref().is_some_and(|current| current.content.has_stored_rows());
+        // A new expiry time is set after the move. If it passed before, there would be nothing to move.
+        let is_expiry_changed = std::mem::take(&mut slot.is_expiry_changed);
         if moves_rows {
             slot.flush(key, &mut self.operations);
             self.operations.push(Operation::Rename(RenameEntry { key: key.clone(), to: to.clone() }));
@@ -129,7 +142,7 @@ impl Draft {
         for (key, now) in [(key, None), (to, moved)] {
             let slot = self.slot(key);
             slot.replace(now);
-            (slot.is_content_changed, slot.is_expiry_changed) = (!moves_rows, false);
+            (slot.is_content_changed, slot.is_expiry_changed) = (!moves_rows, is_expiry_changed);
         }
     }
 }

@@ -4,6 +4,7 @@
 mod collections;
 mod slot;
 
+use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -33,14 +34,27 @@ pub(crate) struct Draft {
     messages: Vec<PublishEntry>,
     /// The size of the values that were read. Above [`REPLY_BYTES_MAX`], no more are read, and the draft is invalid.
     pub(crate) read_bytes: usize,
+    /// The size of the changes that [`Self::reserve`] has counted.
+    pub(crate) written_bytes: Cell<usize>,
     /// A key that was read although its expiry time has passed.
     pub(crate) overdue: Option<Bytes>,
 }
 
 impl Draft {
     pub(crate) fn new(source: Arc<dyn Source>, database: usize, limits: RequestLimits, now_ms: u64) -> Self {
-        let (slots, operations, messages) = Default::default();
-        Self { database, source, limits, now_ms, slots, operations, messages, read_bytes: 0, overdue: None }
+        let (slots, operations, messages, written_bytes) = Default::default();
+        Self {
+            database,
+            source,
+            limits,
+            now_ms,
+            slots,
+            operations,
+            messages,
+            read_bytes: 0,
+            written_bytes,
+            overdue: None,
+        }
     }
 
     /// An empty draft of another database, at the same revision.

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
-use raftmap::state::{Expected, Operation, Txn};
+use raftmap::ReadAndWrite;
+use raftmap::state::{Expected, Operation, Txn, WriteRequest};
 use raftmap_client::{self as client, Code, OperationResult};
 use tokio::time::sleep;
 
@@ -75,6 +76,12 @@ fn shared_ttl(txn: &Txn) -> Option<Option<NonZeroU64>> {
 }
 
 impl Map {
+    /// Checks a transaction against the limits of the map, without sending it.
+    pub(crate) fn check_limits(&self, txn: &Txn) -> Result<(), MapError> {
+        let checked = self.node.limits().check_write(&WriteRequest::Txn(txn.clone()), None);
+        checked.map_err(|error| MapError::Invalid(Refusal(format!("ERR {error}").into())))
+    }
+
     /// Commits a transaction.
     pub(crate) async fn commit(&self, txn: &Txn) -> Result<Committed, MapError> {
         if let Some(ttl_ms) = shared_ttl(txn) {

@@ -66,7 +66,8 @@ pub(super) fn execute(
             }
         }
         replies.push(Some(of_unit));
-        let is_full = draft.len() >= KEYS_MAX || reply_bytes.max(draft.read_bytes) >= BYTES_MAX;
+        let bytes = reply_bytes.max(draft.read_bytes).max(draft.written_bytes.get());
+        let is_full = draft.len() >= KEYS_MAX || bytes >= BYTES_MAX;
         if is_full || draft.database != database || began.elapsed() >= TIME_MAX {
             break;
         }

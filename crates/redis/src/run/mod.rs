@@ -92,6 +92,8 @@ impl<'a> Run<'a> {
                 Ok(None) => {}
                 // The error may be that of a later unit, or all together may be too large.
                 Err(MapError::Invalid(_)) if self.units.len() > 1 => self.keep(self.units.len() / 2),
+                // The response of the map has a lower limit than a reply, so a draft may succeed.
+                Err(MapError::Invalid(_)) if is_direct => self.may_be_direct = false,
                 Err(error) => return self.units.iter().map(|_| Err(error.clone())).collect(),
             }
         }
@@ -149,6 +151,8 @@ impl<'a> Run<'a> {
         // All messages are published in the default map, so for another database they need a second transaction, after
         // its changes.
         let messages = if map.database == 0 { Vec::new() } else { draft.take_messages() };
+        let messages = (!messages.is_empty()).then(|| Txn { then: messages, ..Txn::default() });
+        messages.iter().try_for_each(|messages| map.check_limits(messages))?;
         let txn = draft.take_transaction();
         let to_verify = if txn.is_none() && !is_fresh { draft.read_states() } else { Vec::new() };
         drop((draft, snapshot));
@@ -160,8 +164,7 @@ impl<'a> Run<'a> {
             self.after_conflict();
             return Ok(None);
         }
-        if !messages.is_empty() {
-            let messages = Txn { then: messages, ..Txn::default() };
+        if let Some(messages) = messages {
             match self.shared.databases.default_map().commit(&messages).await {
                 // The changes are committed, so the client must not be told that nothing was applied.
                 Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) if txn.is_some() => {

@@ -2,7 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use mlua::debug::Debug;
@@ -20,8 +20,7 @@ use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 
-/// The maximum run time and memory of a script.
-const TIME_MAX: Duration = Duration::from_secs(5);
+/// The maximum memory of a script.
 const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// How many instructions run between two checks of the time.
 const CHECK_INTERVAL: u32 = 10_000;
@@ -89,13 +88,11 @@ pub(crate) fn prepare() {
     NEXT_ENGINE.with_borrow_mut(|next| *next = next.take().or_else(|| engine().ok()));
 }
 
-const TIMED_OUT: &str = "the script ran for more than 5 s: nothing of it was written";
-
 /// Raises an error at every following instruction. A single error would not be enough, because the script could catch
 /// it, also in other coroutines.
 fn raise_timeout(lua: &Lua, _: &Debug<'_>) -> mlua::Result<VmState> {
     lua.set_global_hook(HookTriggers::new().every_nth_instruction(1), raise_timeout)?;
-    Err(mlua::Error::runtime(TIMED_OUT))
+    Err(mlua::Error::runtime("the script has timed out"))
 }
 
 fn failed(call: &Call, message: &str) -> Reply {
@@ -130,13 +127,8 @@ fn no_engine(error: mlua::Error) -> Refusal {
 }
 
 fn evaluate(Loaded { lua, script, .. }: &Loaded, call: &Call) -> mlua::Result<Reply> {
-    let began = Instant::now();
-    lua.set_global_hook(HookTriggers::new().every_nth_instruction(CHECK_INTERVAL), move |lua, debug| {
-        if began.elapsed() < TIME_MAX {
-            return Ok(VmState::Continue);
-        }
-        host::abort(MapError::Invalid(Refusal(format!("ERR {TIMED_OUT}").into())));
-        raise_timeout(lua, debug)
+    lua.set_global_hook(HookTriggers::new().every_nth_instruction(CHECK_INTERVAL), |lua, debug| {
+        if host::is_timed_out() { raise_timeout(lua, debug) } else { Ok(VmState::Continue) }
     })?;
     let strings = |all: &[Bytes]| sequence(lua, all.iter().map(|word| lua.create_string(word)));
     let globals = lua.globals();

@@ -2,6 +2,7 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mlua::{Lua, MultiValue, Value};
@@ -20,6 +21,9 @@ use crate::scan::{self, KeyFilter};
 use crate::source::database_of;
 use crate::{Shared, server};
 
+/// The maximum run time of a script.
+const TIME_MAX: Duration = Duration::from_secs(5);
+const TIMED_OUT: Refusal = Refusal::new("ERR the script ran for more than 5 s: nothing of it was written");
 /// The maximum number of keys that a script gets at once.
 const SCRIPT_KEYS_MAX: usize = 1 << 20;
 /// How often `RANDOMKEY` looks for a key that the script has not deleted.
@@ -40,6 +44,7 @@ struct Running {
     version: Version,
     /// An error that ends the run, whatever the script returns.
     error: Option<MapError>,
+    began: Instant,
 }
 
 thread_local! {
@@ -63,6 +68,7 @@ pub(super) fn with_script(
         runtime: runtime.clone(),
         version: Version::Two,
         error: None,
+        began: Instant::now(),
     }));
     let reply = run();
     let Some(mut running) = RUNNING.take() else { unreachable!("nothing else takes it") };
@@ -72,11 +78,9 @@ pub(super) fn with_script(
     Ok((reply, draft.combine(others).map_err(MapError::Invalid)?))
 }
 
-/// Makes the running script fail as a whole, even if it catches all errors.
-pub(super) fn abort(error: MapError) {
-    RUNNING.with_borrow_mut(|running| {
-        running.iter_mut().for_each(|running| running.error = Some(error.clone()))
-    });
+/// Whether the running script has used up its time.
+pub(super) fn is_timed_out() -> bool {
+    RUNNING.with_borrow_mut(|running| running.as_mut().is_some_and(|running| running.check_time().is_err()))
 }
 
 /// `redis.call`, which returns errors as values.
@@ -127,7 +131,18 @@ fn word(value: &Value) -> Option<Bytes> {
 }
 
 impl Running {
+    /// Fails once the time is used up. The script then fails as a whole, even if it catches all errors.
+    fn check_time(&mut self) -> Result<(), Refusal> {
+        if self.began.elapsed() < TIME_MAX {
+            return Ok(());
+        }
+        self.error = Some(MapError::Invalid(TIMED_OUT));
+        Err(TIMED_OUT)
+    }
+
     fn run(&mut self, request: &Vec<Bytes>) -> Result<Reply, Refusal> {
+        // A command on a large collection takes long, but counts as few instructions.
+        self.check_time()?;
         let command = command::find(request)?;
         let words = &request[1..];
         if self.is_select_refused && command.name != "select" {

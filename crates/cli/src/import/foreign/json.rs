@@ -171,8 +171,10 @@ pub(super) fn of_object(
     let mut fields = Fields { text: &text, at: 0 };
     let mut has_nested = false;
     fields.skip(b'{');
+    let (mut number, mut counted_to) = (1, 0);
     while !fields.skip(b'}') {
-        let number = 1 + text[..fields.at].iter().filter(|byte| **byte == b'\n').count() as u64;
+        number += text[counted_to..fields.at].iter().filter(|byte| **byte == b'\n').count() as u64;
+        counted_to = fields.at;
         let name: String = fields.next()?.1;
         fields.skip(b':');
         let (written, value) = fields.next::<Value>()?;
