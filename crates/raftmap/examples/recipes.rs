@@ -7,7 +7,8 @@
 use std::fs;
 
 use futures::future::try_join_all;
-use raftmap_client::{Client, Entry, Error, Expected, Operation, Tls};
+use raftmap_client::{Client, Entry, Error, Expected, Operation, SCANS_MAX, Tls};
+use tokio::sync::Semaphore;
 
 /// The value as a number; 0 if the key does not exist.
 fn number(entry: &Option<Entry>) -> i64 {
@@ -67,9 +68,13 @@ impl Consumer {
 
 /// Returns the first keys of the queue. Waits until there is one.
 async fn first_keys(client: &Client) -> Result<Vec<Entry>, Error> {
+    // A client has a limit on open scans, so its consumers take turns.
+    static SCANS: Semaphore = Semaphore::const_new(SCANS_MAX);
     loop {
-        let mut pages = client.scan().prefix("mail/").keys_only().limit(WINDOW).await?;
-        let page = pages.next_page().await?.unwrap_or_default();
+        let turn = SCANS.acquire().await;
+        let scan = client.scan().prefix("mail/").keys_only().limit(WINDOW);
+        let page = scan.await?.next_page().await?.unwrap_or_default();
+        drop(turn);
         if !page.entries.is_empty() {
             return Ok(page.entries);
         }

@@ -428,6 +428,7 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
         assert_eq!(replies, "3\n1\n2\n3000\n500\n-1\n2000\n2991\n4\n", "{database}");
         assert_ne!(redis_reply(&one, &format!("-n {database} ttl z")), "-1\n");
     }
-    let refused = one.run("export --map redis-3 --format csv --base64 --start h --end i");
+    redis_reply(&one, "-n 3 del z");
+    let refused = one.run("export --map redis-3 --format csv --base64");
     assert!(refused.err.contains("large Redis collection"), "{refused:?}");
 }
