@@ -39,6 +39,24 @@ impl Collection {
         }
     }
 
+    /// The position of the first member that is not less than `member`. As in Redis, this assumes that the order of the
+    /// members is that of the set, as it is if all have the same score.
+    pub(crate) fn position_of_member(&self, member: &[u8]) -> Bytes {
+        let [lowest, highest] =
+            [false, true].map(|reverse| self.range((&[], LAST_POSITION), reverse, 0).next());
+        let (Some((_, lowest)), Some((_, highest))) = (lowest, highest) else { return Bytes::new() };
+        if lowest == highest {
+            return position(&lowest, member);
+        }
+        let mut ranks = 0..self.len();
+        while !ranks.is_empty() {
+            let middle = ranks.start.midpoint(ranks.end);
+            let is_less = self.position_at(middle).get(SCORE_BYTES..).is_some_and(|other| other < member);
+            ranks = if is_less { middle + 1..ranks.end } else { ranks.start..middle };
+        }
+        self.position_at(ranks.start)
+    }
+
     /// The members and their encoded scores from the position `start` (inclusive) to `end` (exclusive), without the
     /// first `skipped` ones in the order of reading.
     pub(crate) fn range<'a>(

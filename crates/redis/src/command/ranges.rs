@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::collections::{Elements, collect, names, pairs, remove_found};
 use super::{Outcome, is, number};
 use crate::collection::Kind::SortedSet;
-use crate::collection::{Collection, LAST_POSITION, after_score, encode_score, position};
+use crate::collection::{Collection, LAST_POSITION, after_score, encode_score};
 use crate::draft::Draft;
 use crate::number::parse_double;
 use crate::refusal::{Refusal, SYNTAX};
@@ -66,12 +66,9 @@ impl Range {
 
     /// The first position (inclusive) and the last one (exclusive). For ranks, these are the ends of the set.
     fn positions(&self, set: &Collection) -> (Bytes, Bytes) {
-        // As in Redis, a range of members is only defined if all have the same score.
         let of_member = |bound: &MemberBound| match bound {
             MemberBound::First => Bytes::new(),
-            MemberBound::Before(member) => {
-                position(&set.range((&[], LAST_POSITION), false, 0).next().unwrap_or_default().1, member)
-            }
+            MemberBound::Before(member) => set.position_of_member(member),
             MemberBound::Last => Bytes::from_static(LAST_POSITION),
         };
         match self {

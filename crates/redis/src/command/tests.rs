@@ -213,6 +213,7 @@ fn sorted_sets() {
         ZRANGEBYLEX l (a [b -> ab b
         ZREVRANGEBYLEX l (c - LIMIT 0 2 -> b ab
         ZLEXCOUNT l [ab + -> 3
+        ZRANGE z [b (d BYLEX -> b c
         ZRANK z c WITHSCORE -> 2 2
         ZREVRANK z c -> 1
         ZMSCORE z a none -> 1 nil
