@@ -8,6 +8,9 @@
 //! | `settings` | settings of a server from options, environment and file |
 //! | `encoding` | keys and values in arguments and output |
 //! | `text` | text from files and pipes, with size limits |
+//! | `output` | standard output |
+//! | `explain` | the state of servers in words |
+//! | `processes` | a process with all processes that it started |
 //! | `sink` | output files, and standard output for large output |
 //! | `request` | commands that send a request to a cluster; `shell` runs them, too |
 //! | `live` | the live terminal views of `top` and `demo` |
@@ -150,6 +153,7 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 fn main() -> ExitCode {
     // Must precede any use of TLS. It fails only if a provider is already installed, which is harmless.
     let _installed = rustls::crypto::aws_lc_rs::default_provider().install_default();
+    // `raftmap lock` starts this program again, as a watchdog for the command that it runs.
     if lock::guard::is_guard() {
         return lock::guard::run();
     }

@@ -1,4 +1,4 @@
-//! A clock for leases, which also runs while the machine is suspended.
+//! A clock for the expiry of locks, which also runs while the machine is suspended.
 //!
 //! Servers let locks expire whether or not this machine runs. [`std::time::Instant`] and tokio's timers do not count
 //! the time for which it was suspended. For the timeouts of calls, that is right: a call that a suspension interrupts

@@ -58,7 +58,7 @@ pub(crate) struct LogIds {
 /// The position of the next batch or mark, and its predecessor.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// The generation of the segment.
+    /// The number of the segment. It is called generation because a reused file gets a new one.
     pub(crate) generation: u64,
     /// The place in the segment, in blocks.
     pub(crate) place: u32,

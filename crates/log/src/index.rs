@@ -9,7 +9,7 @@ use raftmap_raft::{LogIndex, LogPosition, Term, TermRun};
 pub(crate) struct Span {
     /// The index of the first entry.
     pub(crate) first: LogIndex,
-    /// The generation, and number, of the segment.
+    /// The number of the segment, which block headers call its generation.
     pub(crate) segment: u64,
     /// The number of the batch.
     pub(crate) sequence: u64,

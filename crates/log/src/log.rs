@@ -208,6 +208,7 @@ impl<D: Disk> Log<D> {
             if log.marked {
                 return Ok(());
             }
+            // A segment is abandoned if a scrub found it corrupted. Nothing more is written to it.
             if log.free_blocks() == 0 || log.shared.is_abandoned(log.segment.number) {
                 log.enter_next_segment()?;
             }
@@ -339,6 +340,7 @@ impl<D: Disk> Log<D> {
             self.hard_state.write(hard_state, reached)?;
         }
         let mut records = &stage.records[..];
+        // A scrub may have found the current segment corrupted.
         if !records.is_empty() && self.shared.is_abandoned(self.segment.number) {
             self.enter_next_segment()?;
         }

@@ -21,7 +21,8 @@ pub struct LogOptions {
     /// Has no effect.
     #[deprecated(note = "the server sets how much stays free: NodeConfig::space_reserve_bytes")]
     pub reserve_bytes: u64,
-    /// How long a full segment can be reused without verification. Older ones are read first.
+    /// How long a segment is assumed to be intact after it became full. An older one is read and verified before its
+    /// file is reused.
     pub sound_for: Duration,
     /// Whether the only member of a cluster starts with a damaged log and accepts the loss. Members of larger clusters
     /// ignore this: they recover the data from a leader.

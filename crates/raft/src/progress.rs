@@ -325,8 +325,8 @@ impl Progress {
         }
     }
 
-    /// Called when a round was confirmed without counting this follower. If the follower is damaged and the round
-    /// started after the damage was noticed, it must recover the leader's log up to `last`.
+    /// Called for every follower when a quorum has confirmed a round. A damaged follower is not part of that quorum.
+    /// If the round started after its damage was noticed, it must recover the leader's log up to `last`.
     pub(crate) fn round_confirmed(&mut self, round: u64, last: LogPosition) {
         if let Some(damage) = &mut self.damage
             && round > damage.noticed_round

@@ -26,7 +26,7 @@ const FOLLOWING_MAX: usize = CURSORS_MAX / 2;
 const COUNT_MAX: u32 = 10_000;
 
 /// The cursor of a page that begins with `key`: a hash of the key, the same at all servers. Some clients can only store
-/// integers up to 2^53.
+/// integers up to 2^53. The highest bit is set, because the cursor 0 starts and ends a scan.
 fn cursor_of(key: &[u8]) -> u64 {
     const BITS: u32 = 52;
     xxh3_64(key) >> (u64::BITS - BITS) | 1 << (BITS - 1)

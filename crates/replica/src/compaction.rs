@@ -84,6 +84,7 @@ impl LogSize {
         self.end - self.base
     }
 
+    /// Adds a write. Sets a mark whenever the log has grown by `step_bytes` on disk.
     fn wrote(&mut self, write: &Write, step_bytes: u64) {
         if let Some(to) = write.truncate_to {
             self.forget_from(to.next());
@@ -176,7 +177,8 @@ impl Compaction {
         self.size.wrote(write, (self.config.tail_bytes.min(LOW_BYTES) / 8).max(1));
     }
 
-    /// Handles a corrupted segment that ends at `last`. An earlier one may have been compacted meanwhile.
+    /// Handles a corrupted segment that ends at `last`. This replaces the previous report, whose segment may have been
+    /// compacted meanwhile.
     pub(crate) fn corrupted(&mut self, last: LogIndex) {
         self.corrupted = Some(last);
     }

@@ -101,6 +101,7 @@ pub(crate) fn promote(
     (next.learners != membership.learners).then_some(next)
 }
 
+/// The voter that the server `id` was added to replace, if any.
 fn replaced_by(id: NodeId, view: &StateView) -> Option<NodeId> {
     view.introductions.iter().find(|introduction| introduction.node_id == id)?.replaces
 }

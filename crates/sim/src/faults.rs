@@ -1,4 +1,7 @@
 //! Injects the faults of a plan, and checks the cluster at the end of a run.
+//!
+//! The *budget* (`budget.rs`) limits the damage to disks to what a cluster survives. `budget.damage(id)` marks a disk
+//! as damaged if that is allowed, and returns whether it did.
 
 use std::collections::BTreeSet;
 use std::path::Path;

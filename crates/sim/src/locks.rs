@@ -46,7 +46,8 @@ pub(crate) fn draw(token: Option<u64>, rng: &mut Rng) -> (Step, WriteRequest) {
     };
     let conditions = vec![Condition { key: LOCK, expected }];
     let txn = Txn { conditions, then: vec![then], ..Txn::default() };
-    // Servers of earlier versions forward a transaction only after they have checked its conditions.
+    // Some attempts imitate servers of earlier versions, which check the conditions first and then forward an
+    // `AwaitedTxn`.
     let awaited = matches!(step, Step::Take) && rng.u32(..4) == 0;
     (step, if awaited { WriteRequest::AwaitedTxn(txn) } else { WriteRequest::Txn(txn) })
 }

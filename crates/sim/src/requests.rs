@@ -20,6 +20,7 @@ use crate::world::World;
 const CLIENT_DELAY: Spread = Spread(Time(50), Time::ms(3));
 
 impl World {
+    /// Lets a client act. `token` numbers its timers: only the latest one counts.
     pub(crate) fn handle_client_timer(&mut self, client: u32, token: u64) -> Checked {
         if self.clients.is_current(client, token) {
             self.cancel_waiting(client);

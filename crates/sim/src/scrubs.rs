@@ -20,6 +20,7 @@ impl World {
     /// Corrupts the log of a running server, and schedules a scrub.
     pub(crate) fn corrupt_running_log(&mut self, target: Target, scrubbed_after: Time) {
         let id = self.resolve(target);
+        // `damage` marks the disk as damaged, unless the cluster would not survive that.
         if self.servers[&id].is_up() && self.budget.damage(id) {
             self.corrupt_log(id, false);
             self.schedule(scrubbed_after, SimEvent::Scrub(id));

@@ -27,16 +27,19 @@ const REQUEST_INTERVAL: Spread = Spread(Time::ms(1), Time::ms(300));
 pub(crate) struct Watcher {
     ranges: Vec<KeyRange>,
     server: NodeId,
-    /// The watch at the server, and the life of the server in which it started.
+    /// The watch at the server, with the server's life (its number of starts) when the watch started.
     cursor: Option<(u64, Cursor)>,
     mirror: BTreeMap<Bytes, Record>,
     /// Changes since the watcher last had everything up to a revision.
     pending: Vec<MapChange>,
+    /// Whether the copy must be cleared before `pending` is applied.
     resets: bool,
     through: LogIndex,
     /// The last moment at which the copy was compared.
     compared: Option<Moment>,
+    /// Where to resume, if the last page ended within a revision or within the current records.
     next: Option<Bytes>,
+    /// Applies the committed entries, for the scans that the copy is compared with.
     reference: StateMachine<MemoryEngine>,
 }
 

@@ -55,10 +55,13 @@ pub(crate) struct World {
     pub(crate) plan: Plan,
     pub(crate) now: Time,
     queue: BinaryHeap<Reverse<Scheduled>>,
+    /// The number of events scheduled so far. It orders events with the same time.
     order: u64,
     events: u64,
     pub(crate) rng: Rng,
     pub(crate) servers: BTreeMap<NodeId, Server>,
+    /// The events that wait for a paused server, each with the life that it is for. A *life* is one start of a server's
+    /// process, by number.
     pub(crate) deferred: BTreeMap<NodeId, Vec<(Option<u64>, SimEvent)>>,
     pub(crate) network: Network,
     pub(crate) clients: Clients,
@@ -66,8 +69,10 @@ pub(crate) struct World {
     pub(crate) watchers_rng: Rng,
     /// All entries that any server has applied.
     pub(crate) committed: Vec<Entry>,
+    /// Checks log time and cluster time.
     pub(crate) times: Times,
     pub(crate) oracle: Oracle,
+    /// Limits the damage to disks to what a cluster survives.
     pub(crate) budget: Budget,
     pub(crate) trace: Trace,
     pub(crate) faults: BTreeMap<&'static str, u64>,

@@ -38,7 +38,8 @@ impl Deadlines {
     }
 
     /// Whether any key may have a deadline. If not, setting a key need not look for an old one. Below
-    /// [`LEVEL_OF_RENEWALS`], the highest possible deadline does not count: its row stays forever.
+    /// [`LEVEL_OF_RENEWALS`], a deadline of `u64::MAX` does not count, so setting its key can leave its row in the
+    /// index. That must not change at these levels, because all servers must keep the same rows.
     pub(crate) fn any_may_exist(&self, level: u8) -> bool {
         self.earliest_ms().is_some()
             || (level >= LEVEL_OF_RENEWALS && (self.of_default.has_rows() || self.of_others.has_rows()))

@@ -299,6 +299,7 @@ impl Sessions {
 }
 
 impl Session {
+    /// Adds the session's changed row to the running digest. `Sessions::write` writes the row at the end of the batch.
     fn record_row<E: Engine>(
         &mut self,
         overlay: &mut Overlay<'_, E>,

@@ -146,7 +146,8 @@ pub async fn torture(
     Ok(run.report)
 }
 
-/// Prepares a cluster of three servers, without starting it.
+/// Founds a cluster of three servers, without starting it. A *rig* is a cluster with the tools that inject faults; the
+/// *shim* is the preloaded library for disk and clock faults.
 pub(crate) fn create_rig(
     settings: &Settings,
     supported: &SupportedFaults,

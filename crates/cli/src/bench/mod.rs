@@ -312,7 +312,7 @@ impl Bench {
         Ok(measured)
     }
 
-    /// Creates a cluster without starting its servers.
+    /// Founds a cluster: creates its certificates and data directories, without starting its servers.
     fn create_local(&self) -> Result<(LocalCluster, TempDir), Failure> {
         let failed = |error: std::io::Error| Failure::Failed(format!("cannot start local servers: {error}"));
         let folder = tempfile::Builder::new().prefix("raftmap-bench").tempdir().map_err(failed)?;

@@ -21,6 +21,7 @@ const SHORTEST: Duration = Duration::from_millis(100);
 
 /// Collects the measurements of all clients.
 pub(super) struct Recorder {
+    /// The latencies and failures since the last collection. Several clients record into each share.
     shares: Vec<Arc<Mutex<Worked>>>,
     begin: Instant,
     report: Report,

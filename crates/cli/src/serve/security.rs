@@ -137,6 +137,7 @@ impl SecurityArgs {
             ClientCertificates::Optional => (ClientAuth::Optional, Some(own.cluster)),
             ClientCertificates::None => (ClientAuth::None, None),
         };
+        // Builds the TLS settings of the client port only to check that the certificate matches the key.
         credentials.front_door(client_auth).map_err(failed)?;
         Ok(Checked { files: Some(files), client_auth, cluster, users: self.users.clone() })
     }

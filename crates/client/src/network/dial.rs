@@ -76,7 +76,7 @@ impl Transport {
 /// How many long calls may use one connection. A server handles 256 requests at a time on each.
 const LONG_CALLS_MAX: usize = 128;
 
-/// The clients that use one connection.
+/// One open connection, as the generated gRPC clients that make calls on it.
 pub(crate) struct Calls {
     /// Permits for long calls.
     pub(super) long_permits: Arc<Semaphore>,

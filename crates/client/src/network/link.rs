@@ -37,7 +37,7 @@ const DEPRIORITIZED_FOR: Duration = Duration::from_secs(1);
 /// A server that the client knows.
 pub(crate) struct Link {
     connection: Arc<Connection>,
-    /// The calls of the shared stream.
+    /// The pending calls of the shared stream. In contrast, `Calls` is an open connection with its gRPC clients.
     calls: Arc<PendingCalls>,
     runtime: Arc<TaskRuntime>,
     deprioritized_until: Mutex<Option<Instant>>,

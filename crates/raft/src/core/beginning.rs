@@ -176,6 +176,8 @@ impl Core {
         self.apply = ApplyStage::Installing { snapshot, write: Some(self.outbox.latest_write()) };
     }
 
+    /// Records the start of the log. `durable` is the last entry that the state machine holds durably, or
+    /// `Base::STATE_INVALID` to mark the state machine as wrong.
     fn write_base(&mut self, durable: LogIndex) {
         let (position, membership) = (self.log.base(), self.memberships[0].1.clone());
         self.outbox.write_base(Base { position, membership, durable, state: self.snapshots.state });

@@ -229,7 +229,7 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
 
     /// Translates a session ID to the one that the cluster stores for this caller. Sessions without an owner would
     /// reveal what was written in them to anyone who guesses the ID. Users cannot use them once the cluster supports
-    /// owners.
+    /// owners. A session has an owner if its ID is *drawn*: random, and not a log index.
     fn own_session(&self, tag: SessionTag) -> Result<SessionTag, Failure> {
         let session_id = tag.session_id;
         let caller = self.caller_rights.caller;

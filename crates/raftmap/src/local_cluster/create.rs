@@ -10,7 +10,7 @@ use crate::tls::certs::{Authority, LIFETIME};
 use crate::tls::identity::Role;
 
 impl LocalPlan {
-    /// Creates certificates and data directories.
+    /// Founds the planned cluster: creates its certificates and data directories, and starts no server.
     ///
     /// # Errors
     /// Fails if a file cannot be created, or exists already.

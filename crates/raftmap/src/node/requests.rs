@@ -74,6 +74,8 @@ impl ReadAndWrite for Node {
     }
 
     async fn open_maps_view(&self, options: ReadOptions, call: Call) -> Result<Option<MapsView>, Failure> {
+        // A view is read on the caller's task, which must not wait for the disk. Without one, each get is submitted
+        // separately.
         if self.shared.reads.are_disk_bound() {
             return Ok(None);
         }

@@ -29,6 +29,7 @@ pub(crate) struct Watches {
     /// Whether there are any watchers.
     watched: AtomicBool,
     applied: Notify,
+    /// Permits to read the current contents of ranges; see `TRANSFERS_MAX`.
     pub(super) transfers: Semaphore,
     /// Locked while a confirmation that this server is up to date is running.
     confirmation: tokio::sync::Mutex<Option<Confirmation>>,

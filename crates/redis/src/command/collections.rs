@@ -95,6 +95,7 @@ pub(super) fn remove_found(
         draft.delete(key);
         return Ok(());
     }
+    // A sorted set has each member in a second row, for its order, so its removal writes the name once more.
     let sorted_bytes = |(member, _): &(Bytes, Bytes)| if kind == Kind::SortedSet { member.len() } else { 0 };
     draft.reserve(found.len(), found.iter().map(sorted_bytes).sum())?;
     // Each removal from a sorted set looks for the rows before it. In ascending order, it would pass all removed ones.

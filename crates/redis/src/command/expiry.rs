@@ -36,6 +36,7 @@ impl TimeFormat {
         }
     }
 
+    /// Whether the argument is a point in time, not a duration.
     fn is_time(self) -> bool {
         matches!(self, Self::UnixSeconds | Self::UnixMilliseconds)
     }
@@ -172,13 +173,16 @@ fn expiry_reply(draft: &mut Draft, key: &Bytes, of: impl Fn(u64, u64) -> u64) ->
 /// The expiry option of `SET` or `GETEX`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpiryOption {
+    /// No option was given.
     Nothing,
+    /// The option without a value: `KEEPTTL` keeps the expiry time, and `PERSIST` of `GETEX` removes it.
     Keep,
     Expires(Expires),
 }
 
 impl ExpiryOption {
-    /// Parses an option, and its value if it has one. Returns `false` if it is not an expiry option.
+    /// Parses an option, and its value if it has one. Returns `false` if it is not an expiry option. `keep` is the
+    /// command's name for `Self::Keep`.
     pub(super) fn parse(
         &mut self,
         options: &mut std::slice::Iter<'_, Bytes>,

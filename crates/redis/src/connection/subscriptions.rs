@@ -25,7 +25,8 @@ impl Connection<'_> {
         if !topics.iter().all(|topic| topic.is_readable_by(rights)) {
             return Ok(Err(NO_PERMISSION));
         }
-        // The client gets everything that is published after this revision.
+        // The client gets everything that is published after the revision `since`. Announcements of a new primary, for
+        // clients of Sentinels, do not come from the map and need no revision.
         let needs_map = !self.shared.is_sentinel() && !topics.iter().all(Topic::is_primary_channel);
         let since = if needs_map { self.shared.databases.default_map().revision().await? } else { 0 };
         let mut replies = Vec::with_capacity(topics.len());
@@ -72,6 +73,7 @@ impl Connection<'_> {
         self.channels = self.topics.iter().filter(|topic| matches!(topic, Topic::Channel(_))).count();
     }
 
+    /// `PUBSUB CHANNELS`, `PUBSUB NUMSUB` and `PUBSUB NUMPAT`.
     pub(super) fn about_topics(&self, words: &[Bytes], rights: &Rights) -> Outcome {
         let (mut channels, patterns) = self.shared.hub.describe();
         channels.retain(|(name, _)| rights.read().contains(name));

@@ -1,4 +1,7 @@
 //! Commands that translate directly to operations of the map. They need no read, and never conflict with other servers.
+//!
+//! All other commands run on a *draft* (`draft/mod.rs`): they read the state and collect their changes for a
+//! conditional transaction. `words` are the arguments of a command, without its name.
 
 use std::num::NonZeroU64;
 

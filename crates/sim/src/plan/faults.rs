@@ -1,4 +1,6 @@
 //! The kinds of faults, and the faults of a plan.
+//!
+//! The *budget* (`budget.rs`) limits the damage to disks to what a cluster survives.
 
 use raftmap_raft::NodeId;
 

@@ -1,4 +1,6 @@
 //! The encoding of changes to the elements of a key.
+//!
+//! *Elements* are an ordered map of names and values that belongs to a key, such as the fields of a Redis hash.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
