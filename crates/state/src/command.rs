@@ -69,6 +69,9 @@ pub struct Write {
     pub answer_bytes_max: u32,
 }
 
+// A write is moved many times on its way, and compilers call `memcpy` for larger values.
+const _: () = assert!(size_of::<Write>() <= 128);
+
 impl Write {
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {

@@ -10,7 +10,10 @@ use crate::invalid_request::InvalidRequest;
 /// A map exists from its first key to its last; it need not be created. Revisions are those of the cluster, so they
 /// compare across maps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct MapName(Option<Arc<str>>);
+pub struct MapName(
+    // One word, unlike `Arc<str>`, because each write carries it: see the size of `Write`.
+    Option<Arc<String>>,
+);
 
 /// The longest name, in characters.
 pub const MAP_NAME_CHARS_MAX: usize = 64;
@@ -33,12 +36,12 @@ impl MapName {
             let reason = "must have no control characters, and no spaces at its start or end";
             return Err(InvalidRequest::Number { field: "map", reason });
         }
-        Ok(Self(Some(name.into())))
+        Ok(Self(Some(Arc::new(name.to_owned()))))
     }
 
     /// The name.
     pub fn as_str(&self) -> &str {
-        self.0.as_deref().unwrap_or_default()
+        self.0.as_deref().map_or("", String::as_str)
     }
 
     /// Whether this is the default map.

@@ -202,7 +202,7 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         } else {
             self.node.submit_waiting(write, wait).await?
         };
-        filter_response(answer, self.caller_rights.caller, returned.as_ref())
+        filter_response(answer, self.caller_rights.caller, returned.as_deref())
     }
 
     /// Checks the rights of the caller. The session in the write becomes the caller's own. Pass the response to
@@ -210,7 +210,7 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
     pub(super) fn check_write(
         &self,
         write: Checked<WriteInput>,
-    ) -> Result<(Checked<WriteInput>, Option<ReturnedKeys>), Failure> {
+    ) -> Result<(Checked<WriteInput>, Option<Box<ReturnedKeys>>), Failure> {
         let CallerRights { caller, rights } = self.caller_rights;
         let rights = rights.in_map(write.map());
         match &write.input().request {
@@ -221,8 +221,8 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         }
         log_changes(caller, &write);
         let keys = returned_keys(&write.input().request);
-        let returned =
-            (!keys.is_empty()).then(|| ReturnedKeys { map: write.map().clone(), keys: Get { keys } });
+        let returned = (!keys.is_empty())
+            .then(|| Box::new(ReturnedKeys { map: write.map().clone(), keys: Get { keys } }));
         let session = write.input().session.map(|tag| self.own_session(tag)).transpose()?;
         Ok((write.with_session(session), returned))
     }

@@ -129,7 +129,7 @@ struct RunningRequest {
     request_id: String,
     arrival: Arrival,
     /// For a write whose response has values.
-    returned: Option<ReturnedKeys>,
+    returned: Option<Box<ReturnedKeys>>,
 }
 
 type RunningGet = (RunningRequest, Checked<GetValueInput>);
@@ -276,14 +276,14 @@ impl<N: ReadAndWrite> StreamTask<N> {
         &self,
         write: Checked<WriteInput>,
         rights: &Result<Arc<Rights>, Failure>,
-    ) -> Result<(Checked<WriteInput>, Option<ReturnedKeys>), Failure> {
+    ) -> Result<(Checked<WriteInput>, Option<Box<ReturnedKeys>>), Failure> {
         let rights = rights.as_ref().map_err(Clone::clone)?;
         self.calls.node.authorize(CallerRights { caller: &self.caller, rights }).check_write(write)
     }
 
     fn finish_write(&mut self, (running, result): WriteResult) {
         let RunningRequest { tag, kind, bytes, request_id, arrival, returned } = running;
-        let result = result.and_then(|answer| filter_response(answer, &self.caller, returned.as_ref()));
+        let result = result.and_then(|answer| filter_response(answer, &self.caller, returned.as_deref()));
         self.calls.observe(kind, &self.caller, &request_id, &arrival, result.as_ref().err());
         let result = result.map(|answer| convert::write_response(request_id, answer));
         self.finish(FinishedRequest { tag, kind, bytes, result });

@@ -268,6 +268,7 @@ impl Node {
         Ok(())
     }
 
+    #[inline]
     pub(super) fn request(&self, kind: RequestKind, call: Call) -> Request {
         tracing::trace!(request_id = call.request_id, "submitted");
         self.shared.inbox.request(kind, call.deadline, call.trace)
@@ -311,6 +312,7 @@ impl Node {
     }
 
     /// Splits a checked write into the write for the replica and its call.
+    #[inline]
     pub(super) fn split_write(&self, write: Checked<WriteInput>) -> (Write, Call) {
         let map = write.map().clone();
         let WriteInput { request, session, call } = write.into_inner();

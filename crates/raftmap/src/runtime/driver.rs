@@ -231,6 +231,7 @@ impl Driver {
         }
     }
 
+    #[inline]
     fn request(&mut self, now: Now, request: Request, reply: Reply) {
         self.replies.insert(request.ctx, reply);
         self.traces.submitted(request.ctx, request.trace.as_ref(), &request.kind);

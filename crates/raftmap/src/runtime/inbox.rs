@@ -151,6 +151,7 @@ impl Inbox {
     }
 
     /// Creates a request with an ID of its own.
+    #[inline]
     pub(crate) fn request(
         &self,
         kind: RequestKind,

@@ -94,6 +94,7 @@ pub(crate) const FLAG_4: u8 = 16;
 /// The longest varint, in bytes.
 const VARINT_BYTES_MAX: usize = 10;
 
+#[inline]
 pub(crate) fn put_varint(out: &mut impl BufMut, value: u64) {
     match value {
         0..0x80 => out.put_u8((value & 0x7f) as u8),
@@ -199,24 +200,33 @@ impl Decoder {
         self.array(what).map(u128::from_le_bytes)
     }
 
+    /// Most numbers are lengths and counts of one byte, and a command has about ten of them.
+    #[inline]
     pub(crate) fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
-        let rest = &self.bytes[self.read..];
-        let Some(last) = rest.iter().take(VARINT_BYTES_MAX).position(|byte| byte & 0x80 == 0) else {
-            let is_truncated = rest.len() < VARINT_BYTES_MAX;
-            return Err(if is_truncated {
-                DecodeError::Truncated { what }
-            } else {
-                DecodeError::Number { what }
-            });
-        };
-        let overflows = last == VARINT_BYTES_MAX - 1 && rest[last] > 1;
-        let padded = last > 0 && rest[last] == 0;
-        if overflows || padded {
-            return Err(DecodeError::Number { what });
+        match self.bytes.get(self.read) {
+            Some(&byte) if byte < 0x80 => {
+                self.read += 1;
+                Ok(byte.into())
+            }
+            _ => self.long_varint(what),
         }
-        let value = rest[..=last].iter().rev().fold(0, |value, byte| value << 7 | u64::from(byte & 0x7f));
-        self.read += last + 1;
-        Ok(value)
+    }
+
+    fn long_varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
+        let mut value = 0;
+        for (nth, &byte) in self.bytes[self.read..].iter().take(VARINT_BYTES_MAX).enumerate() {
+            value |= u64::from(byte & 0x7f) << (7 * nth);
+            let overflows = nth == VARINT_BYTES_MAX - 1 && byte > 1;
+            // A last byte of zero is padding.
+            if overflows || byte == 0 {
+                return Err(DecodeError::Number { what });
+            }
+            if byte < 0x80 {
+                self.read += nth + 1;
+                return Ok(value);
+            }
+        }
+        Err(DecodeError::Truncated { what })
     }
 
     pub(crate) fn varint_u32(&mut self, what: &'static str) -> Result<u32, DecodeError> {
