@@ -52,6 +52,8 @@ fn commands_for_the_whole_cluster_refuse_a_map() {
         let refused = one.run(line).failure(2);
         assert!(refused.contains("--map has no effect here"), "{line}: {refused}");
     }
+    // A write waits for the election, which `status` does not.
+    one.run("put a 1").text();
     run_with(&mut one.command(["shell", "--map", "carts"]), b"status\nmembers\n").text();
     let refused = one.run("put a 1 --map=\u{1}").failure(2);
     assert!(refused.contains("map"), "{refused}");
