@@ -16,7 +16,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use raftmap_log::{Formation as Stored, FormationRecord, Recovered};
+use raftmap_log::{Formation as Stored, FormationRecord, Recovered, Repair};
 use raftmap_raft::{Membership, NodeId};
 
 use crate::peers::Peers;
@@ -127,6 +127,7 @@ impl Standing {
         match &recovered.formation {
             Some(Stored::Formed(founders)) => Self::Joined(Some(founders.clone())),
             None if !recovered.is_new() => Self::Joined(None),
+            Some(Stored::Pending) if may_have_been_accepted(recovered) => Self::Joined(None),
             _ if is_alone(recovered) => Self::Alone,
             _ => {
                 let members = recovered.identity.founding_members().iter();
@@ -139,6 +140,18 @@ impl Standing {
     pub fn is_new(&self) -> bool {
         matches!(self, Self::New { .. })
     }
+}
+
+/// Whether a leader may have accepted this server, although its formation is stored as pending. The server counts for
+/// quorums before that record is removed. If it was treated as new after a crash, it could join without a leader,
+/// even if its log has lost entries that it had acknowledged.
+fn may_have_been_accepted(recovered: &Recovered) -> bool {
+    let hard_state = recovered.hard_state;
+    let first_term = recovered.identity.restored_from().map(|from| from.position.term).unwrap_or_default();
+    // A new server is flagged as damaged and has no vote. Real damage sets the same flag, and so hides an acceptance.
+    let was_accepted = !hard_state.damaged || hard_state.vote.is_some();
+    let lost_entries = recovered.reached.is_some() || matches!(recovered.repair, Repair::Damaged(_));
+    hard_state.term > first_term && (was_accepted || lost_entries)
 }
 
 /// The membership at the start of the log.

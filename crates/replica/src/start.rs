@@ -133,6 +133,9 @@ pub fn restore<D: Disk>(
             log.formation().store(Some(&Formation::Pending))?;
         }
         hard_state.damaged = true;
+    } else if recovered.formation == Some(Formation::Pending) && !alone {
+        // A crash came between the acceptance by a leader and the removal of this record.
+        log.formation().store(None)?;
     }
     let first = (base_position.index, first_membership(recovered));
     Ok(Restored {

@@ -3,11 +3,11 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use raftmap_log::{FoundingMember, Identity, Log, LogOptions, MemDisk, MemDiskOptions, Recovered};
+use raftmap_log::{Formation, FoundingMember, Identity, Log, LogOptions, MemDisk, MemDiskOptions, Recovered};
 use raftmap_raft::{
     Base, Entry, HardState, LogIndex, LogPosition, Membership, NodeId, Payload, StateId, Term, Write, WriteId,
 };
-use raftmap_replica::{FoundState, StartError, restore};
+use raftmap_replica::{FoundState, Standing, StartError, restore};
 
 const DIR: &str = "/data";
 
@@ -127,4 +127,35 @@ fn a_state_machine_that_lacks_durable_entries_counts_as_lost() {
     let (mut log, recovered) = log_compacted_to_two(1);
     let refused = restore(&mut log, &recovered, FoundState::There(applied(2, 1))).unwrap_err();
     assert!(matches!(refused, StartError::StateLost { durable: LogIndex(3), .. }), "{refused}");
+}
+
+/// A server that crashed while its formation was still stored as pending.
+fn still_pending(damaged: bool) -> (MemDisk, Log<MemDisk>, Recovered) {
+    let (disk, log, _) = log_of_three(3, damaged);
+    log.formation().store(Some(&Formation::Pending)).unwrap();
+    drop(log);
+    let (log, recovered) = open(&disk);
+    (disk, log, recovered)
+}
+
+#[test]
+fn a_server_that_no_leader_has_accepted_stays_new() {
+    assert!(Standing::of(&still_pending(true).2).is_new());
+}
+
+/// As a new server, it could join without a leader, and vote without the entries that it had acknowledged.
+#[test]
+fn an_accepted_server_is_never_new_again() {
+    let (disk, mut log, recovered) = still_pending(false);
+    assert_eq!(Standing::of(&recovered), Standing::Joined(None));
+    assert!(!restore(&mut log, &recovered, FoundState::There(applied(3, 1))).unwrap().hard_state.damaged);
+    drop(log);
+    assert_eq!(open(&disk).1.formation, None);
+
+    let (disk, mut log, _) = still_pending(false);
+    log.flag_damaged(LogIndex(4)).unwrap();
+    drop(log);
+    let (mut log, recovered) = open(&disk);
+    assert_eq!(Standing::of(&recovered), Standing::Joined(None));
+    assert!(restore(&mut log, &recovered, FoundState::There(applied(4, 1))).unwrap().hard_state.damaged);
 }
