@@ -62,8 +62,8 @@ impl World {
         running.timer += 1;
         let timer = running.timer;
         self.trace.hash_event(now, "wake", &[id.0, effects.len() as u64]);
-        // The server may have had several roles since the last wake-up, and made writes in each. The oracle is told of
-        // a step-down before all of these writes, and of a won election after them.
+        // The server may have had several roles since the last wake-up, and made writes in each. The oracle receives a
+        // step-down before all of these writes, and a won election after them.
         if effects.iter().any(follows) {
             self.oracle.follows(id);
         }
