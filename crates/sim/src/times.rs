@@ -42,40 +42,59 @@ impl Times {
         self.resumed.push(term);
     }
 
-    /// How far log time is ahead of the time since the start of the run, according to the entry's timestamp.
-    fn ahead_ms(&self, entry: &Entry) -> Option<i64> {
+    fn stamp_of(&self, entry: &Entry) -> Option<Stamp> {
         let Payload::Command(bytes) = &entry.payload else { return None };
-        let stamped_ms = Command::decode(bytes.clone()).ok()?.command.stamped_time_ms?;
+        let time_ms = Command::decode(bytes.clone()).ok()?.command.stamped_time_ms?;
         let proposed = self.proposed.get(&(entry.index, entry.term))?;
-        Some(stamped_ms.cast_signed() - (proposed.0 / 1000).cast_signed())
+        let ahead_ms = time_ms.cast_signed() - (proposed.0 / 1000).cast_signed();
+        Some(Stamp { term: entry.term, index: entry.index, time_ms, ahead_ms })
     }
+
+    /// Checks that the stamps of the committed entries advance like real time, with this tolerance for clock drift.
+    fn check(&self, stamps: impl Iterator<Item = Stamp>, drift_ms: i64) -> Checked {
+        // The first leader starts log time. If another one restores it from wall clocks, servers can disagree for a
+        // while.
+        let unsure_from = self.resumed.iter().skip(1).min();
+        let (mut span, mut term): (Option<(i64, i64)>, _) = (None, Term(0));
+        let mut reached_ms = 0;
+        for Stamp { term: entry_term, index, time_ms, ahead_ms } in stamps {
+            if entry_term > term && unsure_from.is_some_and(|from| entry_term >= *from) {
+                // Until it has applied the restored time, a new leader may stamp an earlier one. That has no effect,
+                // because log time never goes back.
+                if time_ms < reached_ms {
+                    continue;
+                }
+                span = None;
+            }
+            (term, reached_ms) = (entry_term, reached_ms.max(time_ms));
+            let (lowest, highest) = span.unwrap_or((ahead_ms, ahead_ms));
+            if ahead_ms - lowest > EARLY_MAX_MS + drift_ms {
+                return broken!("keys expire {} ms too early at {index}", ahead_ms - lowest);
+            }
+            if highest - ahead_ms > LATE_MAX_MS + drift_ms {
+                return broken!("keys live {} ms too long at {index}", highest - ahead_ms);
+            }
+            span = Some((lowest.min(ahead_ms), highest.max(ahead_ms)));
+        }
+        Ok(())
+    }
+}
+
+/// The log time that a leader has stamped on an entry.
+struct Stamp {
+    term: Term,
+    index: LogIndex,
+    time_ms: u64,
+    /// How far it is ahead of the time between the start of the run and the proposal of the entry.
+    ahead_ms: i64,
 }
 
 impl World {
     /// Checks that log time has run like real time, as long as any server knew it.
     pub(crate) fn check_times(&self) -> Checked {
-        // The first leader starts log time. If another one restores it from wall clocks, servers can disagree for a
-        // while.
-        let unsure_from = self.times.resumed.iter().skip(1).min();
         let drift_ms = self.now.0 / 1000 * u64::from(self.plan.environment.drift_ppm + 1_000) / 1_000_000;
-        let drift_ms = drift_ms.cast_signed();
-        let (mut span, mut term): (Option<(i64, i64)>, _) = (None, Term(0));
-        for entry in &self.committed {
-            let Some(ahead_ms) = self.times.ahead_ms(entry) else { continue };
-            if entry.term > term && unsure_from.is_some_and(|from| entry.term >= *from) {
-                span = None;
-            }
-            term = entry.term;
-            let (lowest, highest) = span.unwrap_or((ahead_ms, ahead_ms));
-            if ahead_ms - lowest > EARLY_MAX_MS + drift_ms {
-                return broken!("keys expire {} ms too early at {}", ahead_ms - lowest, entry.index);
-            }
-            if highest - ahead_ms > LATE_MAX_MS + drift_ms {
-                return broken!("keys live {} ms too long at {}", highest - ahead_ms, entry.index);
-            }
-            span = Some((lowest.min(ahead_ms), highest.max(ahead_ms)));
-        }
-        Ok(())
+        let stamps = self.committed.iter().filter_map(|entry| self.times.stamp_of(entry));
+        self.times.check(stamps, drift_ms.cast_signed())
     }
 
     /// The error of cluster time, if it is too large. The error is corrected once all members support that, so it
@@ -85,9 +104,47 @@ impl World {
             return None;
         }
         let running = self.servers[&id].running.as_ref()?;
-        let last = self.committed.iter().rev().find_map(|entry| self.times.ahead_ms(entry))?;
-        let wrong_ms = last + running.worker.view().time_offset.0 - START_WALL_MS;
+        let last = self.committed.iter().rev().find_map(|entry| self.times.stamp_of(entry))?;
+        let wrong_ms = last.ahead_ms + running.worker.view().time_offset.0 - START_WALL_MS;
         (self.plan.environment.drift_ppm <= DRIFT_MAX_PPM && wrong_ms.abs() > CLUSTER_TIME_ERROR_MAX_MS)
             .then_some(wrong_ms)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const DAY_MS: u64 = 86_400_000;
+
+    /// Checks one entry per second, each with its term and the error of its stamp.
+    fn check(resumed: &[u64], entries: &[(u64, u64)]) -> Checked {
+        let times = Times { resumed: resumed.iter().copied().map(Term).collect(), ..Times::default() };
+        let stamps = entries.iter().zip(1..).map(|((term, ahead_ms), index)| Stamp {
+            term: Term(*term),
+            index: LogIndex(index),
+            time_ms: index * 1_000 + ahead_ms,
+            ahead_ms: ahead_ms.cast_signed(),
+        });
+        times.check(stamps, 0)
+    }
+
+    #[test]
+    fn log_time_must_not_jump_while_a_server_knows_it() {
+        assert!(check(&[1], &[(1, 0), (2, 500), (2, 500)]).is_ok());
+        assert!(check(&[1], &[(1, 0), (2, DAY_MS)]).unwrap_err().0.contains("too early at 2"));
+        assert!(check(&[1], &[(1, DAY_MS), (2, 0)]).unwrap_err().0.contains("too long at 2"));
+    }
+
+    #[test]
+    fn restored_log_time_may_jump_only_with_a_new_leader() {
+        assert!(check(&[1, 2], &[(1, 0), (2, DAY_MS)]).is_ok());
+        assert!(check(&[1, 2], &[(1, 0), (2, 0), (2, DAY_MS)]).is_err());
+    }
+
+    #[test]
+    fn a_new_leader_may_learn_restored_log_time_from_the_log() {
+        assert!(check(&[1, 2], &[(1, 0), (2, DAY_MS), (3, 0), (3, DAY_MS)]).is_ok());
+        assert!(check(&[1, 2], &[(1, 0), (2, DAY_MS), (3, 0), (3, DAY_MS), (3, 2 * DAY_MS)]).is_err());
     }
 }
