@@ -3,7 +3,7 @@
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
-use crate::json::{blob, blobs, pairs, records};
+use crate::json_bytes::{blob, blobs, pairs, records};
 
 /// A key of the map.
 pub type Key = Bytes;

@@ -44,6 +44,7 @@ mod draw;
 mod finding;
 mod history;
 mod json;
+mod json_bytes;
 mod minimise;
 mod model;
 mod program;

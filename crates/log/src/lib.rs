@@ -78,5 +78,5 @@ pub use crate::mem_disk::{MemDisk, MemDiskOptions};
 pub use crate::options::LogOptions;
 pub use crate::reader::LogReader;
 pub use crate::recovered::{Recovered, Repair, SegmentUse};
-pub use crate::scrub::{Rot, Scrub, ScrubStep, Scrubber};
+pub use crate::scrub::{Corruption, Scrub, ScrubStep, Scrubber};
 pub use raftmap_raft::TermRun;

@@ -22,7 +22,7 @@ const READ_BYTES: usize = 256 << 10;
 
 /// A corrupted place in the log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Rot {
+pub struct Corruption {
     /// The number of the segment.
     pub segment: u64,
     /// The offset of the first invalid block in the segment, in bytes.
@@ -40,13 +40,13 @@ pub enum ScrubStep {
     /// There is more to read.
     More,
     /// The whole log is valid, as far as it was written when the pass opened the last segment.
-    Sound,
+    Intact,
     /// The log is corrupted here. Nothing more is written to this segment. Later parts were not verified.
-    Rotten(Rot),
+    Corrupted(Corruption),
 }
 
 /// One pass over all segments that the log needs. It can run on any thread while the [`crate::Log`] is being written,
-/// and holds one segment in memory. It ends with [`ScrubStep::Sound`] or [`ScrubStep::Rotten`].
+/// and holds one segment in memory. It ends with [`ScrubStep::Intact`] or [`ScrubStep::Corrupted`].
 ///
 /// The running process usually does not need the corrupted data: it has already read it, or will notice the error. But
 /// the next start does need it, and would consider this server damaged. The caller should therefore compact the log
@@ -152,7 +152,7 @@ impl<D: Disk> Scrub<D> {
             return Ok((bytes, ScrubStep::More));
         }
         let step = match self.verify(&reading) {
-            Ok(()) if reading.end.is_some() => ScrubStep::Sound,
+            Ok(()) if reading.end.is_some() => ScrubStep::Intact,
             Ok(()) => ScrubStep::More,
             // Corruption does not matter if the log no longer needs the segment.
             Err(_) if reading.number < self.shared.index().first_segment() => {
@@ -167,7 +167,12 @@ impl<D: Disk> Scrub<D> {
     fn corrupted(&self, segment: u64, place: u32, reason: DamageReason) -> ScrubStep {
         self.shared.abandon(segment);
         let last = self.shared.index().last_in(segment);
-        ScrubStep::Rotten(Rot { segment, offset: u64::from(place) * BLOCK_BYTES as u64, reason, last })
+        ScrubStep::Corrupted(Corruption {
+            segment,
+            offset: u64::from(place) * BLOCK_BYTES as u64,
+            reason,
+            last,
+        })
     }
 
     fn next_number(&self) -> Result<u64, LogError> {

@@ -1,7 +1,8 @@
 //! The state that all roles share: the persistent state of figure 2, the log, the commit and applied indexes, and the
 //! outbox.
 
-mod beginning;
+mod compaction;
+mod snapshots;
 
 use std::collections::VecDeque;
 
@@ -14,7 +15,7 @@ use crate::membership::Membership;
 use crate::message::{Conflict, VoteRequest};
 use crate::outbox::{Free, Outbox, Promise};
 
-use self::beginning::Snapshots;
+use self::snapshots::Snapshots;
 
 #[derive(Debug)]
 pub(crate) struct Core {

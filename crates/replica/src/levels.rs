@@ -7,7 +7,7 @@
 //! term.
 
 use raftmap_raft::{Body as MessageBody, Message, Payload};
-use raftmap_state::{Body, Command, LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS};
+use raftmap_state::{Body, Command, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS};
 
 /// The level that a command requires. Commands that [`body_at`] converts for older levels require only the first.
 pub(crate) fn level_of(body: &Body) -> u8 {
@@ -22,7 +22,7 @@ pub(crate) fn level_of(body: &Body) -> u8 {
 /// index of its entry as ID.
 pub(crate) fn body_at(level: u8, body: Body) -> Body {
     match body {
-        Body::OpenDrawnSession(session) if level < LEVEL_OF_DRAWN_SESSIONS => {
+        Body::OpenDrawnSession(session) if level < LEVEL_OF_RANDOM_SESSIONS => {
             Body::OpenSession(session.limits)
         }
         body => body,

@@ -9,13 +9,14 @@ mod history;
 use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
-use raftmap_lincheck::{Operation, Outcome, Response};
+use raftmap_lincheck::{Operation, Options, Outcome, Response, Verdict, check};
 use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome as Certainty};
 use raftmap_replica::{Failure, Reason, RequestKind};
 use raftmap_state::{Answer, Get, MapName, Refusal, Scan, SessionId, SessionTag};
 
 use self::history::response_of;
 use crate::locks::{self, Locks};
+use crate::oracle::{Checked, broken};
 use crate::plan::{Environment, Spread};
 use crate::time::Time;
 
@@ -210,6 +211,14 @@ impl Clients {
         &self.history
     }
 
+    /// Checks that the history is linearizable.
+    pub(crate) fn check_history(&self) -> Checked {
+        match check(&self.history, &Options::default()) {
+            Verdict::Linearizable(_) => Ok(()),
+            verdict => broken!("{verdict}"),
+        }
+    }
+
     /// Sets a new timer of a client, which cancels the earlier ones.
     pub(crate) fn set_timer(&mut self, client: u32) -> u64 {
         let client = &mut self.clients[client as usize];
@@ -264,7 +273,7 @@ impl Clients {
         let (kind, read) = match call {
             // Each attempt has a new ID. The factor spreads the IDs like random ones.
             Call::OpenSession => {
-                let session_id = SessionId::drawn(self.next_ctx.wrapping_mul(0x9E37_79B9_7F4A_7C15));
+                let session_id = SessionId::random(self.next_ctx.wrapping_mul(0x9E37_79B9_7F4A_7C15));
                 (RequestKind::OpenSession(session_id), None)
             }
             Call::Unrecorded(kind) | Call::Lock(_, kind) => (kind, None),

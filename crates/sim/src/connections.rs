@@ -4,16 +4,13 @@ use raftmap_raft::NodeId;
 use raftmap_replica::Event;
 
 use crate::events::SimEvent;
-use crate::network::{Packet, pair};
+use crate::network::{Packet, RECONNECT_DELAY, pair};
 use crate::oracle::Checked;
-use crate::plan::Spread;
 use crate::time::Time;
 use crate::world::World;
 
 /// The time after which a connection over a cut link is closed.
 const LINK_TIMEOUT: Time = Time::secs(4);
-/// The delay before servers connect again.
-pub(crate) const RECONNECT_DELAY: Spread = Spread(Time::ms(50), Time::ms(400));
 
 impl World {
     pub(crate) fn connect(&mut self, ends: (NodeId, NodeId)) -> Checked {

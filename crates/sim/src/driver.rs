@@ -7,8 +7,7 @@ use raftmap_replica::{Effect, Event, Notice, Now, PeerMessage};
 use raftmap_state::Answer;
 
 use crate::clients::Reply;
-use crate::events::SimEvent;
-use crate::log_thread::Fetch;
+use crate::events::{Fetch, SimEvent};
 use crate::oracle::{Checked, Violation, broken};
 use crate::plan::Spread;
 use crate::time::Time;
@@ -235,7 +234,7 @@ impl World {
             Answer::Delete(delete) => delete.revision,
             Answer::Txn(txn) => txn.revision,
             Answer::MapDropped(dropped) => dropped.revision,
-            Answer::SessionOpened(opened) if !opened.session_id.is_drawn() => LogIndex(opened.session_id.0),
+            Answer::SessionOpened(opened) if !opened.session_id.is_random() => LogIndex(opened.session_id.0),
             Answer::SessionOpened(_) | Answer::Done => return Ok(()),
         };
         self.oracle.client_receives(revision, self.budget.damaged())

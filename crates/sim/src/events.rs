@@ -3,10 +3,9 @@
 use std::cmp::Ordering;
 
 use raftmap_log::FormationRecord;
-use raftmap_raft::{Ctx, NodeId, StateId};
+use raftmap_raft::{Ctx, FetchPurpose, LogIndex, NodeId, StateId};
 
 use crate::clients::{Attempt, Reply};
-use crate::log_thread::Fetch;
 use crate::network::Packet;
 use crate::time::Time;
 
@@ -52,6 +51,15 @@ pub(crate) enum SimEvent {
     /// A watcher requests the next changes.
     Watch(usize),
     EndFaults,
+}
+
+/// A part of the log that a replica has requested.
+#[derive(Debug)]
+pub(crate) struct Fetch {
+    pub(crate) purpose: FetchPurpose,
+    pub(crate) from: LogIndex,
+    pub(crate) to: LogIndex,
+    pub(crate) max_bytes: usize,
 }
 
 /// The end of a fault.

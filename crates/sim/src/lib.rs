@@ -20,6 +20,7 @@
 
 mod budget;
 mod clients;
+mod clocks;
 mod connections;
 mod driver;
 mod events;
@@ -42,7 +43,9 @@ mod states;
 mod time;
 mod times;
 mod trace;
-mod watchers;
+mod transfer;
+mod watcher;
+mod watches;
 mod wipes;
 mod world;
 
@@ -50,8 +53,4 @@ pub use oracle::Violation;
 pub use plan::{Choice, Class, Plan};
 pub use time::Time;
 pub use trace::Trace;
-pub use world::Outcome;
-
-pub fn run(plan: Plan, trace: Trace) -> Outcome {
-    world::World::new(plan, trace).run()
-}
+pub use world::{Outcome, run};

@@ -1,10 +1,10 @@
 //! The log thread of a server, and its disk.
 
-use raftmap_raft::{FetchPurpose, LogIndex, NodeId, Write};
+use raftmap_raft::{NodeId, Write};
 use raftmap_replica::Event;
 use raftmap_state::DiskSpace;
 
-use crate::events::SimEvent;
+use crate::events::{Fetch, SimEvent};
 use crate::oracle::Checked;
 use crate::time::Time;
 use crate::world::World;
@@ -17,15 +17,6 @@ const SPACE_INTERVAL: Time = Time::secs(1);
 /// The free space of a disk that is not nearly full, and the space that must remain free.
 const FREE_BYTES: u64 = 1 << 30;
 const RESERVE_BYTES: u64 = 1 << 20;
-
-/// A part of the log that a replica has requested.
-#[derive(Debug)]
-pub(crate) struct Fetch {
-    pub(crate) purpose: FetchPurpose,
-    pub(crate) from: LogIndex,
-    pub(crate) to: LogIndex,
-    pub(crate) max_bytes: usize,
-}
 
 impl World {
     pub(crate) fn queue_write(&mut self, id: NodeId, write: Write) -> Checked {

@@ -14,6 +14,9 @@ use raftmap_replica::{PeerBatch, PeerMessage};
 use crate::plan::Spread;
 use crate::time::Time;
 
+/// The delay before servers connect again.
+pub(crate) const RECONNECT_DELAY: Spread = Spread(Time::ms(50), Time::ms(400));
+
 /// A batch of messages in transit.
 #[derive(Debug)]
 pub(crate) struct Packet {

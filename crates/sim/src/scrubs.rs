@@ -38,16 +38,17 @@ impl World {
                 Err(error) => return self.disk_failed(id, &error.to_string()),
             }
         };
-        let ScrubStep::Rotten(rot) = step else { return Ok(()) };
+        let ScrubStep::Corrupted(corruption) = step else { return Ok(()) };
         if !self.budget.is_damaged(id) {
-            return broken!("server {id} finds corruption in its log, which was not damaged: {rot:?}");
+            return broken!("server {id} finds corruption in its log, which was not damaged: {corruption:?}");
         }
-        self.count_repair("scrubs that found rot");
-        self.trace.event(self.now, "scrubbed", &[id.0, rot.segment, rot.offset], || {
-            format!("server {id} finds corruption: {rot:?}")
+        self.count_repair("scrubs that found corruption");
+        self.trace.event(self.now, "scrubbed", &[id.0, corruption.segment, corruption.offset], || {
+            format!("server {id} finds corruption: {corruption:?}")
         });
-        let reason = format!("segment {}, offset {}: {}", rot.segment, rot.offset, rot.reason);
-        self.deliver(id, Event::LogCorrupted { last: rot.last, reason });
+        let reason =
+            format!("segment {}, offset {}: {}", corruption.segment, corruption.offset, corruption.reason);
+        self.deliver(id, Event::LogCorrupted { last: corruption.last, reason });
         self.schedule(RESCRUB_DELAY, SimEvent::Scrub(id));
         Ok(())
     }

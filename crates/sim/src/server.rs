@@ -19,8 +19,8 @@ use raftmap_state::{
 };
 
 use crate::plan::{Environment, Plan};
-use crate::snapshots::Transfer;
 use crate::time::Time;
+use crate::transfer::Transfer;
 
 /// A tick of Raft.
 pub(crate) const TICK: Time = Time::ms(50);

@@ -7,6 +7,7 @@ use std::collections::BTreeSet;
 
 use crate::plan::Plan;
 use crate::trace::Trace;
+use crate::world::run;
 
 /// The maximum number of runs.
 const RUNS_MAX: usize = 400;
@@ -27,7 +28,7 @@ pub fn shrink(plan: &Plan) -> Shrunk {
         runs += 1;
         let mut smaller = plan.clone();
         smaller.keep_only(&only.iter().copied().collect::<BTreeSet<_>>());
-        runs <= RUNS_MAX && crate::run(smaller, Trace::default()).violation.is_some()
+        runs <= RUNS_MAX && run(smaller, Trace::default()).violation.is_some()
     });
     Shrunk { plan: plan.clone(), only }
 }

@@ -3,12 +3,13 @@
 
 use raftmap_raft::{GroupId, LogIndex, Membership, NodeId, Snapshot, StateId};
 use raftmap_replica::Event;
-use raftmap_state::{MemoryEngine, MemoryIngest, MemorySnapshot, SnapshotInstall, SnapshotReader};
+use raftmap_state::{MemoryEngine, MemoryIngest, SnapshotInstall};
 
 use crate::events::SimEvent;
 use crate::oracle::{Checked, Violation, broken};
 use crate::plan::Spread;
 use crate::time::Time;
+use crate::transfer::{Stream, Transfer};
 use crate::world::World;
 
 /// The time to connect to the sender, and the delay before another attempt.
@@ -17,22 +18,6 @@ const CONNECT_TIME: Spread = Spread(Time::ms(1), Time::ms(300));
 const ATTEMPTS_MAX: u32 = 20;
 /// The percentage of chunks before which the connection is lost.
 const DISCONNECT_PERCENT: u32 = 3;
-
-/// A snapshot that a server is fetching.
-pub(crate) struct Transfer {
-    from: NodeId,
-    at_least: LogIndex,
-    failures: u32,
-    stream: Option<Stream>,
-}
-
-/// The two ends of a transfer.
-struct Stream {
-    /// The life of the sender when the transfer started.
-    life: u64,
-    reader: SnapshotReader<MemorySnapshot>,
-    install: SnapshotInstall<MemoryIngest>,
-}
 
 impl World {
     pub(crate) fn fetch_snapshot(&mut self, id: NodeId, from: NodeId, at_least: LogIndex) -> Checked {

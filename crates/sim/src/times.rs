@@ -1,26 +1,18 @@
-//! Checks log time, which expires keys and sessions, and cluster time, which clients see.
-//!
-//! As long as a server knows log time, it must run like real time, whatever the wall clocks show: nothing expires too
-//! early or too late. Once the wall clocks are correct, cluster time must be correct, too.
+//! Checks log time, which expires keys and sessions. As long as a server knows it, it must run like real time, whatever
+//! the wall clocks show: nothing expires too early or too late.
 
 use std::collections::HashMap;
 
-use raftmap_raft::{Entry, LogIndex, NodeId, Payload, Term, Write};
+use raftmap_raft::{Entry, LogIndex, Payload, Term, Write};
 use raftmap_state::Command;
 
 use crate::oracle::{Checked, broken};
-use crate::server::START_WALL_MS;
 use crate::time::Time;
-use crate::world::World;
 
 /// How much too early a key may expire, not counting clock drift.
 const EARLY_MAX_MS: i64 = 1_000;
 /// How much too late a key may expire, not counting clock drift.
 const LATE_MAX_MS: i64 = 5_000;
-/// The maximum error of cluster time: the allowed skew, and some more until it is detected.
-const CLUSTER_TIME_ERROR_MAX_MS: i64 = 7_000;
-/// Clocks with a larger drift cannot determine real time.
-const DRIFT_MAX_PPM: u32 = 10_000;
 
 #[derive(Default)]
 pub(crate) struct Times {
@@ -42,7 +34,7 @@ impl Times {
         self.resumed.push(term);
     }
 
-    fn stamp_of(&self, entry: &Entry) -> Option<Stamp> {
+    pub(crate) fn stamp_of(&self, entry: &Entry) -> Option<Stamp> {
         let Payload::Command(bytes) = &entry.payload else { return None };
         let time_ms = Command::decode(bytes.clone()).ok()?.command.stamped_time_ms?;
         let proposed = self.proposed.get(&(entry.index, entry.term))?;
@@ -51,7 +43,7 @@ impl Times {
     }
 
     /// Checks that the stamps of the committed entries advance like real time, with this tolerance for clock drift.
-    fn check(&self, stamps: impl Iterator<Item = Stamp>, drift_ms: i64) -> Checked {
+    pub(crate) fn check(&self, stamps: impl Iterator<Item = Stamp>, drift_ms: i64) -> Checked {
         // The first leader starts log time. If another one restores it from wall clocks, servers can disagree for a
         // while.
         let unsure_from = self.resumed.iter().skip(1).min();
@@ -81,34 +73,12 @@ impl Times {
 }
 
 /// The log time that a leader has stamped on an entry.
-struct Stamp {
+pub(crate) struct Stamp {
     term: Term,
     index: LogIndex,
     time_ms: u64,
     /// How far it is ahead of the time between the start of the run and the proposal of the entry.
-    ahead_ms: i64,
-}
-
-impl World {
-    /// Checks that log time has run like real time, as long as any server knew it.
-    pub(crate) fn check_times(&self) -> Checked {
-        let drift_ms = self.now.0 / 1000 * u64::from(self.plan.environment.drift_ppm + 1_000) / 1_000_000;
-        let stamps = self.committed.iter().filter_map(|entry| self.times.stamp_of(entry));
-        self.times.check(stamps, drift_ms.cast_signed())
-    }
-
-    /// The error of cluster time, if it is too large. The error is corrected once all members support that, so it
-    /// remains if a member is gone and the feature level cannot rise.
-    pub(crate) fn wrong_cluster_time_ms(&self, id: NodeId) -> Option<i64> {
-        if !self.has_highest_level(id) {
-            return None;
-        }
-        let running = self.servers[&id].running.as_ref()?;
-        let last = self.committed.iter().rev().find_map(|entry| self.times.stamp_of(entry))?;
-        let wrong_ms = last.ahead_ms + running.worker.view().time_offset.0 - START_WALL_MS;
-        (self.plan.environment.drift_ppm <= DRIFT_MAX_PPM && wrong_ms.abs() > CLUSTER_TIME_ERROR_MAX_MS)
-            .then_some(wrong_ms)
-    }
+    pub(crate) ahead_ms: i64,
 }
 
 #[cfg(test)]

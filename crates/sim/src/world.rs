@@ -10,16 +10,15 @@ use raftmap_state::LEVEL_FIRST;
 
 use crate::budget::Budget;
 use crate::clients::{Attempt, Clients};
-use crate::connections::RECONNECT_DELAY;
 use crate::events::{Scheduled, SimEvent};
-use crate::network::Network;
+use crate::network::{Network, RECONNECT_DELAY};
 use crate::oracle::{Checked, Oracle, Violation, broken};
 use crate::plan::Plan;
 use crate::server::Server;
 use crate::time::Time;
 use crate::times::Times;
 use crate::trace::Trace;
-use crate::watchers::Watcher;
+use crate::watcher::Watcher;
 
 /// The maximum time to settle after the end of all faults.
 const SETTLE_TIMEOUT: Time = Time::secs(120);
@@ -290,6 +289,11 @@ impl World {
     pub(crate) fn server(&mut self, id: NodeId) -> &mut Server {
         self.servers.get_mut(&id).expect("it is a server")
     }
+}
+
+/// Runs a plan until its end, or until a guarantee is broken.
+pub fn run(plan: Plan, trace: Trace) -> Outcome {
+    World::new(plan, trace).run()
 }
 
 fn message_of(panic: &(dyn std::any::Any + Send)) -> String {

@@ -228,7 +228,7 @@ pub enum Refusal {
         limit: u32,
     },
     /// Failure code OVERLOADED. The next attempt draws another ID.
-    #[error("the ID that was drawn for the new session is taken; retry")]
+    #[error("the random ID of the new session is taken; retry")]
     SessionIdTaken,
     /// Failure code TOO_LARGE, with the limit.
     #[error("the response would exceed the limit of {limit} bytes; nothing was applied")]

@@ -39,7 +39,7 @@ pub enum Body {
     Write(Write),
     /// Opens a session whose ID is the index of this entry.
     OpenSession(SessionLimits),
-    /// Opens a session with a random ID. Needs [`crate::LEVEL_OF_DRAWN_SESSIONS`].
+    /// Opens a session with a random ID. Needs [`crate::LEVEL_OF_RANDOM_SESSIONS`].
     OpenDrawnSession(NewSession),
     /// Advances log time, so that keys and sessions expire without other traffic.
     Time,
@@ -96,7 +96,7 @@ pub struct SessionLimits {
 /// A session to be opened with a random ID.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NewSession {
-    /// The new ID, see [`SessionId::drawn`]. If another session has it, no session is opened.
+    /// The new ID, see [`SessionId::random`]. If another session has it, no session is opened.
     pub session_id: SessionId,
     /// Limits of the session.
     pub limits: SessionLimits,

@@ -26,7 +26,7 @@ pub const LEVEL_OF_SCANS: u8 = 2;
 pub const LEVEL_OF_TRACES: u8 = 3;
 
 /// The lowest level with random session IDs; see [`Body::OpenDrawnSession`](crate::Body::OpenDrawnSession).
-pub const LEVEL_OF_DRAWN_SESSIONS: u8 = 4;
+pub const LEVEL_OF_RANDOM_SESSIONS: u8 = 4;
 
 /// The lowest level at which a transaction may contain [`Operation::Extend`](crate::Operation::Extend),
 /// [`Operation::Add`](crate::Operation::Add), [`Operation::Publish`](crate::Operation::Publish) or

@@ -77,7 +77,7 @@ pub use format::{
     encode_result,
 };
 pub use level::{
-    LEVEL, LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS,
+    LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
     LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_WAITS,
 };
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
@@ -102,3 +102,7 @@ pub use watch::{Awaited, ChangeCause, ChangedKeys, MapChange, Moment, WatchPage,
 /// The former name of [`Code`].
 #[deprecated(note = "use Code")]
 pub type FailureCode = Code;
+
+/// The former name of [`LEVEL_OF_RANDOM_SESSIONS`].
+#[deprecated(note = "use LEVEL_OF_RANDOM_SESSIONS")]
+pub const LEVEL_OF_DRAWN_SESSIONS: u8 = LEVEL_OF_RANDOM_SESSIONS;

@@ -313,23 +313,35 @@ pub enum WatchFrom {
     Place(Bytes),
 }
 
-/// The ID of a session: a random number or, below [`crate::LEVEL_OF_DRAWN_SESSIONS`], the log index of the entry that
+/// The ID of a session: a random number or, below [`crate::LEVEL_OF_RANDOM_SESSIONS`], the log index of the entry that
 /// opened it. 0 is not a session.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SessionId(pub u64);
 
 impl SessionId {
     /// The highest bit marks random IDs. No log index has it.
-    const DRAWN: u64 = 1 << 63;
+    const RANDOM_BIT: u64 = 1 << 63;
 
     /// Makes an ID from 63 random bits.
-    pub fn drawn(random: u64) -> Self {
-        Self(random | Self::DRAWN)
+    pub fn random(bits: u64) -> Self {
+        Self(bits | Self::RANDOM_BIT)
     }
 
     /// Whether the ID is random, not a log index.
+    pub fn is_random(self) -> bool {
+        self.0 & Self::RANDOM_BIT != 0
+    }
+
+    /// The earlier name of [`Self::random`].
+    #[deprecated(note = "use `random`")]
+    pub fn drawn(random: u64) -> Self {
+        Self::random(random)
+    }
+
+    /// The earlier name of [`Self::is_random`].
+    #[deprecated(note = "use `is_random`")]
     pub fn is_drawn(self) -> bool {
-        self.0 & Self::DRAWN != 0
+        self.is_random()
     }
 }
 

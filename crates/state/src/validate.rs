@@ -76,7 +76,7 @@ pub(crate) fn check_possible(command: &Command) -> Result<(), InvalidRequest> {
     };
     match &command.body {
         Body::Write(write) => ANY_FLAGS.check_write(&write.request, write.session.as_ref()),
-        Body::OpenDrawnSession(NewSession { session_id, .. }) if !session_id.is_drawn() => {
+        Body::OpenDrawnSession(NewSession { session_id, .. }) if !session_id.is_random() => {
             Err(InvalidRequest::Number { field: "session_id", reason: "must have its highest bit set" })
         }
         Body::OpenSession(limits) | Body::OpenDrawnSession(NewSession { limits, .. }) => {

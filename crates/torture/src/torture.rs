@@ -174,7 +174,7 @@ pub(crate) fn create_rig(
         true => Some(Volumes::make(folder, &data_dirs).map_err(machine_error("create disk images"))?),
         false => None,
     };
-    Ok(Rig::new(plan.found()?, links, shim, volumes))
+    Ok(Rig::new(plan.create()?, links, shim, volumes))
 }
 
 /// Draws one to three faults, and adds those that every round has. The first one rotates through all kinds.

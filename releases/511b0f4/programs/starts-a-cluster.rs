@@ -1,4 +1,5 @@
 //! Tests an application against a cluster of processes, with the `local_cluster` that this release offered.
+#![expect(deprecated, reason = "old names go on working")]
 
 use std::time::Duration;
 

@@ -317,7 +317,7 @@ impl Bench {
         let failed = |error: std::io::Error| Failure::Failed(format!("cannot start local servers: {error}"));
         let folder = tempfile::Builder::new().prefix("raftmap-bench").tempdir().map_err(failed)?;
         let program = std::env::current_exe().map_err(failed)?;
-        let cluster = LocalPlan::new(program, folder.path(), self.servers).map_err(failed)?.found()?;
+        let cluster = LocalPlan::new(program, folder.path(), self.servers).map_err(failed)?.create()?;
         Ok((cluster, folder))
     }
 

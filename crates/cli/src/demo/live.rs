@@ -132,7 +132,7 @@ impl Live {
         output::line("starting three servers ...")?;
         let network = Network::between(&mut plan)
             .map_err(|error| Failure::Failed(format!("cannot find free ports: {error}")))?;
-        let mut cluster = plan.found()?;
+        let mut cluster = plan.create()?;
         let ports = RedisPorts::new(&cluster.ids())?;
         ports.start_all(&mut cluster).await?;
         let selected = cluster.leader().await?.0;

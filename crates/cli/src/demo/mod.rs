@@ -132,7 +132,7 @@ impl Demo {
 
     async fn run_scenario(&self, lines: &[Line]) -> Result<(), Failure> {
         let log = EventLog::new(self.json);
-        let mut cluster = self.plan()?.found()?;
+        let mut cluster = self.plan()?.create()?;
         let folder = self.folder.display();
         log.line(&format!("created certificates and three data directories in {folder}"))?;
         let ports = RedisPorts::new(&cluster.ids())?;

@@ -138,7 +138,7 @@ impl SecurityArgs {
             ClientCertificates::None => (ClientAuth::None, None),
         };
         // Builds the TLS settings of the client port only to check that the certificate matches the key.
-        credentials.front_door(client_auth).map_err(failed)?;
+        credentials.for_client_port(client_auth).map_err(failed)?;
         Ok(Checked { files: Some(files), client_auth, cluster, users: self.users.clone() })
     }
 
@@ -187,7 +187,7 @@ impl Checked {
     pub(super) fn client_port(&self) -> Result<(Security, Admission), Failure> {
         let security = match &self.files {
             Some(files) => Security::Tls(
-                ServerTls::of_front_door(files, self.client_auth)
+                ServerTls::for_client_port(files, self.client_auth)
                     .map_err(|error| Failure::from(StartFailure::Tls(error)))?,
             ),
             None => Security::Plaintext,

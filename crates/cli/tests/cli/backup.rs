@@ -16,7 +16,7 @@ fn backup(one: &OneServer, out: &Path, more: &[&str]) -> Ended {
 pub(crate) fn new_cluster(folder: &Path) -> LocalCluster {
     let mut plan = LocalPlan::new(env!("CARGO_BIN_EXE_raftmap"), folder.join("new"), 1).unwrap();
     plan.cluster = "new".parse().unwrap();
-    let cluster = plan.found().unwrap();
+    let cluster = plan.create().unwrap();
     fs::remove_dir_all(cluster.data_dir(SERVER)).unwrap();
     cluster
 }

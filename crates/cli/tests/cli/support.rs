@@ -123,7 +123,7 @@ impl OneServer {
         let folder = tempfile::tempdir().unwrap();
         let mut plan = LocalPlan::new(env!("CARGO_BIN_EXE_raftmap"), folder.path().join("c"), 1).unwrap();
         plan.serve_arguments.extend(arguments.iter().map(Into::into));
-        let mut cluster = plan.found().unwrap();
+        let mut cluster = plan.create().unwrap();
         runtime.block_on(cluster.start_all()).unwrap();
         Self { cluster, folder }
     }

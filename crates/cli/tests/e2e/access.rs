@@ -37,7 +37,7 @@ impl Secured {
     async fn start() -> Self {
         let till = Token::generate("till").unwrap();
         let (mut file, mut audit) = (PathBuf::new(), PathBuf::new());
-        let mut world = World::found(|plan| {
+        let mut world = World::create(|plan| {
             (file, audit) = (plan.folder.join("users.toml"), plan.folder.join("audit.log"));
             fs::write(&file, users(&[&till])).unwrap();
             let arguments: [OsString; 6] = [

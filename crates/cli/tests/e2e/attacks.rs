@@ -140,7 +140,7 @@ struct Attack {
 
 impl Attack {
     async fn prepare() -> Self {
-        let mut world = World::found_of(1, |_| {}).await;
+        let mut world = World::create_with(1, |_| {}).await;
         world.start_all().await.unwrap();
         world.leader().await.unwrap();
         let certs = world.certs_dir();

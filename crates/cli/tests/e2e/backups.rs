@@ -52,7 +52,7 @@ fn restore(world: &World, id: NodeId, file: &Path) -> Command {
 
 /// Three servers of a new cluster that is restored from a file.
 async fn restored(file: &Path) -> World {
-    let mut world = World::found(|plan| plan.cluster = "new".parse().unwrap()).await;
+    let mut world = World::create(|plan| plan.cluster = "new".parse().unwrap()).await;
     for id in world.ids() {
         fs::remove_dir_all(world.data_dir(id)).unwrap();
         run(restore(&world, id, file), 0).await;
@@ -199,7 +199,7 @@ async fn the_data_of_the_last_survivor_becomes_a_new_cluster() {
 /// One of the two remaining servers has a longer log.
 #[tokio::test(flavor = "multi_thread")]
 async fn recover_names_the_server_with_the_most_complete_log() {
-    let mut world = World::found(|plan| {
+    let mut world = World::create(|plan| {
         let five = raftmap::local_cluster::LocalPlan::new(&plan.program, &plan.folder, 5).unwrap();
         plan.members = five.members;
     })
@@ -242,7 +242,7 @@ async fn servers_restored_from_different_backups_reject_each_other_with_the_reas
         must_put(&client, "k", "2").await;
         run(backup(&world, &other), 0).await;
     }
-    let mut world = World::found(|plan| plan.cluster = "new".parse().unwrap()).await;
+    let mut world = World::create(|plan| plan.cluster = "new".parse().unwrap()).await;
     for (id, file) in [(NodeId(1), &file), (NodeId(2), &other)] {
         fs::remove_dir_all(world.data_dir(id)).unwrap();
         run(restore(&world, id, file), 0).await;

@@ -30,7 +30,7 @@ async fn wait_for_short_ttl_to_expire(client: &Client) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_expire_in_time_with_wrong_clocks() {
-    let mut world = World::found(|plan| plan.serve_arguments.extend(ARGUMENTS.map(Into::into))).await;
+    let mut world = World::create(|plan| plan.serve_arguments.extend(ARGUMENTS.map(Into::into))).await;
     let shim = match Shim::build(&world.path("faults")) {
         Err(error) if error.kind() == ErrorKind::NotFound => {
             eprintln!("SKIPPED: wrong clocks are not tested, as there is no C compiler `cc`: {error}");

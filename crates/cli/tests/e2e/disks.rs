@@ -218,7 +218,7 @@ fn copy_dir(from: &Path, to: &Path) {
 /// responses confirm no reads.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_and_a_damaged_server_are_not_a_majority() {
-    let mut world = World::found(|plan| {
+    let mut world = World::create(|plan| {
         // Long enough for the damaged server to restart while the leader still leads.
         plan.serve_arguments = ["--election-timeout-ms", "4000"].map(Into::into).to_vec();
     })

@@ -32,7 +32,7 @@ impl Faulty {
     async fn start() -> Option<Self> {
         // Long enough that a leader without followers still writes to its disk.
         let slow_elections = ["--election-timeout-ms", "2000"].map(Into::into);
-        let world = World::found(|plan| plan.serve_arguments.extend(slow_elections)).await;
+        let world = World::create(|plan| plan.serve_arguments.extend(slow_elections)).await;
         let shim = match Shim::build(&world.path("faults")) {
             Err(error) if error.kind() == ErrorKind::NotFound => {
                 eprintln!("SKIPPED: disk errors are not tested, as there is no C compiler `cc`: {error}");

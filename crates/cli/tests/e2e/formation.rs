@@ -66,7 +66,7 @@ async fn servers_with_wiped_disks_never_form_a_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_needs_all_initial_members_once() {
-    let mut world = World::found(|_| {}).await;
+    let mut world = World::create(|_| {}).await;
     let [first, second, last] = world.ids().try_into().unwrap();
     for id in [first, second] {
         world.start(id).await.unwrap();

@@ -44,7 +44,7 @@ async fn fill_and_empty(disk_mib: u64, reserve_mib: u64, value_bytes: usize, nth
     // Unmounted after the servers have stopped.
     let mut disk = None;
     let reserve = reserve_mib.to_string();
-    let mut world = World::found_of(1, |plan| {
+    let mut world = World::create_with(1, |plan| {
         disk = Some(Disk::mount(&plan.folder, disk_mib));
         plan.serve_arguments.extend(["--space-reserve-mib", &reserve].map(Into::into));
     })

@@ -85,7 +85,7 @@ async fn an_idle_cluster_writes_nothing_to_disk() {
 async fn three_nodes_can_run_in_one_program() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let plan = LocalPlan::new("none", folder.path(), 3).unwrap();
-    let cluster = plan.found().unwrap();
+    let cluster = plan.create().unwrap();
     let config = |id: NodeId| config(&cluster, id);
     let mut nodes = Vec::new();
     for id in cluster.ids() {
@@ -112,7 +112,7 @@ async fn three_nodes_can_run_in_one_program() {
 #[tokio::test(flavor = "multi_thread")]
 async fn concurrent_writes_get_one_response_each_even_if_the_node_stops() {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
-    let cluster = LocalPlan::new("none", folder.path(), 3).unwrap().found().unwrap();
+    let cluster = LocalPlan::new("none", folder.path(), 3).unwrap().create().unwrap();
     let config = NodeConfig { requests_max: 10, ..config(&cluster, cluster.ids()[0]) };
     // Without a majority, accepted writes wait.
     let node = Arc::new(Node::start(config).await.unwrap());

@@ -44,7 +44,7 @@ async fn expect_removed(world: &mut World, id: NodeId) {
 /// The cluster grows from 1 to 3 to 5 servers and shrinks to 3, without the first server, and no call fails.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_cluster_grows_and_shrinks_under_load_and_no_call_fails() {
-    let mut world = World::found_of(1, |_| {}).await;
+    let mut world = World::create_with(1, |_| {}).await;
     world.start_all().await.unwrap();
     let first = world.leader().await.unwrap();
     let operator = operator(&world).await;

@@ -212,7 +212,7 @@ fn connect_tls(port: u16, user: &str, ca: &[u8]) -> RedisResult<redis::Connectio
 #[tokio::test(flavor = "multi_thread")]
 async fn beyond_loopback_clients_need_tls_and_a_token_with_permissions() {
     let (till, mut audit) = (Token::generate("till").unwrap(), PathBuf::new());
-    let mut world = World::found(|plan| {
+    let mut world = World::create(|plan| {
         let users = plan.folder.join("users.toml");
         let text = format!(
             "[roles.shop]\nread = [\"orders/\", \"prices/\"]\nwrite = [\"orders/\"]\n\

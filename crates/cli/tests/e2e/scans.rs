@@ -156,7 +156,7 @@ async fn a_server_whose_engine_does_not_open_fetches_the_state_of_another() {
 /// There is no other server to fetch the state from.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_single_server_keeps_its_damaged_files_and_requests_a_backup() {
-    let mut world = World::found_of(1, |_| {}).await;
+    let mut world = World::create_with(1, |_| {}).await;
     world.start_all().await.unwrap();
     let [only] = world.ids().try_into().unwrap();
     write(&world.client().await.unwrap()).await;

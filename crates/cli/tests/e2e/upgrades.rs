@@ -71,7 +71,7 @@ impl World {
 #[ignore = "needs a released program: .ci/upgrade"]
 async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     let old = PathBuf::from(env::var_os(OLD_BINARY).expect(".ci/upgrade sets RAFTMAP_OLD_BINARY"));
-    let mut world = World::found(|plan| plan.program = old).await;
+    let mut world = World::create(|plan| plan.program = old).await;
     world.start_all().await.unwrap();
     let last = world.leader().await.unwrap();
     let [first, second]: [NodeId; 2] = world.others(&[last]).try_into().unwrap();

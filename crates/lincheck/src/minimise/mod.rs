@@ -15,19 +15,11 @@ use crate::history::{Key, Operation};
 use crate::program::Program;
 use crate::revision;
 
-use self::project::project;
+use self::project::{Part, project};
 use self::removal::may_remove;
 
 /// The maximum number of keys that are tried alone.
 const KEYS_ALONE_MAX: usize = 16;
-
-/// An operation, or the part of it that concerns some keys.
-#[derive(Clone, Debug)]
-pub(crate) struct Part {
-    /// The operation's index in the history.
-    pub(crate) source: usize,
-    pub(crate) operation: Operation,
-}
 
 /// The smallest contradiction that was found.
 pub(crate) struct Smallest {

@@ -4,7 +4,13 @@ use std::collections::HashSet;
 
 use crate::history::{Key, Operation, Outcome, Record, Request, Response, Step};
 
-use super::Part;
+/// An operation, or the part of it that concerns some keys.
+#[derive(Clone, Debug)]
+pub(crate) struct Part {
+    /// The operation's index in the history.
+    pub(crate) source: usize,
+    pub(crate) operation: Operation,
+}
 
 type Keys<'a> = HashSet<&'a Key>;
 

@@ -2,8 +2,7 @@
 
 use crate::history::{Key, Outcome, Record, Request, Response, Step, Value};
 
-use super::Part;
-use super::project::key_of;
+use super::project::{Part, key_of};
 
 /// A possible effect of an operation on a key.
 enum Effect<'a> {

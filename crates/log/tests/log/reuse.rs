@@ -56,7 +56,7 @@ fn an_old_segment_gets_the_next_number_and_keeps_its_blocks() {
     write(&mut log, 13..=17);
     let generations = disk.disk_bytes(&segment(5)).unwrap().chunks(4096).map(generation).collect::<Vec<_>>();
     assert_eq!(generations, [5, 5, 5, 5, 3, 3, 3, 3]);
-    assert_eq!(scrub(&log), ScrubStep::Sound);
+    assert_eq!(scrub(&log), ScrubStep::Intact);
     drop(log);
     let examined = examine(&disk, &dir(), &tiny_options()).unwrap().log.unwrap();
     assert_eq!((examined.end, examined.segments), (LogEnd::Whole, 2));
@@ -143,7 +143,7 @@ fn a_corrupted_segment_is_not_reused() {
     log.write(&[term(1, 1)]).unwrap();
     write(&mut log, 1..=12);
     disk.flip_bit(&segment(2), 5 * BLOCK * 8).unwrap();
-    assert!(matches!(scrub(&log), ScrubStep::Rotten(rot) if rot.segment == 2));
+    assert!(matches!(scrub(&log), ScrubStep::Corrupted(corruption) if corruption.segment == 2));
     compact(&mut log);
     assert_eq!((cut(&mut log), kept(&disk)), (vec![1, 2, 3], vec![3]));
 }
@@ -280,7 +280,7 @@ fn a_corrupted_old_block_in_a_full_segment_is_not_damage() {
     // The fifth segment has two free blocks, and this needs three.
     log.write(&[append(190, vec![large(19, 1, 9000)])]).unwrap();
     disk.flip_bit(&segment(5), 7 * BLOCK * 8).unwrap();
-    assert_eq!(scrub(&log), ScrubStep::Sound);
+    assert_eq!(scrub(&log), ScrubStep::Intact);
     drop(log);
     let (log, recovered) = reopen(&disk.restart()).unwrap();
     assert_eq!((recovered.repair, indexes(&log).len()), (Repair::Clean, 7));

@@ -6,7 +6,7 @@ use crate::common::{
     term, tiny_options,
 };
 use raftmap_log::mem_disk::Fault;
-use raftmap_log::{DamageReason, Disk, Log, LogOptions, MemDisk, Repair, Rot, ScrubStep, Scrubber};
+use raftmap_log::{Corruption, DamageReason, Disk, Log, LogOptions, MemDisk, Repair, ScrubStep, Scrubber};
 use raftmap_raft::{LogIndex, LogPosition};
 
 on_every_disk! {
@@ -26,9 +26,9 @@ fn scrub<D: Disk>(scrubber: &Scrubber<D>) -> ScrubStep {
     }
 }
 
-fn find_corruption<D: Disk>(scrubber: &Scrubber<D>) -> Rot {
+fn find_corruption<D: Disk>(scrubber: &Scrubber<D>) -> Corruption {
     match scrub(scrubber) {
-        ScrubStep::Rotten(rot) => rot,
+        ScrubStep::Corrupted(corruption) => corruption,
         step => panic!("{step:?}"),
     }
 }
@@ -43,17 +43,17 @@ fn write_ten<D: Disk>(log: &mut Log<D>) {
 
 fn a_log_is_valid_wherever_it_starts_and_ends<D: Disk>(place: &TestDir<D>) {
     let mut log = place.init();
-    assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "an empty log");
+    assert_eq!(scrub(&log.scrubber()), ScrubStep::Intact, "an empty log");
     write_ten(&mut log);
-    assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "a log that was never compacted");
+    assert_eq!(scrub(&log.scrubber()), ScrubStep::Intact, "a log that was never compacted");
     log.mark().unwrap();
     log.write(&[rebase(12, base(6, 1)), append(13, vec![entry(11, 1, "more")])]).unwrap();
-    assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "segments that wait to be removed");
+    assert_eq!(scrub(&log.scrubber()), ScrubStep::Intact, "segments that wait to be removed");
     assert_eq!(cut(&mut log), [1]);
-    assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "a log that begins in the middle");
+    assert_eq!(scrub(&log.scrubber()), ScrubStep::Intact, "a log that begins in the middle");
     drop(log);
     let (mut log, _) = place.open();
-    assert_eq!(scrub(&log.scrubber()), ScrubStep::Sound, "after a restart");
+    assert_eq!(scrub(&log.scrubber()), ScrubStep::Intact, "after a restart");
     let scrubber = log.scrubber();
     let mut running = scrubber.scrub();
     running.advance().unwrap();
@@ -65,7 +65,7 @@ fn a_log_is_valid_wherever_it_starts_and_ends<D: Disk>(place: &TestDir<D>) {
     assert!(!cut(&mut log).is_empty());
     let result =
         std::iter::repeat_with(|| running.advance().unwrap().1).find(|step| *step != ScrubStep::More);
-    assert_eq!(result, Some(ScrubStep::Sound), "its segments were removed during the pass");
+    assert_eq!(result, Some(ScrubStep::Intact), "its segments were removed during the pass");
 }
 
 /// Covers all kinds of blocks: entries, bases, truncations and marks.
@@ -169,7 +169,7 @@ fn a_log_compacted_past_its_corruption_is_valid_for_the_next_start() {
         assert_eq!(find_corruption(&scrubber), found, "it stays until the log is compacted past it");
         log.write(&[rebase(13, base(found.last.0, 1))]).unwrap();
         cut(&mut log);
-        assert_eq!(scrub(&scrubber), ScrubStep::Sound);
+        assert_eq!(scrub(&scrubber), ScrubStep::Intact);
         assert_eq!(entries(&log).last(), Some(&entry(11, 1, "next")));
         drop((log, scrubber));
         let (log, recovered) = reopen(&disk).unwrap();
@@ -200,7 +200,7 @@ fn a_scrub_during_writes_finds_no_corruption() {
     });
     let mut passes = 0;
     while !writer.is_finished() || passes == 0 {
-        assert_eq!(scrub(&scrubber), ScrubStep::Sound);
+        assert_eq!(scrub(&scrubber), ScrubStep::Intact);
         passes += 1;
     }
     writer.join().unwrap();

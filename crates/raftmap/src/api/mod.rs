@@ -271,7 +271,7 @@ pub(crate) fn random_session_id() -> Result<SessionId, Failure> {
     let random = crate::random::random_u64().map_err(|error| {
         Failure::not_applied(Code::NodeUnfit, format!("this server cannot read random numbers: {error}"))
     })?;
-    Ok(SessionId::drawn(random))
+    Ok(SessionId::random(random))
 }
 
 /// Access to a node's map and to the node's view of the cluster.
@@ -398,7 +398,7 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         None
     }
 
-    /// Opens a session with an ID from [`SessionId::drawn`]. Where that is not supported, the session gets another ID.
+    /// Opens a session with an ID from [`SessionId::random`]. Where that is not supported, the session gets another ID.
     fn open_session_as(
         &self,
         _session_id: SessionId,

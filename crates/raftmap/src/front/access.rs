@@ -393,7 +393,7 @@ mod tests {
     #[test]
     fn a_caller_may_use_several_sessions_in_turn() {
         let caller = caller(Authentication::Certificate(Role::Client("c".into())));
-        for public_id in [4711, 4712, 4712, 4711].map(SessionId::drawn) {
+        for public_id in [4711, 4712, 4712, 4711].map(SessionId::random) {
             assert_eq!(caller.stored_session(public_id), caller.owner().stored(public_id));
         }
     }

@@ -10,8 +10,8 @@ use bytes::Bytes;
 use raftmap_proto::v1;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    Answer, Get, GetAnswer, LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, MapName, Operation, Refusal, SessionOpened,
-    SessionTag, WriteRequest,
+    Answer, Get, GetAnswer, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS, MapName, Operation, Refusal,
+    SessionOpened, SessionTag, WriteRequest,
 };
 use tracing::debug;
 
@@ -229,13 +229,13 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
 
     /// Translates a session ID to the one that the cluster stores for this caller. Sessions without an owner would
     /// reveal what was written in them to anyone who guesses the ID. Users cannot use them once the cluster supports
-    /// owners. A session has an owner if its ID is *drawn*: random, and not a log index.
+    /// owners. A session has an owner if its ID is random, not a log index.
     fn own_session(&self, tag: SessionTag) -> Result<SessionTag, Failure> {
         let session_id = tag.session_id;
         let caller = self.caller_rights.caller;
-        if !session_id.is_drawn()
+        if !session_id.is_random()
             && caller.has_users_file()
-            && self.node.feature_level() >= LEVEL_OF_DRAWN_SESSIONS
+            && self.node.feature_level() >= LEVEL_OF_RANDOM_SESSIONS
         {
             return Err(Refusal::SessionUnknown { session_id }.into());
         }
@@ -274,7 +274,7 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         let public_id = random_session_id()?;
         let opened = self.node.open_session_as(caller.stored_session(public_id), call).await?;
         // Until all servers support random IDs, the cluster assigns the ID.
-        let session_id = if opened.session_id.is_drawn() { public_id } else { opened.session_id };
+        let session_id = if opened.session_id.is_random() { public_id } else { opened.session_id };
         Ok(SessionOpened { session_id, ..opened })
     }
 

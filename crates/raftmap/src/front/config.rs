@@ -117,7 +117,7 @@ impl Default for ClientPortConfig {
 /// The security of connections.
 #[derive(Clone)]
 pub enum Security {
-    /// TLS, with settings from [`crate::tls::config::Credentials::front_door`], which can be reloaded from files.
+    /// TLS, with settings from [`crate::tls::config::Credentials::for_client_port`], which can be reloaded from files.
     Tls(ServerTls),
     /// No encryption and no authentication: for tests on one machine, by the flag `--insecure`.
     Plaintext,

@@ -53,7 +53,6 @@ mod meters;
 mod other_protocols;
 mod pipeline;
 mod response_body;
-mod responses;
 mod scan;
 mod service;
 mod sessions;
@@ -62,7 +61,6 @@ mod standard;
 mod status;
 mod timeouts;
 mod watch;
-mod write_batch;
 
 use std::io;
 use std::net::SocketAddr;

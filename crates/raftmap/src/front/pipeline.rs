@@ -4,7 +4,7 @@
 //!
 //! 1. `connectrpc` reads messages from the connection.
 //! 2. [`StreamTask`] starts their requests and collects the responses.
-//! 3. The connection's task sends the responses ([`super::responses`]), with all that are ready in one message.
+//! 3. The connection's task sends the responses ([`responses`]), with all that are ready in one message.
 //!
 //! Life of a get: `admit` checks limits and decodes it, `wait` waits until the state machine has reached the required
 //! index, together with other gets, `read` reads the value, and `finish` queues the response.
@@ -17,6 +17,11 @@
 //! Instead, it refuses requests beyond three limits of [`PipelineLimits`]: the number of requests, including those
 //! whose response is not sent yet; the size of running requests; and the size of unsent responses. If a client keeps
 //! sending requests but reads no responses, the stream is closed.
+
+mod gets;
+mod request;
+mod responses;
+mod write_batch;
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -35,6 +40,10 @@ use raftmap_state::validate::InvalidRequest;
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
+use self::gets::{Group, RunningGet, Waited, groups, wait};
+use self::request::{FinishedRequest, RunningRequest};
+use self::responses::{Responses, SizedResponse, Unsent};
+use self::write_batch::WriteBatch;
 use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::{CallerRights, ReturnedKeys, filter_response};
@@ -43,11 +52,9 @@ use super::calls::{Calls, unsent};
 use super::config::PipelineLimits;
 use super::convert::Input;
 use super::meters::{GaugeGuard, Kind};
-use super::responses::{Responses, SizedResponse, Unsent};
 use super::sizes::Counted;
-use super::write_batch::WriteBatch;
 use super::{convert, status};
-use crate::api::{Call, Checked, Code, Failure, GetValueInput, MapsView, ReadAndWrite, WriteInput};
+use crate::api::{Checked, Code, Failure, MapsView, ReadAndWrite, WriteInput};
 use crate::users::Rights;
 
 /// Time after which a client may retry a request that was refused because the stream was full.
@@ -92,14 +99,6 @@ pub(super) fn open<N: ReadAndWrite>(
     Box::pin(responses)
 }
 
-/// Maximum number of gets that wait together. They are then read one after the other. A get with more than
-/// `GROUP_KEYS_MAX` keys waits alone.
-const GROUP_GETS_MAX: usize = 256;
-const GROUP_KEYS_MAX: usize = 16;
-
-/// Maximum difference between the deadlines of gets that wait together. The latest deadline applies to all of them.
-const GROUP_DEADLINE_SPREAD_MAX: Duration = Duration::from_millis(10);
-
 /// Maximum number of results of writes that are processed at once.
 const RESULTS_MAX: usize = 1024;
 
@@ -119,27 +118,6 @@ struct StreamTask<N> {
     /// Returns the results of writes to this task.
     written: mpsc::UnboundedSender<WriteResult>,
     stopping: bool,
-}
-
-/// A running request.
-struct RunningRequest {
-    tag: u64,
-    kind: Kind,
-    bytes: usize,
-    request_id: String,
-    arrival: Arrival,
-    /// For a write whose response has values.
-    returned: Option<Box<ReturnedKeys>>,
-}
-
-type RunningGet = (RunningRequest, Checked<GetValueInput>);
-
-/// A finished request.
-struct FinishedRequest {
-    tag: u64,
-    kind: Kind,
-    bytes: usize,
-    result: Result<Response, Failure>,
 }
 
 /// A write and its result.
@@ -398,88 +376,6 @@ impl<N: ReadAndWrite> StreamTask<N> {
         let response = v1::TaggedResponse { tag, response: Some(response) };
         let _client_gone = self.sender.send(Ok((response, bytes)));
     }
-}
-
-/// Splits the gets of a message into groups that wait together. Most messages then need one wait and one view of the
-/// state.
-fn groups(gets: Vec<RunningGet>) -> Vec<Vec<RunningGet>> {
-    let mut groups: Vec<Vec<RunningGet>> = Vec::new();
-    for (running, get) in gets {
-        let last = groups.last_mut().filter(|group| group.len() < GROUP_GETS_MAX);
-        match last.filter(|group| group.first().is_some_and(|(_, first)| wait_together(first, &get))) {
-            Some(group) => group.push((running, get)),
-            None => groups.push(vec![(running, get)]),
-        }
-    }
-    groups
-}
-
-/// Whether `get` may wait together with the earlier `first`.
-fn wait_together(first: &Checked<GetValueInput>, get: &Checked<GetValueInput>) -> bool {
-    let (first, get) = (first.input(), get.input());
-    let is_simple = |get: &GetValueInput| get.call.trace.is_none() && get.get.keys.len() <= GROUP_KEYS_MAX;
-    let (deadline, first_deadline) = (get.call.deadline, first.call.deadline);
-    is_simple(first)
-        && is_simple(get)
-        && first.options == get.options
-        && (first_deadline..=first_deadline + GROUP_DEADLINE_SPREAD_MAX).contains(&deadline)
-}
-
-/// The result of waiting for a group of gets.
-enum Waited {
-    Finished(FinishedRequest),
-    Readable(MapsView, Group),
-    /// The gets have to wait one by one.
-    Separate(Group),
-}
-
-/// Gets that wait together, with the rights of their caller at the time of their arrival.
-struct Group {
-    rights: Result<Arc<Rights>, Failure>,
-    gets: Vec<RunningGet>,
-}
-
-async fn wait<N: ReadAndWrite>(calls: Arc<Calls<N>>, caller: Caller, mut group: Group) -> Waited {
-    if let [(_, first), .., (_, last)] = &group.gets[..]
-        && let Ok(rights) = &group.rights
-    {
-        let (first, last) = (first.input(), last.input());
-        let call = Call { deadline: last.call.deadline, ..first.call.clone() };
-        let caller_rights = CallerRights { caller: &caller, rights };
-        match calls.node.authorize(caller_rights).open_view(first.options, call).await {
-            Ok(Some(view)) => return Waited::Readable(view, group),
-            Ok(None) => return Waited::Separate(group),
-            Err(failure) => {
-                // This view fails each get of the group with the same error.
-                return Waited::Readable(Box::new(move |_, _| Err(failure.clone())), group);
-            }
-        }
-    }
-    match group.gets.pop() {
-        Some((running, get)) if group.gets.is_empty() => {
-            Waited::Finished(read_alone(&calls, &caller, &group.rights, running, get).await)
-        }
-        last => {
-            group.gets.extend(last);
-            Waited::Separate(group)
-        }
-    }
-}
-
-async fn read_alone<N: ReadAndWrite>(
-    calls: &Calls<N>,
-    caller: &Caller,
-    rights: &Result<Arc<Rights>, Failure>,
-    running: RunningRequest,
-    get: Checked<GetValueInput>,
-) -> FinishedRequest {
-    let RunningRequest { tag, kind, bytes, request_id, arrival, returned: _ } = running;
-    let read = async {
-        let rights = rights.as_ref().map_err(Clone::clone)?;
-        calls.get(CallerRights { caller, rights }, get).await
-    };
-    let result = calls.observed(kind, caller, &request_id, &arrival, read).await;
-    FinishedRequest { tag, kind, bytes, result: result.map(Response::Get) }
 }
 
 /// The call, and the request ID.

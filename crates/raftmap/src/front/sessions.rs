@@ -26,7 +26,7 @@ impl Owner<'_> {
     /// The ID under which the cluster stores the session that this owner knows as `public_id`. Sessions that were opened
     /// before IDs were random have no owner, and keep their ID.
     pub(super) fn stored(self, public_id: SessionId) -> SessionId {
-        if !public_id.is_drawn() {
+        if !public_id.is_random() {
             return public_id;
         }
         let (kind, name) = match self {
@@ -42,7 +42,7 @@ impl Owner<'_> {
         hash.update(name.as_bytes());
         let digest = hash.finish();
         let bytes: &[u8] = digest.as_ref();
-        SessionId::drawn(u64::from_le_bytes(*bytes.first_chunk().expect("SHA-256 has 32 bytes")))
+        SessionId::random(u64::from_le_bytes(*bytes.first_chunk().expect("SHA-256 has 32 bytes")))
     }
 }
 
@@ -59,13 +59,13 @@ mod tests {
             Owner::Server,
             Owner::Anonymous,
         ];
-        let public_id = SessionId::drawn(4711);
+        let public_id = SessionId::random(4711);
         let stored = owners.map(|owner| owner.stored(public_id));
         for (index, id) in stored.iter().enumerate() {
-            assert!(id.is_drawn() && *id != public_id);
+            assert!(id.is_random() && *id != public_id);
             assert!(!stored[..index].contains(id), "{:?}", owners[index]);
         }
-        assert_ne!(owners[0].stored(SessionId::drawn(4712)), stored[0]);
+        assert_ne!(owners[0].stored(SessionId::random(4712)), stored[0]);
         // Logs and backups contain the stored ID, so every version must compute the same one.
         assert_eq!(stored[0], SessionId(0x99D4_BA6B_5D81_D8DA));
     }

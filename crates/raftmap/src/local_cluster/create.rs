@@ -10,11 +10,20 @@ use crate::tls::certs::{Authority, LIFETIME};
 use crate::tls::identity::Role;
 
 impl LocalPlan {
-    /// Founds the planned cluster: creates its certificates and data directories, and starts no server.
+    /// The earlier name of [`Self::create`].
     ///
     /// # Errors
     /// Fails if a file cannot be created, or exists already.
+    #[deprecated(note = "use `create`")]
     pub fn found(self) -> Result<LocalCluster, LocalClusterError> {
+        self.create()
+    }
+
+    /// Creates the certificates and data directories of the planned cluster. Starts no server.
+    ///
+    /// # Errors
+    /// Fails if a file cannot be created, or exists already.
+    pub fn create(self) -> Result<LocalCluster, LocalClusterError> {
         let certs = self.folder.join("certs");
         let authority = Authority::open_or_create(&certs, self.cluster.clone())?;
         let addresses = names_of(&self.members);

@@ -12,7 +12,7 @@
 //!
 //! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
 //! let plan = LocalPlan::new("target/release/raftmap", "/tmp/three", 3)?;
-//! let mut cluster = plan.found()?;
+//! let mut cluster = plan.create()?;
 //! cluster.start_all().await?;
 //! let client = cluster.client().await?;
 //! client.put("greeting", "hello").await?;

@@ -4,7 +4,7 @@
 use std::sync::mpsc::{Receiver, RecvTimeoutError};
 use std::time::{Duration, Instant};
 
-use raftmap_log::{Disk, Rot, ScrubStep, Scrubber};
+use raftmap_log::{Corruption, Disk, ScrubStep, Scrubber};
 use raftmap_replica::Event;
 
 use super::failstop::NodeError;
@@ -46,12 +46,12 @@ impl<D: Disk> ScrubThread<D> {
                             return Ok(());
                         }
                     }
-                    (_, ScrubStep::Sound) => {
+                    (_, ScrubStep::Intact) => {
                         tracing::info!(took = ?began.elapsed(), "log check finished: no corruption");
                         metrics::counter!("raftmap_log_scrubs_total").increment(1);
                         break self.every;
                     }
-                    (_, ScrubStep::Rotten(Rot { segment, offset, reason, last })) => {
+                    (_, ScrubStep::Corrupted(Corruption { segment, offset, reason, last })) => {
                         let reason = format!("segment {segment} is damaged at offset {offset}: {reason}");
                         self.inbox.event(Event::LogCorrupted { last, reason });
                         break self.every.min(RETRY_DELAY);

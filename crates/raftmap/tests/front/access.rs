@@ -17,7 +17,7 @@ use raftmap::tls::config::{ALPN_H2, ClientAuth};
 use raftmap::users::{Token, Users};
 use raftmap_proto::v1;
 use raftmap_proto::v1::failure::{Code, Outcome};
-use raftmap_state::{LEVEL, LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, SessionId};
+use raftmap_state::{LEVEL, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS, SessionId};
 use tokio::sync::watch;
 
 use crate::support::{
@@ -38,7 +38,7 @@ async fn with_users_and(
     client_auth: ClientAuth,
 ) -> (TestServer, watch::Sender<Arc<Users>>) {
     let certificates = Certificates::new("ours");
-    let tls = certificates.credentials("node-1").front_door(client_auth).unwrap();
+    let tls = certificates.credentials("node-1").for_client_port(client_auth).unwrap();
     let (sender, users) = watch::channel(Arc::new(Users::parse(text).unwrap()));
     let admission = Admission::Users { cluster: Some(cluster()), users };
     let limits = RequestLimits::default();
@@ -329,15 +329,15 @@ async fn users_have_no_sessions_without_an_owner() {
     };
     let (opened, ()) = tokio::join!(open(), raise);
     assert!(
-        opened.is_drawn(),
+        opened.is_random(),
         "opening a session must wait until a new cluster has raised its feature level"
     );
     write(opened).await.unwrap();
 
     // An upgrade takes a while, and sessions can be opened meanwhile.
-    server.node.level.store(LEVEL_OF_DRAWN_SESSIONS - 1, Ordering::Relaxed);
+    server.node.level.store(LEVEL_OF_RANDOM_SESSIONS - 1, Ordering::Relaxed);
     let old = open().await;
-    assert!(!old.is_drawn());
+    assert!(!old.is_random());
     write(old).await.unwrap();
     server.node.level.store(LEVEL, Ordering::Relaxed);
     assert_eq!(code(&write(old).await.unwrap_err()), Code::SESSION_UNKNOWN);

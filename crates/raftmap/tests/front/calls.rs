@@ -233,7 +233,7 @@ async fn reads_work_with_curl_and_json() {
 #[tokio::test]
 async fn a_port_without_client_certificates_serves_everyone() {
     let certificates = Certificates::new("ours");
-    let tls = certificates.credentials("node-1").front_door(ClientAuth::None).unwrap();
+    let tls = certificates.credentials("node-1").for_client_port(ClientAuth::None).unwrap();
     let (config, limits) = (ClientPortConfig::default(), RequestLimits::default());
     let server =
         TestServer::custom(config, limits, certificates, Security::Tls(tls), Admission::Everyone).await;

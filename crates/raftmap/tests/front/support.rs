@@ -33,7 +33,7 @@ use raftmap_proto::v1;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    Answer, Body, Command, GetAnswer, LEVEL, LEVEL_OF_DRAWN_SESSIONS, MapName, MemoryEngine, NewSession,
+    Answer, Body, Command, GetAnswer, LEVEL, LEVEL_OF_RANDOM_SESSIONS, MapName, MemoryEngine, NewSession,
     ReadError, Reader, SessionId, SessionLimits, SessionOpened, StateMachine, WatchPage, Watcher, Write,
 };
 use rcgen::{
@@ -237,14 +237,15 @@ impl ReadAndWrite for Node {
     }
 
     async fn open_session(&self, call: Call) -> Result<SessionOpened, Failure> {
-        self.open_session_as(SessionId::drawn(1), call).await
+        self.open_session_as(SessionId::random(1), call).await
     }
 
     async fn open_session_as(&self, session_id: SessionId, call: Call) -> Result<SessionOpened, Failure> {
         self.wait_while_held(&call).await?;
         let session = NewSession { session_id, limits: self.session_limits, in_use_ms: 60_000 };
-        let is_drawn = self.feature_level() >= LEVEL_OF_DRAWN_SESSIONS;
-        let body = if is_drawn { Body::OpenDrawnSession(session) } else { Body::OpenSession(session.limits) };
+        let is_random = self.feature_level() >= LEVEL_OF_RANDOM_SESSIONS;
+        let body =
+            if is_random { Body::OpenDrawnSession(session) } else { Body::OpenSession(session.limits) };
         match self.apply(body)? {
             Answer::SessionOpened(opened) => Ok(opened),
             other => panic!("{other:?}"),
@@ -410,7 +411,7 @@ impl TestServer {
 
     pub(crate) async fn with(config: ClientPortConfig, limits: RequestLimits) -> Self {
         let certificates = Certificates::new("ours");
-        let tls = certificates.credentials("node-1").front_door(ClientAuth::Required).unwrap();
+        let tls = certificates.credentials("node-1").for_client_port(ClientAuth::Required).unwrap();
         let admission = Admission::Certificates(cluster());
         Self::custom(config, limits, certificates, Security::Tls(tls), admission).await
     }

@@ -33,8 +33,7 @@ impl Replica {
             RequestKind::OpenSession(session_id) => {
                 let (limits, in_use_ms) = (self.config.session_limits, self.config.session_in_use_ms);
                 let session = NewSession { session_id, limits, in_use_ms };
-                // "Drawn": the ID is random. `body_at` converts the command if the feature level does not allow that
-                // yet.
+                // `body_at` converts the command if the feature level does not allow random IDs yet.
                 self.queue.push_command(ctx, Body::OpenDrawnSession(session), trace);
             }
             RequestKind::AddMember(introduction) => self.add_member(now, ctx, introduction),

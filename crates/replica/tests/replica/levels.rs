@@ -168,7 +168,7 @@ fn sessions_get_their_random_ids_once_all_members_support_them() {
     let leader = elect_one_of(&mut cluster, LEVEL, [LEVEL, LEVEL, LEVEL_FIRST]);
     let follower = 3 - leader;
     let open = |cluster: &mut Cluster, id, random| {
-        let kind = RequestKind::OpenSession(SessionId::drawn(random));
+        let kind = RequestKind::OpenSession(SessionId::random(random));
         let opened = cluster.request(id, LONG_MS, kind);
         cluster.settle();
         match cluster.completion_of(opened) {
@@ -176,12 +176,12 @@ fn sessions_get_their_random_ids_once_all_members_support_them() {
             other => panic!("{other:?}"),
         }
     };
-    assert!(!open(&mut cluster, leader, 1).is_drawn());
-    assert!(!open(&mut cluster, follower, 2).is_drawn());
+    assert!(!open(&mut cluster, leader, 1).is_random());
+    assert!(!open(&mut cluster, follower, 2).is_random());
     cluster.restart_with(3, LEVEL);
     cluster.until("the level to rise", raised);
-    assert_eq!(open(&mut cluster, leader, 3), SessionId::drawn(3));
-    assert_eq!(open(&mut cluster, follower, 4), SessionId::drawn(4));
+    assert_eq!(open(&mut cluster, leader, 3), SessionId::random(3));
+    assert_eq!(open(&mut cluster, follower, 4), SessionId::random(4));
 }
 
 #[test]

@@ -136,7 +136,7 @@ fn requests_are_refused_until_a_majority_has_the_same_state() {
             cluster.put(id, "k", "more"),
             cluster.read(id, "k"),
             cluster.read_with(id, "k", false, LogIndex(0)),
-            cluster.request(id, 1000, RequestKind::OpenSession(SessionId::drawn(1))),
+            cluster.request(id, 1000, RequestKind::OpenSession(SessionId::random(1))),
         ];
         cluster.settle();
         for request in requests {

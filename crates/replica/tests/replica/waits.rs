@@ -138,7 +138,7 @@ fn a_key_expires_in_time_even_if_many_others_expire_first() {
 #[test]
 fn a_repeated_transaction_is_answered_at_once_on_every_server() {
     let (mut cluster, leader) = start();
-    let session_id = SessionId::drawn(7);
+    let session_id = SessionId::random(7);
     write_at(&mut cluster, leader, RequestKind::OpenSession(session_id));
     let tagged = |sequence| {
         let session = Some(SessionTag { session_id, sequence, acknowledged_below: 1 });
@@ -153,7 +153,7 @@ fn a_repeated_transaction_is_answered_at_once_on_every_server() {
     let both = [1, 2].map(|id| wait_at(&mut cluster, id, tagged(2), LONG_MS));
     write_at(&mut cluster, leader, delete("lock"));
     assert_eq!(response(&cluster, both[0]), response(&cluster, both[1]));
-    let unknown = SessionTag { session_id: SessionId::drawn(8), sequence: 1, acknowledged_below: 1 };
+    let unknown = SessionTag { session_id: SessionId::random(8), sequence: 1, acknowledged_below: 1 };
     let late = wait_at(&mut cluster, 3, Write { session: Some(unknown), ..tagged(1) }, LONG_MS);
     assert!(
         matches!(cluster.failure_of(late).reason, Reason::Refused(_)),

@@ -1,20 +1,7 @@
 //! The history of all requests, in the form that [`raftmap_lincheck`] checks.
 
-use raftmap_lincheck::{self as history, Options, Response, Step, Verdict, check};
+use raftmap_lincheck::{self as history, Response, Step};
 use raftmap_state::{Answer, Condition, Expected, Operation as MapOperation, Record};
-
-use super::Clients;
-use crate::oracle::{Checked, broken};
-
-impl Clients {
-    /// Checks that the history is linearizable.
-    pub(crate) fn check_history(&self) -> Checked {
-        match check(&self.history, &Options::default()) {
-            Verdict::Linearizable(_) => Ok(()),
-            verdict => broken!("{verdict}"),
-        }
-    }
-}
 
 pub(super) fn recorded_condition(condition: &Condition) -> history::Condition {
     let expected = match &condition.expected {

@@ -12,7 +12,7 @@ use super::operation::{
 use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, put_bytes, put_list, put_varint};
 use crate::command::{Body, Command, Introduction, Member, NewSession, SessionLimits, Write};
 use crate::level::{
-    LEVEL_FIRST, LEVEL_OF_DRAWN_SESSIONS, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS,
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
     LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
 };
 use crate::map_name::MapName;
@@ -43,7 +43,7 @@ const RECORD_MEMBER: u8 = 6;
 const INTRODUCE_MEMBER: u8 = 7;
 const RAISE_LEVEL: u8 = 8;
 const SCAN: u8 = 9;
-const OPEN_DRAWN_SESSION: u8 = 10;
+const OPEN_RANDOM_SESSION: u8 = 10;
 /// A transaction with features that need [`LEVEL_OF_RENEWALS`].
 const TXN_OF_RENEWALS: u8 = 11;
 const AWAITED_TXN: u8 = 12;
@@ -177,11 +177,11 @@ impl Command {
     /// commands that this program does not know.
     pub fn level_of(bytes: &[u8]) -> u8 {
         let traced = if is_traced(bytes) { LEVEL_OF_TRACES } else { LEVEL_FIRST };
-        let drawn = match *bytes {
-            [VERSION, OPEN_DRAWN_SESSION, ..] => LEVEL_OF_DRAWN_SESSIONS,
+        let random_session = match *bytes {
+            [VERSION, OPEN_RANDOM_SESSION, ..] => LEVEL_OF_RANDOM_SESSIONS,
             _ => LEVEL_FIRST,
         };
-        Self::level_at_least(bytes).max(traced).max(drawn)
+        Self::level_at_least(bytes).max(traced).max(random_session)
     }
 
     /// Like [`Self::level_of`], but without the parts that a leader can omit: the trace, and the random ID of a
@@ -195,7 +195,7 @@ impl Command {
                 LEVEL_OF_MAPS
             }
             [VERSION, DROP_MAP, ..] => LEVEL_OF_MAPS,
-            [VERSION, PUT..=INTRODUCE_MEMBER | OPEN_DRAWN_SESSION, ..] => LEVEL_FIRST,
+            [VERSION, PUT..=INTRODUCE_MEMBER | OPEN_RANDOM_SESSION, ..] => LEVEL_FIRST,
             [VERSION, RAISE_LEVEL, .., level] => level,
             [VERSION, SCAN, ..] => LEVEL_OF_SCANS,
             [VERSION, TXN_OF_RENEWALS | AWAITED_TXN, ..] => LEVEL_OF_RENEWALS,
@@ -297,7 +297,7 @@ impl Body {
                 WriteRequest::DropMap => DROP_MAP,
             },
             Self::OpenSession(_) => OPEN_SESSION,
-            Self::OpenDrawnSession(_) => OPEN_DRAWN_SESSION,
+            Self::OpenDrawnSession(_) => OPEN_RANDOM_SESSION,
             Self::Time => TIME,
             Self::RecordMember(_) => RECORD_MEMBER,
             Self::IntroduceMember(_) => INTRODUCE_MEMBER,
@@ -395,7 +395,7 @@ fn decode_map(decoder: &mut Decoder) -> Result<MapName, DecodeError> {
 fn decode_other(decoder: &mut Decoder, kind: u8) -> Result<Body, DecodeError> {
     match kind {
         OPEN_SESSION => Ok(Body::OpenSession(decode_session_limits(decoder)?)),
-        OPEN_DRAWN_SESSION => Ok(Body::OpenDrawnSession(NewSession {
+        OPEN_RANDOM_SESSION => Ok(Body::OpenDrawnSession(NewSession {
             session_id: SessionId(decoder.varint("session id")?),
             limits: decode_session_limits(decoder)?,
             in_use_ms: decoder.varint("time in use")?,

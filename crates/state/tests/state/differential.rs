@@ -252,7 +252,7 @@ impl LogBuilder {
             }
             Step::OpenSession { limits, in_use_ms: None, time } => (*time, Body::OpenSession(*limits)),
             Step::OpenSession { limits, in_use_ms: Some(in_use_ms), time } => {
-                let session_id = SessionId::drawn(self.expected.len() as u64);
+                let session_id = SessionId::random(self.expected.len() as u64);
                 let session = NewSession { session_id, limits: *limits, in_use_ms: *in_use_ms };
                 (*time, Body::OpenDrawnSession(session))
             }

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex};
 use raftmap_state::{
     AddEntry, Answer, Body, Command, Damage, DecodeError, Engine, Expected, ExtendEntry, LEVEL, LEVEL_FIRST,
-    LEVEL_OF_DRAWN_SESSIONS, LEVEL_OF_RENEWALS, LEVEL_OF_TIME_OFFSETS, MemoryEngine, MemoryIngest,
+    LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS, LEVEL_OF_TIME_OFFSETS, MemoryEngine, MemoryIngest,
     NewSession, OfNewCluster, Operation, PublishEntry, SessionId, StateError, StateMachine, TimeOffset,
 };
 
@@ -136,10 +136,10 @@ fn the_level_of_a_command_is_read_from_its_encoding() {
         assert_eq!(Command::level_of(bytes), level, "{bytes:?}");
     }
     // The random ID is optional: at a lower level, a leader uses the log index instead.
-    let session_id = SessionId::drawn(7);
+    let session_id = SessionId::random(7);
     let drawn = Body::OpenDrawnSession(NewSession { session_id, limits: SMALL_SESSIONS, in_use_ms: 1 });
     let bytes = timeless(drawn).encode();
-    assert_eq!(Command::level_of(&bytes), LEVEL_OF_DRAWN_SESSIONS);
+    assert_eq!(Command::level_of(&bytes), LEVEL_OF_RANDOM_SESSIONS);
     assert_eq!(Command::level_at_least(&bytes), LEVEL_FIRST);
 }
 

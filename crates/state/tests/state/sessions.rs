@@ -280,8 +280,8 @@ fn a_new_session_replaces_the_least_recently_used_one() {
 }
 
 /// Opens a session with a random ID. It may replace sessions that were idle for 500 ms.
-fn open_drawn(server: &mut Server<MemoryEngine>, time_ms: u64, random: u64) -> Result<Answer, Refusal> {
-    let session_id = SessionId::drawn(random);
+fn open_random(server: &mut Server<MemoryEngine>, time_ms: u64, random: u64) -> Result<Answer, Refusal> {
+    let session_id = SessionId::random(random);
     server.run(&at(
         time_ms,
         Body::OpenDrawnSession(NewSession { session_id, limits: SMALL_SESSIONS, in_use_ms: 500 }),
@@ -291,14 +291,14 @@ fn open_drawn(server: &mut Server<MemoryEngine>, time_ms: u64, random: u64) -> R
 #[test]
 fn a_new_session_does_not_replace_one_that_is_in_use() {
     let mut server = Server::in_memory();
-    let [first, second, third] = [1, 2, 3].map(SessionId::drawn);
+    let [first, second, third] = [1, 2, 3].map(SessionId::random);
     let opened = SessionOpened { session_id: first, idle_expiry_ms: 1000, in_flight_max: 3 };
-    assert_eq!(open_drawn(&mut server, 0, 1), Ok(Answer::SessionOpened(opened)));
-    open_drawn(&mut server, 100, 2).unwrap();
+    assert_eq!(open_random(&mut server, 0, 1), Ok(Answer::SessionOpened(opened)));
+    open_random(&mut server, 100, 2).unwrap();
     server.run(&at(200, tagged(put("a", "1"), tag(first, 1)))).unwrap();
     let full = Err(Refusal::TooManySessions { limit: 2 });
-    assert_eq!(open_drawn(&mut server, 599, 3), full, "the second one was used 499 ms ago");
-    open_drawn(&mut server, 600, 3).unwrap();
+    assert_eq!(open_random(&mut server, 599, 3), full, "the second one was used 499 ms ago");
+    open_random(&mut server, 600, 3).unwrap();
     for (session_id, known) in [(first, true), (second, false), (third, true)] {
         let result = server.run(&timeless(tagged(put("a", "2"), tag(session_id, 2))));
         assert_eq!(result.is_ok(), known, "{session_id:?}: {result:?}");
@@ -308,10 +308,10 @@ fn a_new_session_does_not_replace_one_that_is_in_use() {
 #[test]
 fn opening_a_session_with_a_taken_id_is_refused() {
     let mut server = Server::in_memory();
-    open_drawn(&mut server, 0, 1).unwrap();
-    let write = timeless(tagged(put("a", "1"), tag(SessionId::drawn(1), 1)));
+    open_random(&mut server, 0, 1).unwrap();
+    let write = timeless(tagged(put("a", "1"), tag(SessionId::random(1), 1)));
     assert_eq!(server.run(&write), put_at(2));
-    assert_eq!(open_drawn(&mut server, 1, 1), Err(Refusal::SessionIdTaken));
+    assert_eq!(open_random(&mut server, 1, 1), Err(Refusal::SessionIdTaken));
     assert_eq!(server.run(&write), put_at(2), "the first session is unchanged");
 }
 

@@ -89,7 +89,7 @@ impl World {
     /// Three running servers with these additional arguments.
     pub(crate) async fn start_with(arguments: &[&str]) -> Self {
         let arguments = arguments.iter().map(Into::into);
-        let mut world = Self::found(|plan| plan.serve_arguments.extend(arguments)).await;
+        let mut world = Self::create(|plan| plan.serve_arguments.extend(arguments)).await;
         world.start_all().await.unwrap();
         world.leader().await.unwrap();
         world
@@ -98,25 +98,25 @@ impl World {
     /// Three running servers whose network the test controls.
     pub(crate) async fn start_with_network() -> (Self, Network) {
         let mut network = None;
-        let mut world = Self::found(|plan| network = Some(Network::between(plan).unwrap())).await;
+        let mut world = Self::create(|plan| network = Some(Network::between(plan).unwrap())).await;
         world.start_all().await.unwrap();
         world.leader().await.unwrap();
-        (world, network.expect("`found` calls the closure"))
+        (world, network.expect("`create` calls the closure"))
     }
 
     /// Three servers that have not been started. Waits until this test may use a cluster.
-    pub(crate) async fn found(change: impl FnOnce(&mut LocalPlan)) -> Self {
-        Self::found_of(3, change).await
+    pub(crate) async fn create(change: impl FnOnce(&mut LocalPlan)) -> Self {
+        Self::create_with(3, change).await
     }
 
     /// This many servers that have not been started. Waits until this test may use a cluster.
-    pub(crate) async fn found_of(servers: u8, change: impl FnOnce(&mut LocalPlan)) -> Self {
+    pub(crate) async fn create_with(servers: u8, change: impl FnOnce(&mut LocalPlan)) -> Self {
         let turn = TURNS.acquire().await.unwrap();
         // The system's folder for temporary files is often in memory, not on a disk.
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         let mut plan = LocalPlan::new(env!("CARGO_BIN_EXE_raftmap"), folder.path(), servers).unwrap();
         change(&mut plan);
-        Self { cluster: plan.found().unwrap(), folder, _turn: turn }
+        Self { cluster: plan.create().unwrap(), folder, _turn: turn }
     }
 
     /// A file in the folder of this test.

@@ -48,8 +48,17 @@ impl Credentials {
     ///
     /// # Errors
     /// Fails if the certificate does not match the key.
-    pub fn front_door(&self, client_auth: ClientAuth) -> Result<ServerTls, TlsError> {
+    pub fn for_client_port(&self, client_auth: ClientAuth) -> Result<ServerTls, TlsError> {
         Ok(ServerTls::fixed(self.client_port_settings(client_auth)?))
+    }
+
+    /// The earlier name of [`Self::for_client_port`].
+    ///
+    /// # Errors
+    /// Fails if the certificate does not match the key.
+    #[deprecated(note = "use `for_client_port`")]
+    pub fn front_door(&self, client_auth: ClientAuth) -> Result<ServerTls, TlsError> {
+        self.for_client_port(client_auth)
     }
 }
 
@@ -63,9 +72,18 @@ impl ServerTls {
     ///
     /// # Errors
     /// Fails if the current files cannot be used.
-    pub fn of_front_door(files: &TlsFiles, client_auth: ClientAuth) -> Result<Self, TlsError> {
+    pub fn for_client_port(files: &TlsFiles, client_auth: ClientAuth) -> Result<Self, TlsError> {
         let make = move |credentials: &Credentials| credentials.client_port_settings(client_auth);
         Ok(Self(reload_on_change("certificates for clients", files, make)?))
+    }
+
+    /// The earlier name of [`Self::for_client_port`].
+    ///
+    /// # Errors
+    /// Fails if the current files cannot be used.
+    #[deprecated(note = "use `for_client_port`")]
+    pub fn of_front_door(files: &TlsFiles, client_auth: ClientAuth) -> Result<Self, TlsError> {
+        Self::for_client_port(files, client_auth)
     }
 
     /// Returns the settings for a new connection, and a receiver for later changes.

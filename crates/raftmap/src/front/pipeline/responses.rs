@@ -10,7 +10,7 @@ use futures::Stream;
 use raftmap_proto::v1;
 use tokio::sync::mpsc;
 
-use super::budget::Share;
+use crate::front::budget::Share;
 
 /// Number and size of the responses that are ready but not sent yet.
 #[derive(Default)]

@@ -1,65 +1,10 @@
-//! The beginning of the log: compaction (section 7), and snapshots from other nodes, which replace both the state
+//! Log compaction (section 7), and the installation of snapshots from other nodes, which replace both the state
 //! machine and the log before them.
 
 use super::{ApplyStage, Core};
-use crate::ids::{LogIndex, NodeId, StateId};
+use crate::ids::{LogIndex, NodeId};
 use crate::io::{Action, Event, FailReason, Outcome, Snapshot};
-use crate::outbox::Outbox;
 use crate::write::Base;
-
-/// Snapshots that this node fetches from others.
-#[derive(Debug)]
-pub(crate) struct Snapshots {
-    /// The ID of the current state machine, as the log records it.
-    state: StateId,
-    stage: Stage,
-    /// The node that was asked last.
-    last_source: Option<NodeId>,
-}
-
-#[derive(Debug)]
-enum Stage {
-    None,
-    Fetching,
-    /// The snapshot is complete, but entries are being applied.
-    Ready(Snapshot),
-}
-
-impl Snapshots {
-    pub(super) fn new(state: StateId) -> Self {
-        Self { state, stage: Stage::None, last_source: None }
-    }
-
-    /// Requests a snapshot from `from`, unless a request is pending.
-    fn request(&mut self, outbox: &mut Outbox, from: NodeId, at_least: LogIndex) {
-        if let Stage::None = self.stage {
-            self.stage = Stage::Fetching;
-            self.last_source = Some(from);
-            outbox.event(Event::SnapshotWanted { from });
-            outbox.act(Action::FetchSnapshot { from, at_least });
-        }
-    }
-
-    fn ready(&mut self, snapshot: Snapshot) {
-        assert!(matches!(self.stage, Stage::Fetching), "a snapshot that was not requested: {snapshot:?}");
-        self.stage = Stage::Ready(snapshot);
-    }
-
-    fn failed(&mut self) {
-        assert!(matches!(self.stage, Stage::Fetching), "no snapshot was requested");
-        self.stage = Stage::None;
-    }
-
-    fn take_ready(&mut self) -> Option<Snapshot> {
-        match std::mem::replace(&mut self.stage, Stage::None) {
-            Stage::Ready(snapshot) => Some(snapshot),
-            stage => {
-                self.stage = stage;
-                None
-            }
-        }
-    }
-}
 
 impl Core {
     /// Compacts the log up to `to`. The state machine must hold these entries durably.

@@ -1,0 +1,125 @@
+//! Carries out the effects of a replica that concern its state machine, and reports the results as events.
+
+use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
+use raftmap_state::{
+    Awaited, Command, ContentDigest, Engine, Introduction, Member, StateError, StateMachine,
+};
+
+use crate::digests::StateDigest;
+use crate::event::Event;
+use crate::view::StateView;
+
+/// The state machine as its thread runs it.
+pub struct StateWorker<E: Engine> {
+    machine: StateMachine<E>,
+    members: Vec<Member>,
+    removed: Vec<NodeId>,
+    introductions: Vec<Introduction>,
+    introduced: LogIndex,
+    scan: Option<ContentDigest>,
+}
+
+impl<E: Engine> StateWorker<E> {
+    pub fn new(machine: StateMachine<E>) -> Result<Self, StateError> {
+        let reader = machine.reader();
+        let (members, removed) = (reader.members()?, reader.removed()?);
+        let (introduced, introductions) = reader.introductions()?;
+        Ok(Self { machine, members, removed, introductions, introduced, scan: None })
+    }
+
+    pub fn machine(&self) -> &StateMachine<E> {
+        &self.machine
+    }
+
+    /// Replaces the state machine by that of a snapshot, for [`crate::Effect::Install`].
+    ///
+    /// # Errors
+    /// If the engine fails.
+    pub fn install(&mut self, machine: StateMachine<E>) -> Result<Event, StateError> {
+        let awaited = self.machine.awaited();
+        *self = Self::new(machine)?;
+        for (number, awaited) in awaited {
+            self.machine.await_for(number, awaited)?;
+        }
+        Ok(Event::Applied { outcomes: Vec::new(), view: self.view() })
+    }
+
+    pub fn view(&self) -> StateView {
+        StateView {
+            applied: self.machine.applied().index,
+            applied_term: self.machine.applied().term,
+            log_time_ms: self.machine.log_time_ms(),
+            time_offset: self.machine.time_offset(),
+            next_deadline_ms: self.machine.next_deadline_ms(),
+            level: self.machine.level(),
+            digest: self.machine.running_digest().0,
+            milestone: self
+                .machine
+                .milestone()
+                .map(|(index, digest)| StateDigest { index, digest: digest.0 }),
+            members: self.members.clone(),
+            removed: self.removed.clone(),
+            introductions: self.introductions.clone(),
+            scanned_ms: self.machine.scanned_ms(),
+            reached: self.machine.reached(),
+            members_index: self
+                .introduced
+                .max(self.machine.membership().map_or(LogIndex(0), |known| known.0)),
+        }
+    }
+
+    /// Carries out [`crate::Effect::Await`]. It may read from disk.
+    ///
+    /// # Errors
+    /// If the engine fails.
+    pub fn await_for(&mut self, number: u64, awaited: Awaited) -> Result<Event, StateError> {
+        self.machine.await_for(number, awaited)?;
+        Ok(Event::Reached(self.machine.reached()))
+    }
+
+    /// Carries out [`crate::Effect::Forget`].
+    pub fn forget(&mut self, number: u64) {
+        self.machine.forget(number);
+    }
+
+    /// Carries out [`crate::Effect::Apply`].
+    ///
+    /// # Errors
+    /// After any error, the server must exit.
+    pub fn apply(&mut self, entries: &[Entry]) -> Result<Event, StateError> {
+        let mut outcomes = Vec::with_capacity(entries.len());
+        for part in entries.split_inclusive(is_scan) {
+            outcomes.extend(self.machine.apply(part)?);
+            if part.last().is_some_and(is_scan) {
+                self.scan = Some(self.machine.reader().content_digest()?);
+            }
+        }
+        // Only entries with this result can change the recorded members, and they are rare.
+        if outcomes.iter().any(|outcome| matches!(outcome.result, Ok(raftmap_state::Answer::Done))) {
+            let reader = self.machine.reader();
+            self.members = reader.members()?;
+            self.removed = reader.removed()?;
+            (self.introduced, self.introductions) = reader.introductions()?;
+        }
+        Ok(Event::Applied { outcomes, view: self.view() })
+    }
+
+    /// Like [`Self::apply`], but returns `None` and applies nothing if that might access the disk.
+    ///
+    /// # Errors
+    /// After any error, the server must exit.
+    pub fn apply_without_disk(&mut self, entries: &[Entry]) -> Option<Result<Event, StateError>> {
+        let outcomes = self.machine.apply_without_disk(entries)?;
+        Some(outcomes.map(|outcomes| Event::Applied { outcomes, view: self.view() }))
+    }
+
+    /// The scan that the last entries requested, if any. It must run in the background at a limited rate. Then report
+    /// [`Event::Scanned`] or [`Event::ScanFailed`], unless the state machine was replaced meanwhile.
+    pub fn take_scan(&mut self) -> Option<ContentDigest> {
+        self.scan.take()
+    }
+}
+
+fn is_scan(entry: &Entry) -> bool {
+    matches!(&entry.payload, Payload::Command(bytes) if Command::is_scan(bytes))
+}
