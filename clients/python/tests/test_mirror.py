@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import multiprocessing
 from typing import Any
 
@@ -9,7 +10,7 @@ import pytest
 from mock_server import MockServer
 from servers import PATIENCE, Servers
 
-from raftmap import Client, NotApplied
+from raftmap import AsyncClient, AsyncMirror, Client, NotApplied
 
 
 def test_a_mirror_follows_every_change(client: Any) -> None:
@@ -43,6 +44,29 @@ def test_a_mirror_keeps_what_it_has_while_no_server_responds() -> None:
         assert entry_kept.value == b"1"
         assert mirror.age > 0.5
         assert {request["map"] for request in server.requests_of("WatchPage")} == {"carts"}
+
+
+@pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")
+def test_a_forked_process_gets_no_stale_entries_from_an_async_mirror(servers: Servers) -> None:
+    """The task that updates the mirror does not run in that process."""
+    context = multiprocessing.get_context("fork")
+    results = context.Queue()
+
+    def work(mirror: AsyncMirror) -> None:
+        try:
+            results.put(str(mirror.get("inherited/a")))
+        except RuntimeError as error:
+            results.put(str(error))
+
+    async def fork() -> None:
+        async with AsyncClient(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
+            await client.put("inherited/a", "1")
+            async with await client.mirror("inherited/") as mirror:
+                context.Process(target=work, args=(mirror,), daemon=True).start()
+                assert "create it after the fork" in results.get(timeout=PATIENCE)
+                assert mirror.get("inherited/a")
+
+    asyncio.run(fork())
 
 
 @pytest.mark.filterwarnings("ignore:.*fork.*:DeprecationWarning")

@@ -35,3 +35,10 @@ def test_a_dead_connection_to_the_only_server_is_replaced_after_two_seconds() ->
     io.channels[0].is_closed = True
     assert run(client.call(PUT, 10)) == 5
     assert (len(io.connected), io.time) == (2, pytest.approx(2, abs=0.1))
+
+
+@pytest.mark.parametrize(("servers", "attempts"), [(["a:1"], 1), (["a:1", "b:1", "c:1"], 2)])
+def test_scans_get_more_time_like_other_calls(servers: list[str], attempts: int) -> None:
+    server = FakeServer(Members=members(1, 1, *servers, leader="a:1"), Scan={"revision": "5", "done": True, WORK: 2.5})
+    assert run(core(FakeIo(dict.fromkeys(servers, server)), "a:1").scan({}, 10)).revision == 5
+    assert len(server.requests_of("Scan")) == attempts

@@ -173,7 +173,8 @@ class Core:
         async def ask(server: Server, run: Run) -> Pages:
             addressed = self._addressed("Map/Scan", request)
             try:
-                return await Pages.open(self._network, server, addressed, run.deadline, ahead_bytes)
+                extra = self._extra_time(run)
+                return await Pages.open(self._network, server, addressed, run.deadline, ahead_bytes, extra=extra)
             except Failed as failed:
                 failed.next = NEXT_IN_SCAN.get(failed.code, failed.next)
                 raise

@@ -34,7 +34,7 @@ class Mirrored:
         self._lock = threading.Lock()
 
     def _resume(self) -> None:
-        """Resumes the updates if a fork has stopped them, and if that is possible."""
+        """Resumes the updates if a fork has stopped them, or raises if that is not possible."""
 
     def get(self, key: Text) -> Entry | None:
         """Returns the entry of `key`; `None` if the key does not exist."""
@@ -168,7 +168,9 @@ class Mirror(Mirrored):
 
 
 class AsyncMirror(Mirrored):
-    """The same for `asyncio`: a task keeps it up to date."""
+    """The same for `asyncio`: a task keeps it up to date. In a forked process, its use raises `RuntimeError`."""
+
+    _is_inherited = False
 
     def __init__(self, watch: AsyncWatch, first: Changes) -> None:
         super().__init__(watch)
@@ -178,7 +180,17 @@ class AsyncMirror(Mirrored):
         self._told = self._changes
         self._following = asyncio.ensure_future(self._follow())
 
+    def _renew(self) -> None:
+        super()._renew()
+        self._is_inherited = True
+
+    def _resume(self) -> None:
+        if self._is_inherited:
+            raise RuntimeError("this mirror is updated by the event loop of another process: create it after the fork")
+
     async def changed(self, *, timeout: float | None = None) -> int | None:
+        self._resume()
+
         async def wait() -> None:
             async with self._news:
                 await self._news.wait_for(lambda: self._has_news or self._watch.has_ended)

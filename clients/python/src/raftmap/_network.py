@@ -91,7 +91,7 @@ class Network:
         try:
             if poll:
                 poll.begin(exchange)
-            status = await (self._head_while_alive(exchange, until, len(body)) if extra else exchange.head(until))
+            status = await self.head(exchange, until, len(body), extra)
             response = await self.read_all(exchange, deadline)
             if poll:
                 poll.finish()
@@ -102,8 +102,11 @@ class Network:
                 return json.loads(response)
         raise _messages.refused(server.name, response, status)
 
-    async def _head_while_alive(self, exchange: Exchange, until: float, size: int) -> int:
-        """The status of a response. A connection that is silent is given up within the usual time of an attempt."""
+    async def head(self, exchange: Exchange, until: float, size: int, extra: float) -> int:
+        """The status of the response to a request of `size` bytes. Even with `extra` time, a connection that is silent
+        is given up within the usual time of an attempt."""
+        if not extra:
+            return await exchange.head(until)
         connection, interval = exchange.connection, self._settings.attempt_timeout / 2
         # A ping would have to wait behind a large request.
         check_at, pinged_at = self._io.now() + interval + size * SECONDS_PER_BYTE, -math.inf

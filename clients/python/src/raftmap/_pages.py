@@ -29,14 +29,23 @@ class Pages:
 
     @classmethod
     async def open(
-        cls, network: Network, server: Server, request: Mapping[str, Any], deadline: float, ahead_bytes: float
+        cls,
+        network: Network,
+        server: Server,
+        request: Mapping[str, Any],
+        deadline: float,
+        ahead_bytes: float,
+        *,
+        extra: float,
     ) -> Pages:
-        """Starts a scan, and reads so much of it."""
+        """Starts a scan, and reads so much of it. The server gets `extra` seconds more than usual to begin."""
         body = Envelopes.wrap(_messages.encode(request))
-        exchange, until = await network.post(server, "Map/Scan", "application/connect+json", body, deadline)
+        exchange, until = await network.post(
+            server, "Map/Scan", "application/connect+json", body, deadline, extra=extra
+        )
         pages = cls(network, server, exchange)
         try:
-            status = await exchange.head(until)
+            status = await network.head(exchange, until, len(body), extra)
             if status != 200:
                 response = await network.read_all(exchange, deadline)
                 raise _messages.refused(server.name, response, status)
