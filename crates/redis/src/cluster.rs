@@ -63,6 +63,11 @@ impl Cluster {
         *self.ready.borrow()
     }
 
+    /// Whether this server has just started.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.began.elapsed() < STARTUP_TIMEOUT
+    }
+
     /// Waits until this server is ready, if it has just started.
     pub(crate) async fn wait_for_start(&self) {
         if !self.is_ready() {

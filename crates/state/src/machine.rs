@@ -21,7 +21,7 @@ use crate::format::{
     encode_scanned, put_result, table,
 };
 use crate::gaps::Gaps;
-use crate::level::{LEVEL_OF_ELEMENTS, LEVEL_OF_RENEWALS};
+use crate::level::LEVEL_OF_RENEWALS;
 use crate::lookup::{read_membership, read_scanned};
 use crate::map::MapStep;
 use crate::map_name::MapId;
@@ -455,7 +455,7 @@ impl<E: Engine> StateMachine<E> {
         }
         let before = overlay.mark();
         let (deadlines, level) = (&mut self.deadlines, self.applied.level);
-        self.maps.any_elements |= write.request.level() == LEVEL_OF_ELEMENTS;
+        self.maps.any_elements |= write.request.needs_elements();
         let any_elements = self.maps.any_elements;
         let (name, known_id) = (&write.map, self.maps.id(&write.map));
         let id = known_id.unwrap_or(MapId(index.0));

@@ -89,10 +89,15 @@ impl Txn {
 }
 
 impl WriteRequest {
+    /// Whether it can give elements to a key.
+    pub(crate) fn needs_elements(&self) -> bool {
+        matches!(self, Self::Txn(txn) | Self::AwaitedTxn(txn) if txn.needs_elements())
+    }
+
     /// The feature level that the cluster needs for this request; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         match self {
-            Self::Txn(txn) | Self::AwaitedTxn(txn) if txn.needs_elements() => LEVEL_OF_ELEMENTS,
+            _ if self.needs_elements() => LEVEL_OF_ELEMENTS,
             Self::Txn(txn) if txn.needs_renewals() => LEVEL_OF_RENEWALS,
             Self::AwaitedTxn(_) => LEVEL_OF_RENEWALS,
             Self::DropMap => LEVEL_OF_MAPS,

@@ -1,6 +1,7 @@
 //! Redis commands that arrive together, on one connection or on many, run together.
 
 use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicBool, Ordering};
 
 use redis::{Connection, Pipeline, Value};
 
@@ -150,6 +151,32 @@ async fn the_clients_of_one_key_share_log_entries_and_lose_no_change() {
     let entries = revision(&world).await - before;
     assert!(entries < 320, "{entries} log entries");
     assert_eq!(with_addresses(&world, |servers| increment(&servers, 6)).await, (641..=760).collect());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_command_that_keeps_conflicting_is_refused_after_the_request_timeout() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "1000"]].concat()).await;
+    with_addresses(&world, |servers| {
+        let script = "redis.call('incr', KEYS[1]) local began = os.clock() \
+                      while os.clock() - began < 0.3 do end return redis.call('incr', KEYS[2])";
+        let (mut busy, mut slow) = (connect(&servers[0], 0), connect(&servers[1], 0));
+        let (is_over, mut runs) = (AtomicBool::new(false), 0);
+        let error = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    send(&mut busy, "INCR n");
+                }
+            });
+            // The script succeeds if the other client pauses.
+            let mut run = || redis::cmd("EVAL").arg(script).arg(2).arg("n").arg("runs").exec(&mut slow);
+            let error = (0..10).find_map(|_| run().inspect(|()| runs += 1).err());
+            is_over.store(true, Ordering::Relaxed);
+            error.unwrap()
+        });
+        assert!(error.to_string().contains("others are still writing the same keys"), "{error}");
+        assert_eq!(ask::<u64>(&mut slow, "INCRBY runs 0"), runs);
+    })
+    .await;
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -42,8 +42,9 @@ pub(super) fn move_member(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.load(to, &[Set])?;
     let is_member = draft.collection(from, Set)?.get(member).is_some();
     if is_member && from != to {
-        draft.change(from, Set, |set| Ok(set.remove(member)))?;
+        // Add first, because only that can fail.
         draft.change(to, Set, |set| Ok(set.set(member.clone(), Bytes::new())))?;
+        draft.change(from, Set, |set| Ok(set.remove(member)))?;
     }
     Ok(Reply::bool(is_member))
 }

@@ -357,6 +357,23 @@ fn large_collections_are_renamed_copied_and_replaced_within_one_transaction() {
 }
 
 #[test]
+fn sets_are_created_only_when_all_servers_know_them() {
+    let mut database = Database::at_level(LEVEL_OF_ELEMENTS - 1);
+    let (set, _) = encode_collection(Kind::Set, [("m".into(), Bytes::new())]);
+    let put = Operation::Put(PutEntry { key: "put".into(), value: set, ttl_ms: None });
+    database.commit(Txn { then: vec![put], ..Txn::default() });
+    for line in
+        ["SADD s m", "ZADD s 1 m", "ZINCRBY s 1 m", "SMOVE put s m", "SUNIONSTORE s put", "COPY put s"]
+    {
+        assert!(database.run(line).contains("until all servers of the cluster are upgraded"), "{line}");
+    }
+    database
+        .check("EXISTS s -> 0 \n SCARD put -> 1 \n SREM s m -> 0 \n ZADD s XX 1 m -> 0 \n HSET h f 1 -> 1");
+    database.apply(Body::RaiseLevel(LEVEL));
+    database.check("SADD s m -> 1 \n ZADD z 1 m -> 1");
+}
+
+#[test]
 fn a_large_hash_of_an_earlier_version_is_read_and_gets_rows_when_it_changes() {
     let mut database = Database::at_level(LEVEL_OF_ELEMENTS - 1);
     database.run_all(&[
@@ -373,7 +390,7 @@ fn a_large_hash_of_an_earlier_version_is_read_and_gets_rows_when_it_changes() {
     // The encoding of earlier versions.
     let value = Bytes::from_static(b"\0raftmap hash 1\0\x01\0\0\0f\x02\0\0\0xy");
     let put = |key: &'static str, value| Operation::Put(PutEntry { key: key.into(), value, ttl_ms: None });
-    let (without_elements, _) = encode_collection(Kind::Hash, [("f".into(), vec![0; 10_000].into())]);
+    let (without_elements, _) = encode_collection(Kind::Hash, [("f".into(), vec![0; 1 << 20].into())]);
     database.commit(Txn { then: vec![put("old", value), put("broken", without_elements)], ..Txn::default() });
     database
         .check("HGETALL old -> f xy \n HLEN broken -> ERR the key has the value of a large collection...");

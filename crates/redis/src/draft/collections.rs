@@ -16,6 +16,10 @@ static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::Sort
 /// The minimum overhead of an element in a transaction, in addition to its name and value.
 const ELEMENT_BYTES_MIN: usize = 19;
 
+/// Servers of earlier versions would treat a set as a string, and let clients change it as one.
+const NO_SETS: Refusal =
+    Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
+
 impl Draft {
     /// Decodes the collection of a key, if it exists. It must have one of these types.
     pub(crate) fn load(&mut self, key: &Bytes, kinds: &[Kind]) -> Result<(), Refusal> {
@@ -55,11 +59,15 @@ impl Draft {
         self.load(key, &[kind])?;
         let may_grow = self.source.supports_elements();
         let slot = self.read(key, Read::ValueAndExpiry);
+        let is_refused = slot.now.is_none() && kind != Kind::Hash && !may_grow;
         let (mut collection, expires) = match slot.now.take() {
             Some(Current { content: Content::Collection(collection), expires }) => (collection, expires),
             _ => (Box::new(Collection::new(kind, may_grow)), Expires::Never),
         };
         let result = change(&mut collection);
+        if is_refused && !collection.is_empty() {
+            return Err(NO_SETS);
+        }
         if collection.take_is_changed() {
             (slot.is_changed, slot.is_content_changed) = (true, true);
         }
@@ -91,6 +99,9 @@ impl Draft {
     ) -> Result<Collection, Refusal> {
         let mut collection = Collection::new(kind, self.source.supports_elements());
         for (name, value) in elements {
+            if kind != Kind::Hash && !self.source.supports_elements() {
+                return Err(NO_SETS);
+            }
             self.reserve(1, name.len() + value.len())?;
             collection.set(name, value);
         }

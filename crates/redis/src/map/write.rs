@@ -8,11 +8,11 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::ReadAndWrite;
-use raftmap::state::{Expected, Operation, Txn, WriteRequest};
+use raftmap::state::{Expected, LEVEL_FIRST, Operation, Txn, WriteRequest};
 use raftmap_client::{self as client, Code, OperationResult};
 use tokio::time::sleep;
 
-use super::{Map, MapError};
+use super::{Map, MapError, Snapshot};
 use crate::refusal::Refusal;
 
 /// How long to wait until all servers of a new cluster know each other, and the pause between two attempts.
@@ -23,10 +23,8 @@ const STARTUP_PAUSE: Duration = Duration::from_millis(50);
 pub(crate) enum Committed {
     /// The results of its operations; none if it only had puts.
     Yes(Vec<OperationResult>),
-    /// A condition did not hold.
-    Conflict,
-    /// An addition found no number, or would overflow.
-    AdditionFailed,
+    /// Nothing was applied: a condition did not hold, or an addition found no number or would overflow.
+    No,
 }
 
 fn duration(ms: NonZeroU64) -> Duration {
@@ -75,6 +73,13 @@ fn shared_ttl(txn: &Txn) -> Option<Option<NonZeroU64>> {
     (txn.conditions.is_empty() && ttls.all(|ttl| ttl == Some(first))).then_some(first)
 }
 
+impl Snapshot {
+    /// Whether the feature level was never raised, as in a new cluster until its servers have connected.
+    pub(crate) fn is_at_first_level(&self) -> bool {
+        self.0.view.level() == LEVEL_FIRST
+    }
+}
+
 impl Map {
     /// Checks a transaction against the limits of the map, without sending it.
     pub(crate) fn check_limits(&self, txn: &Txn) -> Result<(), MapError> {
@@ -104,13 +109,13 @@ impl Map {
                     return Ok(if response.succeeded {
                         Committed::Yes(response.results)
                     } else {
-                        Committed::Conflict
+                        Committed::No
                     });
                 }
                 Err(error) => error,
             };
             match error.cause().code {
-                Some(Code::NOT_A_NUMBER | Code::OUT_OF_RANGE) => return Ok(Committed::AdditionFailed),
+                Some(Code::NOT_A_NUMBER | Code::OUT_OF_RANGE) => return Ok(Committed::No),
                 // A new cluster supports all operations only after its servers have connected, shortly after the start.
                 Some(Code::UNSUPPORTED) if began.elapsed() < STARTUP_TIMEOUT => sleep(STARTUP_PAUSE).await,
                 _ => return Err(error.into()),

@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 use super::unit::{Unit, UnitResult};
 use crate::map::MapError;
-use crate::refusal::Refusal;
+use crate::refusal::KEYS_ARE_BUSY;
 
 /// The number of locks. Keys share them by their hash.
 const LOCKS: usize = 1 << 16;
@@ -114,7 +114,7 @@ impl Locks {
             return taken(results.await);
         }
         let Some(_held) = held else {
-            let refused = MapError::Refused(Refusal::new("LOADING others are still writing the same keys"));
+            let refused = MapError::Refused(KEYS_ARE_BUSY);
             return units.iter().map(|_| Err(refused.clone())).collect();
         };
 

@@ -1,7 +1,8 @@
 //! Runs commands, scripts and transactions on a database. Consecutive ones share one read and one log entry.
 //!
 //! If all are operations of the map (`direct`), they are sent as they are. Otherwise they run on a draft (`execute`),
-//! whose transaction fails if another server has changed what they read. Then they run again.
+//! whose transaction fails if another server has changed what they read. Then they run again, until the request
+//! timeout is over.
 
 mod direct;
 mod execute;
@@ -9,10 +10,12 @@ mod locks;
 mod unit;
 
 use std::sync::Arc;
+use std::time::{Duration, Instant};
 
 use raftmap::state::Txn;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, oneshot};
+use tokio::time::sleep;
 
 use self::direct::Direct;
 use self::execute::{Executed, Failed, execute};
@@ -20,7 +23,7 @@ use self::locks::Locks;
 pub(crate) use self::unit::{Step, Task, Unit, UnitResult};
 use crate::Shared;
 use crate::map::{Committed, Map, MapError, Snapshot};
-use crate::refusal::Refusal;
+use crate::refusal::{KEYS_ARE_BUSY, Refusal};
 use crate::reply::Reply;
 use crate::script::{self, Interpreter};
 
@@ -28,6 +31,8 @@ use crate::script::{self, Interpreter};
 const SCRIPT_THREADS_MAX: usize = 32;
 /// No further unit joins a request whose arguments have this size.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
+/// The pause between two checks of the feature level of a new cluster.
+const LEVEL_PAUSE: Duration = Duration::from_millis(20);
 
 /// What the runs of all connections share.
 pub(crate) struct Runner {
@@ -62,6 +67,17 @@ fn within_size(units: &[Arc<Unit>]) -> &[Arc<Unit>] {
     &units[..fitting.count().max(1)]
 }
 
+/// How many of the units to run again after their transaction has failed for the `conflicts`th time.
+fn kept_after_conflict(units: &[Arc<Unit>], conflicts: usize) -> usize {
+    // Direct units cannot conflict on their own. On a draft, they also make the other units conflict.
+    match units.iter().position(|unit| unit.is_direct() != units[0].is_direct()) {
+        Some(boundary) => boundary,
+        // The first conflict may come from a stale read. After further ones, fewer units have a better chance.
+        None if conflicts > 1 => units.len().div_ceil(2),
+        None => units.len(),
+    }
+}
+
 /// The attempts to run some units.
 struct Run<'a> {
     shared: &'a Arc<Shared>,
@@ -82,13 +98,19 @@ impl<'a> Run<'a> {
     }
 
     async fn finish(mut self) -> Vec<UnitResult> {
+        let (all, deadline) = (self.units, Instant::now() + self.map.timeout);
         loop {
+            let conflicts = self.conflicts;
             let writes = self.units.iter().any(|unit| unit.writes());
             let is_direct = writes && self.may_be_direct && self.units.iter().all(|unit| unit.is_direct());
             let attempt =
                 if is_direct { self.attempt_direct().await } else { self.attempt_draft(writes).await };
             match attempt {
                 Ok(Some(replies)) => return replies.into_iter().map(Ok).collect(),
+                // A fresh read has conflicted. All units have waited this long, and others wait for their locks.
+                Ok(None) if self.conflicts > conflicts.max(1) && Instant::now() >= deadline => {
+                    return all.iter().map(|_| Err(MapError::Refused(KEYS_ARE_BUSY))).collect();
+                }
                 Ok(None) => {}
                 // The error may be that of a later unit, or all together may be too large.
                 Err(MapError::Invalid(_)) if self.units.len() > 1 => self.keep(self.units.len() / 2),
@@ -132,6 +154,11 @@ impl<'a> Run<'a> {
         // The first read of a write may be stale, because the conditions of its transaction reveal that.
         let is_fresh = !writes || self.conflicts > 0;
         let snapshot = self.map.snapshot(is_fresh).await?;
+        // A new cluster would refuse sets for a moment.
+        if writes && snapshot.is_at_first_level() && self.shared.cluster.is_starting() {
+            sleep(LEVEL_PAUSE).await;
+            return Ok(None);
+        }
         let executed = self.execute(&snapshot).await?;
         snapshot.check()?;
         let Executed { replies, mut draft } = match executed {
@@ -176,12 +203,12 @@ impl<'a> Run<'a> {
         Ok(Some(replies))
     }
 
-    /// The first conflict may come from a stale read. After further ones, fewer units have a better chance.
     fn after_conflict(&mut self) {
         self.conflicts += 1;
-        if self.conflicts > 1 {
-            self.keep(self.units.len().div_ceil(2));
-        }
+        let kept = kept_after_conflict(self.units, self.conflicts);
+        // The unit that needed a draft may be among the others.
+        self.may_be_direct |= kept < self.units.len();
+        self.keep(kept);
     }
 
     async fn execute(&self, snapshot: &Snapshot) -> Result<Result<Executed, Failed>, MapError> {
@@ -200,5 +227,32 @@ impl<'a> Run<'a> {
             script::prepare();
         });
         executed.await.map_err(|_| MapError::Invalid(Refusal::new("ERR the script failed")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+    use crate::command::find;
+
+    fn unit(line: &'static str) -> Arc<Unit> {
+        let request: Vec<Bytes> = line.split(' ').map(Bytes::from).collect();
+        Arc::new(Unit::of(Task::Command(Step::new(find(&request).unwrap(), request[1..].to_vec()))))
+    }
+
+    #[test]
+    fn a_conflict_separates_direct_commands_from_the_others() {
+        for (lines, expected) in [
+            ("INCR n, HGET other f", [1, 1]),
+            ("INCR n, SET a 1, GET n, HGET other f", [3, 3]),
+            ("HSET h f 1, INCR n, INCR n, HSET h f 2", [1, 1]),
+            ("HSET h f 1, HGET h f, HSET h f 2", [3, 2]),
+            ("HSET h f 1", [1, 1]),
+        ] {
+            let units: Vec<_> = lines.split(", ").map(unit).collect();
+            assert_eq!([1, 2].map(|conflicts| kept_after_conflict(&units, conflicts)), expected, "{lines}");
+        }
     }
 }
