@@ -83,37 +83,35 @@ pub(crate) struct KeyFilter {
 
 impl KeyFilter {
     fn is_match(&self, entry: &Entry, rights: &MapRights) -> bool {
-        rights.read().contains(&entry.key) && self.selects(&entry.key, Kind::of(&entry.value))
+        rights.read().contains(&entry.key) && self.selects_name(&entry.key)
+    }
+
+    fn selects_name(&self, key: &[u8]) -> bool {
+        self.pattern.as_ref().is_none_or(|pattern| matches(pattern, key))
     }
 
     /// Whether it selects a key with this name and type.
     pub(crate) fn selects(&self, key: &[u8], kind: Option<Kind>) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| matches(pattern, key))
-            && self.kind.as_ref().is_none_or(|name| name == Kind::name(kind))
+        self.selects_name(key) && self.kind.as_ref().is_none_or(|name| name == Kind::name(kind))
     }
 
-    /// A scan of the range that contains all keys that can match.
-    fn range<'a>(&self, client: &'a Client) -> Scan<'a> {
-        client.scan().prefix(Bytes::copy_from_slice(prefix(self.pattern.as_deref().unwrap_or_default())))
-    }
-
-    /// A scan of all keys that can match, with what the filter needs of them.
+    /// A scan of all keys that can match, without their values.
     fn scan<'a>(&self, client: &'a Client) -> Scan<'a> {
-        let scan = self.range(client);
-        if self.kind.is_some() { scan } else { scan.keys_only() }
+        let prefix = prefix(self.pattern.as_deref().unwrap_or_default());
+        client.scan().prefix(Bytes::copy_from_slice(prefix)).keys_only()
     }
 }
 
 /// The next keys of a scan, and the cursor to continue; 0 if there are no more keys.
 pub(crate) async fn scan_page(
-    client: &Client,
+    map: &Map,
     cursors: &Cursors,
     cursor: u64,
     count: u32,
     filter: &KeyFilter,
     rights: &MapRights,
 ) -> Result<(u64, Vec<Bytes>), MapError> {
-    let count = count.clamp(1, COUNT_MAX);
+    let (client, count) = (&map.client, count.clamp(1, COUNT_MAX));
     let first = match (cursor, cursors.find(cursor)) {
         (0, _) => Bytes::new(),
         (_, Some(first)) => first,
@@ -137,6 +135,9 @@ pub(crate) async fn scan_page(
             }
         }
     }
+    if let Some(name) = &filter.kind {
+        keys = map.keys_of_type(keys, name.clone()).await?;
+    }
     Ok((next, keys))
 }
 
@@ -149,7 +150,7 @@ async fn search(
     filter: &KeyFilter,
 ) -> Result<Bytes, MapError> {
     let (mut found, mut following) = (None, Vec::new());
-    let mut pages = filter.range(client).keys_only().await?;
+    let mut pages = filter.scan(client).await?;
     while let Some(page) = pages.next_page().await? {
         for key in page.entries.into_iter().map(|entry| entry.key) {
             let of_key = cursor_of(&key);
@@ -215,7 +216,7 @@ pub(crate) async fn random_key(
     Ok(None)
 }
 
-/// Calls `take` with each matching key, until it returns an error.
+/// Calls `take` with each key whose name matches, until it returns an error.
 pub(crate) async fn for_each(
     client: &Client,
     filter: &KeyFilter,

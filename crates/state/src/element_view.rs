@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use raftmap_raft::GroupId;
+use raftmap_raft::{GroupId, LogIndex};
 
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
@@ -43,6 +43,11 @@ impl<E: Engine> ElementView<E> {
         let gap_scan = gaps.register_scan(all_elements);
         let snapshot = engine.snapshot();
         Ok(Self { applied: Applied::read(&snapshot, group)?, snapshot, gap_scan })
+    }
+
+    /// The index of the last applied entry.
+    pub fn revision(&self) -> LogIndex {
+        self.applied.position.index
     }
 
     /// The cluster's feature level; see [`crate::LEVEL`].

@@ -56,6 +56,7 @@ mod time_offset;
 mod trace;
 pub mod validate;
 mod watch;
+mod whole_hash;
 
 pub use answer::{
     Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Refusal, ScanAnswer,
@@ -98,6 +99,7 @@ pub use space::DiskSpace;
 pub use time_offset::TimeOffset;
 pub use trace::TraceContext;
 pub use watch::{Awaited, ChangeCause, ChangedKeys, MapChange, Moment, WatchPage, Watcher};
+pub use whole_hash::WHOLE_HASH_BYTES_MAX;
 
 /// The former name of [`Code`].
 #[deprecated(note = "use Code")]

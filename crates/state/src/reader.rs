@@ -14,23 +14,27 @@ use crate::digest::ContentDigest;
 use crate::element_view::ElementView;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
-use crate::format::{Applied, decode_introduction_row, decode_member, table};
+use crate::format::{Applied, MapRow, decode_introduction_row, decode_member, table};
 use crate::gaps::Gaps;
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
-use crate::lookup::{map_id, read_key, read_membership};
+use crate::lookup::{live_row, map_id, read_key, read_membership};
 use crate::map_name::MapName;
 use crate::request::{Condition, Get, Scan};
-use crate::scan::{ScanCursor, elements_reader, live_rows};
+use crate::scan::{ElementsReader, ScanCursor, live_rows};
 use crate::snapshot::SnapshotReader;
 use crate::watch::{ChangeLog, ChangedKeys};
+use crate::whole_hash::{self, Joined, WHOLE_HASH_BYTES_MAX};
 
 /// A handle for reads. Clones share the engine.
+///
+/// Gets and scans return a Redis hash with elements as one value if it fits; see [`Self::with_value_limit`].
 #[derive(Clone)]
 pub struct Reader<E> {
     engine: E,
     group: GroupId,
     gaps: Arc<Gaps>,
     changes: Arc<ChangeLog>,
+    hash_bytes_max: usize,
 }
 
 /// Why a read failed.
@@ -51,6 +55,7 @@ pub enum ReadError {
 pub struct MapView<E: Engine> {
     snapshot: E::Snapshot,
     applied: Applied,
+    hash_bytes_max: usize,
 }
 
 impl<E: Engine> MapView<E> {
@@ -67,13 +72,24 @@ impl<E: Engine> MapView<E> {
     /// # Errors
     /// If the response would exceed `answer_bytes_max`, or the engine fails.
     pub fn get_in(&self, map: &MapName, get: &Get, answer_bytes_max: u32) -> Result<GetAnswer, ReadError> {
-        let Self { snapshot, applied } = self;
+        let Self { snapshot, applied, hash_bytes_max } = self;
         let map = map_id(snapshot, applied, map)?;
         let limit = u64::from(answer_bytes_max);
-        let mut bytes = ANSWER_BASE_BYTES;
+        let (mut bytes, mut discarded_bytes) = (ANSWER_BASE_BYTES, 0);
         let mut records = Vec::with_capacity(get.keys.len());
         for key in &get.keys {
-            let record = read_key(snapshot, map, key, applied)?;
+            let mut row = live_row(snapshot, map, key, applied)?;
+            if let Some(MapRow { elements: Some(id), value, .. }) = &mut row {
+                if discarded_bytes > limit {
+                    return Err(ReadError::AnswerTooLarge { limit });
+                }
+                let (start, end) = (table::map_key(*id, &[]), table::map_end(*id));
+                match whole_hash::join(value, *hash_bytes_max, || snapshot.range(&start, &end))? {
+                    Joined::Whole(whole) => *value = whole,
+                    Joined::No { read_bytes } => discarded_bytes += read_bytes,
+                }
+            }
+            let record = row.map(|row| row.into_record(key.clone(), applied.offset));
             bytes = bytes.saturating_add(result_bytes(record.as_ref()));
             if bytes > limit {
                 return Err(ReadError::AnswerTooLarge { limit });
@@ -101,7 +117,19 @@ impl<E: Engine> MapView<E> {
 
 impl<E: Engine> Reader<E> {
     pub(crate) fn new(engine: E, group: GroupId, gaps: Arc<Gaps>, changes: Arc<ChangeLog>) -> Self {
-        Self { engine, group, gaps, changes }
+        Self { engine, group, gaps, changes, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
+    }
+
+    /// Returns a hash as one value only up to this size, so that a client can put it again. The limit is never above
+    /// [`WHOLE_HASH_BYTES_MAX`].
+    #[must_use]
+    pub fn with_value_limit(self, value_bytes_max: usize) -> Self {
+        Self { hash_bytes_max: value_bytes_max.min(WHOLE_HASH_BYTES_MAX), ..self }
+    }
+
+    /// The size up to which a hash is returned as one value, in bytes.
+    pub fn value_limit(&self) -> usize {
+        self.hash_bytes_max
     }
 
     /// The latest changes, for [`crate::Watcher`].
@@ -143,7 +171,7 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn open_view(&self) -> Result<MapView<E>, StateError> {
         let (snapshot, applied) = self.view()?;
-        Ok(MapView { snapshot, applied })
+        Ok(MapView { snapshot, applied, hash_bytes_max: self.hash_bytes_max })
     }
 
     /// Opens a view that can also read elements. Drop it soon: it keeps deleted data on disk.
@@ -172,7 +200,8 @@ impl<E: Engine> Reader<E> {
     }
 
     /// Like [`Self::scan_map`], but after each key with elements, further records follow that have its key and
-    /// revision 0. Their values are [`crate::ElementChanges`] that set all its elements.
+    /// revision 0. Their values are [`crate::ElementChanges`] that set all its elements. None follow a hash that is
+    /// returned as one value.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
@@ -191,7 +220,7 @@ impl<E: Engine> Reader<E> {
             match map_id(&snapshot, &applied, map)? {
                 current if current == id => {
                     let rows = live_rows(&snapshot, &applied, &gap_scan, (start, end), scan.reverse)?;
-                    let elements = with_elements.then(|| elements_reader(snapshot));
+                    let elements = ElementsReader::new(snapshot, self.hash_bytes_max, with_elements);
                     return ScanCursor::new(rows, scan, &applied, elements);
                 }
                 // The map was dropped or created meanwhile.

@@ -14,12 +14,28 @@ use crate::map_name::MapId;
 use crate::record::Record;
 use crate::request::Scan;
 use crate::time_offset::TimeOffset;
+use crate::whole_hash::{self, Joined};
 
 /// Rows of a map, in the order of a scan.
 pub(crate) type Rows = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>;
 
-/// Returns the rows of the elements with an ID.
-type ElementsReader = Box<dyn Fn(MapId) -> Rows + Send>;
+/// How a scan treats keys with elements.
+pub(crate) struct ElementsReader {
+    /// Returns the rows of the elements with an ID.
+    read: Box<dyn Fn(MapId) -> Rows + Send>,
+    /// The size up to which a hash is returned as one value.
+    hash_bytes_max: usize,
+    /// Whether the elements of other keys follow in records of their own.
+    adds_records: bool,
+}
+
+impl ElementsReader {
+    pub(crate) fn new(snapshot: impl Snapshot, hash_bytes_max: usize, adds_records: bool) -> Self {
+        let read =
+            move |id| -> Rows { Box::new(snapshot.range(&table::map_key(id, &[]), &table::map_end(id))) };
+        Self { read: Box::new(read), hash_bytes_max, adds_records }
+    }
+}
 
 /// How many rows a scan looks up with the help of known gaps: the first one, and the next one, which tells whether more
 /// follow.
@@ -82,10 +98,6 @@ pub(crate) fn decode_row(row: Result<Row, EngineError>) -> Result<(Bytes, MapRow
     Ok((row_key.slice_ref(key), MapRow::decode(value)?))
 }
 
-pub(crate) fn elements_reader(snapshot: impl Snapshot) -> ElementsReader {
-    Box::new(move |id| Box::new(snapshot.range(&table::map_key(id, &[]), &table::map_end(id))))
-}
-
 /// A running scan, on one snapshot.
 pub struct ScanCursor {
     pub(crate) revision: LogIndex,
@@ -97,8 +109,9 @@ pub struct ScanCursor {
     rows: Rows,
     /// The next record, read ahead to know whether the page is the last.
     next: Option<Record>,
-    /// Set if the scan includes elements.
-    elements_reader: Option<ElementsReader>,
+    elements_reader: ElementsReader,
+    /// How much of the next record's hash was read before it turned out to be too large.
+    discarded_bytes: u64,
     /// The last key, and those of its elements that are not read yet.
     elements: Option<(Bytes, std::iter::Peekable<Rows>)>,
 }
@@ -108,7 +121,7 @@ impl ScanCursor {
         rows: Rows,
         scan: &Scan,
         applied: &Applied,
-        elements_reader: Option<ElementsReader>,
+        elements_reader: ElementsReader,
     ) -> Result<Self, StateError> {
         let mut cursor = Self {
             revision: applied.position.index,
@@ -119,6 +132,7 @@ impl ScanCursor {
             rows,
             next: None,
             elements_reader,
+            discarded_bytes: 0,
             elements: None,
         };
         cursor.next = cursor.read_next()?;
@@ -136,7 +150,8 @@ impl ScanCursor {
         while self.left > 0
             && let Some(record) = self.next.take()
         {
-            bytes = bytes.saturating_add(result_bytes(Some(&record)));
+            let discarded_bytes = std::mem::take(&mut self.discarded_bytes);
+            bytes = bytes.saturating_add(result_bytes(Some(&record)) + discarded_bytes);
             if bytes > page_bytes_max && !records.is_empty() {
                 self.next = Some(record);
                 break;
@@ -157,19 +172,33 @@ impl ScanCursor {
         if let Some(record) = self.read_elements()? {
             return Ok(Some(record));
         }
-        for row in self.rows.by_ref() {
+        while let Some(row) = self.rows.next() {
             let (key, mut row) = decode_row(row)?;
             if row.is_live(self.expiry) {
                 if self.keys_only {
                     row.value = Bytes::new();
                 }
-                if let (Some(read), Some(id)) = (&self.elements_reader, row.elements) {
-                    self.elements = Some((key.clone(), read(id).peekable()));
+                // A record beyond the limit is never returned.
+                if let Some(id) = row.elements.filter(|_| self.left > 0) {
+                    self.start_elements(&key, id, &mut row.value)?;
                 }
                 return Ok(Some(row.into_record(key, self.offset)));
             }
         }
         Ok(None)
+    }
+
+    /// Joins the elements of a key into its value if possible. Otherwise they follow, if the scan includes elements.
+    fn start_elements(&mut self, key: &Bytes, id: MapId, value: &mut Bytes) -> Result<(), StateError> {
+        let ElementsReader { read, hash_bytes_max, adds_records } = &self.elements_reader;
+        match whole_hash::join(value, *hash_bytes_max, || read(id))? {
+            Joined::Whole(whole) => *value = whole,
+            Joined::No { read_bytes } => {
+                self.discarded_bytes = read_bytes;
+                self.elements = adds_records.then(|| (key.clone(), read(id).peekable()));
+            }
+        }
+        Ok(())
     }
 
     /// The next elements of the last key, if it has more.

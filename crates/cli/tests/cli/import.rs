@@ -395,6 +395,23 @@ fn redis_reply(one: &OneServer, line: &str) -> String {
 }
 
 #[test]
+fn a_hash_with_elements_is_exported_as_one_entry_in_every_format() {
+    let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
+    let fields: String = (0..129).map(|nth| format!(" f{nth} v")).collect();
+    assert_eq!(redis_reply(&one, &format!("hset h{fields}")), "129\n");
+    for format in ["tsv", "csv", "jsonl"] {
+        let file = one.folder.path().join(format!("map.{format}"));
+        run(one.command(["export", "--format", format, "--out"]).arg(&file)).text();
+        assert!(!fs::read_to_string(&file).unwrap().contains("elements"), "{format}");
+        redis_reply(&one, "del h");
+        run(one.command(["import", "--format", format]).arg(&file)).text();
+        // The change converts the hash to elements again.
+        assert_eq!(redis_reply(&one, "hset h f7 w"), "0\n", "{format}");
+        assert_eq!(redis_reply(&one, "hvals h").lines().count(), 129, "{format}");
+    }
+}
+
+#[test]
 fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported() {
     let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
     let Some(redis) = RealRedis::start(one.folder.path()) else { return };

@@ -145,3 +145,28 @@ async fn nothing_runs_in_another_database_after_a_refused_select() {
     let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
     soon("the client", tokio::task::spawn_blocking(move || use_absent_database(&address))).await.unwrap();
 }
+
+/// Programs for release 71410b1 know nothing of elements.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_hash_with_elements_is_copied_by_value_if_it_fits_in_one() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--value-bytes-max", "4000"]].concat()).await;
+    let id = world.leader().await.unwrap();
+    let mut redis = Redis::connect(&world, id).await.unwrap();
+    for (key, count) in [("fits", 129), ("large", 400)] {
+        let fields: String = (0..count).map(|nth| format!(" f{nth} v{nth}")).collect();
+        assert_eq!(redis.ask(&format!("HSET {key}{fields}")).await.unwrap(), format!(":{count}"));
+    }
+    let client = world.client_among(&world.ids()).await;
+    let scanned = client.scan().await.unwrap().next_page().await.unwrap().unwrap().entries;
+    assert_eq!(scanned[1].value.len(), 24, "a hash above the server's value limit shows its header");
+    assert_eq!(client.get("fits").await.unwrap().unwrap().value, scanned[0].value);
+    client.put("copy", scanned[0].value.clone()).await.unwrap();
+    assert_eq!(redis.ask("HLEN copy").await.unwrap(), ":129");
+    for nth in 0..129 {
+        assert_eq!(redis.ask(&format!("HGET copy f{nth}")).await.unwrap(), format!("v{nth}"));
+    }
+    must_put(&client, "text", "1").await;
+    let mut redis = connect(&Redis::address_of(&world, id).unwrap(), 0);
+    let (_, hashes): (u64, Vec<String>) = ask(&mut redis, "SCAN 0 TYPE hash");
+    assert_eq!(hashes, ["copy", "fits", "large"]);
+}

@@ -53,7 +53,8 @@ impl Opened {
         let current = recovered.base.as_ref().map_or(StateId(0), |base| base.state);
         let OpenedState { engine, machine, found } = open_state(config, &dirs, current, &recovered)?;
         let worker = StateWorker::new(machine)?;
-        let state = StateSlot::new(StateHandle::new(worker.machine().reader(), engine));
+        let reader = worker.machine().reader().with_value_limit(config.limits.value_bytes_max);
+        let state = StateSlot::new(StateHandle::new(reader, engine));
         let restored = restore(&mut log, &recovered, found)?;
         let standing = Standing::of(&recovered);
         if standing.is_new() {

@@ -204,7 +204,8 @@ impl StateKeeper {
         let mut machine = StateMachine::open(engine.clone(), self.group)?;
         machine.keep_changes(self.watch_bytes);
         self.scanner.cancel();
-        let before = self.slot.replace(StateHandle::new(machine.reader(), engine));
+        let reader = machine.reader().with_value_limit(self.slot.get().reader.value_limit());
+        let before = self.slot.replace(StateHandle::new(reader, engine));
         let installed = self.worker.install(machine)?;
         let replaced = std::mem::replace(&mut self.current, state);
         self.remove_when_unused(before, replaced)?;

@@ -19,6 +19,7 @@ use raftmap_raft::LogIndex;
 
 pub(crate) use self::error::MapError;
 pub(crate) use self::write::Committed;
+use crate::collection::Kind;
 use crate::command::Command;
 use crate::draft::{Draft, KeyState};
 use crate::refusal::{NO_PERMISSION, Refusal};
@@ -114,8 +115,25 @@ impl Map {
 
     /// The current revision. It includes everything acknowledged so far.
     pub(crate) async fn revision(&self) -> Result<u64, MapError> {
-        // A read of any key returns it.
-        Ok(self.client.get_many([Bytes::from_static(b"0")]).timeout(self.timeout).await?.revision)
+        Ok(self.snapshot(true).await?.0.view.revision().0)
+    }
+
+    /// Keeps the keys that exist and whose type has this name. It reads only their stored values: a scan with values
+    /// would read the fields of hashes, too.
+    pub(crate) async fn keys_of_type(
+        &self,
+        mut keys: Vec<Bytes>,
+        name: String,
+    ) -> Result<Vec<Bytes>, MapError> {
+        let snapshot = self.snapshot(true).await?;
+        let (source, database, rows) = (Arc::clone(&snapshot.0), self.database, keys.len());
+        let read = move || {
+            let kind = |key: &Bytes| source.get(database, key).map(|(record, _)| Kind::of(&record.value));
+            keys.retain(|key| kind(key).is_some_and(|kind| Kind::name(kind) == name));
+            keys
+        };
+        let keys = self.read_rows(rows, read).await?;
+        snapshot.check().map(|()| keys)
     }
 
     /// The current states of keys, and one of them whose expiry time has passed, if any.

@@ -206,7 +206,7 @@ impl Running {
         };
         let (next, mut keys) = match of {
             ConnectionCommand::Scan => {
-                self.wait_for(scan::scan_page(client, cursors, cursor, count, &filter, rights))?
+                self.wait_for(scan::scan_page(map, cursors, cursor, count, &filter, rights))?
             }
             ConnectionCommand::RandomKey => {
                 let mut found = None;

@@ -2,8 +2,9 @@
 
 use raftmap_state::limits::DROPPED_ROWS_PER_ENTRY;
 use raftmap_state::{
-    AddEntry, Body, Command, Damage, ElementChanges, ElementsEntry, Engine, ExtendEntry, LEVEL,
-    LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, Refusal, RenameEntry, Scan, Snapshot, WriteRequest,
+    AddEntry, Body, Command, Damage, ElementChanges, ElementsEntry, Engine, ExtendEntry, Get, LEVEL,
+    LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, ReadError, Refusal, RenameEntry, Scan, Snapshot,
+    WriteRequest,
 };
 
 use crate::common::{
@@ -128,5 +129,49 @@ fn every_transaction_with_elements_needs_the_level_of_elements() {
         let mut without_flag = encoded.to_vec();
         without_flag[2] &= !16;
         assert!(Command::decode(without_flag.into()).is_err());
+    }
+}
+
+/// A hash as the Redis port stores it, whose header counts `count` fields. Each field has 11 bytes in one value.
+fn hash(key: &str, count: u64, fields: u8) -> Operation {
+    let value = [&b"\0raftmap hash 2\0"[..], &count.to_le_bytes()].concat().into();
+    let changes = ElementChanges::new((0..fields).map(|nth| ([0, nth], Some([1, 0, 0, 0, nth, b'x', b'y']))));
+    Operation::Elements(ElementsEntry { key: bytes(key), value, changes })
+}
+
+#[test]
+fn a_complete_hash_is_read_as_one_value_up_to_the_limit() {
+    let (_, mut server) = server();
+    server.write(run(vec![hash("a", 2, 2), hash("b", 3, 3), hash("c", 2, 1), fill("d", 1)])).unwrap();
+    let whole = b"\0raftmap hash 1\0\x01\0\0\0\x00\x02\0\0\0xy\x01\0\0\0\x01\x02\0\0\0xy";
+    let reader = server.machine.reader().with_value_limit(whole.len());
+    let scanned = reader.scan(&Scan::default()).unwrap().next_page(u64::MAX).unwrap().records;
+    assert_eq!(scanned[0].value, whole[..]);
+    assert_eq!(scanned[1..].iter().map(|record| record.value.len()).collect::<Vec<_>>(), [24, 24, 4]);
+    let get = Get { keys: ["a", "b", "c", "d"].map(bytes).into() };
+    assert!(reader.get(&get, u32::MAX).unwrap().records.into_iter().flatten().eq(scanned));
+
+    let mut cursor = reader.scan_with_elements(&MapName::default(), &Scan::default()).unwrap();
+    let keys: Vec<_> =
+        cursor.next_page(u64::MAX).unwrap().records.into_iter().map(|record| record.key).collect();
+    assert_eq!(keys, ["a", "b", "b", "c", "c", "d", "d"]);
+    let mut cursor = reader.scan(&Scan { keys_only: true, ..Scan::default() }).unwrap();
+    assert!(cursor.next_page(u64::MAX).unwrap().records.iter().all(|record| record.value.is_empty()));
+    let one_less = reader.with_value_limit(whole.len() - 1).get(&get, u32::MAX).unwrap();
+    assert_eq!(one_less.records[0].as_ref().unwrap().value.len(), 24);
+}
+
+#[test]
+fn reading_hashes_counts_towards_the_size_of_a_response_even_if_they_are_too_large() {
+    let (_, mut server) = server();
+    server.write(run(vec![hash("a", 200, 200), hash("b", 200, 200)])).unwrap();
+    let get = |keys: &[&str]| Get { keys: keys.iter().map(|key| bytes(key)).collect() };
+    for value_bytes_max in [2000, 3000] {
+        let reader = server.machine.reader().with_value_limit(value_bytes_max);
+        let both = reader.get(&get(&["a", "b"]), 1000);
+        assert!(matches!(both, Err(ReadError::AnswerTooLarge { .. })), "{both:?}");
+        assert_eq!(reader.get(&get(&["a"]), 1000).is_ok(), value_bytes_max == 2000);
+        let page = reader.scan(&Scan::default()).unwrap().next_page(1000).unwrap();
+        assert_eq!((page.records.len(), page.more), (1, true));
     }
 }
