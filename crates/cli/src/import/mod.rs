@@ -10,6 +10,7 @@
 
 mod batches;
 mod detect;
+mod features;
 mod foreign;
 mod hashed;
 mod input_format;
@@ -33,6 +34,7 @@ use raftmap_client::Client;
 use serde_json::json;
 
 use self::batches::{Batches, InFlight, bytes_of, write_batch};
+use self::features::Features;
 use self::hashed::Hashed;
 use self::input_format::InputFormat;
 use self::last_lines::LastLines;
@@ -79,7 +81,8 @@ Examples:
 ///
 /// --from-redis first copies all keys to temporary files. Database 0 goes to the default map, database 1 to the map redis-1, and so on. With
 /// --map, or a database in the address, only one database is imported. Lists and streams are left out, and so is what is too large;
-/// standard error says how many. What changes in Redis meanwhile can be missing: stop the writers first.
+/// standard error says how many. Until all servers of the cluster are upgraded, so are sets, sorted sets, hashes above 1 MiB and the
+/// other databases. What changes in Redis meanwhile can be missing: stop the writers first.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Import {
@@ -149,7 +152,11 @@ impl From<Failure> for Stop {
 impl Import {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let sources = match &self.from_redis {
-            Some(address) => Source::of_redis(address, self.connect.map()?.is_empty())?,
+            Some(address) => {
+                let features =
+                    || self.connect.block_on(async { Features::of(&self.connect.client().await?).await });
+                Source::of_redis(address, self.connect.map()?.is_empty(), features)?
+            }
             None => vec![Source::open(self.path(), self.format, self.empty_values)?],
         };
         let (began, mut counts) = (Instant::now(), Counts::default());
@@ -171,8 +178,12 @@ impl Import {
         total: &mut Counts,
     ) -> Result<(), Failure> {
         let mut content = Hashed::new(&file);
-        let last_lines = LastLines::read(Lines::new(&mut content, format), fastrand::u64(..))
-            .map_err(|error| self.malformed(&error))?;
+        let mut collection = None;
+        let lines = Lines::new(&mut content, format).inspect(|line| {
+            let needing = line.as_ref().ok().filter(|line| features::needs_collections(line));
+            collection = collection.or(needing.map(|line| line.number));
+        });
+        let last_lines = LastLines::read(lines, fastrand::u64(..)).map_err(|error| self.malformed(&error))?;
         let content = content.digest();
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
@@ -180,6 +191,7 @@ impl Import {
             let client = self.connect.client().await?;
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
+            features::check(&client, !self.connect.map()?.is_empty(), collection).await?;
             let mut progress = self.progress(&ImportIdentity::new(content, format, &members))?;
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;

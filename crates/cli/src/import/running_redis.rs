@@ -9,6 +9,7 @@ use raftmap_redis::DATABASES;
 use raftmap_state::validate::RequestLimits;
 use redis::{Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError, RedisResult, Value};
 
+use super::features::Features;
 use super::left_out::LeftOut;
 use super::redis_value::RedisValue;
 
@@ -21,6 +22,9 @@ const BATCH_KEYS: usize = 64;
 
 /// The maximum number of databases to try, in case the server accepts `SELECT` with any number.
 const DATABASES_MAX: usize = 1024;
+
+/// The reason for leaving out what only later versions can store.
+const NEEDS_UPGRADE: &str = "(upgrade all servers of the cluster first)";
 
 /// Why not all keys could be read.
 #[derive(Debug, thiserror::Error)]
@@ -55,22 +59,28 @@ pub(super) fn names_database(text: &str) -> bool {
         || query.split('&').any(|pair| pair.starts_with("db="))
 }
 
+pub(super) fn connect(address: ConnectionInfo) -> Result<Connection, ReadError> {
+    // The Redis library has no timeout for DNS lookups.
+    if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = address.addr() {
+        look_up_within(host, *port, REQUEST_TIMEOUT)
+            .map_err(|reason| RedisError::from(io::Error::other(reason)))?;
+    }
+    let redis = redis::Client::open(address)?.get_connection_with_timeout(REQUEST_TIMEOUT)?;
+    redis.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    Ok(redis)
+}
+
 /// A connection to a running Redis server.
 pub(super) struct RunningRedis {
     redis: Connection,
+    /// What the cluster can store.
+    features: Features,
     pub(super) left_out: LeftOut,
 }
 
 impl RunningRedis {
-    pub(super) fn connect(address: ConnectionInfo) -> Result<Self, ReadError> {
-        // The Redis library has no timeout for DNS lookups.
-        if let ConnectionAddr::Tcp(host, port) | ConnectionAddr::TcpTls { host, port, .. } = address.addr() {
-            look_up_within(host, *port, REQUEST_TIMEOUT)
-                .map_err(|reason| RedisError::from(io::Error::other(reason)))?;
-        }
-        let redis = redis::Client::open(address)?.get_connection_with_timeout(REQUEST_TIMEOUT)?;
-        redis.set_read_timeout(Some(REQUEST_TIMEOUT))?;
-        Ok(Self { redis, left_out: LeftOut::default() })
+    pub(super) fn new(redis: Connection, features: Features) -> Self {
+        Self { redis, features, left_out: LeftOut::default() }
     }
 
     /// Selects the next database after `last` that has keys, and returns its number.
@@ -84,10 +94,11 @@ impl RunningRedis {
             if redis::cmd("DBSIZE").query::<u64>(&mut self.redis)? == 0 {
                 continue;
             }
-            if database < DATABASES {
-                return Ok(Some(database));
-            }
-            let why = format!("of database {database}");
+            let why = match database {
+                DATABASES.. => format!("of database {database}"),
+                _ if self.features.has_maps => return Ok(Some(database)),
+                _ => format!("of database {database} {NEEDS_UPGRADE}"),
+            };
             self.scan(|this, keys| {
                 keys.iter().for_each(|key| this.left_out.add(&why, key));
                 Ok(())
@@ -140,8 +151,17 @@ impl RunningRedis {
         Ok(keys
             .into_iter()
             .zip(kinds)
-            .filter(|(key, kind)| kind != "none" && self.left_out.accepts(key, kind))
+            .filter(|(key, kind)| kind != "none" && self.accepts(key, kind))
             .collect())
+    }
+
+    /// Whether the cluster can store a key with this name and type. If not, records the key as left out.
+    fn accepts(&mut self, key: &[u8], kind: &str) -> bool {
+        if matches!(kind, "set" | "zset") && !self.features.has_collections {
+            self.left_out.add(&format!("of type {kind} {NEEDS_UPGRADE}"), key);
+            return false;
+        }
+        self.left_out.accepts(key, kind)
     }
 
     /// Copies these keys. Returns those whose type has changed.
@@ -185,7 +205,13 @@ impl RunningRedis {
             let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
             let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
             let expires_at_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
-            for line in value.lines(&key, expires_at_ms, &mut self.left_out) {
+            let lines = value.lines(&key, expires_at_ms, &mut self.left_out);
+            // Further lines have elements.
+            if lines.len() > 1 && !self.features.has_collections {
+                self.left_out.add(&format!("with a hash above 1 MiB {NEEDS_UPGRADE}"), &key);
+                continue;
+            }
+            for line in lines {
                 writeln!(output, "{line}")?;
             }
         }

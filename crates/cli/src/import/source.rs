@@ -14,6 +14,7 @@ use raftmap::text::{self, Utf16};
 use raftmap_redis::map_of_database;
 
 use super::detect::{detect_format, is_array, is_on_several_lines, unusable};
+use super::features::Features;
 use super::foreign::csv::Table;
 use super::foreign::{Conversion, rdb};
 use super::input_format::InputFormat;
@@ -109,14 +110,23 @@ impl Source {
 
     /// Copies the keys of a running Redis server. If the address names a database, copies only that one. Otherwise
     /// copies database 0 and, with `all_databases`, every other database that has keys.
-    pub(super) fn of_redis(address: &str, all_databases: bool) -> Result<Vec<Self>, Failure> {
+    /// It leaves out what the `features` of the cluster do not allow.
+    pub(super) fn of_redis(
+        address: &str,
+        all_databases: bool,
+        features: impl FnOnce() -> Result<Features, Failure>,
+    ) -> Result<Vec<Self>, Failure> {
         // The address may contain a password, so the message does not repeat it.
         let unusable =
             |error| Failure::Usage(format!("--from-redis is not the address of a Redis server: {error}"));
         let info = running_redis::address_of(address).map_err(unusable)?;
         let place = info.addr().to_string();
-        let copy_all = || {
-            let mut redis = RunningRedis::connect(info)?;
+        let unreadable = |error: ReadError| {
+            Failure::Failed(format!("cannot read Redis at {place}: {error}\nNothing was written."))
+        };
+        let connection = running_redis::connect(info).map_err(unreadable)?;
+        let mut redis = RunningRedis::new(connection, features()?);
+        let mut copy_all = || {
             let (mut sources, mut next) = (Vec::new(), Some(0));
             while let Some(database) = next {
                 let mut copy = BufWriter::new(temporary()?);
@@ -136,9 +146,7 @@ impl Source {
             }
             Ok(sources)
         };
-        copy_all().map_err(|error: ReadError| {
-            Failure::Failed(format!("cannot read Redis at {place}: {error}\nNothing was written."))
-        })
+        copy_all().map_err(unreadable)
     }
 }
 

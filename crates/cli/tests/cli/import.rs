@@ -449,3 +449,15 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
     let refused = one.run("export --map redis-3 --format csv --base64");
     assert!(refused.err.contains("large Redis collection"), "{refused:?}");
 }
+
+#[test]
+fn a_hash_of_up_to_1_mib_is_imported_as_one_value() {
+    let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
+    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    redis.run("EVAL \"for n = 1, 129 do redis.call('HSET', 'h', n, ('x'):rep(500)) end\" 0\n");
+    run(&mut one.command(["import", "--from-redis", &format!("unix://{}", redis.1.display())])).text();
+    // Only a hash in one value is scanned in one page.
+    assert!(redis_reply(&one, "hscan h 0 count 1").starts_with("0\n"));
+    assert_eq!(redis_reply(&one, "hset h new 1"), "1\n");
+    assert!(!redis_reply(&one, "hscan h 0 count 1").starts_with("0\n"));
+}

@@ -9,6 +9,8 @@ use raftmap_client::MemberStatus;
 use raftmap_raft::NodeId;
 use raftmap_state::LEVEL;
 
+use crate::redis::{ARGUMENTS, Redis};
+use crate::redis_databases::{ask, connect};
 use crate::support::{Load, World, until};
 
 /// The path of the released program.
@@ -135,4 +137,42 @@ async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
     ledger.assert_no_failure();
     world.verify(&ledger).await;
     println!("server {leader} of the newer program led server {last} of the older one");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs a released program: .ci/upgrade"]
+async fn an_import_from_redis_copies_what_released_servers_can_store() {
+    let source = World::start_with(&ARGUMENTS).await;
+    let address = Redis::address_of(&source, source.leader().await.unwrap()).unwrap();
+    let fields = |count, value: &str| (0..count).map(|nth| format!(" f{nth} {value}")).collect::<String>();
+    let hashes =
+        [format!("HSET h{}", fields(129, "v")), format!("HSET large{}", fields(3, &"v".repeat(400_000)))];
+    let mut redis = connect(&address, 0);
+    for line in [&hashes[0], &hashes[1], "SET a 0", "SADD s m", "ZADD z 1 m", "SELECT 1", "SET b 1"] {
+        ask::<redis::Value>(&mut redis, line);
+    }
+
+    let old = PathBuf::from(env::var_os(OLD_BINARY).expect(".ci/upgrade sets RAFTMAP_OLD_BINARY"));
+    let mut target = World::create(|plan| plan.program = old).await;
+    target.start_all().await.unwrap();
+    let run = |world: &World, arguments: &[&str]| {
+        let mut command = Command::new(NEW_BINARY);
+        command.env("RAFTMAP_ENDPOINTS", world.endpoints().join(",")).env("RAFTMAP_CERTS", world.certs_dir());
+        let output = command.args(arguments).output().unwrap();
+        (output.status.code(), output.stdout, String::from_utf8(output.stderr).unwrap())
+    };
+    let (code, out, err) = run(&target, &["import", "--json", "--from-redis", &address]);
+    assert_eq!((code, err.matches("upgrade all servers").count()), (Some(0), 4), "{err}");
+    let counts: serde_json::Value = serde_json::from_slice(&out).unwrap();
+    assert_eq!(
+        ["lines", "keys", "written", "left_out"].map(|name| counts[name].as_u64()),
+        [2, 2, 2, 4].map(Some)
+    );
+
+    let file = source.path("map.jsonl").display().to_string();
+    assert_eq!(run(&source, &["export", "--out", &file]).0, Some(0));
+    for arguments in [&["import", &file][..], &["import", "--from-redis", &address, "--map", "named"]] {
+        let (code, _, err) = run(&target, arguments);
+        assert!(code == Some(1) && err.contains("Upgrade all its servers"), "{arguments:?}: {err}");
+    }
 }

@@ -39,7 +39,7 @@ pub(super) fn parse_header(value: &[u8]) -> Option<(Kind, Layout)> {
 
 impl Kind {
     /// The type of a value; `None` for a string.
-    pub(crate) fn of(value: &[u8]) -> Option<Self> {
+    pub fn of(value: &[u8]) -> Option<Self> {
         parse_header(value).map(|(kind, _)| kind)
     }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use indexmap::IndexMap;
-use raftmap::state::{ElementChanges, ElementsId};
+use raftmap::state::{ElementChanges, ElementsId, WHOLE_HASH_BYTES_MAX};
 
 pub use self::kind::Kind;
 use self::kind::{HEADER_BYTES, Layout, parse_header};
@@ -246,16 +246,22 @@ fn take(rest: &mut Bytes) -> Option<Bytes> {
 /// Encodes a collection as the Redis port stores it, for imports: the value of its key and, if it is large, the changes
 /// that set all its elements. The values of a set must be empty, and those of a sorted set come from [`encode_score`].
 ///
+/// A hash that fits in 1 MiB is one value, which servers of earlier versions can store. Its next change converts it.
+///
 /// # Panics
 /// If a member of a sorted set is longer than [`SORTED_MEMBER_BYTES_MAX`].
 pub fn encode_collection(
     kind: Kind,
     elements: impl IntoIterator<Item = (Bytes, Bytes)>,
 ) -> (Bytes, Option<ElementChanges>) {
-    let mut collection = Collection::new(kind, true);
+    let mut collection = Collection::new(kind, kind != Kind::Hash);
     for (name, value) in elements {
         assert!(kind != Kind::SortedSet || name.len() <= SORTED_MEMBER_BYTES_MAX, "the member is too long");
         collection.set(name, value);
+    }
+    if matches!(&collection.form, Form::Small(small) if HEADER_BYTES + small.bytes > WHOLE_HASH_BYTES_MAX) {
+        collection.may_grow = true;
+        collection.grow();
     }
     match collection.encode() {
         Encoded::Value(value) => (value, None),
