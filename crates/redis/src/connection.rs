@@ -7,6 +7,7 @@ mod handshake;
 mod measured;
 mod output;
 mod pipeline;
+mod queued;
 mod subscriptions;
 mod transactions;
 
@@ -20,8 +21,7 @@ use raftmap::front::{AcceptedConnection, Io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tracing::info;
 
-use self::transactions::Queued;
-use crate::Shared;
+use self::queued::Queued;
 use crate::clients::Listed;
 use crate::draft::KeyState;
 use crate::map::Map;
@@ -29,6 +29,7 @@ use crate::pubsub::{Messages, Topic};
 use crate::reply::{Reply, Version};
 use crate::request::{ProtocolError, Request, Requests};
 use crate::sentinel::Way;
+use crate::shared::Shared;
 
 /// The maximum number of received requests to handle as one batch.
 const BATCH_REQUESTS_MAX: usize = 1024;

@@ -9,12 +9,13 @@ use raftmap::node::Node;
 use raftmap::users::Rights;
 use tokio::task::JoinSet;
 
-use crate::Shared;
 use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
 use crate::source::DATABASES;
 
-pub(crate) struct Databases(Vec<Map>);
+/// Clones share the maps.
+#[derive(Clone)]
+pub(crate) struct Databases(Arc<[Map]>);
 
 impl Databases {
     pub(crate) fn new(node: &Node, timeout: Duration) -> Self {
@@ -40,9 +41,9 @@ impl Databases {
 
 /// Removes all keys of all databases: `FLUSHALL`. Returns `false` if the user may not do that. In databases without keys,
 /// no permission is needed, except in the default one.
-pub(crate) async fn clear_all(shared: &Arc<Shared>, rights: &Rights) -> Result<bool, MapError> {
+pub(crate) async fn clear_all(databases: &Databases, rights: &Rights) -> Result<bool, MapError> {
     let mut clearable = Vec::new();
-    for map in shared.databases.iter() {
+    for map in databases.iter() {
         if map.may_clear(rights) {
             clearable.push(map.database);
         } else if map.database == 0 || map.has_keys().await? {
@@ -51,8 +52,8 @@ pub(crate) async fn clear_all(shared: &Arc<Shared>, rights: &Rights) -> Result<b
     }
     let mut clearing = JoinSet::new();
     for database in clearable {
-        let shared = Arc::clone(shared);
-        clearing.spawn(async move { shared.databases.get(database).clear().await });
+        let databases = databases.clone();
+        clearing.spawn(async move { databases.get(database).clear().await });
     }
     // All of them complete, even if one fails.
     clearing.join_all().await.into_iter().collect::<Result<(), MapError>>()?;

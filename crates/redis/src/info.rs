@@ -5,13 +5,13 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 
-use crate::Shared;
 use crate::cluster::Primary;
 use crate::command::is;
 use crate::key_count::{DatabaseKeys, key_count};
 use crate::reply::Reply;
 use crate::sentinel::{Way, info_lines};
 use crate::server::VERSION;
+use crate::shared::Shared;
 
 /// The sections in the order of Redis, and whether `INFO` without arguments returns them.
 const SECTIONS: [(&str, bool); 12] = [
@@ -146,7 +146,7 @@ async fn section(shared: &Arc<Shared>, way: &Way, name: &str) -> Vec<String> {
         "Sentinel" => info_lines(cluster, way),
         // The keys cannot be counted without a leader.
         _ if !is_ready => Vec::new(),
-        _ => match key_count(shared).await {
+        _ => match key_count(&shared.key_count, &shared.databases).await {
             Some(counted) => counted.databases.iter().map(keyspace_line).collect(),
             None => Vec::new(),
         },

@@ -8,7 +8,7 @@ use raftmap_client::Code;
 use tokio::time::timeout;
 use tracing::debug;
 
-use crate::Shared;
+use crate::databases::Databases;
 use crate::map::MapError;
 
 /// A count is reused for this multiple of the time that counting took.
@@ -52,19 +52,18 @@ impl KeyCount {
 }
 
 /// The number of keys in each database. `None` if it is not known yet.
-pub(crate) async fn key_count(shared: &Arc<Shared>) -> Option<Counted> {
-    if let Some(recent) = shared.key_count.recent() {
+pub(crate) async fn key_count(counts: &Arc<KeyCount>, databases: &Databases) -> Option<Counted> {
+    if let Some(recent) = counts.recent() {
         return Some(recent);
     }
-    let counted = Arc::clone(shared);
+    let (shared, databases) = (Arc::clone(counts), databases.clone());
     let counting = tokio::spawn(async move {
-        let shared = counted;
-        let _running = shared.key_count.running.lock().await;
+        let _running = shared.running.lock().await;
         // Another client may have counted meanwhile.
-        if shared.key_count.recent().is_none() {
-            match count(&shared).await {
+        if shared.recent().is_none() {
+            match count(&databases).await {
                 Ok(counted) => {
-                    *shared.key_count.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(counted);
+                    *shared.last.lock().unwrap_or_else(PoisonError::into_inner) = Some(counted);
                 }
                 Err(error) => debug!(?error, "cannot count the keys"),
             }
@@ -72,12 +71,12 @@ pub(crate) async fn key_count(shared: &Arc<Shared>) -> Option<Counted> {
     });
     // A slow count continues in the background.
     let _late = timeout(WAIT, counting).await;
-    shared.key_count.last()
+    counts.last()
 }
 
-async fn count(shared: &Shared) -> Result<Counted, MapError> {
+async fn count(maps: &Databases) -> Result<Counted, MapError> {
     let (at, mut databases) = (Instant::now(), Vec::new());
-    for map in shared.databases.iter() {
+    for map in maps.iter() {
         let (mut keys, mut expiring) = (0, 0);
         let mut pages = match map.client.scan().keys_only().await {
             // Until all servers of the cluster support named maps, there is only the default one.

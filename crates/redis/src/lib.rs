@@ -9,6 +9,7 @@
 //! |---|---|
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
+//! | `shared` | the state that all connections share |
 //! | `run` | runs consecutive commands in one step |
 //! | `command` | the table of commands, and those on keys, which change a `draft` |
 //! | `collection` | how hashes, sets and sorted sets are stored |
@@ -48,6 +49,7 @@ mod scan;
 mod script;
 mod sentinel;
 mod server;
+mod shared;
 mod slots;
 mod source;
 mod stats;
@@ -72,13 +74,13 @@ pub use self::collection::hash_of;
 pub use self::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, encode_score};
 use self::connection::Connection;
 use self::databases::Databases;
-use self::key_count::KeyCount;
 use self::pubsub::Hub;
 use self::run::Runner;
 use self::scan::Cursors;
 use self::script::Scripts;
 use self::sentinel::Way;
 use self::server::Server;
+use self::shared::{Purpose, Shared};
 pub use self::source::{DATABASES, map_of_database};
 use self::stats::Stats;
 
@@ -98,39 +100,6 @@ pub struct RedisPort {
     stop: CancellationToken,
     connections: TaskTracker,
     drain_timeout: Duration,
-}
-
-/// What a port is for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Purpose {
-    /// All commands. Clients can also use it as a Sentinel.
-    Data,
-    /// The commands of a Sentinel, which name the Redis port with this number. Some libraries reject a Sentinel port
-    /// that also serves data.
-    Sentinel { redis_port: u16 },
-}
-
-/// The state shared by all connections.
-struct Shared {
-    purpose: Purpose,
-    databases: Databases,
-    runner: Runner,
-    cluster: Cluster,
-    clients: Clients,
-    stats: Stats,
-    key_count: KeyCount,
-    cursors: Cursors,
-    scripts: Scripts,
-    hub: Hub,
-    server: Server,
-    reception: ConnectionAcceptor,
-    stop: CancellationToken,
-}
-
-impl Shared {
-    fn is_sentinel(&self) -> bool {
-        self.purpose != Purpose::Data
-    }
 }
 
 impl RedisPort {
@@ -172,7 +141,7 @@ impl RedisPort {
             cluster: Cluster::new(node.clone()),
             clients: Clients::default(),
             stats: Stats::default(),
-            key_count: KeyCount::default(),
+            key_count: Arc::default(),
             cursors: Cursors::default(),
             scripts: Scripts::default(),
             hub: Hub::default(),

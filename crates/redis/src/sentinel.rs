@@ -5,11 +5,11 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use raftmap::node::RedisServer;
 
-use crate::Shared;
 use crate::cluster::{Cluster, PRIMARY_NAME, Primary};
 use crate::command::{Outcome, is};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
+use crate::shared::Shared;
 
 /// How a client has reached this server: the name for which it checked the certificate, or else the address.
 pub(crate) struct Way {

@@ -25,7 +25,6 @@ pub(crate) use self::ranks::LAST_POSITION;
 use self::rows::Rows;
 pub use self::score::{SORTED_MEMBER_BYTES_MAX, encode_score};
 pub(crate) use self::score::{after_score, decode_score, position};
-use self::sorted::small_rank;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::source::{Pairs, Source};
 
@@ -235,6 +234,11 @@ impl Small {
             .shift_remove(name)
             .inspect(|value| self.bytes -= LENGTHS_BYTES + name.len() + value.len())
     }
+}
+
+/// The number of members of a small sorted set before a position.
+fn small_rank(members: &IndexMap<Bytes, Bytes>, position: &[u8]) -> usize {
+    members.partition_point(|member, score| score.iter().chain(member).lt(position))
 }
 
 /// Takes a length and that many bytes from the front.

@@ -1,20 +1,14 @@
 //! Reads a sorted set in its order. A *position* is an encoded score followed by a member.
 
 use bytes::Bytes;
-use indexmap::IndexMap;
 
 use super::ranks::{self, LAST_POSITION};
 use super::score::{SCORE_BYTES, position};
-use super::{Collection, Form};
+use super::{Collection, Form, small_rank};
 use crate::source::Pairs;
 
 /// Skipping up to this many members is faster than looking up a rank.
 const SKIPPED_MAX: usize = 64;
-
-/// The number of members of a small sorted set before a position.
-pub(super) fn small_rank(members: &IndexMap<Bytes, Bytes>, position: &[u8]) -> usize {
-    members.partition_point(|member, score| score.iter().chain(member).lt(position))
-}
 
 impl Collection {
     /// The number of members before a position.

@@ -5,8 +5,9 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
 use super::collections::{ELEMENT_BYTES, Elements, at_least, collect, names, pairs};
+use super::definition::Outcome;
 use super::sets::members_reply;
-use super::{Outcome, is, number};
+use super::words::{is, number};
 use crate::collection::Kind::{Set, SortedSet};
 use crate::collection::{Collection, Kind, decode_score, encode_score};
 use crate::draft::Draft;

@@ -5,7 +5,8 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use super::{Outcome, bulk, is, number};
+use super::definition::Outcome;
+use super::words::{bulk, is, number};
 use crate::collection::{Kind, decode_score};
 use crate::draft::Draft;
 use crate::glob::matches;

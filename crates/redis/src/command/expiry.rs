@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{Outcome, is, number};
+use super::definition::Outcome;
+use super::words::{is, number};
 use crate::draft::{Draft, Expires};
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;

@@ -3,7 +3,9 @@
 use bytes::Bytes;
 
 use super::collections::{collect, names, pairs};
-use super::{Outcome, bulk, number, strings, wrong_number};
+use super::definition::Outcome;
+use super::strings;
+use super::words::{bulk, number, wrong_number};
 use crate::collection::Kind::Hash;
 use crate::draft::Draft;
 use crate::number::parse_double;

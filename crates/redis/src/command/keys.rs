@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 
-use super::{Outcome, is};
+use super::definition::Outcome;
+use super::words::is;
 use crate::collection::Kind;
 use crate::draft::Draft;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::collections::{Elements, collect, names, pairs, remove_found};
-use super::{Outcome, is, number};
+use super::definition::Outcome;
+use super::words::{is, number};
 use crate::collection::Kind::SortedSet;
 use crate::collection::{Collection, LAST_POSITION, after_score, encode_score};
 use crate::draft::Draft;

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::collections::{Elements, collect, names, pop_count, remove_found};
-use super::{Outcome, bulk};
+use super::definition::Outcome;
+use super::words::bulk;
 use crate::collection::Kind::Set;
 use crate::draft::Draft;
 use crate::reply::Reply;

@@ -3,7 +3,8 @@
 use bytes::Bytes;
 
 use super::collections::{Elements, at_least, collect, pairs, pop_count, remove_found};
-use super::{Outcome, is};
+use super::definition::Outcome;
+use super::words::{is, wrong_number};
 use crate::collection::Kind::SortedSet;
 use crate::collection::{
     Collection, LAST_POSITION, SORTED_MEMBER_BYTES_MAX, decode_score, encode_score, position,
@@ -121,7 +122,7 @@ pub(super) fn rank(draft: &mut Draft, words: &[Bytes], reverse: bool) -> Outcome
         [] => false,
         [option] if is(option, "WITHSCORE") => true,
         [_] => return Err(SYNTAX),
-        _ => return Err(super::wrong_number(if reverse { "zrevrank" } else { "zrank" })),
+        _ => return Err(wrong_number(if reverse { "zrevrank" } else { "zrank" })),
     };
     let set = draft.collection(&words[0], SortedSet)?;
     let Some(score) = set.get(&words[1]) else {

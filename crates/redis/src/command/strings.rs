@@ -2,8 +2,9 @@
 
 use bytes::{Bytes, BytesMut};
 
+use super::definition::Outcome;
 use super::expiry::ExpiryOption;
-use super::{Outcome, bulk, is, number};
+use super::words::{bulk, is, number};
 use crate::collection::Kind;
 use crate::decimal::{self, SumError};
 use crate::draft::{Draft, Expires};

@@ -4,11 +4,10 @@ use bytes::Bytes;
 
 use super::algebra::Operator::{Difference, Intersection, Union};
 use super::connection::ConnectionCommand;
+use super::definition::{Command, Outcome, Run};
 use super::key_places::Keys;
 use super::ranges::By;
-use super::{
-    Command, Outcome, Run, algebra, collections, expiry, hashes, keys, ranges, sets, sorted_sets, strings,
-};
+use super::{algebra, collections, expiry, hashes, keys, ranges, sets, sorted_sets, strings};
 use crate::collection::Kind::{Hash, Set, SortedSet};
 use crate::draft::Draft;
 

@@ -131,7 +131,7 @@ impl Connection<'_> {
         rights: &Rights,
     ) -> Result<Outcome, MapError> {
         let is_permitted = match connection_command {
-            ConnectionCommand::FlushAll => databases::clear_all(self.shared, rights).await?,
+            ConnectionCommand::FlushAll => databases::clear_all(&self.shared.databases, rights).await?,
             _ if self.map.may_clear(rights) => {
                 self.map.clear().await?;
                 true

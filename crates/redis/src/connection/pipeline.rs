@@ -9,7 +9,7 @@ use raftmap::users::Rights;
 use tracing::info;
 
 use super::measured::Measured;
-use super::transactions::Others;
+use super::queued::Others;
 use super::{Connection, ConnectionEnd};
 use crate::command;
 use crate::map::{Map, MapError};

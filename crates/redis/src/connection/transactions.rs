@@ -1,7 +1,6 @@
 //! Transactions: the commands between `MULTI` and `EXEC`.
 
 use std::borrow::Cow;
-use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -9,6 +8,7 @@ use raftmap::users::Rights;
 
 use super::Connection;
 use super::pipeline::{Finish, Planned};
+use super::queued::{Others, Queued};
 use crate::command::{Command, ConnectionCommand as Of, Outcome, Run};
 use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
@@ -25,29 +25,6 @@ const WATCHED_MAX: usize = 5000;
 const ONE_DATABASE: Refusal =
     Refusal::new("ERR a transaction can only use keys of one database, including those it watches");
 const QUEUED: Reply = Reply::Status(Cow::Borrowed("QUEUED"));
-
-/// The commands of a transaction that use no keys, each with the number of steps before it.
-pub(super) type Others = VecDeque<(usize, Of, Vec<Bytes>)>;
-
-/// The commands since `MULTI`.
-#[derive(Default)]
-pub(super) struct Queued {
-    /// Commands on keys and scripts, with their arguments.
-    steps: Vec<(&'static Command, Vec<Bytes>)>,
-    /// The database that the transaction selects, if any.
-    database: Option<usize>,
-    others: Others,
-    pub(super) bytes: usize,
-    /// Whether a command was rejected. Then `EXEC` fails.
-    is_failed: bool,
-}
-
-impl Queued {
-    /// The number of commands.
-    pub(super) fn len(&self) -> usize {
-        self.steps.len() + self.others.len()
-    }
-}
 
 impl<'a> Connection<'a> {
     /// Marks an open transaction as failed, because it must not run without the rejected command.

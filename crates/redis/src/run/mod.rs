@@ -7,6 +7,7 @@
 mod direct;
 mod execute;
 mod locks;
+mod runner;
 mod unit;
 
 use std::sync::Arc;
@@ -14,37 +15,23 @@ use std::time::{Duration, Instant};
 
 use raftmap::state::Txn;
 use tokio::runtime::Handle;
-use tokio::sync::{Semaphore, oneshot};
+use tokio::sync::oneshot;
 use tokio::time::sleep;
 
 use self::direct::Direct;
 use self::execute::{Executed, Failed, execute};
-use self::locks::Locks;
+pub(crate) use self::runner::Runner;
 pub(crate) use self::unit::{Step, Task, Unit, UnitResult};
-use crate::Shared;
 use crate::map::{Committed, Map, MapError, Snapshot};
 use crate::refusal::{KEYS_ARE_BUSY, Refusal};
 use crate::reply::Reply;
 use crate::script::{self, Interpreter};
+use crate::shared::Shared;
 
-/// The maximum number of threads that run scripts. Each uses memory, too.
-const SCRIPT_THREADS_MAX: usize = 32;
 /// No further unit joins a request whose arguments have this size.
 const REQUEST_BYTES_MAX: usize = 1 << 20;
 /// The pause between two checks of the feature level of a new cluster.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
-
-/// What the runs of all connections share.
-pub(crate) struct Runner {
-    locks: Locks,
-    script_threads: Semaphore,
-}
-
-impl Runner {
-    pub(crate) fn new() -> Self {
-        Self { locks: Locks::new(), script_threads: Semaphore::new(SCRIPT_THREADS_MAX) }
-    }
-}
 
 /// Runs a prefix of `units`, in order and in one step, and returns its results. The prefix may be empty. The remaining
 /// units have had no effect: call this again for them.

@@ -14,11 +14,11 @@ use super::header::Header;
 use super::tables::sequence;
 use super::values::to_reply;
 use super::{bits, hash, host, json, pack, structs};
-use crate::Shared;
 use crate::draft::Draft;
 use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
+use crate::shared::Shared;
 
 /// The maximum memory of a script.
 const MEMORY_BYTES_MAX: usize = 64 << 20;

@@ -18,8 +18,9 @@ use crate::number::format_double;
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply, Version};
 use crate::scan::{self, KeyFilter};
+use crate::server;
+use crate::shared::Shared;
 use crate::source::database_of;
-use crate::{Shared, server};
 
 /// The maximum run time of a script.
 const TIME_MAX: Duration = Duration::from_secs(5);

@@ -1,0 +1,50 @@
+//! The state that all connections of a port share.
+
+use std::sync::Arc;
+
+use raftmap::front::ConnectionAcceptor;
+use tokio_util::sync::CancellationToken;
+
+use crate::clients::Clients;
+use crate::cluster::Cluster;
+use crate::databases::Databases;
+use crate::key_count::KeyCount;
+use crate::pubsub::Hub;
+use crate::run::Runner;
+use crate::scan::Cursors;
+use crate::script::Scripts;
+use crate::server::Server;
+use crate::stats::Stats;
+
+/// What a port is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// All commands. Clients can also use it as a Sentinel.
+    Data,
+    /// The commands of a Sentinel, which name the Redis port with this number. Some libraries reject a Sentinel port
+    /// that also serves data.
+    Sentinel { redis_port: u16 },
+}
+
+/// The state shared by all connections.
+pub(crate) struct Shared {
+    pub(crate) purpose: Purpose,
+    pub(crate) databases: Databases,
+    pub(crate) runner: Runner,
+    pub(crate) cluster: Cluster,
+    pub(crate) clients: Clients,
+    pub(crate) stats: Stats,
+    pub(crate) key_count: Arc<KeyCount>,
+    pub(crate) cursors: Cursors,
+    pub(crate) scripts: Scripts,
+    pub(crate) hub: Hub,
+    pub(crate) server: Server,
+    pub(crate) reception: ConnectionAcceptor,
+    pub(crate) stop: CancellationToken,
+}
+
+impl Shared {
+    pub(crate) fn is_sentinel(&self) -> bool {
+        self.purpose != Purpose::Data
+    }
+}
