@@ -9,8 +9,8 @@
 //! - A server whose state is wrong counts as damaged until it has the state of another one. No server may copy the
 //!   wrong state before it is detected, since the copy would confirm it. A restart can bring the wrong state back while
 //!   other servers are damaged. Such a cluster need not recover.
-//! - **The accepted gap**: a silent write error in the very last batch before the mark of the log cannot be detected.
-//!   So a server whose disk had one does not stop before another batch or the mark is on the disk.
+//! - The log cannot detect a silent write error in its very last batch (see [`raftmap_log::Log::mark`]). So a server
+//!   whose disk had one does not stop before another batch or a mark is on the disk.
 //!
 //! Any disk may be lost, except the last one that records that the cluster has formed. If a majority is lost, the
 //! cluster need not recover, but it must not form again with an empty log.

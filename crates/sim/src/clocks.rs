@@ -6,7 +6,7 @@ use crate::oracle::Checked;
 use crate::server::START_WALL_MS;
 use crate::world::World;
 
-/// The maximum error of cluster time: the allowed skew, and some more until it is detected.
+/// The maximum error of cluster time: the allowed skew, plus a margin for the time until it is detected.
 const CLUSTER_TIME_ERROR_MAX_MS: i64 = 7_000;
 /// Clocks with a larger drift cannot determine real time.
 const DRIFT_MAX_PPM: u32 = 10_000;
@@ -19,8 +19,8 @@ impl World {
         self.times.check(stamps, drift_ms.cast_signed())
     }
 
-    /// The error of cluster time, if it is too large. The error is corrected once all members support that, so it
-    /// remains if a member is gone and the feature level cannot rise.
+    /// The error of cluster time, if it is too large. It is ignored below the highest feature level: the leader may be
+    /// unable to correct it, and the level cannot rise while a member is gone.
     pub(crate) fn wrong_cluster_time_ms(&self, id: NodeId) -> Option<i64> {
         if !self.has_highest_level(id) {
             return None;

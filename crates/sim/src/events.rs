@@ -14,7 +14,7 @@ use crate::time::Time;
 pub(crate) enum SimEvent {
     /// A server handles the events in its inbox.
     Wake(NodeId),
-    /// The timer of a server with this number expires.
+    /// A server's timer expires. The number identifies the timer.
     Timer(NodeId, u64),
     Arrive(Packet),
     Connect((NodeId, NodeId)),
@@ -23,7 +23,7 @@ pub(crate) enum SimEvent {
     /// The connection with this number is closed, since the other end has lost power.
     ConnectionLost((NodeId, NodeId), u64),
     Written(NodeId),
-    /// The log was idle since the write with this number.
+    /// The log is idle, unless it was written again after the write with this number.
     LogIdle(NodeId, u64),
     Applied(NodeId),
     /// A server has recorded that the cluster has formed.
@@ -44,7 +44,7 @@ pub(crate) enum SimEvent {
     /// The fault with this number is injected.
     Fault(usize),
     FaultEnd(FaultEnd),
-    /// The timer of a client with this number expires.
+    /// A client's timer expires. The first number identifies the client, the second the timer.
     ClientTimer(u32, u64),
     Request(NodeId, Attempt),
     Reply(u32, Ctx, Reply),

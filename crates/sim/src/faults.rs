@@ -160,7 +160,7 @@ impl World {
             self.server(id).disk.set_atomic_bytes(atomic_bytes);
         }
         let was_writing = how.mid_write && self.interrupt_write(id, how.power);
-        // Without a complete log, the loss of the state machine counts as damage.
+        // A compacted log cannot restore the state machine, so its loss then counts as damage.
         let engine_lost =
             how.engine_lost && (!self.servers[&id].has_compacted_log() || self.budget.damage(id));
         self.stop_server(id, how.power, engine_lost);
@@ -243,6 +243,7 @@ impl World {
         server.error_armed = Some(at);
     }
 
+    /// The next write is misdirected by this many `blocks`, or lost if that is `None`.
     fn plan_silent_error(&mut self, target: Target, blocks: Option<i64>) {
         let id = self.resolve(target);
         let server = &self.servers[&id];

@@ -81,14 +81,14 @@ enum CutKind {
 }
 
 impl Cut {
-    /// Whether a disk with the log `disk` may have the log `log` after this truncation.
+    /// Whether this truncation can have turned the durable log `disk` into `log`, which was found at a restart.
     fn explains(&self, log: &[Fingerprint], disk: &[Fingerprint]) -> bool {
         match &self.kind {
             CutKind::Truncation { to, next } => {
                 log.starts_with(&disk[..(*to).min(disk.len())])
                     && log.get(*to).is_none_or(|fingerprint| Some(fingerprint) == next.as_ref())
             }
-            CutKind::Snapshot(server) => log.starts_with(server),
+            CutKind::Snapshot(covered) => log.starts_with(covered),
         }
     }
 }
@@ -108,7 +108,8 @@ pub(crate) struct Oracle {
     servers: BTreeMap<NodeId, ServerView>,
     leaders: BTreeMap<Term, NodeId>,
     committed: Vec<Committed>,
-    /// Never iterated over, so that runs are deterministic.
+    /// For the log matching check: the content hash of each entry, and the term of the entry before it. The hash maps
+    /// are never iterated over, so that runs are deterministic.
     appended: HashMap<(LogIndex, Term), (u64, Option<Term>)>,
     digests: HashMap<LogIndex, u128>,
     /// The highest revision that any client has received.

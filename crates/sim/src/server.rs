@@ -63,8 +63,8 @@ pub(crate) struct Server {
     pub(crate) corrupted_row: Option<CorruptedRow>,
     /// The last index of the latest snapshot that was installed.
     pub(crate) installed: Option<LogIndex>,
-    /// The index and digest of each state since the state became wrong. Comparing them later can show that one was
-    /// correct after all.
+    /// The index and digest of each state since the state became wrong. If one later equals that of the other servers,
+    /// the fault had no effect.
     pub(crate) doubtful_states: Vec<(LogIndex, u128)>,
     /// The number of faults that currently make the disk report that it is nearly full.
     pub(crate) disk_full: u32,
@@ -200,15 +200,15 @@ impl Server {
         let options = log_options(environment);
         let (mut log, recovered) =
             Log::open(self.disk.clone(), Path::new(DATA_DIR), &options).map_err(StartFailure::of_open)?;
-        let named = recovered.base.as_ref().map_or(StateId(0), |base| base.state);
-        self.engines.retain(|state, _| *state == named);
-        let found = self.engines.contains_key(&named);
-        self.engines.entry(named).or_default();
-        let mut machine = self.open_state(named)?;
+        let state_id = recovered.base.as_ref().map_or(StateId(0), |base| base.state);
+        self.engines.retain(|state, _| *state == state_id);
+        let found = self.engines.contains_key(&state_id);
+        self.engines.entry(state_id).or_default();
+        let mut machine = self.open_state(state_id)?;
         if !recovered.is_state_complete(machine.applied().index) {
             // An incomplete state machine is discarded.
-            self.engines.insert(named, MemoryEngine::new());
-            machine = self.open_state(named)?;
+            self.engines.insert(state_id, MemoryEngine::new());
+            machine = self.open_state(state_id)?;
         }
         let found = if found { FoundState::There(machine.applied()) } else { FoundState::Missing };
         let worker = StateWorker::new(machine).map_err(StartFailure::data)?;
@@ -321,7 +321,7 @@ fn log_options(environment: &Environment) -> LogOptions {
     LogOptions {
         segment_bytes: environment.segment_bytes,
         entry_bytes_max: ENTRY_BYTES_MAX,
-        // Zero, because the log measures this time with the real clock, not the simulated one.
+        // Every segment is verified before reuse, because the log measures its age with the real clock.
         sound_for: Duration::ZERO,
         ..LogOptions::default()
     }

@@ -1,4 +1,4 @@
-//! Membership changes during a round, with `raftmap member`, one after another. The operator derives the expected
+//! Changes the membership during a round with `raftmap member`, one change at a time. [`Operator`] derives the expected
 //! members from the results of the commands, and checks that the servers agree.
 
 use std::cmp::Ordering;
@@ -123,8 +123,8 @@ pub(crate) struct Operator {
     program: PathBuf,
     /// The expected members.
     members: BTreeSet<NodeId>,
-    /// Servers that replaced another one in this round. If one of them were removed at once, it would be unclear
-    /// whether the replaced server is removed, too.
+    /// Servers that replaced another one in this round. They are not removed in the same round, because it would be
+    /// unclear whether the replacement had taken effect.
     replacements: BTreeSet<NodeId>,
     /// Servers that were removed in this round.
     gone: BTreeSet<NodeId>,

@@ -146,7 +146,7 @@ pub async fn torture(
     Ok(run.report)
 }
 
-/// Founds a cluster of three servers, without starting it. A *rig* is a cluster with the tools that inject faults; the
+/// Creates a cluster of three servers, without starting it. A *rig* is a cluster with the tools that inject faults; the
 /// *shim* is the preloaded library for disk and clock faults.
 pub(crate) fn create_rig(
     settings: &Settings,

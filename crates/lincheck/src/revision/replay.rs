@@ -1,4 +1,4 @@
-//! Executes the operations in the order of their revisions, and can return to an earlier revision.
+//! Executes the operations in the order of their revisions, and can rewind to an earlier revision.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,7 +23,7 @@ struct Undo {
     state: KeyState,
 }
 
-/// An operation that does not fit.
+/// An operation that contradicts the state of the map.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Conflict {
     pub(super) position: Position,
@@ -43,7 +43,7 @@ pub(super) struct Replay<'a> {
     /// The existing keys, if the history has scans.
     existing: Option<BTreeSet<KeyId>>,
     undo: Vec<Undo>,
-    /// Whether the outcomes of all writes are known. Then the replay never returns further than one operation.
+    /// Whether the outcomes of all writes are known. Then the replay never rewinds more than one operation.
     is_certain: bool,
     /// The writes of unknown outcome in their slots.
     pub(super) placed: BTreeMap<u64, Placement>,
@@ -179,20 +179,20 @@ impl<'a> Replay<'a> {
         self.states[key.index()].cell
     }
 
-    /// Places a write, and returns to the revision before it.
+    /// Places a write, and rewinds to the revision before it.
     pub(super) fn place(&mut self, placement: Placement) {
         self.placed.insert(placement.slot, placement);
-        self.return_to(placement.slot);
+        self.rewind_to(placement.slot);
     }
 
-    /// Removes a placed write, and returns to the revision before it.
+    /// Removes a placed write, and rewinds to the revision before it.
     pub(super) fn remove(&mut self, slot: u64) {
         self.placed.remove(&slot);
-        self.return_to(slot);
+        self.rewind_to(slot);
     }
 
-    /// Returns to the moment before the write with this revision.
-    fn return_to(&mut self, revision: u64) {
+    /// Rewinds to the moment before the write with this revision.
+    fn rewind_to(&mut self, revision: u64) {
         self.undo_from(revision);
         let before = (revision, false);
         self.at = self.at.min(self.order.partition_point(|id| position(self.program.op(*id)) < before));

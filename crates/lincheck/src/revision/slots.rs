@@ -79,12 +79,12 @@ pub(super) struct Context<'a> {
 pub(super) struct Slots {
     /// The slots, the highest one first.
     pub(super) found: Vec<u64>,
-    /// The search's earlier choices that occupy slots in the range.
+    /// The earlier choices of the search that occupy slots in the range. Undoing one of them frees a slot.
     pub(super) causes: BTreeSet<usize>,
     /// Whether equivalent slots were left out.
     pub(super) skipped: bool,
     pub(super) steps: u64,
-    /// Whether the next free slot is not equivalent to the last one found.
+    /// Whether the next free slot must be tried, because it is not equivalent to the last one found.
     differs: bool,
 }
 

@@ -1,4 +1,4 @@
-//! The order of the revisions, compared with the clocks.
+//! Orders the operations by revision, and checks that this agrees with their real-time order.
 
 use std::collections::HashMap;
 
@@ -23,7 +23,7 @@ pub(super) struct Timeline {
 
 impl Timeline {
     /// # Errors
-    /// Returns an error if two writes have the same revision, or if the clocks contradict the order.
+    /// Returns an error if two writes have the same revision, or if the order of revisions contradicts real time.
     pub(super) fn new(program: &Program) -> Result<Self, Contradiction> {
         let mut order: Vec<OpId> = program.ids().filter(|id| program.op(*id).known).collect();
         order.sort_by_key(|id| (position(program.op(*id)), program.op(*id).call));
@@ -39,7 +39,7 @@ impl Timeline {
         }
         let writes = order.iter().map(|id| program.op(*id)).filter(|op| !op.is_read);
         let writes = writes.map(|op| op.revision).collect();
-        let after = check_clocks(program, &order)?;
+        let after = check_real_time_order(program, &order)?;
         Ok(Self { order, writes, after })
     }
 
@@ -49,8 +49,8 @@ impl Timeline {
     }
 }
 
-/// Goes through all calls by time, with the latest position that had returned before each. Returns [`Timeline::after`].
-fn check_clocks(program: &Program, order: &[OpId]) -> Result<HashMap<OpId, u64>, Contradiction> {
+/// Checks that no operation precedes one that had returned before its call. Returns [`Timeline::after`].
+fn check_real_time_order(program: &Program, order: &[OpId]) -> Result<HashMap<OpId, u64>, Contradiction> {
     let mut ends = order.to_vec();
     ends.sort_by_key(|id| program.op(*id).end);
     let mut calls: Vec<OpId> = program.ids().collect();

@@ -9,14 +9,15 @@ use crate::program::{Action, Cell, KeyId, OpId, Program, Seen, ValueId};
 
 use super::timeline::Timeline;
 
-/// Equal requests, which are interchangeable, with one of the branches that can have run.
+/// Identical writes of unknown outcome, which are interchangeable. A transaction has a group for each branch that may
+/// have run.
 pub(super) struct Group {
     pub(super) branch: bool,
     /// Sorted by [`Timeline::after`].
     pub(super) members: Vec<OpId>,
 }
 
-/// The records in responses whose revision is that of one slot.
+/// The keys and values that responses show with the revision of one slot. The write in that slot must have set them.
 type Sighting = Vec<(KeyId, ValueId)>;
 
 /// A write of unknown outcome in a slot, with the branch that ran.
@@ -33,7 +34,7 @@ pub(super) struct Unknowns {
     by_key: HashMap<KeyId, Vec<usize>>,
     /// The records that responses contain for each slot.
     pub(super) seen: BTreeMap<u64, Sighting>,
-    /// The placements without an alternative.
+    /// The placements that are the only explanation for a sighting.
     pub(super) forced: Vec<Placement>,
 }
 
