@@ -1,4 +1,4 @@
-//! The calls of a server: how each reaches a server over the network, and one in the same process.
+//! The calls of the API. Each can be sent over the network, or passed to a server in the same process.
 //!
 //! A new call needs an implementation here, and a method of [`LocalService`] with a default.
 

@@ -44,8 +44,8 @@ impl Client {
         LockRequest { client: self, key: key.into(), value: None, ttl: TTL, wait: None }
     }
 
-    /// Runs for leader: waits until `key` has no leader, and then becomes it. Other programs read the leader from the
-    /// key, which holds `value`, and [watch](Self::watch) it for changes.
+    /// Campaigns for leadership: waits until no other program holds `key`, and then takes it. Other programs read the
+    /// leader from the key, which holds `value`, and [watch](Self::watch) it for changes.
     ///
     /// ```no_run
     /// # async fn example(client: raftmap_client::Client) -> Result<(), raftmap_client::Error> {
@@ -118,8 +118,8 @@ impl LockRequest<'_> {
         let value = value.or_else(|| unique_value.clone()).unwrap_or_default();
         let until = wait.map(|wait| Moment::now() + wait);
         let left = || until.map_or(TIMEOUT_MAX, Moment::left);
-        // Waiting takes a call of its own, but most locks are free. So the first attempt does not wait, unless the lock
-        // was contended last time: then it would most likely fail, at the cost of a write.
+        // A waiting transaction needs a separate call, and most locks are free, so the first attempt does not wait. But
+        // if the lock was contended last time, such an attempt would most likely fail and waste a write.
         let name = (Arc::clone(client.map_name()), key.clone());
         let mut wait_at_server = if client.contended().has(&name) { left() } else { Duration::ZERO };
         loop {
@@ -171,7 +171,7 @@ struct Attempt<'a> {
     client: &'a Client,
     key: &'a Bytes,
     /// The key's value, if it is unique to this attempt: only then is it safe to delete the key. Otherwise the lock
-    /// expires.
+    /// expires. It is set to `None` once the outcome is known.
     unique_value: Option<Bytes>,
 }
 

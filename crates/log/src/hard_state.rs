@@ -3,7 +3,7 @@
 //! ```text
 //!  0  u32  CRC32C of bytes 4..4096          33  …    zeroes
 //!  4  u8   format version, 1                40  u64  last index that a damaged log is known to have reached, or 0
-//!  5  u8   4                                48  u128 cluster
+//!  5  u8   kind, 4                          48  u128 cluster
 //!  6  u16  0                                64  u64  node
 //!  8  u64  counter, incremented per change  72  u64  group
 //! 16  u64  term                             80  …    zeroes
@@ -11,9 +11,8 @@
 //! 32  u8   damaged: 0 or 1
 //! ```
 //! A change writes and syncs slot 0, then slot 1. A crash in between leaves one valid slot. Only a state that is in
-//! both slots has been acknowledged. At the start, the newer one is first copied over the other. A slot does not
-//! record its own position, so a write for slot 1 that the disk misdirects to slot 0 is valid there, and still the
-//! newest.
+//! both slots has been acknowledged. At the start, the newer one is first copied over the other. Both slots have the
+//! same bytes, so it does no harm if the disk misdirects a write from slot 1 to slot 0.
 
 use std::path::{Path, PathBuf};
 

@@ -25,7 +25,7 @@ pub(crate) struct Shared<D: Disk> {
     removed_below: AtomicU64,
     /// The end of the log on the disk: the segment in use, and its number of used blocks.
     end: Mutex<(u64, u32)>,
-    /// Nothing more is written to segments up to this number.
+    /// The last segment in which a scrub found corruption. Nothing more is written to it.
     abandoned: AtomicU64,
     pub(crate) reuse: Reuse,
     /// The first error, which is final.
@@ -220,6 +220,7 @@ impl<D: Disk> LogReader<D> {
 
     /// Reads and verifies the blocks of a span.
     fn read_blocks(&mut self, span: &Span) -> Result<(), ReadError> {
+        // A *part* is the offset of a block in its batch.
         let (first, last) = (first_part(span.start), first_part(span.end - 1));
         let segment = self.segment(span.segment)?;
         self.buffer.resize((last - first + 1) as usize * BLOCK_BYTES);

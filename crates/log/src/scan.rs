@@ -1,4 +1,5 @@
-//! Classifies the blocks that recovery reads. These are pure functions of the bytes.
+//! Classifies the blocks that recovery reads. These are pure functions of the bytes. The crate's documentation defines
+//! *batch*, *mark*, *generation* and *place*.
 //!
 //! [`batch_at`] checks whether there is a valid batch or mark at the expected position. If not, a [`Survey`] of
 //! everything after it distinguishes the normal end of the log, a torn last batch and damage:
@@ -42,7 +43,9 @@ pub(crate) enum Missing {
 
 /// A block, compared with the expected generation and place.
 enum Seen {
+    /// It is zeroed, or left over from an earlier use of the segment's file.
     Old,
+    /// It is valid, and has the expected generation and place.
     Ours(BlockHeader),
     Corrupted(DamageReason),
     UnknownVersion(u8),
@@ -76,8 +79,8 @@ pub(crate) fn blocks_of<'a>(segment: &'a [u8], place: u32, header: &BatchHeader)
     &segment[place as usize * BLOCK_BYTES..][..header.blocks as usize * BLOCK_BYTES]
 }
 
-/// The start of a log whose first segments were removed. The first batch in `segment` records its predecessor. The
-/// batch itself is not verified here.
+/// The position at which a log starts after its first segments were removed. It is taken from the first batch in
+/// `segment`, which has the checksum of its predecessor. The batch itself is not verified here.
 pub(crate) fn start_in_the_middle(
     segment: &[u8],
     ids: &LogIds,

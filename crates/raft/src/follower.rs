@@ -87,8 +87,8 @@ impl Follower {
         self.leader
     }
 
-    /// Called when this node joins a new group. The other nodes most likely join at the same time, so they campaign
-    /// soon, in order of rank.
+    /// Called when this node joins a new group. The other nodes most likely join at the same time, so all of them start
+    /// elections soon, in order of rank.
     pub(crate) fn joined(&mut self, core: &Core, rank: u32) {
         if self.leader.is_none() {
             self.elapsed = 0;

@@ -41,7 +41,7 @@ impl Commits {
         self.in_previous_tick = std::mem::take(&mut self.since_tick);
     }
 
-    /// Whether there are few commits, including this one.
+    /// Counts `commit` if it is new. Returns whether this tick and the previous one each had at most [`FEW_COMMITS`].
     fn are_few(&mut self, commit: LogIndex) -> bool {
         if std::mem::replace(&mut self.latest, commit) != commit {
             self.since_tick += 1;
@@ -77,8 +77,8 @@ pub(crate) struct Leader {
 struct Transfer {
     to: NodeId,
     elapsed: u32,
-    /// Whether `to` was asked to start an election. That waits until it has the whole log, since it might lose
-    /// otherwise, and until all entries are committed, since their clients would not learn the outcome.
+    /// Whether `to` was asked to start an election. The leader first waits until `to` has the whole log, so that it can
+    /// win, and until all entries are committed, so that their clients learn the outcome.
     timeout_now_sent: bool,
 }
 

@@ -121,8 +121,8 @@ pub struct Repair {
     /// The damage that the leader knows of. If the receiver has been damaged again since, it ignores this: it may
     /// have lost more entries that it had acknowledged.
     pub damage: DamageId,
-    /// The last entry of the leader's log, taken after a round in which the receiver was not counted. The receiver
-    /// must durably have the leader's log up to there.
+    /// The receiver must durably have the leader's log up to this entry. It was the leader's last entry when a quorum
+    /// without the receiver confirmed the leader.
     pub to: LogPosition,
 }
 

@@ -36,12 +36,12 @@ pub(crate) struct Progress {
     /// Set once it is removed from the group: the index of that membership, and the heartbeat intervals since.
     pub(crate) removed_at: Option<(LogIndex, u32)>,
     /// Whether an append was answered since the last check for lost appends.
-    answered: bool,
+    append_answered: bool,
     /// The next check for lost appends is due when this round is answered.
-    check_at: Option<u64>,
+    loss_check_round: Option<u64>,
     /// The latest heartbeat round that it answered.
     acked_round: u64,
-    /// The sequence number of that reply among those of all followers.
+    /// The order in which that reply arrived, among those of all followers. Reads prefer the fastest followers.
     reply_sequence: u64,
     /// The last commit index that was sent to it.
     pub(crate) sent_commit: LogIndex,
@@ -93,8 +93,8 @@ impl Progress {
             active: true,
             was_active: true,
             removed_at: None,
-            answered: false,
-            check_at: None,
+            append_answered: false,
+            loss_check_round: None,
             acked_round: 0,
             reply_sequence: 0,
             sent_commit: LogIndex(0),
@@ -193,8 +193,8 @@ impl Progress {
     pub(crate) fn sent(&mut self, last: LogIndex, size_bytes: usize) {
         if self.has_no_pending_append() {
             // Replies to earlier heartbeats tell nothing about this append.
-            self.check_at = None;
-            self.answered = false;
+            self.loss_check_round = None;
+            self.append_answered = false;
         }
         match &mut self.mode {
             Mode::Probe { waiting } | Mode::Snapshot { waiting } => *waiting = true,
@@ -206,11 +206,11 @@ impl Progress {
         }
     }
 
-    /// Handles an accepted append, in the leader's round `now`. A late reply never lowers `matched`.
-    pub(crate) fn accepted(&mut self, matched: LogIndex, now: u64, log: &LogView) {
-        self.answered = true;
+    /// Handles an accepted append. A late reply never lowers `matched`.
+    pub(crate) fn accepted(&mut self, matched: LogIndex, leader_round: u64, log: &LogView) {
+        self.append_answered = true;
         if matched > self.matched {
-            (self.matched, self.matched_round) = (matched, now);
+            (self.matched, self.matched_round) = (matched, leader_round);
         }
         self.next = self.next.max(self.matched.next());
         match &mut self.mode {
@@ -231,7 +231,7 @@ impl Progress {
     /// acknowledged, returns the last acknowledged index.
     pub(crate) fn rejected(&mut self, conflict: Conflict, round: u64, log: &LogView) -> Option<LogIndex> {
         let Conflict { prev, hint } = conflict;
-        self.answered = true;
+        self.append_answered = true;
         let mut lost = None;
         if prev <= self.matched {
             // A rejection older than the acknowledgement is obsolete (scenario 18). But if this append was sent after
@@ -277,7 +277,7 @@ impl Progress {
     /// Called for each round that the heartbeat timer starts. Only these check for lost appends, since rounds for
     /// reads are much more frequent.
     pub(crate) fn heartbeat_round_began(&mut self, round: u64) {
-        self.check_at.get_or_insert(round);
+        self.loss_check_round.get_or_insert(round);
     }
 
     /// Handles a heartbeat reply with its sequence number among those of all followers. Returns whether appends seem
@@ -287,11 +287,11 @@ impl Progress {
         if round > self.acked_round {
             (self.acked_round, self.reply_sequence) = (round, reply_sequence);
         }
-        if self.check_at.is_none_or(|at| round < at) {
+        if self.loss_check_round.is_none_or(|at| round < at) {
             return false;
         }
-        self.check_at = None;
-        let answered = std::mem::take(&mut self.answered);
+        self.loss_check_round = None;
+        let answered = std::mem::take(&mut self.append_answered);
         match &mut self.mode {
             Mode::Probe { waiting } | Mode::Snapshot { waiting } => {
                 *waiting = false;

@@ -16,8 +16,8 @@ use raftmap_state::TimeOffset;
 
 use crate::event::{Notice, Now};
 
-/// The difference up to which cluster time is only slewed and never stepped, even if less skew is allowed, in
-/// milliseconds.
+/// An error of cluster time up to this many milliseconds is corrected gradually (slewed), never by a jump. This holds
+/// even if the allowed skew is smaller.
 const SLEW_ONLY_MAX_MS: u64 = 1_000;
 
 /// Slewing changes log time by at most one millisecond in this many.
@@ -31,8 +31,8 @@ const CORRECTED_AFTER_MS: u64 = 2_000;
 /// running connects within a second.
 const RESUME_AFTER_MS: u64 = 2_000;
 
-/// The length of a window, in milliseconds. Messages can be late, for example after a pause of this process, so the
-/// latest log time of the current and the previous window counts.
+/// A follower uses the highest log time that the leader sent in the last two windows of this many milliseconds. A late
+/// message, for example after a pause of this process, then does not set log time back.
 const WINDOW_MS: u64 = 5_000;
 
 /// The time that a clock showed at some moment.
@@ -57,28 +57,28 @@ impl Reading {
 /// Log time according to messages, some of which may be late.
 #[derive(Clone, Copy, Debug)]
 struct LogTime {
-    /// The latest time received since `since_ms`, and that of the previous window.
-    best: [Reading; 2],
+    /// The highest time received in the current window, and the highest in the previous one.
+    highest: [Reading; 2],
     /// The start of the current window, by the monotonic clock.
     since_ms: u64,
 }
 
 impl LogTime {
     fn new(time_ms: u64, now: Now) -> Self {
-        Self { best: [Reading::new(time_ms, now); 2], since_ms: now.monotonic_ms }
+        Self { highest: [Reading::new(time_ms, now); 2], since_ms: now.monotonic_ms }
     }
 
     fn at(self, now: Now) -> u64 {
-        self.best[0].at(now).max(self.best[1].at(now))
+        self.highest[0].at(now).max(self.highest[1].at(now))
     }
 
     fn update(&mut self, time_ms: u64, now: Now) {
         let reading = Reading::new(time_ms, now);
         if now.monotonic_ms >= self.since_ms + WINDOW_MS {
-            self.best = [reading, self.best[0]];
+            self.highest = [reading, self.highest[0]];
             self.since_ms = now.monotonic_ms;
-        } else if self.best[0].at(now) < time_ms {
-            self.best[0] = reading;
+        } else if self.highest[0].at(now) < time_ms {
+            self.highest[0] = reading;
         }
     }
 }
@@ -188,18 +188,18 @@ impl Clock {
         self.log_time.map(|log_time| log_time.at(now))
     }
 
-    /// At a leader that does not know log time and has applied all entries of earlier terms: continues log time
-    /// according to the wall clocks, unless another server may still send it. If two clocks differ, the earlier one
-    /// counts, since keys that expire too late do less harm than keys that expire too early. Returns the time since
-    /// the last entry.
+    /// Restores log time from the wall clocks, unless another server may still send it. The caller is a leader that has
+    /// applied all entries of earlier terms; `last_entry_ms` is the log time of the last one. If two clocks differ, the
+    /// earlier one counts, since keys that expire too late do less harm than keys that expire too early. Returns the
+    /// time since the last entry.
     pub(crate) fn resume(
         &mut self,
-        reached_ms: u64,
+        last_entry_ms: u64,
         offset: TimeOffset,
         others: &BTreeSet<NodeId>,
         now: Now,
     ) -> Option<u64> {
-        let is_new = reached_ms == 0;
+        let is_new = last_entry_ms == 0;
         let knows_all_clocks = others.iter().all(|other| self.peer_clocks.contains_key(other));
         let has_waited = self.started_ms.is_some_and(|began| now.monotonic_ms >= began + RESUME_AFTER_MS);
         if !is_new && !knows_all_clocks && !has_waited {
@@ -207,9 +207,9 @@ impl Clock {
         }
         let clocks = self.clocks(now);
         let earlier_ms = clocks[(clocks.len() - 1) / 2];
-        let log_time_ms = offset.log_time_ms(earlier_ms).max(reached_ms);
+        let log_time_ms = offset.log_time_ms(earlier_ms).max(last_entry_ms);
         self.log_time = Some(LogTime::new(log_time_ms, now));
-        Some(if is_new { 0 } else { log_time_ms - reached_ms })
+        Some(if is_new { 0 } else { log_time_ms - last_entry_ms })
     }
 
     /// Compares the clocks of these members. Returns a notice if this server's clock became wrong or right.

@@ -143,12 +143,13 @@ impl Standing {
 }
 
 /// Whether a leader may have accepted this server, although its formation is stored as pending. The server counts for
-/// quorums before that record is removed. If it was treated as new after a crash, it could join without a leader,
-/// even if its log has lost entries that it had acknowledged.
+/// quorums before that record is removed. If it were treated as new after a crash, it could join without a leader, even
+/// if its log has lost entries that it had acknowledged.
 fn may_have_been_accepted(recovered: &Recovered) -> bool {
     let hard_state = recovered.hard_state;
     let first_term = recovered.identity.restored_from().map(|from| from.position.term).unwrap_or_default();
-    // A new server is flagged as damaged and has no vote. Real damage sets the same flag, and so hides an acceptance.
+    // Until it is accepted, a new server is flagged as damaged and has no vote. Real damage sets the flag again, so a
+    // server that lost entries may have been accepted too.
     let was_accepted = !hard_state.damaged || hard_state.vote.is_some();
     let lost_entries = recovered.reached.is_some() || matches!(recovered.repair, Repair::Damaged(_));
     hard_state.term > first_term && (was_accepted || lost_entries)

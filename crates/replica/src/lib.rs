@@ -26,6 +26,8 @@
 //! | incarnation | the random ID of a data directory |
 //! | founders | the initial members, with their incarnations |
 //! | introduction | a log entry with the addresses of a member |
+//! | wait | a transaction that waits at the leader until its conditions hold |
+//! | notice | an event that the driver logs for the operator |
 //!
 //! **Where to read.** `replica.rs` connects the parts: it passes each event to consensus and to the parts that it
 //! concerns, and turns their decisions into effects. `replica/serving.rs` has the path of a request,

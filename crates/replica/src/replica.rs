@@ -227,9 +227,9 @@ impl Replica {
         self.unready().is_none()
     }
 
-    /// Why this server cannot serve requests. It can if its state is readable and there is a leader, or was one a
-    /// moment ago: requests wait for the next one, so that a change of leader is not visible unless requests fail. A
-    /// new cluster must also have reached the feature level that all initial members support.
+    /// Why this server cannot serve requests. It needs a readable state and a leader. It stays ready during a short
+    /// election, because requests wait for the next leader. A new cluster must also have reached the feature level that
+    /// all initial members support.
     fn unready(&self) -> Option<Unready> {
         if self.limits.is_shutting_down() {
             return Some(Unready::Fails(Reason::ShuttingDown));

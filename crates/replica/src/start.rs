@@ -61,8 +61,8 @@ pub fn member_of(identity: &Identity) -> Member {
 /// The state machine that the log records, as found at the start.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FoundState {
-    /// The state machine exists and has applied entries up to this one. If it was set aside because it lost data,
-    /// this is the default position.
+    /// The state machine exists and has applied entries up to this one. The index is 0 if it lost data and was replaced
+    /// by an empty one.
     There(LogPosition),
     /// There is no state machine with the recorded ID. Either this is the first start, or the log lost the record
     /// with the current ID.
@@ -75,9 +75,9 @@ pub enum FoundState {
 ///
 /// | found | meaning | result |
 /// |---|---|---|
-/// | the state machine is ahead of the log | the disk lost the log's last batch after its sync and before the next mark, which the log itself cannot show | damaged; a single-node cluster does not start |
-/// | the state machine is behind what the log says was durable ([`Recovered::is_state_complete`]) | the state machine lost data | the caller has set it aside; an empty one takes its place until a snapshot arrives |
-/// | the log names a state machine that is missing | the log lost the record that named the next one | damaged |
+/// | the state machine is ahead of the log | the disk lost the log's last batch after its sync; the log cannot detect that before [`Log::mark`] | damaged; a single-node cluster does not start |
+/// | the state machine is behind what the log says was durable ([`Recovered::is_state_complete`]) | the state machine lost data | the caller has replaced it by an empty one until a snapshot arrives |
+/// | the state machine with the ID in the log is missing | the log lost the record with the current ID | damaged |
 /// | the terms at the last applied entry differ | two histories | the server does not start |
 ///
 /// The terms may differ if the log is already damaged, because a log that lost a truncation contains entries that

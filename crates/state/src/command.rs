@@ -49,7 +49,7 @@ pub enum Body {
     IntroduceMember(Introduction),
     /// Raises the cluster's feature level; see [`crate::LEVEL`]. A lower level changes nothing.
     RaiseLevel(u8),
-    /// Makes all servers hash all their rows at this entry, to find corrupted ones.
+    /// Starts an integrity scan: all servers hash their rows at this entry, to find corrupted ones.
     Scan,
     /// Corrects the times that clients see. Needs [`crate::LEVEL_OF_TIME_OFFSETS`].
     SetTimeOffset(TimeOffset),
@@ -69,7 +69,7 @@ pub struct Write {
     pub answer_bytes_max: u32,
 }
 
-// A write is moved many times on its way, and compilers call `memcpy` for larger values.
+// A write is moved many times, and above 128 bytes each move becomes a call of `memcpy`.
 const _: () = assert!(size_of::<Write>() <= 128);
 
 impl Write {

@@ -31,8 +31,8 @@ const SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
 /// regarded as broken.
 const STALL_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// The maximum number of times that the sender yields while it waits for the callers that it just woke. Each time,
-/// about 60 of them make their next call.
+/// How often the sender yields at most, so that the callers that it just woke can make their next calls. About 60 of
+/// them run per yield.
 const GATHER_PASSES_MAX: usize = 32;
 
 /// The minimum number of callers to wake as a group. Each group of writes needs a disk sync, so small groups cost more

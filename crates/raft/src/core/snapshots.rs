@@ -17,7 +17,7 @@ pub(crate) struct Snapshots {
 enum Stage {
     None,
     Fetching,
-    /// The snapshot is complete, but entries are being applied.
+    /// The snapshot is complete. It is installed as soon as no entries are being applied.
     Ready(Snapshot),
 }
 

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use nix::sys::resource::{UsageWho, getrusage};
 use tokio::runtime::Handle;
 
-/// No disk responds faster.
+/// A read that takes less than this did not wait for a disk.
 const DISK_WAIT_MIN: Duration = Duration::from_micros(30);
 /// Waits are capped at this, so that a single pause of the disk does not move reads to other threads.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(4);

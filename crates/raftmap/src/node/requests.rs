@@ -83,7 +83,7 @@ impl ReadAndWrite for Node {
         let (node, state) = (self.clone(), self.shared.state.get());
         let view = state.reader.open_view().map_err(|error| self.state_failed(error))?;
         Ok(Some(Box::new(move |map, get| {
-            // Keeps the files as long as the view.
+            // Keeps the engine's files while the view is open, even if a snapshot replaces the state.
             let _held = &state;
             let read = || view.get_in(map, get, node.shared.limits.answer_bytes_max);
             node.finish_read(node.shared.reads.timed(read))

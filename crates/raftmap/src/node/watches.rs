@@ -20,7 +20,7 @@ use crate::runtime::StateSlot;
 const TRANSFERS_MAX: usize = 8;
 /// How long a confirmation that this server is up to date remains valid.
 pub(super) const CONFIRMED_FOR: Duration = Duration::from_millis(500);
-/// Time limit for a confirmation. An election takes less if there is a majority.
+/// Time limit for a confirmation. It is long enough for an election.
 const CONFIRM_TIMEOUT: Duration = Duration::from_millis(2500);
 
 /// The state that the watchers of a node share.

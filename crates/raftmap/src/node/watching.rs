@@ -20,7 +20,7 @@ struct NodeWatch {
     /// The watcher as it was before the last page, for [`Watching::take_back`].
     before: Watcher,
     interest: Interest,
-    /// Whether the last read found no further changes. From then on, the signal covers all changes.
+    /// Whether the last read found no further changes. From then on, every change of a watched key raises the signal.
     is_caught_up: bool,
     /// When this server was last known to be up to date.
     confirmed: Instant,
@@ -83,9 +83,9 @@ impl NodeWatch {
     /// Returns the changes up to now.
     async fn read_changes(&mut self, bytes_max: u64) -> Result<Option<WatchPage>, Failure> {
         let node = self.node()?;
-        let first = self.interest.signal.take();
-        if let Some(first) = first.filter(|_| self.is_caught_up) {
-            self.skip_to(Moment { index: LogIndex(first.0 - 1), ..Moment::default() });
+        let first_changed = self.interest.signal.take();
+        if let Some(first_changed) = first_changed.filter(|_| self.is_caught_up) {
+            self.skip_to(Moment { index: LogIndex(first_changed.0 - 1), ..Moment::default() });
         }
         let state = node.shared.state.get();
         self.before = self.watcher.clone();

@@ -55,7 +55,8 @@ impl Target {
     }
 }
 
-/// Duplicates an open file, such as `/dev/stdout` or `/dev/fd/3`. Others may have written to it, and may do so again.
+/// Duplicates an open file, such as `/dev/stdout` or `/dev/fd/3`. Other processes may write to the same file, so it is
+/// never truncated.
 fn open_again(path: &Path) -> io::Result<File> {
     let own = fs::canonicalize("/proc/self/fd")?;
     let standard = match path.strip_prefix(own).ok().and_then(Path::to_str) {

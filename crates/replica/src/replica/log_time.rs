@@ -45,8 +45,8 @@ impl Replica {
         let has_applied_all = self.view.applied_term == self.raft.term();
         let mut others = self.raft.membership().all();
         others.remove(&self.raft.id());
-        let (reached_ms, offset) = (self.view.log_time_ms, self.view.time_offset);
-        if has_applied_all && let Some(passed_ms) = self.clock.resume(reached_ms, offset, &others, now) {
+        let (last_entry_ms, offset) = (self.view.log_time_ms, self.view.time_offset);
+        if has_applied_all && let Some(passed_ms) = self.clock.resume(last_entry_ms, offset, &others, now) {
             self.outbox.notice(Notice::TimeResumed { passed_ms });
             return true;
         }

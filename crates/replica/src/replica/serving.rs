@@ -18,7 +18,7 @@ impl Replica {
         self.requests.insert_client(ctx, deadline_ms);
         let state = match kind {
             RequestKind::Read { .. } => self.health().check_read(),
-            // A change of members may settle which state is right.
+            // Always allowed: if the servers' states differ, a membership change can create a majority for one of them.
             RequestKind::AddMember(_) | RequestKind::RemoveMember(_) => Ok(()),
             _ => self.health().check_write(),
         };

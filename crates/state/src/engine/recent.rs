@@ -1,4 +1,5 @@
-//! Committed rows that are not in tables yet. They are in memory, with the earlier versions that open views need.
+//! The memtable: committed rows that are not in the tables on disk yet. They are kept with the earlier versions that
+//! open views need.
 //!
 //! Commits go to the newest *layer*. When it is large enough, it is sealed: nothing more is written to it. It is
 //! dropped when its rows are in tables and no view uses it.

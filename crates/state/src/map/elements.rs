@@ -22,7 +22,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
         let live = old.as_ref().filter(|row| row.is_live(self.expiry));
         let elements = match live.and_then(|row| row.elements) {
             Some(id) => id,
-            None => self.new_elements()?,
+            None => self.allocate_elements_id()?,
         };
         for (name, value) in changes.iter() {
             let element_key = table::map_key(elements, &name);
@@ -53,8 +53,8 @@ impl<E: Engine> MapStep<'_, '_, E> {
         Ok(())
     }
 
-    /// Takes the next unused ID.
-    fn new_elements(&mut self) -> Result<MapId, StateError> {
+    /// Allocates the map ID for the elements of a key. The row `OWNERS_KEY` counts the IDs allocated so far.
+    fn allocate_elements_id(&mut self) -> Result<MapId, StateError> {
         let used = self.overlay.get(&table::OWNERS_KEY)?.map(decode_owners).transpose()?.unwrap_or(0);
         self.overlay.set(Bytes::from_static(&table::OWNERS_KEY), encode_owners(used + 1));
         Ok(MapId::of_elements(used))

@@ -1,4 +1,5 @@
-//! Chunks: the units of a snapshot stream. Each has a header of fixed length and content.
+//! Chunks: the units of a snapshot stream. Each consists of a fixed-length header and its content. The header contains
+//! the *chain*: a hash of this chunk and all earlier ones.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use xxhash_rust::xxh3::Xxh3;
@@ -82,7 +83,7 @@ fn chain_after(before: u128, chunk: &[u8]) -> u128 {
 }
 
 impl Chunk {
-    /// Reads a chunk. It must have this number, and follow a stream with this chain.
+    /// Reads a chunk. `number` is its expected number, and `chain` is that of the previous chunk.
     pub(super) fn read(bytes: &Bytes, number: u64, chain: u128) -> Result<Self, SnapshotError> {
         if bytes.len() > CHUNK_BYTES_MAX {
             return Err(SnapshotError::TooLarge { bytes: bytes.len(), limit: CHUNK_BYTES_MAX });

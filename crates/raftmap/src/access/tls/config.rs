@@ -23,7 +23,7 @@ pub const ALPN_H2: &[u8] = b"h2";
 /// The ALPN name of HTTP/1.1 (RFC 7301, section 6).
 pub const ALPN_HTTP1: &[u8] = b"http/1.1";
 
-/// The ALPN name of frames between servers without HTTP/2.
+/// The ALPN name of the peer protocol directly over TLS, without HTTP/2.
 pub(crate) const ALPN_PEERS: &[u8] = b"raftmap-peers/1";
 
 /// The cryptographic provider for all connections. Settings name it explicitly, so that they do not depend on the
@@ -164,16 +164,16 @@ impl Credentials {
 
     /// The settings of the client port: HTTP/2 and HTTP/1.1, with or without client certificates.
     pub(super) fn client_port_settings(&self, client_auth: ClientAuth) -> Result<ServerSettings, TlsError> {
-        // If the handshake failed, a browser without a certificate could not show the reason. Such connections are
-        // refused later.
+        // The handshake accepts a client without a certificate, and the connection is refused later. Otherwise, a
+        // browser could not show the reason.
         let requires_certificate = client_auth == ClientAuth::Required;
         let client_auth = if requires_certificate { ClientAuth::Optional } else { client_auth };
         let settings = self.server(client_auth, &[ALPN_H2, ALPN_HTTP1])?;
         Ok(ServerSettings { requires_certificate, ..settings })
     }
 
-    /// The settings of the peer port: frames or HTTP/2, with a required certificate of the CA. Whether it belongs to a
-    /// server of this cluster is checked after the handshake by [`Identity::of_peer`], which can return a reason.
+    /// The settings of the peer port, with or without HTTP/2. It requires a certificate of the CA. Whether it belongs
+    /// to a server of this cluster is checked after the handshake by [`Identity::of_peer`], which can return a reason.
     ///
     /// # Errors
     /// Fails if the certificate does not match the key.

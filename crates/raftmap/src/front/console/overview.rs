@@ -1,6 +1,6 @@
 //! Collects the status of all servers, since a follower knows little about the others. The server that receives the
-//! request asks the others at their client ports, with its own certificate. Where that is not accepted, it uses the
-//! token of the user who made the request.
+//! request asks the others at their client ports, with its own certificate. If a server responds that authentication is
+//! required, it retries with the token of the user who made the request.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -113,6 +113,7 @@ impl<N: ReadAndWrite> Others<N> {
         authorization: Option<&HeaderValue>,
     ) -> Option<v1::ServerView> {
         let connection = self.connection(address).await?;
+        // With `alone`, the other server reports only its own status and asks no further servers.
         let request = v1::OverviewRequest { history_ms, alone: true, ..Default::default() };
         let mut authorization = authorization;
         let mut response = post(&connection, OVERVIEW, &request, None).await?;
