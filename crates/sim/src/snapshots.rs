@@ -18,6 +18,8 @@ const CONNECT_TIME: Spread = Spread(Time::ms(1), Time::ms(300));
 const ATTEMPTS_MAX: u32 = 20;
 /// The percentage of chunks before which the connection is lost.
 const DISCONNECT_PERCENT: u32 = 3;
+/// A chunk of this size holds a whole state.
+const FAST_CHUNK_BYTES: usize = 1 << 20;
 
 impl World {
     pub(crate) fn fetch_snapshot(&mut self, id: NodeId, from: NodeId, at_least: LogIndex) -> Checked {
@@ -57,8 +59,22 @@ impl World {
         // Without a transfer, the snapshot has already arrived.
         if transfer.is_some() {
             self.count_repair("snapshots that became useless");
+            self.are_copies_too_slow |= self.faults_ended;
             self.snapshot_fails(id, "the leader's log begins behind it");
         }
+    }
+
+    /// Raises the rate of copies once, as an operator would, if a server has reported that the log reached its limit
+    /// during a copy. With a tiny limit, the entries of an idle cluster are enough for that. Returns whether it did.
+    pub(crate) fn speed_up_slow_copies(&mut self) -> bool {
+        let environment = &mut self.plan.environment;
+        if !self.are_copies_too_slow || environment.keeps_all() || environment.chunk_bytes == FAST_CHUNK_BYTES
+        {
+            return false;
+        }
+        environment.chunk_bytes = FAST_CHUNK_BYTES;
+        self.count_repair("copies that their operator sped up");
+        true
     }
 
     /// Continues a transfer with the next chunk, or with another attempt to connect.
@@ -218,7 +234,7 @@ impl World {
     pub(crate) fn end_damage_if_complete(&mut self, id: NodeId) {
         let status = self.servers[&id].running.as_ref().map(|running| running.replica.status().raft);
         if status.is_some_and(|status| !status.damaged && !status.state_lost) {
-            self.budget.is_intact_again(id);
+            self.budget.mark_intact(id);
         }
     }
 }

@@ -79,6 +79,8 @@ pub(crate) struct World {
     /// The pending attempts of clients.
     pub(crate) attempts: BTreeMap<Ctx, Attempt>,
     pub(crate) faults_ended: bool,
+    /// Whether a server has cancelled a copy as outdated since then.
+    pub(crate) are_copies_too_slow: bool,
     /// The number of membership changes that were requested.
     pub(crate) changes: u64,
     /// Servers that were correctly informed that they were removed.
@@ -122,6 +124,7 @@ impl World {
             repairs: BTreeMap::new(),
             attempts: BTreeMap::new(),
             faults_ended: false,
+            are_copies_too_slow: false,
             changes: 0,
             notified_removed: BTreeSet::new(),
             joined: BTreeSet::new(),
@@ -217,6 +220,9 @@ impl World {
                     return Ok(false);
                 }
                 self.restart_correct_servers_first();
+                end = self.now + SETTLE_TIMEOUT;
+            }
+            if self.now > end && self.speed_up_slow_copies() {
                 end = self.now + SETTLE_TIMEOUT;
             }
             if self.now > end || self.events > EVENTS_MAX {
