@@ -23,7 +23,7 @@ pub(crate) trait Call: Sync {
     type Response: Send + 'static;
 
     /// Whether a failed attempt cannot have changed anything.
-    const IS_READ: bool;
+    const FAILURE_IS_HARMLESS: bool;
 
     /// Sends the request to the server of `link`, and waits for the response until `until`.
     fn over_network(
@@ -63,7 +63,7 @@ impl Call for Request {
     type Response = Response;
 
     /// This type covers reads and writes. `Client::read` marks the failures of reads as not applied.
-    const IS_READ: bool = false;
+    const FAILURE_IS_HARMLESS: bool = false;
 
     fn over_network(
         &self,
@@ -86,7 +86,7 @@ impl Call for OpenSessionRequest {
     type Response = OpenSessionResponse;
 
     /// A session that was opened by a failed attempt is harmless: it expires unused.
-    const IS_READ: bool = true;
+    const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<OpenSessionResponse, Failed> {
         link.call(until, async |calls, options| {
@@ -107,7 +107,7 @@ impl Call for OpenSessionRequest {
 impl Call for MapsRequest {
     type Response = MapsResponse;
 
-    const IS_READ: bool = true;
+    const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<MapsResponse, Failed> {
         link.call(until, async |calls, options| {
@@ -128,7 +128,7 @@ impl Call for MapsRequest {
 impl Call for MembersRequest {
     type Response = MembersResponse;
 
-    const IS_READ: bool = true;
+    const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<MembersResponse, Failed> {
         link.call(until, async |calls, options| {
@@ -149,7 +149,7 @@ impl Call for MembersRequest {
 impl Call for StatusRequest {
     type Response = StatusResponse;
 
-    const IS_READ: bool = true;
+    const FAILURE_IS_HARMLESS: bool = true;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<StatusResponse, Failed> {
         link.call(until, async |calls, options| {
@@ -170,7 +170,7 @@ impl Call for StatusRequest {
 impl Call for AddMemberRequest {
     type Response = ();
 
-    const IS_READ: bool = false;
+    const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
         link.call(until, async |calls, options| {
@@ -187,7 +187,7 @@ impl Call for AddMemberRequest {
 impl Call for RemoveMemberRequest {
     type Response = ();
 
-    const IS_READ: bool = false;
+    const FAILURE_IS_HARMLESS: bool = false;
 
     async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
         link.call(until, async |calls, options| {

@@ -7,7 +7,7 @@ use crate::program::{Cell, KeyId, Op, OpId, Program};
 #[derive(Debug)]
 pub(crate) enum Finding {
     Linearizable,
-    Not(Contradiction),
+    NotLinearizable(Contradiction),
     Undecided(String),
 }
 

@@ -80,7 +80,9 @@ pub fn check(history: &[Operation], options: &Options) -> Verdict {
         Finding::Linearizable => {
             Verdict::Linearizable(Coverage { operations: program.ops.len(), left_out: program.left_out })
         }
-        Finding::Not(found) => Verdict::NotLinearizable(violation(history, &program, found, options)),
+        Finding::NotLinearizable(found) => {
+            Verdict::NotLinearizable(violation(history, &program, found, options))
+        }
         Finding::Undecided(reason) => Verdict::Undecided(Undecided::Limit(reason)),
     }
 }

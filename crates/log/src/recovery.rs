@@ -12,7 +12,7 @@ use crate::disk::{Disk, DiskFile, ReadFrom};
 use crate::error::{LogError, OpenError};
 use crate::index::{Index, Span};
 use crate::replay::Replay;
-use crate::scan::{Batch, Ending, Missing, Survey, batch_at, blocks_of, start_in_the_middle};
+use crate::scan::{Batch, Ending, Missing, Survey, batch_at, blocks_of, start_after_compaction};
 use crate::segment::SegmentFolder;
 
 /// The result of reading the log.
@@ -90,7 +90,7 @@ impl<D: Disk> Scan<'_, D> {
         self.at.segment_blocks = length_in_blocks(&current);
         if self.at.generation > 1 {
             let lowest = self.at.generation;
-            match start_in_the_middle(&current, &self.ids, lowest) {
+            match start_after_compaction(&current, &self.ids, lowest) {
                 Ok(start) => self.at = start,
                 Err(missing) => return self.survey(missing, (lowest, 0), &current),
             }

@@ -81,7 +81,7 @@ pub(crate) fn blocks_of<'a>(segment: &'a [u8], place: u32, header: &BatchHeader)
 
 /// The position at which a log starts after its first segments were removed. It is taken from the first batch in
 /// `segment`, which has the checksum of its predecessor. The batch itself is not verified here.
-pub(crate) fn start_in_the_middle(
+pub(crate) fn start_after_compaction(
     segment: &[u8],
     ids: &LogIds,
     generation: u64,

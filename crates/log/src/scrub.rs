@@ -14,7 +14,7 @@ use crate::disk::{Disk, DiskFile, UNREADABLE, UNREADABLE_BLOCKS_MAX};
 use crate::error::LogError;
 use crate::reader::Shared;
 use crate::reuse::Hold;
-use crate::scan::{Missing, Survey, batch_at, start_in_the_middle};
+use crate::scan::{Missing, Survey, batch_at, start_after_compaction};
 use crate::segment::blocks_of;
 
 /// How much is read at once.
@@ -247,7 +247,7 @@ impl<D: Disk> Scrub<D> {
             Some(before) => Position { sequence: before.sequence, previous: before.previous, ..here },
             None if reading.number == 1 => here,
             None => {
-                let start = start_in_the_middle(segment, &self.ids, reading.number);
+                let start = start_after_compaction(segment, &self.ids, reading.number);
                 start
                     .map(|start| Position { segment_blocks: reading.blocks, ..start })
                     .map_err(|missing| damage_from(0, missing))?

@@ -9,7 +9,7 @@ use raftmap::node::{Node, NodeId, RedisServer};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
-use crate::pubsub::Hub;
+use crate::pubsub::Broker;
 use crate::refusal::Refusal;
 
 /// How long a server must be unable to serve requests before its clients are disconnected. A slightly slow election
@@ -119,7 +119,7 @@ impl Cluster {
 
     /// Announces each new primary to clients, as Sentinels do, and notices when this server is cut off. Runs as long as the
     /// server.
-    pub(crate) async fn follow(&self, hub: &Hub) {
+    pub(crate) async fn follow(&self, broker: &Broker) {
         let (mut leader, mut ready) = (self.node.leader(), self.ready.clone());
         let mut last_ready = None;
         loop {
@@ -128,7 +128,7 @@ impl Cluster {
             if let Some(Primary::At(now)) = self.primary() {
                 let before = self.last.lock().unwrap_or_else(PoisonError::into_inner).replace(now.clone());
                 if let Some(before) = before.filter(|before| *before != now) {
-                    hub.announce_primary(&format!(
+                    broker.announce_primary(&format!(
                         "{PRIMARY_NAME} {} {} {} {}",
                         before.host, before.port, now.host, now.port
                     ));

@@ -28,7 +28,7 @@ use crate::map::Map;
 use crate::pubsub::{Messages, Topic};
 use crate::reply::{Reply, Version};
 use crate::request::{ProtocolError, Request, Requests};
-use crate::sentinel::Way;
+use crate::sentinel::ClientRoute;
 use crate::shared::Shared;
 
 /// The maximum number of received requests to handle as one batch.
@@ -40,7 +40,7 @@ const READ_BYTES: usize = 16 << 10;
 /// The state of one connection.
 pub(crate) struct Connection<'a> {
     shared: &'a Arc<Shared>,
-    visitor: AcceptedConnection,
+    accepted: AcceptedConnection,
     address: SocketAddr,
     id: u64,
     version: Version,
@@ -64,7 +64,7 @@ pub(crate) struct Connection<'a> {
     channels: usize,
     messages: Messages,
     /// How the client has reached this server.
-    way: Way,
+    route: ClientRoute,
     is_closing: bool,
     requests: Requests,
     out: BytesMut,
@@ -86,15 +86,15 @@ impl From<io::Error> for ConnectionEnd {
 impl<'a> Connection<'a> {
     pub(crate) fn new(
         shared: &'a Arc<Shared>,
-        visitor: AcceptedConnection,
+        accepted: AcceptedConnection,
         address: SocketAddr,
         local_address: SocketAddr,
-        way: Way,
+        route: ClientRoute,
     ) -> Self {
         let id = shared.server.connected();
         Self {
             shared,
-            visitor,
+            accepted,
             address,
             id,
             version: Version::default(),
@@ -111,7 +111,7 @@ impl<'a> Connection<'a> {
             topics_bytes: 0,
             channels: 0,
             messages: Messages::default(),
-            way,
+            route,
             is_closing: false,
             requests: Requests::default(),
             out: BytesMut::new(),
@@ -133,7 +133,7 @@ impl<'a> Connection<'a> {
         while !self.is_closing {
             let (batch, error) = self.next_batch();
             if batch.is_empty() && error.is_none() {
-                if self.visitor.hold(self.bytes()).is_err() {
+                if self.accepted.hold(self.bytes()).is_err() {
                     Reply::Error(OUT_OF_MEMORY.into()).put(&mut self.out, self.version);
                     self.send(io).await?;
                     break;
@@ -142,7 +142,7 @@ impl<'a> Connection<'a> {
                 was_served |= !*cut_off.borrow();
                 tokio::select! {
                     read = io.read_buf(self.requests.buffer()) => if read? == 0 { return Ok(()) },
-                    reason = self.visitor.distrusted() => {
+                    reason = self.accepted.distrusted() => {
                         info!(address = %self.address, reason, "closing a Redis connection");
                         return Ok(());
                     }
@@ -159,7 +159,7 @@ impl<'a> Connection<'a> {
                         };
                         // The client may have unsubscribed since the message was queued.
                         if self.topics.contains(&topic) {
-                            if !self.visitor.rights().is_ok_and(|rights| topic.is_readable_by(&rights)) {
+                            if !self.accepted.rights().is_ok_and(|rights| topic.is_readable_by(&rights)) {
                                 info!(address = %self.address, "closing a Redis connection: its user may not read what it is subscribed to");
                                 return Ok(());
                             }
@@ -199,7 +199,7 @@ impl<'a> Connection<'a> {
 
     /// The requests that have arrived, and the protocol error after them, if any.
     fn next_batch(&mut self) -> (Vec<Request>, Option<ProtocolError>) {
-        let (is_unauthenticated, mut batch) = (self.visitor.rights().is_err(), Vec::new());
+        let (is_unauthenticated, mut batch) = (self.accepted.rights().is_err(), Vec::new());
         // The first request may authenticate the client, which changes the limits for the next one.
         let batch_max = if is_unauthenticated { 1 } else { BATCH_REQUESTS_MAX };
         while batch.len() < batch_max {

@@ -9,7 +9,7 @@ use crate::cluster::Primary;
 use crate::command::is;
 use crate::key_count::{DatabaseKeys, key_count};
 use crate::reply::Reply;
-use crate::sentinel::{Way, info_lines};
+use crate::sentinel::{ClientRoute, info_lines};
 use crate::server::VERSION;
 use crate::shared::Shared;
 
@@ -30,24 +30,24 @@ const SECTIONS: [(&str, bool); 12] = [
 ];
 
 /// Returns the requested sections, and nothing for unknown ones.
-pub(crate) async fn info(shared: &Arc<Shared>, way: &Way, requested: &[Bytes]) -> Reply {
+pub(crate) async fn info(shared: &Arc<Shared>, route: &ClientRoute, requested: &[Bytes]) -> Reply {
     let mut text = String::new();
     for (name, is_default) in SECTIONS {
         let is_requested = |word: &Bytes| {
             is(word, name) || is(word, "all") || is(word, "everything") || (is(word, "default") && is_default)
         };
-        let is_of_port = match shared.is_sentinel() {
+        let is_on_port = match shared.is_sentinel() {
             true => ["Server", "Clients", "Stats", "CPU", "Sentinel"].contains(&name),
             false => name != "Sentinel",
         };
-        if !is_of_port || !(requested.is_empty() && is_default || requested.iter().any(is_requested)) {
+        if !is_on_port || !(requested.is_empty() && is_default || requested.iter().any(is_requested)) {
             continue;
         }
         if !text.is_empty() {
             text.push_str("\r\n");
         }
         text.push_str(&format!("# {name}\r\n"));
-        for line in section(shared, way, name).await {
+        for line in section(shared, route, name).await {
             text.push_str(&line);
             text.push_str("\r\n");
         }
@@ -55,7 +55,7 @@ pub(crate) async fn info(shared: &Arc<Shared>, way: &Way, requested: &[Bytes]) -
     Reply::text(text)
 }
 
-async fn section(shared: &Arc<Shared>, way: &Way, name: &str) -> Vec<String> {
+async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<String> {
     let (server, cluster, stats) = (&shared.server, &shared.cluster, &shared.stats);
     let is_ready = cluster.is_ready();
     match name {
@@ -80,7 +80,7 @@ async fn section(shared: &Arc<Shared>, way: &Way, name: &str) -> Vec<String> {
             let (clients, subscribers) = shared.clients.count();
             vec![
                 format!("connected_clients:{clients}"),
-                format!("maxclients:{}", shared.reception.connections_max()),
+                format!("maxclients:{}", shared.acceptor.connections_max()),
                 "blocked_clients:0".to_owned(),
                 format!("pubsub_clients:{subscribers}"),
             ]
@@ -112,12 +112,12 @@ async fn section(shared: &Arc<Shared>, way: &Way, name: &str) -> Vec<String> {
         .map(str::to_owned)
         .to_vec(),
         "Stats" => {
-            let (channels, patterns) = shared.hub.describe();
+            let (channels, patterns) = shared.broker.describe();
             vec![
                 format!("total_connections_received:{}", server.connections()),
                 format!("total_commands_processed:{}", stats.total()),
                 format!("instantaneous_ops_per_sec:{}", stats.per_second()),
-                format!("rejected_connections:{}", shared.reception.rejected_total()),
+                format!("rejected_connections:{}", shared.acceptor.rejected_total()),
                 format!("total_error_replies:{}", stats.total_errors()),
                 "evicted_keys:0".to_owned(),
                 format!("pubsub_channels:{}", channels.len()),
@@ -143,7 +143,7 @@ async fn section(shared: &Arc<Shared>, way: &Way, name: &str) -> Vec<String> {
         "Commandstats" => stats.command_lines(),
         "Errorstats" => stats.error_lines(),
         "Cluster" => vec!["cluster_enabled:0".to_owned()],
-        "Sentinel" => info_lines(cluster, way),
+        "Sentinel" => info_lines(cluster, route),
         // The keys cannot be counted without a leader.
         _ if !is_ready => Vec::new(),
         _ => match key_count(&shared.key_count, &shared.databases).await {

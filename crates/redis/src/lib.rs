@@ -5,6 +5,12 @@
 //! condition that the keys they have read are still the same. If they are not, the commands run again. The map itself
 //! knows nothing of Redis.
 //!
+//! | term | meaning |
+//! |---|---|
+//! | unit | what runs atomically: one command, one script, or the commands between `MULTI` and `EXEC` |
+//! | draft | the reads and changes of some units, from which their transaction is made |
+//! | direct | a command that is an operation of the map, such as `SET` or `INCR`; it needs no draft |
+//!
 //! | module | contents |
 //! |---|---|
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
@@ -74,11 +80,11 @@ pub use self::collection::hash_of;
 pub use self::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, encode_score};
 use self::connection::Connection;
 use self::databases::Databases;
-use self::pubsub::Hub;
+use self::pubsub::Broker;
 use self::run::Runner;
 use self::scan::Cursors;
 use self::script::Scripts;
-use self::sentinel::Way;
+use self::sentinel::ClientRoute;
 use self::server::Server;
 use self::shared::{Purpose, Shared};
 pub use self::source::{DATABASES, map_of_database};
@@ -107,8 +113,8 @@ impl RedisPort {
     ///
     /// # Errors
     /// If the address of the listener cannot be determined.
-    pub fn open(listener: TcpListener, reception: ConnectionAcceptor, node: &Node) -> io::Result<Self> {
-        Self::open_for(Purpose::Data, listener, reception, node)
+    pub fn open(listener: TcpListener, acceptor: ConnectionAcceptor, node: &Node) -> io::Result<Self> {
+        Self::open_for(Purpose::Data, listener, acceptor, node)
     }
 
     /// Opens a port on `listener` that only tells Redis clients where the primary is, as Sentinels do. `redis_port` is the
@@ -118,25 +124,25 @@ impl RedisPort {
     /// If the address of the listener cannot be determined.
     pub fn open_sentinel(
         listener: TcpListener,
-        reception: ConnectionAcceptor,
+        acceptor: ConnectionAcceptor,
         node: &Node,
         redis_port: u16,
     ) -> io::Result<Self> {
-        Self::open_for(Purpose::Sentinel { redis_port }, listener, reception, node)
+        Self::open_for(Purpose::Sentinel { redis_port }, listener, acceptor, node)
     }
 
     fn open_for(
         purpose: Purpose,
         listener: TcpListener,
-        reception: ConnectionAcceptor,
+        acceptor: ConnectionAcceptor,
         node: &Node,
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let drain_timeout = reception.drain_timeout();
+        let drain_timeout = acceptor.drain_timeout();
         let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
         let shared = Arc::new(Shared {
             purpose,
-            databases: Databases::new(node, reception.request_timeout()),
+            databases: Databases::new(node, acceptor.request_timeout()),
             runner: Runner::new(),
             cluster: Cluster::new(node.clone()),
             clients: Clients::default(),
@@ -144,23 +150,23 @@ impl RedisPort {
             key_count: Arc::default(),
             cursors: Cursors::default(),
             scripts: Scripts::default(),
-            hub: Hub::default(),
+            broker: Broker::default(),
             server: Server::new(address),
-            reception: reception.reject_with(TOO_MANY_CLIENTS),
+            acceptor: acceptor.reject_with(TOO_MANY_CLIENTS),
             stop: stop.clone(),
         });
         let subscriptions = Arc::clone(&shared);
         connections.spawn(async move {
             let client = &subscriptions.databases.default_map().client;
             tokio::select! {
-                () = subscriptions.hub.run(client), if purpose == Purpose::Data => {}
+                () = subscriptions.broker.run(client), if purpose == Purpose::Data => {}
                 () = subscriptions.stop.cancelled() => {}
             }
         });
         let followed = Arc::clone(&shared);
         connections.spawn(async move {
             tokio::select! {
-                () = followed.cluster.follow(&followed.hub) => {}
+                () = followed.cluster.follow(&followed.broker) => {}
                 () = sample(&followed.stats) => {}
                 () = followed.stop.cancelled() => {}
             }
@@ -220,7 +226,7 @@ async fn accept(shared: Arc<Shared>, listener: TcpListener, connections: TaskTra
 async fn serve(shared: Arc<Shared>, socket: TcpStream, address: SocketAddr) {
     let served = async {
         let local_address = socket.local_addr()?;
-        let (io, visitor) = shared.reception.receive(socket, address).await?;
+        let (io, accepted) = shared.acceptor.receive(socket, address).await?;
         let server_name = match &io {
             Io::Left(_) => None,
             Io::Right(tls) => tls.get_ref().1.server_name(),
@@ -229,8 +235,8 @@ async fn serve(shared: Arc<Shared>, socket: TcpStream, address: SocketAddr) {
             Purpose::Data => local_address.port(),
             Purpose::Sentinel { redis_port } => redis_port,
         };
-        let way = Way::new(server_name, SocketAddr::new(local_address.ip(), redis_port));
-        Connection::new(&shared, visitor, address, local_address, way).serve(io).await
+        let route = ClientRoute::new(server_name, SocketAddr::new(local_address.ip(), redis_port));
+        Connection::new(&shared, accepted, address, local_address, route).serve(io).await
     };
     match served.await {
         Ok(()) => debug!(%address, "Redis client disconnected"),

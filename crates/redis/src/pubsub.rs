@@ -117,7 +117,7 @@ impl MessageQueue {
 
     /// Marks that messages to `topic` were lost, by a message without content.
     fn lose(&self, topic: &Topic) {
-        let _closed = self.sender.send((topic.clone(), Reply::Nothing, 0));
+        let _closed = self.sender.send((topic.clone(), Reply::Null, 0));
     }
 }
 
@@ -150,7 +150,7 @@ impl State {
 
 /// The subscriptions of all connections of this server.
 #[derive(Default)]
-pub(crate) struct Hub {
+pub(crate) struct Broker {
     state: Mutex<State>,
     changed: Notify,
 }
@@ -173,7 +173,7 @@ impl Messages {
     pub(crate) async fn next(&mut self) -> Option<(Topic, Reply)> {
         let (topic, message, bytes) = self.receiver.recv().await?;
         let queued_bytes = self.queue.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
-        let is_complete = queued_bytes <= QUEUE_BYTES_MAX && message != Reply::Nothing;
+        let is_complete = queued_bytes <= QUEUE_BYTES_MAX && message != Reply::Null;
         is_complete.then_some((topic, message))
     }
 
@@ -185,7 +185,7 @@ impl Messages {
     }
 }
 
-impl Hub {
+impl Broker {
     fn state(&self) -> MutexGuard<'_, State> {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -423,20 +423,20 @@ mod tests {
 
     #[test]
     fn a_new_subscriber_gets_each_message_once() {
-        let (hub, mut old, mut new) = (Hub::default(), Messages::default(), Messages::default());
+        let (broker, mut old, mut new) = (Broker::default(), Messages::default(), Messages::default());
         let topic = |name: &'static str| Topic::Channel(name.into());
-        hub.subscribe(topic("a"), 1, 10, &old);
-        assert_eq!(hub.state().include_all(), 10);
-        hub.deliver(published(11, "a"));
+        broker.subscribe(topic("a"), 1, 10, &old);
+        assert_eq!(broker.state().include_all(), 10);
+        broker.deliver(published(11, "a"));
         // The watch does not include "b" yet, and continues for a moment.
-        hub.subscribe(topic("b"), 2, 11, &new);
-        hub.deliver(published(12, "b"));
-        hub.deliver(published(13, "a"));
-        assert_eq!(hub.state().include_all(), 11);
+        broker.subscribe(topic("b"), 2, 11, &new);
+        broker.deliver(published(12, "b"));
+        broker.deliver(published(13, "a"));
+        assert_eq!(broker.state().include_all(), 11);
         // If the new watch fails, the next one starts at the same revision.
-        assert_eq!(hub.state().include_all(), 11);
+        assert_eq!(broker.state().include_all(), 11);
         for (revision, channel) in [(12, "b"), (13, "a"), (14, "a"), (15, "b")] {
-            hub.deliver(published(revision, channel));
+            broker.deliver(published(revision, channel));
         }
         let count = |messages: &mut Messages| {
             let count = messages.receiver.len();
@@ -448,23 +448,24 @@ mod tests {
 
     #[tokio::test]
     async fn a_subscriber_is_disconnected_if_the_watch_has_a_gap() {
-        let (hub, mut messages, mut later) = (Hub::default(), Messages::default(), Messages::default());
-        hub.subscribe(Topic::Channel("a".into()), 1, 10, &messages);
-        hub.subscribe(Topic::Channel("a".into()), 2, 20, &later);
-        hub.state().include_all();
-        hub.deliver(Changes { revision: 20, time_ms: 0, reset: true, changes: Vec::new() });
-        hub.deliver(published(21, "a"));
+        let (broker, mut messages, mut later) = (Broker::default(), Messages::default(), Messages::default());
+        broker.subscribe(Topic::Channel("a".into()), 1, 10, &messages);
+        broker.subscribe(Topic::Channel("a".into()), 2, 20, &later);
+        broker.state().include_all();
+        broker.deliver(Changes { revision: 20, time_ms: 0, reset: true, changes: Vec::new() });
+        broker.deliver(published(21, "a"));
         assert_eq!(messages.next().await, None, "it may have missed messages");
         assert!(later.next().await.is_some(), "it has subscribed after the gap");
     }
 
     #[tokio::test]
     async fn a_new_primary_is_announced_without_the_map() {
-        let (hub, mut by_name, mut by_pattern) = (Hub::default(), Messages::default(), Messages::default());
-        hub.subscribe(Topic::Channel("+switch-master".into()), 1, 0, &by_name);
-        hub.subscribe(Topic::Pattern("+*".into()), 2, 10, &by_pattern);
-        assert_eq!(hub.state().include_all(), 10, "the channel needs no watch");
-        hub.announce_primary("mymaster a 1 b 2");
+        let (broker, mut by_name, mut by_pattern) =
+            (Broker::default(), Messages::default(), Messages::default());
+        broker.subscribe(Topic::Channel("+switch-master".into()), 1, 0, &by_name);
+        broker.subscribe(Topic::Pattern("+*".into()), 2, 10, &by_pattern);
+        assert_eq!(broker.state().include_all(), 10, "the channel needs no watch");
+        broker.announce_primary("mymaster a 1 b 2");
         let texts =
             |parts: &[&'static str]| Reply::Push(parts.iter().map(|part| Reply::text(*part)).collect());
         let message = by_name.next().await.unwrap().1;
@@ -475,17 +476,17 @@ mod tests {
 
     #[test]
     fn keyspace_notifications_require_a_matching_subscription() {
-        let (hub, mut messages) = (Hub::default(), Messages::default());
-        hub.subscribe(Topic::Pattern("*".into()), 1, 10, &messages);
-        hub.state().include_all();
+        let (broker, mut messages) = (Broker::default(), Messages::default());
+        broker.subscribe(Topic::Pattern("*".into()), 1, 10, &messages);
+        broker.state().include_all();
         let mut put = published(11, "a");
         put.changes[0].kind = ChangeKind::Put;
-        hub.deliver(put.clone());
+        broker.deliver(put.clone());
         assert!(messages.receiver.try_recv().is_err());
-        hub.subscribe(Topic::Pattern("__keyspace@0__:*".into()), 1, 11, &messages);
-        hub.state().include_all();
+        broker.subscribe(Topic::Pattern("__keyspace@0__:*".into()), 1, 11, &messages);
+        broker.state().include_all();
         (put.revision, put.changes[0].revision) = (12, 12);
-        hub.deliver(put);
+        broker.deliver(put);
         let (topic, ..) = messages.receiver.try_recv().unwrap();
         assert_eq!(topic.name(), "__keyspace@0__:*");
     }

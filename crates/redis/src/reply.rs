@@ -27,7 +27,7 @@ pub(crate) enum Reply {
     /// In version 2, its digits.
     Double(f64),
     Bulk(Bytes),
-    Nothing,
+    Null,
     /// A null reply in place of an array.
     NullArray,
     Array(Vec<Self>),
@@ -53,8 +53,8 @@ impl Reply {
         }
     }
 
-    pub(crate) fn bool(is_so: bool) -> Self {
-        Self::Integer(is_so.into())
+    pub(crate) fn bool(is_true: bool) -> Self {
+        Self::Integer(is_true.into())
     }
 
     pub(crate) fn count(count: usize) -> Self {
@@ -92,8 +92,8 @@ impl Reply {
                 out.put_slice(bytes);
                 out.put_slice(b"\r\n");
             }
-            Self::Nothing | Self::NullArray if is_version_three => out.put_slice(b"_\r\n"),
-            Self::Nothing => out.put_slice(b"$-1\r\n"),
+            Self::Null | Self::NullArray if is_version_three => out.put_slice(b"_\r\n"),
+            Self::Null => out.put_slice(b"$-1\r\n"),
             Self::NullArray => out.put_slice(b"*-1\r\n"),
             Self::Array(all) | Self::Set(all) | Self::Push(all) => {
                 let kind = match self {
@@ -157,7 +157,7 @@ mod tests {
             Reply::Error("ERR a\r\nb".into()),
             Reply::Integer(-7),
             Reply::text("x"),
-            Reply::Nothing,
+            Reply::Null,
             Reply::NullArray,
             Reply::Map(vec![(Reply::text("k"), Reply::bool(true))]),
             Reply::Pairs(vec![(Reply::text("f"), Reply::bool(false))]),

@@ -12,32 +12,32 @@ use crate::reply::Reply;
 use crate::shared::Shared;
 
 /// How a client has reached this server: the name for which it checked the certificate, or else the address.
-pub(crate) struct Way {
+pub(crate) struct ClientRoute {
     pub(crate) host: String,
     pub(crate) port: u16,
 }
 
-impl Way {
+impl ClientRoute {
     pub(crate) fn new(server_name: Option<&str>, address: SocketAddr) -> Self {
         let host = server_name.map_or_else(|| address.ip().to_canonical().to_string(), str::to_owned);
         Self { host, port: address.port() }
     }
 }
 
-/// The host and port of the primary, for a client that reached this server by `way`.
-fn place(primary: Primary, way: &Way) -> (String, u16) {
+/// The host and port of the primary, for a client that reached this server by `route`.
+fn place(primary: Primary, route: &ClientRoute) -> (String, u16) {
     match primary {
-        Primary::Here => (way.host.clone(), way.port),
+        Primary::Here => (route.host.clone(), route.port),
         Primary::At(server) => (server.host, server.port),
     }
 }
 
 /// `SENTINEL`.
-pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, way: &Way) -> Outcome {
+pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, route: &ClientRoute) -> Outcome {
     let cluster = &shared.cluster;
     let is_one_of = |names: &[&str]| names.iter().any(|name| is(&words[0], name));
     // A server that is cut off knows no primary, so clients ask the next one.
-    let primary = cluster.primary().map(|primary| place(primary, way));
+    let primary = cluster.primary().map(|primary| place(primary, route));
     let others = || {
         let own = cluster.own_id();
         cluster.servers().into_iter().filter(move |server| server.id != own)
@@ -120,9 +120,9 @@ fn described(server: &RedisServer, flags: &str, more: &[(&'static str, String)])
 }
 
 /// The section of `INFO` that only Sentinels have.
-pub(crate) fn info_lines(cluster: &Cluster, way: &Way) -> Vec<String> {
+pub(crate) fn info_lines(cluster: &Cluster, route: &ClientRoute) -> Vec<String> {
     let Some(primary) = cluster.primary() else { return vec!["sentinel_masters:0".to_owned()] };
-    let ((host, port), servers) = (place(primary, way), cluster.servers().len().max(1));
+    let ((host, port), servers) = (place(primary, route), cluster.servers().len().max(1));
     let others = servers - 1;
     vec![
         "sentinel_masters:1".to_owned(),

@@ -9,7 +9,7 @@ use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::databases::Databases;
 use crate::key_count::KeyCount;
-use crate::pubsub::Hub;
+use crate::pubsub::Broker;
 use crate::run::Runner;
 use crate::scan::Cursors;
 use crate::script::Scripts;
@@ -37,9 +37,9 @@ pub(crate) struct Shared {
     pub(crate) key_count: Arc<KeyCount>,
     pub(crate) cursors: Cursors,
     pub(crate) scripts: Scripts,
-    pub(crate) hub: Hub,
+    pub(crate) broker: Broker,
     pub(crate) server: Server,
-    pub(crate) reception: ConnectionAcceptor,
+    pub(crate) acceptor: ConnectionAcceptor,
     pub(crate) stop: CancellationToken,
 }
 

@@ -10,7 +10,7 @@ use crate::cluster::{Cluster, Primary};
 use crate::command::{Outcome, is, wrong_number};
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
-use crate::sentinel::Way;
+use crate::sentinel::ClientRoute;
 
 const SLOTS: u16 = 16_384;
 
@@ -21,7 +21,7 @@ struct Member {
     is_own: bool,
 }
 
-fn members(cluster: &Cluster, way: &Way) -> Result<Vec<Member>, Refusal> {
+fn members(cluster: &Cluster, route: &ClientRoute) -> Result<Vec<Member>, Refusal> {
     let Some(primary) = cluster.primary() else {
         return Err(Refusal("CLUSTERDOWN this server has no connection to a majority".into()));
     };
@@ -29,7 +29,7 @@ fn members(cluster: &Cluster, way: &Way) -> Result<Vec<Member>, Refusal> {
     let member = |server: RedisServer| Member { id: node_id(server.id), is_own: server.id == own_id, server };
     Ok(match primary {
         Primary::Here => {
-            vec![member(RedisServer { id: own_id, host: way.host.clone(), port: way.port })]
+            vec![member(RedisServer { id: own_id, host: route.host.clone(), port: route.port })]
         }
         Primary::At(primary) => {
             let others = cluster.servers().into_iter().filter(|server| server.id != primary.id);
@@ -44,7 +44,7 @@ fn node_id(id: NodeId) -> String {
 }
 
 /// `CLUSTER`.
-pub(crate) fn cluster(words: &[Bytes], cluster: &Cluster, way: &Way) -> Outcome {
+pub(crate) fn cluster(words: &[Bytes], cluster: &Cluster, route: &ClientRoute) -> Outcome {
     let named = |name: &str| is(&words[0], name);
     match words {
         [_] if named("SLOTS") => {
@@ -57,18 +57,18 @@ pub(crate) fn cluster(words: &[Bytes], cluster: &Cluster, way: &Way) -> Outcome 
                 ])
             };
             let range = [Reply::Integer(0), Reply::Integer((SLOTS - 1).into())];
-            let nodes = members(cluster, way)?.into_iter().map(node);
+            let nodes = members(cluster, route)?.into_iter().map(node);
             Ok(Reply::Array(vec![Reply::Array(range.into_iter().chain(nodes).collect())]))
         }
         [_] if named("SHARDS") => {
             let slots = Reply::Array(vec![Reply::Integer(0), Reply::Integer((SLOTS - 1).into())]);
             let nodes =
-                members(cluster, way)?.into_iter().enumerate().map(|(place, member)| shard(place, member));
+                members(cluster, route)?.into_iter().enumerate().map(|(place, member)| shard(place, member));
             let nodes = Reply::Array(nodes.collect());
             let shard = vec![(Reply::text("slots"), slots), (Reply::text("nodes"), nodes)];
             Ok(Reply::Array(vec![Reply::Map(shard)]))
         }
-        [_] if named("NODES") => Ok(Reply::text(nodes(&members(cluster, way)?))),
+        [_] if named("NODES") => Ok(Reply::text(nodes(&members(cluster, route)?))),
         [_] if named("INFO") => {
             let known = cluster.servers().len().max(1);
             let (state, assigned) = if cluster.is_ready() { ("ok", SLOTS) } else { ("fail", 0) };

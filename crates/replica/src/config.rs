@@ -1,7 +1,7 @@
 use raftmap_state::{LEVEL, Member, SessionLimits};
 
 use crate::compaction::CompactionConfig;
-use crate::formation::Standing;
+use crate::formation::JoinState;
 
 /// Replica settings.
 #[derive(Clone, Debug)]
@@ -10,7 +10,7 @@ pub struct ReplicaConfig {
     /// This server's identity from its data directory.
     pub member: Member,
     /// Whether this server belongs to a cluster yet.
-    pub standing: Standing,
+    pub join_state: JoinState,
     /// The highest feature level that this version supports; see [`raftmap_state::LEVEL`].
     pub level: u8,
     /// The limits for sessions that this server opens.
@@ -51,7 +51,7 @@ impl ReplicaConfig {
         Self {
             raft,
             member,
-            standing: Standing::Joined(None),
+            join_state: JoinState::Joined(None),
             level: LEVEL,
             session_limits: SessionLimits::default(),
             session_in_use_ms: 60_000,

@@ -8,7 +8,7 @@ use raftmap_state::{
 
 use crate::digests::{DigestKind, StateDigest};
 use crate::failure::Failure;
-use crate::formation::{Joined, Unformed};
+use crate::formation::{FormationWait, Joined};
 use crate::peer::PeerBatch;
 use crate::peers::RefusalKind;
 use crate::view::StateView;
@@ -99,7 +99,7 @@ pub enum Event {
     Space(DiskSpace),
     /// Transfers leadership without failing requests, if this server is the leader. Ends when this server becomes a
     /// follower, or with a [`Notice::Raft`] about a failed transfer. Nothing happens if no server can take over.
-    HandOver {
+    TransferLeadership {
         /// The new leader. `None`: the connected voter with the most complete log.
         to: Option<NodeId>,
     },
@@ -294,7 +294,7 @@ pub enum Notice {
     /// This server joined its cluster, and may vote.
     Joined(Joined),
     /// What this new server is waiting for. Sent after each change.
-    Unformed(Unformed),
+    FormationWait(FormationWait),
     /// Another server claims that this one lost its data, but this server's data lists it as a member. So there are
     /// two clusters.
     DataLossDisputed {

@@ -23,7 +23,7 @@ use crate::peers::Peers;
 
 /// Whether a server belongs to a cluster when it starts.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Standing {
+pub enum JoinState {
     /// Not yet: the server is new or has lost its disk.
     New {
         /// The members of the cluster to form.
@@ -46,16 +46,16 @@ pub enum FormationMessage {
 
 /// What a new server is waiting for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Unformed {
+pub struct FormationWait {
     /// Initial members that are not connected to it.
     pub missing: Vec<NodeId>,
     /// New initial members that are not connected to all others.
-    pub apart: Vec<NodeId>,
+    pub partly_connected: Vec<NodeId>,
     /// Servers that belong to a cluster. If there are any, a leader must accept this server.
     pub joined: Vec<NodeId>,
 }
 
-impl fmt::Display for Unformed {
+impl fmt::Display for FormationWait {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("this server is new: it does not vote until ")?;
         if !self.joined.is_empty() {
@@ -69,8 +69,8 @@ impl fmt::Display for Unformed {
         if !self.missing.is_empty() {
             write!(f, "; {} missing", describe(&self.missing, "is", "are"))?;
         }
-        if !self.apart.is_empty() {
-            write!(f, "; {} not see all others", describe(&self.apart, "does", "do"))?;
+        if !self.partly_connected.is_empty() {
+            write!(f, "; {} not see all others", describe(&self.partly_connected, "does", "do"))?;
         }
         Ok(())
     }
@@ -109,7 +109,7 @@ pub(crate) struct Formation {
     /// Whether it has just formed a cluster with the others and cannot vote yet.
     just_formed: bool,
     /// What was last reported to the operator.
-    reported: Option<Unformed>,
+    reported: Option<FormationWait>,
 }
 
 #[derive(Debug)]
@@ -122,7 +122,7 @@ enum Stage {
     Joined(Option<FormationRecord>),
 }
 
-impl Standing {
+impl JoinState {
     pub fn of(recovered: &Recovered) -> Self {
         match &recovered.formation {
             Some(Stored::Formed(founders)) => Self::Joined(Some(founders.clone())),
@@ -170,12 +170,12 @@ pub fn is_alone(recovered: &Recovered) -> bool {
 
 impl Formation {
     /// A new server repeats its message every `repeat_ticks`.
-    pub(crate) fn new(standing: Standing, peers: &Peers, repeat_ticks: u32) -> Self {
+    pub(crate) fn new(join_state: JoinState, peers: &Peers, repeat_ticks: u32) -> Self {
         let own = peers.own_id();
-        let stage = match standing {
-            Standing::New { initial_members } => Stage::New { initial_members },
-            Standing::Alone => Stage::Joined(record_if_all_connected(&[own].into(), peers)),
-            Standing::Joined(founders) => Stage::Joined(founders),
+        let stage = match join_state {
+            JoinState::New { initial_members } => Stage::New { initial_members },
+            JoinState::Alone => Stage::Joined(record_if_all_connected(&[own].into(), peers)),
+            JoinState::Joined(founders) => Stage::Joined(founders),
         };
         Self {
             own,
@@ -300,7 +300,7 @@ impl Formation {
     }
 
     /// Returns [`Self::unformed`] if it has changed since the last call.
-    pub(crate) fn take_changed(&mut self, peers: &Peers) -> Option<Unformed> {
+    pub(crate) fn take_changed(&mut self, peers: &Peers) -> Option<FormationWait> {
         let unformed = self.unformed(peers);
         let has_changed = self.reported != unformed;
         self.reported.clone_from(&unformed);
@@ -308,13 +308,15 @@ impl Formation {
     }
 
     /// What this server is waiting for, if it is new.
-    pub(crate) fn unformed(&self, peers: &Peers) -> Option<Unformed> {
+    pub(crate) fn unformed(&self, peers: &Peers) -> Option<FormationWait> {
         let Stage::New { initial_members } = &self.stage else { return None };
-        let mut unformed = Unformed::default();
+        let mut unformed = FormationWait::default();
         for (id, message) in &self.messages {
             match message {
                 FormationMessage::Joined(_) => unformed.joined.push(*id),
-                FormationMessage::New(None) if initial_members.contains(id) => unformed.apart.push(*id),
+                FormationMessage::New(None) if initial_members.contains(id) => {
+                    unformed.partly_connected.push(*id)
+                }
                 FormationMessage::New(_) => {}
             }
         }
@@ -362,8 +364,8 @@ mod tests {
     impl Server {
         fn new(id: u64, incarnation: u128) -> Self {
             let peers = Peers::new(member(id, incarnation), 5);
-            let standing = Standing::New { initial_members: initial_members() };
-            let formation = Formation::new(standing, &peers, 3);
+            let join_state = JoinState::New { initial_members: initial_members() };
+            let formation = Formation::new(join_state, &peers, 3);
             Self { peers, formation }
         }
 
@@ -390,7 +392,8 @@ mod tests {
         server.connect(2, 20);
         assert_eq!(server.formation.message(&server.peers), FormationMessage::New(None));
         assert_eq!(server.receive_from(2, FormationMessage::New(None)), None);
-        let unformed = Unformed { missing: vec![NodeId(3)], apart: vec![NodeId(2)], joined: Vec::new() };
+        let unformed =
+            FormationWait { missing: vec![NodeId(3)], partly_connected: vec![NodeId(2)], joined: Vec::new() };
         assert_eq!(server.formation.unformed(&server.peers), Some(unformed));
         server.connect(3, 30);
         assert_eq!(server.formation.message(&server.peers), sees([10, 20, 30]));
@@ -408,10 +411,10 @@ mod tests {
 
     #[test]
     fn a_new_server_reports_what_it_waits_for() {
-        let unformed = |missing: &[u64], apart: &[u64], joined: &[u64]| {
-            let [missing, apart, joined] =
-                [missing, apart, joined].map(|ids| ids.iter().copied().map(NodeId).collect());
-            Unformed { missing, apart, joined }.to_string()
+        let unformed = |missing: &[u64], partly_connected: &[u64], joined: &[u64]| {
+            let [missing, partly_connected, joined] =
+                [missing, partly_connected, joined].map(|ids| ids.iter().copied().map(NodeId).collect());
+            FormationWait { missing, partly_connected, joined }.to_string()
         };
         let all = "this server is new: it does not vote until all initial members have been connected to each other once";
         assert_eq!(unformed(&[], &[], &[]), all);
@@ -445,7 +448,7 @@ mod tests {
             assert_eq!(server.receive_from(3, FormationMessage::Joined(known)), None);
         }
         let unformed = server.formation.unformed(&server.peers).unwrap();
-        assert_eq!(unformed, Unformed { joined: vec![NodeId(3)], ..Unformed::default() });
+        assert_eq!(unformed, FormationWait { joined: vec![NodeId(3)], ..FormationWait::default() });
     }
 
     #[test]
@@ -475,7 +478,7 @@ mod tests {
     #[test]
     fn a_single_server_forms_its_cluster_at_once() {
         let peers = Peers::new(member(1, 10), 5);
-        let formation = Formation::new(Standing::Alone, &peers, 3);
+        let formation = Formation::new(JoinState::Alone, &peers, 3);
         assert!(!formation.is_new());
         assert_eq!(formation.founders().map(|founders| founders.level), Some(5));
     }

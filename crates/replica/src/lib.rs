@@ -90,7 +90,7 @@ pub use config::ReplicaConfig;
 pub use digests::{DigestKind, StateDigest};
 pub use event::{Effect, Event, Notice, Now, Request, RequestKind, Serves};
 pub use failure::{Failure, Reason};
-pub use formation::{FormationMessage, Joined, Standing, Unformed, is_alone};
+pub use formation::{FormationMessage, FormationWait, JoinState, Joined, is_alone};
 pub use health::StateHealth;
 pub use peer::{Forward, ForwardReply, PeerBatch, PeerMessage};
 pub use peers::RefusalKind;

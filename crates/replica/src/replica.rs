@@ -94,7 +94,7 @@ impl Replica {
             (false, false) => StateHealth::Good,
         };
         let mut peers = Peers::new(config.member, config.level);
-        let formation = Formation::new(config.standing.clone(), &peers, config.raft.heartbeat_ticks);
+        let formation = Formation::new(config.join_state.clone(), &peers, config.raft.heartbeat_ticks);
         peers.formed_with(
             formation.founders().map(|founders| founders.incarnations.clone()).unwrap_or_default(),
         );
@@ -163,7 +163,7 @@ impl Replica {
                 }
                 self.update_log_limits(space);
             }
-            Event::HandOver { to } => self.transfer_leadership(to),
+            Event::TransferLeadership { to } => self.transfer_leadership(to),
             Event::ShutDown => {
                 self.limits.shut_down();
                 self.shut_down_waits();
@@ -327,7 +327,7 @@ impl Replica {
         if self.formation.tick() {
             self.send_formation();
             if let Some(unformed) = self.formation.take_changed(&self.peers) {
-                self.outbox.notice(Notice::Unformed(unformed));
+                self.outbox.notice(Notice::FormationWait(unformed));
             }
         }
         if self.gossip.tick(self.view.applied) {

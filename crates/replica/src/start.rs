@@ -4,7 +4,7 @@ use raftmap_log::{Disk, Formation, Identity, Log, LogError, Recovered};
 use raftmap_raft::{Base, LogIndex, LogPosition, Restored, StateId};
 use raftmap_state::{Member, StateError};
 
-use crate::formation::{Standing, first_membership, is_alone};
+use crate::formation::{JoinState, first_membership, is_alone};
 
 /// Why a replica cannot start. The attempt changes no data.
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,7 @@ pub fn member_of(identity: &Identity) -> Member {
 pub enum FoundState {
     /// The state machine exists and has applied entries up to this one. The index is 0 if it lost data and was replaced
     /// by an empty one.
-    There(LogPosition),
+    Present(LogPosition),
     /// There is no state machine with the recorded ID. Either this is the first start, or the log lost the record
     /// with the current ID.
     Missing,
@@ -94,7 +94,7 @@ pub fn restore<D: Disk>(
     state: FoundState,
 ) -> Result<Restored, StartError> {
     let applied = match state {
-        FoundState::There(applied) => applied,
+        FoundState::Present(applied) => applied,
         FoundState::Missing => LogPosition::default(),
     };
     let last = recovered.last.index;
@@ -123,7 +123,7 @@ pub fn restore<D: Disk>(
         hard_state = log.flag_damaged(last)?;
     }
     // A new server must not vote or count for quorums, like one with a damaged disk.
-    if Standing::of(recovered).is_new() {
+    if JoinState::of(recovered).is_new() {
         if recovered.formation.is_none() {
             log.formation().store(Some(&Formation::Pending))?;
         }

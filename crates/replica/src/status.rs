@@ -3,7 +3,7 @@ use raftmap_state::{DiskSpace, Introduction};
 
 use crate::clock::ClockStatus;
 use crate::failure::Reason;
-use crate::formation::Unformed;
+use crate::formation::FormationWait;
 use crate::health::StateHealth;
 
 /// Why a server cannot serve requests.
@@ -11,7 +11,7 @@ use crate::health::StateHealth;
 pub enum Unready {
     /// The server does not belong to a cluster yet.
     #[error("{0}")]
-    New(Unformed),
+    New(FormationWait),
     /// Requests would fail for this reason.
     #[error("{0}")]
     Fails(Reason),
@@ -25,7 +25,7 @@ pub enum Unready {
 pub struct ReplicaStatus {
     pub raft: raftmap_raft::Status,
     /// What a new server is waiting for before it may vote.
-    pub unformed: Option<Unformed>,
+    pub unformed: Option<FormationWait>,
     /// Why this server cannot serve requests. `None` if it can.
     pub unready: Option<Unready>,
     pub state: StateHealth,

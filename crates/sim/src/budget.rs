@@ -170,7 +170,7 @@ impl Budget {
     }
 
     /// Marks the server as intact, unless its disk has unnoticed damage or was wiped.
-    pub(crate) fn is_intact_again(&mut self, id: NodeId) {
+    pub(crate) fn mark_intact(&mut self, id: NodeId) {
         if !self.unnoticed.contains(&id) && !self.wiped.contains(&id) {
             self.damaged.remove(&id);
         }
@@ -206,10 +206,10 @@ mod tests {
     fn a_server_counts_as_damaged_until_it_has_read_its_disk_and_is_intact() {
         let mut budget = Budget::new(3);
         assert!(budget.damage(NodeId(1)));
-        budget.is_intact_again(NodeId(1));
+        budget.mark_intact(NodeId(1));
         assert!(!budget.damage(NodeId(2)), "the first one has not read its disk");
         budget.disk_was_read(NodeId(1));
-        budget.is_intact_again(NodeId(1));
+        budget.mark_intact(NodeId(1));
         assert!(budget.damage(NodeId(2)));
     }
 

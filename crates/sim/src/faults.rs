@@ -65,8 +65,10 @@ impl World {
                     self.crash(id, how, down + later);
                 }
             }
-            Fault::LogRot { target, scrubbed_after } => self.corrupt_running_log(target, scrubbed_after),
-            Fault::LyingWrite { target, blocks } => self.plan_silent_error(target, blocks),
+            Fault::LogCorruption { target, scrubbed_after } => {
+                self.corrupt_running_log(target, scrubbed_after)
+            }
+            Fault::SilentWriteError { target, blocks } => self.plan_silent_error(target, blocks),
             Fault::DiskError { target, operation, short } => self.plan_disk_error(target, operation, short),
             Fault::SlowDisk { target, by, duration } => {
                 let id = self.resolve(target);
@@ -108,10 +110,10 @@ impl World {
                     server.clock.offset_ms += by_ms;
                 }
             }
-            Fault::HandOver { target, to } => {
+            Fault::TransferLeadership { target, to } => {
                 let id = self.resolve(target);
                 self.count("handovers");
-                self.deliver(id, Event::HandOver { to });
+                self.deliver(id, Event::TransferLeadership { to });
             }
             Fault::Misapply { target } => {
                 let id = self.resolve(target);
@@ -355,7 +357,7 @@ impl World {
             .any(|(status, _)| !status.state.is_usable() || status.state == StateHealth::StatesDiffer)
             || states.iter().any(|(_, digest)| *digest != states[0].1)
         {
-            return Some(format!("state mismatch: {states:?}"));
+            return Some(format!("a server lags or has another state: {states:?}"));
         }
         if let Some(wrong_ms) = membership.all().into_iter().find_map(|id| self.wrong_cluster_time_ms(id)) {
             return Some(format!("clients see times that are {wrong_ms} ms ahead of the clocks"));

@@ -11,7 +11,7 @@ use raftmap_log::{
 };
 use raftmap_raft::{Config, Ctx, Entry, GroupId, LogIndex, LogPosition, NodeId, StateId, Write};
 use raftmap_replica::{
-    CompactionConfig, Event, FoundState, LogSize, Now, Replica, ReplicaConfig, Serves, Standing, StartError,
+    CompactionConfig, Event, FoundState, JoinState, LogSize, Now, Replica, ReplicaConfig, Serves, StartError,
     StateWorker, Ticks, member_of, restore,
 };
 use raftmap_state::{
@@ -210,12 +210,12 @@ impl Server {
             self.engines.insert(state_id, MemoryEngine::new());
             machine = self.open_state(state_id)?;
         }
-        let found = if found { FoundState::There(machine.applied()) } else { FoundState::Missing };
+        let found = if found { FoundState::Present(machine.applied()) } else { FoundState::Missing };
         let worker = StateWorker::new(machine).map_err(StartFailure::data)?;
         let restored = restore(&mut log, &recovered, found).map_err(StartFailure::of_start)?;
         let (base, last) = (restored.base, restored.last);
         let config = replica_config(environment, &recovered.identity, self.level, self.replica_seeds.u64(..));
-        let config = ReplicaConfig { standing: Standing::of(&recovered), ..config };
+        let config = ReplicaConfig { join_state: JoinState::of(&recovered), ..config };
         let mut reader = log.reader();
         let entries = read_all(&mut reader, base.index, last).map_err(StartFailure::disk)?;
         let running = Running {

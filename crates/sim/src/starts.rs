@@ -52,7 +52,7 @@ impl World {
             self.budget.joined_incomplete(id);
         }
         if (!status.damaged || unformed.is_some()) && !status.state_lost {
-            self.budget.is_intact_again(id);
+            self.budget.mark_intact(id);
         }
         self.oracle.started(id, base.index, &entries, hard_state)?;
         if self.budget.is_state_wrong(id) {

@@ -99,12 +99,12 @@ pub(super) fn histogram() -> Histogram<u64> {
 }
 
 /// Measurements of some clients since the last collection.
-pub(super) struct Worked {
+pub(super) struct Measurements {
     pub(super) puts: Calls,
     pub(super) gets: Calls,
 }
 
-impl Worked {
+impl Measurements {
     pub(super) fn new() -> Self {
         Self { puts: Calls::new(), gets: Calls::new() }
     }
@@ -134,10 +134,10 @@ pub(super) struct Second {
 
 impl Second {
     #[expect(clippy::cast_precision_loss, reason = "a count of requests")]
-    pub(super) fn new(worked: &Worked, began: Duration, ended: Duration) -> Self {
+    pub(super) fn new(measurements: &Measurements, began: Duration, ended: Duration) -> Self {
         let mut calls = Calls::new();
-        calls.add(&worked.puts);
-        calls.add(&worked.gets);
+        calls.add(&measurements.puts);
+        calls.add(&measurements.gets);
         let took = ended.saturating_sub(began).as_secs_f64();
         Self {
             ended,
@@ -167,14 +167,14 @@ mod tests {
 
     #[test]
     fn a_second_has_the_rate_and_latency_of_its_requests() {
-        let mut worked = Worked::new();
-        (1..=100).for_each(|us| worked.puts.record(Duration::from_micros(us)));
-        (101..=200).for_each(|us| worked.gets.record(Duration::from_micros(us)));
-        let second = Second::new(&worked, SECOND, SECOND * 3 / 2);
+        let mut measurements = Measurements::new();
+        (1..=100).for_each(|us| measurements.puts.record(Duration::from_micros(us)));
+        (101..=200).for_each(|us| measurements.gets.record(Duration::from_micros(us)));
+        let second = Second::new(&measurements, SECOND, SECOND * 3 / 2);
         let expected =
             Second { ended: SECOND * 3 / 2, per_second: 400.0, p50_us: 100, p99_us: 198, max_us: 200 };
         assert_eq!(second, expected);
-        let nothing = Second::new(&Worked::new(), SECOND, SECOND);
+        let nothing = Second::new(&Measurements::new(), SECOND, SECOND);
         assert_eq!((nothing.per_second, nothing.p50_us, nothing.max_us), (0.0, 0, 0));
     }
 }

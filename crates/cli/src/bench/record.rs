@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use indicatif::{ProgressBar, ProgressStyle};
 use tokio::time::sleep_until;
 
-use super::latencies::{Second, Worked, ms};
+use super::latencies::{Measurements, Second, ms};
 use super::load::Load;
 use super::report::Report;
 
@@ -22,7 +22,7 @@ const SHORTEST: Duration = Duration::from_millis(100);
 /// Collects the measurements of all clients.
 pub(super) struct Recorder {
     /// The latencies and failures since the last collection. Several clients record into each share.
-    shares: Vec<Arc<Mutex<Worked>>>,
+    shares: Vec<Arc<Mutex<Measurements>>>,
     begin: Instant,
     report: Report,
     progress: ProgressBar,
@@ -31,7 +31,7 @@ pub(super) struct Recorder {
 impl Recorder {
     /// Creates a recorder. The measurement starts after the warm-up time.
     pub(super) fn new(load: Load) -> Self {
-        let share = || Arc::new(Mutex::new(Worked::new()));
+        let share = || Arc::new(Mutex::new(Measurements::new()));
         let progress = if load.progress { progress_line() } else { ProgressBar::hidden() };
         progress.set_message("warming up");
         Self {
@@ -48,7 +48,7 @@ impl Recorder {
     }
 
     /// Where client `n` stores its measurements.
-    pub(super) fn share(&self, n: usize) -> Arc<Mutex<Worked>> {
+    pub(super) fn share(&self, n: usize) -> Arc<Mutex<Measurements>> {
         Arc::clone(&self.shares[n % SHARES])
     }
 
@@ -72,11 +72,11 @@ impl Recorder {
 
     fn gather(&mut self) -> Second {
         let (began, ended) = (self.report.measured(), self.begin.elapsed());
-        let mut all = Worked::new();
+        let mut all = Measurements::new();
         for share in &self.shares {
-            let mut worked = share.lock().unwrap_or_else(PoisonError::into_inner);
-            all.add(&worked);
-            worked.clear();
+            let mut measurements = share.lock().unwrap_or_else(PoisonError::into_inner);
+            all.add(&measurements);
+            measurements.clear();
         }
         let second = Second::new(&all, began, ended);
         self.report.add(&all, ended, (ended.saturating_sub(began) >= SHORTEST).then_some(second));

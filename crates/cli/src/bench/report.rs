@@ -5,25 +5,25 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::latencies::{Calls, PERCENTILES, Second, Worked};
+use super::latencies::{Calls, Measurements, PERCENTILES, Second};
 use super::load::Load;
 
 pub(super) struct Report {
     load: Load,
-    all: Worked,
+    all: Measurements,
     measured: Duration,
     seconds: Vec<Second>,
 }
 
 impl Report {
     pub(super) fn new(load: Load) -> Self {
-        Self { load, all: Worked::new(), measured: Duration::ZERO, seconds: Vec::new() }
+        Self { load, all: Measurements::new(), measured: Duration::ZERO, seconds: Vec::new() }
     }
 
     /// Adds new measurements. `measured` is the total time so far. `second` is their point in the time series, or
     /// `None` if the interval was too short.
-    pub(super) fn add(&mut self, worked: &Worked, measured: Duration, second: Option<Second>) {
-        self.all.add(worked);
+    pub(super) fn add(&mut self, measurements: &Measurements, measured: Duration, second: Option<Second>) {
+        self.all.add(measurements);
         self.measured = measured;
         self.seconds.extend(second);
     }
@@ -104,7 +104,7 @@ impl Report {
 
     /// What went wrong, if anything.
     pub(super) fn failure(&self) -> Option<String> {
-        let Worked { puts, gets } = &self.all;
+        let Measurements { puts, gets } = &self.all;
         let failed = puts.failed + gets.failed;
         let first = puts.first_failure.as_ref().or(gets.first_failure.as_ref())?;
         Some(format!("{failed} requests failed; the first error: {first}"))
@@ -136,9 +136,9 @@ mod tests {
         };
         let mut report = Report::new(load);
         for us in 1..=1000 {
-            let mut worked = Worked::new();
-            worked.puts.record(Duration::from_micros(us));
-            report.add(&worked, Duration::from_millis(2 * us), None);
+            let mut measurements = Measurements::new();
+            measurements.puts.record(Duration::from_micros(us));
+            report.add(&measurements, Duration::from_millis(2 * us), None);
         }
         report
     }

@@ -10,7 +10,7 @@ use futures::future::try_join_all;
 use tokio::sync::mpsc::UnboundedReceiver;
 
 use super::keys::{Keys, key};
-use super::latencies::Worked;
+use super::latencies::Measurements;
 use super::load::Load;
 use super::pace;
 use super::record::Recorder;
@@ -53,9 +53,9 @@ impl Load {
         let mut recorder = Recorder::new(self);
         let mut workers = Vec::new();
         for n in 0..clients {
-            let (target, worked) = (targets.of_client(n).await?, recorder.share(n));
+            let (target, measurements) = (targets.of_client(n).await?, recorder.share(n));
             let (keys, pool) = (keys.clone(), pool.clone());
-            workers.push(Worker { load: self, target, keys, pool, due: None, worked });
+            workers.push(Worker { load: self, target, keys, pool, due: None, measurements });
         }
         if let Some(rate) = self.rate {
             let due = pace::start(rate, clients, Arc::clone(&over));
@@ -113,7 +113,7 @@ struct Worker {
     pool: Bytes,
     /// The times at which its requests are due, if there is a fixed rate.
     due: Option<UnboundedReceiver<Instant>>,
-    worked: Arc<Mutex<Worked>>,
+    measurements: Arc<Mutex<Measurements>>,
 }
 
 impl Worker {
@@ -167,8 +167,8 @@ impl Worker {
 
     /// Records the result of a request, and its latency if it counts.
     fn note(&self, is_get: bool, result: Result<(), String>, latency: Option<Duration>) {
-        let mut worked = self.worked.lock().unwrap_or_else(PoisonError::into_inner);
-        let calls = if is_get { &mut worked.gets } else { &mut worked.puts };
+        let mut measurements = self.measurements.lock().unwrap_or_else(PoisonError::into_inner);
+        let calls = if is_get { &mut measurements.gets } else { &mut measurements.puts };
         match result {
             Ok(()) => latency.into_iter().for_each(|latency| calls.record(latency)),
             Err(error) => calls.fail(error),

@@ -21,7 +21,7 @@ pub(crate) enum InputFormat {
     Etcd,
     /// Output of `consul kv export`, or of Consul's HTTP API
     Consul,
-    /// Output of `redis-cli --csv` with alternating keys and values, as of HGETALL
+    /// Output of `redis-cli --csv` with alternating keys and values, as HGETALL returns
     Redis,
     /// Output of redis-dump
     RedisDump,

@@ -45,7 +45,7 @@ impl Budget {
         self.operations_left = self.operations_left.checked_sub(operations.max(1))?;
         let history: Vec<Operation> = parts.iter().map(|part| part.operation.clone()).collect();
         match revision::check(&Program::new(&history).ok()?, self.steps_max) {
-            Finding::Not(contradiction) => Some(contradiction),
+            Finding::NotLinearizable(contradiction) => Some(contradiction),
             Finding::Linearizable | Finding::Undecided(_) => None,
         }
     }

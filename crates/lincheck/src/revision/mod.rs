@@ -26,7 +26,7 @@ use self::unknown::Unknowns;
 
 /// Checks a history in at most `steps_max` steps.
 pub(crate) fn check(program: &Program, steps_max: u64) -> Finding {
-    try_check(program, steps_max).unwrap_or_else(Finding::Not)
+    try_check(program, steps_max).unwrap_or_else(Finding::NotLinearizable)
 }
 
 fn try_check(program: &Program, steps_max: u64) -> Result<Finding, Contradiction> {

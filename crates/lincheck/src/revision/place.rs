@@ -143,7 +143,7 @@ impl<'a> Search<'a> {
                 Next::Exhausted => {
                     let contradiction = first_conflict.expect("the first conflict was kept");
                     return SearchResult {
-                        finding: Finding::Not(contradiction),
+                        finding: Finding::NotLinearizable(contradiction),
                         must_try_every_slot: self.skipped && self.slots_contested && !self.context.every_slot,
                     };
                 }

@@ -1,4 +1,5 @@
-//! Accepts connections for protocols other than HTTP, with the same limits, handshakes, certificates, users and tokens.
+//! Accepts connections for protocols other than HTTP, with the same limits on connections, certificates, users and
+//! tokens.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;

@@ -119,7 +119,7 @@ impl Node {
     /// complete log. New requests wait for the next leader. Returns when the transfer is done or has failed;
     /// [`crate::api::ReadAndWrite::status`] shows which.
     pub async fn hand_over(&self, to: Option<NodeId>) {
-        self.shared.inbox.event(Event::HandOver { to });
+        self.shared.inbox.event(Event::TransferLeadership { to });
         let in_progress = async || {
             let status = self.replica_status().await;
             status.is_ok_and(|status| status.raft.transfer_target.is_some())

@@ -7,7 +7,7 @@ use raftmap_client::with_causes;
 use raftmap_log::{Identity, Log, RealDisk, Recovered, Repair};
 use raftmap_raft::{LogIndex, StateId};
 use raftmap_replica::{
-    FoundState, LogSize, Replica, ReplicaConfig, Standing, StateWorker, is_alone, member_of, restore,
+    FoundState, JoinState, LogSize, Replica, ReplicaConfig, StateWorker, is_alone, member_of, restore,
 };
 use raftmap_state::{DiskEngine, StateError, StateMachine};
 
@@ -56,8 +56,8 @@ impl Opened {
         let reader = worker.machine().reader().with_value_limit(config.limits.value_bytes_max);
         let state = StateSlot::new(StateHandle::new(reader, engine));
         let restored = restore(&mut log, &recovered, found)?;
-        let standing = Standing::of(&recovered);
-        if standing.is_new() {
+        let join_state = JoinState::of(&recovered);
+        if join_state.is_new() {
             tracing::info!(
                 "this server is new: it does not vote until its cluster has formed, or a leader accepts it"
             );
@@ -73,7 +73,7 @@ impl Opened {
             );
         }
         let (size, view) = (LogSize::of(&recovered), worker.view());
-        let replica_config = ReplicaConfig { standing, ..replica_config(config, &identity)? };
+        let replica_config = ReplicaConfig { join_state, ..replica_config(config, &identity)? };
         let replica = Replica::new(replica_config, restored, size, view);
         Ok(Self { log, identity, dirs, current, state, worker, replica })
     }
@@ -122,7 +122,7 @@ fn open_state(
     let suspect = dirs.is_suspect().map_err(disk)?;
     // If it is suspect and missing, a crash may have come right after its files were moved aside.
     let exists = suspect || dirs.exists(current).map_err(disk)?;
-    let found = |applied| if exists { FoundState::There(applied) } else { FoundState::Missing };
+    let found = |applied| if exists { FoundState::Present(applied) } else { FoundState::Missing };
     if suspect {
         tracing::warn!("the state machine may have caused the last failure: verifying all of its files");
     }

@@ -403,7 +403,7 @@ fn log_notice(notice: &Notice) {
             tracing::warn!(
                 ahead_ms,
                 "cluster time disagrees with the servers' clocks: clients see wrong expiry times until it is \
-                 corrected; keys live as long as they are to"
+                 corrected; TTLs are not affected"
             );
         }
         Notice::TimeResumed { passed_ms: 0 } => {}
@@ -414,7 +414,7 @@ fn log_notice(notice: &Notice) {
             );
         }
         Notice::ClusterTimeRight => tracing::info!("cluster time agrees with the servers' clocks again"),
-        Notice::Unformed(unformed) => tracing::info!("{unformed}"),
+        Notice::FormationWait(unformed) => tracing::info!("{unformed}"),
         Notice::Joined(Joined::Formed) => {
             tracing::info!("the cluster has formed: all initial members have met");
         }
@@ -425,7 +425,7 @@ fn log_notice(notice: &Notice) {
             tracing::error!(
                 reason,
                 "another server says that this one lost its data, but this one's data names it as a member: there are \
-                 two clusters; stop the servers of the one that is not to continue, and delete their data directories"
+                 two clusters; stop the servers of the unwanted one, and delete their data directories"
             );
         }
         Notice::LevelRaised { level } => {

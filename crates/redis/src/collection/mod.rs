@@ -42,7 +42,7 @@ pub(crate) struct Collection {
     kind: Kind,
     form: Form,
     /// Whether it may be converted to rows. This is false while the cluster has servers of an earlier version.
-    may_grow: bool,
+    may_use_rows: bool,
     /// Whether an element has changed since [`Self::take_is_changed`].
     is_changed: bool,
 }
@@ -71,8 +71,8 @@ pub(crate) enum Encoded {
 }
 
 impl Collection {
-    pub(crate) fn new(kind: Kind, may_grow: bool) -> Self {
-        Self { kind, form: Form::Small(Small::default()), may_grow, is_changed: false }
+    pub(crate) fn new(kind: Kind, may_use_rows: bool) -> Self {
+        Self { kind, form: Form::Small(Small::default()), may_use_rows, is_changed: false }
     }
 
     /// Decodes the value of a key.
@@ -120,7 +120,7 @@ impl Collection {
             Form::Large(large) => {
                 let value =
                     [&self.kind.header(Layout::Rows)[..], &(large.len as u64).to_le_bytes()].concat().into();
-                Encoded::Rows { value, is_new: !large.rows.is_owned(), changes: large.rows.take_changes() }
+                Encoded::Rows { value, is_new: !large.rows.is_stored(), changes: large.rows.take_changes() }
             }
         }
     }
@@ -131,7 +131,7 @@ impl Collection {
 
     /// Whether its elements are rows that belong to its key.
     pub(crate) fn has_stored_rows(&self) -> bool {
-        matches!(&self.form, Form::Large(large) if large.rows.is_owned())
+        matches!(&self.form, Form::Large(large) if large.rows.is_stored())
     }
 
     /// Whether an element has changed since the last call.
@@ -165,13 +165,13 @@ impl Collection {
         };
         // As in Redis, setting a field to its value counts as a change for `WATCH`.
         self.is_changed |= self.kind == Kind::Hash || previous.as_ref() != Some(&value);
-        self.grow();
+        self.convert_if_large();
         previous.is_none()
     }
 
     /// Removes an element. Returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
-        self.grow();
+        self.convert_if_large();
         let previous = match &mut self.form {
             Form::Small(small) => small.remove(name),
             Form::Large(large) => large.replace(self.kind, name, None),
@@ -181,9 +181,9 @@ impl Collection {
     }
 
     /// Converts a small collection to rows if it exceeds the limits.
-    fn grow(&mut self) {
+    fn convert_if_large(&mut self) {
         if let Form::Small(small) = &self.form
-            && self.may_grow
+            && self.may_use_rows
             && (small.elements.len() > SMALL_LEN_MAX || small.bytes > SMALL_BYTES_MAX)
         {
             let mut large = Large { len: 0, rows: Rows::default() };
@@ -264,8 +264,8 @@ pub fn encode_collection(
         collection.set(name, value);
     }
     if matches!(&collection.form, Form::Small(small) if HEADER_BYTES + small.bytes > WHOLE_HASH_BYTES_MAX) {
-        collection.may_grow = true;
-        collection.grow();
+        collection.may_use_rows = true;
+        collection.convert_if_large();
     }
     match collection.encode() {
         Encoded::Value(value) => (value, None),

@@ -15,7 +15,7 @@ pub(super) struct Rows {
     /// New values by name; `None` removes a row.
     changes: BTreeMap<Bytes, Change>,
     /// Whether the rows are stored under the key, or will be once the result of [`Self::take_changes`] is committed.
-    is_owned: bool,
+    is_stored: bool,
 }
 
 struct Change {
@@ -25,11 +25,11 @@ struct Change {
 
 impl Rows {
     pub(super) fn stored(source: Arc<dyn Source>, id: ElementsId) -> Self {
-        Self { stored: Some((source, id)), changes: BTreeMap::new(), is_owned: true }
+        Self { stored: Some((source, id)), changes: BTreeMap::new(), is_stored: true }
     }
 
-    pub(super) fn is_owned(&self) -> bool {
-        self.is_owned
+    pub(super) fn is_stored(&self) -> bool {
+        self.is_stored
     }
 
     pub(super) fn get(&self, name: &[u8]) -> Option<Bytes> {
@@ -44,7 +44,7 @@ impl Rows {
     }
 
     pub(super) fn remove(&mut self, name: Bytes) {
-        if self.is_owned {
+        if self.is_stored {
             self.changes.insert(name, Change { value: None, is_taken: false });
         } else {
             self.changes.remove(&name);
@@ -80,7 +80,7 @@ impl Rows {
 
     /// The changes since the last call, for the transaction. They stay visible here.
     pub(super) fn take_changes(&mut self) -> ElementChanges {
-        self.is_owned = true;
+        self.is_stored = true;
         let new = self.changes.iter_mut().filter_map(|(name, change)| {
             (!std::mem::replace(&mut change.is_taken, true)).then_some((name, change.value.as_ref()))
         });

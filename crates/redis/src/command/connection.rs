@@ -1,4 +1,4 @@
-//! The commands that a connection runs itself, and not on a draft.
+//! Commands that a connection handles directly. Commands on keys run in a transaction (`Draft`) instead.
 
 /// Commands that concern the connection, the server or an unknown number of keys.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -56,8 +56,8 @@ impl ConnectionCommand {
         matches!(self, Self::Auth | Self::Hello | Self::Quit | Self::Reset)
     }
 
-    /// Whether Sentinels have it, too.
-    pub(crate) fn is_of_sentinels(self) -> bool {
+    /// Whether the port for Sentinel clients accepts it.
+    pub(crate) fn is_allowed_on_sentinel_port(self) -> bool {
         matches!(
             self,
             Self::Auth
@@ -77,7 +77,7 @@ impl ConnectionCommand {
         )
     }
 
-    /// Whether it needs the map, or is how clients check a server.
+    /// Whether it fails while the server is not ready: it uses the map, or is a health check.
     pub(crate) fn needs_ready_server(self) -> bool {
         matches!(
             self,

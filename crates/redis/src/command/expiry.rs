@@ -175,7 +175,7 @@ fn expiry_reply(draft: &mut Draft, key: &Bytes, of: impl Fn(u64, u64) -> u64) ->
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpiryOption {
     /// No option was given.
-    Nothing,
+    Null,
     /// The option without a value: `KEEPTTL` keeps the expiry time, and `PERSIST` of `GETEX` removes it.
     Keep,
     Expires(Expires),
@@ -198,7 +198,7 @@ impl ExpiryOption {
         } else {
             return Ok(false);
         };
-        if *self != Self::Nothing {
+        if *self != Self::Null {
             return Err(SYNTAX);
         }
         *self = requested;

@@ -90,7 +90,7 @@ impl AddOptions {
                 };
                 count += usize::from(set.set(member.clone(), score) || self.counts_changed);
             }
-            Ok(if self.increments { last.map_or(Reply::Nothing, Reply::Double) } else { Reply::count(count) })
+            Ok(if self.increments { last.map_or(Reply::Null, Reply::Double) } else { Reply::count(count) })
         })
     }
 }
@@ -105,7 +105,7 @@ pub(super) fn incr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 fn score_reply(set: &Collection, member: &[u8]) -> Reply {
-    set.get(member).map_or(Reply::Nothing, |score| Reply::Double(decode_score(&score)))
+    set.get(member).map_or(Reply::Null, |score| Reply::Double(decode_score(&score)))
 }
 
 pub(super) fn score(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -126,7 +126,7 @@ pub(super) fn rank(draft: &mut Draft, words: &[Bytes], reverse: bool) -> Outcome
     };
     let set = draft.collection(&words[0], SortedSet)?;
     let Some(score) = set.get(&words[1]) else {
-        return Ok(if with_score { Reply::NullArray } else { Reply::Nothing });
+        return Ok(if with_score { Reply::NullArray } else { Reply::Null });
     };
     let rank = set.rank(&position(&score, &words[1]));
     let rank = Reply::count(if reverse { set.len().saturating_sub(rank + 1) } else { rank });

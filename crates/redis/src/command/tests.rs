@@ -31,7 +31,7 @@ fn text(reply: &Reply) -> String {
         Reply::Integer(number) => number.to_string(),
         Reply::Double(number) => format_double(*number),
         Reply::Bulk(bytes) => bytes.escape_ascii().to_string(),
-        Reply::Nothing | Reply::NullArray => "nil".to_owned(),
+        Reply::Null | Reply::NullArray => "nil".to_owned(),
         Reply::Array(all) | Reply::Set(all) | Reply::Push(all) | Reply::Multiple(all) => {
             join(&mut all.iter())
         }

@@ -15,7 +15,7 @@ pub(super) fn number(word: &[u8]) -> Result<i64, Refusal> {
 }
 
 pub(super) fn bulk(value: Option<Bytes>) -> Reply {
-    value.map_or(Reply::Nothing, Reply::Bulk)
+    value.map_or(Reply::Null, Reply::Bulk)
 }
 
 pub(crate) fn is(word: &[u8], option: &str) -> bool {

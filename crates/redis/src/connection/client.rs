@@ -51,7 +51,7 @@ impl Connection<'_> {
         let visible = |filter: ClientFilter, id: u64| if is_operator { filter } else { filter.only(id) };
         match words {
             [_] if is_one_of(&["ID"]) => Ok(Reply::Integer(self.id.cast_signed())),
-            [_] if is_one_of(&["GETNAME"]) && self.name.is_empty() => Ok(Reply::Nothing),
+            [_] if is_one_of(&["GETNAME"]) && self.name.is_empty() => Ok(Reply::Null),
             [_] if is_one_of(&["GETNAME"]) => Ok(Reply::Bulk(self.name.clone())),
             [_, name] if is_one_of(&["SETNAME"]) => {
                 self.name = client_name(name)?;
@@ -114,7 +114,7 @@ impl Connection<'_> {
         if is_stack_exchange {
             return Err(Refusal("ERR This instance has cluster support disabled".into()));
         }
-        slots::cluster(words, &self.shared.cluster, &self.way)
+        slots::cluster(words, &self.shared.cluster, &self.route)
     }
 
     /// `WAIT`: waits until this many other servers have all writes so far. Returns how many certainly have them.

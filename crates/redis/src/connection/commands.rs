@@ -59,7 +59,7 @@ impl Connection<'_> {
                 Err(NO_PERMISSION)
             }
             ConnectionCommand::Config => self.shared.server.config(&words),
-            ConnectionCommand::Info => Ok(info::info(self.shared, &self.way, &words).await),
+            ConnectionCommand::Info => Ok(info::info(self.shared, &self.route, &words).await),
             ConnectionCommand::Script => self.script(&words),
             // There are no functions to delete.
             ConnectionCommand::Function if is(&words[0], "FLUSH") => check_mode(&words[1..]).map(|()| OK),
@@ -67,7 +67,7 @@ impl Connection<'_> {
             ConnectionCommand::Time => Ok(server::time()),
             ConnectionCommand::Sentinel => {
                 self.shared.cluster.wait_for_start().await;
-                sentinel::sentinel(&words, self.shared, &self.way)
+                sentinel::sentinel(&words, self.shared, &self.route)
             }
             ConnectionCommand::Subscribe => {
                 return self.subscribe(words.into_iter().map(Topic::Channel).collect(), &rights).await;
@@ -114,7 +114,7 @@ impl Connection<'_> {
             }
             ConnectionCommand::RandomKey => {
                 let key = scan::random_key(self.map, &self.shared.cursors, map_rights).await?;
-                Ok(key.map_or(Reply::Nothing, Reply::Bulk))
+                Ok(key.map_or(Reply::Null, Reply::Bulk))
             }
             ConnectionCommand::FlushDb | ConnectionCommand::FlushAll => match check_mode(&words) {
                 Ok(()) => self.clear(connection_command, &rights).await?,

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftmap::users::Rights;
 
 use super::Connection;
-use super::pipeline::{Finish, Planned};
+use super::pipeline::{Planned, ReplyKind};
 use crate::command::{self, Command, ConnectionCommand as Of, Run, is};
 use crate::map::MapError;
 use crate::pubsub::Topic;
@@ -20,7 +20,7 @@ use crate::{databases, script};
 impl<'a> Connection<'a> {
     /// Whether a command can be planned while the units of earlier requests have not run yet: it does not depend on
     /// them, or it becomes a unit itself.
-    pub(super) fn may_overtake(&self, command: &Command) -> bool {
+    pub(super) fn may_plan_early(&self, command: &Command) -> bool {
         match command.run {
             Run::Draft(_)
             | Run::Connection(Of::Multi | Of::Exec | Of::Discard | Of::Ping | Of::Echo | Of::Select) => true,
@@ -47,7 +47,7 @@ impl<'a> Connection<'a> {
         }
         Ok(planned.unwrap_or_else(|refusal| {
             if let Some(code) = refusal.of_rights() {
-                self.visitor.refused(name, code, &refusal.0);
+                self.accepted.refused(name, code, &refusal.0);
             }
             Planned::Reply(Reply::Error(refusal.0))
         }))
@@ -81,14 +81,14 @@ impl<'a> Connection<'a> {
             Run::Draft(_) => {
                 // A message is published in the default map, so it can run with commands for any database.
                 let (map, finish) = match command.name {
-                    "publish" => (None, Finish::Publish(words[0].clone())),
-                    _ => (Some(self.map), Finish::Single),
+                    "publish" => (None, ReplyKind::Publish(words[0].clone())),
+                    _ => (Some(self.map), ReplyKind::Single),
                 };
                 Ok(Planned::Unit(map, Unit::of(Task::Command(Step::new(command, words))), finish))
             }
             Run::Connection(of) if of.is_script() => {
                 script::call_of(&self.shared.scripts, of, &words, rights).map(|call| {
-                    Planned::Unit(Some(self.map), Unit::of(Task::Script(Arc::new(call))), Finish::Single)
+                    Planned::Unit(Some(self.map), Unit::of(Task::Script(Arc::new(call))), ReplyKind::Single)
                 })
             }
             Run::Connection(of) => self.run_connection_command(of, words, rights).await?.map(Planned::Reply),
@@ -108,7 +108,7 @@ impl<'a> Connection<'a> {
         }
         let command = found.map_err(|refusal| self.refuse(refusal))?;
         let of = if let Run::Connection(of) = command.run { Some(of) } else { None };
-        if self.shared.is_sentinel() && !of.is_some_and(Of::is_of_sentinels) {
+        if self.shared.is_sentinel() && !of.is_some_and(Of::is_allowed_on_sentinel_port) {
             return Err(command::unknown(request));
         }
         if self.is_select_refused && !self.is_allowed_without_database(command) {
@@ -131,7 +131,7 @@ impl<'a> Connection<'a> {
 
     /// Checks that the user may run a command, and that this server can. Returns the user's rights.
     async fn admit(&mut self, command: &Command, words: &[Bytes]) -> Result<Arc<Rights>, Refusal> {
-        let rights = self.visitor.rights().map_err(|failure| self.unauthenticated(&failure))?;
+        let rights = self.accepted.rights().map_err(|failure| self.unauthenticated(&failure))?;
         self.map_for_keys().check_rights(&rights, command, words)?;
         if command.grows {
             self.shared.server.check_memory()?;
@@ -147,7 +147,7 @@ impl<'a> Connection<'a> {
     fn is_allowed_without_database(&self, command: &Command) -> bool {
         match command.run {
             Run::Connection(Of::Select | Of::Quit | Of::Reset) => true,
-            Run::Connection(Of::Auth | Of::Hello) => self.visitor.rights().is_err(),
+            Run::Connection(Of::Auth | Of::Hello) => self.accepted.rights().is_err(),
             _ => false,
         }
     }

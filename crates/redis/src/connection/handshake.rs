@@ -22,7 +22,7 @@ impl Connection<'_> {
                 (self.queued, self.watched, self.name) = (None, Vec::new(), Bytes::new());
                 (self.map, self.is_select_refused) = (self.shared.databases.default_map(), false);
                 self.unsubscribe_from_all();
-                self.visitor.forget_token();
+                self.accepted.forget_token();
                 self.version = Version::Two;
                 Ok(Reply::Status("RESET".into()))
             }
@@ -36,20 +36,20 @@ impl Connection<'_> {
 
     /// Authenticates with a token. The user name before it is ignored, because the token contains it.
     fn authenticate(&mut self, token: &[u8]) -> Result<(), Refusal> {
-        if !self.visitor.is_among_users() {
+        if !self.accepted.is_among_users() {
             // Passwords are ignored, but they do not replace a certificate.
             let refused =
                 |failure: Failure| format!("WRONGPASS {}, which no password replaces", failure.reason);
-            return self.visitor.rights().map(drop).map_err(|failure| Refusal(refused(failure).into()));
+            return self.accepted.rights().map(drop).map_err(|failure| Refusal(refused(failure).into()));
         }
-        let is_valid = std::str::from_utf8(token).is_ok_and(|token| self.visitor.show_token(token).is_ok());
+        let is_valid = std::str::from_utf8(token).is_ok_and(|token| self.accepted.show_token(token).is_ok());
         let reason = "WRONGPASS invalid username-password pair or user is disabled.";
         if is_valid { Ok(()) } else { Err(Refusal(reason.into())) }
     }
 
     /// The error for a client without any permission.
     pub(super) fn unauthenticated(&self, failure: &Failure) -> Refusal {
-        if failure.code == Code::Unauthenticated && self.visitor.is_among_users() {
+        if failure.code == Code::Unauthenticated && self.accepted.is_among_users() {
             let reason = "NOAUTH Authentication required: send a user's token with AUTH, or present a client certificate";
             return Refusal(reason.into());
         }
@@ -76,8 +76,8 @@ impl Connection<'_> {
                 return Err(SYNTAX);
             }
         }
-        if let Err(failure) = self.visitor.rights() {
-            if !self.visitor.is_among_users() {
+        if let Err(failure) = self.accepted.rights() {
+            if !self.accepted.is_among_users() {
                 return Err(self.unauthenticated(&failure));
             }
             let reason = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \

@@ -19,19 +19,19 @@ pub(super) struct Measured {
 }
 
 impl Measured {
-    pub(super) fn begin(visitor: &AcceptedConnection) -> Self {
-        Self { since: Instant::now(), running: visitor.begin(), name: "", requests: 0, errors: Vec::new() }
+    pub(super) fn begin(accepted: &AcceptedConnection) -> Self {
+        Self { since: Instant::now(), running: accepted.begin(), name: "", requests: 0, errors: Vec::new() }
     }
 
     pub(super) fn add(
         &mut self,
         name: &'static str,
         reply: &Reply,
-        visitor: &AcceptedConnection,
+        accepted: &AcceptedConnection,
         stats: &Stats,
     ) {
         if name != self.name {
-            self.count(visitor, stats);
+            self.count(accepted, stats);
         }
         (self.name, self.requests) = (name, self.requests + 1);
         if let Reply::Error(text) = reply {
@@ -40,18 +40,18 @@ impl Measured {
     }
 
     /// Counts the requests so far, and one that gets no reply.
-    pub(super) fn add_unknown(&mut self, name: &'static str, visitor: &AcceptedConnection, stats: &Stats) {
-        self.count(visitor, stats);
-        visitor.answered(&self.running, name, 1, &[Code::Deadline]);
+    pub(super) fn add_unknown(&mut self, name: &'static str, accepted: &AcceptedConnection, stats: &Stats) {
+        self.count(accepted, stats);
+        accepted.answered(&self.running, name, 1, &[Code::Deadline]);
     }
 
     /// Counts the requests so far, and starts to measure the next ones.
-    pub(super) fn restart(&mut self, visitor: &AcceptedConnection, stats: &Stats) {
-        self.count(visitor, stats);
-        *self = Self::begin(visitor);
+    pub(super) fn restart(&mut self, accepted: &AcceptedConnection, stats: &Stats) {
+        self.count(accepted, stats);
+        *self = Self::begin(accepted);
     }
 
-    fn count(&mut self, visitor: &AcceptedConnection, stats: &Stats) {
+    fn count(&mut self, accepted: &AcceptedConnection, stats: &Stats) {
         let (requests, errors) = (std::mem::take(&mut self.requests), std::mem::take(&mut self.errors));
         if requests == 0 {
             return;
@@ -59,7 +59,7 @@ impl Measured {
         let errors: Vec<&str> = errors.iter().map(String::as_str).collect();
         stats.count(self.name, requests, self.since.elapsed(), &errors);
         let codes: Vec<Code> = errors.iter().map(|error| metric_of(error)).collect();
-        visitor.answered(&self.running, self.name, requests, &codes);
+        accepted.answered(&self.running, self.name, requests, &codes);
         // The time of a step counts once, for its first command.
         self.since = Instant::now();
     }

@@ -36,8 +36,8 @@ impl Connection<'_> {
         };
         let reading = async {
             while self.requests.bytes() < READ_AHEAD_BYTES_MAX
-                && self.visitor.rights().is_ok()
-                && self.visitor.hold(self.bytes()).is_ok()
+                && self.accepted.rights().is_ok()
+                && self.accepted.hold(self.bytes()).is_ok()
             {
                 self.requests.buffer().reserve(READ_BYTES);
                 if reader.read_buf(self.requests.buffer()).await? == 0 {

@@ -9,7 +9,7 @@ use raftmap::users::Rights;
 use tracing::info;
 
 use super::measured::Measured;
-use super::queued::Others;
+use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
 use crate::command;
 use crate::map::{Map, MapError};
@@ -25,23 +25,23 @@ const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
 pub(super) enum Planned<'a> {
     Reply(Reply),
     /// A unit to run in a database; `None` if any will do.
-    Unit(Option<&'a Map>, Unit, Finish),
+    Unit(Option<&'a Map>, Unit, ReplyKind),
 }
 
 /// How the replies to the tasks of a unit become the reply to its request.
-pub(super) enum Finish {
+pub(super) enum ReplyKind {
     /// It has one task.
     Single,
     /// The reply is the number of subscribers to this channel.
     Publish(Bytes),
     /// `EXEC`, with the commands of its transaction that do not use keys.
-    Transaction(Others, Arc<Rights>),
+    Transaction(KeylessCommands, Arc<Rights>),
 }
 
 /// A request whose reply is not written yet.
 enum Waiting {
     Reply(Result<Reply, MapError>),
-    Unit(Finish),
+    Unit(ReplyKind),
 }
 
 /// The requests whose replies are not written yet, in order.
@@ -60,14 +60,14 @@ impl<'a> Connection<'a> {
         requests: Vec<Request>,
         io: &mut Io,
     ) -> Result<(), ConnectionEnd> {
-        let (mut pending, mut measured) = (Pending::default(), Measured::begin(&self.visitor));
+        let (mut pending, mut measured) = (Pending::default(), Measured::begin(&self.accepted));
         for request in requests {
             if self.is_closing {
                 break;
             }
             let found = command::find(&request);
             let name = found.as_ref().map_or("", |command| command.name);
-            let mut runs_alone = found.as_ref().is_ok_and(|command| !self.may_overtake(command));
+            let mut runs_alone = found.as_ref().is_ok_and(|command| !self.may_plan_early(command));
             if runs_alone {
                 self.flush(&mut pending, &mut measured, io).await?;
             }
@@ -80,7 +80,7 @@ impl<'a> Connection<'a> {
                         self.flush(&mut pending, &mut measured, io).await?;
                     }
                     // Commands such as `SELECT` in a transaction affect the requests after it.
-                    runs_alone = matches!(&finish, Finish::Transaction(others, _) if !others.is_empty());
+                    runs_alone = matches!(&finish, ReplyKind::Transaction(others, _) if !others.is_empty());
                     pending.map = pending.map.or(map);
                     pending.units.push(Arc::new(unit));
                     Waiting::Unit(finish)
@@ -129,32 +129,32 @@ impl<'a> Connection<'a> {
                 Ok(reply) => reply,
                 Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),
                 Err(MapError::Unknown(error)) => {
-                    measured.add_unknown(name, &self.visitor, &self.shared.stats);
+                    measured.add_unknown(name, &self.accepted, &self.shared.stats);
                     info!(address = %self.address, %error, "closing a Redis connection: the outcome of a write is unknown");
                     self.send(io).await?;
                     return Err(ConnectionEnd::Unknown);
                 }
             };
-            measured.add(name, &reply, &self.visitor, &self.shared.stats);
+            measured.add(name, &reply, &self.accepted, &self.shared.stats);
             reply.put(&mut self.out, self.version);
             if self.out.len() > REPLY_BUFFER_BYTES_MAX {
                 self.send(io).await?;
             }
         }
-        measured.restart(&self.visitor, &self.shared.stats);
+        measured.restart(&self.accepted, &self.shared.stats);
         Ok(())
     }
 
-    async fn finish(&mut self, finish: Finish, replies: Option<Vec<Reply>>) -> Result<Reply, MapError> {
+    async fn finish(&mut self, finish: ReplyKind, replies: Option<Vec<Reply>>) -> Result<Reply, MapError> {
         let Some(mut replies) = replies else { return Ok(Reply::NullArray) };
         Ok(match (finish, replies.last()) {
-            (Finish::Transaction(others, rights), _) => {
-                Reply::Array(self.add_others(replies, others, rights).await?)
+            (ReplyKind::Transaction(others, rights), _) => {
+                Reply::Array(self.add_keyless_replies(replies, others, rights).await?)
             }
-            (Finish::Publish(channel), Some(Reply::Integer(_))) => {
-                Reply::count(self.shared.hub.count(&channel))
+            (ReplyKind::Publish(channel), Some(Reply::Integer(_))) => {
+                Reply::count(self.shared.broker.count(&channel))
             }
-            (Finish::Single | Finish::Publish(_), _) => replies.pop().unwrap_or(Reply::Nothing),
+            (ReplyKind::Single | ReplyKind::Publish(_), _) => replies.pop().unwrap_or(Reply::Null),
         })
     }
 }

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use crate::command::{Command, ConnectionCommand};
 
 /// The commands of a transaction that use no keys, each with the number of steps before it.
-pub(super) type Others = VecDeque<(usize, ConnectionCommand, Vec<Bytes>)>;
+pub(super) type KeylessCommands = VecDeque<(usize, ConnectionCommand, Vec<Bytes>)>;
 
 /// The commands since `MULTI`.
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub(super) struct Queued {
     pub(super) steps: Vec<(&'static Command, Vec<Bytes>)>,
     /// The database that the transaction selects, if any.
     pub(super) database: Option<usize>,
-    pub(super) others: Others,
+    pub(super) others: KeylessCommands,
     pub(super) bytes: usize,
     /// Whether a command was rejected. Then `EXEC` fails.
     pub(super) is_failed: bool,

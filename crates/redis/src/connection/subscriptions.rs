@@ -31,7 +31,7 @@ impl Connection<'_> {
         let since = if needs_map { self.shared.databases.default_map().revision().await? } else { 0 };
         let mut replies = Vec::with_capacity(topics.len());
         for topic in topics {
-            self.shared.hub.subscribe(topic.clone(), self.id, since, &self.messages);
+            self.shared.broker.subscribe(topic.clone(), self.id, since, &self.messages);
             let kind = if matches!(topic, Topic::Channel(_)) { "subscribe" } else { "psubscribe" };
             let name = Reply::Bulk(topic.name().clone());
             let bytes = topic.bytes();
@@ -54,11 +54,11 @@ impl Connection<'_> {
         };
         let reply = |name, count| Reply::Push(vec![Reply::text(kind), name, Reply::count(count)]);
         if topics.is_empty() {
-            return reply(Reply::Nothing, self.topics.len());
+            return reply(Reply::Null, self.topics.len());
         }
         let mut replies = Vec::with_capacity(topics.len());
         for topic in topics {
-            self.shared.hub.unsubscribe(&topic, self.id);
+            self.shared.broker.unsubscribe(&topic, self.id);
             self.topics_bytes -= if self.topics.remove(&topic) { topic.bytes() } else { 0 };
             replies.push(reply(Reply::Bulk(topic.name().clone()), self.topics.len()));
         }
@@ -75,7 +75,7 @@ impl Connection<'_> {
 
     /// `PUBSUB CHANNELS`, `PUBSUB NUMSUB` and `PUBSUB NUMPAT`.
     pub(super) fn about_topics(&self, words: &[Bytes], rights: &Rights) -> Outcome {
-        let (mut channels, patterns) = self.shared.hub.describe();
+        let (mut channels, patterns) = self.shared.broker.describe();
         channels.retain(|(name, _)| rights.read().contains(name));
         match words {
             [subcommand, patterns @ ..] if is(subcommand, "CHANNELS") && patterns.len() <= 1 => {
@@ -95,7 +95,9 @@ impl Connection<'_> {
     }
 
     pub(super) fn unsubscribe_from_all(&mut self) {
-        std::mem::take(&mut self.topics).iter().for_each(|topic| self.shared.hub.unsubscribe(topic, self.id));
+        std::mem::take(&mut self.topics)
+            .iter()
+            .for_each(|topic| self.shared.broker.unsubscribe(topic, self.id));
         (self.topics_bytes, self.channels) = (0, 0);
         self.messages.clear();
     }

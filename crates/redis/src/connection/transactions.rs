@@ -7,8 +7,8 @@ use bytes::Bytes;
 use raftmap::users::Rights;
 
 use super::Connection;
-use super::pipeline::{Finish, Planned};
-use super::queued::{Others, Queued};
+use super::pipeline::{Planned, ReplyKind};
+use super::queued::{KeylessCommands, Queued};
 use crate::command::{Command, ConnectionCommand as Of, Outcome, Run};
 use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
@@ -145,14 +145,14 @@ impl<'a> Connection<'a> {
                 .map_or_else(Task::Refused, |call| Task::Script(Arc::new(call))),
         };
         let unit = Unit { tasks: steps.into_iter().map(task).collect(), watched };
-        Ok(Planned::Unit(Some(map), unit, Finish::Transaction(others, rights)))
+        Ok(Planned::Unit(Some(map), unit, ReplyKind::Transaction(others, rights)))
     }
 
     /// Merges the replies to all commands of a transaction in order.
-    pub(super) async fn add_others(
+    pub(super) async fn add_keyless_replies(
         &mut self,
         replies: Vec<Reply>,
-        mut others: Others,
+        mut others: KeylessCommands,
         rights: Arc<Rights>,
     ) -> Result<Vec<Reply>, MapError> {
         let mut all = Vec::with_capacity(replies.len() + others.len());

@@ -57,12 +57,12 @@ impl Draft {
         change: impl FnOnce(&mut Collection) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         self.load(key, &[kind])?;
-        let may_grow = self.source.supports_elements();
+        let may_use_rows = self.source.supports_elements();
         let slot = self.read(key, Read::ValueAndExpiry);
-        let is_refused = slot.now.is_none() && kind != Kind::Hash && !may_grow;
+        let is_refused = slot.now.is_none() && kind != Kind::Hash && !may_use_rows;
         let (mut collection, expires) = match slot.now.take() {
             Some(Current { content: Content::Collection(collection), expires }) => (collection, expires),
-            _ => (Box::new(Collection::new(kind, may_grow)), Expires::Never),
+            _ => (Box::new(Collection::new(kind, may_use_rows)), Expires::Never),
         };
         let result = change(&mut collection);
         if is_refused && !collection.is_empty() {

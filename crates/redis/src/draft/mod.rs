@@ -107,7 +107,7 @@ impl Draft {
 
     /// The original states of all keys that were read.
     pub(crate) fn read_states(&self) -> Vec<(Bytes, KeyState)> {
-        let read = self.slots.iter().filter(|(_, slot)| slot.read > Read::Nothing);
+        let read = self.slots.iter().filter(|(_, slot)| slot.read > Read::Null);
         read.map(|(key, slot)| (key.clone(), slot.before)).collect()
     }
 

@@ -102,10 +102,10 @@ impl Direct {
         match self {
             Self::Get => match values.next().flatten() {
                 Some(value) if !is_string(&value) => Reply::Error(WRONG_TYPE.0),
-                value => value.map_or(Reply::Nothing, Reply::Bulk),
+                value => value.map_or(Reply::Null, Reply::Bulk),
             },
             Self::GetAll => Reply::Array(
-                values.map(|value| value.filter(is_string).map_or(Reply::Nothing, Reply::Bulk)).collect(),
+                values.map(|value| value.filter(is_string).map_or(Reply::Null, Reply::Bulk)).collect(),
             ),
             Self::Add(_) => values
                 .next()

@@ -15,6 +15,7 @@ use crate::script::ScriptCall;
 /// The replies to the tasks of a unit; `None` if a watched key has changed.
 pub(crate) type UnitResult = Result<Option<Vec<Reply>>, MapError>;
 
+/// A command, a script or a transaction of one client, with the keys that it has watched.
 pub(crate) struct Unit {
     pub(crate) tasks: Vec<Task>,
     pub(crate) watched: Vec<(Bytes, KeyState)>,

@@ -99,7 +99,7 @@ pub(super) fn run_command(lua: &Lua, arguments: MultiValue) -> mlua::Result<Valu
             Some(Err(Refusal(reason.into())))
         }
     };
-    let reply = outcome.unwrap_or(Ok(Reply::Nothing)).unwrap_or_else(|refusal| Reply::Error(refusal.0));
+    let reply = outcome.unwrap_or(Ok(Reply::Null)).unwrap_or_else(|refusal| Reply::Error(refusal.0));
     let version = RUNNING.with_borrow(|running| running.as_ref().map_or(Version::Two, |it| it.version));
     from_reply(lua, &reply, version)
 }
@@ -244,7 +244,7 @@ impl Running {
         }
         Ok(match of {
             ConnectionCommand::DbSize => Reply::count(keys.len()),
-            ConnectionCommand::RandomKey => keys.pop().map_or(Reply::Nothing, Reply::Bulk),
+            ConnectionCommand::RandomKey => keys.pop().map_or(Reply::Null, Reply::Bulk),
             ConnectionCommand::Scan => {
                 let keys = Reply::Array(keys.into_iter().map(Reply::Bulk).collect());
                 Reply::Array(vec![Reply::text(next.to_string()), keys])

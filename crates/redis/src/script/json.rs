@@ -65,7 +65,7 @@ impl Writer<'_> {
         match value {
             Value::Nil => self.out.extend(b"null"),
             value if *value == Value::NULL => self.out.extend(b"null"),
-            Value::Boolean(is_so) => self.out.extend(is_so.to_string().bytes()),
+            Value::Boolean(is_true) => self.out.extend(is_true.to_string().bytes()),
             Value::Integer(number) => self.out.extend(number.to_string().bytes()),
             Value::Number(number) => self.put_number(*number)?,
             Value::String(text) => put_text(&mut self.out, &text.as_bytes()),
@@ -207,7 +207,7 @@ fn to_lua(lua: &Lua, value: serde_json::Value, settings: &JsonSettings, depth: u
     let inner = |value| to_lua(lua, value, settings, depth + 1);
     Ok(match value {
         serde_json::Value::Null => Value::NULL,
-        serde_json::Value::Bool(is_so) => Value::Boolean(is_so),
+        serde_json::Value::Bool(is_true) => Value::Boolean(is_true),
         serde_json::Value::Number(number) => Value::Number(number.as_f64().unwrap_or(f64::NAN)),
         serde_json::Value::String(text) => Value::String(lua.create_string(as_bytes(&text))?),
         serde_json::Value::Array(all) => {

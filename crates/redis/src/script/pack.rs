@@ -87,7 +87,7 @@ fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
         return Err(mlua::Error::runtime("too much to be packed"));
     }
     match value {
-        Value::Boolean(is_so) => out.push(if *is_so { 0xc3 } else { 0xc2 }),
+        Value::Boolean(is_true) => out.push(if *is_true { 0xc3 } else { 0xc2 }),
         Value::Integer(number) => put_integer(out, *number),
         #[expect(clippy::cast_possible_truncation, reason = "the range is checked")]
         Value::Number(number) if number.fract() == 0.0 && number.abs() < 9e18 => {

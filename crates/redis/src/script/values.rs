@@ -26,8 +26,8 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Re
         #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
         Reply::Integer(number) => Ok(Value::Number(*number as f64)),
         Reply::Bulk(bytes) => Ok(Value::String(lua.create_string(bytes)?)),
-        Reply::Nothing | Reply::NullArray if version == Version::Three => Ok(Value::Nil),
-        Reply::Nothing | Reply::NullArray => Ok(Value::Boolean(false)),
+        Reply::Null | Reply::NullArray if version == Version::Three => Ok(Value::Nil),
+        Reply::Null | Reply::NullArray => Ok(Value::Boolean(false)),
         Reply::Double(number) if version == Version::Three => {
             Ok(Value::Table(lua.create_table_from([("double", *number)])?))
         }
@@ -65,7 +65,7 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Re
 pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::Result<Reply> {
     let reply = match value {
         Value::String(text) => Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes())),
-        _ => Reply::Nothing,
+        _ => Reply::Null,
     };
     *bytes += reply.bytes();
     if *bytes > REPLY_BYTES_MAX {

@@ -66,9 +66,9 @@ fn a_jump_of_the_leaders_clock_does_not_change_expiry() {
         assert!(cluster.nodes[&leader].replica.status().clock.wrong_skew_ms().is_some());
         // Another server becomes leader, and then this one again.
         let other = leader % 3 + 1;
-        cluster.event(leader, Event::HandOver { to: Some(NodeId(other)) });
+        cluster.event(leader, Event::TransferLeadership { to: Some(NodeId(other)) });
         cluster.until("another leader", |cluster| cluster.leader() == Some(other));
-        cluster.event(other, Event::HandOver { to: Some(NodeId(leader)) });
+        cluster.event(other, Event::TransferLeadership { to: Some(NodeId(leader)) });
         cluster.until("the first leader", |cluster| cluster.leader() == Some(leader));
         assert_keys_expire_on_time(&mut cluster, "after a change of the leader");
         cluster.ahead_ms.clear();

@@ -46,7 +46,7 @@ fn elect_one_of(cluster: &mut Cluster, level: u8, levels: [u8; 3]) -> u64 {
     let mut leader = cluster.elect();
     while levels[usize::try_from(leader).unwrap() - 1] != level {
         let to = (1..=3u64).find(|id| levels[usize::try_from(*id).unwrap() - 1] == level).map(NodeId);
-        cluster.event(leader, Event::HandOver { to });
+        cluster.event(leader, Event::TransferLeadership { to });
         cluster.pass(1_000);
         leader = cluster.elect();
     }

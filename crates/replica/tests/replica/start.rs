@@ -7,7 +7,7 @@ use raftmap_log::{Formation, FoundingMember, Identity, Log, LogOptions, MemDisk,
 use raftmap_raft::{
     Base, Entry, HardState, LogIndex, LogPosition, Membership, NodeId, Payload, StateId, Term, Write, WriteId,
 };
-use raftmap_replica::{FoundState, Standing, StartError, restore};
+use raftmap_replica::{FoundState, JoinState, StartError, restore};
 
 const DIR: &str = "/data";
 
@@ -52,7 +52,7 @@ fn applied(index: u64, term: u64) -> LogPosition {
 fn a_state_machine_may_lag_behind_its_log() {
     for applied in [applied(0, 0), applied(2, 1), applied(3, 1)] {
         let (_, mut log, recovered) = log_of_three(3, false);
-        let restored = restore(&mut log, &recovered, FoundState::There(applied)).unwrap();
+        let restored = restore(&mut log, &recovered, FoundState::Present(applied)).unwrap();
         assert_eq!((restored.applied, restored.last), (applied.index, LogIndex(3)));
         assert!(!restored.hard_state.damaged);
     }
@@ -61,7 +61,7 @@ fn a_state_machine_may_lag_behind_its_log() {
 #[test]
 fn a_log_that_lacks_applied_entries_is_marked_as_damaged() {
     let (disk, mut log, recovered) = log_of_three(3, false);
-    let restored = restore(&mut log, &recovered, FoundState::There(applied(4, 1))).unwrap();
+    let restored = restore(&mut log, &recovered, FoundState::Present(applied(4, 1))).unwrap();
     assert!(restored.hard_state.damaged);
     drop(log);
     assert!(open(&disk).1.hard_state.damaged);
@@ -70,14 +70,14 @@ fn a_log_that_lacks_applied_entries_is_marked_as_damaged() {
 #[test]
 fn a_single_server_does_not_start_if_its_log_lacks_applied_entries() {
     let (_, mut log, recovered) = log_of_three(1, false);
-    let refused = restore(&mut log, &recovered, FoundState::There(applied(4, 1))).unwrap_err();
+    let refused = restore(&mut log, &recovered, FoundState::Present(applied(4, 1))).unwrap_err();
     assert!(matches!(refused, StartError::LogLost { last: LogIndex(3), applied: LogIndex(4) }));
 }
 
 #[test]
 fn a_state_machine_of_another_history_is_refused() {
     let (_, mut log, recovered) = log_of_three(3, false);
-    let refused = restore(&mut log, &recovered, FoundState::There(applied(3, 2))).unwrap_err();
+    let refused = restore(&mut log, &recovered, FoundState::Present(applied(3, 2))).unwrap_err();
     assert!(matches!(refused, StartError::Diverged { log_term: 1, .. }), "{refused}");
 }
 
@@ -85,7 +85,7 @@ fn a_state_machine_of_another_history_is_refused() {
 #[test]
 fn a_damaged_log_may_be_older_than_the_state_machine() {
     let (_, mut log, recovered) = log_of_three(3, true);
-    let restored = restore(&mut log, &recovered, FoundState::There(applied(3, 2))).unwrap();
+    let restored = restore(&mut log, &recovered, FoundState::Present(applied(3, 2))).unwrap();
     assert!(restored.hard_state.damaged);
     assert_eq!(restored.applied, LogIndex(3));
 }
@@ -121,11 +121,11 @@ fn log_compacted_to_two(members: u64) -> (Log<MemDisk>, Recovered) {
 fn a_state_machine_that_lacks_durable_entries_counts_as_lost() {
     let (mut log, recovered) = log_compacted_to_two(3);
     assert!(!recovered.is_state_complete(LogIndex(2)) && recovered.is_state_complete(LogIndex(3)));
-    let restored = restore(&mut log, &recovered, FoundState::There(LogPosition::default())).unwrap();
+    let restored = restore(&mut log, &recovered, FoundState::Present(LogPosition::default())).unwrap();
     assert_eq!((restored.applied, restored.base), (LogIndex(0), applied(2, 1)));
     assert!(!restored.hard_state.damaged, "it may still vote");
     let (mut log, recovered) = log_compacted_to_two(1);
-    let refused = restore(&mut log, &recovered, FoundState::There(applied(2, 1))).unwrap_err();
+    let refused = restore(&mut log, &recovered, FoundState::Present(applied(2, 1))).unwrap_err();
     assert!(matches!(refused, StartError::StateLost { durable: LogIndex(3), .. }), "{refused}");
 }
 
@@ -140,15 +140,15 @@ fn still_pending(damaged: bool) -> (MemDisk, Log<MemDisk>, Recovered) {
 
 #[test]
 fn a_server_that_no_leader_has_accepted_stays_new() {
-    assert!(Standing::of(&still_pending(true).2).is_new());
+    assert!(JoinState::of(&still_pending(true).2).is_new());
 }
 
 /// As a new server, it could join without a leader, and vote without the entries that it had acknowledged.
 #[test]
 fn an_accepted_server_is_never_new_again() {
     let (disk, mut log, recovered) = still_pending(false);
-    assert_eq!(Standing::of(&recovered), Standing::Joined(None));
-    assert!(!restore(&mut log, &recovered, FoundState::There(applied(3, 1))).unwrap().hard_state.damaged);
+    assert_eq!(JoinState::of(&recovered), JoinState::Joined(None));
+    assert!(!restore(&mut log, &recovered, FoundState::Present(applied(3, 1))).unwrap().hard_state.damaged);
     drop(log);
     assert_eq!(open(&disk).1.formation, None);
 
@@ -156,6 +156,6 @@ fn an_accepted_server_is_never_new_again() {
     log.flag_damaged(LogIndex(4)).unwrap();
     drop(log);
     let (mut log, recovered) = open(&disk);
-    assert_eq!(Standing::of(&recovered), Standing::Joined(None));
-    assert!(restore(&mut log, &recovered, FoundState::There(applied(4, 1))).unwrap().hard_state.damaged);
+    assert_eq!(JoinState::of(&recovered), JoinState::Joined(None));
+    assert!(restore(&mut log, &recovered, FoundState::Present(applied(4, 1))).unwrap().hard_state.damaged);
 }

@@ -166,7 +166,7 @@ fn waiting_transactions_continue_at_the_next_leader() {
     let (mut cluster, old) = start();
     let when_key_exists = || when("key", Expected::Exists(true), "seen");
     let waiting = [1, 2, 3].map(|id| wait_at(&mut cluster, id, when_key_exists(), LONG_MS));
-    cluster.event(old, Event::HandOver { to: None });
+    cluster.event(old, Event::TransferLeadership { to: None });
     cluster.until("another server leads", |cluster| cluster.leader().is_some_and(|leader| leader != old));
     let leader = cluster.elect();
     cluster.pass(100);
@@ -227,7 +227,7 @@ fn transactions_wait_at_their_own_servers_while_the_leader_is_older() {
         ReplicaConfig { level: LEVEL_OF_WAITS - u8::from(is_old), ..config }
     });
     cluster.elect();
-    cluster.event(1, Event::HandOver { to: None });
+    cluster.event(1, Event::TransferLeadership { to: None });
     cluster.until("an older version leads", |cluster| cluster.leader().is_some_and(|leader| leader != 1));
     let leader = cluster.elect();
     cluster.pass(1_000);

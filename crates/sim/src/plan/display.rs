@@ -34,11 +34,13 @@ impl fmt::Display for Fault {
         match self {
             Self::Crash { target, how, down } => write!(f, "{target} {how}, for {down} s"),
             Self::CrashAll { how, down } => write!(f, "every server {how}, for {down} s"),
-            Self::LogRot { target, scrubbed_after } => {
+            Self::LogCorruption { target, scrubbed_after } => {
                 write!(f, "the log of {target} is corrupted, and scanned after {scrubbed_after} s")
             }
-            Self::LyingWrite { target, blocks: None } => write!(f, "the disk of {target} loses a write"),
-            Self::LyingWrite { target, blocks: Some(blocks) } => {
+            Self::SilentWriteError { target, blocks: None } => {
+                write!(f, "the disk of {target} loses a write")
+            }
+            Self::SilentWriteError { target, blocks: Some(blocks) } => {
                 write!(f, "the disk of {target} misplaces a write by {blocks} blocks")
             }
             Self::DiskError { target, operation, short } => {
@@ -64,10 +66,10 @@ impl fmt::Display for Fault {
                 write!(f, "the clock of {target} jumps by {by_ms} ms")
             }
             Self::ClockJump { target: None, by_ms } => write!(f, "all clocks jump by {by_ms} ms"),
-            Self::HandOver { target, to: Some(to) } => {
+            Self::TransferLeadership { target, to: Some(to) } => {
                 write!(f, "{target} transfers leadership to server {to}")
             }
-            Self::HandOver { target, to: None } => write!(f, "{target} transfers leadership"),
+            Self::TransferLeadership { target, to: None } => write!(f, "{target} transfers leadership"),
             Self::Misapply { target } => write!(f, "{target} applies a put incorrectly"),
             Self::Upgrade { server } => {
                 write!(f, "server {server} is upgraded")

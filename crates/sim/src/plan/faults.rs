@@ -111,13 +111,13 @@ pub enum Fault {
     /// All servers crash at the same moment, and restart at slightly different times.
     CrashAll { how: Crash, down: Time },
     /// The log of a running server is corrupted, if the budget allows it.
-    LogRot {
+    LogCorruption {
         target: Target,
         /// The time until the server scans its log.
         scrubbed_after: Time,
     },
     /// The next write to a log is lost or misplaced without an error, if the budget allows it.
-    LyingWrite {
+    SilentWriteError {
         target: Target,
         /// The number of blocks by which the write is misplaced. `None`: it is lost.
         blocks: Option<i64>,
@@ -151,7 +151,7 @@ pub enum Fault {
         by_ms: i64,
     },
     /// A server is asked to transfer leadership.
-    HandOver {
+    TransferLeadership {
         target: Target,
         /// The next leader, or `None` to let the server choose.
         to: Option<NodeId>,

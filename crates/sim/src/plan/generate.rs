@@ -76,7 +76,7 @@ impl FaultGenerator<'_> {
         let fault = match class {
             Class::Kill => self.crash(false, false, false),
             Class::Power => self.crash(true, false, false),
-            Class::Rot if self.rng.bool() => Fault::LogRot {
+            Class::Rot if self.rng.bool() => Fault::LogCorruption {
                 target: self.target(),
                 scrubbed_after: self.spread(Time::ms(1), Time::secs(5)),
             },
@@ -84,7 +84,7 @@ impl FaultGenerator<'_> {
             Class::EngineLoss => self.crash(true, false, true),
             Class::Lies => {
                 let blocks = self.rng.bool().then(|| self.rng.i64(1..6));
-                Fault::LyingWrite { target: self.target(), blocks }
+                Fault::SilentWriteError { target: self.target(), blocks }
             }
             Class::DiskErrors => {
                 let (operation, short) = (self.rng.u64(..12), self.rng.u32(..4) == 0);
@@ -116,7 +116,7 @@ impl FaultGenerator<'_> {
             Class::Handovers => {
                 let target = if self.rng.u32(..4) > 0 { Target::Leader } else { self.target() };
                 let to = self.rng.bool().then(|| self.server());
-                Fault::HandOver { target, to }
+                Fault::TransferLeadership { target, to }
             }
             Class::Divergence => Fault::Misapply { target: self.target() },
             Class::Members => Fault::Members(match self.rng.u32(..4) {

@@ -14,7 +14,7 @@ const VERSION: u8 = 1;
 
 /// The length of a chunk's header: checksum (4), version, kind, zeros (2), number (8), length of the content (4), rows
 /// (4), chain (16).
-pub const HEAD_BYTES: usize = 40;
+pub const CHUNK_HEADER_BYTES: usize = 40;
 const CHECKED_FROM: usize = 4;
 const CHAIN_AT: usize = 24;
 
@@ -23,9 +23,9 @@ const CHAIN_AT: usize = 24;
 ///
 /// # Errors
 /// If the chunk would exceed the limit.
-pub fn chunk_bytes(head: &[u8; HEAD_BYTES]) -> Result<usize, SnapshotError> {
+pub fn chunk_bytes(head: &[u8; CHUNK_HEADER_BYTES]) -> Result<usize, SnapshotError> {
     let claimed = u32::from_le_bytes([head[16], head[17], head[18], head[19]]);
-    let bytes = usize::try_from(claimed).unwrap_or(usize::MAX).saturating_add(HEAD_BYTES);
+    let bytes = usize::try_from(claimed).unwrap_or(usize::MAX).saturating_add(CHUNK_HEADER_BYTES);
     match bytes > CHUNK_BYTES_MAX {
         true => Err(SnapshotError::TooLarge { bytes, limit: CHUNK_BYTES_MAX }),
         false => Ok(bytes),
@@ -51,15 +51,15 @@ pub(super) struct Chunk {
 
 /// Starts a chunk with space for its header. The content must be appended.
 pub(super) fn begin(content_bytes: usize) -> BytesMut {
-    let mut chunk = BytesMut::with_capacity(HEAD_BYTES + content_bytes);
-    chunk.put_bytes(0, HEAD_BYTES);
+    let mut chunk = BytesMut::with_capacity(CHUNK_HEADER_BYTES + content_bytes);
+    chunk.put_bytes(0, CHUNK_HEADER_BYTES);
     chunk
 }
 
 /// Writes the header. The chunk may have at most [`CHUNK_BYTES_MAX`] bytes. Updates `chain` from the previous chunk to
 /// this one.
 pub(super) fn seal(mut chunk: BytesMut, kind: Kind, number: u64, rows: u32, chain: &mut u128) -> Bytes {
-    let content_bytes = u32::try_from(chunk.len() - HEAD_BYTES).expect("a chunk is within its limit");
+    let content_bytes = u32::try_from(chunk.len() - CHUNK_HEADER_BYTES).expect("a chunk is within its limit");
     let mut head = &mut chunk[CHECKED_FROM..CHAIN_AT];
     head.put_u8(VERSION);
     head.put_u8(kind as u8);
@@ -68,7 +68,7 @@ pub(super) fn seal(mut chunk: BytesMut, kind: Kind, number: u64, rows: u32, chai
     head.put_u32_le(content_bytes);
     head.put_u32_le(rows);
     *chain = chain_after(*chain, &chunk);
-    chunk[CHAIN_AT..HEAD_BYTES].copy_from_slice(&chain.to_le_bytes());
+    chunk[CHAIN_AT..CHUNK_HEADER_BYTES].copy_from_slice(&chain.to_le_bytes());
     let checksum = crc32c::crc32c(&chunk[CHECKED_FROM..]);
     chunk[..CHECKED_FROM].copy_from_slice(&checksum.to_le_bytes());
     chunk.freeze()
@@ -78,7 +78,7 @@ fn chain_after(before: u128, chunk: &[u8]) -> u128 {
     let mut hash = Xxh3::new();
     hash.update(&before.to_le_bytes());
     hash.update(&chunk[CHECKED_FROM..CHAIN_AT]);
-    hash.update(&chunk[HEAD_BYTES..]);
+    hash.update(&chunk[CHUNK_HEADER_BYTES..]);
     hash.digest128()
 }
 
@@ -88,7 +88,7 @@ impl Chunk {
         if bytes.len() > CHUNK_BYTES_MAX {
             return Err(SnapshotError::TooLarge { bytes: bytes.len(), limit: CHUNK_BYTES_MAX });
         }
-        if bytes.len() < HEAD_BYTES {
+        if bytes.len() < CHUNK_HEADER_BYTES {
             return Err(SnapshotError::Malformed("a chunk is shorter than a chunk header"));
         }
         let mut head = Decoder::new(bytes.clone());

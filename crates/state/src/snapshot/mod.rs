@@ -27,7 +27,7 @@ mod progress;
 mod reader;
 mod rows;
 
-pub use chunk::{CHUNK_BYTES_MAX, HEAD_BYTES as CHUNK_HEAD_BYTES, chunk_bytes};
+pub use chunk::{CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES as CHUNK_HEAD_BYTES, chunk_bytes};
 pub use error::SnapshotError;
 pub use header::SnapshotHeader;
 pub use install::SnapshotInstall;

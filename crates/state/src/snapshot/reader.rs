@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use super::chunk::{self, CHUNK_BYTES_MAX, HEAD_BYTES, Kind};
+use super::chunk::{self, CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, Kind};
 use super::error::SnapshotError;
 use super::header::SnapshotHeader;
 use super::progress::Progress;
@@ -64,7 +64,7 @@ impl<S: Snapshot> SnapshotReader<S> {
         SnapshotChunks {
             rows: Box::new(self.view.range(&start, &end)),
             next: None,
-            content_bytes_max: chunk_bytes.min(CHUNK_BYTES_MAX).saturating_sub(HEAD_BYTES),
+            content_bytes_max: chunk_bytes.min(CHUNK_BYTES_MAX).saturating_sub(CHUNK_HEADER_BYTES),
             progress,
             ended: false,
         }
@@ -110,14 +110,14 @@ impl SnapshotChunks {
         {
             let bytes = row_bytes(&row);
             if rows == 0 {
-                if HEAD_BYTES + bytes > CHUNK_BYTES_MAX {
+                if CHUNK_HEADER_BYTES + bytes > CHUNK_BYTES_MAX {
                     return Err(SnapshotError::TooLarge {
-                        bytes: HEAD_BYTES + bytes,
+                        bytes: CHUNK_HEADER_BYTES + bytes,
                         limit: CHUNK_BYTES_MAX,
                     });
                 }
                 chunk = chunk::begin(self.content_bytes_max.min(RESERVED_BYTES_MAX).max(bytes));
-            } else if chunk.len() - HEAD_BYTES + bytes > self.content_bytes_max {
+            } else if chunk.len() - CHUNK_HEADER_BYTES + bytes > self.content_bytes_max {
                 self.next = Some(row);
                 break;
             }

@@ -12,7 +12,7 @@ use crate::import::redis_value::RedisValue;
 use crate::text::read_line;
 
 /// Converts the output of `redis-cli --csv`, which has all elements of a response on one line.
-pub(super) fn of_csv(
+pub(super) fn convert_csv(
     mut input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
@@ -25,7 +25,7 @@ pub(super) fn of_csv(
         }
         let fields = redis_fields(&line).ok_or_else(|| invalid("not a line of `redis-cli --csv`"))?;
         if fields.len() % 2 != 0 {
-            return Err(invalid("it must have a value after each key, as of HGETALL"));
+            return Err(invalid("it must have a value after each key, as HGETALL returns"));
         }
         for pair in fields.chunks_exact(2) {
             output.write(0, &entry(&pair[0], &pair[1]))?;
@@ -91,7 +91,7 @@ struct Dumped {
 }
 
 /// Converts the output of redis-dump, which has a JSON object for each key.
-pub(super) fn of_dump(
+pub(super) fn convert_dump(
     mut input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
     written_at_ms: u64,

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raftmap_raft::{Config, Ctx, HardState, LogIndex, Membership, NodeId, Restored, Term};
-use raftmap_replica::{Event, LogSize, Now, PeerBatch, Replica, ReplicaConfig, Standing, StateView};
+use raftmap_replica::{Event, JoinState, LogSize, Now, PeerBatch, Replica, ReplicaConfig, StateView};
 use raftmap_state::{LEVEL, Member};
 
 use super::{Completion, ELECTION_TICKS, Server, TICK_MS, member};
@@ -60,12 +60,12 @@ impl Cluster {
     /// is the number of initial members; each value of `wiped` gives another incarnation.
     pub(crate) fn start_empty(&mut self, id: u64, count: u64, wiped: u128) {
         let initial_members = (1..=count).map(NodeId);
-        let standing = match count {
-            1 => Standing::Alone,
-            _ => Standing::New { initial_members: initial_members.clone().collect() },
+        let join_state = match count {
+            1 => JoinState::Alone,
+            _ => JoinState::New { initial_members: initial_members.clone().collect() },
         };
         let member = Member { incarnation: member(id).incarnation + 100 * wiped, ..member(id) };
-        let adjust = |config| ReplicaConfig { standing: standing.clone(), member, ..config };
+        let adjust = |config| ReplicaConfig { join_state: join_state.clone(), member, ..config };
         self.nodes.insert(id, Server::new(id, &Membership::of_voters(initial_members), &adjust));
         for other in self.nodes.keys().copied().filter(|other| *other != id).collect::<Vec<_>>() {
             self.event(other, Event::PeerLost(NodeId(id)));

@@ -68,7 +68,7 @@ impl Server {
         let machine = StateMachine::open(engine.clone(), GroupId::DEFAULT).unwrap();
         let worker = StateWorker::new(machine).unwrap();
         let memberships = vec![(LogIndex(0), voters.clone())];
-        let hard_state = HardState { damaged: config.standing.is_new(), ..HardState::default() };
+        let hard_state = HardState { damaged: config.join_state.is_new(), ..HardState::default() };
         let restored = Restored { hard_state, memberships, ..Restored::default() };
         let view = StateView { applied: LogIndex(0), ..worker.view() };
         Self {
