@@ -85,7 +85,7 @@ impl World {
         let is_justified = match kind {
             RefusalKind::Unfit => self.is_too_old(peer),
             RefusalKind::Removed => self.knows_removed(id, peer),
-            RefusalKind::DataLost { .. } => self.budget.is_wiped(peer),
+            RefusalKind::DataLost { .. } => self.confirm_disk_loss(peer),
         };
         if !is_justified {
             return broken!("server {id} rejects server {peer} without cause: {reason}");
@@ -102,7 +102,7 @@ impl World {
 
     /// Checks that a server exits permanently only because it was removed or has lost its disk.
     pub(crate) fn check_expulsion(&mut self, id: NodeId, reason: &str) -> Checked {
-        if self.budget.is_wiped(id) {
+        if self.confirm_disk_loss(id) {
             return self.exit_after_disk_loss(id, reason);
         }
         if !self.notified_removed.contains(&id) && !self.knows_removed(id, id) {

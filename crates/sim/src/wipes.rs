@@ -6,8 +6,9 @@
 use std::collections::BTreeSet;
 
 use raftmap_log::{Formation, FormationRecord};
-use raftmap_raft::{Membership, NodeId};
+use raftmap_raft::{Entry, Membership, NodeId, Payload};
 use raftmap_replica::Event;
+use raftmap_state::{Body, Command, Member};
 
 use crate::events::SimEvent;
 use crate::oracle::Checked;
@@ -48,6 +49,20 @@ impl World {
         Ok(())
     }
 
+    /// Whether a server must be replaced because it has lost its disk. A leader that is still replaying its log can
+    /// accept such a server, like one with a damaged log. The server counts as lost again once the record of its
+    /// former disk is applied.
+    pub(crate) fn confirm_disk_loss(&mut self, id: NodeId) -> bool {
+        if !self.budget.is_wiped(id) {
+            let first_recorded =
+                self.committed.iter().filter_map(recorded_member).find(|it| it.node_id == id);
+            if first_recorded.zip(self.servers[&id].member()).is_some_and(|(first, now)| first != now) {
+                self.budget.wipe(id);
+            }
+        }
+        self.budget.is_wiped(id)
+    }
+
     /// Stops a server that lost its disk. An operator must replace it by a server with a new ID.
     pub(crate) fn exit_after_disk_loss(&mut self, id: NodeId, reason: &str) -> Checked {
         self.count_repair("servers that exit because their disks were lost");
@@ -59,5 +74,13 @@ impl World {
     pub(crate) fn lasting_members(&self, membership: &Membership) -> BTreeSet<NodeId> {
         let exited_after_wipe = |id: &NodeId| self.budget.is_wiped(*id) && self.servers[id].retired;
         membership.all().into_iter().filter(|id| !exited_after_wipe(id)).collect()
+    }
+}
+
+fn recorded_member(entry: &Entry) -> Option<Member> {
+    let Payload::Command(bytes) = &entry.payload else { return None };
+    match Command::decode(bytes.clone()).ok()?.command.body {
+        Body::RecordMember(member) => Some(member),
+        _ => None,
     }
 }
