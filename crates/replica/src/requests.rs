@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use foldhash::fast::FixedState;
 use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome};
+use raftmap_state::Refusal;
 
 use crate::failure::{Failure, Reason};
 
@@ -75,9 +76,14 @@ pub(crate) struct Requests {
 impl Pending {
     /// The final result, given that of the last attempt.
     pub(crate) fn final_result<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
-        result.map_err(|failure| match self.may_be_applied {
-            true => Failure { outcome: Outcome::Unknown, ..failure },
-            false => failure,
+        result.map_err(|failure| match failure.reason {
+            _ if !self.may_be_applied => failure,
+            // To a client, this refusal means that its attempt was not applied, so it would repeat the write in a new
+            // session. It must learn that the outcome was lost with the earlier leader.
+            Reason::Refused(Refusal::SessionUnknown { .. }) => {
+                Failure::unknown(Reason::LeadershipLost, failure.leader)
+            }
+            _ => Failure { outcome: Outcome::Unknown, ..failure },
         })
     }
 }

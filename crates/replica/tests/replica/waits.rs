@@ -199,6 +199,20 @@ fn waits_at_an_isolated_server_fail_soon() {
     }
 }
 
+/// Clients repeat a write in a new session if they receive "unknown session" for their only attempt.
+#[test]
+fn a_transaction_that_a_lost_leader_may_have_applied_does_not_fail_for_its_session() {
+    let (mut cluster, old) = start();
+    // To the next leader, this looks like a session that was closed after the first attempt.
+    let session = Some(SessionTag { session_id: SessionId::random(8), sequence: 1, acknowledged_below: 1 });
+    let write = Write { session, ..when("lock", Expected::Exists(false), "lock") };
+    cluster.isolate(old);
+    let waiting = cluster.request(old % 3 + 1, 2 * LONG_MS, RequestKind::Await { write, wait_ms: LONG_MS });
+    cluster.until("the wait has ended", is_ended(waiting));
+    let failure = cluster.failure_of(waiting);
+    assert_eq!((failure.reason, failure.outcome), (Reason::LeadershipLost, Outcome::Unknown));
+}
+
 #[test]
 fn waits_end_with_their_client_or_connection() {
     let (mut cluster, leader) = start();
