@@ -3,7 +3,8 @@
 //! A follower forwards writes to the leader over the peer connection and not to the leader's client port. So the
 //! simulator covers the whole path, and the client port need not trust other servers to check the permissions of
 //! their clients. Each write is forwarded at most once: a server that is not the leader refuses it, and a repeated
-//! sequence number is ignored.
+//! sequence number is ignored. Only a transaction that waits is sent again, to the next leader; see
+//! `Pending::final_result` for what its client then learns.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
