@@ -51,8 +51,7 @@ impl Secured {
             plan.serve_arguments.extend(arguments);
         })
         .await;
-        world.start_all().await.unwrap();
-        world.leader().await.unwrap();
+        world.form().await;
         Self { world, users: file, audit, till }
     }
 

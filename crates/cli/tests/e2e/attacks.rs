@@ -141,8 +141,7 @@ struct Attack {
 impl Attack {
     async fn prepare() -> Self {
         let mut world = World::create_with(1, |_| {}).await;
-        world.start_all().await.unwrap();
-        world.leader().await.unwrap();
+        world.form().await;
         let certs = world.certs_dir();
         let file = |name: &str| certs.join(name);
         let files = TlsFiles { ca: file("ca.pem"), certificate: file("client.pem"), key: file("client.key") };

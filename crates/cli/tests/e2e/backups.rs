@@ -57,8 +57,7 @@ async fn restored(file: &Path) -> World {
         fs::remove_dir_all(world.data_dir(id)).unwrap();
         run(restore(&world, id, file), 0).await;
     }
-    world.start_all().await.unwrap();
-    world.leader().await.unwrap();
+    world.form().await;
     world
 }
 

@@ -81,27 +81,34 @@ impl Drop for World {
 }
 
 impl World {
-    /// Three running servers with a leader.
+    /// Three servers that are ready.
     pub(crate) async fn start() -> Self {
         Self::start_with(&[]).await
     }
 
-    /// Three running servers with these additional arguments.
+    /// Three servers with these additional arguments that are ready.
     pub(crate) async fn start_with(arguments: &[&str]) -> Self {
         let arguments = arguments.iter().map(Into::into);
         let mut world = Self::create(|plan| plan.serve_arguments.extend(arguments)).await;
-        world.start_all().await.unwrap();
-        world.leader().await.unwrap();
+        world.form().await;
         world
     }
 
-    /// Three running servers whose network the test controls.
+    /// Three servers that are ready, and whose network the test controls.
     pub(crate) async fn start_with_network() -> (Self, Network) {
         let mut network = None;
         let mut world = Self::create(|plan| network = Some(Network::between(plan).unwrap())).await;
-        world.start_all().await.unwrap();
-        world.leader().await.unwrap();
+        world.form().await;
         (world, network.expect("`create` calls the closure"))
+    }
+
+    /// Starts the servers of a new cluster, and waits until all are ready. That is later than the first election: the
+    /// leader must also raise the feature level.
+    pub(crate) async fn form(&mut self) {
+        self.start_all().await.unwrap();
+        for id in self.ids() {
+            self.status_when(id, "ready", |status| status.trouble.is_empty()).await;
+        }
     }
 
     /// Three servers that have not been started. Waits until this test may use a cluster.
