@@ -98,7 +98,7 @@ mod tests {
 
     #[test]
     fn monotonic_time_starts_at_zero() {
-        let (clocks, began) = (Clocks::start(), Instant::now());
+        let (began, clocks) = (Instant::now(), Clocks::start());
         std::thread::sleep(Duration::from_millis(20));
         let passed_ms = clocks.now().monotonic_ms;
         assert!((19..=1 + millis(began.elapsed())).contains(&passed_ms), "{passed_ms}");
