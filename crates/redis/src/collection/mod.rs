@@ -41,7 +41,8 @@ const NO_ELEMENTS: Refusal = Refusal::new(
 pub(crate) struct Collection {
     kind: Kind,
     form: Form,
-    /// Whether it may be converted to rows. This is false while the cluster has servers of an earlier version.
+    /// Whether it may be converted to rows. This is false, for example, while the cluster has servers of an earlier
+    /// version.
     may_use_rows: bool,
     /// Whether an element has changed since [`Self::take_is_changed`].
     is_changed: bool,
@@ -80,6 +81,7 @@ impl Collection {
         value: &Bytes,
         elements: Option<ElementsId>,
         source: &Arc<dyn Source>,
+        may_use_rows: bool,
     ) -> Result<Self, Refusal> {
         let (kind, layout) = parse_header(value).ok_or(WRONG_TYPE)?;
         let mut rest = value.slice(HEADER_BYTES..);
@@ -101,7 +103,7 @@ impl Collection {
                 })
             }
         };
-        Ok(Self { form, ..Self::new(kind, source.supports_elements()) })
+        Ok(Self { form, ..Self::new(kind, may_use_rows) })
     }
 
     /// Encodes the collection; of a large one, only the rows that have changed since the last call.

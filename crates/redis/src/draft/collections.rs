@@ -21,15 +21,22 @@ const NO_SETS: Refusal =
     Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
 
 impl Draft {
+    /// Whether a collection of this type may be converted to rows.
+    fn may_use_rows(&self, kind: Kind) -> bool {
+        self.source.supports_elements() && !(kind == Kind::Hash && self.keeps_hashes_whole)
+    }
+
     /// Decodes the collection of a key, if it exists. It must have one of these types.
     pub(crate) fn load(&mut self, key: &Bytes, kinds: &[Kind]) -> Result<(), Refusal> {
         let index = self.read_index(key, Read::Value);
-        let Some(Current { content, .. }) = &mut self.slots[index].now else { return Ok(()) };
-        if !content.kind().is_some_and(|kind| kinds.contains(&kind)) {
-            return Err(WRONG_TYPE);
-        }
-        if let Content::Value(value, elements) = content {
-            *content = Content::Collection(Box::new(Collection::decode(value, *elements, &self.source)?));
+        let Some(Current { content, .. }) = &self.slots[index].now else { return Ok(()) };
+        let kind = content.kind().filter(|kind| kinds.contains(kind)).ok_or(WRONG_TYPE)?;
+        let may_use_rows = self.may_use_rows(kind);
+        if let Some(Current { content, .. }) = &mut self.slots[index].now
+            && let Content::Value(value, elements) = content
+        {
+            let collection = Collection::decode(value, *elements, &self.source, may_use_rows)?;
+            *content = Content::Collection(Box::new(collection));
         }
         Ok(())
     }
@@ -57,7 +64,7 @@ impl Draft {
         change: impl FnOnce(&mut Collection) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         self.load(key, &[kind])?;
-        let may_use_rows = self.source.supports_elements();
+        let may_use_rows = self.may_use_rows(kind);
         let slot = self.read(key, Read::ValueAndExpiry);
         let is_refused = slot.now.is_none() && kind != Kind::Hash && !may_use_rows;
         let (mut collection, expires) = match slot.now.take() {
@@ -97,7 +104,7 @@ impl Draft {
         kind: Kind,
         elements: impl Iterator<Item = (Bytes, Bytes)>,
     ) -> Result<Collection, Refusal> {
-        let mut collection = Collection::new(kind, self.source.supports_elements());
+        let mut collection = Collection::new(kind, self.may_use_rows(kind));
         for (name, value) in elements {
             if kind != Kind::Hash && !self.source.supports_elements() {
                 return Err(NO_SETS);

@@ -38,6 +38,8 @@ pub(crate) struct Draft {
     pub(crate) written_bytes: Cell<usize>,
     /// A key that was read although its expiry time has passed.
     pub(crate) overdue: Option<Bytes>,
+    /// Whether hashes that are one value stay so, however large they are. Rows take more space in a transaction.
+    pub(crate) keeps_hashes_whole: bool,
 }
 
 impl Draft {
@@ -54,12 +56,14 @@ impl Draft {
             read_bytes: 0,
             written_bytes,
             overdue: None,
+            keeps_hashes_whole: false,
         }
     }
 
     /// An empty draft of another database, at the same revision.
     pub(crate) fn for_database(&self, database: usize) -> Self {
-        Self::new(Arc::clone(&self.source), database, self.limits, self.now_ms)
+        let empty = Self::new(Arc::clone(&self.source), database, self.limits, self.now_ms);
+        Self { keeps_hashes_whole: self.keeps_hashes_whole, ..empty }
     }
 
     /// Combines the drafts of a script for several databases. Only one of them can have used keys, because a transaction

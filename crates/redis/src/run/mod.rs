@@ -13,7 +13,7 @@ mod unit;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use raftmap::state::Txn;
+use raftmap::state::{Operation, Txn};
 use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
@@ -74,6 +74,8 @@ struct Run<'a> {
     may_be_direct: bool,
     conflicts: usize,
     has_advanced_time: bool,
+    /// Why the transaction was refused when it converted hashes to rows. Further attempts keep them as single values.
+    refused_rows: Option<MapError>,
 }
 
 /// The replies to the first units; `None` if another attempt is needed.
@@ -81,7 +83,15 @@ type Attempt = Result<Option<Vec<Option<Vec<Reply>>>>, MapError>;
 
 impl<'a> Run<'a> {
     fn new(shared: &'a Arc<Shared>, map: &'a Map, units: &'a [Arc<Unit>]) -> Self {
-        Self { shared, map, units, may_be_direct: true, conflicts: 0, has_advanced_time: false }
+        Self {
+            shared,
+            map,
+            units,
+            may_be_direct: true,
+            conflicts: 0,
+            has_advanced_time: false,
+            refused_rows: None,
+        }
     }
 
     async fn finish(mut self) -> Vec<UnitResult> {
@@ -171,7 +181,13 @@ impl<'a> Run<'a> {
         let to_verify = if txn.is_none() && !is_fresh { draft.read_states() } else { Vec::new() };
         drop((draft, snapshot));
         let is_done = match &txn {
-            Some(txn) => matches!(map.commit(txn).await?, Committed::Yes(_)),
+            Some(txn) => match map.commit(txn).await {
+                Ok(committed) => matches!(committed, Committed::Yes(_)),
+                Err(error @ MapError::Invalid(_)) if self.units.len() == 1 => {
+                    return self.after_refusal(txn, error);
+                }
+                Err(error) => return Err(error),
+            },
             None => map.are_unchanged(to_verify).await?,
         };
         if !is_done {
@@ -190,6 +206,17 @@ impl<'a> Run<'a> {
         Ok(Some(replies))
     }
 
+    /// A hash takes up to three times as much space in rows as in one value. So a transaction that is too large with
+    /// rows gets another attempt without them.
+    fn after_refusal(&mut self, txn: &Txn, error: MapError) -> Attempt {
+        let has_rows = txn.then.iter().any(|operation| matches!(operation, Operation::Elements(_)));
+        match self.refused_rows.take() {
+            None if has_rows => self.refused_rows = Some(error),
+            first => return Err(first.unwrap_or(error)),
+        }
+        Ok(None)
+    }
+
     fn after_conflict(&mut self) {
         self.conflicts += 1;
         let kept = kept_after_conflict(self.units, self.conflicts);
@@ -199,7 +226,8 @@ impl<'a> Run<'a> {
     }
 
     async fn execute(&self, snapshot: &Snapshot) -> Result<Result<Executed, Failed>, MapError> {
-        let (units, draft) = (self.units.to_vec(), self.map.draft(snapshot));
+        let (units, mut draft) = (self.units.to_vec(), self.map.draft(snapshot));
+        draft.keeps_hashes_whole = self.refused_rows.is_some();
         if !units.iter().any(|unit| unit.has_scripts()) {
             let rows = units.iter().map(|unit| unit.rows()).sum();
             return self.map.read_rows(rows, move || execute(&units, draft, None)).await;
