@@ -250,9 +250,10 @@ impl<D: Dispatcher> HttpAcceptor<D> {
         debug!(%caller, ?version, "connected");
         let handle = {
             let (gate, caller) = (Arc::clone(&self.gate), caller.clone());
-            move |request| {
-                let (gate, caller) = (Arc::clone(&gate), caller.clone());
-                async move { gate.handle(caller, request).await }
+            move |request: Request<Incoming>| {
+                let (parts, body) = request.into_parts();
+                // Boxed, because the future is moved several times before it runs.
+                Box::pin(Arc::clone(&gate).handle(caller.clone(), parts, body))
             }
         };
         match connection::serve(io, version, &self.config, &self.stop, close_request, handle).await {

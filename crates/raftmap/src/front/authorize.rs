@@ -200,7 +200,8 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         let answer = if wait.is_zero() {
             self.node.submit_write(write).await?
         } else {
-            self.node.submit_waiting(write, wait).await?
+            // Boxed, so that the future of other writes is small.
+            Box::pin(self.node.submit_waiting(write, wait)).await?
         };
         filter_response(answer, self.caller_rights.caller, returned.as_deref())
     }

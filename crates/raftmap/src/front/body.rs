@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 
 use bytes::{Bytes, BytesMut};
 use connectrpc::Protocol;
+use connectrpc::envelope::flags;
 use http::{HeaderMap, header};
 use http_body_util::BodyExt;
 use hyper::body::{Body, Incoming};
@@ -29,8 +30,8 @@ const REST_TIMEOUT: Duration = Duration::from_secs(1);
 /// that have arrived.
 ///
 /// # Errors
-/// Fails if the body exceeds the limit, contains less or more than one message, or is interrupted; or if the server's
-/// memory budget is used up. The bytes read so far are then released.
+/// Fails if the body exceeds the limit, contains less or more than one message, is compressed or is interrupted; or if
+/// the server's memory budget is used up. The bytes read so far are then released.
 pub(super) async fn take(
     body: &mut Incoming,
     framed: bool,
@@ -113,6 +114,10 @@ fn check_frame(received: &Received) -> Result<(), Failure> {
             received.len()
         )));
     };
+    if received.bytes()[0] & flags::COMPRESSED != 0 {
+        let reason = "compressed requests are not supported (the flag in the prefix of the message)";
+        return Err(Failure::not_applied(Code::Unsupported, reason));
+    }
     let actual = (received.len() - PREFIX_BYTES) as u64;
     if actual == claimed {
         return Ok(());

@@ -1,8 +1,9 @@
 //! Implements the calls of `map.proto` and `cluster.proto`: each takes a request and returns a response.
 
 use std::future::Future;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use connectrpc::{RequestContext, Response, ServiceResult};
 use futures::StreamExt;
@@ -18,7 +19,7 @@ use super::arrival::Arrival;
 use super::authorize::{CallerRights, ProtectedNode};
 use super::budget::{Budget, Share};
 use super::config::ClientPortConfig;
-use super::gate::Deadline;
+use super::gate::Admitted;
 use super::meters::{Kind, Meters};
 use super::sizes::Counted;
 use super::{convert, status};
@@ -26,7 +27,6 @@ use crate::api::{
     Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite, WriteInput,
 };
 use crate::observe::traces::Tracer;
-use crate::users::Rights;
 
 /// The state that all calls share.
 pub(super) struct Calls<N> {
@@ -75,8 +75,8 @@ impl<N: ReadAndWrite> Calls<N> {
     ) -> Result<(String, Answer), Failure> {
         let request_id = input.input().call.request_id.clone();
         let node = self.node.authorize(caller_rights);
-        let write = node.write(input, wait);
-        let answer = if wait.is_zero() { write.await } else { self.unless_stopped(write).await };
+        let write = pin!(node.write(input, wait));
+        let answer = if wait.is_zero() { write.await } else { Box::pin(self.unless_stopped(write)).await };
         Ok((request_id, answer?))
     }
 
@@ -197,7 +197,7 @@ impl<N: ReadAndWrite> Calls<N> {
     /// The deadline and trace of a call.
     pub(super) fn arrival(&self, ctx: &RequestContext, request_id: &str) -> Arrival {
         let traceparent = || ctx.headers().get("traceparent").and_then(|value| value.to_str().ok());
-        Arrival::new(&self.config.tracer, deadline(ctx), traceparent, request_id)
+        Arrival::new(&self.config.tracer, Admitted::of(ctx).deadline, traceparent, request_id)
     }
 
     /// Runs a request, and records it in metrics, logs and traces.
@@ -248,20 +248,23 @@ impl<N: ReadAndWrite> Calls<N> {
     }
 
     /// Like [`Self::observed`], for unary calls. The response is counted until it is sent.
+    ///
+    /// `request` is pinned by the caller, because each `async fn` that took it by value would hold two copies of it.
     pub(super) async fn unary<T: Counted>(
         &self,
         kind: Kind,
         ctx: &RequestContext,
         request_id: &str,
         arrival: &Arrival,
-        request: impl Future<Output = Result<T, Failure>>,
+        request: Pin<&mut impl Future<Output = Result<T, Failure>>>,
     ) -> ServiceResult<T> {
+        let Admitted { caller, share, .. } = Admitted::of(ctx);
         let held = async {
             let answer = request.await?;
-            share(ctx).grow(answer.counted_bytes()).map_err(|failure| unsent(kind, failure))?;
+            share.grow(answer.counted_bytes()).map_err(|failure| unsent(kind, failure))?;
             Ok(answer)
         };
-        let result = self.observed(kind, caller(ctx), request_id, arrival, held).await;
+        let result = self.observed(kind, caller, request_id, arrival, held).await;
         result.map(Response::new).map_err(|failure| status::error(&failure))
     }
 }
@@ -291,21 +294,16 @@ pub(super) fn unsent(kind: Kind, failure: Failure) -> Failure {
 
 /// The caller of a request.
 pub(super) fn caller(ctx: &RequestContext) -> &Caller {
-    ctx.extensions().get().expect("the gate puts the caller into every request")
+    &Admitted::of(ctx).caller
 }
 
 /// The caller of a request, and its rights.
 pub(super) fn caller_rights(ctx: &RequestContext) -> CallerRights<'_> {
-    let rights: &Arc<Rights> = ctx.extensions().get().expect("the gate puts rights into every request");
-    CallerRights { caller: caller(ctx), rights }
+    let Admitted { caller, rights, .. } = Admitted::of(ctx);
+    CallerRights { caller, rights }
 }
 
 /// The memory that is reserved for the request and its response.
 pub(super) fn share(ctx: &RequestContext) -> &Arc<Share> {
-    ctx.extensions().get().expect("the gate puts a share into every request")
-}
-
-fn deadline(ctx: &RequestContext) -> Instant {
-    let Deadline(deadline) = ctx.extensions().get().expect("the gate puts a deadline into every request");
-    *deadline
+    &Admitted::of(ctx).share
 }

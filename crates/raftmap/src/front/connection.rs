@@ -2,7 +2,7 @@
 
 use std::borrow::Cow;
 use std::convert::Infallible;
-use std::future::Future;
+use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -23,6 +23,7 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::config::ClientPortConfig;
+use super::cork::Corked;
 use crate::tls::config::ALPN_H2;
 
 /// Flow-control windows of a stream and of a connection: what a client may send before it is read. They do not adapt to
@@ -42,6 +43,10 @@ const HEADER_LINES_MAX: usize = 64;
 
 /// How long the client has to close the connection once a graceful shutdown has started and all requests have finished.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// With at least this many open requests, a connection lets other ready tasks run before it sends; see
+/// [`Writer::poll`].
+const YIELDING_REQUESTS_MIN: usize = 4;
 
 /// The negotiated HTTP version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -95,7 +100,9 @@ where
         }
     });
     let builder = builder(version, config);
-    let mut connection = pin!(builder.serve_connection(TokioIo::new(io), service));
+    let io = Corked::new(io);
+    let mut connection = pin!(builder.serve_connection(TokioIo::new(io.clone()), service));
+    let mut writer = Writer { io, requests: &requests, has_yielded: false };
 
     // Activity is checked periodically, which is cheaper than a timer that each request resets. A connection without
     // requests since the last check is idle, so it is closed after one to two idle timeouts.
@@ -105,7 +112,7 @@ where
     let mut drain_timeout = config.drain_timeout;
     let reason = loop {
         tokio::select! {
-            result = connection.as_mut() => return result.map_err(ConnectionError::Broken),
+            result = poll_fn(|cx| writer.poll(connection.as_mut(), cx)) => return result.map_err(ConnectionError::Broken),
             () = stop.cancelled() => break Cow::Borrowed("the server is shutting down"),
             CloseRequest { reason, drain_timeout: timeout } = close_request.as_mut() => {
                 drain_timeout = timeout;
@@ -124,18 +131,49 @@ where
     debug!(why = %reason, "connection is being closed");
     connection.as_mut().graceful_shutdown();
     tokio::select! {
-        result = connection => result.map_err(ConnectionError::Broken),
+        result = poll_fn(|cx| writer.poll(connection.as_mut(), cx)) => result.map_err(ConnectionError::Broken),
         () = requests.ended() => Ok(()),
         () = sleep(drain_timeout) => Err(ConnectionError::NotDrained(requests.count())),
     }
 }
+
+/// Sends the responses of a connection in few system calls.
+struct Writer<'a, I> {
+    io: Corked<I>,
+    requests: &'a Requests,
+    has_yielded: bool,
+}
+
+impl<I: AsyncWrite + Unpin> Writer<'_, I> {
+    /// Polls `connection`, and sends what it has written.
+    fn poll(
+        &mut self,
+        connection: Pin<&mut impl Future<Output = Result<(), AnyError>>>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<(), AnyError>> {
+        // A runtime with several threads runs the task that was woken last next. The connection would then send each
+        // response before the next one is ready, so it lets the other ready tasks go first.
+        self.has_yielded = !self.has_yielded && self.requests.count() >= YIELDING_REQUESTS_MIN;
+        if self.has_yielded {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let ended = connection.poll(cx);
+        match self.io.poll_uncork(cx) {
+            Poll::Ready(Err(error)) if ended.is_pending() => Poll::Ready(Err(error.into())),
+            _ => ended,
+        }
+    }
+}
+
+type AnyError = Box<dyn std::error::Error + Send + Sync>;
 
 /// Why a connection did not close gracefully.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectionError {
     /// The client disconnected, or violated the protocol or a limit.
     #[error("{0}")]
-    Broken(Box<dyn std::error::Error + Send + Sync>),
+    Broken(AnyError),
     /// The connection was closed before all requests had finished.
     #[error("closed with {0} requests in progress: they did not finish in time")]
     NotDrained(usize),

@@ -3,8 +3,7 @@
 //! The documented limit counts keys and values only ([`RequestLimits::request_bytes_max`]). It is checked after
 //! decoding, and is thus the same for all encodings. The limits here apply to the bytes that are read before decoding.
 
-use connectrpc::{CodecFormat, Limits, Protocol};
-use http::HeaderMap;
+use connectrpc::{CodecFormat, Limits, RequestProtocol};
 use raftmap_state::validate::RequestLimits;
 
 /// Encoded size of each key, condition and operation besides its bytes: lengths and numbers; in JSON also field names,
@@ -45,9 +44,9 @@ impl EncodedSizes {
         }
     }
 
-    /// The limit for a request with these headers.
-    pub(super) fn of(&self, headers: &HeaderMap) -> SizeLimit {
-        let is_binary = Protocol::detect(headers)
+    /// The limit for a request in this protocol.
+    pub(super) fn of(&self, protocol: Option<RequestProtocol>) -> SizeLimit {
+        let is_binary = protocol
             .is_some_and(|protocol| protocol.codec_format == CodecFormat::Proto && !protocol.is_text_mode);
         let encoded_bytes = if is_binary { self.binary } else { self.text };
         SizeLimit { encoded_bytes, stated_bytes: self.keys_and_values }
@@ -73,15 +72,13 @@ impl SizeLimit {
 mod tests {
     use buffa::Message as _;
     use bytes::Bytes;
-    use http::{HeaderValue, header};
+    use connectrpc::Protocol;
     use raftmap_proto::v1;
 
     use super::*;
 
     fn limit(sizes: &EncodedSizes, content_type: &'static str) -> usize {
-        let mut headers = HeaderMap::new();
-        headers.insert(header::CONTENT_TYPE, HeaderValue::from_static(content_type));
-        sizes.of(&headers).encoded_bytes
+        sizes.of(Protocol::detect_from_content_type(content_type)).encoded_bytes
     }
 
     /// The largest request within the limits: the maximum number of operations, with the maximum size of keys and

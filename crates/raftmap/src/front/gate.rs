@@ -1,6 +1,7 @@
 //! Handles each HTTP request before and after its call: checks rights, sets limits and the deadline, and adds details
 //! to errors.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Instant;
 
@@ -8,12 +9,13 @@ use bytes::Bytes;
 use connectrpc::dispatcher::{RequestStream, StreamingResult, UnaryResult};
 use connectrpc::{
     CodecFormat, ConnectError, ConnectRpcBody, ConnectRpcService, Dispatcher, EncodedStream,
-    IdempotencyLevel, MethodDescriptor, MethodKind, Payload, Protocol, RequestContext,
+    IdempotencyLevel, Limits, MethodDescriptor, MethodKind, Payload, Protocol, RequestContext,
+    RequestProtocol,
 };
 use futures::{FutureExt, StreamExt};
 use http::header;
 use http::request::Parts;
-use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode};
+use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use tower_service::Service;
@@ -24,14 +26,36 @@ use super::client_text::excerpt;
 use super::config::ClientPortConfig;
 use super::encoded::{EncodedSizes, SizeLimit};
 use super::meters::Meters;
-use super::response_body::ResponseBody;
+use super::response_body::{Content, GRPC_STATUS, ResponseBody};
+use super::unary::UnaryCall;
 use super::{body, console, encodings, status, timeouts};
 use crate::api::{Code, Failure, FailureOutcome, by_deadline};
 use crate::users::Rights;
 
-/// The time at which the caller stops waiting. It is an extension of the request.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Deadline(pub(super) Instant);
+/// What the gate knows about a request that it has admitted. It is an extension of the request.
+#[derive(Clone)]
+pub(super) struct Admitted {
+    pub(super) caller: Caller,
+    pub(super) rights: Arc<Rights>,
+    /// The time at which the caller stops waiting.
+    pub(super) deadline: Instant,
+    /// The memory that is reserved for the request and its response.
+    pub(super) share: Arc<Share>,
+}
+
+impl Admitted {
+    pub(super) fn of(ctx: &RequestContext) -> &Self {
+        ctx.extensions().get().expect("all requests pass the gate")
+    }
+}
+
+/// A request that has passed all checks.
+struct CheckedRequest {
+    method: MethodDescriptor,
+    /// `None`: the messages of a stream stay in its body.
+    message: Option<Bytes>,
+    rights: Arc<Rights>,
+}
 
 /// A body that is still being received, or one that was read completely.
 type RequestBody = UnsyncBoxBody<Bytes, hyper::Error>;
@@ -68,54 +92,71 @@ impl<D: Dispatcher> Gate<D> {
     }
 
     /// Handles one request.
-    pub(super) async fn handle(&self, caller: Caller, request: Request<Incoming>) -> Response<ResponseBody> {
-        let (mut parts, mut body) = request.into_parts();
+    pub(super) async fn handle(
+        self: Arc<Self>,
+        mut caller: Caller,
+        mut parts: Parts,
+        mut body: Incoming,
+    ) -> Response<ResponseBody> {
         let timeout = timeouts::take(&mut parts.headers).unwrap_or(self.config.request_timeout);
         let deadline = Instant::now() + timeout.min(self.config.request_timeout_max);
-        if !self.config.serves_browsers && !console::is_from_local_program(&parts) {
-            body::discard(&mut body, &parts.headers, deadline).await;
-            let failure = Failure::not_applied(Code::Denied, "this port does not serve browsers");
-            let refusal = self.refuse(&parts, &caller, &failure);
-            return status_in_trailers(refusal).map(|body| ResponseBody::new(body, self.budget.share()));
-        }
-        if let Some(page) = console::respond(&parts) {
+        let is_allowed = self.config.serves_browsers || console::is_from_local_program(&parts);
+        if is_allowed && let Some(page) = console::respond(&parts) {
             body::discard(&mut body, &parts.headers, deadline).await;
             return page.map(|body| ResponseBody::new(ConnectRpcBody::Full(body), self.budget.share()));
         }
         let is_standard = parts.uri.path().starts_with(STANDARD_PREFIX);
         let share = if is_standard { self.standard_budget.share() } else { self.budget.share() };
-        let caller = match caller.of_request(call_path(&parts), &parts.headers) {
-            Ok(caller) => caller,
+        let protocol = Protocol::detect(&parts.headers);
+        let check = async {
+            if !is_allowed {
+                return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers"));
+            }
+            caller = caller.of_request(call_path(&parts.uri), &parts.headers)?;
+            self.check(&parts, protocol, &caller, &mut body, &share).await
+        };
+        let checked = {
+            let check = pin!(check);
+            by_deadline(deadline, FailureOutcome::NotApplied, check).await
+        };
+        let CheckedRequest { method, message, rights } = match checked {
+            Ok(checked) => checked,
             Err(failure) => {
                 body::discard(&mut body, &parts.headers, deadline).await;
                 let refusal = self.refuse(&parts, &caller, &failure);
                 return status_in_trailers(refusal).map(|body| ResponseBody::new(body, share));
             }
         };
-        let admission = self.admit(&parts, &caller, &mut body, &share);
-        let admitted = by_deadline(deadline, FailureOutcome::NotApplied, admission).await;
-        let response = match admitted {
-            Ok((message, rights)) => {
+        parts.extensions.insert(Admitted { caller, rights, deadline, share: Arc::clone(&share) });
+        let limits = self.sizes.of(protocol).of_streams();
+        let unary = message.as_ref().zip(protocol).filter(|_| method.kind == MethodKind::Unary);
+        let response = match unary.and_then(|(message, protocol)| UnaryCall::of(&parts, protocol, message)) {
+            Some(call) => {
+                drop(message);
+                let ctx = RequestContext::new(parts.headers).with_extensions(parts.extensions);
+                let (calls, limits) = (self.service.dispatcher(), method.limits.unwrap_or(limits));
+                call.start(calls, call_path(&parts.uri), ctx, limits).await
+            }
+            None => {
                 let body: RequestBody = match message {
                     Some(message) => Full::new(message).map_err(|never| match never {}).boxed_unsync(),
                     None => body.boxed_unsync(),
                 };
-                let limits = self.sizes.of(&parts.headers).of_streams();
-                parts.extensions.insert(caller);
-                parts.extensions.insert(rights);
-                parts.extensions.insert(Deadline(deadline));
-                parts.extensions.insert(Arc::clone(&share));
-                let headers = content_type(&parts.headers);
-                let mut service = self.service.clone().with_limits(limits);
-                let response = service.call(Request::from_parts(parts, body)).await;
-                with_error_detail(response.unwrap_or_else(|never| match never {}), &headers)
-            }
-            Err(failure) => {
-                body::discard(&mut body, &parts.headers, deadline).await;
-                self.refuse(&parts, &caller, &failure)
+                self.call_service(Request::from_parts(parts, body), limits).await.map(Content::from)
             }
         };
-        status_in_trailers(response).map(|body| ResponseBody::new(body, share))
+        status_in_trailers(response).map(|content| ResponseBody::new(content, share))
+    }
+
+    /// Passes a request to `connectrpc`.
+    fn call_service(
+        &self,
+        request: Request<RequestBody>,
+        limits: Limits,
+    ) -> impl Future<Output = Response<ConnectRpcBody>> + use<D> {
+        let headers = content_type(request.headers());
+        let response = self.service.clone().with_limits(limits).call(request);
+        response.map(move |Ok(response)| with_error_detail(response, &headers))
     }
 
     fn refuse(&self, parts: &Parts, caller: &Caller, failure: &Failure) -> Response<ConnectRpcBody> {
@@ -125,15 +166,16 @@ impl<D: Dispatcher> Gate<D> {
         response
     }
 
-    /// Checks a request. Returns its message and the rights of its caller. The messages of a stream stay in `body`.
-    async fn admit(
+    /// Checks a request, and reads its message.
+    async fn check(
         &self,
         parts: &Parts,
+        protocol: Option<RequestProtocol>,
         caller: &Caller,
         body: &mut Incoming,
         share: &Share,
-    ) -> Result<(Option<Bytes>, Arc<Rights>), Failure> {
-        let path = call_path(parts);
+    ) -> Result<CheckedRequest, Failure> {
+        let path = call_path(&parts.uri);
         let unsupported = |reason: String| Err(Failure::not_applied(Code::Unsupported, reason));
         let Some(method) = self.service.dispatcher().lookup(path) else {
             caller.check(path, true)?;
@@ -144,27 +186,26 @@ impl<D: Dispatcher> Gate<D> {
         if let Some(name) = encodings::compressed_by(&parts.headers) {
             return unsupported(format!("compressed requests are not supported ({name})"));
         }
-        let protocol = Protocol::detect(&parts.headers);
         let framed = protocol.is_some_and(|protocol| protocol.is_streaming && !protocol.is_text_mode);
         if method.kind != MethodKind::BidiStreaming {
             let call_limit = method.limits.map(|limits| SizeLimit::exact(limits.max_message_size()));
-            let limit = call_limit.unwrap_or_else(|| self.sizes.of(&parts.headers));
+            let limit = call_limit.unwrap_or_else(|| self.sizes.of(protocol));
             let message = body::take(body, framed, limit, share).await?;
             // The body may have taken a while to arrive, so the rights are checked again.
             let rights = caller.check(path, has_side_effects(&method))?;
-            return Ok((Some(message), rights));
+            return Ok(CheckedRequest { method, message: Some(message), rights });
         }
         // `connectrpc` would refuse these only after it has read the whole body, without a deadline.
         if !framed || parts.method != Method::POST {
             return unsupported(format!("{path} is a streaming call: use gRPC, or Connect with streaming"));
         }
-        Ok((None, rights))
+        Ok(CheckedRequest { method, message: None, rights })
     }
 }
 
 /// The path of the call: `SERVICE/METHOD`.
-fn call_path(parts: &Parts) -> &str {
-    let path = parts.uri.path();
+fn call_path(uri: &Uri) -> &str {
+    let path = uri.path();
     path.strip_prefix('/').unwrap_or(path)
 }
 
@@ -184,7 +225,7 @@ fn content_type(headers: &HeaderMap) -> HeaderMap {
 
 /// Adds a detail to Connect errors that have none. `connectrpc` creates some before it calls the dispatcher: for
 /// malformed GET queries, and for unsupported protocol versions, media types and HTTP methods. For gRPC,
-/// [`Gate::admit`] refuses these.
+/// [`Gate::check`] refuses these.
 fn with_error_detail(
     response: Response<ConnectRpcBody>,
     request_headers: &HeaderMap,
@@ -221,9 +262,10 @@ fn error_without_detail(body: &Full<Bytes>, status: StatusCode) -> Option<Connec
 
 /// Leaves the status of a gRPC error only in the trailers. `connectrpc` also puts it into the headers, but without the
 /// details. Clients that find a status in the headers, including `connectrpc`'s own, do not read the trailers.
-pub(super) fn status_in_trailers(mut response: Response<ConnectRpcBody>) -> Response<ConnectRpcBody> {
-    response.headers_mut().remove("grpc-status");
-    response.headers_mut().remove("grpc-message");
+pub(super) fn status_in_trailers<B>(mut response: Response<B>) -> Response<B> {
+    if response.headers_mut().remove(&GRPC_STATUS).is_some() {
+        response.headers_mut().remove("grpc-message");
+    }
     response
 }
 

@@ -8,10 +8,12 @@
 //! |---|---|
 //! | `accept`, `connection_limit` | accept connections, limit them in total and per address, and set a deadline for the handshake |
 //! | `connection` | serves HTTP on one connection, and closes it when it is idle or the server stops |
+//! | `cork` | combines the writes of a connection |
 //! | `other_protocols` | accepts connections for other protocols |
 //! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
 //! | `authorize` | restricts a caller to the keys that it may read and write |
-//! | `gate` | reads a request's body within limits and deadline, and passes it to `connectrpc` |
+//! | `gate` | reads a request's body within limits and deadline, and passes it to `unary` or `connectrpc` |
+//! | `unary` | runs calls with one request and one response |
 //! | `encoded`, `encodings` | limit the encoded size of requests, and refuse compressed ones |
 //! | `response_body` | holds the part of a response that is not sent yet |
 //! | `console` | serves the web console, and collects the status of all servers for it |
@@ -44,6 +46,7 @@ mod connection;
 mod connection_limit;
 mod console;
 mod convert;
+mod cork;
 mod earlier_names;
 mod encoded;
 mod encodings;
@@ -60,6 +63,7 @@ mod sizes;
 mod standard;
 mod status;
 mod timeouts;
+mod unary;
 mod watch;
 
 use std::io;

@@ -1,12 +1,14 @@
 //! The body of a response while it is being sent.
 
 use std::convert::Infallible;
+use std::mem;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use connectrpc::ConnectRpcBody;
+use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::{Body, Frame, SizeHint};
 
 use super::budget::Share;
@@ -16,17 +18,55 @@ use super::budget::Share;
 /// counted.
 const PIECE_BYTES_MAX: usize = 64 << 10;
 
+pub(super) static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
+
+/// What is left to send of a response.
+pub(super) enum Content {
+    /// Any body that `connectrpc` can send.
+    Any(ConnectRpcBody),
+    /// A gRPC message in two parts, followed by the status OK.
+    Grpc { start: Bytes, rest: Bytes },
+    /// The status was sent.
+    Ended,
+}
+
+impl From<ConnectRpcBody> for Content {
+    fn from(body: ConnectRpcBody) -> Self {
+        Self::Any(body)
+    }
+}
+
+impl Content {
+    fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
+        let frame = match self {
+            Self::Any(body) => return Pin::new(body).poll_frame(cx),
+            Self::Grpc { start, rest } if !start.is_empty() => {
+                Frame::data(mem::replace(start, mem::take(rest)))
+            }
+            Self::Grpc { .. } => {
+                *self = Self::Ended;
+                let mut trailers = HeaderMap::with_capacity(1);
+                trailers.insert(&GRPC_STATUS, HeaderValue::from_static("0"));
+                Frame::trailers(trailers)
+            }
+            Self::Ended => return Poll::Ready(None),
+        };
+        Poll::Ready(Some(Ok(frame)))
+    }
+}
+
 /// The body of a response. It holds its share of the memory budget until the last piece is taken, or the client
 /// disconnects.
 pub(super) struct ResponseBody {
-    body: ConnectRpcBody,
+    content: Content,
+    /// The rest of a frame that is sent in pieces.
     rest: Bytes,
     _share: Arc<Share>,
 }
 
 impl ResponseBody {
-    pub(super) fn new(body: ConnectRpcBody, share: Arc<Share>) -> Self {
-        Self { body, rest: Bytes::new(), _share: share }
+    pub(super) fn new(content: impl Into<Content>, share: Arc<Share>) -> Self {
+        Self { content: content.into(), rest: Bytes::new(), _share: share }
     }
 
     fn next_piece(&mut self) -> Frame<Bytes> {
@@ -44,7 +84,7 @@ impl Body for ResponseBody {
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
         if self.rest.is_empty() {
-            let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(cx)) else {
+            let Some(Ok(frame)) = ready!(self.content.poll_frame(cx)) else {
                 return Poll::Ready(None);
             };
             match frame.into_data() {
@@ -56,13 +96,13 @@ impl Body for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.rest.is_empty() && self.body.is_end_stream()
+        self.rest.is_empty() && matches!(&self.content, Content::Any(body) if body.is_end_stream())
     }
 
     /// HTTP/1.1 needs the size to send a content length. `connectrpc` knows it, but does not pass it on.
     fn size_hint(&self) -> SizeHint {
-        match &self.body {
-            ConnectRpcBody::Full(body) if self.rest.is_empty() => body.size_hint(),
+        match &self.content {
+            Content::Any(ConnectRpcBody::Full(body)) if self.rest.is_empty() => body.size_hint(),
             _ => SizeHint::default(),
         }
     }

@@ -1,5 +1,6 @@
 //! Implements the services of `map.proto` and `cluster.proto` for `connectrpc`.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -42,7 +43,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         let call = async {
             self.0.get(caller_rights(&ctx), convert::get(message, arrival, self.0.node.limits())?).await
         };
-        self.0.unary(Kind::Get, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::Get, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn put(
@@ -63,7 +64,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
                 .await?;
             Ok(convert::put_response(request_id, answer.into_put()))
         };
-        self.0.unary(Kind::Put, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::Put, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn delete(
@@ -84,7 +85,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
                 .await?;
             Ok(convert::delete_response(request_id, answer.into_delete()))
         };
-        self.0.unary(Kind::Delete, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::Delete, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn drop_map(
@@ -99,7 +100,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
             let (request_id, answer) = self.0.write(caller_rights(&ctx), write, Duration::ZERO).await?;
             Ok(convert::drop_map_response(request_id, answer.into_map_dropped()))
         };
-        self.0.unary(Kind::DropMap, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::DropMap, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn maps(
@@ -109,7 +110,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
     ) -> ServiceResult<v1::MapsResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = self.0.maps(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::Maps, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::Maps, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn txn(
@@ -124,7 +125,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
             let (request_id, answer) = self.0.write(caller_rights(&ctx), txn, wait).await?;
             Ok(convert::txn_response(request_id, answer.into_txn()))
         };
-        self.0.unary(Kind::Txn, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::Txn, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn scan(
@@ -145,7 +146,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
     ) -> ServiceResult<v1::ScanResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = self.0.scan_page(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::ScanPage, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::ScanPage, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn watch(
@@ -178,7 +179,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
     ) -> ServiceResult<v1::OpenSessionResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = self.0.open_session(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::OpenSession, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::OpenSession, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn pipeline(
@@ -199,7 +200,7 @@ impl<N: ReadAndWrite> v1::Cluster for Service<N> {
     ) -> ServiceResult<v1::MembersResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = self.0.members(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::Members, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::Members, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn status(
@@ -209,7 +210,7 @@ impl<N: ReadAndWrite> v1::Cluster for Service<N> {
     ) -> ServiceResult<v1::StatusResponse> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = self.0.status(caller_rights(&ctx), request.to_owned_message(), arrival);
-        self.0.unary(Kind::Status, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::Status, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn add_member(
@@ -222,7 +223,7 @@ impl<N: ReadAndWrite> v1::Cluster for Service<N> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
         let call = self.0.add_member(caller_rights(&ctx), request_message, arrival);
         let call = self.0.audited(Kind::AddMember, &ctx, request.request_id, about, call);
-        self.0.unary(Kind::AddMember, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::AddMember, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn remove_member(
@@ -234,7 +235,7 @@ impl<N: ReadAndWrite> v1::Cluster for Service<N> {
         let call = self.0.remove_member(caller_rights(&ctx), request.to_owned_message(), arrival);
         let about = format!("server {}", request.id);
         let call = self.0.audited(Kind::RemoveMember, &ctx, request.request_id, about, call);
-        self.0.unary(Kind::RemoveMember, &ctx, request.request_id, arrival, call).await
+        self.0.unary(Kind::RemoveMember, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
     async fn backup(

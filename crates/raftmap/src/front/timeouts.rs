@@ -5,21 +5,16 @@
 
 use std::time::Duration;
 
-use http::HeaderMap;
+use http::{HeaderMap, HeaderName};
 
-const CONNECT: &str = "connect-timeout-ms";
-const GRPC: &str = "grpc-timeout";
+static CONNECT: HeaderName = HeaderName::from_static("connect-timeout-ms");
+static GRPC: HeaderName = HeaderName::from_static("grpc-timeout");
 
 /// Removes the timeout from `headers`. A malformed one is ignored.
 pub(super) fn take(headers: &mut HeaderMap) -> Option<Duration> {
-    let connect = headers.remove(CONNECT);
-    let grpc = headers.remove(GRPC);
-    let text = |value: &http::HeaderValue| value.to_str().ok().map(str::to_owned);
-    connect
-        .as_ref()
-        .and_then(text)
-        .and_then(|text| parse_connect(&text))
-        .or_else(|| grpc.as_ref().and_then(text).and_then(|text| parse_grpc(&text)))
+    let connect = headers.remove(&CONNECT).and_then(|value| parse_connect(value.to_str().ok()?));
+    let grpc = headers.remove(&GRPC).and_then(|value| parse_grpc(value.to_str().ok()?));
+    connect.or(grpc)
 }
 
 /// Parses milliseconds with at most ten digits (Connect protocol, "Timeout-Milliseconds").
@@ -51,7 +46,7 @@ fn digits(text: &str, count_max: usize) -> Option<u64> {
 mod tests {
     use super::*;
 
-    fn timeout_of(name: &'static str, value: &str) -> Option<Duration> {
+    fn timeout_of(name: &HeaderName, value: &str) -> Option<Duration> {
         let mut headers = HeaderMap::new();
         headers.insert(name, http::HeaderValue::from_bytes(value.as_bytes()).unwrap());
         let timeout = take(&mut headers);
@@ -61,22 +56,22 @@ mod tests {
 
     #[test]
     fn the_timeouts_of_both_protocols_are_read() {
-        assert_eq!(timeout_of(CONNECT, "250"), Some(Duration::from_millis(250)));
-        assert_eq!(timeout_of(GRPC, "250m"), Some(Duration::from_millis(250)));
-        assert_eq!(timeout_of(GRPC, "2S"), Some(Duration::from_secs(2)));
-        assert_eq!(timeout_of(GRPC, "1M"), Some(Duration::from_secs(60)));
-        assert_eq!(timeout_of(GRPC, "99999999H"), Some(Duration::from_secs(99_999_999 * 3600)));
-        assert_eq!(timeout_of(GRPC, "5u"), Some(Duration::from_micros(5)));
-        assert_eq!(timeout_of(GRPC, "5n"), Some(Duration::from_nanos(5)));
+        assert_eq!(timeout_of(&CONNECT, "250"), Some(Duration::from_millis(250)));
+        assert_eq!(timeout_of(&GRPC, "250m"), Some(Duration::from_millis(250)));
+        assert_eq!(timeout_of(&GRPC, "2S"), Some(Duration::from_secs(2)));
+        assert_eq!(timeout_of(&GRPC, "1M"), Some(Duration::from_secs(60)));
+        assert_eq!(timeout_of(&GRPC, "99999999H"), Some(Duration::from_secs(99_999_999 * 3600)));
+        assert_eq!(timeout_of(&GRPC, "5u"), Some(Duration::from_micros(5)));
+        assert_eq!(timeout_of(&GRPC, "5n"), Some(Duration::from_nanos(5)));
     }
 
     #[test]
     fn malformed_timeouts_are_ignored() {
         for value in ["", "-1", "+1", "1.5", "12345678901", "x"] {
-            assert_eq!(timeout_of(CONNECT, value), None, "{value:?}");
+            assert_eq!(timeout_of(&CONNECT, value), None, "{value:?}");
         }
         for value in ["", "S", "1", "1x", "123456789S", "+1S", "é"] {
-            assert_eq!(timeout_of(GRPC, value), None, "{value:?}");
+            assert_eq!(timeout_of(&GRPC, value), None, "{value:?}");
         }
     }
 }

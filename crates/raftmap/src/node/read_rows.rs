@@ -34,6 +34,8 @@ impl Node {
             }
         });
         let stopped = |_| self.stopped_failure(FailureOutcome::NotApplied);
-        by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(stopped) }).await
+        // Boxed, so that the future of a read that needs no timer is small.
+        Box::pin(by_deadline(deadline, FailureOutcome::NotApplied, async { rows.await.map_err(stopped) }))
+            .await
     }
 }

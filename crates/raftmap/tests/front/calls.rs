@@ -177,6 +177,24 @@ async fn a_scan_that_is_not_read_releases_its_snapshot() {
     assert_eq!(code(&cut.await), v1::failure::Code::SCAN_LOST);
 }
 
+/// The sizes lie around the limits at which a response is copied, buffered, or sent in pieces.
+#[tokio::test]
+async fn concurrent_calls_get_their_own_values_of_any_size() {
+    let server = TestServer::open().await;
+    for protocol in [Protocol::Grpc, Protocol::Connect, Protocol::GrpcWeb] {
+        let map = server.clients("client", protocol).await.map;
+        let round_trip = async |size: usize| {
+            let key = format!("{protocol}/{size}");
+            let value: String = key.chars().cycle().take(size).collect();
+            map.put(put(&key, &value)).await.unwrap();
+            let response = map.get(get(&[&key])).await.unwrap().into_owned();
+            assert!(response.results[0].entry.value == value, "{key}");
+        };
+        let sizes = [0, 200, 300, 16_000, 16_384, 32_000, 33_000, 65_536, 200_000, 1 << 20];
+        soon(futures::future::join_all(sizes.map(round_trip))).await;
+    }
+}
+
 #[tokio::test]
 async fn json_over_http1_reads_and_writes() {
     let server = TestServer::open().await;

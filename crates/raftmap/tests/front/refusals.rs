@@ -331,6 +331,11 @@ async fn invalid_requests_fail_with_details() {
     assert_eq!(status, StatusCode::METHOD_NOT_ALLOWED);
     assert_eq!(failure.code.as_known(), Some(Code::UNSUPPORTED));
 
+    let later_version = request("Get", "application/json").header("connect-protocol-version", "2");
+    let (status, failure) =
+        refused(later_version.body(Full::new(bytes(r#"{"keys":["YQ=="]}"#))).unwrap()).await;
+    assert_eq!((status, &failure.reason[..]), (StatusCode::BAD_REQUEST, "unsupported protocol version"));
+
     // A streaming call without streaming is refused before its body arrives.
     let mut stream = server.dial("client", &[ALPN_HTTP1]).await;
     let head = "POST /raftmap.v1.Map/Pipeline HTTP/1.1\r\nhost: x\r\ncontent-type: application/json\r\n";
@@ -496,6 +501,8 @@ async fn broken_framing_is_refused_and_the_connection_continues() {
         let large = raw.failure(call, framed(20_000, &[0; 20_000])).await;
         assert_eq!((large.code.as_known(), large.limit), (Some(Code::TOO_LARGE), 4 << 10));
     }
+    let marked_compressed = raw.failure("Get", Bytes::from_static(b"\x01\0\0\0\x03\x12\x01a")).await;
+    assert!(marked_compressed.reason.contains("compressed"), "{marked_compressed:?}");
     let map = server.map().await;
     soon(map.put(put("a", "1"))).await.unwrap();
 }

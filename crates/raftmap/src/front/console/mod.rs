@@ -23,6 +23,8 @@ use crate::api::{Code, Failure};
 pub(super) use self::history::History;
 pub(super) use self::overview::Overview;
 
+static SEC_FETCH_SITE: HeaderName = HeaderName::from_static("sec-fetch-site");
+
 /// Path of the page.
 const HOME: &str = "/console/";
 
@@ -125,7 +127,7 @@ fn page(request: &Parts) -> Option<Response<Full<Bytes>>> {
 /// # Errors
 /// Fails if the request comes from another site.
 pub(super) fn check_site(request: &Parts) -> Result<(), Failure> {
-    let mut sites = request.headers.get_all("sec-fetch-site").iter().map(HeaderValue::as_bytes);
+    let mut sites = request.headers.get_all(&SEC_FETCH_SITE).iter().map(HeaderValue::as_bytes);
     if sites.all(|site| matches!(site, b"same-origin" | b"none")) {
         return Ok(());
     }
@@ -135,7 +137,8 @@ pub(super) fn check_site(request: &Parts) -> Result<(), Failure> {
 /// Whether a program on this machine sent the request, not a web page in a browser. Browsers name the site of a page in
 /// a header. Those that do not are recognized by the host name that they request.
 pub(super) fn is_from_local_program(request: &Parts) -> bool {
-    let has_site_header = ["origin", "sec-fetch-site"].iter().any(|name| request.headers.contains_key(*name));
+    let has_site_header =
+        request.headers.contains_key(header::ORIGIN) || request.headers.contains_key(&SEC_FETCH_SITE);
     !has_site_header && is_of_this_machine(request)
 }
 

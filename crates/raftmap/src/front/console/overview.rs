@@ -3,6 +3,7 @@
 //! required, it retries with the token of the user who made the request.
 
 use std::collections::BTreeMap;
+use std::pin::pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -70,7 +71,7 @@ impl<N: ReadAndWrite> v1::Console for Overview<N> {
         let status_request = v1::StatusRequest { request_id: message.request_id.clone() };
         let own = self.calls.status(caller_rights(&ctx), status_request, arrival);
         let call = self.answer(&ctx, message, own);
-        self.calls.unary(Kind::Overview, &ctx, request.request_id, arrival, call).await
+        self.calls.unary(Kind::Overview, &ctx, request.request_id, arrival, pin!(call)).await
     }
 }
 
