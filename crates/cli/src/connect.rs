@@ -286,16 +286,22 @@ pub(crate) fn block_on<T>(future: impl Future<Output = Result<T, Failure>>) -> R
 
 /// Runs a command's asynchronous part on all cores.
 pub(crate) fn block_on_all_cores<T>(future: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    block_on_threads(thread::available_parallelism().map_or(1, NonZeroUsize::get), future)
+    block_on_threads(available_cores().get(), future)
 }
 
-/// Runs a command's asynchronous part on half of the cores. This is for programs that share the machine: a server,
+/// Runs a command's asynchronous part on half of `cores`. This is for programs that share the machine: a server,
 /// whose log, state and replica have threads of their own, and the clients of a benchmark. With more threads, the cost
 /// of needless wake-ups exceeds the benefit.
 pub(crate) fn block_on_half_of_the_cores<T>(
+    cores: NonZeroUsize,
     future: impl Future<Output = Result<T, Failure>>,
 ) -> Result<T, Failure> {
-    block_on_threads(thread::available_parallelism().map_or(1, |cores| cores.get().div_ceil(2)), future)
+    block_on_threads(cores.get().div_ceil(2), future)
+}
+
+/// The number of cores that this process may use, within its CPU affinity and quota.
+pub(crate) fn available_cores() -> NonZeroUsize {
+    thread::available_parallelism().unwrap_or(NonZeroUsize::MIN)
 }
 
 /// Runs `future` on this thread, and the tasks that it spawns on `threads` worker threads.

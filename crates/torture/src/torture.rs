@@ -192,6 +192,8 @@ fn draw(settings: &Settings, round: u64, rng: &mut Rng) -> Vec<Fault> {
 impl<'a> Run<'a> {
     async fn start(settings: &'a Settings, supported: &SupportedFaults) -> Result<Self, Failure> {
         let mut arguments = SERVE_ARGUMENTS.to_vec();
+        // Servers have more threads from four cores on. Any machine tests both arrangements.
+        arguments.extend(["--cores", if settings.seed.is_multiple_of(2) { "2" } else { "4" }]);
         if !settings.namespaces {
             arguments.extend(redis_counters::SERVE_ARGUMENTS);
         }

@@ -38,7 +38,7 @@ use self::report::Report;
 use self::stores::RedisWrite;
 use self::target::{Store, Targets};
 use self::watchers::{Beside, BesideReport, WatchReport};
-use super::connect::{ConnectArgs, block_on_half_of_the_cores};
+use super::connect::{ConnectArgs, available_cores, block_on_half_of_the_cores};
 use super::exit::{self, Failure};
 use super::output;
 
@@ -195,7 +195,7 @@ enum Measured {
 
 impl Bench {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let measured = block_on_half_of_the_cores(async {
+        let measured = block_on_half_of_the_cores(available_cores(), async {
             let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));
             let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
             let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;

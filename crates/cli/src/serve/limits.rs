@@ -6,6 +6,8 @@ use std::time::Duration;
 use clap::Args;
 use raftmap::node::CompactionConfig;
 
+use crate::connect::available_cores;
+
 #[derive(Args)]
 #[command(next_help_heading = "Limits")]
 pub(super) struct LimitArgs {
@@ -45,6 +47,11 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "COUNT")]
     pub(super) connections_per_address_max: Option<NonZeroUsize>,
 
+    /// Number of processor cores for which the server starts threads (1 to 1024); half as many threads serve clients, and
+    /// from 4 on, a write passes through more threads [default: all cores that the server may use]
+    #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u16).range(1..=1024))]
+    cores: Option<u16>,
+
     /// Free disk space below which puts are rejected, in MiB; reads and deletes still work
     ///
     /// The server adds what it needs to write the data that is only in memory and to merge its files: up to a few hundred
@@ -79,6 +86,10 @@ pub(super) struct LimitArgs {
 }
 
 impl LimitArgs {
+    pub(super) fn cores(&self) -> NonZeroUsize {
+        self.cores.and_then(|cores| NonZeroUsize::new(cores.into())).unwrap_or_else(available_cores)
+    }
+
     /// How many of the `connections_max` connections may come from one address.
     pub(super) fn connections_per_address_max(&self, connections_max: usize) -> usize {
         self.connections_per_address_max.map_or_else(|| connections_max.div_ceil(2), NonZeroUsize::get)

@@ -138,7 +138,7 @@ impl Serve {
         };
         logs::init(format, &self.log).map_err(|error| Failure::Usage(error.to_string()))?;
         std::panic::set_hook(Box::new(exit_on_panic));
-        block_on_half_of_the_cores(self.serve())
+        block_on_half_of_the_cores(self.limits.cores(), self.serve())
     }
 
     async fn serve(self) -> Result<(), Failure> {
@@ -227,6 +227,7 @@ impl Serve {
         config.limits.answer_bytes_max = limits.answer_bytes_max;
         config.limits.operations_max = limits.operations_max;
         config.requests_max = limits.requests_max;
+        config.cores = limits.cores();
         config.watch_bytes = usize::try_from(limits.watch_mib << 20).unwrap_or(usize::MAX);
         config.space_reserve_bytes = limits.space_reserve_mib.saturating_mul(1 << 20);
         config.compaction = limits.compaction();

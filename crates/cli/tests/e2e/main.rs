@@ -46,6 +46,7 @@ mod scans;
 mod slow;
 mod snapshots;
 mod support;
+mod threads;
 mod todo;
 mod traces;
 mod upgrades;

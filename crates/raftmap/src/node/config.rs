@@ -2,7 +2,9 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::num::NonZeroUsize;
 use std::path::PathBuf;
+use std::thread;
 use std::time::Duration;
 
 use raftmap_client::with_causes;
@@ -62,6 +64,9 @@ pub struct NodeConfig {
     /// Maximum deviation of the leader's clock from the median of all servers' clocks. Beyond it, the leader does not
     /// use its clock for cluster time.
     pub clock_skew_max: Duration,
+    /// The number of processor cores that the node may use. From four on, it divides the work for a write between
+    /// more threads.
+    pub cores: NonZeroUsize,
     /// Records the spans of traced requests.
     pub tracer: Tracer,
 }
@@ -88,6 +93,7 @@ impl NodeConfig {
             watch_bytes: 64 << 20,
             requests_max: 65_536,
             clock_skew_max: Duration::from_secs(5),
+            cores: thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),
             tracer: Tracer::off(),
         }
     }

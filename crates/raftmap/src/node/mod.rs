@@ -31,7 +31,7 @@ use tokio::task;
 
 use crate::access::tls::config::TlsFiles;
 use crate::peers::Peers;
-use crate::runtime::{AddressBook, Failstop, Inbox, Meters, PeersRuntime, StateSlot};
+use crate::runtime::{AddressBook, Failstop, Inbox, Meters, Runtimes, StateSlot};
 
 use self::reads::Reads;
 use self::watches::Watches;
@@ -76,7 +76,7 @@ struct Shared {
     wait_permits: Semaphore,
     peers: Arc<Peers>,
     /// Must be dropped after [`Self::peers`].
-    peers_runtime: PeersRuntime,
+    runtimes: Runtimes,
     /// `None` until the node has started, and after its shutdown.
     work: Mutex<Option<Work>>,
     /// Set at shutdown.

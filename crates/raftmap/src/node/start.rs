@@ -22,8 +22,8 @@ use crate::access::tls::identity::cluster_id;
 use crate::peers::{PeerLimits, PeersConfig, Security};
 use crate::runtime::{
     AddressBook, ClusterClock, Driver, DriverHandles, Failstop, FetchWorker, FormationKeeper, Inbox,
-    InboxReceiver, LogQueues, LogThread, Meters, NodeError, PeersRuntime, Ready, Scanner, ScrubThread,
-    SnapshotFetcher, StateDirs, StateKeeper, StateObserver, StateQueue, StateSource,
+    InboxReceiver, LogQueues, LogThread, Meters, NodeError, Ready, Runtimes, Scanner, ScrubThread,
+    SnapshotFetcher, StateDirs, StateKeeper, StateObserver, StateQueue, StateSource, Threading,
 };
 
 impl Node {
@@ -66,8 +66,8 @@ fn connect(
     let source = StateSource { slot: state.clone(), failstop: failstop.clone(), meters: Arc::clone(&meters) };
     let peers_config = peers_config(config, identity, replica.status().raft.damaged)?;
     let redis_address = peers_config.redis_address.clone();
-    let (runtime, address) = (PeersRuntime::start()?, config.peer_listen);
-    let peers = runtime
+    let (runtimes, address) = (Runtimes::start(Threading::for_cores(config.cores))?, config.peer_listen);
+    let peers = runtimes
         .listen(address, peers_config, inbox.clone(), source)
         .map_err(|source| StartFailure::Listen { address, source })?;
     Ok(Shared {
@@ -85,10 +85,10 @@ fn connect(
         meters,
         cluster_clock: ClusterClock::new(),
         watches: Watches::new(worker.machine().reader().changed_keys()),
-        reads: Arc::new(Reads::new(runtime.handle())),
+        reads: Arc::new(Reads::new(runtimes.peers())),
         wait_permits: Semaphore::new(WAITING_MAX),
         peers: Arc::new(peers),
-        peers_runtime: runtime,
+        runtimes,
         work: Mutex::new(None),
         shut_down: AtomicBool::new(false),
         client: OnceLock::new(),
@@ -141,7 +141,7 @@ fn start_threads(
     leader: watch::Sender<Option<NodeId>>,
 ) -> Result<Work, NodeError> {
     let Opened { log, identity, dirs, current, worker, replica, .. } = opened;
-    let Shared { inbox, failstop, meters, peers, peers_runtime, .. } = shared;
+    let Shared { inbox, failstop, meters, peers, runtimes, .. } = shared;
     let formation =
         FormationKeeper { file: Arc::new(log.formation()), inbox: inbox.clone(), failstop: failstop.clone() };
     let (log, mut threads) = start_log(config, shared, log)?;
@@ -149,7 +149,7 @@ fn start_threads(
     threads.push(state_thread);
     let snapshots = SnapshotFetcher {
         peers: Arc::clone(peers),
-        runtime: peers_runtime.handle(),
+        runtime: runtimes.peers(),
         dirs,
         group: config.log.group,
         options: config.engine,
@@ -177,7 +177,7 @@ fn start_threads(
         tracer: config.tracer.clone(),
     };
     let driver = Driver::new(replica, events, handles);
-    let replica = failstop.spawn_on(&peers_runtime.handle(), "replica", driver.run());
+    let replica = failstop.spawn_on(&runtimes.replica(), "replica", driver.run());
     Ok(Work { replica, threads })
 }
 
@@ -243,7 +243,7 @@ fn start_state(
         },
         failstop: failstop.clone(),
     };
-    let (changes, run) = StateQueue::new(keeper);
+    let (changes, run) = StateQueue::new(keeper, Threading::for_cores(config.cores));
     Ok((changes, failstop.spawn("state", run)?))
 }
 

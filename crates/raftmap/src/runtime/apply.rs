@@ -1,4 +1,4 @@
-//! Applies committed entries: on the thread of the state machine, or directly where that cannot block.
+//! Applies committed entries: on the thread of the state machine, or directly if they are few and that cannot block.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, Sender};
@@ -11,6 +11,7 @@ use raftmap_state::{Awaited, DiskEngine, DiskOptions, StateError, StateMachine};
 
 use super::failstop::{Failstop, NodeError};
 use super::inbox::Inbox;
+use super::runtimes::Threading;
 use super::scan::Scanner;
 use super::state::{StateHandle, StateSlot};
 use super::state_dirs::StateDirs;
@@ -35,13 +36,16 @@ pub(crate) enum StateJob {
 /// Limits for applying entries on the replica's thread, since heartbeats wait meanwhile.
 const INLINE_ENTRIES_MAX: usize = 256;
 const INLINE_BYTES_MAX: usize = 256 << 10;
+/// The limit with [`Threading::Separate`]. Applying this many entries takes about as long as waking another thread.
+const SEPARATE_INLINE_ENTRIES_MAX: usize = 8;
 
-/// Passes work from the replica's driver to the state machine. The driver applies entries itself where that cannot
-/// block: waking another thread, and being woken by it, takes longer. Everything else goes to the state machine's
-/// thread.
+/// Passes work from the replica's driver to the state machine. The driver applies small batches itself if that
+/// cannot block: waking another thread, and being woken by it, takes longer. Everything else goes to the state
+/// machine's thread.
 pub(crate) struct StateQueue {
     jobs: Sender<StateJob>,
     shared: Arc<SharedState>,
+    inline_entries_max: usize,
 }
 
 /// The state that the driver and the state machine's thread share.
@@ -59,11 +63,18 @@ impl SharedState {
 
 impl StateQueue {
     /// Returns the queue, and the function to run on the state machine's thread.
-    pub(crate) fn new(keeper: StateKeeper) -> (Self, impl FnOnce() -> Result<(), NodeError> + Send) {
+    pub(crate) fn new(
+        keeper: StateKeeper,
+        threading: Threading,
+    ) -> (Self, impl FnOnce() -> Result<(), NodeError> + Send) {
         let (jobs, queue) = mpsc::channel();
         let shared = Arc::new(SharedState { keeper: Mutex::new(keeper), waiting: AtomicUsize::new(0) });
         let thread_state = Arc::clone(&shared);
-        (Self { jobs, shared }, move || thread_state.run(&queue))
+        let inline_entries_max = match threading {
+            Threading::Combined => INLINE_ENTRIES_MAX,
+            Threading::Separate => SEPARATE_INLINE_ENTRIES_MAX,
+        };
+        (Self { jobs, shared, inline_entries_max }, move || thread_state.run(&queue))
     }
 
     /// Applies entries, directly or on the thread.
@@ -71,7 +82,7 @@ impl StateQueue {
     /// # Errors
     /// Fails if the state machine fails. The node then stops.
     pub(crate) fn apply(&self, entries: Vec<Entry>) -> Result<(), NodeError> {
-        let are_few = entries.len() <= INLINE_ENTRIES_MAX
+        let are_few = entries.len() <= self.inline_entries_max
             && entries.iter().map(Entry::size_bytes).sum::<usize>() <= INLINE_BYTES_MAX;
         // The lock is free while the thread has no jobs.
         if are_few

@@ -7,11 +7,11 @@
 //!   replica (task) ──── writes ────► log thread ───── Persisted ──┐
 //!    │  ▲    │  │                     one write, one sync for     │
 //!    │  │    │  │                     all waiting writes          │
-//!    │  │    │  └─ entries that ───► state thread ─── Applied ────┤
-//!    │  │    │     may block                                      │
+//!    │  │    │  └─ entries: many ──► state thread ─── Applied ────┤
+//!    │  │    │     or blocking                                    │
 //!    │  │    └───────── ranges ────► fetch thread ─── Fetched ────┤
 //!    │  └──────────────────────────────────────────────────────────┘
-//!    └── batches ──► Peers (tasks on the same thread)
+//!    └── batches ──► Peers (tasks on the same thread, or from four cores on another)
 //! ```
 //!
 //! Any error of the disk, the log or the state machine, and any violated invariant, stops the node: [`Failstop`].
@@ -24,7 +24,7 @@ mod failstop;
 mod formation;
 mod inbox;
 mod meters;
-mod peers;
+mod runtimes;
 mod scan;
 mod scrub;
 mod snapshots;
@@ -42,7 +42,7 @@ pub use failstop::NodeError;
 pub(crate) use formation::FormationKeeper;
 pub(crate) use inbox::{Callback, Inbox, InboxReceiver, Reply};
 pub(crate) use meters::Meters;
-pub(crate) use peers::PeersRuntime;
+pub(crate) use runtimes::{Runtimes, Threading};
 pub(crate) use scan::Scanner;
 pub(crate) use scrub::ScrubThread;
 pub(crate) use snapshots::{SnapshotFetcher, StateSource};
