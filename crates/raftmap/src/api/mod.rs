@@ -278,7 +278,7 @@ pub(crate) fn random_session_id() -> Result<SessionId, Failure> {
 ///
 /// Methods can be called at any time, from any number of tasks. Each returns by the deadline of its [`Call`]; a late
 /// request fails with [`Code::Deadline`] and the outcome as far as it is known. Dropping a future does not cancel what
-/// it has submitted.
+/// it has submitted. Like a timer, a call depends on the tokio runtime in which it starts: do not leave that idle.
 pub trait ReadAndWrite: Send + Sync + 'static {
     /// The limits for requests.
     fn limits(&self) -> &RequestLimits;

@@ -1,6 +1,5 @@
 //! Drives the replica: waits for events, passes them to the replica, and carries out the effects that it returns. The
-//! driver is a task on the thread of the peer connections, so that messages between servers do not have to wake another
-//! thread.
+//! driver is a task, so that it can share a thread with the peer connections; see [`super::runtimes`].
 
 use std::collections::HashMap;
 use std::pin::Pin;
@@ -10,9 +9,9 @@ use std::time::{Duration, Instant};
 use foldhash::fast::RandomState;
 use raftmap_raft::{Ctx, Entry, NodeId};
 use raftmap_replica::{
-    ClockStatus, Effect, Event, Joined, Notice, Now, Replica, Request, StateHealth, Ticks,
+    ClockStatus, Effect, Event, Notice, Now, Replica, ReplicaStatus, Request, StateHealth, Ticks,
 };
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 use tokio::time::{Sleep, sleep_until};
 
 use super::addresses::AddressBook;
@@ -20,8 +19,10 @@ use super::apply::{StateJob, StateQueue};
 use super::clocks::{Clocks, ClusterClock};
 use super::failstop::{Failstop, NodeError};
 use super::formation::FormationKeeper;
-use super::inbox::{Inbound, InboxReceiver, Reply};
+use super::inbox::{Inbound, InboxReceiver};
 use super::meters::Meters;
+use super::notices::log_notice;
+use super::reply::{Reply, Response};
 use super::snapshots::SnapshotFetcher;
 use super::state::StateSlot;
 use super::traces::Traces;
@@ -85,6 +86,8 @@ pub(crate) struct Driver {
     traces: Traces,
     /// Committed entries. They are applied after messages and log writes were passed on.
     committed: Vec<Vec<Entry>>,
+    /// They are answered last, so that a status never shows what the driver has not carried out yet.
+    status_requests: Vec<oneshot::Sender<ReplicaStatus>>,
     stopping: bool,
 }
 
@@ -103,6 +106,7 @@ impl Driver {
             ticks,
             traces,
             committed: Vec::new(),
+            status_requests: Vec::new(),
             stopping: false,
         }
     }
@@ -129,7 +133,7 @@ impl Driver {
             }
             self.carry_out()?;
             if !self.committed.is_empty() {
-                // Lets the peer connections send first.
+                // Lets the peer connections send first, if they share this thread.
                 tokio::task::yield_now().await;
                 if !self.replica.leads() {
                     // Lets the log thread run first: the leader waits for this server's log, not for its state machine.
@@ -140,6 +144,9 @@ impl Driver {
             let leader = self.replica.leader();
             self.handles.leader.send_if_modified(|known| std::mem::replace(known, leader) != leader);
             self.handles.ready.set(self.replica.is_ready());
+            for reply in self.status_requests.drain(..) {
+                let _caller_gone = reply.send(self.replica.status());
+            }
             let now = Instant::now();
             if now >= next_check {
                 // The engine's own threads may fail, and an apply would then wait for them forever.
@@ -209,8 +216,7 @@ impl Driver {
                 self.replica.step(now, event);
             }
             Inbound::Peer(event) => self.peer_event(now, event),
-            // The caller may have disconnected.
-            Inbound::Status(reply) => drop(reply.send(self.replica.status())),
+            Inbound::Status(reply) => self.status_requests.push(reply),
             Inbound::Stop => self.stopping = true,
         }
     }
@@ -274,17 +280,8 @@ impl Driver {
                     self.handles.addresses.update(index, &introductions, &removed);
                     self.handles.peers.locate(self.handles.addresses.peer_addresses());
                 }
-                Effect::Answer { ctx, result } => match self.replies.remove(&ctx) {
-                    Some(Reply::Write(reply)) => drop(reply.send(result)),
-                    Some(Reply::Read(reply)) => drop(reply.send(result.map(|_| ()))),
-                    Some(Reply::Callback(callback)) => callback.answer(result),
-                    None => {}
-                },
-                Effect::Read { ctx } => {
-                    if let Some(Reply::Read(reply)) = self.replies.remove(&ctx) {
-                        drop(reply.send(Ok(())));
-                    }
-                }
+                Effect::Answer { ctx, result } => self.respond(ctx, result.map(Some)),
+                Effect::Read { ctx } => self.respond(ctx, Ok(None)),
                 Effect::Serve(serves) => self.handles.state.serve(serves),
                 Effect::Notice(notice) => {
                     match &notice {
@@ -306,6 +303,12 @@ impl Driver {
             }
         }
         Ok(())
+    }
+
+    fn respond(&mut self, ctx: Ctx, response: Response) {
+        if let Some(reply) = self.replies.remove(&ctx) {
+            reply.send(response);
+        }
     }
 
     fn apply(&mut self) -> Result<(), NodeError> {
@@ -349,170 +352,6 @@ impl Driver {
             metrics::gauge!("raftmap_disk_free_bytes").set(space.free_bytes as f64);
             metrics::gauge!("raftmap_disk_required_bytes").set(space.required_bytes() as f64);
             metrics::gauge!("raftmap_disk_nearly_full").set(f64::from(u8::from(space.is_low())));
-        }
-    }
-}
-
-/// Logs a notice for the operator, and counts it.
-fn log_notice(notice: &Notice) {
-    use raftmap_raft::Event as Raft;
-    match notice {
-        Notice::Raft(Raft::Following { term, leader: Some(leader) }) => {
-            tracing::info!(%term, %leader, "following");
-        }
-        Notice::Raft(Raft::Following { term, leader: None }) => tracing::info!(%term, "waiting for a leader"),
-        Notice::Raft(Raft::PreCampaigning { term }) => {
-            tracing::info!(%term, "no contact with a leader, starting a pre-vote")
-        }
-        Notice::Raft(Raft::Campaigning { term }) => tracing::info!(%term, "starting an election"),
-        Notice::Raft(Raft::Leading { term, votes }) => tracing::info!(%term, ?votes, "elected"),
-        Notice::Raft(Raft::SteppedDown { term, reason }) => tracing::warn!(%term, ?reason, "stepped down"),
-        Notice::Raft(Raft::TransferringLeadership { to }) => tracing::info!(%to, "transferring leadership"),
-        Notice::Raft(Raft::TransferFailed { to, reason }) => {
-            tracing::warn!(%to, ?reason, "the leadership transfer failed");
-        }
-        Notice::Raft(Raft::Compacted { to }) => tracing::info!(%to, "log compacted"),
-        Notice::Raft(Raft::StateInvalidated { applied }) => {
-            tracing::error!(
-                %applied,
-                "this server's data cannot be used: it requests a snapshot, and answers no reads until that is installed"
-            );
-        }
-        Notice::Raft(Raft::SnapshotWanted { from }) => tracing::info!(%from, "requesting a snapshot"),
-        Notice::Raft(Raft::Installing { position }) => {
-            tracing::info!(index = %position.index, term = %position.term, "installing a snapshot");
-        }
-        Notice::Raft(Raft::Truncated { to }) => {
-            tracing::info!(%to, "replacing uncommitted entries");
-        }
-        Notice::Raft(Raft::Repaired { up_to }) => {
-            tracing::info!(%up_to, "the log is repaired: this server votes again");
-        }
-        Notice::Raft(Raft::AcknowledgedLost { .. }) => {
-            tracing::error!(?notice, "a server lost acknowledged entries, sending them again")
-        }
-        Notice::ClockWrong { skew_ms } => {
-            tracing::warn!(
-                skew_ms,
-                "this server's clock disagrees with the other servers: cluster time ignores it; check its \
-                 synchronization"
-            );
-        }
-        Notice::ClockRight => tracing::info!("this server's clock agrees with the others' again"),
-        Notice::ClusterTimeWrong { ahead_ms } => {
-            tracing::warn!(
-                ahead_ms,
-                "cluster time disagrees with the servers' clocks: clients see wrong expiry times until it is \
-                 corrected; TTLs are not affected"
-            );
-        }
-        Notice::TimeResumed { passed_ms: 0 } => {}
-        Notice::TimeResumed { passed_ms } => {
-            tracing::info!(
-                passed_ms,
-                "no running server knows the cluster time: it continues by the servers' clocks"
-            );
-        }
-        Notice::ClusterTimeRight => tracing::info!("cluster time agrees with the servers' clocks again"),
-        Notice::FormationWait(unformed) => tracing::info!("{unformed}"),
-        Notice::Joined(Joined::Formed) => {
-            tracing::info!("the cluster has formed: all initial members have met");
-        }
-        Notice::Joined(Joined::Accepted) => {
-            tracing::info!("a leader has accepted this server: it votes if it is a voter");
-        }
-        Notice::DataLossDisputed { reason } => {
-            tracing::error!(
-                reason,
-                "another server says that this one lost its data, but this one's data names it as a member: there are \
-                 two clusters; stop the servers of the unwanted one, and delete their data directories"
-            );
-        }
-        Notice::LevelRaised { level } => {
-            tracing::info!(level, "feature level raised: servers with an older version can no longer join");
-        }
-        Notice::Diverged { peer, index } => {
-            tracing::error!(%peer, %index, "this server's data differs from the peer's: one of the two is wrong");
-            metrics::counter!("raftmap_diverged_total").increment(1);
-        }
-        Notice::Quarantined { kind, index, by } => {
-            tracing::error!(
-                ?kind,
-                %index,
-                ?by,
-                "this server's data differs from the majority's: it answers no reads until it has installed \
-                 a snapshot"
-            );
-            metrics::counter!("raftmap_quarantines_total").increment(1);
-        }
-        Notice::StateUnreadable { index, reason } => {
-            tracing::error!(
-                %index,
-                reason,
-                "this server cannot read its data: it answers no reads until it has installed a snapshot"
-            );
-            metrics::counter!("raftmap_quarantines_total").increment(1);
-        }
-        Notice::LogCorrupted { last, reason } => {
-            tracing::error!(
-                %last,
-                reason,
-                "part of the log is corrupted on disk: it will be deleted once its entries are in the state \
-                 machine on disk"
-            );
-            metrics::counter!("raftmap_log_rot_total").increment(1);
-        }
-        Notice::LogKept { members, log_bytes, max_bytes } => {
-            tracing::info!(
-                ?members,
-                log_bytes,
-                max_bytes,
-                "the log is larger than usual: it keeps entries for servers that lag, copy the data or were offline \
-                 for a moment"
-            );
-        }
-        Notice::LogNotKept { member, max_bytes } => {
-            tracing::warn!(
-                %member,
-                max_bytes,
-                "the log has reached its limit, so it no longer keeps entries for this server, which will need a \
-                 snapshot"
-            );
-        }
-        Notice::CopyOutdated { log_base } => {
-            tracing::warn!(
-                %log_base,
-                "more was written during the copy than the leader keeps in its log: copying the data again \
-                 (docs/troubleshooting.md, \"A server does not catch up\")"
-            );
-        }
-        Notice::StateVerified { index } => {
-            tracing::info!(%index, "integrity scan finished: this server's data equals the majority's");
-            metrics::counter!("raftmap_scans_total").increment(1);
-        }
-        Notice::StateReplaced { index } => {
-            tracing::info!(%index, "snapshot installed: this server answers reads again");
-        }
-        Notice::StatesDiffer => tracing::error!(
-            "the servers' data differs, and no majority agrees: requests are refused until one does \
-             (docs/troubleshooting.md, \"Data differs\")"
-        ),
-        Notice::StatesAgree => {
-            tracing::info!("a majority agrees with this server's data: requests are accepted again")
-        }
-        Notice::SpaceLow(space) => {
-            tracing::warn!(
-                free_bytes = space.free_bytes,
-                required_bytes = space.required_bytes(),
-                "the disk is nearly full: writes that need space are refused; free some space, or delete keys"
-            );
-        }
-        Notice::SpaceEnough(space) => {
-            tracing::info!(
-                free_bytes = space.free_bytes,
-                required_bytes = space.required_bytes(),
-                "disk space is available again"
-            );
         }
     }
 }

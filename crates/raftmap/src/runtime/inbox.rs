@@ -1,20 +1,21 @@
 //! The queue of the replica's driver, with its limits.
 
-use std::fmt;
-use std::mem;
+use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
 
+use foldhash::fast::RandomState;
 use raftmap_raft::Ctx;
-use raftmap_replica::{Event, Failure, ReplicaStatus, Request, RequestKind};
-use raftmap_state::{Answer, TraceContext};
-use tokio::runtime::Handle;
+use raftmap_replica::{Event, ReplicaStatus, Request, RequestKind};
+use raftmap_state::TraceContext;
+use tokio::runtime::{self, Handle};
 use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use super::clocks::Clocks;
+use super::reply::{Relay, Reply};
 use crate::peers::{PeerEvent, PeerSink, SinkClosed};
 
 /// An item for the driver.
@@ -32,45 +33,9 @@ pub(crate) enum Inbound {
     Stop,
 }
 
-/// Receives the response. If it is dropped without one, the node has stopped.
-#[derive(Debug)]
-pub(crate) enum Reply {
-    Write(oneshot::Sender<Result<Answer, Failure>>),
-    Read(oneshot::Sender<Result<(), Failure>>),
-    Callback(Callback),
-}
-
-/// Takes the result of a write; `None` if the node has stopped.
-type OnResult = Box<dyn FnOnce(Option<Result<Answer, Failure>>) + Send>;
-
-/// A callback that is called exactly once: with a result, or with `None` on drop.
-pub(crate) struct Callback(Option<OnResult>);
-
-impl Callback {
-    pub(crate) fn new(take: impl FnOnce(Option<Result<Answer, Failure>>) + Send + 'static) -> Self {
-        Self(Some(Box::new(take)))
-    }
-
-    pub(crate) fn answer(mut self, result: Result<Answer, Failure>) {
-        if let Some(take) = self.0.take() {
-            take(Some(result));
-        }
-    }
-}
-
-impl Drop for Callback {
-    fn drop(&mut self) {
-        if let Some(take) = self.0.take() {
-            take(None);
-        }
-    }
-}
-
-impl fmt::Debug for Callback {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Callback").finish_non_exhaustive()
-    }
-}
+/// Single requests that wait to be submitted together. Each runtime has its own, since the runtime of another caller
+/// may be idle.
+type SingleRequests = HashMap<runtime::Id, Vec<(Request, Reply)>, RandomState>;
 
 /// The sender of the driver's queue. Requests are limited here. Events of workers are limited by the work that the
 /// driver gave them, and messages of peers by the transport, which counts those that are not processed yet.
@@ -79,8 +44,7 @@ pub(crate) struct Inbox {
     sender: UnboundedSender<Inbound>,
     requests: Arc<AtomicUsize>,
     requests_max: usize,
-    /// See [`Inbox::submit`].
-    single: Arc<Mutex<Vec<(Request, Reply)>>>,
+    single: Arc<Mutex<SingleRequests>>,
     next_ctx: Arc<AtomicU64>,
     clocks: Clocks,
 }
@@ -107,13 +71,38 @@ impl Drop for Waiting {
     }
 }
 
-/// Submits the collected single requests when it is dropped, so that this also happens if its runtime stops before.
-struct SubmitOnDrop(Inbox);
+/// The single requests of one runtime. They are submitted on drop at the latest, in case the runtime stops.
+struct Collection {
+    inbox: Inbox,
+    /// `None` once the requests are taken.
+    runtime: Option<runtime::Id>,
+}
 
-impl Drop for SubmitOnDrop {
+impl Collection {
+    /// Submits the requests once all tasks that are ready have run, and relays the responses.
+    async fn submit(mut self) {
+        yield_now().await;
+        let requests = self.take();
+        if requests.len() == 1 {
+            return self.inbox.send(Inbound::Requests(requests));
+        }
+        let (requests, relay) = Relay::of(requests);
+        self.inbox.send(Inbound::Requests(requests));
+        drop(self);
+        relay.run().await;
+    }
+
+    fn take(&mut self) -> Vec<(Request, Reply)> {
+        self.runtime.take().and_then(|runtime| self.inbox.single().remove(&runtime)).unwrap_or_default()
+    }
+}
+
+impl Drop for Collection {
     fn drop(&mut self) {
-        let requests = mem::take(&mut *self.0.single.lock().unwrap_or_else(PoisonError::into_inner));
-        self.0.send(Inbound::Requests(requests));
+        let requests = self.take();
+        if !requests.is_empty() {
+            self.inbox.send(Inbound::Requests(requests));
+        }
     }
 }
 
@@ -167,17 +156,18 @@ impl Inbox {
     pub(crate) fn submit(&self, requests: Vec<(Request, Reply)>) {
         let runtime = Handle::try_current().ok().filter(|_| requests.len() == 1);
         let Some(runtime) = runtime else { return self.send(Inbound::Requests(requests)) };
-        let mut single = self.single.lock().unwrap_or_else(PoisonError::into_inner);
-        let is_first = single.is_empty();
-        single.extend(requests);
+        let mut single = self.single();
+        let collected = single.entry(runtime.id()).or_default();
+        let is_first = collected.is_empty();
+        collected.extend(requests);
         drop(single);
         if is_first {
-            let submit_on_drop = SubmitOnDrop(self.clone());
-            runtime.spawn(async move {
-                yield_now().await;
-                drop(submit_on_drop);
-            });
+            runtime.spawn(Collection { inbox: self.clone(), runtime: Some(runtime.id()) }.submit());
         }
+    }
+
+    fn single(&self) -> MutexGuard<'_, SingleRequests> {
+        self.single.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Submits a request that may wait for a long time. It is cancelled when the returned value is dropped.
@@ -258,6 +248,20 @@ mod tests {
             }
         });
         assert_eq!(next(&mut receiver), 3);
+    }
+
+    #[test]
+    fn a_request_does_not_wait_for_another_runtime() {
+        let (inbox, mut receiver) = Inbox::new(10);
+        let [idle, running] = [(); 2].map(|()| Builder::new_current_thread().build().unwrap());
+        idle.block_on(async { inbox.submit(vec![read(&inbox)]) });
+        running.block_on(async {
+            inbox.submit(vec![read(&inbox)]);
+            for _ in 0..10 {
+                yield_now().await;
+            }
+        });
+        assert_eq!(next(&mut receiver), 1);
     }
 
     #[test]
