@@ -64,7 +64,6 @@
 //!
 //! Over the network, at most [`SCANS_MAX`] scans can be open. Opening another one fails.
 
-mod attempts;
 mod backup;
 mod builder;
 mod call;

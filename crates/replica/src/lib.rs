@@ -72,7 +72,6 @@ mod members;
 mod outbox;
 mod peer;
 mod peers;
-mod queue;
 mod replica;
 mod requests;
 mod retention;

@@ -1,20 +1,27 @@
 //! One server, and how each call is sent to it: most over a shared stream, the others separately.
+//!
+//! One task serves the stream, on which tags connect responses to their requests. A message contains the requests that
+//! were queued while the previous one was being sent; no timer delays them. The task reads while it writes, because a
+//! server that cannot send its responses accepts no more requests.
 
+use std::future::poll_fn;
 use std::ops::Deref;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 use std::time::Duration;
 
 use buffa::{Message, MessageView};
-use connectrpc::client::{CallOptions, ServerStream};
+use connectrpc::client::{BidiRecvHalf, BidiSendHalf, BidiStream, CallOptions, ServerStream};
 use connectrpc::{ConnectError, HasMessageView, JsonDeserialize};
-use futures::StreamExt;
-use futures::stream;
+use futures::{StreamExt, stream};
 use hyper::body::Incoming;
-use raftmap_proto::v1::TxnRequest;
 use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
+use raftmap_proto::v1::{
+    PipelineRequest, PipelineResponse, PipelineResponseView, TaggedResponse, TxnRequest,
+};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -22,11 +29,11 @@ use super::connection::{Connection, LongCalls};
 use super::dial::Calls;
 use super::endpoint::Endpoint;
 use super::pending::PendingCalls;
-use super::pipeline::{self, STREAM_REQUEST_BYTES_MAX};
 use super::runtime::TaskRuntime;
 use super::security::Secured;
 use super::size::request_bytes;
-use super::status::failed_call;
+use super::status::{failed_call, failed_stream};
+use crate::error::with_causes;
 use crate::message_stream::MessageStream;
 use crate::retry::Failed;
 use crate::timeouts::server_timeout;
@@ -62,7 +69,7 @@ impl Link {
     }
 
     fn start_sending(&self) {
-        let sending = pipeline::run(Arc::clone(&self.connection), Arc::clone(&self.calls));
+        let sending = serve_stream(Arc::clone(&self.connection), Arc::clone(&self.calls));
         self.runtime.handle().spawn(sending);
     }
 
@@ -242,5 +249,323 @@ impl Link {
 impl Drop for Link {
     fn drop(&mut self) {
         self.calls.abandon();
+    }
+}
+
+/// Larger requests are sent as separate calls. So a stream never exceeds a server's message size limit, and a request
+/// that is too large fails alone.
+pub(super) const STREAM_REQUEST_BYTES_MAX: usize = 256 << 10;
+/// If a server does not respond to pending requests for this long, another one may be the leader.
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a server may take to respond while the stream is full, or to accept a message. After that, the stream is
+/// regarded as broken.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// How often the sender yields at most, so that the callers that it just woke can make their next calls. About 60 of
+/// them run per yield.
+const GATHER_PASSES_MAX: usize = 32;
+
+/// The minimum number of callers to wake as a group. Each group of writes needs a disk sync, so small groups cost more
+/// than they gain.
+const READERS_MIN: usize = 32;
+const WRITERS_MIN: usize = 128;
+
+/// How many callers to wake at a time: half of those that wait. The server then works for one half while the other half
+/// makes its next calls. If all were woken together, client and server would take turns.
+fn group_size(callers: usize, responses: &[TaggedResponse]) -> usize {
+    let gets =
+        responses.iter().filter(|response| matches!(response.response, Some(Response::Get(_)))).count();
+    let group_min = if gets * 2 > responses.len() { READERS_MIN } else { WRITERS_MIN };
+    callers.div_ceil(2).max(group_min)
+}
+
+/// Fails all calls when the task that sends them ends, for example because its runtime shuts down.
+struct CloseOnDrop(Arc<PendingCalls>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
+/// Serves the calls to one server until no more can be made.
+fn serve_stream(connection: Arc<Connection>, calls: Arc<PendingCalls>) -> impl Future<Output = ()> + Send {
+    // Created outside of the future, because the task may be dropped before it first runs.
+    let close_on_drop = CloseOnDrop(calls);
+    async move { serve(&connection, &close_on_drop.0).await }
+}
+
+async fn serve(connection: &Connection, calls: &PendingCalls) {
+    while calls.wait().await {
+        let connected = match connection.calls().await {
+            Ok(connected) => connected,
+            Err(failed) => {
+                calls.fail_queued(&failed);
+                continue;
+            }
+        };
+        match connected.map.pipeline().await {
+            Ok(opened) => match Stream::new(connection, calls).serve(opened).await {
+                Some(failed) => calls.fail_all(&failed),
+                None => {
+                    // Two references do not count as uses: the one here and that of `connection`.
+                    connection.close_unless_used(2).await;
+                    continue;
+                }
+            },
+            Err(e) => {
+                calls.fail_queued(&Failed::not_sent(connection.server(), with_causes(&e)));
+            }
+        }
+        connection.discard(&connected).await;
+    }
+}
+
+type Opened = BidiStream<Incoming, PipelineRequest, PipelineResponseView<'static>>;
+
+/// Responses to be delivered to their callers. Dropping this delivers the rest, so that none is lost if the stream
+/// ends.
+struct Undelivered<'a> {
+    calls: &'a PendingCalls,
+    responses: Vec<TaggedResponse>,
+}
+
+impl Undelivered<'_> {
+    /// Delivers at most this many responses. Returns how many callers that wakes.
+    fn deliver(&mut self, responses_max: usize) -> usize {
+        let later = self.responses.split_off(responses_max.min(self.responses.len()));
+        self.calls.deliver(std::mem::replace(&mut self.responses, later))
+    }
+}
+
+impl Drop for Undelivered<'_> {
+    fn drop(&mut self) {
+        self.deliver(usize::MAX);
+    }
+}
+
+/// A running stream.
+struct Stream<'a> {
+    server: &'a str,
+    connection: &'a Connection,
+    calls: &'a PendingCalls,
+    /// Notified when responses were delivered, which makes room for more requests.
+    delivered: Notify,
+    /// The number of messages received so far.
+    messages_received: AtomicU64,
+    /// Notified after each message of requests.
+    sent: Notify,
+    /// How many callers have received a response since the last message of requests. Most of them are about to make
+    /// their next call.
+    woken_callers: AtomicUsize,
+    /// Whether a complete group was just woken. Its calls are sent without waiting for others.
+    has_woken_group: AtomicBool,
+}
+
+impl<'a> Stream<'a> {
+    fn new(connection: &'a Connection, calls: &'a PendingCalls) -> Self {
+        Self {
+            server: connection.server(),
+            connection,
+            calls,
+            delivered: Notify::new(),
+            messages_received: AtomicU64::new(0),
+            sent: Notify::new(),
+            woken_callers: AtomicUsize::new(0),
+            has_woken_group: AtomicBool::new(false),
+        }
+    }
+
+    /// Writes and reads until the stream ends, and returns the reason; `None` if the client is idle. Unsent calls stay
+    /// queued.
+    async fn serve(&self, opened: Opened) -> Option<Failed> {
+        let (requests, responses) = opened.into_split();
+        tokio::select! {
+            // Responses first, because they make room for requests.
+            biased;
+            end = self.read(responses) => Some(end),
+            end = self.write(requests) => Some(end),
+            end = self.detect_silence() => Some(end),
+            () = self.idle() => None,
+        }
+    }
+
+    /// Waits until the client wants to close the connection and no call uses it.
+    async fn idle(&self) {
+        self.connection.released().await;
+        while self.calls.waiting() > 0 {
+            self.connection.released().await;
+        }
+    }
+
+    /// Detects a server that does not respond to pending requests, and ends the stream as soon as another server is
+    /// known to be the leader. This is needed because a leader whose machine has stopped does not close its
+    /// connections.
+    async fn detect_silence(&self) -> Failed {
+        loop {
+            if !self.calls.are_in_flight() {
+                self.sent.notified().await;
+            }
+            let messages_received = self.messages_received.load(Ordering::Relaxed);
+            tokio::time::sleep(SILENCE_TIMEOUT).await;
+            while self.calls.are_in_flight()
+                && self.messages_received.load(Ordering::Relaxed) == messages_received
+            {
+                self.connection.report_silence();
+                if tokio::time::timeout(SILENCE_TIMEOUT, self.connection.superseded()).await.is_ok() {
+                    return Failed::lost(
+                        self.server,
+                        "the server stopped responding, and another one is the leader",
+                    );
+                }
+            }
+        }
+    }
+
+    async fn read(&self, mut responses: BidiRecvHalf<Incoming, PipelineResponseView<'static>>) -> Failed {
+        loop {
+            match responses.message().await {
+                Ok(Some(message)) => self.deliver(message.to_owned_message()).await,
+                Ok(None) => return Failed::lost(self.server, "the server ended the stream"),
+                Err(e) => {
+                    let began = responses.headers().is_some();
+                    return failed_stream(self.server, began, &e);
+                }
+            }
+        }
+    }
+
+    async fn deliver(&self, message: PipelineResponse) {
+        if message.membership_index > 0 {
+            self.connection.members_changed();
+        }
+        self.messages_received.fetch_add(1, Ordering::Relaxed);
+        let callers = self.calls.waiting() + self.woken_callers.load(Ordering::Relaxed);
+        let group = group_size(callers, &message.responses);
+        let mut undelivered = Undelivered { calls: self.calls, responses: message.responses };
+        while !undelivered.responses.is_empty() {
+            let woken = undelivered.deliver(group - self.woken_callers.load(Ordering::Relaxed) % group);
+            self.delivered.notify_one();
+            if self.woken_callers.fetch_add(woken, Ordering::Relaxed) + woken >= group {
+                self.has_woken_group.store(true, Ordering::Relaxed);
+                // The callers make their next calls in the first pass, and the writer sends them in the second.
+                run_ready_tasks().await;
+                run_ready_tasks().await;
+                self.has_woken_group.store(false, Ordering::Relaxed);
+            }
+        }
+    }
+
+    async fn write(&self, mut requests: BidiSendHalf<PipelineRequest>) -> Failed {
+        while self.calls.wait().await {
+            self.wait_for_callers().await;
+            while self.calls.is_full() {
+                if tokio::time::timeout(STALL_TIMEOUT, self.delivered.notified()).await.is_err() {
+                    return Failed::lost(self.server, "the server stopped responding");
+                }
+            }
+            let message = self.calls.next_message();
+            if message.requests.is_empty() {
+                continue;
+            }
+            let tags: Vec<u64> = message.requests.iter().map(|request| request.tag).collect();
+            self.sent.notify_one();
+            match tokio::time::timeout(STALL_TIMEOUT, requests.send(message)).await {
+                Ok(Ok(())) => {}
+                Ok(Err(_)) => {
+                    self.calls.fail(tags, &Failed::not_sent(self.server, "the server ended the stream"));
+                    return Failed::lost(self.server, "the server ended the stream");
+                }
+                Err(_) => return Failed::lost(self.server, "the server stopped reading"),
+            }
+        }
+        Failed::lost(self.server, "the client is shutting down")
+    }
+
+    /// Waits until the callers woken by the last responses, or a group of them, have made their next calls. This way,
+    /// calls whose responses arrived together are sent together again. Otherwise they would split into smaller groups
+    /// that take turns, and the server's batches would be smaller.
+    async fn wait_for_callers(&self) {
+        let woken_callers = self.woken_callers.swap(0, Ordering::Relaxed);
+        if self.has_woken_group.load(Ordering::Relaxed) && self.calls.queued() >= woken_callers {
+            return;
+        }
+        // Limited, because other callers may keep adding calls.
+        for _ in 0..GATHER_PASSES_MAX {
+            let before = self.calls.queued();
+            run_other_tasks().await;
+            let queued = self.calls.queued();
+            if queued == before || queued >= woken_callers {
+                break;
+            }
+        }
+    }
+}
+
+/// Lets all ready tasks run. `yield_now` alone may not do so: a worker of tokio's multi-threaded runtime checks for I/O
+/// events after every 61 tasks, and then first runs the task that yielded.
+async fn run_other_tasks() {
+    tokio::task::yield_now().await;
+    run_ready_tasks().await;
+}
+
+/// Lets the tasks run that are ready now.
+async fn run_ready_tasks() {
+    let mut has_yielded = false;
+    poll_fn(|cx| {
+        if has_yielded {
+            return Poll::Ready(());
+        }
+        has_yielded = true;
+        // A task that is woken while it runs goes to the end of the queue.
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
+}
+
+#[cfg(test)]
+mod tests {
+
+    use futures::FutureExt;
+    use raftmap_proto::v1::tagged_request::Request;
+    use raftmap_proto::v1::{GetRequest, GetResponse, PutResponse, TaggedRequest};
+    use tokio::time::Instant;
+
+    use super::*;
+
+    #[test]
+    fn half_of_the_callers_are_woken_at_a_time_unless_that_makes_small_groups() {
+        let get = TaggedResponse { tag: 0, response: Some(Response::Get(GetResponse::default())) };
+        let put = TaggedResponse { tag: 0, response: Some(Response::Put(PutResponse::default())) };
+        let (reads, writes) = ([get.clone(), get, put.clone()], [put]);
+        assert_eq!([1, 64, 255, 1000].map(|callers| group_size(callers, &reads)), [32, 32, 128, 500]);
+        assert_eq!([1, 64, 256, 1000].map(|callers| group_size(callers, &writes)), [128, 128, 128, 500]);
+    }
+
+    #[tokio::test]
+    async fn half_of_the_readers_are_woken_first_and_the_rest_even_if_the_stream_ends() {
+        let (calls, request) = (PendingCalls::new("a:1"), Request::Get(GetRequest::default()));
+        let until = Instant::now() + STALL_TIMEOUT;
+        let mut waiting: Vec<_> = (0..64).map(|_| calls.call(&request, until)).collect();
+        let mut count_waiting = || {
+            waiting.retain_mut(|call| call.now_or_never().is_none());
+            waiting.len()
+        };
+        assert_eq!(count_waiting(), 64);
+        let response = |request: TaggedRequest| TaggedResponse {
+            tag: request.tag,
+            response: Some(Response::Get(GetResponse::default())),
+        };
+        let responses = calls.next_message().requests.into_iter().map(response).collect();
+
+        let endpoint = Endpoint::parse("a:1").unwrap();
+        let connection = Connection::new(endpoint, None, Arc::default(), Arc::new(TaskRuntime::current()));
+        let stream = Stream::new(&connection, &calls);
+        let mut delivery = Box::pin(stream.deliver(PipelineResponse { responses, membership_index: 0 }));
+        assert!(futures::poll!(&mut delivery).is_pending());
+        assert_eq!(count_waiting(), 32);
+        drop(delivery);
+        assert_eq!(count_waiting(), 0);
     }
 }

@@ -3,8 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `cluster` | the known servers, and which of them to use |
-//! | `link` | one server: how each call is sent to it |
-//! | `pipeline` | the stream that most calls to a server share |
+//! | `link` | one server: how each call is sent to it, and the stream that most calls share |
 //! | `pending` | the calls of that stream, until their callers have the responses |
 //! | `size` | the size of a request, for the limits of messages and of writes in flight |
 //! | `connection` | the connection to one server, opened and reopened as needed |
@@ -21,7 +20,6 @@ mod endpoint;
 mod http;
 mod link;
 mod pending;
-mod pipeline;
 mod runtime;
 mod security;
 mod size;

@@ -27,7 +27,7 @@ const IN_FLIGHT_MAX: usize = 4096;
 /// The maximum number of requests in one message.
 const MESSAGE_CALLS_MAX: usize = 1024;
 /// A message is complete when its requests reach this size. Each request is at most
-/// [`STREAM_REQUEST_BYTES_MAX`](super::pipeline::STREAM_REQUEST_BYTES_MAX) long.
+/// [`STREAM_REQUEST_BYTES_MAX`](super::link::STREAM_REQUEST_BYTES_MAX) long.
 const MESSAGE_BYTES: usize = 256 << 10;
 /// A larger table is deallocated once it is empty.
 const KEPT_SLOTS_MAX: usize = 8192;

@@ -4,7 +4,7 @@
 //!
 //! 1. `connectrpc` reads messages from the connection.
 //! 2. [`StreamTask`] starts their requests and collects the responses.
-//! 3. The connection's task sends the responses ([`responses`]), with all that are ready in one message.
+//! 3. The connection's task sends the responses ([`Responses`]), with all that are ready in one message.
 //!
 //! Life of a get: `admit` checks limits and decodes it, `wait` waits until the state machine has reached the required
 //! index, together with other gets, `read` reads the value, and `finish` queues the response.
@@ -20,18 +20,17 @@
 
 mod gets;
 mod request;
-mod responses;
-mod write_batch;
 
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::task::{Context, Poll};
 use std::time::{Duration, Instant};
 
 use connectrpc::{ConnectError, InboundStream, ServiceStream};
-use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
+use futures::{Stream, StreamExt};
 use raftmap_proto::v1;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
@@ -42,8 +41,6 @@ use tokio::time::sleep;
 
 use self::gets::{Group, RunningGet, Waited, groups, wait};
 use self::request::{FinishedRequest, RunningRequest};
-use self::responses::{Responses, SizedResponse, Unsent};
-use self::write_batch::WriteBatch;
 use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::{CallerRights, ReturnedKeys, filter_response};
@@ -386,5 +383,160 @@ fn call_and_id(request: &Request) -> (Kind, String) {
         Request::Delete(delete) => (Kind::Delete, delete.request_id.clone()),
         Request::Txn(txn) => (Kind::Txn, txn.request_id.clone()),
         Request::DropMap(drop_map) => (Kind::DropMap, drop_map.request_id.clone()),
+    }
+}
+
+/// Minimum interval between two batches on such a stream.
+const BATCH_INTERVAL: Duration = Duration::from_millis(2);
+/// A batch of this size is submitted at once.
+const BATCH_WRITES_MAX: usize = 32;
+/// Number of concurrent reads from which writes are batched.
+const CONCURRENT_READS_MIN: usize = 16;
+
+/// Writes that were received, but not submitted yet.
+///
+/// A batch of writes costs the servers as much time as about sixty reads. On a stream with many concurrent reads, each
+/// write would be a batch of its own. Such writes therefore wait briefly for others, which improves the latency of
+/// both.
+struct WriteBatch<W> {
+    writes: Vec<W>,
+    submitted_at: Option<Instant>,
+}
+
+impl<W> WriteBatch<W> {
+    fn new() -> Self {
+        Self { writes: Vec::new(), submitted_at: None }
+    }
+
+    fn reserve(&mut self, writes: usize) {
+        self.writes.reserve(writes);
+    }
+
+    fn push(&mut self, write: W) {
+        self.writes.push(write);
+    }
+
+    fn is_empty(&self) -> bool {
+        self.writes.is_empty()
+    }
+
+    /// Returns when to submit the batch, on a stream with `reads` concurrent reads. `None` if there is no
+    /// write, or no reason to wait.
+    fn wait_until(&self, reads: usize, now: Instant) -> Option<Instant> {
+        let until = self.submitted_at? + BATCH_INTERVAL;
+        let waits = (1..BATCH_WRITES_MAX).contains(&self.writes.len())
+            && reads >= CONCURRENT_READS_MIN
+            && now < until;
+        waits.then_some(until)
+    }
+
+    /// Takes all writes, which the caller then submits.
+    fn take(&mut self, now: Instant) -> Vec<W> {
+        self.submitted_at = Some(now);
+        std::mem::take(&mut self.writes)
+    }
+}
+
+/// Number and size of the responses that are ready but not sent yet.
+#[derive(Default)]
+struct Unsent {
+    count: AtomicUsize,
+    bytes: AtomicUsize,
+}
+
+/// A response, and its size.
+type SizedResponse = (v1::TaggedResponse, usize);
+
+/// The stream of responses. Each message contains all that are ready, up to the maximum size of a single response.
+struct Responses {
+    receiver: mpsc::UnboundedReceiver<Result<SizedResponse, ConnectError>>,
+    unsent: Arc<Unsent>,
+    share: Arc<Share>,
+    /// A response that did not fit into the last message, or the error that ends the stream.
+    held_back: Option<Result<SizedResponse, ConnectError>>,
+    /// Size of the last message. It counts as unsent until the next one is requested.
+    bytes_being_sent: usize,
+    message_bytes_max: usize,
+    members_index: Box<dyn Fn() -> u64 + Send>,
+    /// The last members index that was sent to the client.
+    sent_members_index: u64,
+}
+
+impl Responses {
+    /// Returns the members index if it changed since the last message, else 0.
+    fn changed_members_index(&mut self) -> u64 {
+        let index = (self.members_index)();
+        if std::mem::replace(&mut self.sent_members_index, index) == index { 0 } else { index }
+    }
+
+    fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<SizedResponse, ConnectError>>> {
+        match self.held_back.take() {
+            Some(answer) => Poll::Ready(Some(answer)),
+            None => self.receiver.poll_recv(cx),
+        }
+    }
+}
+
+impl Stream for Responses {
+    type Item = Result<v1::PipelineResponse, ConnectError>;
+
+    fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let sent = std::mem::take(&mut self.bytes_being_sent);
+        self.unsent.bytes.fetch_sub(sent, Ordering::Relaxed);
+        self.share.shrink(sent);
+        let mut message = v1::PipelineResponse::default();
+        let mut message_bytes = 0;
+        loop {
+            match self.poll_response(cx) {
+                Poll::Ready(Some(Ok((response, bytes)))) => {
+                    if !message.responses.is_empty() && message_bytes + bytes > self.message_bytes_max {
+                        self.held_back = Some(Ok((response, bytes)));
+                        break;
+                    }
+                    self.unsent.count.fetch_sub(1, Ordering::Relaxed);
+                    message_bytes += bytes;
+                    message.responses.push(response);
+                }
+                Poll::Ready(Some(Err(error))) if message.responses.is_empty() => {
+                    return Poll::Ready(Some(Err(error)));
+                }
+                Poll::Ready(Some(Err(error))) => {
+                    self.held_back = Some(Err(error));
+                    break;
+                }
+                Poll::Ready(None) if message.responses.is_empty() => return Poll::Ready(None),
+                Poll::Pending if message.responses.is_empty() => return Poll::Pending,
+                Poll::Ready(None) | Poll::Pending => break,
+            }
+        }
+        self.bytes_being_sent = message_bytes;
+        message.membership_index = self.changed_members_index();
+        Poll::Ready(Some(Ok(message)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+
+    use super::*;
+
+    #[test]
+    fn writes_wait_only_among_many_reads_and_soon_after_others() {
+        let now = Instant::now();
+        let mut batch = WriteBatch::new();
+        batch.push(1);
+        assert_eq!(batch.wait_until(CONCURRENT_READS_MIN, now), None, "no batch was submitted before");
+        assert_eq!(batch.take(now), [1]);
+        assert_eq!(batch.wait_until(CONCURRENT_READS_MIN, now), None, "the batch is empty");
+        batch.push(2);
+        assert_eq!(batch.wait_until(CONCURRENT_READS_MIN, now), Some(now + BATCH_INTERVAL));
+        assert_eq!(batch.wait_until(CONCURRENT_READS_MIN - 1, now), None);
+        assert_eq!(batch.wait_until(CONCURRENT_READS_MIN, now + BATCH_INTERVAL), None);
+        (3..=BATCH_WRITES_MAX).for_each(|write| batch.push(write));
+        assert!(batch.wait_until(CONCURRENT_READS_MIN, now).is_some());
+        batch.push(BATCH_WRITES_MAX + 1);
+        assert_eq!(batch.wait_until(CONCURRENT_READS_MIN, now), None);
+        assert_eq!(batch.take(now).len(), BATCH_WRITES_MAX);
+        assert!(batch.is_empty());
     }
 }

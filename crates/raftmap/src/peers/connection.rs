@@ -16,8 +16,7 @@ use tokio::time::{MissedTickBehavior, interval, timeout};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::direct::DirectConnection;
-use super::frames::{FrameReader, FrameWriter};
+use super::frames::{DirectConnection, FrameReader, FrameWriter};
 use super::limits::PeerLimits;
 use super::security::Tls;
 use super::socket::{MeteredSocket, SocketStats};

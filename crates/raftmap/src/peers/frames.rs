@@ -1,12 +1,26 @@
-//! Sends and receives frames over HTTP/2 or directly over TLS.
+//! Sends and receives frames: over HTTP/2, or directly over TLS if both servers negotiate that by ALPN.
+//!
+//! HTTP/2 has an overhead for each message: a task, flow control and its own frames. On a direct connection, a frame has
+//! the same format as in gRPC: a byte for its kind, a length of four bytes, and a message of `peer.proto`. TCP provides
+//! flow control.
 
-use std::future::pending;
+use std::future::{pending, poll_fn};
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, MutexGuard};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
 
-use bytes::Bytes;
+use bytes::{Buf, Bytes, BytesMut};
+use connectrpc::envelope::HEADER_SIZE;
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy, sink};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
+use tokio_util::io::poll_read_buf;
 
-use super::direct::{DirectReader, DirectWriter};
 use super::grpc::{GrpcReader, GrpcWriter};
-use super::stream_end::{Status, StreamError};
+use super::limits::PeerLimits;
+use super::security::Tls;
+use super::socket::explain;
+use super::stream_end::{Lost, Status, StreamError};
 
 /// Receives frames.
 #[derive(Debug)]
@@ -65,5 +79,206 @@ impl FrameWriter {
             // The last frame contains the reason.
             Self::Direct(writer) => writer.end().await,
         }
+    }
+}
+
+/// The kinds of frames. Pings and pongs are empty.
+const MESSAGE: u8 = 0;
+const PING: u8 = 1;
+const PONG: u8 = 2;
+
+/// Size of a read. Longer frames are not copied once they are complete.
+const READ_BYTES: usize = 16 << 10;
+
+/// A connection, shared by its reader, its writer and the task that closes it.
+#[derive(Clone, Debug)]
+pub(super) struct DirectConnection(Arc<Mutex<Wire>>);
+
+#[derive(Debug)]
+struct Wire {
+    tls: Tls,
+    /// Whether a frame was sent partially. Its rest must be sent next, and makes a ping unnecessary.
+    within_frame: bool,
+}
+
+impl DirectConnection {
+    /// Returns the connection, its reader and its writer. A single task must poll the latter two.
+    pub(super) fn open(
+        tls: Tls,
+        limits: &PeerLimits,
+        frame_bytes_max: usize,
+    ) -> (Self, DirectReader, DirectWriter) {
+        let connection = Self(Arc::new(Mutex::new(Wire { tls, within_frame: false })));
+        let mut checks = interval_at(Instant::now() + limits.ping_interval, limits.ping_interval);
+        // If this process was suspended, it could not read, so the skipped checks must not count as misses.
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        let reader = DirectReader {
+            connection: connection.clone(),
+            buffer: BytesMut::new(),
+            frame_bytes_max,
+            checks,
+            has_received: true,
+            misses: 0,
+            misses_max: limits.pings_missed_max,
+        };
+        let writer = DirectWriter { connection: connection.clone() };
+        (connection, reader, writer)
+    }
+
+    /// Waits until the other side has read everything and closed the connection, at most for `within`.
+    pub(super) async fn finish(self, within: Duration) {
+        let _ = timeout(within, copy(&mut Rest(self), &mut sink())).await;
+    }
+
+    fn wire(&self) -> MutexGuard<'_, Wire> {
+        self.0.lock().expect("nothing panics while it holds this lock")
+    }
+
+    /// Sends a ping or pong, unless other data is being sent, which serves the same purpose. After such data, TLS
+    /// might accept only a part of the frame.
+    fn send_control(&self, context: &mut Context<'_>, kind: u8) {
+        let mut wire = self.wire();
+        if !wire.within_frame && !wire.tls.get_ref().1.wants_write() {
+            let frame = [kind, 0, 0, 0, 0];
+            // The reader gets the error.
+            let _ = Pin::new(&mut wire.tls).poll_write(context, &frame);
+        }
+        let _ = Pin::new(&mut wire.tls).poll_flush(context);
+    }
+}
+
+/// Receives frames, and detects a silent connection.
+#[derive(Debug)]
+pub(super) struct DirectReader {
+    connection: DirectConnection,
+    buffer: BytesMut,
+    frame_bytes_max: usize,
+    checks: Interval,
+    /// Whether data arrived since the last check.
+    has_received: bool,
+    misses: u32,
+    misses_max: u32,
+}
+
+impl DirectReader {
+    /// Returns the next message, or `None` at the end. Memory is allocated as its bytes arrive.
+    pub(super) async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
+        poll_fn(|context| self.poll_next(context)).await
+    }
+
+    fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StreamError>> {
+        loop {
+            while let Some((kind, frame)) = self.take()? {
+                match kind {
+                    MESSAGE => return Poll::Ready(Ok(Some(frame))),
+                    PING => self.connection.send_control(context, PONG),
+                    PONG => {}
+                    kind => {
+                        return Poll::Ready(Err(StreamError::Frame(format!(
+                            "received a frame of unknown kind {kind}"
+                        ))));
+                    }
+                }
+            }
+            if ready!(self.poll_fill(context))? == 0 {
+                let ended = if self.buffer.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
+                return Poll::Ready(ended);
+            }
+        }
+    }
+
+    /// Takes a complete frame and its kind from the buffer.
+    fn take(&mut self) -> Result<Option<(u8, Bytes)>, StreamError> {
+        let Some((&[kind, length @ ..], rest)) = self.buffer.split_first_chunk::<HEADER_SIZE>() else {
+            return Ok(None);
+        };
+        let length = u32::from_be_bytes(length) as usize;
+        if length > self.frame_bytes_max {
+            let limit = self.frame_bytes_max;
+            return Err(StreamError::Frame(format!("a frame has {length} bytes, but the limit is {limit}")));
+        }
+        if rest.len() < length {
+            return Ok(None);
+        }
+        self.buffer.advance(HEADER_SIZE);
+        let frame = if length > READ_BYTES {
+            self.buffer.split_to(length).freeze()
+        } else {
+            // Copied, because entries stay in memory for a while and would keep the whole buffer.
+            let frame = Bytes::copy_from_slice(&self.buffer[..length]);
+            self.buffer.advance(length);
+            frame
+        };
+        Ok(Some((kind, frame)))
+    }
+
+    fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, Lost>> {
+        self.buffer.reserve(READ_BYTES);
+        let read = poll_read_buf(Pin::new(&mut self.connection.wire().tls), context, &mut self.buffer);
+        if let Poll::Ready(read) = read {
+            self.has_received = true;
+            return Poll::Ready(read.map_err(|error| Lost::Broken(explain(&error))));
+        }
+        while self.checks.poll_tick(context).is_ready() {
+            if std::mem::take(&mut self.has_received) {
+                self.misses = 0;
+                // The other side may be sending a long frame, and cannot send a ping meanwhile.
+                self.connection.send_control(context, PONG);
+                continue;
+            }
+            self.misses += 1;
+            if self.misses > self.misses_max {
+                return Poll::Ready(Err(Lost::Silent(self.checks.period() * self.misses_max)));
+            }
+            self.connection.send_control(context, PING);
+        }
+        Poll::Pending
+    }
+}
+
+/// Sends frames, one after the other.
+#[derive(Debug)]
+pub(super) struct DirectWriter {
+    connection: DirectConnection,
+}
+
+impl DirectWriter {
+    /// Sends `frame`, which includes its prefix, as fast as the other side reads it.
+    pub(super) async fn send(&mut self, mut frame: Bytes) -> Result<(), StreamError> {
+        poll_fn(|context| {
+            let mut wire = self.connection.wire();
+            while !frame.is_empty() {
+                let written = ready!(Pin::new(&mut wire.tls).poll_write(context, &frame))
+                    .map_err(|error| broken(&error))?;
+                frame.advance(written);
+                wire.within_frame = !frame.is_empty();
+            }
+            Pin::new(&mut wire.tls).poll_flush(context).map_err(|error| broken(&error))
+        })
+        .await
+    }
+
+    /// Ends the stream. The other side sees the end after it has read all data.
+    pub(super) async fn end(&mut self) -> Result<(), StreamError> {
+        poll_fn(|context| Pin::new(&mut self.connection.wire().tls).poll_shutdown(context))
+            .await
+            .map_err(|error| broken(&error))
+    }
+}
+
+fn broken(error: &std::io::Error) -> StreamError {
+    Lost::Broken(explain(error)).into()
+}
+
+/// Reads the remaining data of a connection that is about to close.
+struct Rest(DirectConnection);
+
+impl AsyncRead for Rest {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.0.wire().tls).poll_read(context, buffer)
     }
 }

@@ -32,7 +32,6 @@
 
 mod connection;
 mod dialer;
-mod direct;
 mod events;
 mod frames;
 mod grpc;
@@ -41,7 +40,6 @@ mod limits;
 mod listener;
 mod meters;
 mod net;
-mod outbox;
 mod peer;
 mod pending_handshakes;
 mod security;

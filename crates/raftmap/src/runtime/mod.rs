@@ -17,7 +17,6 @@
 //! Any error of the disk, the log or the state machine, and any violated invariant, stops the node: [`Failstop`].
 
 mod addresses;
-mod apply;
 mod clocks;
 mod driver;
 mod failstop;
@@ -25,7 +24,6 @@ mod formation;
 mod inbox;
 mod meters;
 mod notices;
-mod reply;
 mod runtimes;
 mod scan;
 mod scrub;
@@ -36,19 +34,17 @@ mod traces;
 mod workers;
 
 pub(crate) use addresses::AddressBook;
-pub(crate) use apply::{StateKeeper, StateObserver, StateQueue};
 pub use clocks::ClusterClock;
 pub(crate) use driver::{Driver, DriverHandles, Ready};
 pub(crate) use failstop::Failstop;
 pub use failstop::NodeError;
 pub(crate) use formation::FormationKeeper;
-pub(crate) use inbox::{Inbox, InboxReceiver};
+pub(crate) use inbox::{Callback, Inbox, InboxReceiver, Reply};
 pub(crate) use meters::Meters;
-pub(crate) use reply::{Callback, Reply};
 pub(crate) use runtimes::{Runtimes, Threading};
 pub(crate) use scan::Scanner;
 pub(crate) use scrub::ScrubThread;
 pub(crate) use snapshots::{SnapshotFetcher, StateSource};
 pub(crate) use state::{StateHandle, StateSlot};
 pub(crate) use state_dirs::StateDirs;
-pub(crate) use workers::{FetchWorker, LogQueues, LogThread};
+pub(crate) use workers::{FetchWorker, LogQueues, LogThread, StateKeeper, StateObserver, StateQueue};

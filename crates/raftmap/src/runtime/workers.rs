@@ -1,20 +1,25 @@
-//! The threads that write and read the log for the replica.
+//! The threads that do what can block for the replica: one writes the log, one reads old entries from it, and one
+//! applies committed entries to the state machine.
 
-use std::sync::Arc;
-use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raftmap_log::{Disk, Log, LogReader};
-use raftmap_raft::{FetchPurpose, LogIndex, Write};
-use raftmap_replica::Event;
-use raftmap_state::DiskSpace;
+use raftmap_raft::{Entry, FetchPurpose, GroupId, LogIndex, StateId, Write};
+use raftmap_replica::{Event, StateWorker};
+use raftmap_state::{Awaited, DiskEngine, DiskOptions, DiskSpace, StateError, StateMachine};
 
 use super::failstop::{Failstop, NodeError};
 use super::inbox::Inbox;
 use super::meters::Meters;
+use super::runtimes::Threading;
+use super::scan::Scanner;
 use super::scrub::Never;
-use super::state::StateSlot;
+use super::state::{StateHandle, StateSlot};
+use super::state_dirs::StateDirs;
 
 /// The log is idle after this time without a write. It then writes a mark, which allows the next start to detect lost
 /// entries at the end of the log.
@@ -136,6 +141,238 @@ impl<D: Disk> FetchWorker<D> {
         for FetchRequest { purpose, from, to, max_bytes } in requests {
             self.inbox.event(Event::fetched(purpose, self.reader.entries(from, to, max_bytes))?);
         }
+        Ok(())
+    }
+}
+
+/// Interval of checks whether a replaced state machine still has readers.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A task for the thread of the state machine.
+pub(crate) enum StateJob {
+    /// Applies entries.
+    Apply(Vec<Entry>),
+    /// Reports whether a condition holds, by its number; see [`raftmap_replica::Effect::Await`].
+    Await(u64, Awaited),
+    /// Stops watching the condition with this number.
+    Forget(u64),
+    /// Makes the state so far durable, while further entries are applied.
+    Persist,
+    /// Replaces the state machine with this one.
+    Install(StateId),
+}
+
+/// Limits for applying entries on the replica's thread, since heartbeats wait meanwhile.
+const INLINE_ENTRIES_MAX: usize = 256;
+const INLINE_BYTES_MAX: usize = 256 << 10;
+/// The limit with [`Threading::Separate`]. Applying this many entries takes about as long as waking another thread.
+const SEPARATE_INLINE_ENTRIES_MAX: usize = 8;
+
+/// Passes work from the replica's driver to the state machine. The driver applies small batches itself if that
+/// cannot block: waking another thread, and being woken by it, takes longer. Everything else goes to the state
+/// machine's thread.
+pub(crate) struct StateQueue {
+    jobs: Sender<StateJob>,
+    shared: Arc<SharedState>,
+    inline_entries_max: usize,
+}
+
+/// The state that the driver and the state machine's thread share.
+struct SharedState {
+    keeper: Mutex<StateKeeper>,
+    /// The number of jobs that the thread has not finished.
+    waiting: AtomicUsize,
+}
+
+impl SharedState {
+    fn keeper(&self) -> MutexGuard<'_, StateKeeper> {
+        self.keeper.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl StateQueue {
+    /// Returns the queue, and the function to run on the state machine's thread.
+    pub(crate) fn new(
+        keeper: StateKeeper,
+        threading: Threading,
+    ) -> (Self, impl FnOnce() -> Result<(), NodeError> + Send) {
+        let (jobs, queue) = mpsc::channel();
+        let shared = Arc::new(SharedState { keeper: Mutex::new(keeper), waiting: AtomicUsize::new(0) });
+        let thread_state = Arc::clone(&shared);
+        let inline_entries_max = match threading {
+            Threading::Combined => INLINE_ENTRIES_MAX,
+            Threading::Separate => SEPARATE_INLINE_ENTRIES_MAX,
+        };
+        (Self { jobs, shared, inline_entries_max }, move || thread_state.run(&queue))
+    }
+
+    /// Applies entries, directly or on the thread.
+    ///
+    /// # Errors
+    /// Fails if the state machine fails. The node then stops.
+    pub(crate) fn apply(&self, entries: Vec<Entry>) -> Result<(), NodeError> {
+        let are_few = entries.len() <= self.inline_entries_max
+            && entries.iter().map(Entry::size_bytes).sum::<usize>() <= INLINE_BYTES_MAX;
+        // The lock is free while the thread has no jobs.
+        if are_few
+            && self.shared.waiting.load(Ordering::Acquire) == 0
+            && let Some(applied) = self.shared.keeper().apply_without_disk(&entries)
+        {
+            return applied;
+        }
+        self.send(StateJob::Apply(entries));
+        Ok(())
+    }
+
+    /// Stops watching the condition with this number.
+    pub(crate) fn forget(&self, number: u64) {
+        // This is faster than waking the thread.
+        if self.shared.waiting.load(Ordering::Acquire) == 0 {
+            self.shared.keeper().worker.forget(number);
+        } else {
+            self.send(StateJob::Forget(number));
+        }
+    }
+
+    /// Adds a job for the thread, after all previous ones.
+    pub(crate) fn send(&self, job: StateJob) {
+        self.shared.waiting.fetch_add(1, Ordering::AcqRel);
+        // If the thread is gone, it has failed, and the node stops with its error.
+        let _gone = self.jobs.send(job);
+    }
+}
+
+impl SharedState {
+    /// Runs until the replica has stopped. After a graceful shutdown, it then makes the applied state durable.
+    fn run(&self, jobs: &Receiver<StateJob>) -> Result<(), NodeError> {
+        let done = jobs.iter().try_for_each(|job| {
+            let mut keeper = self.keeper();
+            match job {
+                StateJob::Apply(entries) => keeper.apply(&entries)?,
+                StateJob::Await(number, awaited) => {
+                    let event = keeper.worker.await_for(number, awaited)?;
+                    keeper.inbox.event(event);
+                }
+                StateJob::Forget(number) => keeper.worker.forget(number),
+                StateJob::Persist => keeper.persist()?,
+                StateJob::Install(state) => keeper.install(state)?,
+            }
+            drop(keeper);
+            self.waiting.fetch_sub(1, Ordering::AcqRel);
+            Ok::<_, NodeError>(())
+        });
+        // A panic may have left a partially applied batch.
+        let has_panicked = self.keeper.is_poisoned();
+        let mut keeper = self.keeper();
+        keeper.scanner.cancel();
+        done?;
+        if !has_panicked && !keeper.failstop.has_failed() {
+            // Not needed for safety, since the log has all entries. But the next start has fewer of them to apply
+            // again.
+            keeper.worker.machine().persist()?;
+        }
+        Ok(())
+    }
+}
+
+/// Is notified when the state machine changes.
+pub(crate) trait StateObserver: Send + Sync {
+    /// Entries were applied.
+    fn applied(&self);
+
+    /// A snapshot has replaced the state machine.
+    fn replaced(&self);
+}
+
+/// Applies entries and installs snapshots. The engine may block it.
+pub(crate) struct StateKeeper {
+    pub(crate) worker: StateWorker<DiskEngine>,
+    pub(crate) slot: StateSlot,
+    pub(crate) dirs: StateDirs,
+    pub(crate) current: StateId,
+    pub(crate) group: GroupId,
+    pub(crate) options: DiskOptions,
+    pub(crate) watch_bytes: usize,
+    pub(crate) observer: Arc<dyn StateObserver>,
+    pub(crate) inbox: Inbox,
+    pub(crate) scanner: Scanner,
+    pub(crate) failstop: Failstop,
+}
+
+impl StateKeeper {
+    fn apply(&mut self, entries: &[Entry]) -> Result<(), NodeError> {
+        let began = Instant::now();
+        let applied = self.worker.apply(entries)?;
+        self.report(applied, entries.len(), began);
+        match self.worker.take_scan() {
+            Some(rows) => self.scanner.begin(self.slot.get().engine.file_check(), rows),
+            None => Ok(()),
+        }
+    }
+
+    /// Applies entries, unless that could block.
+    fn apply_without_disk(&mut self, entries: &[Entry]) -> Option<Result<(), NodeError>> {
+        let began = Instant::now();
+        let applied = self.worker.apply_without_disk(entries)?;
+        Some(applied.map(|applied| self.report(applied, entries.len(), began)).map_err(NodeError::from))
+    }
+
+    fn report(&self, applied: Event, entries: usize, began: Instant) {
+        self.inbox.event(applied);
+        self.observer.applied();
+        metrics::histogram!("raftmap_apply_seconds").record(began.elapsed());
+        metrics::counter!("raftmap_applied_entries_total").increment(entries as u64);
+    }
+
+    fn persist(&self) -> Result<(), NodeError> {
+        let (persist, inbox) = (self.worker.machine().persistence(), self.inbox.clone());
+        // Keeps the files until this is done, even if a snapshot replaces the state.
+        let state = self.slot.get();
+        self.failstop.spawn("persist", move || {
+            let began = Instant::now();
+            let position = persist.run()?;
+            drop(state);
+            metrics::histogram!("raftmap_persist_seconds").record(began.elapsed());
+            inbox.event(Event::StatePersisted(position.index));
+            Ok(())
+        })?;
+        Ok(())
+    }
+
+    fn install(&mut self, state: StateId) -> Result<(), NodeError> {
+        let engine = DiskEngine::open(&self.dirs.path(state), self.options).map_err(StateError::from)?;
+        let mut machine = StateMachine::open(engine.clone(), self.group)?;
+        machine.keep_changes(self.watch_bytes);
+        self.scanner.cancel();
+        let reader = machine.reader().with_value_limit(self.slot.get().reader.value_limit());
+        let before = self.slot.replace(StateHandle::new(reader, engine));
+        let installed = self.worker.install(machine)?;
+        let replaced = std::mem::replace(&mut self.current, state);
+        self.remove_when_unused(before, replaced)?;
+        self.inbox.event(installed);
+        self.observer.replaced();
+        Ok(())
+    }
+
+    /// Deletes a replaced state machine once it has no readers and its own threads have stopped. If the node stops
+    /// before, the next start deletes it.
+    fn remove_when_unused(&self, mut handle: Arc<StateHandle>, state: StateId) -> Result<(), NodeError> {
+        let (dirs, failstop) = (self.dirs.clone(), self.failstop.clone());
+        let alive = Arc::downgrade(&self.slot.0);
+        self.failstop.spawn("cleanup", move || {
+            let unused = loop {
+                match Arc::try_unwrap(handle) {
+                    Ok(unused) => break unused,
+                    Err(in_use) => handle = in_use,
+                }
+                if alive.strong_count() == 0 || failstop.has_failed() {
+                    return Ok(());
+                }
+                std::thread::sleep(CLEANUP_INTERVAL);
+            };
+            drop(unused);
+            dirs.remove(state).map_err(|source| NodeError::StateDirs(Arc::new(source)))
+        })?;
         Ok(())
     }
 }
