@@ -60,8 +60,8 @@ fn messages() -> CodeGenConfig {
     config
 }
 
-/// Writes `descriptors.rs`, an array of `File` of `src/descriptors.rs`, and the encoded descriptors, which include the
-/// comments.
+/// Writes the encoded descriptors, with their comments, and `descriptors.rs` to `out`. That file contains the array
+/// that `src/descriptors.rs` includes as `FILES`.
 fn describe(pool: &DescriptorPool, out: &Path) -> Result<(), Box<dyn Error>> {
     let mut text = "[\n".to_owned();
     for (number, name) in DESCRIBED.into_iter().enumerate() {

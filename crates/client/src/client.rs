@@ -1,4 +1,6 @@
-//! The client, and how it sends a request: in attempts at one server each, and within a session if it is a write.
+//! The client, and how it sends and retries requests.
+//!
+//! A call makes one or more attempts, each at one server. Writes belong to a session, so that a retry is applied once.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -37,6 +39,7 @@ struct Inner {
     servers: Servers,
     timeouts: Timeouts,
     sessions: Sessions,
+    /// Separate sessions for transactions that wait at their server.
     waiting: WaitingSessions,
     contended: Contended,
     write_limit: WriteLimit,
@@ -186,7 +189,7 @@ impl Client {
         self.write_in(&self.inner.sessions, request, self.timeouts(timeout)).await
     }
 
-    /// Like [`Self::write`], for a transaction that may wait this long at its server.
+    /// Like [`Self::write`], for a transaction that may wait at its server for up to `wait`.
     pub(crate) async fn write_waiting(
         &self,
         request: &mut Request,
@@ -312,7 +315,7 @@ impl<'a> Attempts<'a> {
 
     /// Handles a failed attempt: waits before the next one and returns how to continue, or ends the call.
     pub(crate) async fn retry(&mut self, failed: &Failed) -> Result<Next, Error> {
-        // Boxed because it is rare: otherwise every call would have space for it in its own future.
+        // Boxed because retries are rare: otherwise this future would enlarge the future of every call.
         Box::pin(self.retry_after_pause(failed)).await
     }
 

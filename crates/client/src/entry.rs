@@ -4,8 +4,8 @@ use bytes::Bytes;
 use raftmap_proto::v1;
 use raftmap_proto::v1::GetResult;
 
-/// Shorter keys and values are copied out of the message that contained them. Otherwise one that is kept would keep the
-/// whole message in memory, up to megabytes.
+/// Shorter keys and values are copied out of the message that contained them. Otherwise each would keep the whole
+/// message in memory, which can have megabytes.
 const COPY_BELOW_BYTES: usize = 64 << 10;
 
 /// A key and its value.
@@ -22,7 +22,7 @@ pub struct Entry {
 }
 
 impl Entry {
-    /// Shares the memory of the message. For pages that are used and dropped as a whole.
+    /// Converts without a copy, so the entry keeps its message in memory. This suits pages that are dropped as a whole.
     pub(crate) fn shared(entry: v1::Entry) -> Self {
         Self {
             key: entry.key,
@@ -32,7 +32,7 @@ impl Entry {
         }
     }
 
-    /// Owns its memory, so that it can be kept.
+    /// Copies a short key or value out of its message, so that keeping the entry does not keep the message in memory.
     pub(crate) fn detached(entry: v1::Entry) -> Self {
         let entry = Self::shared(entry);
         Self { key: detach(entry.key), value: detach(entry.value), ..entry }

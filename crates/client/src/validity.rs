@@ -1,5 +1,5 @@
-//! Readable errors for certificates that have expired or are not valid yet: TLS libraries state the times in seconds,
-//! this module as dates.
+//! Readable errors for certificates that have expired or are not valid yet: rustls reports Unix times in seconds;
+//! this module converts them to dates.
 
 use std::sync::Arc;
 
@@ -49,12 +49,12 @@ pub(crate) fn of_client(reason: String, security: &Security) -> String {
         ),
     };
     let Some(text) = text else { return reason };
-    // The text before `alert_start` says how the alert arrived, the text after it which servers sent it.
+    // Replace the alert and the text before it, which says how it arrived. Keep the rest, which names the servers.
     let (start, end) = (reason[..alert_start].rfind("; ").map_or(0, |at| at + 2), alert_start + alert.len());
     format!("{}{text}{}", &reason[..start], &reason[end..])
 }
 
-/// The error that the client's own CA and clock give for its certificate.
+/// Verifies the client's certificate with its own CA and clock, and returns the error, if any.
 fn own_certificate_error(tls: &Tls) -> Option<String> {
     let certificates =
         |pem: &[u8]| CertificateDer::pem_slice_iter(pem).filter_map(Result::ok).collect::<Vec<_>>();

@@ -1,9 +1,8 @@
-//! The limit on the bytes that a client has in flight. Other clients of a server wait for what one client sends, so one
-//! must not send too much at once.
+//! Limits the bytes of writes that a client has in flight, because they delay the other clients of the server.
 
 use tokio::sync::{Semaphore, SemaphorePermit};
 
-/// The size of all writes in flight. A larger write is sent alone.
+/// The maximum total size of the writes in flight. A larger write is sent alone.
 pub(crate) const IN_FLIGHT_BYTES_MAX: u32 = 8 << 20;
 /// Smaller writes are not counted: the limit on requests per connection is enough for them.
 const COUNTED_FROM_BYTES: usize = 4 << 10;

@@ -11,7 +11,9 @@ pub struct File {
     pub descriptor: &'static [u8],
     /// The full names of its services.
     pub services: &'static [&'static str],
+    /// The full names of its messages, including nested ones.
     messages: &'static [&'static str],
+    /// The full names of its other symbols: methods, fields, oneofs, enums and their values.
     others: &'static [&'static str],
 }
 

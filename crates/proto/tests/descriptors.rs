@@ -10,7 +10,7 @@ fn decoded(name: &str) -> FileDescriptorProto {
 }
 
 #[test]
-fn each_file_is_described_as_it_is() {
+fn each_descriptor_has_the_name_services_and_comments_of_its_file() {
     for file in FILES {
         let described = decoded(file.name);
         assert_eq!(described.name.as_deref(), Some(file.name));
@@ -21,7 +21,8 @@ fn each_file_is_described_as_it_is() {
             .map(|service| format!("{package}.{}", service.name.as_ref().unwrap()))
             .collect();
         assert_eq!(services, file.services);
-        let locations = &described.source_code_info.as_option().expect("its comments are there").location;
+        let locations =
+            &described.source_code_info.as_option().expect("the descriptor has source info").location;
         let comments = locations.iter().filter(|location| location.leading_comments.is_some());
         assert!(comments.count() > 0, "{}", file.name);
     }
@@ -106,7 +107,7 @@ fn the_standard_services_have_the_names_and_numbers_of_the_standard() {
 
 /// This lets one implementation serve both names.
 #[test]
-fn both_versions_of_reflection_are_the_same_but_for_their_names() {
+fn both_versions_of_reflection_differ_only_in_their_names() {
     let plain = |name: &str| {
         let mut described = decoded(name);
         described.source_code_info = Default::default();

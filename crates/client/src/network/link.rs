@@ -1,8 +1,8 @@
 //! One server, and how each call is sent to it: most over a shared stream, the others separately.
 //!
-//! One task serves the stream, on which tags connect responses to their requests. A message contains the requests that
-//! were queued while the previous one was being sent; no timer delays them. The task reads while it writes, because a
-//! server that cannot send its responses accepts no more requests.
+//! The shared stream is a `Pipeline` call, which one task serves. Tags match responses to their requests. A message
+//! contains the requests that were queued while the previous one was being sent; no timer delays them. The task reads
+//! while it writes, because a server that cannot send its responses accepts no more requests.
 
 use std::future::poll_fn;
 use std::ops::Deref;
@@ -40,6 +40,24 @@ use crate::timeouts::server_timeout;
 
 /// How long other servers are preferred to one that failed.
 const DEPRIORITIZED_FOR: Duration = Duration::from_secs(1);
+
+/// Larger requests are sent as separate calls. So a stream never exceeds a server's message size limit, and a request
+/// that is too large fails alone.
+pub(super) const STREAM_REQUEST_BYTES_MAX: usize = 256 << 10;
+/// If a server does not respond to pending requests for this long, another one may be the leader.
+const SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
+/// How long a server may take to respond while the stream is full, or to accept a message. After that, the stream is
+/// regarded as broken.
+const STALL_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// The maximum number of times that the stream's task yields before it sends, so that the callers that it just woke can
+/// make their next calls. About 60 of them run per yield.
+const YIELDS_MAX: usize = 32;
+
+/// The minimum number of callers to wake as a group. Each group of writes needs a disk sync, so small groups cost more
+/// than they gain.
+const READ_GROUP_MIN: usize = 32;
+const WRITE_GROUP_MIN: usize = 128;
 
 /// A server that the client knows.
 pub(crate) struct Link {
@@ -118,7 +136,7 @@ impl Link {
             return Box::pin(self.send_waiting(txn, until)).await;
         }
         if request_bytes(request) > STREAM_REQUEST_BYTES_MAX {
-            // Boxed because it is rare: otherwise every call would have space for it in its own future.
+            // Boxed because large requests are rare: otherwise this future would enlarge the future of every call.
             Box::pin(self.send_separately(request, until)).await
         } else {
             self.send_in_stream(request, until).await
@@ -177,7 +195,7 @@ impl Link {
         self.call_on(self.connection.calls(), until, Duration::ZERO, call).await
     }
 
-    /// Like [`Self::call`], over the connection that `connect` returns, for a call that may `wait` at its server.
+    /// Like [`Self::call`], over the connection that `connect` returns. The server may hold the call for up to `wait`.
     async fn call_on<T>(
         &self,
         connect: impl Future<Output = Result<impl Deref<Target = Calls>, Failed>>,
@@ -252,49 +270,14 @@ impl Drop for Link {
     }
 }
 
-/// Larger requests are sent as separate calls. So a stream never exceeds a server's message size limit, and a request
-/// that is too large fails alone.
-pub(super) const STREAM_REQUEST_BYTES_MAX: usize = 256 << 10;
-/// If a server does not respond to pending requests for this long, another one may be the leader.
-const SILENCE_TIMEOUT: Duration = Duration::from_millis(250);
-/// How long a server may take to respond while the stream is full, or to accept a message. After that, the stream is
-/// regarded as broken.
-const STALL_TIMEOUT: Duration = Duration::from_secs(10);
-
-/// How often the sender yields at most, so that the callers that it just woke can make their next calls. About 60 of
-/// them run per yield.
-const GATHER_PASSES_MAX: usize = 32;
-
-/// The minimum number of callers to wake as a group. Each group of writes needs a disk sync, so small groups cost more
-/// than they gain.
-const READERS_MIN: usize = 32;
-const WRITERS_MIN: usize = 128;
-
-/// How many callers to wake at a time: half of those that wait. The server then works for one half while the other half
-/// makes its next calls. If all were woken together, client and server would take turns.
-fn group_size(callers: usize, responses: &[TaggedResponse]) -> usize {
-    let gets =
-        responses.iter().filter(|response| matches!(response.response, Some(Response::Get(_)))).count();
-    let group_min = if gets * 2 > responses.len() { READERS_MIN } else { WRITERS_MIN };
-    callers.div_ceil(2).max(group_min)
-}
-
-/// Fails all calls when the task that sends them ends, for example because its runtime shuts down.
-struct CloseOnDrop(Arc<PendingCalls>);
-
-impl Drop for CloseOnDrop {
-    fn drop(&mut self) {
-        self.0.close();
-    }
-}
-
-/// Serves the calls to one server until no more can be made.
+/// The task of the shared stream. It runs until the [`Link`] is dropped.
 fn serve_stream(connection: Arc<Connection>, calls: Arc<PendingCalls>) -> impl Future<Output = ()> + Send {
     // Created outside of the future, because the task may be dropped before it first runs.
     let close_on_drop = CloseOnDrop(calls);
     async move { serve(&connection, &close_on_drop.0).await }
 }
 
+/// Opens the stream when a call is queued, and opens it again after it has ended.
 async fn serve(connection: &Connection, calls: &PendingCalls) {
     while calls.wait().await {
         let connected = match connection.calls().await {
@@ -308,7 +291,7 @@ async fn serve(connection: &Connection, calls: &PendingCalls) {
             Ok(opened) => match Stream::new(connection, calls).serve(opened).await {
                 Some(failed) => calls.fail_all(&failed),
                 None => {
-                    // Two references do not count as uses: the one here and that of `connection`.
+                    // Two references do not count as uses: `connected`, and the one that `connection` holds.
                     connection.close_unless_used(2).await;
                     continue;
                 }
@@ -321,30 +304,18 @@ async fn serve(connection: &Connection, calls: &PendingCalls) {
     }
 }
 
+/// Fails all calls when the task that sends them ends, for example because its runtime shuts down.
+struct CloseOnDrop(Arc<PendingCalls>);
+
+impl Drop for CloseOnDrop {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
+
 type Opened = BidiStream<Incoming, PipelineRequest, PipelineResponseView<'static>>;
 
-/// Responses to be delivered to their callers. Dropping this delivers the rest, so that none is lost if the stream
-/// ends.
-struct Undelivered<'a> {
-    calls: &'a PendingCalls,
-    responses: Vec<TaggedResponse>,
-}
-
-impl Undelivered<'_> {
-    /// Delivers at most this many responses. Returns how many callers that wakes.
-    fn deliver(&mut self, responses_max: usize) -> usize {
-        let later = self.responses.split_off(responses_max.min(self.responses.len()));
-        self.calls.deliver(std::mem::replace(&mut self.responses, later))
-    }
-}
-
-impl Drop for Undelivered<'_> {
-    fn drop(&mut self) {
-        self.deliver(usize::MAX);
-    }
-}
-
-/// A running stream.
+/// The shared stream, while it is open.
 struct Stream<'a> {
     server: &'a str,
     connection: &'a Connection,
@@ -448,7 +419,7 @@ impl<'a> Stream<'a> {
             self.delivered.notify_one();
             if self.woken_callers.fetch_add(woken, Ordering::Relaxed) + woken >= group {
                 self.has_woken_group.store(true, Ordering::Relaxed);
-                // The callers make their next calls in the first pass, and the writer sends them in the second.
+                // The callers make their next calls during the first yield, and `write` sends them during the second.
                 run_ready_tasks().await;
                 run_ready_tasks().await;
                 self.has_woken_group.store(false, Ordering::Relaxed);
@@ -491,7 +462,7 @@ impl<'a> Stream<'a> {
             return;
         }
         // Limited, because other callers may keep adding calls.
-        for _ in 0..GATHER_PASSES_MAX {
+        for _ in 0..YIELDS_MAX {
             let before = self.calls.queued();
             run_other_tasks().await;
             let queued = self.calls.queued();
@@ -502,6 +473,36 @@ impl<'a> Stream<'a> {
     }
 }
 
+/// How many callers to wake at a time: half of those that wait. The server then works for one half while the other half
+/// makes its next calls. If all were woken together, client and server would take turns.
+fn group_size(callers: usize, responses: &[TaggedResponse]) -> usize {
+    let gets =
+        responses.iter().filter(|response| matches!(response.response, Some(Response::Get(_)))).count();
+    let group_min = if gets * 2 > responses.len() { READ_GROUP_MIN } else { WRITE_GROUP_MIN };
+    callers.div_ceil(2).max(group_min)
+}
+
+/// Responses to be delivered to their callers. Dropping this delivers the rest, so that none is lost if the stream
+/// ends.
+struct Undelivered<'a> {
+    calls: &'a PendingCalls,
+    responses: Vec<TaggedResponse>,
+}
+
+impl Undelivered<'_> {
+    /// Delivers at most this many responses. Returns how many callers that wakes.
+    fn deliver(&mut self, responses_max: usize) -> usize {
+        let later = self.responses.split_off(responses_max.min(self.responses.len()));
+        self.calls.deliver(std::mem::replace(&mut self.responses, later))
+    }
+}
+
+impl Drop for Undelivered<'_> {
+    fn drop(&mut self) {
+        self.deliver(usize::MAX);
+    }
+}
+
 /// Lets all ready tasks run. `yield_now` alone may not do so: a worker of tokio's multi-threaded runtime checks for I/O
 /// events after every 61 tasks, and then first runs the task that yielded.
 async fn run_other_tasks() {
@@ -509,7 +510,7 @@ async fn run_other_tasks() {
     run_ready_tasks().await;
 }
 
-/// Lets the tasks run that are ready now.
+/// Yields once, to the tasks that are already in the run queue.
 async fn run_ready_tasks() {
     let mut has_yielded = false;
     poll_fn(|cx| {
@@ -526,7 +527,6 @@ async fn run_ready_tasks() {
 
 #[cfg(test)]
 mod tests {
-
     use futures::FutureExt;
     use raftmap_proto::v1::tagged_request::Request;
     use raftmap_proto::v1::{GetRequest, GetResponse, PutResponse, TaggedRequest};

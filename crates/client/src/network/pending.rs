@@ -50,7 +50,7 @@ struct State {
     in_flight: usize,
     /// The waker of the task that sends requests, while it waits for a call.
     sender: Option<Waker>,
-    /// Whether no more calls can be made.
+    /// Whether the link was dropped, so that no more calls can be made.
     is_abandoned: bool,
     /// Why new calls are rejected.
     closed: Option<Failed>,

@@ -30,10 +30,10 @@ use crate::scan::end_of_prefix;
 pub use self::mirror::{Mirror, MirrorRequest};
 pub use self::resume::{Change, ChangeKind, Changes};
 
-/// The longest time without a message from a server. One that is up to date sends something at least every two seconds.
+/// How long a watch waits for a message from its server. An up-to-date server sends one at least every two seconds.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a message waits for the program to take it. After that the watch leaves the server, and resumes when the
-/// program has taken the message.
+/// How long a message waits for the program to take it. After that, the watch closes its stream, and resumes when
+/// the program has taken the message.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
 /// The maximum random delay before a watch moves to the next server. Without it, all clients of a failed server would
 /// reconnect at the same moment.
@@ -221,8 +221,8 @@ fn with_jitter(pause: Duration, random: f64) -> Duration {
     pause.max(JITTER_MAX.mul_f64(random))
 }
 
-/// Forwards changes from one server until it fails. Returns `None` if the watch left the server because the program was
-/// slow, and the program has since caught up.
+/// Forwards changes from one server until it fails. Returns `None` if the watch closed its stream because the program
+/// was slow, and the program has since caught up.
 async fn forward(
     resume: &mut Resume,
     mut messages: Messages<WatchResponse>,
@@ -250,8 +250,7 @@ async fn forward(
 }
 
 /// A running watch. Read its changes with [`Self::next_changes`] or as a [`Stream`]. If a server fails, the watch
-/// resumes on another one. Changes are not buffered for a slow program, neither here nor on
-/// the server.
+/// resumes on another one. Changes are not buffered for a slow program, neither here nor on the server.
 pub struct Watching {
     receiver: mpsc::Receiver<Result<Changes, Error>>,
     task: JoinHandle<()>,

@@ -57,6 +57,16 @@ use crate::users::Rights;
 /// Time after which a client may retry a request that was refused because the stream was full.
 const RETRY_AFTER: Duration = Duration::from_millis(20);
 
+/// Maximum number of write results that are processed at once.
+const RESULTS_MAX: usize = 1024;
+
+/// Minimum interval between two batches of writes, on a stream with many concurrent reads; see [`WriteBatch`].
+const BATCH_INTERVAL: Duration = Duration::from_millis(2);
+/// A batch of this size is submitted at once.
+const BATCH_WRITES_MAX: usize = 32;
+/// Writes are batched if the stream has at least this many concurrent reads.
+const CONCURRENT_READS_MIN: usize = 16;
+
 /// Serves a stream of requests until it ends, the client disconnects, or the server stops.
 pub(super) fn open<N: ReadAndWrite>(
     calls: Arc<Calls<N>>,
@@ -96,16 +106,20 @@ pub(super) fn open<N: ReadAndWrite>(
     Box::pin(responses)
 }
 
-/// Maximum number of results of writes that are processed at once.
-const RESULTS_MAX: usize = 1024;
+/// A write and its result.
+type WriteResult = (RunningRequest, Result<Answer, Failure>);
 
+/// A response, and its size.
+type SizedResponse = (v1::TaggedResponse, usize);
+
+/// The task that starts the requests of one stream, and queues their responses.
 struct StreamTask<N> {
     calls: Arc<Calls<N>>,
     caller: Caller,
     /// The channel is unbounded; `unsent` limits what is in it.
     sender: mpsc::UnboundedSender<Result<SizedResponse, ConnectError>>,
     unsent: Arc<Unsent>,
-    /// The memory of running requests and unsent responses.
+    /// The stream's share of the memory budget, for running requests and unsent responses.
     share: Arc<Share>,
     bytes_in_flight: usize,
     gets_in_flight: usize,
@@ -116,9 +130,6 @@ struct StreamTask<N> {
     written: mpsc::UnboundedSender<WriteResult>,
     stopping: bool,
 }
-
-/// A write and its result.
-type WriteResult = (RunningRequest, Result<Answer, Failure>);
 
 impl<N: ReadAndWrite> StreamTask<N> {
     async fn run(
@@ -235,44 +246,8 @@ impl<N: ReadAndWrite> StreamTask<N> {
         (gets, waits)
     }
 
-    fn submit_writes(&mut self) {
-        if self.batch.is_empty() {
-            return;
-        }
-        let writes = self.batch.take(Instant::now()).into_iter().map(|(write, running)| {
-            let written = self.written.clone();
-            // Sending fails only if the stream has ended.
-            (write, move |result| drop(written.send((running, result))))
-        });
-        self.calls.node.submit_writes(writes.collect());
-    }
-
-    fn check(
-        &self,
-        write: Checked<WriteInput>,
-        rights: &Result<Arc<Rights>, Failure>,
-    ) -> Result<(Checked<WriteInput>, Option<Box<ReturnedKeys>>), Failure> {
-        let rights = rights.as_ref().map_err(Clone::clone)?;
-        self.calls.node.authorize(CallerRights { caller: &self.caller, rights }).check_write(write)
-    }
-
-    fn finish_write(&mut self, (running, result): WriteResult) {
-        let RunningRequest { tag, kind, bytes, request_id, arrival, returned } = running;
-        let result = result.and_then(|answer| filter_response(answer, &self.caller, returned.as_deref()));
-        self.calls.observe(kind, &self.caller, &request_id, &arrival, result.as_ref().err());
-        let result = result.map(|answer| convert::write_response(request_id, answer));
-        self.finish(FinishedRequest { tag, kind, bytes, result });
-    }
-
-    fn limits(&self) -> PipelineLimits {
-        self.calls.config.pipeline
-    }
-
-    fn has_too_many_unsent(&self) -> bool {
-        self.unsent.count.load(Ordering::Relaxed) > 2 * self.limits().in_flight_max
-    }
-
-    /// Checks the limits for a request while `running` others are in flight, and decodes it.
+    /// Checks the limits for a request while `running` others are in flight, and decodes it. The outer error is a
+    /// refusal, with the request's tag. The inner error means that the request was admitted, but is invalid.
     fn admit(
         &mut self,
         tagged: v1::TaggedRequest,
@@ -304,7 +279,7 @@ impl<N: ReadAndWrite> StreamTask<N> {
             0 => self.calls.config.request_timeout,
             millis => Duration::from_millis(millis.into()).min(self.calls.config.request_timeout_max),
         };
-        let (kind, request_id) = call_and_id(&request);
+        let (kind, request_id) = kind_and_id(&request);
         let deadline = Instant::now() + timeout;
         let arrival = Arrival::new(&self.calls.config.tracer, deadline, || None, &request_id);
         let input = convert::input(request, &arrival, self.calls.node.limits());
@@ -317,6 +292,27 @@ impl<N: ReadAndWrite> StreamTask<N> {
         }
         self.bytes_in_flight += bytes;
         Ok((RunningRequest { tag, kind, bytes, request_id, arrival, returned: None }, input))
+    }
+
+    fn check(
+        &self,
+        write: Checked<WriteInput>,
+        rights: &Result<Arc<Rights>, Failure>,
+    ) -> Result<(Checked<WriteInput>, Option<Box<ReturnedKeys>>), Failure> {
+        let rights = rights.as_ref().map_err(Clone::clone)?;
+        self.calls.node.authorize(CallerRights { caller: &self.caller, rights }).check_write(write)
+    }
+
+    fn submit_writes(&mut self) {
+        if self.batch.is_empty() {
+            return;
+        }
+        let writes = self.batch.take(Instant::now()).into_iter().map(|(write, running)| {
+            let written = self.written.clone();
+            // Sending fails only if the stream has ended.
+            (write, move |result| drop(written.send((running, result))))
+        });
+        self.calls.node.submit_writes(writes.collect());
     }
 
     /// Reads the values for gets that waited together. Each response is counted before the next value is read.
@@ -336,23 +332,32 @@ impl<N: ReadAndWrite> StreamTask<N> {
         self.finish(finished);
     }
 
-    /// Queues the response to a request that ran.
+    fn finish_write(&mut self, (running, result): WriteResult) {
+        let RunningRequest { tag, kind, bytes, request_id, arrival, returned } = running;
+        let result = result.and_then(|answer| filter_response(answer, &self.caller, returned.as_deref()));
+        self.calls.observe(kind, &self.caller, &request_id, &arrival, result.as_ref().err());
+        let result = result.map(|answer| convert::write_response(request_id, answer));
+        self.finish(FinishedRequest { tag, kind, bytes, result });
+    }
+
+    /// Queues the response to an admitted request.
     fn finish(&mut self, finished: FinishedRequest) {
         self.bytes_in_flight -= finished.bytes;
         self.share.shrink(finished.bytes);
         let answer = finished.result.and_then(|response| {
             let bytes = response.counted_bytes();
-            self.hold(bytes).map_err(|failure| unsent(finished.kind, failure.retry_after(RETRY_AFTER)))?;
+            self.reserve_response(bytes)
+                .map_err(|failure| unsent(finished.kind, failure.retry_after(RETRY_AFTER)))?;
             Ok((response, bytes))
         });
         match answer {
-            Ok((response, bytes)) => self.answer(finished.tag, response, bytes),
+            Ok((response, bytes)) => self.queue_response(finished.tag, response, bytes),
             Err(failure) => self.refuse((finished.tag, failure)),
         }
     }
 
     /// Reserves memory for a response of `bytes` until it is sent.
-    fn hold(&self, bytes: usize) -> Result<(), Failure> {
+    fn reserve_response(&self, bytes: usize) -> Result<(), Failure> {
         let limit = self.limits().unread_bytes_max;
         let unsent = self.unsent.bytes.load(Ordering::Relaxed);
         if unsent > 0 && unsent + bytes > limit {
@@ -364,19 +369,27 @@ impl<N: ReadAndWrite> StreamTask<N> {
 
     /// Queues a failure. Failures are small, so only their number is limited.
     fn refuse(&self, (tag, failure): (u64, Failure)) {
-        self.answer(tag, Response::Failure(status::message(&failure)), 0);
+        self.queue_response(tag, Response::Failure(status::message(&failure)), 0);
     }
 
-    fn answer(&self, tag: u64, response: Response, bytes: usize) {
+    fn queue_response(&self, tag: u64, response: Response, bytes: usize) {
         self.unsent.count.fetch_add(1, Ordering::Relaxed);
         self.unsent.bytes.fetch_add(bytes, Ordering::Relaxed);
         let response = v1::TaggedResponse { tag, response: Some(response) };
         let _client_gone = self.sender.send(Ok((response, bytes)));
     }
+
+    fn limits(&self) -> PipelineLimits {
+        self.calls.config.pipeline
+    }
+
+    fn has_too_many_unsent(&self) -> bool {
+        self.unsent.count.load(Ordering::Relaxed) > 2 * self.limits().in_flight_max
+    }
 }
 
-/// The call, and the request ID.
-fn call_and_id(request: &Request) -> (Kind, String) {
+/// Returns the kind of a request, and its ID.
+fn kind_and_id(request: &Request) -> (Kind, String) {
     match request {
         Request::Get(get) => (Kind::Get, get.request_id.clone()),
         Request::Put(put) => (Kind::Put, put.request_id.clone()),
@@ -386,18 +399,11 @@ fn call_and_id(request: &Request) -> (Kind, String) {
     }
 }
 
-/// Minimum interval between two batches on such a stream.
-const BATCH_INTERVAL: Duration = Duration::from_millis(2);
-/// A batch of this size is submitted at once.
-const BATCH_WRITES_MAX: usize = 32;
-/// Number of concurrent reads from which writes are batched.
-const CONCURRENT_READS_MIN: usize = 16;
-
 /// Writes that were received, but not submitted yet.
 ///
 /// A batch of writes costs the servers as much time as about sixty reads. On a stream with many concurrent reads, each
 /// write would be a batch of its own. Such writes therefore wait briefly for others, which improves the latency of
-/// both.
+/// both reads and writes.
 struct WriteBatch<W> {
     writes: Vec<W>,
     submitted_at: Option<Instant>,
@@ -444,9 +450,6 @@ struct Unsent {
     bytes: AtomicUsize,
 }
 
-/// A response, and its size.
-type SizedResponse = (v1::TaggedResponse, usize);
-
 /// The stream of responses. Each message contains all that are ready, up to the maximum size of a single response.
 struct Responses {
     receiver: mpsc::UnboundedReceiver<Result<SizedResponse, ConnectError>>,
@@ -457,6 +460,7 @@ struct Responses {
     /// Size of the last message. It counts as unsent until the next one is requested.
     bytes_being_sent: usize,
     message_bytes_max: usize,
+    /// Returns the index that is sent as `membership_index`, from which the client learns that the members changed.
     members_index: Box<dyn Fn() -> u64 + Send>,
     /// The last members index that was sent to the client.
     sent_members_index: u64,
@@ -517,7 +521,6 @@ impl Stream for Responses {
 
 #[cfg(test)]
 mod tests {
-
     use super::*;
 
     #[test]

@@ -24,8 +24,8 @@ use crate::api::{Code, Failure, ReadAndWrite, WatchPages};
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1800);
 
 /// Returns the time until the next keepalive of the idle watches of a connection. `since` is the time since the program
-/// started. All watches of a connection send theirs together, since a thousand small messages then cost as much as a
-/// few. Connections are spread over time, by their `port`.
+/// started. All watches of a connection send their keepalives together, since a thousand small messages then cost as
+/// much as a few. The `port` of the client staggers the keepalives of different connections.
 fn next_keepalive(since: Duration, port: u16) -> Duration {
     const SPREAD: Duration = Duration::from_millis(97);
     let passed = (since + SPREAD * port.into()).as_millis() % KEEPALIVE_INTERVAL.as_millis();
@@ -64,7 +64,7 @@ async fn next_message(
     loop {
         pages.take_back();
         share.grow_within(bytes, MEMORY_TIMEOUT).await?;
-        // A single change may exceed that size.
+        // A single change may exceed the reserved size.
         let (message, needed) = message_of(pages.next(bytes as u64, Duration::ZERO).await?);
         if needed <= bytes || share.grow(needed - bytes).is_ok() {
             share.shrink(bytes.saturating_sub(needed));

@@ -15,8 +15,8 @@ use tokio::runtime::Handle;
 const DISK_WAIT_MIN: Duration = Duration::from_micros(30);
 /// Waits are capped at this, so that a single pause of the disk does not move reads to other threads.
 const DISK_WAIT_MAX: Duration = Duration::from_millis(4);
-/// Average wait for the disk from which reads go to other threads. It is about the cost of moving a read to another
-/// thread.
+/// If the average wait for the disk exceeds this, reads go to other threads. It is about the cost of moving a read to
+/// another thread.
 const AVERAGE_WAIT_MAX: Duration = Duration::from_micros(20);
 /// The average covers about this number of recent reads.
 const AVERAGED_READS: u32 = 256;

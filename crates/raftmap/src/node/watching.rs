@@ -80,7 +80,7 @@ impl NodeWatch {
         }
     }
 
-    /// Returns the changes up to now.
+    /// Returns the next page of changes, or `None` if the watcher has caught up.
     async fn read_changes(&mut self, bytes_max: u64) -> Result<Option<WatchPage>, Failure> {
         let node = self.node()?;
         let first_changed = self.interest.signal.take();

@@ -52,7 +52,7 @@ pub(super) type Call = (Request<RecvStream>, SendResponse<Bytes>);
 pub(super) enum Connection {
     /// HTTP/2, which has its own task.
     Http2 { driver: AbortOnDropHandle<Result<(), Lost>>, finish: CancellationToken },
-    /// Frames directly over TLS. The tasks that read and write drive it.
+    /// Frames directly over TLS. It has no task of its own: its reader and writer drive it.
     Direct(DirectConnection),
 }
 

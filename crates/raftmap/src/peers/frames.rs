@@ -22,7 +22,15 @@ use super::security::Tls;
 use super::socket::explain;
 use super::stream_end::{Lost, Status, StreamError};
 
-/// Receives frames.
+/// The kinds of frames on a direct connection. Pings and pongs are empty.
+const MESSAGE: u8 = 0;
+const PING: u8 = 1;
+const PONG: u8 = 2;
+
+/// Size of a read from a direct connection. Longer frames are split off the buffer; shorter ones are copied out of it.
+const READ_BYTES: usize = 16 << 10;
+
+/// Receives frames from either kind of connection.
 #[derive(Debug)]
 pub(super) enum FrameReader {
     Grpc(GrpcReader),
@@ -39,7 +47,7 @@ impl FrameReader {
     }
 }
 
-/// Sends frames.
+/// Sends frames over either kind of connection.
 #[derive(Debug)]
 pub(super) enum FrameWriter {
     Grpc(GrpcWriter),
@@ -51,7 +59,7 @@ impl FrameWriter {
     pub(super) async fn room(&mut self) -> Result<(), StreamError> {
         match self {
             Self::Grpc(writer) => Ok(writer.room().await?),
-            // `send` waits until all is sent.
+            // `send` waits until the whole frame is sent.
             Self::Direct(_) => Ok(()),
         }
     }
@@ -76,33 +84,25 @@ impl FrameWriter {
     pub(super) async fn end(&mut self, with: Status) -> Result<(), StreamError> {
         match self {
             Self::Grpc(writer) => Ok(writer.end(with)?),
-            // The last frame contains the reason.
+            // A direct connection has no status: the last frame contains the reason.
             Self::Direct(writer) => writer.end().await,
         }
     }
 }
 
-/// The kinds of frames. Pings and pongs are empty.
-const MESSAGE: u8 = 0;
-const PING: u8 = 1;
-const PONG: u8 = 2;
-
-/// Size of a read. Longer frames are not copied once they are complete.
-const READ_BYTES: usize = 16 << 10;
-
-/// A connection, shared by its reader, its writer and the task that closes it.
+/// A connection directly over TLS, without HTTP/2. It is shared by its reader, its writer and the task that closes it.
 #[derive(Clone, Debug)]
 pub(super) struct DirectConnection(Arc<Mutex<Wire>>);
 
 #[derive(Debug)]
 struct Wire {
     tls: Tls,
-    /// Whether a frame was sent partially. Its rest must be sent next, and makes a ping unnecessary.
+    /// Whether a frame was sent partially. The rest must be sent next, and it makes a ping unnecessary.
     within_frame: bool,
 }
 
 impl DirectConnection {
-    /// Returns the connection, its reader and its writer. A single task must poll the latter two.
+    /// Returns the connection, its reader and its writer. The same task must poll the reader and the writer.
     pub(super) fn open(
         tls: Tls,
         limits: &PeerLimits,
@@ -127,27 +127,40 @@ impl DirectConnection {
 
     /// Waits until the other side has read everything and closed the connection, at most for `within`.
     pub(super) async fn finish(self, within: Duration) {
-        let _ = timeout(within, copy(&mut Rest(self), &mut sink())).await;
+        let _ = timeout(within, copy(&mut Drain(self), &mut sink())).await;
     }
 
     fn wire(&self) -> MutexGuard<'_, Wire> {
         self.0.lock().expect("nothing panics while it holds this lock")
     }
 
-    /// Sends a ping or pong, unless other data is being sent, which serves the same purpose. After such data, TLS
-    /// might accept only a part of the frame.
+    /// Sends a ping or pong, unless other data is being sent, which also shows that this side is alive. While
+    /// such data is buffered, TLS might accept only a part of the control frame.
     fn send_control(&self, context: &mut Context<'_>, kind: u8) {
         let mut wire = self.wire();
         if !wire.within_frame && !wire.tls.get_ref().1.wants_write() {
             let frame = [kind, 0, 0, 0, 0];
-            // The reader gets the error.
+            // If this fails, the next read returns the error.
             let _ = Pin::new(&mut wire.tls).poll_write(context, &frame);
         }
         let _ = Pin::new(&mut wire.tls).poll_flush(context);
     }
 }
 
-/// Receives frames, and detects a silent connection.
+/// Reads the remaining data of a connection that is about to close.
+struct Drain(DirectConnection);
+
+impl AsyncRead for Drain {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        buffer: &mut ReadBuf<'_>,
+    ) -> Poll<std::io::Result<()>> {
+        Pin::new(&mut self.0.wire().tls).poll_read(context, buffer)
+    }
+}
+
+/// Receives frames from a direct connection, and detects when the peer stops responding.
 #[derive(Debug)]
 pub(super) struct DirectReader {
     connection: DirectConnection,
@@ -156,6 +169,7 @@ pub(super) struct DirectReader {
     checks: Interval,
     /// Whether data arrived since the last check.
     has_received: bool,
+    /// The number of consecutive checks before which no data arrived.
     misses: u32,
     misses_max: u32,
 }
@@ -236,7 +250,7 @@ impl DirectReader {
     }
 }
 
-/// Sends frames, one after the other.
+/// Sends frames over a direct connection, one after the other.
 #[derive(Debug)]
 pub(super) struct DirectWriter {
     connection: DirectConnection,
@@ -268,17 +282,4 @@ impl DirectWriter {
 
 fn broken(error: &std::io::Error) -> StreamError {
     Lost::Broken(explain(error)).into()
-}
-
-/// Reads the remaining data of a connection that is about to close.
-struct Rest(DirectConnection);
-
-impl AsyncRead for Rest {
-    fn poll_read(
-        self: Pin<&mut Self>,
-        context: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.0.wire().tls).poll_read(context, buffer)
-    }
 }

@@ -12,9 +12,9 @@
 //! | `raftmap_peer_dropped_batches_total` | counter | batches that were not sent, with the label `reason`: `full`, `unconnected`, `too_large` |
 //! | `raftmap_peer_dials_failed_total` | counter | failed attempts to connect |
 //! | `raftmap_peer_snapshot_bytes_total` | counter | bytes of snapshots, with the label `direction`: `sent`, `received` |
-//! | `raftmap_peer_snapshots_begun_total` | counter | snapshots started, with that label; for sent ones, each connection counts |
-//! | `raftmap_peer_snapshots_finished_total` | counter | completed snapshots, with that label |
-//! | `raftmap_peer_snapshots_failed_total` | counter | failed snapshots, with that label; for sent ones, each connection counts |
+//! | `raftmap_peer_snapshots_begun_total` | counter | snapshots started, with the label `direction`; the sender counts each connection |
+//! | `raftmap_peer_snapshots_finished_total` | counter | completed snapshots, with the label `direction` |
+//! | `raftmap_peer_snapshots_failed_total` | counter | failed snapshots, with the label `direction`; the sender counts each connection |
 //! | `raftmap_peer_strangers_total` | counter | accepted connections that failed before the server was identified |
 
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!  replica ── send ──► outbox ─► writer ═══ TLS ═══ reader ─► PeerSink ──► replica
-//!             never     bounded,  sends all      stops while the sink
-//!             waits     drops     that waits    is full
+//!             never   bounded,  sends the      pauses while the sink
+//!             waits   drops     whole queue    is full
 //! ```
 //!
 //! Frames are sent as gRPC messages over HTTP/2 in three cases: to servers of earlier versions, without TLS, and for
@@ -14,10 +14,10 @@
 //! | `dialer`, `listener` | keep one connection for each pair of servers: the one with the lower ID dials, or the other after a delay |
 //! | `hello` | identifies the other server and decides whether to accept it |
 //! | `session` | sends and receives batches over a connection |
-//! | `peer`, `outbox` | hold the state of each peer: its queue, and which connection is the active one |
+//! | `peer` | holds the state of each peer: its queue (`Outbox`), and which connection is the active one |
 //! | `snapshots` | copies the state of a server to another one, over a separate connection |
 //! | `pending_handshakes` | limits connections that have not identified themselves |
-//! | `frames`, `direct` | send and receive frames, directly over TLS |
+//! | `frames` | sends and receives frames, directly over TLS or through `grpc` |
 //! | `connection`, `grpc`, `socket` | send and receive frames over HTTP/2 and gRPC, with flow control and pings |
 //! | `stream_end` | defines the statuses and errors with which a stream ends |
 //! | `wire` | converts batches to the messages of `peer.proto` |

@@ -18,7 +18,7 @@ use super::security::Security;
 use super::snapshots::{CopyStatusSender, HeldSnapshot, Pacer, SnapshotCache, SnapshotSource};
 use crate::VERSION;
 
-/// The state that all tasks share.
+/// This server's identity, its settings and its peers.
 pub(super) struct Net {
     pub(super) cluster_id: u128,
     pub(super) member: Member,
@@ -26,6 +26,7 @@ pub(super) struct Net {
     pub(super) redis_address: String,
     /// The peer address of this server, as far as it is known.
     pub(super) peer_address: RwLock<String>,
+    /// Whether this server reports itself as damaged in its hello.
     pub(super) damaged: AtomicBool,
     pub(super) security: Security,
     pub(super) limits: PeerLimits,
@@ -59,7 +60,8 @@ impl Net {
         Arc::clone(peers.entry(id).or_insert_with(|| Arc::new(Peer::new(id, &self.limits))))
     }
 
-    /// Returns the peer that connects, known or not: the current leader may have joined while this server was offline.
+    /// Returns the peer for an incoming connection. Unknown peers are accepted up to a limit, because the current
+    /// leader may have joined while this server was offline.
     pub(super) fn caller(&self, id: NodeId) -> Result<Arc<Peer>, PeerRejected> {
         let unknown = {
             let mut peers = self.peers.write().expect("nothing panics while it holds this lock");
@@ -103,6 +105,7 @@ impl Net {
         }
     }
 
+    /// Ends all connections immediately, without sending their queues.
     pub(super) fn cut(&self) {
         self.stop.cancel();
         self.cut.cancel();

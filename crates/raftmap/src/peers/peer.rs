@@ -23,9 +23,10 @@ use super::wire::message_bytes;
 pub(super) struct Peer {
     pub(super) id: NodeId,
     pub(super) meters: Meters,
-    /// Index of the address to try first, of those that its host name has.
+    /// Which of the IP addresses of its host name to try first, as an index.
     pub(super) first_address: AtomicUsize,
     outbox_limits: OutboxLimits,
+    /// Limits the bytes that were received from the peer, but not processed yet. Each permit is one byte.
     inbox: Arc<Semaphore>,
     inbox_bytes_max: u32,
     state: Mutex<State>,
@@ -33,15 +34,6 @@ pub(super) struct Peer {
     active: tokio::sync::Mutex<()>,
     /// Whether the peer is connected.
     connected: watch::Sender<bool>,
-}
-
-/// The effect of a new address.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Located {
-    /// The peer had no address, so a task that dials it must be started.
-    First,
-    /// The task that dials it uses the new address.
-    Updated,
 }
 
 #[derive(Debug)]
@@ -78,7 +70,7 @@ struct OpenConnection {
     member: Member,
     info: PeerInfo,
     outbox: Arc<Outbox>,
-    /// The queue is full, which was logged.
+    /// Whether the last batch was dropped. Only the first of consecutive drops is logged.
     full: bool,
 }
 
@@ -177,7 +169,7 @@ impl Peer {
         outbox
     }
 
-    /// The queue of the open connection, if it belongs to the same data directory.
+    /// The queue of the open connection, if the connected server has the same ID and data directory as `member`.
     pub(super) fn outbox_for(&self, member: &Member) -> Option<Arc<Outbox>> {
         let state = self.state();
         let connection = state.connection.as_ref().filter(|connection| connection.member == *member);
@@ -247,6 +239,15 @@ impl Peer {
     }
 }
 
+/// The result of [`Peer::locate`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Located {
+    /// The peer had no address, so a task that dials it must be started.
+    First,
+    /// The task that dials it uses the new address.
+    Updated,
+}
+
 /// Why a peer is not connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Trouble {
@@ -273,7 +274,8 @@ pub struct PeerStatus {
     pub dropped_batches: u64,
 }
 
-/// A queue from the replica, which never waits, to the writer of a connection. All waiting batches are sent together.
+/// The queue from the replica to the writer of a connection. The replica never waits for it. All queued batches are
+/// sent together.
 ///
 /// Batches are dropped when the queue is full: Raft compensates for lost messages, and a longer queue would only delay
 /// them. An empty queue accepts a batch of any size, so that each can be sent. Memory is thus bounded by the limits
@@ -286,7 +288,7 @@ pub(super) struct Outbox {
     refused: CancellationToken,
 }
 
-/// Limits of the queue.
+/// The limits of an [`Outbox`].
 #[derive(Clone, Copy, Debug)]
 pub(super) struct OutboxLimits {
     pub(super) messages: usize,
@@ -295,8 +297,9 @@ pub(super) struct OutboxLimits {
 
 #[derive(Debug, Default)]
 struct Queue {
-    /// The newest batch without its messages, that is, the state of the sender; `None` if nothing is new.
+    /// The newest batch without its messages, that is, the state of the sender; `None` if there is nothing to send.
     header: Option<PeerBatch>,
+    /// Each message with its size in bytes.
     messages: VecDeque<(PeerMessage, usize)>,
     bytes: usize,
     end: Option<End>,
@@ -364,7 +367,7 @@ impl Outbox {
         }
     }
 
-    /// Ends the stream with a refusal, and drops the queue.
+    /// Ends the stream with a refusal. Queued messages are not sent.
     pub(super) fn refuse(&self, refusal: Refusal) {
         self.queue().end = Some(End::Refused(refusal));
         self.refused.cancel();
@@ -386,7 +389,7 @@ impl Outbox {
         self.filled.notify_one();
     }
 
-    /// The size of the queue.
+    /// The size of the queued messages.
     pub(super) fn bytes(&self) -> usize {
         self.queue().bytes
     }
@@ -421,7 +424,6 @@ impl Queue {
 
 #[cfg(test)]
 mod tests {
-
     use bytes::Bytes;
     use raftmap_raft::LogIndex;
     use raftmap_replica::Forward;

@@ -57,8 +57,8 @@ impl PendingHandshakes {
         HandshakePermit { pending_handshakes: self, number, displaced }
     }
 
-    /// Whether to log that a connection from this address failed for this reason, with the number of suppressed
-    /// repeats. Connections that fail again and again would otherwise fill the log.
+    /// Returns the number of suppressed repeats if this failure is to be logged, else `None`. Repeats of the same
+    /// address and reason are suppressed, because they would fill the log.
     pub(super) fn log_failure(&self, address: IpAddr, reason: &str) -> Option<Unlogged> {
         self.failures.log(Some(address), reason, Instant::now())
     }

@@ -84,7 +84,7 @@ pub(crate) struct Driver {
     traces: Traces,
     /// Committed entries. They are applied after messages and log writes were passed on.
     committed: Vec<Vec<Entry>>,
-    /// They are answered last, so that a status never shows what the driver has not carried out yet.
+    /// Status requests are answered last, so that a status never shows what the driver has not carried out yet.
     status_requests: Vec<oneshot::Sender<ReplicaStatus>>,
     stopping: bool,
 }

@@ -1,4 +1,5 @@
-//! The queue of the replica's driver, with its limits, and the way back for the responses to its requests.
+//! The queue of the replica's driver, with its limits. Each request in it carries a [`Reply`], which passes the
+//! response to the caller.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -22,11 +23,11 @@ use crate::peers::{PeerEvent, PeerSink, SinkClosed};
 /// An item for the driver.
 #[derive(Debug)]
 pub(crate) enum Inbound {
-    /// Requests that were submitted together, each with the receiver of its response.
+    /// Requests that were submitted together, each with the reply that takes its response.
     Requests(Vec<(Request, Reply)>),
-    /// A request that may wait for a long time.
+    /// A request that may wait for a long time, such as a transaction with `wait_ms`.
     Waiting(Request, Reply),
-    /// The client of such a request has disconnected.
+    /// The client of a `Waiting` request has disconnected.
     ClientGone(Ctx),
     Event(Event),
     Peer(PeerEvent),
@@ -34,8 +35,8 @@ pub(crate) enum Inbound {
     Stop,
 }
 
-/// Single requests that wait to be submitted together. Each runtime has its own, since the runtime of another caller
-/// may be idle.
+/// Single requests that wait to be submitted together. They are kept per tokio runtime, so that a request does not
+/// depend on another caller's runtime, which may be idle.
 type SingleRequests = HashMap<runtime::Id, Vec<(Request, Reply)>, RandomState>;
 
 /// The sender of the driver's queue. Requests are limited here. Events of workers are limited by the work that the
@@ -43,77 +44,12 @@ type SingleRequests = HashMap<runtime::Id, Vec<(Request, Reply)>, RandomState>;
 #[derive(Clone, Debug)]
 pub(crate) struct Inbox {
     sender: UnboundedSender<Inbound>,
+    /// The number of admitted requests that the driver has not taken yet.
     requests: Arc<AtomicUsize>,
     requests_max: usize,
     single: Arc<Mutex<SingleRequests>>,
     next_ctx: Arc<AtomicU64>,
     clocks: Clocks,
-}
-
-/// A waiting request. It is cancelled on drop.
-pub(crate) struct Waiting {
-    inbox: Inbox,
-    ctx: Ctx,
-    has_ended: bool,
-}
-
-impl Waiting {
-    /// Marks the request as finished, so that it is not cancelled.
-    pub(crate) fn end(mut self) {
-        self.has_ended = true;
-    }
-}
-
-impl Drop for Waiting {
-    fn drop(&mut self) {
-        if !self.has_ended {
-            self.inbox.send(Inbound::ClientGone(self.ctx));
-        }
-    }
-}
-
-/// The single requests of one runtime. They are submitted on drop at the latest, in case the runtime stops.
-struct Collection {
-    inbox: Inbox,
-    /// `None` once the requests are taken.
-    runtime: Option<runtime::Id>,
-}
-
-impl Collection {
-    /// Submits the requests once all tasks that are ready have run, and relays the responses.
-    async fn submit(mut self) {
-        yield_now().await;
-        let requests = self.take();
-        if requests.len() == 1 {
-            return self.inbox.send(Inbound::Requests(requests));
-        }
-        let (requests, relay) = Relay::of(requests);
-        self.inbox.send(Inbound::Requests(requests));
-        drop(self);
-        relay.run().await;
-    }
-
-    fn take(&mut self) -> Vec<(Request, Reply)> {
-        self.runtime.take().and_then(|runtime| self.inbox.single().remove(&runtime)).unwrap_or_default()
-    }
-}
-
-impl Drop for Collection {
-    fn drop(&mut self) {
-        let requests = self.take();
-        if !requests.is_empty() {
-            self.inbox.send(Inbound::Requests(requests));
-        }
-    }
-}
-
-/// The receiver of the driver's queue.
-#[derive(Debug)]
-pub(crate) struct InboxReceiver {
-    pub(crate) receiver: UnboundedReceiver<Inbound>,
-    requests: Arc<AtomicUsize>,
-    /// The clocks in which the deadlines of requests are expressed.
-    pub(crate) clocks: Clocks,
 }
 
 impl Inbox {
@@ -135,12 +71,12 @@ impl Inbox {
         admitted
     }
 
-    /// Maximum number of waiting requests.
+    /// Maximum number of requests in the queue.
     pub(crate) fn requests_max(&self) -> usize {
         self.requests_max
     }
 
-    /// Creates a request with an ID of its own.
+    /// Creates a request with a new ID.
     #[inline]
     pub(crate) fn request(
         &self,
@@ -153,7 +89,7 @@ impl Inbox {
     }
 
     /// Submits admitted requests. A single request is submitted together with those of all other tasks that are ready,
-    /// since waking the driver takes longer than a request.
+    /// since waking the driver takes longer than processing a request.
     pub(crate) fn submit(&self, requests: Vec<(Request, Reply)>) {
         let runtime = Handle::try_current().ok().filter(|_| requests.len() == 1);
         let Some(runtime) = runtime else { return self.send(Inbound::Requests(requests)) };
@@ -163,7 +99,7 @@ impl Inbox {
         collected.extend(requests);
         drop(single);
         if is_first {
-            runtime.spawn(Collection { inbox: self.clone(), runtime: Some(runtime.id()) }.submit());
+            runtime.spawn(BatchSubmitter { inbox: self.clone(), runtime: Some(runtime.id()) }.submit());
         }
     }
 
@@ -197,7 +133,7 @@ impl Inbox {
         self.sender.is_closed()
     }
 
-    /// If the driver has stopped, the item is dropped together with its reply, which the receiver of the reply notices.
+    /// If the driver has stopped, the item is dropped together with its reply. The caller thus learns of the stop.
     fn send(&self, inbound: Inbound) {
         let _ended = self.sender.send(inbound);
     }
@@ -209,6 +145,15 @@ impl PeerSink for Inbox {
     }
 }
 
+/// The receiver of the driver's queue.
+#[derive(Debug)]
+pub(crate) struct InboxReceiver {
+    pub(crate) receiver: UnboundedReceiver<Inbound>,
+    requests: Arc<AtomicUsize>,
+    /// The clocks in which the deadlines of requests are expressed.
+    pub(crate) clocks: Clocks,
+}
+
 impl InboxReceiver {
     /// Releases the room of requests that have left the queue.
     pub(crate) fn requests_taken(&self, count: usize) {
@@ -216,10 +161,67 @@ impl InboxReceiver {
     }
 }
 
+/// The handle of a request from [`Inbox::submit_waiting`]. Dropping it cancels the request.
+pub(crate) struct Waiting {
+    inbox: Inbox,
+    ctx: Ctx,
+    has_ended: bool,
+}
+
+impl Waiting {
+    /// Marks the request as finished, so that it is not cancelled.
+    pub(crate) fn end(mut self) {
+        self.has_ended = true;
+    }
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        if !self.has_ended {
+            self.inbox.send(Inbound::ClientGone(self.ctx));
+        }
+    }
+}
+
+/// Submits the single requests of one runtime as a batch. If the runtime stops first, they are submitted on drop.
+struct BatchSubmitter {
+    inbox: Inbox,
+    /// `None` once the requests are taken.
+    runtime: Option<runtime::Id>,
+}
+
+impl BatchSubmitter {
+    /// Submits the requests once all tasks that are ready have run, and relays the responses.
+    async fn submit(mut self) {
+        yield_now().await;
+        let requests = self.take();
+        if requests.len() == 1 {
+            return self.inbox.send(Inbound::Requests(requests));
+        }
+        let (requests, relay) = Relay::of(requests);
+        self.inbox.send(Inbound::Requests(requests));
+        drop(self);
+        relay.run().await;
+    }
+
+    fn take(&mut self) -> Vec<(Request, Reply)> {
+        self.runtime.take().and_then(|runtime| self.inbox.single().remove(&runtime)).unwrap_or_default()
+    }
+}
+
+impl Drop for BatchSubmitter {
+    fn drop(&mut self) {
+        let requests = self.take();
+        if !requests.is_empty() {
+            self.inbox.send(Inbound::Requests(requests));
+        }
+    }
+}
+
 /// The response to a request: the result of a write, or `None` if a read may proceed.
 pub(crate) type Response = Result<Option<Answer>, Failure>;
 
-/// Receives the response. If it is dropped without one, the node has stopped.
+/// Passes the response to the caller of a request. A reply that is dropped unsent means that the node has stopped.
 #[derive(Debug)]
 pub(crate) enum Reply {
     Write(oneshot::Sender<Result<Answer, Failure>>),

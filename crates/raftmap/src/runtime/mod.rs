@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!  tasks (client port, embedding program), peer connections
-//!        │ Inbox: bounded for each kind
+//!        │ Inbox: each kind of item has its own limit
 //!        ▼
 //!   replica (task) ──── writes ────► log thread ───── Persisted ──┐
 //!    │  ▲    │  │                     one write, one sync for     │
@@ -11,7 +11,7 @@
 //!    │  │    │     or blocking                                    │
 //!    │  │    └───────── ranges ────► fetch thread ─── Fetched ────┤
 //!    │  └──────────────────────────────────────────────────────────┘
-//!    └── batches ──► Peers (tasks on the same thread, or from four cores on another)
+//!    └── batches ──► Peers (tasks on the same thread, or on another with four or more cores)
 //! ```
 //!
 //! Any error of the disk, the log or the state machine, and any violated invariant, stops the node: [`Failstop`].

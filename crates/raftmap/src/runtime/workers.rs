@@ -1,5 +1,9 @@
-//! The threads that do what can block for the replica: one writes the log, one reads old entries from it, and one
-//! applies committed entries to the state machine.
+//! The threads that do the replica's blocking work:
+//!
+//! - [`LogThread`] writes the log.
+//! - [`FetchWorker`] reads old entries from the log.
+//! - The state thread applies committed entries with the [`StateKeeper`]. The driver applies small batches itself if
+//!   that cannot block; see [`StateQueue`].
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
@@ -21,25 +25,35 @@ use super::scrub::Never;
 use super::state::{StateHandle, StateSlot};
 use super::state_dirs::StateDirs;
 
-/// The log is idle after this time without a write. It then writes a mark, which allows the next start to detect lost
-/// entries at the end of the log.
+/// The log is idle after this time without a write. It then writes a mark record, so that the next start can detect
+/// lost entries at the end of the log.
 const IDLE_AFTER: Duration = Duration::from_millis(50);
 /// Free disk space is measured after this time, or after this many bytes were written, since a fast client can fill the
 /// disk sooner.
 const SPACE_INTERVAL: Duration = Duration::from_secs(1);
 const SPACE_INTERVAL_BYTES: u64 = 8 << 20;
-/// Maximum number of writes that share a sync.
+/// Maximum number of log writes that share a sync.
 const WRITES_MAX: usize = 1024;
+
+/// Limits for applying entries on the replica's thread, since heartbeats wait meanwhile.
+const INLINE_ENTRIES_MAX: usize = 256;
+const INLINE_BYTES_MAX: usize = 256 << 10;
+/// The limit on entries if the threading is [`Threading::Separate`]. Applying this many takes about as long as waking
+/// another thread.
+const SEPARATE_INLINE_ENTRIES_MAX: usize = 8;
+
+/// Interval of checks whether a replaced state machine still has readers.
+const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The queues to the threads of the log. These threads stop when it is dropped.
 pub(crate) struct LogQueues {
     pub(crate) writes: Sender<Write>,
     pub(crate) fetches: Sender<FetchRequest>,
-    /// Stops the scrub thread.
+    /// Dropping this stops the scrub thread.
     pub(crate) _alive: Sender<Never>,
 }
 
-/// Writes the log. All waiting writes share one write and one sync.
+/// Writes the log. All queued writes share one disk write and one sync.
 pub(crate) struct LogThread<D: Disk> {
     pub(crate) log: Log<D>,
     /// Disk space that must stay free, in addition to what the state machine needs for its own maintenance.
@@ -126,7 +140,7 @@ pub(crate) struct FetchRequest {
     pub(crate) max_bytes: usize,
 }
 
-/// Reads old entries, for lagging followers and at the start.
+/// Reads old entries, for lagging followers and at startup.
 pub(crate) struct FetchWorker<D: Disk> {
     pub(crate) reader: LogReader<D>,
     pub(crate) inbox: Inbox,
@@ -145,14 +159,11 @@ impl<D: Disk> FetchWorker<D> {
     }
 }
 
-/// Interval of checks whether a replaced state machine still has readers.
-const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
-
-/// A task for the thread of the state machine.
+/// A job for the state thread.
 pub(crate) enum StateJob {
     /// Applies entries.
     Apply(Vec<Entry>),
-    /// Reports whether a condition holds, by its number; see [`raftmap_replica::Effect::Await`].
+    /// Watches the condition with this number, and reports whether it holds; see [`raftmap_replica::Effect::Await`].
     Await(u64, Awaited),
     /// Stops watching the condition with this number.
     Forget(u64),
@@ -162,12 +173,6 @@ pub(crate) enum StateJob {
     Install(StateId),
 }
 
-/// Limits for applying entries on the replica's thread, since heartbeats wait meanwhile.
-const INLINE_ENTRIES_MAX: usize = 256;
-const INLINE_BYTES_MAX: usize = 256 << 10;
-/// The limit with [`Threading::Separate`]. Applying this many entries takes about as long as waking another thread.
-const SEPARATE_INLINE_ENTRIES_MAX: usize = 8;
-
 /// Passes work from the replica's driver to the state machine. The driver applies small batches itself if that
 /// cannot block: waking another thread, and being woken by it, takes longer. Everything else goes to the state
 /// machine's thread.
@@ -175,19 +180,6 @@ pub(crate) struct StateQueue {
     jobs: Sender<StateJob>,
     shared: Arc<SharedState>,
     inline_entries_max: usize,
-}
-
-/// The state that the driver and the state machine's thread share.
-struct SharedState {
-    keeper: Mutex<StateKeeper>,
-    /// The number of jobs that the thread has not finished.
-    waiting: AtomicUsize,
-}
-
-impl SharedState {
-    fn keeper(&self) -> MutexGuard<'_, StateKeeper> {
-        self.keeper.lock().unwrap_or_else(PoisonError::into_inner)
-    }
 }
 
 impl StateQueue {
@@ -242,7 +234,18 @@ impl StateQueue {
     }
 }
 
+/// The state that the driver and the state machine's thread share.
+struct SharedState {
+    keeper: Mutex<StateKeeper>,
+    /// The number of jobs that the thread has not finished.
+    waiting: AtomicUsize,
+}
+
 impl SharedState {
+    fn keeper(&self) -> MutexGuard<'_, StateKeeper> {
+        self.keeper.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     /// Runs until the replica has stopped. After a graceful shutdown, it then makes the applied state durable.
     fn run(&self, jobs: &Receiver<StateJob>) -> Result<(), NodeError> {
         let done = jobs.iter().try_for_each(|job| {
@@ -284,7 +287,7 @@ pub(crate) trait StateObserver: Send + Sync {
     fn replaced(&self);
 }
 
-/// Applies entries and installs snapshots. The engine may block it.
+/// Owns the state machine: applies entries and installs snapshots. Its methods may block on the disk engine.
 pub(crate) struct StateKeeper {
     pub(crate) worker: StateWorker<DiskEngine>,
     pub(crate) slot: StateSlot,

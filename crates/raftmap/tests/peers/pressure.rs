@@ -70,7 +70,7 @@ async fn a_peer_that_reads_nothing_only_fills_its_bounded_queue() {
 
 /// HTTP/2 closes a connection on which too many small frames stay unread.
 #[tokio::test]
-async fn a_busy_replica_loses_no_connection_over_small_batches() {
+async fn unread_small_batches_do_not_close_the_connection_of_a_busy_replica() {
     const WINDOW: usize = 1 << 20;
     let (two, two_at) = listener().await;
     let config = config(2, Security::insecure(), &[(1, nowhere().await)]);

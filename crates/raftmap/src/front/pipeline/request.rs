@@ -14,7 +14,7 @@ pub(super) struct RunningRequest {
     pub(super) bytes: usize,
     pub(super) request_id: String,
     pub(super) arrival: Arrival,
-    /// For a write whose response has values.
+    /// The keys whose values the response to a write returns, if any. The caller must still be allowed to read them.
     pub(super) returned: Option<Box<ReturnedKeys>>,
 }
 

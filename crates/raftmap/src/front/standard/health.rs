@@ -63,8 +63,8 @@ impl Server {
         }
     }
 
-    /// Waits until the status of `service` differs from `sent`. Returns `None` if the server stops and the client
-    /// already knows. A status that changes back before it is sent is skipped.
+    /// Waits until the status of `service` differs from `sent`. Returns `None` if the server is stopping and
+    /// `sent` is already the final status. A status that changes back before it is sent is skipped.
     async fn next(&mut self, service: &str, sent: Option<ServingStatus>) -> Option<ServingStatus> {
         loop {
             let status = self.status(service);

@@ -14,7 +14,7 @@ use buffa::{DecodeOptions, Message as _, SizeCache};
 use bytes::{BufMut, Bytes, BytesMut};
 use connectrpc::envelope::HEADER_SIZE;
 use raftmap_proto::peer;
-use raftmap_proto::peer::raft_message::Body as Wire;
+use raftmap_proto::peer::raft_message::Body as WireBody;
 use raftmap_raft::{
     Append, AppendReply, AppendResult, Body, Conflict, DamageId, Entry, GroupId, Heartbeat, HeartbeatReply,
     LogIndex, LogPosition, Message, NodeId, Payload, ReadIndex, ReadIndexReply, Repair, SnapshotOffer,
@@ -109,7 +109,7 @@ pub fn fuzz_frame(bytes: &[u8]) {
     assert_eq!(again, Ok(Ok(frame)), "a frame that decodes does not survive its encoding");
 }
 
-/// The size of a message for the limits of queues: its approximate encoded size, and a fixed amount for memory.
+/// The size of a message for the limits of queues: its approximate encoded size, plus a fixed overhead in memory.
 pub(super) fn message_bytes(message: &PeerMessage) -> usize {
     const OVERHEAD_BYTES: usize = 96;
     OVERHEAD_BYTES
@@ -120,6 +120,12 @@ pub(super) fn message_bytes(message: &PeerMessage) -> usize {
             PeerMessage::GiveUp { .. } => 0,
             PeerMessage::Formation(message) => formation::content_bytes(message),
         }
+}
+
+/// The size of the entries in a Raft message.
+fn raft_content_bytes(message: &Message) -> usize {
+    let Body::Append(append) = &message.body else { return 0 };
+    append.entries.iter().map(Entry::size_bytes).sum()
 }
 
 fn refusal_into_wire(Refusal { mut reason, kind }: Refusal) -> peer::Refusal {
@@ -162,17 +168,6 @@ fn batch_into_wire(batch: PeerBatch) -> peer::Batch {
     }
 }
 
-fn digest_into_wire(StateDigest { index, digest }: StateDigest) -> peer::StateDigest {
-    peer::StateDigest { index: index.0, digest: u128_into_wire(digest) }
-}
-
-fn digest_from_wire(digest: &peer::StateDigest) -> Result<StateDigest, WireError> {
-    Ok(StateDigest {
-        index: index("the index of a digest", digest.index)?,
-        digest: u128_from_wire("the digest of a state", &digest.digest)?,
-    })
-}
-
 fn batch_from_wire(batch: peer::Batch) -> Result<PeerBatch, WireError> {
     let group = GroupId(batch.group_id);
     if group != GroupId::DEFAULT {
@@ -189,6 +184,17 @@ fn batch_from_wire(batch: peer::Batch) -> Result<PeerBatch, WireError> {
         milestone: batch.milestone.as_option().map(digest_from_wire).transpose()?,
         scan: batch.scan.as_option().map(digest_from_wire).transpose()?,
         messages: messages.chain(formation).collect::<Result<_, _>>()?,
+    })
+}
+
+fn digest_into_wire(StateDigest { index, digest }: StateDigest) -> peer::StateDigest {
+    peer::StateDigest { index: index.0, digest: u128_into_wire(digest) }
+}
+
+fn digest_from_wire(digest: &peer::StateDigest) -> Result<StateDigest, WireError> {
+    Ok(StateDigest {
+        index: index("the index of a digest", digest.index)?,
+        digest: u128_from_wire("the digest of a state", &digest.digest)?,
     })
 }
 
@@ -222,19 +228,13 @@ fn message_from_wire(message: peer::PeerMessage) -> Result<PeerMessage, WireErro
     })
 }
 
-/// The size of the entries in a message.
-fn raft_content_bytes(message: &Message) -> usize {
-    let Body::Append(append) = &message.body else { return 0 };
-    append.entries.iter().map(Entry::size_bytes).sum()
-}
-
 fn raft_into_wire(message: Message) -> peer::RaftMessage {
     let body = match message.body {
-        Body::PreVote(request) => Wire::PreVote(vote_into_wire(request)),
-        Body::PreVoteReply(VoteReply { granted }) => Wire::PreVoteReply(peer::VoteReply { granted }),
-        Body::Vote(request) => Wire::Vote(vote_into_wire(request)),
-        Body::VoteReply(VoteReply { granted }) => Wire::VoteReply(peer::VoteReply { granted }),
-        Body::Append(append) => Wire::Append(peer::Append {
+        Body::PreVote(request) => WireBody::PreVote(vote_into_wire(request)),
+        Body::PreVoteReply(VoteReply { granted }) => WireBody::PreVoteReply(peer::VoteReply { granted }),
+        Body::Vote(request) => WireBody::Vote(vote_into_wire(request)),
+        Body::VoteReply(VoteReply { granted }) => WireBody::VoteReply(peer::VoteReply { granted }),
+        Body::Append(append) => WireBody::Append(peer::Append {
             prev_index: append.prev.index.0,
             prev_term: append.prev.term.0,
             commit: append.commit.0,
@@ -243,9 +243,9 @@ fn raft_into_wire(message: Message) -> peer::RaftMessage {
         }),
         Body::AppendReply(AppendReply { round, damage, result }) => {
             let (damage, result) = (damage.map(|damage| damage.0), Some(result_into_wire(result)));
-            Wire::AppendReply(peer::AppendReply { round, damage, result })
+            WireBody::AppendReply(peer::AppendReply { round, damage, result })
         }
-        Body::Heartbeat(Heartbeat { commit, round, repair, rank }) => Wire::Heartbeat(peer::Heartbeat {
+        Body::Heartbeat(Heartbeat { commit, round, repair, rank }) => WireBody::Heartbeat(peer::Heartbeat {
             round,
             commit_index: commit.index.0,
             commit_term: commit.term.0,
@@ -253,18 +253,18 @@ fn raft_into_wire(message: Message) -> peer::RaftMessage {
             rank,
         }),
         Body::HeartbeatReply(HeartbeatReply { round, damage, conflict }) => {
-            Wire::HeartbeatReply(peer::HeartbeatReply {
+            WireBody::HeartbeatReply(peer::HeartbeatReply {
                 round,
                 damage: damage.map(|damage| damage.0),
                 conflict: conflict.map(conflict_into_wire).into(),
             })
         }
-        Body::ReadIndex(ReadIndex { id }) => Wire::ReadIndex(peer::ReadIndex { id }),
+        Body::ReadIndex(ReadIndex { id }) => WireBody::ReadIndex(peer::ReadIndex { id }),
         Body::ReadIndexReply(ReadIndexReply { id, index }) => {
-            Wire::ReadIndexReply(peer::ReadIndexReply { id, index: index.0 })
+            WireBody::ReadIndexReply(peer::ReadIndexReply { id, index: index.0 })
         }
-        Body::TimeoutNow => Wire::TimeoutNow(peer::TimeoutNow {}),
-        Body::SnapshotOffer(SnapshotOffer { base, round }) => Wire::SnapshotOffer(peer::SnapshotOffer {
+        Body::TimeoutNow => WireBody::TimeoutNow(peer::TimeoutNow {}),
+        Body::SnapshotOffer(SnapshotOffer { base, round }) => WireBody::SnapshotOffer(peer::SnapshotOffer {
             base_index: base.index.0,
             base_term: base.term.0,
             round,
@@ -273,41 +273,41 @@ fn raft_into_wire(message: Message) -> peer::RaftMessage {
     peer::RaftMessage { term: message.term.0, body: Some(body) }
 }
 
-/// Decodes a message and checks it with [`Message::validate`].
+/// Decodes a Raft message and checks it with [`Message::validate`].
 fn raft_from_wire(message: peer::RaftMessage) -> Result<Message, WireError> {
     let body = match message.body.ok_or(WireError::Variant("a message of consensus"))? {
-        Wire::PreVote(request) => Body::PreVote(vote_from_wire(&request)?),
-        Wire::PreVoteReply(peer::VoteReply { granted }) => Body::PreVoteReply(VoteReply { granted }),
-        Wire::Vote(request) => Body::Vote(vote_from_wire(&request)?),
-        Wire::VoteReply(peer::VoteReply { granted }) => Body::VoteReply(VoteReply { granted }),
-        Wire::Append(append) => Body::Append(Append {
+        WireBody::PreVote(request) => Body::PreVote(vote_from_wire(&request)?),
+        WireBody::PreVoteReply(peer::VoteReply { granted }) => Body::PreVoteReply(VoteReply { granted }),
+        WireBody::Vote(request) => Body::Vote(vote_from_wire(&request)?),
+        WireBody::VoteReply(peer::VoteReply { granted }) => Body::VoteReply(VoteReply { granted }),
+        WireBody::Append(append) => Body::Append(Append {
             prev: position(append.prev_term, append.prev_index)?,
             commit: index("a commit index", append.commit)?,
             round: number("a round", append.round)?,
             entries: append.entries.into_iter().map(entry_from_wire).collect::<Result<_, _>>()?,
         }),
-        Wire::AppendReply(peer::AppendReply { round, damage, result }) => {
+        WireBody::AppendReply(peer::AppendReply { round, damage, result }) => {
             let result = result.ok_or(WireError::Variant("the result of an append"))?;
             let (round, damage) = (number("a round", round)?, damage.map(DamageId));
             Body::AppendReply(AppendReply { round, damage, result: result_from_wire(&result)? })
         }
-        Wire::Heartbeat(heartbeat) => Body::Heartbeat(Heartbeat {
+        WireBody::Heartbeat(heartbeat) => Body::Heartbeat(Heartbeat {
             commit: position(heartbeat.commit_term, heartbeat.commit_index)?,
             round: number("a round", heartbeat.round)?,
             repair: heartbeat.repair.as_option().map(repair_from_wire).transpose()?,
             rank: heartbeat.rank,
         }),
-        Wire::HeartbeatReply(reply) => Body::HeartbeatReply(HeartbeatReply {
+        WireBody::HeartbeatReply(reply) => Body::HeartbeatReply(HeartbeatReply {
             round: number("a round", reply.round)?,
             damage: reply.damage.map(DamageId),
             conflict: reply.conflict.as_option().map(conflict_from_wire).transpose()?,
         }),
-        Wire::ReadIndex(peer::ReadIndex { id }) => Body::ReadIndex(ReadIndex { id }),
-        Wire::ReadIndexReply(peer::ReadIndexReply { id, index: read }) => {
+        WireBody::ReadIndex(peer::ReadIndex { id }) => Body::ReadIndex(ReadIndex { id }),
+        WireBody::ReadIndexReply(peer::ReadIndexReply { id, index: read }) => {
             Body::ReadIndexReply(ReadIndexReply { id, index: index("a read index", read)? })
         }
-        Wire::TimeoutNow(peer::TimeoutNow {}) => Body::TimeoutNow,
-        Wire::SnapshotOffer(offer) => Body::SnapshotOffer(SnapshotOffer {
+        WireBody::TimeoutNow(peer::TimeoutNow {}) => Body::TimeoutNow,
+        WireBody::SnapshotOffer(offer) => Body::SnapshotOffer(SnapshotOffer {
             base: position(offer.base_term, offer.base_index)?,
             round: number("a round", offer.round)?,
         }),
