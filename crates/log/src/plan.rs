@@ -138,12 +138,12 @@ impl<'a, 'p> Plan<'a, 'p> {
     /// The term of an entry in the log or in the planned records, or of the base.
     fn term_at(&self, index: LogIndex) -> Term {
         let planned = self.stages.iter().flat_map(|stage| &stage.records).rev();
-        let term = |record: &Record<'_>| match record {
+        let position = |record: &Record<'_>| match record {
             Record::Entry(entry) => Some(entry.position()),
             Record::Base(record) => Some(record.base.position),
             Record::Truncate(_) => None,
         };
-        let planned = planned.filter_map(term).find(|at| at.index == index);
+        let planned = planned.filter_map(position).find(|at| at.index == index);
         planned.map(|at| at.term).or_else(|| self.index.term_at(index)).unwrap_or_default()
     }
 

@@ -289,7 +289,7 @@ impl From<LogError> for ReadError {
     }
 }
 
-/// The entries that are still to be read.
+/// A read in progress: the remaining range and size, and the entries so far.
 struct Wanted {
     next: LogIndex,
     last: LogIndex,

@@ -1,9 +1,9 @@
 //! Reuses old segments. Filling a new segment with zeros is as much work for the disk as writing its entries, and
 //! appends have to wait meanwhile.
 //!
-//! A [`crate::Cut`] renames an unnecessary segment to an incomplete file, which the next start would remove. The next
-//! [`crate::Preparation`] gives it the next segment's number. Its old blocks stay but do not count, because their
-//! generation is lower.
+//! A [`crate::Cut`] renames a segment that the log no longer needs. The new name marks the file as incomplete, so a
+//! restart would remove it. The next [`crate::Preparation`] gives it the next segment's number. Its old blocks stay but
+//! do not count, because their generation is lower.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -27,7 +27,7 @@ const KEPT_MAX: usize = 4;
 const PIECE_BYTES: usize = 1 << 20;
 const PIECE_PAUSE: Duration = Duration::from_millis(16);
 
-/// While this exists, segments that a reader may read are not reused.
+/// A reader's guard: while it exists, the segment with this number and all later ones are not reused.
 pub(crate) type Hold = Arc<u64>;
 
 /// Decides which old segments to keep, and gives them new numbers.
@@ -40,8 +40,8 @@ pub(crate) struct Reuse {
     /// The free disk space that the server requires, from the last call of [`Self::measured`]. No segment is kept if
     /// less than twice as much is free.
     required_bytes: AtomicU64,
-    /// Segments that were written more recently than this are not verified, which would be as much work for the disk as
-    /// the log itself.
+    /// A segment that became full within this time is reused without verification. Verifying every segment would be as
+    /// much work for the disk as writing the log.
     sound_for: Duration,
     /// When each segment became full; only for segments since the start.
     filled: Mutex<BTreeMap<u64, Instant>>,

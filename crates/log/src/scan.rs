@@ -149,7 +149,7 @@ pub(crate) fn batch_at(segment: &[u8], ids: &LogIds, at: &Position) -> Result<Ba
     Ok(Batch { kind, header, checksum: checksum(head) })
 }
 
-/// Everything after the last valid batch.
+/// A summary of all blocks after the last valid batch.
 #[derive(Debug)]
 pub(crate) struct Survey {
     ids: LogIds,

@@ -165,8 +165,9 @@ impl Core {
     }
 
     /// Records that this node denied a pre-vote because the sender's log is less complete. This node may then start an
-    /// election even as a non-voter. The reason: the sender's log may make this node a voter although its own log does
-    /// not. The sender then needs this node's vote, and no other node may be able to win.
+    /// election even as a non-voter. This is needed because the membership in the sender's log may list this node as a
+    /// voter, although the one in its own log does not. The sender then needs this node's vote, and no other node may
+    /// be able to win.
     pub(crate) fn note_denied_vote(&mut self) {
         self.denied_vote = true;
     }
@@ -187,9 +188,9 @@ impl Core {
         self.damage != Damage::Intact
     }
 
-    /// Whether this node may start an election. A voter that the latest membership removes still may until that
-    /// membership is committed: the others may need entries of its log to commit it (dissertation, section 4.2.2). It
-    /// does not count its own vote then. A non-voter may after [denying a vote](Self::note_denied_vote).
+    /// Whether this node may start an election. If the latest membership removes this voter, it may still do so until
+    /// that membership is committed: the others may need entries of its log to commit it (dissertation, section 4.2.2).
+    /// It does not count its own vote then. A non-voter may start one after [denying a vote](Self::note_denied_vote).
     pub(crate) fn may_campaign(&self) -> bool {
         !self.is_state_lost() && self.may_campaign_with_state()
     }
@@ -220,9 +221,9 @@ impl Core {
         base + self.rng.u32(0..base)
     }
 
-    /// The time until pre-votes are requested again: random, between one and two times an interval that doubles with
-    /// each attempt, up to the heartbeat interval. A node that refused may notice a moment later that the leader is
-    /// gone.
+    /// The delay before the next request for pre-votes: random, between one and two intervals. The interval doubles
+    /// with each attempt, up to the heartbeat interval. It starts short because a node that refused may notice a moment
+    /// later that the leader is gone.
     pub(crate) fn random_retry(&mut self, earlier_attempts: u32) -> u32 {
         let doubled = 1_u32.checked_shl(earlier_attempts).unwrap_or(u32::MAX);
         let base = doubled.min(self.config.heartbeat_ticks).max(1);
@@ -348,8 +349,8 @@ impl Core {
         }
     }
 
-    /// Ends the damage: this node has recovered everything that it may have acknowledged. It may have forgotten a
-    /// vote in this term, so it records a vote for `leader` and cannot give another one.
+    /// Clears the damaged flag: this node has recovered everything that it may have acknowledged. It may have forgotten
+    /// a vote in this term, so it records a vote for `leader` and cannot give another one.
     pub(crate) fn clear_damage(&mut self, leader: Option<NodeId>) {
         if let Damage::Damaged(id) = self.damage {
             self.vote = self.vote.or(leader);

@@ -20,6 +20,7 @@ pub(crate) struct LogView {
     last: LogIndex,
     /// The cached entries, up to `last`. The first ones may already be compacted; see [`Self::trim_cache`].
     cache: VecDeque<Entry>,
+    /// The current size of the cached entries.
     cache_bytes: usize,
 }
 
@@ -28,7 +29,7 @@ pub(crate) struct LogView {
 const EVICT_MAX: usize = 64;
 
 /// The assumed entry size, which determines the cache's initial capacity. A queue that grows later is copied to new
-/// memory, which the operating system must clear first; this took tens of milliseconds.
+/// memory, which the operating system must clear first; this takes tens of milliseconds.
 const TYPICAL_ENTRY_BYTES: usize = 128;
 
 #[derive(Debug, PartialEq, Eq)]
@@ -40,7 +41,8 @@ pub(crate) enum Cached {
 }
 
 impl LogView {
-    /// A log without cached entries. `cache_bytes` is the usual size of the cache; see [`Self::trim_cache`].
+    /// A log without cached entries. `cache_bytes` is the size limit of the cache, and only sets its initial capacity
+    /// here; see [`Self::trim_cache`].
     pub(crate) fn new(base: LogPosition, runs: Vec<TermRun>, last: LogIndex, cache_bytes: usize) -> Self {
         assert!(
             runs.is_sorted_by(|a, b| a.first < b.first && a.term < b.term),
@@ -111,9 +113,9 @@ impl LogView {
     pub(crate) fn compact(&mut self, to: LogIndex) {
         let term = self.term_at(to).expect("only entries of the log are compacted");
         let removed_runs = self.runs.partition_point(|run| run.first <= to.next());
-        let at_run = self.runs.get(removed_runs.wrapping_sub(1)).copied();
+        let first_kept_run = self.runs.get(removed_runs.wrapping_sub(1)).copied();
         self.runs.drain(..removed_runs);
-        if let Some(run) = at_run.filter(|_| to < self.last) {
+        if let Some(run) = first_kept_run.filter(|_| to < self.last) {
             self.runs.insert(0, TermRun { first: to.next(), ..run });
         }
         self.base = LogPosition { term, index: to };

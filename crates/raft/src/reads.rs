@@ -62,7 +62,7 @@ impl Reads {
         self.confirming.is_some()
     }
 
-    /// Counts a tick. Returns true once when the round has taken too long.
+    /// Counts a tick. Returns `true` if the round has taken too long, but only once per round.
     pub(crate) fn tick(&mut self) -> bool {
         self.confirming.as_mut().is_some_and(|confirming| {
             confirming.age = confirming.age.saturating_add(1);

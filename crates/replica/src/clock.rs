@@ -23,7 +23,7 @@ const SLEW_ONLY_MAX_MS: u64 = 1_000;
 /// Slewing changes log time by at most one millisecond in this many.
 const SLEW_INTERVAL_MS: u64 = 1_000;
 
-/// How long cluster time must differ before it is corrected, in milliseconds. A clock that is set wrong for only a
+/// How long cluster time must be wrong before it is corrected, in milliseconds. A clock that is set wrong for only a
 /// moment has no effect.
 const CORRECTED_AFTER_MS: u64 = 2_000;
 
@@ -48,7 +48,7 @@ impl Reading {
         Self { time_ms, monotonic_ms: now.monotonic_ms }
     }
 
-    /// The time that it shows now, unless it was set since.
+    /// The time that the clock shows now, assuming that it has not been set since.
     fn at(self, now: Now) -> u64 {
         self.time_ms.saturating_add(now.monotonic_ms.saturating_sub(self.monotonic_ms))
     }
@@ -189,9 +189,9 @@ impl Clock {
     }
 
     /// Restores log time from the wall clocks, unless another server may still send it. The caller is a leader that has
-    /// applied all entries of earlier terms; `last_entry_ms` is the log time of the last one. If two clocks differ, the
-    /// earlier one counts, since keys that expire too late do less harm than keys that expire too early. Returns the
-    /// time since the last entry.
+    /// applied all entries of earlier terms; `last_entry_ms` is the log time of the last one. Uses the median of the
+    /// clocks. Of two middle clocks, it uses the earlier one, since keys that expire too late do less harm than keys
+    /// that expire too early. Returns the time since the last entry, or `None` while it waits for the other servers.
     pub(crate) fn resume(
         &mut self,
         last_entry_ms: u64,
@@ -206,8 +206,8 @@ impl Clock {
             return None;
         }
         let clocks = self.clocks(now);
-        let earlier_ms = clocks[(clocks.len() - 1) / 2];
-        let log_time_ms = offset.log_time_ms(earlier_ms).max(last_entry_ms);
+        let lower_median_ms = clocks[(clocks.len() - 1) / 2];
+        let log_time_ms = offset.log_time_ms(lower_median_ms).max(last_entry_ms);
         self.log_time = Some(LogTime::new(log_time_ms, now));
         Some(if is_new { 0 } else { log_time_ms - last_entry_ms })
     }

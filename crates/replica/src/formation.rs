@@ -261,9 +261,10 @@ impl Formation {
         initial_members.iter().all(agrees).then_some(own)
     }
 
-    /// The list that another member has stored, if it contains both that member and this server.
+    /// The data directories that another member has stored, if they include both that member and this server. This
+    /// server has then only missed the formation.
     fn missed(&self, peers: &Peers) -> Option<FormationRecord> {
-        let knows = |(from, message): (&NodeId, &FormationMessage)| {
+        let stored_founders = |(from, message): (&NodeId, &FormationMessage)| {
             let FormationMessage::Joined(Some(founders)) = message else { return None };
             let is_among = |id: NodeId| {
                 let known = founders.incarnations.get(&id);
@@ -271,11 +272,11 @@ impl Formation {
             };
             (is_among(self.own) && is_among(*from)).then(|| founders.clone())
         };
-        self.messages.iter().find_map(knows)
+        self.messages.iter().find_map(stored_founders)
     }
 
-    /// Called when the result of [`Self::agreed_founders`] is stored. Returns the number of initial members with a
-    /// lower ID.
+    /// Called when the result of [`Self::agreed_founders`] is stored. Returns this server's rank in the first election:
+    /// the number of initial members with a lower ID.
     pub(crate) fn stored(&mut self) -> Option<u32> {
         let Stage::Storing(founders) = &mut self.stage else { return None };
         let founders = std::mem::take(founders);

@@ -48,7 +48,7 @@ impl Gathering {
         Some(self.since_ms? + WAIT_MS)
     }
 
-    /// Called when no requests are waiting.
+    /// Ends the current wait, if any.
     pub(crate) fn end(&mut self) {
         self.since_ms = None;
     }

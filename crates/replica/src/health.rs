@@ -2,8 +2,8 @@
 //!
 //! Servers send each other digests of their states and compare them at equal indexes. If a quorum has another state,
 //! this server quarantines itself: its state is no longer used, and a snapshot from a server of that quorum replaces
-//! it. Its log still votes and acknowledges entries. If no quorum has the same state, nobody can tell which one is
-//! right, so requests are refused until a quorum agrees.
+//! it. The server still votes and acknowledges entries. If no quorum has the same state, the right one is unknown, so
+//! requests are refused until a quorum agrees.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,8 +63,8 @@ impl StateHealth {
         matches!(self, Self::Disputed | Self::StatesDiffer | Self::Outdated { disputed: true })
     }
 
-    /// Whether the log may be compacted. While states differ, other servers may need its entries to compute their
-    /// own.
+    /// Whether the log may be compacted. While states differ, other servers may need its entries to rebuild their
+    /// states.
     pub(crate) fn may_compact(self) -> bool {
         self.is_usable() && !self.is_disputed()
     }
@@ -89,8 +89,8 @@ enum Usable {
 
 /// Determines the health of this server's state from the digests of all servers.
 ///
-/// Its findings are [`Notice`]s. After [`Notice::Quarantined`] or [`Notice::StateUnreadable`], this server's state
-/// must not be used; after [`Notice::StatesDiffer`], no server's.
+/// It reports its results as [`Notice`]s. After [`Notice::Quarantined`] or [`Notice::StateUnreadable`], this server's
+/// state must not be used. After [`Notice::StatesDiffer`], no server's state may be used.
 #[derive(Debug)]
 pub(crate) struct StateCheck {
     usable: Usable,
@@ -262,9 +262,9 @@ impl StateCheck {
 
     // Snapshots.
 
-    /// The server from which to request a snapshot, if any, when consensus suggests `asked`. If a quorum has another
-    /// state than this server, it must be one of that quorum or, if none of these is connected, the leader. Without a
-    /// leader, only connected servers are asked, since requests to others take long to fail.
+    /// Chooses the server from which to request a snapshot, if any. Consensus suggests `asked`. If this server's state
+    /// differs from a quorum's, the source must belong to that quorum or, if none of its servers is connected, be the
+    /// leader. Without a leader, only connected servers are asked, since requests to others take long to fail.
     pub(crate) fn snapshot_source(&self, asked: NodeId, cluster: Cluster<'_>) -> Option<NodeId> {
         let leads = cluster.leader == Some(asked);
         let is_connected = |id: NodeId| cluster.peers.is_connected(id);

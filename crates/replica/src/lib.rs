@@ -23,6 +23,8 @@
 //! | cluster time | log time plus an offset; the time that clients see |
 //! | level | the feature level: the version of the formats that all members support |
 //! | scan | an integrity scan: all servers hash their rows at the same index and compare the digests |
+//! | milestone | a log index at a fixed interval, at which servers compare the running digests of their states |
+//! | quarantine | a server stops using a state that is wrong or unreadable, until a snapshot replaces it |
 //! | incarnation | the random ID of a data directory |
 //! | founders | the initial members, with their incarnations |
 //! | introduction | a log entry with the addresses of a member |
@@ -41,7 +43,7 @@
 //! | `formation.rs` | when a new server may vote, and when a new cluster forms |
 //! | `members.rs` | which membership a request to add or remove a server leads to |
 //! | `limits.rs` | which requests are refused for lack of memory or disk space |
-//! | `requests.rs`, `queue.rs` | what is known about a request when it ends, and when the next batch is proposed |
+//! | `requests.rs` | what is known about a request when it ends, and when the next batch is proposed |
 //! | `gathering.rs` | how long requests wait for others to share a batch |
 //! | `waits.rs` | which waiting transactions are tried next |
 //! | `leader.rs` | how long requests wait for a leader |

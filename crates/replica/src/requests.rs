@@ -1,5 +1,6 @@
-//! All pending requests, and the [`Queue`] of those that wait for a batch. Each ends exactly once, when it is removed
-//! from [`Requests`].
+//! Pending requests. [`Requests`] tracks the stage of each one; a request ends exactly once, when it is removed from
+//! there. The [`Queue`] holds those that wait to be proposed, forwarded or confirmed. [`Batches`] decides whether the
+//! leader may propose another batch.
 //!
 //! A follower forwards writes to the leader over the peer connection and not to the leader's client port. So the
 //! simulator covers the whole path, and the client port need not trust other servers to check the permissions of
@@ -16,7 +17,12 @@ use raftmap_state::{Body, Command, Refusal, TraceContext};
 use crate::failure::{Failure, Reason};
 
 /// The first ID of requests that do not come from clients of this server.
-const OWN_FIRST: u64 = 1 << 63;
+const FIRST_OWN_ID: u64 = 1 << 63;
+
+/// While a batch is uncommitted, another one is proposed only if it has at least this many commands or bytes. A smaller
+/// one waits for more commands, since a batch costs the servers as much time as about 15 commands.
+const OVERLAPPING_COMMANDS_MIN: usize = 64;
+const OVERLAPPING_BYTES_MIN: usize = 256 << 10;
 
 /// A pending request.
 #[derive(Debug)]
@@ -42,7 +48,7 @@ pub(crate) enum Origin {
 /// The stage of a request, which determines the outcome to report if it fails.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Stage {
-    /// In the queue, so certainly not applied.
+    /// In the queue, so this attempt was certainly not applied.
     Queued,
     /// A transaction that waits for its conditions or for a leader.
     Waiting,
@@ -58,6 +64,22 @@ pub(crate) enum Stage {
     Readable,
 }
 
+impl Pending {
+    /// The final result, given that of the last attempt.
+    pub(crate) fn final_result<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
+        result.map_err(|failure| match failure.reason {
+            _ if !self.may_be_applied => failure,
+            // To a client, this refusal means that its attempt was not applied, so it would repeat the write in a new
+            // session. It must learn that the outcome was lost with the earlier leader.
+            Reason::Refused(Refusal::SessionUnknown { .. }) => {
+                Failure::unknown(Reason::LeadershipLost, failure.leader)
+            }
+            _ => Failure { outcome: Outcome::Unknown, ..failure },
+        })
+    }
+}
+
+/// All pending requests by ID, whatever their stage.
 #[derive(Debug)]
 pub(crate) struct Requests {
     /// Unordered. Code that iterates over it must sort, to keep the simulator deterministic.
@@ -73,21 +95,6 @@ pub(crate) struct Requests {
     next_own: u64,
     proposed: usize,
     confirming: usize,
-}
-
-impl Pending {
-    /// The final result, given that of the last attempt.
-    pub(crate) fn final_result<T>(&self, result: Result<T, Failure>) -> Result<T, Failure> {
-        result.map_err(|failure| match failure.reason {
-            _ if !self.may_be_applied => failure,
-            // To a client, this refusal means that its attempt was not applied, so it would repeat the write in a new
-            // session. It must learn that the outcome was lost with the earlier leader.
-            Reason::Refused(Refusal::SessionUnknown { .. }) => {
-                Failure::unknown(Reason::LeadershipLost, failure.leader)
-            }
-            _ => Failure { outcome: Outcome::Unknown, ..failure },
-        })
-    }
 }
 
 impl Requests {
@@ -109,7 +116,7 @@ impl Requests {
 
     /// Adds a request that does not come from a client of this server, and returns its ID.
     pub(crate) fn insert_own(&mut self, origin: Origin, deadline_ms: u64) -> Ctx {
-        let ctx = Ctx(OWN_FIRST | self.next_own);
+        let ctx = Ctx(FIRST_OWN_ID | self.next_own);
         self.next_own += 1;
         self.insert(ctx, origin, deadline_ms);
         ctx
@@ -117,7 +124,7 @@ impl Requests {
 
     /// Adds a request of a client of this server.
     pub(crate) fn insert_client(&mut self, ctx: Ctx, deadline_ms: u64) {
-        assert!(ctx.0 < OWN_FIRST, "the upper half of the IDs is reserved for the replica");
+        assert!(ctx.0 < FIRST_OWN_ID, "the upper half of the IDs is reserved for the replica");
         self.insert(ctx, Origin::Client, deadline_ms);
     }
 
@@ -165,6 +172,7 @@ impl Requests {
         sequence
     }
 
+    /// Removes a request from the index or the count of its previous stage.
     fn leave(&mut self, ctx: Ctx, stage: Stage) {
         match stage {
             Stage::Awaiting { index } => {
@@ -180,7 +188,7 @@ impl Requests {
     }
 
     /// Called when an attempt ended with an unknown outcome and the request continues.
-    pub(crate) fn may_be_applied(&mut self, ctx: Ctx) {
+    pub(crate) fn mark_may_be_applied(&mut self, ctx: Ctx) {
         if let Some(pending) = self.pending.get_mut(&ctx) {
             pending.may_be_applied = true;
         }
@@ -276,8 +284,8 @@ impl Requests {
         self.forwarded.values().copied().filter(was_forwarded).collect()
     }
 
-    /// The requests that need this server's state, with their failures if it is unusable: reads, and writes that this
-    /// server proposed, which may still be applied.
+    /// The failures to report if this server's state is unusable. Reads in progress and waiting transactions fail as
+    /// not applied. Writes that this server proposed may still be applied.
     pub(crate) fn failures_without_state(
         &self,
         reason: Reason,
@@ -311,13 +319,8 @@ impl Requests {
     }
 }
 
-/// The minimum size of a batch that is proposed while another one is uncommitted. Smaller ones wait for more
-/// commands, since a batch costs the servers as much time as about 15 commands.
-const OVERLAPPING_COMMANDS_MIN: usize = 64;
-const OVERLAPPING_BYTES_MIN: usize = 256 << 10;
-
-/// Requests that have been neither proposed nor forwarded, and therefore certainly not applied. Reads have their own
-/// queue, since they need no space in the log.
+/// Requests that wait to be proposed, forwarded or confirmed. Reads have their own queue, since they need no space in
+/// the log.
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     commands: VecDeque<(Ctx, Command)>,
@@ -371,8 +374,8 @@ impl Queue {
     }
 }
 
-/// Uncommitted batches of proposals. If there are too many, commands wait for the next batch, so that batches grow
-/// with the load.
+/// The leader's uncommitted batches of proposals. If there are too many, commands wait for the next batch, so that
+/// batches grow with the load.
 #[derive(Debug)]
 pub(crate) struct Batches {
     max: usize,

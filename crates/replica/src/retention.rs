@@ -36,8 +36,8 @@ impl Retention {
         self.reports.insert(from, Report { at_tick: self.tick, applied });
     }
 
-    /// The members among `others` for which the log keeps entries, with the last entry that each has applied. Members
-    /// that have not reported since the start count as if they had reported 0 then.
+    /// The members among `others` for which the log keeps entries, with the last entry that each has applied. A member
+    /// that has not reported yet is treated as if it had reported index 0 when this server started.
     pub(crate) fn applied_indexes(&self, others: &BTreeSet<NodeId>) -> BTreeMap<NodeId, LogIndex> {
         let initial = Report { at_tick: 0, applied: LogIndex(0) };
         let reports = others.iter().map(|id| (*id, self.reports.get(id).copied().unwrap_or(initial)));
@@ -51,7 +51,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_log_is_kept_for_members_that_were_heard_from_lately() {
+    fn the_log_is_kept_for_members_that_reported_recently() {
         let mut retention = Retention::new(10);
         let others = BTreeSet::from([NodeId(2), NodeId(3)]);
         let applied_indexes = |retention: &Retention| {
@@ -63,9 +63,9 @@ mod tests {
         after(&mut retention, 9);
         retention.record_applied(NodeId(2), LogIndex(7));
         retention.record_applied(NodeId(4), LogIndex(1));
-        assert_eq!(applied_indexes(&retention), [(2, 7), (3, 0)], "server 4 is no member");
+        assert_eq!(applied_indexes(&retention), [(2, 7), (3, 0)], "server 4 is not a member");
         after(&mut retention, 1);
-        assert_eq!(applied_indexes(&retention), [(2, 7)], "server 3 was not heard from at all");
+        assert_eq!(applied_indexes(&retention), [(2, 7)], "server 3 never reported");
         after(&mut retention, 8);
         assert_eq!(applied_indexes(&retention), [(2, 7)]);
         after(&mut retention, 1);

@@ -140,6 +140,7 @@ impl Waits {
         self.bytes
     }
 
+    /// The transactions that have no server to wait at yet.
     pub(crate) fn unplaced(&self) -> Vec<Ctx> {
         self.unplaced.iter().copied().collect()
     }

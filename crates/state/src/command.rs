@@ -58,7 +58,7 @@ pub enum Body {
 /// A change of the map.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// The map to change. Others than the default one need [`crate::LEVEL_OF_MAPS`].
+    /// The map to change. Any map but the default one needs [`crate::LEVEL_OF_MAPS`].
     pub map: MapName,
     /// The requested change.
     pub request: WriteRequest,
@@ -89,7 +89,8 @@ pub struct SessionLimits {
     pub in_flight_max: u32,
     /// Total size of these responses. One response is kept even if it alone is larger.
     pub kept_bytes_max: u64,
-    /// How many sessions can be open at once; at least 1. Opening one more closes the one that was idle for longest.
+    /// How many sessions can be open at once; at least 1. Opening one more closes an expired one or else the least
+    /// recently used one, unless that is still in use.
     pub sessions_max: u32,
 }
 

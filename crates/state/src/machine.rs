@@ -174,9 +174,9 @@ impl<E: Engine> StateMachine<E> {
     /// leader proposes [`Body::Time`].
     ///
     /// The value can be earlier than the actual next deadline, so one such proposal may remove nothing. Each entry
-    /// removes a bounded number of rows, so several proposals may be necessary. In a new term the value is 0: the first
-    /// command starts the pause of [`Self::expiry_time`]. It is also 0 while rows of dropped maps remain. `None`: no key
-    /// expires.
+    /// removes a bounded number of rows, so several proposals may be necessary. At the start of a term, the value is 0:
+    /// expiry pauses for a moment, and only a command can start that pause. It is also 0 while rows of dropped maps
+    /// remain. `None`: no key expires.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         if self.maps.any_dropped() {
             return Some(0);
@@ -312,9 +312,9 @@ impl<E: Engine> StateMachine<E> {
         }
         self.buffers = buffers;
         if records_member || self.applied.level > level_before {
-            // Happens once per member and level. A restarting server must know the members before it applies the log
-            // again; otherwise, a wiped server could vote under a known ID meanwhile. The level must keep older
-            // programs from opening this state.
+            // This happens only once per member and level. A restarting server must know the members before it applies
+            // the log again; otherwise, a wiped server could vote under a known ID meanwhile. A raised level must be
+            // durable, so that older versions refuse to open this state.
             self.engine.persist()?;
         }
         Ok(outcomes)

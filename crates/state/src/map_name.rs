@@ -7,11 +7,11 @@ use crate::invalid_request::InvalidRequest;
 
 /// The name of a map. The default map has the empty name, which is the [`Default`].
 ///
-/// A map exists from its first key to its last; it need not be created. Revisions are those of the cluster, so they
-/// compare across maps.
+/// A map exists as long as it has keys; it need not be created. All maps share the revisions of the cluster, so
+/// revisions can be compared across maps.
 #[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MapName(
-    // One word, unlike `Arc<str>`, because each write carries it: see the size of `Write`.
+    // `Arc<String>` is half the size of `Arc<str>`. Each `Write` carries a name, and its size is limited.
     Option<Arc<String>>,
 );
 
@@ -80,7 +80,8 @@ impl MapId {
     /// No map has this ID.
     pub(crate) const NONE: Self = Self(u64::MAX);
 
-    /// The ID for the elements of the `nth` key that gets any. It is above all log indexes.
+    /// The ID under which the `nth` key with elements, such as the fields of a Redis hash, stores them. It is above all
+    /// log indexes.
     pub(crate) fn of_elements(nth: u64) -> Self {
         Self(1 << 63 | nth)
     }

@@ -32,8 +32,8 @@ fn an_append_is_one_write_and_one_sync() {
     assert_eq!(entries(&log).len(), 4);
 }
 
-/// For a log of any length, a compaction takes one write and one sync for the base, and one name change
-/// and one directory sync for each segment. No blocks are read or written.
+/// For a log of any length, a compaction takes one write and one sync for the base, and one name change and one
+/// directory sync for each segment. No entries are copied.
 #[test]
 fn a_compaction_needs_the_same_operations_for_any_length() {
     let cost = |batches: u64, entries: u64| {
@@ -46,11 +46,11 @@ fn a_compaction_needs_the_same_operations_for_any_length() {
         }
         let before = disk.operations();
         log.write(&[rebase(100, base(batches * entries, 1))]).unwrap();
-        let moved = disk.operations() - before;
+        let for_base = disk.operations() - before;
         let cut = log.cut().unwrap().unwrap();
         let segments = cut.numbers().len() as u64;
         cut.run().unwrap();
-        (moved, disk.operations() - before - moved, segments)
+        (for_base, disk.operations() - before - for_base, segments)
     };
     assert_eq!(cost(9, 1), (2, 2, 1));
     assert_eq!(cost(9, 40), (2, 2, 1));

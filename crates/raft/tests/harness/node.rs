@@ -84,7 +84,7 @@ impl Node {
         self.snapshots.clear();
         let durable = self.disk.state().1;
         if durable == Base::STATE_INVALID {
-            // The state machine is set aside.
+            // An invalid state machine is discarded, so the node starts with an empty one.
             (self.applied, self.durable) = (LogIndex(0), LogIndex(0));
         }
         assert!(

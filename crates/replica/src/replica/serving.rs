@@ -69,8 +69,8 @@ impl Replica {
         }
     }
 
-    /// Queues a command that another server forwarded, or refuses it if this server is not the leader. Commands are
-    /// never forwarded twice.
+    /// Queues a command that another server forwarded, or refuses it if this server is not the leader. A forwarded
+    /// command is never passed on to a third server.
     pub(super) fn admit_forwarded(&mut self, now: Now, from: NodeId, forward: Forward) {
         let Forward { sequence, timeout_ms, wait_ms, command } = forward;
         if !self.peers.is_new_forward(from, sequence) {

@@ -113,8 +113,9 @@ impl Replica {
         }
     }
 
-    /// Converts a transaction into one that leaves no trace in the state if its conditions do not hold. If the cluster's
-    /// feature level is too low, the transaction stays as it is, and its response may say that the conditions failed.
+    /// Converts a transaction into one that is refused, and not recorded in its session, if its conditions do not hold.
+    /// If the cluster's feature level is too low, the transaction stays as it is, and its response may say that the
+    /// conditions failed.
     fn awaited(&self, body: Body) -> Body {
         match body {
             Body::Write(Write { request: WriteRequest::Txn(txn), map, session, answer_bytes_max })
@@ -162,7 +163,7 @@ impl Replica {
             return false;
         }
         if failure.outcome == Outcome::Unknown {
-            self.requests.may_be_applied(ctx);
+            self.requests.mark_may_be_applied(ctx);
         }
         self.leader_refused_waits = true;
         self.cancel_at_leader(ctx);

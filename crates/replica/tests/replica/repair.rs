@@ -249,8 +249,8 @@ fn a_disputed_state_is_reported_and_not_copied() {
     assert!(cluster.nodes[&leader].serves.snapshots);
 }
 
-/// The server with another state was quarantined by others, and the one that could have settled the dispute here
-/// waits for a snapshot.
+/// One follower reports a different digest and is then quarantined. Another one agrees with the leader. The dispute
+/// ends once the last follower reports that it has no state either, so it cannot disagree.
 #[test]
 fn a_dispute_ends_when_the_other_server_is_quarantined() {
     let (mut cluster, leader, followers) = elected(4);

@@ -200,7 +200,8 @@ impl Decoder {
         self.array(what).map(u128::from_le_bytes)
     }
 
-    /// Most numbers are lengths and counts of one byte, and a command has about ten of them.
+    /// Decodes a varint. The case of one byte is inlined: most numbers are small lengths and counts, and a command has
+    /// about ten of them.
     #[inline]
     pub(crate) fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {
         match self.bytes.get(self.read) {
@@ -217,7 +218,7 @@ impl Decoder {
         for (nth, &byte) in self.bytes[self.read..].iter().take(VARINT_BYTES_MAX).enumerate() {
             value |= u64::from(byte & 0x7f) << (7 * nth);
             let overflows = nth == VARINT_BYTES_MAX - 1 && byte > 1;
-            // A last byte of zero is padding.
+            // A last byte of zero would be padding, which the shortest form does not have.
             if overflows || byte == 0 {
                 return Err(DecodeError::Number { what });
             }

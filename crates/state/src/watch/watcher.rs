@@ -89,7 +89,7 @@ impl Watcher {
         is_complete.then_some(Moment { index: self.place.index, expired_ms: self.at.expired_ms })
     }
 
-    /// Skips to `moment`. The caller knows that none of the watched keys has changed since.
+    /// Skips to `moment`. The caller knows that none of the watched keys has changed up to there.
     pub fn pass(&mut self, moment: Moment) {
         if self.through().is_some_and(|through| through.index <= moment.index) {
             self.place = Place { index: moment.index, part: 0 };
@@ -97,7 +97,7 @@ impl Watcher {
         }
     }
 
-    /// Updates the expiry time. It never decreases, because some moments carry no expiry time.
+    /// Updates the expiry time. It takes the maximum, because some moments carry no expiry time.
     fn update_time(&mut self, Moment { index, expired_ms }: Moment) {
         self.at = Moment { index: self.at.index.max(index), expired_ms: self.at.expired_ms.max(expired_ms) };
     }

@@ -59,7 +59,7 @@ impl Server {
         let raft = Config {
             election_ticks: ELECTION_TICKS,
             heartbeat_ticks: HEARTBEAT_TICKS,
-            // When no messages are left, all servers know what is committed, without a tick.
+            // Without a lag, all servers know the commit index once all messages are delivered, so tests need no tick.
             max_follower_lag: 0,
             ..Config::new(NodeId(id), id)
         };
