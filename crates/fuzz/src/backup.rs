@@ -8,7 +8,8 @@ use xxhash_rust::xxh3::xxh3_128;
 
 use crate::snapshot::{chunks, content};
 
-/// The first byte of an input that is a whole file. Other inputs describe chunks, and the file around them is valid.
+/// If an input starts with this byte, the rest is the backup file itself. Otherwise the rest describes chunks, which get
+/// a valid file header and trailer.
 const RAW: u8 = 0;
 
 /// Reads the backup that `bytes` describe, in pieces. If it is accepted, a backup of the restored state must be

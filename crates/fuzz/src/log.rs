@@ -19,7 +19,8 @@ fn options() -> LogOptions {
 }
 
 /// Changes a data directory as `bytes` describe, with seven bytes per change, and opens it. The result must be a log
-/// that can be read to its end, or an error. If bytes are left over, the segments before the log's base are removed.
+/// that can be read to its end, or an error. If the input length is not a multiple of seven, the segments before the
+/// log's base are removed first.
 pub fn data_directory(bytes: &[u8]) {
     let disk = MemDisk::new(MemDiskOptions::default());
     fill(&disk, !bytes.len().is_multiple_of(CHANGE_BYTES));
@@ -45,9 +46,13 @@ pub fn data_directory(bytes: &[u8]) {
     // The second start must accept what the first one has repaired.
     if let Ok((log, recovered)) = open(&disk) {
         drop(log);
-        let (log, again) = open(&disk).expect("a second start finds what the first one left");
+        let (log, again) = open(&disk).expect("a log that opened once opens again");
         let found = |recovered: &Recovered| (recovered.base.clone(), recovered.last);
-        assert_eq!(found(&again), found(&recovered), "a second start finds another log than the first");
+        assert_eq!(
+            found(&again),
+            found(&recovered),
+            "the log differs between the first and the second start"
+        );
         read_to_the_end(&log, again.last.index);
     }
 }
@@ -65,8 +70,8 @@ fn read_to_the_end(log: &Log<MemDisk>, last: LogIndex) {
     }
 }
 
-/// A log with a few batches in two segments, a mark, a truncation and two bases. The second base makes the first
-/// segment obsolete, which `cut` removes.
+/// Writes a log with a few batches in two segments, a sync mark, a truncation and two base records. The second base
+/// makes the first segment obsolete. If `cut` is set, that segment is removed.
 fn fill(disk: &MemDisk, cut: bool) {
     let members = (1..=3).map(|id| FoundingMember {
         node: NodeId(id),

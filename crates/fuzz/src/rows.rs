@@ -25,13 +25,13 @@ pub fn state_rows(bytes: &[u8]) {
             index: applied.index.next(),
             payload: Payload::Command(time.encode()),
         };
-        // A server stops if it cannot read a row.
+        // An error is acceptable here: a server exits if it cannot read a row.
         let _refused = machine.apply(&[entry]);
     }
 }
 
-/// Builds rows from the input, which has for each: key length (1 byte), value length (1 byte), key and value. The last
-/// one may be incomplete.
+/// Parses the input as a sequence of rows: key length (1 byte), value length (1 byte), key and value. The last one may
+/// be incomplete.
 fn rows(mut bytes: &[u8]) -> Vec<RowChange> {
     let mut rows = Vec::new();
     while let [key_len, value_len, rest @ ..] = bytes {

@@ -11,7 +11,7 @@ use xxhash_rust::xxh3::xxh3_128;
 const GROUP: GroupId = GroupId(1);
 
 const VERSION: u8 = 1;
-/// The kind of chunks that contain arbitrary bytes.
+/// The content of a chunk of this kind is used as it is, without an added header or checksums.
 const RAW: u8 = u8::MAX;
 
 /// Installs the snapshot that `bytes` describe. The result must be an error, or a state whose own snapshot can be
@@ -45,8 +45,8 @@ pub(crate) fn content(machine: &StateMachine<MemoryEngine>) -> Option<Digest> {
     digest.advance(u64::MAX).expect("memory can be read")
 }
 
-/// Builds chunks from the input, which has for each: kind (1 byte), number of rows (1 byte), content length (2 bytes)
-/// and content. The last one may be incomplete. Each chunk gets a valid number and valid checksums.
+/// Parses the input as a sequence of chunks: kind (1 byte), number of rows (1 byte), content length (2 bytes) and
+/// content. The last one may be incomplete. Each chunk gets a valid number and valid checksums, unless its kind is `RAW`.
 pub(crate) fn chunks(mut bytes: &[u8]) -> Vec<Bytes> {
     let mut chunks = Vec::new();
     let mut chain = 0u128;

@@ -4,7 +4,7 @@ use std::fmt::Write as _;
 
 use crate::history::{Expected, Operation, Outcome, Record, Request, Response, Step};
 
-/// The maximum length of a key or value. Longer ones are truncated.
+/// The maximum number of characters shown of a key or value. The rest is truncated.
 const TEXT_CHARS_MAX: usize = 24;
 
 /// The maximum number of keys, steps or records of an operation that are shown.

@@ -15,12 +15,12 @@ use crate::refusal::Refusal;
 /// How long a server must be unable to serve requests before its clients are disconnected. A slightly slow election
 /// should not disconnect them.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
-/// The name of the primary, as with Sentinels.
+/// The name under which Sentinel clients look up the primary.
 pub(crate) const PRIMARY_NAME: &str = "mymaster";
 /// How long requests to a server that has just started wait until it is ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
-/// The pause between two checks of the primary. A change of leader is noticed at once; the port of a server that has
-/// just connected is not.
+/// How often to poll for the primary. A leader change is signalled at once, but the Redis port of a newly connected
+/// server is found only by polling.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where clients find the primary.
@@ -53,7 +53,7 @@ impl Cluster {
         }
     }
 
-    /// Notifies when clients of this server have to look for another one, and when it is back.
+    /// Signals `true` when clients must move to another server, and `false` when this one is ready again.
     pub(crate) fn cut_off(&self) -> watch::Receiver<bool> {
         self.cut_off.subscribe()
     }
@@ -112,7 +112,7 @@ impl Cluster {
         self.node.applied_index()
     }
 
-    /// Waits until this many other servers have all acknowledged changes. Returns how many certainly have them.
+    /// Waits until `wanted` other servers have every write committed so far. Returns how many are known to have them.
     pub(crate) async fn wait_for_copies(&self, wanted: usize, timeout: Duration) -> usize {
         self.node.wait_for_copies(wanted, timeout).await
     }
@@ -148,8 +148,8 @@ impl Cluster {
     }
 }
 
-/// Chooses the leader as the primary. The last primary stays until another leader is elected, even if it is
-/// disconnected. If the leader has no Redis port, chooses the first server that has one.
+/// Chooses the leader as the primary. The last primary is kept, even while it is disconnected, until another leader is
+/// elected. If the leader has no Redis port, chooses the first server that has one.
 fn choose(leader: Option<NodeId>, servers: &[RedisServer], last: Option<RedisServer>) -> Option<RedisServer> {
     if let Some(leading) = servers.iter().find(|server| Some(server.id) == leader) {
         return Some(leading.clone());

@@ -14,7 +14,7 @@ use crate::reply::{OK, Reply};
 /// The Redis version whose commands are supported. Clients do not use features of later versions.
 pub(crate) const VERSION: &str = "7.2.0";
 
-/// The state of the server that its commands show.
+/// The server state that commands such as `HELLO` and `CONFIG` report.
 pub(crate) struct Server {
     address: SocketAddr,
     began: Instant,
@@ -137,7 +137,7 @@ fn config(words: &[Bytes], maxmemory: u64) -> Outcome {
         [reset] if is(reset, "RESETSTAT") => Ok(OK),
         // Accepted without effect: all subscribers get keyspace notifications.
         [set, name, _] if is(set, "SET") && is(name, "notify-keyspace-events") => Ok(OK),
-        // Setting a value that already applies succeeds.
+        // Setting a parameter to its current value succeeds.
         [set, pairs @ ..]
             if is(set, "SET") && !pairs.is_empty() && pairs.chunks(2).all(is_current_setting) =>
         {

@@ -21,8 +21,8 @@ use crate::stats::Stats;
 pub(crate) enum Purpose {
     /// All commands. Clients can also use it as a Sentinel.
     Data,
-    /// The commands of a Sentinel, which name the Redis port with this number. Some libraries reject a Sentinel port
-    /// that also serves data.
+    /// Only Sentinel commands, whose replies direct clients to `redis_port`. Some libraries reject a Sentinel port that
+    /// also serves data.
     Sentinel { redis_port: u16 },
 }
 

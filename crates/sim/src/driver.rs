@@ -200,7 +200,7 @@ impl World {
                 }
                 Ok(())
             }
-            Effect::Stop { reason, replace_by: _ } => self.check_expulsion(id, &reason),
+            Effect::Stop { reason, replace_by: _ } => self.check_permanent_exit(id, &reason),
             Effect::Notice(notice) => self.handle_notice(id, &notice),
         }
     }

@@ -22,6 +22,7 @@ pub(crate) enum SimEvent {
     LinkTimeout((NodeId, NodeId), u64),
     /// The connection with this number is closed, since the other end has lost power.
     ConnectionLost((NodeId, NodeId), u64),
+    /// A log write completes.
     Written(NodeId),
     /// The log is idle, unless it was written again after the write with this number.
     LogIdle(NodeId, u64),
@@ -33,6 +34,7 @@ pub(crate) enum SimEvent {
     Transfer(NodeId),
     Installed(NodeId, StateId),
     Fetched(NodeId, Box<Fetch>),
+    /// A server checks its free disk space.
     Space(NodeId),
     Scrub(NodeId),
     /// A server reads its state machine for a request.
@@ -40,6 +42,7 @@ pub(crate) enum SimEvent {
     Start(NodeId),
     /// A server is upgraded to the new version.
     Upgrade(NodeId),
+    /// A paused server resumes. The number is its `life` (start count) when it was paused.
     Resume(NodeId, u64),
     /// The fault with this number is injected.
     Fault(usize),

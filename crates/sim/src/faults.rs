@@ -1,6 +1,6 @@
 //! Injects the faults of a plan, and checks the cluster at the end of a run.
 //!
-//! The *budget* (`budget.rs`) limits the damage to disks to what a cluster survives. `budget.damage(id)` marks a disk
+//! The *budget* (`budget.rs`) allows only as much disk damage as a cluster can survive. `budget.damage(id)` marks a disk
 //! as damaged if that is allowed, and returns whether it did.
 
 use std::collections::BTreeSet;
@@ -22,7 +22,7 @@ const FAILURE_DOWNTIME: Spread = Spread(Time::ms(50), Time::secs(2));
 /// The maximum time until other servers notice that a server has lost power.
 const DETECTION_MAX: Time = Time::secs(4);
 const BLOCK_BYTES: usize = 4096;
-/// The part of a block that is always written completely, if the disk tears blocks.
+/// The atomic write size of a disk that can tear blocks.
 const SECTOR_BYTES: usize = 512;
 
 impl World {
@@ -162,7 +162,7 @@ impl World {
             self.server(id).disk.set_atomic_bytes(atomic_bytes);
         }
         let was_writing = how.mid_write && self.interrupt_write(id, how.power);
-        // A compacted log cannot restore the state machine, so its loss then counts as damage.
+        // A compacted log cannot rebuild the state machine, so losing the state machine then counts as damage.
         let engine_lost =
             how.engine_lost && (!self.servers[&id].has_compacted_log() || self.budget.damage(id));
         self.stop_server(id, how.power, engine_lost);
@@ -339,7 +339,7 @@ impl World {
             if waits > 0 {
                 return Some(format!("server {id}: {waits} transactions wait, and no client does"));
             }
-            // The level rises only when all members are running.
+            // The feature level rises only when all members are running.
             if members.len() == membership.all().len() && !self.has_highest_level(id) {
                 return Some(format!("server {id}: the feature level has not risen"));
             }

@@ -58,7 +58,7 @@ impl World {
         Some(self.servers[&id].running.as_ref()?.replica.status().membership)
     }
 
-    /// Whether no log has ever contained this server as a member.
+    /// Whether this server is not an initial member, and no log has ever listed it as a member.
     fn never_was_member(&self, id: NodeId) -> bool {
         id.0 > self.plan.voters && !self.oracle.was_member(id)
     }
@@ -101,7 +101,7 @@ impl World {
     }
 
     /// Checks that a server exits permanently only because it was removed or has lost its disk.
-    pub(crate) fn check_expulsion(&mut self, id: NodeId, reason: &str) -> Checked {
+    pub(crate) fn check_permanent_exit(&mut self, id: NodeId, reason: &str) -> Checked {
         if self.confirm_disk_loss(id) {
             return self.exit_after_disk_loss(id, reason);
         }

@@ -31,6 +31,7 @@ pub(crate) struct Packet {
 #[derive(Debug)]
 pub(crate) struct Network {
     delay: Spread,
+    /// The rate of each of loss, duplication and reordering, per thousand batches of Raft messages.
     chaos: u32,
     connections: BTreeMap<(NodeId, NodeId), Connection>,
     links: BTreeMap<(NodeId, NodeId), Link>,
@@ -174,7 +175,7 @@ impl Network {
         arrivals
     }
 
-    /// Returns the batch, unless its connection was closed or its link is cut.
+    /// Returns the packet for delivery. Drops it if its connection was closed, and holds it if its link is cut.
     pub(crate) fn arrive(&mut self, packet: Packet) -> Option<Packet> {
         let connection = &self.connections[&pair(packet.from, packet.to)];
         if !connection.is_established || connection.epoch != packet.epoch {

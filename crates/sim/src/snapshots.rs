@@ -23,7 +23,7 @@ const FAST_CHUNK_BYTES: usize = 1 << 20;
 
 impl World {
     pub(crate) fn fetch_snapshot(&mut self, id: NodeId, from: NodeId, at_least: LogIndex) -> Checked {
-        self.check_need(id, from)?;
+        self.check_snapshot_needed(id, from)?;
         if let Some(running) = &mut self.server(id).running {
             running.transfer = Some(Transfer { from, at_least, failures: 0, stream: None });
         }
@@ -34,7 +34,7 @@ impl World {
 
     /// Checks that a server needs a snapshot at all. While the log is kept for all servers, only a new server needs
     /// one, and only once.
-    fn check_need(&self, id: NodeId, from: NodeId) -> Checked {
+    fn check_snapshot_needed(&self, id: NodeId, from: NodeId) -> Checked {
         let (server, leader) = (&self.servers[&id], &self.servers[&from]);
         let is_new = id.0 > self.plan.voters && server.installed.is_none();
         let logs_were_cut = self.budget.any_damage() || self.faults.contains_key("full disks");
@@ -64,8 +64,9 @@ impl World {
         }
     }
 
-    /// Raises the rate of copies once, as an operator would, if a server has reported that the log reached its limit
-    /// during a copy. With a tiny limit, the entries of an idle cluster are enough for that. Returns whether it did.
+    /// Raises the snapshot transfer rate once, as an operator would, if a server has reported that the log reached its
+    /// size limit during a transfer. Even an idle cluster writes enough entries to reach a tiny limit. Returns whether
+    /// the rate was raised.
     pub(crate) fn speed_up_slow_copies(&mut self) -> bool {
         let environment = &mut self.plan.environment;
         if !self.are_copies_too_slow || environment.keeps_all() || environment.chunk_bytes == FAST_CHUNK_BYTES

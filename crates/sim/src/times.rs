@@ -1,5 +1,5 @@
-//! Checks log time, which expires keys and sessions. As long as a server knows it, it must run like real time, whatever
-//! the wall clocks show: nothing expires too early or too late.
+//! Checks log time, the clock by which keys and sessions expire. As long as some server knows the log time, it must
+//! advance at the rate of real time, whatever the wall clocks show. Then nothing expires too early or too late.
 
 use std::collections::HashMap;
 
@@ -9,9 +9,9 @@ use raftmap_state::Command;
 use crate::oracle::{Checked, broken};
 use crate::time::Time;
 
-/// How much too early a key may expire, not counting clock drift.
+/// How early a key may expire, not counting clock drift.
 const EARLY_MAX_MS: i64 = 1_000;
-/// How much too late a key may expire, not counting clock drift.
+/// How late a key may expire, not counting clock drift.
 const LATE_MAX_MS: i64 = 5_000;
 
 #[derive(Default)]
@@ -23,7 +23,7 @@ pub(crate) struct Times {
 }
 
 impl Times {
-    /// Records the time of entries that a log contains for the first time.
+    /// Records when each entry is first appended to any log.
     pub(crate) fn appended(&mut self, write: &Write, now: Time) {
         for entry in &write.entries {
             self.proposed.entry((entry.index, entry.term)).or_insert(now);
@@ -47,6 +47,7 @@ impl Times {
         // The first leader starts log time. If another one restores it from wall clocks, servers can disagree for a
         // while.
         let unsure_from = self.resumed.iter().skip(1).min();
+        // `span` holds the lowest and the highest `ahead_ms` since log time was last allowed to jump.
         let (mut span, mut term): (Option<(i64, i64)>, _) = (None, Term(0));
         let mut reached_ms = 0;
         for Stamp { term: entry_term, index, time_ms, ahead_ms } in stamps {
@@ -77,7 +78,7 @@ pub(crate) struct Stamp {
     term: Term,
     index: LogIndex,
     time_ms: u64,
-    /// How far it is ahead of the time between the start of the run and the proposal of the entry.
+    /// `time_ms` minus the simulated time at which the entry was proposed. Constant if log time is exact.
     pub(crate) ahead_ms: i64,
 }
 

@@ -79,7 +79,7 @@ pub(crate) struct World {
     /// The pending attempts of clients.
     pub(crate) attempts: BTreeMap<Ctx, Attempt>,
     pub(crate) faults_ended: bool,
-    /// Whether a server has cancelled a copy as outdated since then.
+    /// Whether a server has cancelled an outdated snapshot transfer since the faults ended.
     pub(crate) are_copies_too_slow: bool,
     /// The number of membership changes that were requested.
     pub(crate) changes: u64,

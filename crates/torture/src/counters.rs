@@ -1,4 +1,4 @@
-//! Programs that share a lock, and increment a counter while they hold it. No increment may be overwritten.
+//! Workers that share a lock, and increment a counter while they hold it. No increment may be overwritten.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -10,18 +10,18 @@ use tokio::task::JoinSet;
 
 use crate::error::Failure;
 
-/// The number of programs that compete for the lock.
-const PROGRAMS: u64 = 3;
+/// The number of workers that compete for the lock.
+const WORKERS: u64 = 3;
 /// Shorter than most faults, so that the lock sometimes expires.
 const TTL: Duration = Duration::from_secs(1);
-/// How long a program waits for the lock before it checks whether the round is over.
+/// How long a worker waits for the lock before it checks whether the round is over.
 const WAIT: Duration = Duration::from_millis(500);
 /// The maximum number of increments before the lock is released.
 const INCREMENTS_MAX: u32 = 5;
-/// The maximum time for an increment.
+/// The maximum delay between reading the counter and writing it.
 const INCREMENT_TIME_MAX: Duration = Duration::from_millis(30);
 
-/// The results of one program.
+/// The results of one worker.
 #[derive(Debug, Default)]
 struct Results {
     /// The fencing token and the new value of each increment.
@@ -34,18 +34,18 @@ pub(crate) struct Counters {
     client: Client,
     key: String,
     stop: Arc<AtomicBool>,
-    programs: JoinSet<Results>,
+    workers: JoinSet<Results>,
 }
 
 impl Counters {
     pub(crate) fn start(client: &Client, prefix: &str, seed: u64) -> Self {
         let (key, lock) = (format!("{prefix}count"), format!("{prefix}lock"));
         let stop = Arc::new(AtomicBool::new(false));
-        let mut programs = JoinSet::new();
-        for number in 0..PROGRAMS {
+        let mut workers = JoinSet::new();
+        for number in 0..WORKERS {
             let (client, key, lock) = (client.clone(), key.clone(), lock.clone());
             let (stop, mut rng) = (Arc::clone(&stop), Rng::with_seed(seed.wrapping_add(number)));
-            programs.spawn(async move {
+            workers.spawn(async move {
                 let mut results = Results::default();
                 while !stop.load(Ordering::Relaxed) {
                     let Ok(lock) = client.lock(lock.clone()).ttl(TTL).wait(WAIT).acquire().await else {
@@ -57,13 +57,13 @@ impl Counters {
                 results
             });
         }
-        Self { client: client.clone(), key, stop, programs }
+        Self { client: client.clone(), key, stop, workers }
     }
 
     /// Returns the number of increments if none is missing.
     pub(crate) async fn finish(self) -> Result<u64, Failure> {
         self.stop.store(true, Ordering::Relaxed);
-        let results = self.programs.join_all().await;
+        let results = self.workers.join_all().await;
         check(&results, read_final_value(&self.client, &self.key).await?).map_err(Failure::Lock)
     }
 }

@@ -42,7 +42,7 @@ pub enum Failure {
     /// A watch failed, or did not catch up.
     #[error("a watch failed: {0}")]
     Watch(String),
-    /// Two programs held the lock at the same time, or a write under the lock was lost.
+    /// Two workers held the lock at the same time, or a write under the lock was lost.
     #[error("a lock failed: {0}")]
     Lock(String),
     /// A Redis client received a wrong response.
@@ -51,7 +51,7 @@ pub enum Failure {
     /// The data of the servers differs.
     #[error("{0}")]
     Differs(String),
-    /// A key changed after the end of its round.
+    /// A key does not have its expected value at the end of the run.
     #[error("{key}: it was {was} at the end of its round, and is {is} at the end of the run")]
     Lost { key: String, was: String, is: String },
     /// The machine does not support a fault that was requested.

@@ -25,8 +25,9 @@ const PREFIX_LENGTH: u8 = 16;
 /// The namespaces of the servers.
 #[derive(Debug)]
 pub(crate) struct Namespaces {
+    /// The server binary.
     program: PathBuf,
-    /// The program that runs a command in the namespace.
+    /// The script that runs `program` in the namespace of its server.
     wrapper: PathBuf,
     /// For each server, a process that keeps its namespace alive.
     keepers: Vec<(NodeId, Child)>,

@@ -21,7 +21,7 @@ use crate::error::Failure;
 /// The additional arguments of the servers.
 pub(crate) const SERVE_ARGUMENTS: [&str; 2] = ["--redis-listen", "127.0.0.1:0"];
 
-const PROGRAMS: u64 = 4;
+const WORKERS: u64 = 4;
 /// The timeout of a command, which is longer than the faults of a round.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
 /// The delay before another connection, and after a rejected command.
@@ -35,9 +35,10 @@ const SCRIPT: &str =
 /// Error codes of commands that were not applied, since there is no leader or no free space.
 const NOT_APPLIED: [&str; 2] = ["LOADING", "OOM"];
 
-/// The results of one program.
+/// The results of one worker.
 #[derive(Debug, Default)]
 struct Results {
+    /// The counter value that each successful increment returned.
     numbers: Vec<u64>,
     /// The number of commands without a response.
     unknown: u64,
@@ -49,10 +50,10 @@ pub(crate) struct RedisCounters {
     client: Client,
     key: String,
     stop: Stop,
-    programs: JoinSet<Results>,
+    workers: JoinSet<Results>,
 }
 
-/// Stops the programs on drop. Otherwise a run that ends early would wait for their threads forever.
+/// Stops the workers on drop. Otherwise a run that ends early would wait for their threads forever.
 struct Stop(Arc<AtomicBool>);
 
 impl Drop for Stop {
@@ -62,22 +63,22 @@ impl Drop for Stop {
 }
 
 impl RedisCounters {
-    /// Starts the programs. `folder` has the data of the servers.
+    /// Starts the workers. `folder` contains the servers' directories.
     pub(crate) fn start(client: &Client, folder: &Path, prefix: &str, seed: u64) -> Self {
         let (key, stop) = (format!("{prefix}redis"), Arc::new(AtomicBool::new(false)));
-        let mut programs = JoinSet::new();
-        for number in 0..PROGRAMS {
+        let mut workers = JoinSet::new();
+        for number in 0..WORKERS {
             let (key, stop, folder) = (key.clone(), Arc::clone(&stop), folder.to_owned());
             let rng = Rng::with_seed(seed.wrapping_add(number));
-            programs.spawn_blocking(move || count(&folder, &key, &stop, rng));
+            workers.spawn_blocking(move || count(&folder, &key, &stop, rng));
         }
-        Self { client: client.clone(), key, stop: Stop(stop), programs }
+        Self { client: client.clone(), key, stop: Stop(stop), workers }
     }
 
     /// Returns the number of increments if none is missing.
     pub(crate) async fn finish(self) -> Result<u64, Failure> {
         drop(self.stop);
-        let results = self.programs.join_all().await;
+        let results = self.workers.join_all().await;
         check(&results, read_final_value(&self.client, &self.key).await?).map_err(Failure::Redis)
     }
 }
@@ -128,7 +129,7 @@ fn connect(folder: &Path, rng: &mut Rng) -> RedisResult<Connection> {
     Ok(redis)
 }
 
-/// Increments the counter, and returns the new value. Returns `None` if another program changed the counter at the same
+/// Increments the counter, and returns the new value. Returns `None` if another worker changed the counter at the same
 /// time.
 fn add_one(redis: &mut Connection, key: &str, method: u8) -> Result<Option<u64>, RedisError> {
     match method {

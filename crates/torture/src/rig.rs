@@ -238,7 +238,8 @@ impl Rig {
         self.volumes.as_ref().map_or(Ok(()), cut).map_err(machine_error("cut the power of a server"))
     }
 
-    /// Starts a server, unless it is running. Checks that a server that exited had a reason, and logged it.
+    /// Starts a server, unless it is running or has exited after its removal. Fails if it exited unexpectedly, or logged
+    /// an internal error.
     pub(crate) fn start_again(&mut self, id: NodeId) -> Result<(), Failure> {
         if self.cluster.is_running(id) {
             return Ok(());
@@ -317,7 +318,7 @@ impl Rig {
         if self.joining == Some(id) {
             self.joining = None;
         } else {
-            // Checks that the server is still running.
+            // `start_again` fails if the server has exited unexpectedly.
             self.start_again(id)?;
             self.cluster.kill(id)?;
         }

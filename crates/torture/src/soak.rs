@@ -38,13 +38,13 @@ const FAILURE_DELAY: Duration = Duration::from_millis(10);
 /// The timeout for reading a value at the end.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The resources of a server.
+/// The resource usage of a server.
 #[derive(Clone, Debug, Serialize)]
 pub struct Usage {
     /// Seconds since the load began.
     pub at: u64,
     pub server: u64,
-    /// Seconds since the process started.
+    /// Seconds since this process was first measured.
     pub up_seconds: u64,
     /// Resident memory in MiB, without mapped files.
     pub memory_mib: u64,
@@ -71,7 +71,7 @@ pub struct SoakReport {
     pub faults: BTreeMap<Class, u64>,
     /// Keys that were read at the end.
     pub keys_read: u64,
-    /// The resources of each server before each fault.
+    /// The resource usage of each server before each fault, and at the end.
     pub usage: Vec<Usage>,
 }
 
@@ -83,7 +83,7 @@ struct Shared {
     failed: AtomicU64,
 }
 
-/// Runs a cluster for this time. Calls `report_line` with a line for each fault.
+/// Runs a cluster under load and faults for `time`. Calls `report_line` with a line for each fault.
 ///
 /// # Errors
 /// Returns the first failure.

@@ -20,7 +20,7 @@ pub(super) enum Coordinator {
 }
 
 impl Coordinator {
-    /// The store as client `n` uses it.
+    /// The connection that client `n` uses.
     pub(super) async fn of_client(targets: &Targets, n: usize) -> Result<Self, Failure> {
         match targets.of_client(n).await? {
             Target::Raftmap(client) => Ok(Self::Raftmap(client)),
@@ -72,29 +72,30 @@ impl Watching {
     }
 }
 
+/// A client that can acquire locks. With etcd, it has a lease ID.
 pub(super) enum Owner {
     Raftmap(Client),
     Etcd(Box<Etcd>, i64),
 }
 
-pub(super) enum Held {
+pub(super) enum HeldLock {
     Raftmap(raftmap_client::Lock),
     Etcd(Box<Etcd>, Bytes),
 }
 
 impl Owner {
-    pub(super) async fn take(&self, name: String) -> Result<Held, Failure> {
+    pub(super) async fn acquire(&self, name: String) -> Result<HeldLock, Failure> {
         match self {
-            Self::Raftmap(client) => Ok(Held::Raftmap(client.lock(name).acquire().await?)),
+            Self::Raftmap(client) => Ok(HeldLock::Raftmap(client.lock(name).acquire().await?)),
             Self::Etcd(etcd, lease) => {
                 let key = etcd.lock(name.into(), *lease).await.map_err(failed)?;
-                Ok(Held::Etcd(etcd.clone(), key))
+                Ok(HeldLock::Etcd(etcd.clone(), key))
             }
         }
     }
 }
 
-impl Held {
+impl HeldLock {
     pub(super) async fn release(self) -> Result<(), Failure> {
         match self {
             Self::Raftmap(lock) => Ok(lock.release().await.map(drop)?),

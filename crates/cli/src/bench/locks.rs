@@ -36,7 +36,7 @@ pub(super) async fn measure(targets: &Targets, load: Load) -> Result<LockReport,
         client.put(format!("{PREFIX}put").into(), Vec::new()).await?;
         puts.record(sent.elapsed());
         let sent = Instant::now();
-        let lock = alone.take(format!("{PREFIX}free")).await?;
+        let lock = alone.acquire(format!("{PREFIX}free")).await?;
         free.record(sent.elapsed());
         lock.release().await?;
     }
@@ -52,7 +52,7 @@ pub(super) async fn measure(targets: &Targets, load: Load) -> Result<LockReport,
             let mut taken = Calls::new();
             while Instant::now() < until {
                 let sent = Instant::now();
-                let lock = owner.take(format!("{PREFIX}wanted")).await?;
+                let lock = owner.acquire(format!("{PREFIX}wanted")).await?;
                 taken.record(sent.elapsed());
                 lock.release().await?;
             }

@@ -81,7 +81,7 @@ fn check(book: &[String], page: &Page, target: &str) -> Result<(), &'static str>
     titles.any(|title| title == fragment).then_some(()).ok_or("the page has no such heading")
 }
 
-/// The targets of links outside of code, with their lines, except for other websites.
+/// The line number and target of each link. Skips links in code and links to other websites.
 fn links(text: &str) -> Vec<(usize, String)> {
     let mut links = Vec::new();
     let mut in_code_block = false;

@@ -18,6 +18,7 @@ struct Secured {
     world: World,
     users: PathBuf,
     audit: PathBuf,
+    /// The token of the user `till`, a cash register with the role `shop`.
     till: Token,
 }
 
@@ -136,7 +137,7 @@ async fn permissions_change_for_running_servers_and_open_streams() {
     let till = secured.connect_with(&secured.till).await;
     till.put("orders/1", "tea").await.unwrap();
 
-    // While a token is replaced, the old one and the new one are valid, and later only the new one.
+    // During a token rotation, both tokens are valid. Afterwards, only the new one is.
     let next = Token::generate("till").unwrap();
     secured.replace_users(&users(&[&secured.till, &next]));
     until("the new token to be accepted", async || {
@@ -145,6 +146,7 @@ async fn permissions_change_for_running_servers_and_open_streams() {
     .await;
     till.put("orders/3", "x").await.unwrap();
 
+    // An invalid file is ignored.
     secured.replace_users("[users.till\n");
     for id in secured.world.ids() {
         secured.world.wait_for_log(id, 0, "the previous ones stay in use").await;
@@ -152,7 +154,7 @@ async fn permissions_change_for_running_servers_and_open_streams() {
     till.put("orders/4", "x").await.unwrap();
 
     secured.replace_users(&users(&[&next]));
-    // On the existing stream, and on new connections.
+    // The revocation applies to the open stream as well as to new connections.
     until("the old token to be rejected", async || {
         let error = till.put("orders/5", "x").await.err()?;
         (error.cause().code == Some(Code::UNAUTHENTICATED)).then_some(())
@@ -179,7 +181,7 @@ async fn permissions_change_for_running_servers_and_open_streams() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn clients_that_guess_passwords_are_rejected_and_others_are_served() {
+async fn clients_that_guess_tokens_are_rejected_and_others_are_served() {
     let secured = Secured::start().await;
     let till = secured.connect_with(&secured.till).await;
     for _ in 0..40 {
@@ -203,7 +205,7 @@ async fn clients_that_guess_passwords_are_rejected_and_others_are_served() {
 
 /// No file or output of a server contains a token, and the audit log records who did what.
 #[tokio::test(flavor = "multi_thread")]
-async fn secrets_do_not_leak_and_the_audit_log_has_the_users() {
+async fn secrets_do_not_leak_and_the_audit_log_names_the_users() {
     let mut secured = Secured::start().await;
     for id in secured.world.ids() {
         secured.world.stop(id).await.unwrap();

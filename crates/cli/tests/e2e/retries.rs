@@ -9,7 +9,7 @@ use crate::support::load::{must_get, must_put};
 use crate::support::{TEST_TIMEOUT, World, soon, until};
 
 /// How long a client waits for a response before it sends the request again.
-const ATTEMPT: Duration = Duration::from_millis(700);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(700);
 
 const ROUNDS: u64 = 8;
 
@@ -29,11 +29,12 @@ impl Lossy {
         Self { proxies, tls: world.tls(CLIENT).unwrap(), observer }
     }
 
-    /// A client with a session and with connections to all servers, since a handshake needs responses, too.
+    /// A client that has already opened its session and connected to all servers. A handshake could not complete later,
+    /// while the proxies hold back responses.
     async fn client(&self) -> Client {
         let addresses = self.proxies.iter().map(|proxy| proxy.address.to_string());
         let builder = Client::builder(addresses, self.tls.clone()).discover(false);
-        let client = builder.timeout(TEST_TIMEOUT).attempt_timeout(ATTEMPT).connect().await.unwrap();
+        let client = builder.timeout(TEST_TIMEOUT).attempt_timeout(ATTEMPT_TIMEOUT).connect().await.unwrap();
         must_put(&client, "warm", "the session is open").await;
         for _ in &self.proxies {
             client.get("warm").stale().await.unwrap();
@@ -52,7 +53,7 @@ impl Lossy {
             .then(Operation::put("counter", next.clone()))
             .otherwise(Operation::get("counter"));
         self.proxies.iter().for_each(|proxy| proxy.link.hold_answers());
-        let lose = async {
+        let lose_response = async {
             let counter = until("the write to be applied", async || {
                 let entry =
                     self.observer.get("counter").timeout(TEST_TIMEOUT).await.unwrap().expect("it was put");
@@ -67,7 +68,8 @@ impl Lossy {
             }
             counter.revision
         };
-        let (response, revision) = soon("a retry to succeed", async { tokio::join!(txn, lose) }).await;
+        let (response, revision) =
+            soon("a retry to succeed", async { tokio::join!(txn, lose_response) }).await;
         (response.unwrap(), revision)
     }
 }

@@ -18,7 +18,7 @@ use crate::revision;
 use self::project::{Part, project};
 use self::removal::may_remove;
 
-/// The maximum number of keys that are tried alone.
+/// The maximum number of single-key histories to try.
 const KEYS_ALONE_MAX: usize = 16;
 
 /// The smallest contradiction that was found.
@@ -76,7 +76,7 @@ pub(crate) fn minimise(
 }
 
 /// Restricts the history to one of the keys at which the contradiction was found, or to all of them. Returns the whole
-/// history if it is linearizable for these keys alone.
+/// history if no such restriction shows a contradiction.
 fn restrict_keys(
     history: &[Operation],
     program: &Program,

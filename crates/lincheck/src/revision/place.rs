@@ -2,9 +2,9 @@
 //!
 //! A replay without these writes stops at the first response that does not fit. If the history is linearizable, then an
 //! unplaced write was the last write to some key of this response. So the search tries each such write, in each slot
-//! between the last known write to the key and the response, the highest slot first. Of equivalent slots it tries
-//! one. If nothing is left to try, the search returns to the latest choice that contributed to the conflict
-//! (conflict-directed backjumping: Prosser 1993).
+//! between the last known write to the key and the response, the highest slot first. It tries only one of several
+//! equivalent slots. If nothing is left to try, the search returns to the latest choice that contributed to the
+//! conflict (conflict-directed backjumping: Prosser 1993).
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
@@ -75,7 +75,7 @@ pub(super) struct Search<'a> {
     context: Context<'a>,
     replay: Replay<'a>,
     choices: Vec<Choice>,
-    /// The placed writes, with their choices. Forced placements have none.
+    /// Each placed write, with the index of the choice that placed it. `None` for a forced placement.
     used: HashMap<OpId, Option<usize>>,
     /// The number of chosen writes for each key.
     writers: HashMap<KeyId, u32>,
@@ -217,8 +217,8 @@ impl<'a> Search<'a> {
     }
 
     /// Finds the placements that can resolve the conflict of the last choice, and the earlier choices that contributed to
-    /// it. `wide` selects writes with conditions; without it, writes without conditions are found.
-    fn find_placements(&mut self, conflict: &Conflict, wide: bool) {
+    /// it. `conditional` selects either the writes that have conditions or those that have none.
+    fn find_placements(&mut self, conflict: &Conflict, conditional: bool) {
         let op = *self.program.op(conflict.op);
         let (needs, keys) = self.needs(&op, &conflict.mismatch);
         let mut causes = BTreeSet::new();
@@ -235,7 +235,7 @@ impl<'a> Search<'a> {
         let unknowns = self.context.unknowns;
         for need in needs {
             let is_selected = |group: &&Group| {
-                self.program.conditions(self.program.op(group.members[0])).is_empty() != wide
+                self.program.conditions(self.program.op(group.members[0])).is_empty() != conditional
             };
             let groups: Vec<&Group> = unknowns.writers(need.key).filter(is_selected).collect();
             for group in groups {
@@ -250,14 +250,14 @@ impl<'a> Search<'a> {
         let choice = self.choices.last_mut().expect("the conflict has a choice");
         choice.left.extend(found.into_iter().flatten().rev());
         choice.causes.extend(causes);
-        choice.includes_conditional = wide;
+        choice.includes_conditional = conditional;
     }
 
     fn choice_at(&self, slot: u64) -> Option<usize> {
         self.replay.placed.get(&slot).and_then(|placement| self.used.get(&placement.op).copied().flatten())
     }
 
-    /// The states of keys of which at least one is needed, and all keys that contribute to the mismatch.
+    /// Returns the needs, at least one of which must be met to resolve the mismatch, and all keys that contribute to it.
     fn needs(&self, op: &Op, mismatch: &Mismatch) -> (Vec<Need>, Vec<KeyId>) {
         let conditions = self.program.conditions(op);
         match *mismatch {
@@ -284,8 +284,8 @@ impl<'a> Search<'a> {
         }
     }
 
-    /// The placements of a write of the group that meet the need, as the last write to the key before the conflict. The
-    /// highest slot comes first.
+    /// The placements that meet the need by making a write of the group the last write to the key before the conflict.
+    /// The highest slot comes first.
     fn placements(
         &mut self,
         group: &Group,

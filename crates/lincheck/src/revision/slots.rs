@@ -103,7 +103,8 @@ pub(super) struct SlotRange {
 }
 
 impl Slots {
-    /// Finds slots for a write of the group, from the end of the range back to the first operation that read the key.
+    /// Finds slots for a write of the group. Searches backwards from the end of the range, and stops at an operation
+    /// whose read of the key rules out earlier slots.
     pub(super) fn find(
         context: Context<'_>,
         group: &Group,
@@ -133,7 +134,7 @@ impl Slots {
         slots
     }
 
-    /// Adds the free slots above `floor` up to `high`. No known operation between these concerns the write.
+    /// Adds the free slots above `floor` up to `high`. No known operation in that range uses the keys of the write.
     fn add(
         &mut self,
         context: Context<'_>,
@@ -155,7 +156,7 @@ impl Slots {
                 }
                 self.differs = true;
             } else if context.timeline.is_taken(high) {
-                // A known write that does not concern the keys does not separate slots.
+                // A known write to other keys takes this revision, but the slots on both sides stay equivalent.
             } else if self.differs || context.every_slot {
                 self.found.push(high);
                 self.differs = false;

@@ -32,7 +32,7 @@ pub(super) struct Unknowns {
     groups: Vec<Group>,
     /// The groups that write a key.
     by_key: HashMap<KeyId, Vec<usize>>,
-    /// The records that responses contain for each slot.
+    /// The records that responses show for each slot.
     pub(super) seen: BTreeMap<u64, Sighting>,
     /// The placements that are the only explanation for a sighting.
     pub(super) forced: Vec<Placement>,
@@ -66,7 +66,7 @@ impl Unknowns {
         self.by_key.get(&key).into_iter().flatten().map(|number| &self.groups[*number])
     }
 
-    /// Whether a write in `slot` would set all records with this revision in the responses.
+    /// Whether `op`, placed in `slot`, would write every record that responses show with that revision.
     pub(super) fn fits(&self, program: &Program, op: OpId, branch: bool, slot: u64) -> bool {
         self.seen.get(&slot).is_none_or(|sighting| {
             sighting.iter().all(|(key, value)| {
@@ -86,7 +86,7 @@ impl Unknowns {
             let before = open.len();
             for slot in open {
                 let Some((key, _)) = self.seen[&slot].first() else { continue };
-                // Of equal requests, the latest possible one is chosen. That leaves the others for earlier slots.
+                // Among identical writes, choose the latest one that fits. That leaves the others for earlier slots.
                 let mut explanations = self.writers(*key).filter_map(|group| {
                     let free = group
                         .members

@@ -54,7 +54,7 @@ fn a_linearizable_history_exits_with_0() {
 }
 
 #[test]
-fn a_wrong_history_exits_with_1_and_is_drawn() {
+fn a_non_linearizable_history_exits_with_1_and_is_drawn() {
     let checked = check(&[], &[stale_read_history().as_bytes()]);
     assert_eq!(checked.code, Some(1), "{}", checked.stderr);
     assert!(checked.stdout.starts_with("0.jsonl: not linearizable"), "{}", checked.stdout);
@@ -124,7 +124,7 @@ fn the_obsolete_configurations_option_is_accepted_with_a_warning() {
 }
 
 #[test]
-fn one_wrong_history_among_others_exits_with_1() {
+fn one_non_linearizable_history_among_others_exits_with_1() {
     let checked = check(
         &[],
         &[

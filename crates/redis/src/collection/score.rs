@@ -1,11 +1,11 @@
-//! Scores of sorted sets, encoded so that their bytes have the order of the numbers.
+//! Scores of sorted sets, encoded so that byte order matches numeric order.
 
 use bytes::{Buf, Bytes};
 
 /// The size of an encoded score.
 pub(super) const SCORE_BYTES: usize = size_of::<u64>();
 
-/// The longest member of a sorted set, in bytes. It is part of the name of a row.
+/// The longest member of a sorted set, in bytes. The limit exists because a member is part of a row's name.
 pub const SORTED_MEMBER_BYTES_MAX: usize = 16 << 10;
 
 const SIGN: u64 = 1 << 63;
@@ -16,7 +16,7 @@ fn sortable(score: f64) -> u64 {
     if bits & SIGN == 0 { bits | SIGN } else { !bits }
 }
 
-/// Encodes a score, which must be a number, as the value of a member.
+/// Encodes a score, which must not be NaN, as the value of a member.
 pub fn encode_score(score: f64) -> Bytes {
     Bytes::copy_from_slice(&sortable(score).to_be_bytes())
 }
@@ -31,7 +31,8 @@ pub(crate) fn after_score(score: f64) -> Bytes {
     Bytes::copy_from_slice(&sortable(score).saturating_add(1).to_be_bytes())
 }
 
-/// The position of a member, or of a bound between members, which can be longer than all of them.
+/// The sort position of a member or of a range bound. A bound can be longer than any member, so it is truncated to one
+/// byte over the limit, which keeps its order relative to all members.
 pub(crate) fn position(score: &[u8], member: &[u8]) -> Bytes {
     [score, &member[..member.len().min(SORTED_MEMBER_BYTES_MAX + 1)]].concat().into()
 }

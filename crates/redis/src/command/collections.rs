@@ -17,7 +17,7 @@ use crate::request::integer;
 
 /// The maximum number of random elements in a reply, if they may repeat.
 const REPEATED_MAX: i64 = 1 << 20;
-/// What an element counts towards the size of a reply, besides its name and value.
+/// The overhead of each element in the size of a reply, in addition to its name and value.
 pub(super) const ELEMENT_BYTES: usize = 32;
 
 pub(super) const OUT_OF_RANGE: Refusal = Refusal::new("ERR value is out of range");
@@ -74,7 +74,7 @@ pub(super) fn contains(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcom
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
     let collection = draft.collection(&words[0], kind)?;
     let names: BTreeSet<&Bytes> = words[1..].iter().collect();
-    // Only the scores of a sorted set are needed, and the values of a hash may be large.
+    // Removal needs the scores of a sorted set, but not the values of a hash, which may be large.
     let needed = |value| if kind == Kind::SortedSet { value } else { Bytes::new() };
     let found =
         names.into_iter().filter_map(|name| Some((name.clone(), needed(collection.get(name)?)))).collect();
@@ -96,10 +96,11 @@ pub(super) fn remove_found(
         draft.delete(key);
         return Ok(());
     }
-    // A sorted set has each member in a second row, for its order, so its removal writes the name once more.
+    // A sorted set indexes each member by score in a second row, so a removal writes the name twice.
     let sorted_bytes = |(member, _): &(Bytes, Bytes)| if kind == Kind::SortedSet { member.len() } else { 0 };
     draft.reserve(found.len(), found.iter().map(sorted_bytes).sum())?;
-    // Each removal from a sorted set looks for the rows before it. In ascending order, it would pass all removed ones.
+    // Each removal from a sorted set searches the preceding rows. In ascending order, it would have to skip all the rows
+    // removed so far.
     let mut descending: Vec<&(Bytes, Bytes)> = found.iter().collect();
     descending.sort_unstable_by_key(|(name, value)| Reverse((value, name)));
     draft.change(key, kind, |collection| {
@@ -110,7 +111,7 @@ pub(super) fn remove_found(
     })
 }
 
-/// Returns one random element, `count` distinct ones, or if `count` is negative, that many which may repeat.
+/// Returns one random element, or `count` distinct ones. A negative `count` allows duplicates.
 pub(super) fn random(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
     let Some(count) = words.get(1) else {
         return Ok(bulk(draft.collection(&words[0], kind)?.random(1, false).next().map(|(name, _)| name)));

@@ -38,7 +38,7 @@ impl TimeFormat {
     }
 
     /// Whether the argument is a point in time, not a duration.
-    fn is_time(self) -> bool {
+    fn is_absolute(self) -> bool {
         matches!(self, Self::UnixSeconds | Self::UnixMilliseconds)
     }
 
@@ -47,7 +47,7 @@ impl TimeFormat {
         let refused = || Refusal::invalid_expiry(command);
         let ms = self.in_ms(number(word)?).and_then(|ms| u64::try_from(ms).ok());
         let ms = ms.filter(|ms| (1..=i64::MAX.cast_unsigned()).contains(ms)).ok_or_else(refused)?;
-        Ok(if self.is_time() { Expires::At(ms) } else { Expires::In(ms) })
+        Ok(if self.is_absolute() { Expires::At(ms) } else { Expires::In(ms) })
     }
 }
 
@@ -122,7 +122,7 @@ fn set_expiry(draft: &mut Draft, words: &[Bytes], format: TimeFormat, command: &
     let now_ms = i64::try_from(draft.now_ms()).unwrap_or(i64::MAX);
     let refused = || Refusal::invalid_expiry(command);
     let ms = format.in_ms(number(&words[1])?).ok_or_else(refused)?;
-    let time_ms = if format.is_time() { ms } else { ms.checked_add(now_ms).ok_or_else(refused)? };
+    let time_ms = if format.is_absolute() { ms } else { ms.checked_add(now_ms).ok_or_else(refused)? };
     if words.len() > 2 {
         let Some(before) = draft.expires(key) else { return Ok(Reply::Integer(0)) };
         let before = draft.remaining_ms(before).map(|ms| now_ms.saturating_add_unsigned(ms));
@@ -131,7 +131,7 @@ fn set_expiry(draft: &mut Draft, words: &[Bytes], format: TimeFormat, command: &
         }
     }
     let expires = match u64::try_from(ms) {
-        Ok(ms) if !format.is_time() && ms > 0 => Expires::In(ms),
+        Ok(ms) if !format.is_absolute() && ms > 0 => Expires::In(ms),
         _ => Expires::At(u64::try_from(time_ms).unwrap_or_default()),
     };
     Ok(Reply::bool(draft.expire(key, expires)))
@@ -158,14 +158,13 @@ pub(super) fn pexpire_time(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     expiry_reply(draft, &words[0], |ms, now_ms| now_ms + ms)
 }
 
-/// Replies with a value that `of` computes from the remaining milliseconds and the current time; -1 if the key never
-/// expires, -2 if it is absent.
-fn expiry_reply(draft: &mut Draft, key: &Bytes, of: impl Fn(u64, u64) -> u64) -> Outcome {
+/// Replies with `convert(remaining_ms, now_ms)`, with -1 if the key never expires, or with -2 if it is absent.
+fn expiry_reply(draft: &mut Draft, key: &Bytes, convert: impl Fn(u64, u64) -> u64) -> Outcome {
     let number = match draft.expires(key) {
         None => -2,
         Some(expires) => match draft.remaining_ms(expires) {
             None => -1,
-            Some(ms) => i64::try_from(of(ms, draft.now_ms())).unwrap_or(i64::MAX),
+            Some(ms) => i64::try_from(convert(ms, draft.now_ms())).unwrap_or(i64::MAX),
         },
     };
     Ok(Reply::Integer(number))
@@ -175,7 +174,7 @@ fn expiry_reply(draft: &mut Draft, key: &Bytes, of: impl Fn(u64, u64) -> u64) ->
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpiryOption {
     /// No option was given.
-    Null,
+    Unset,
     /// The option without a value: `KEEPTTL` keeps the expiry time, and `PERSIST` of `GETEX` removes it.
     Keep,
     Expires(Expires),
@@ -198,7 +197,7 @@ impl ExpiryOption {
         } else {
             return Ok(false);
         };
-        if *self != Self::Null {
+        if *self != Self::Unset {
             return Err(SYNTAX);
         }
         *self = requested;

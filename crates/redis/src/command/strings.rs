@@ -44,7 +44,7 @@ pub(super) fn get_del(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn get_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let (mut expiry, mut options) = (ExpiryOption::Null, words[1..].iter());
+    let (mut expiry, mut options) = (ExpiryOption::Unset, words[1..].iter());
     while let Some(option) = options.next() {
         if !expiry.parse(&mut options, option, "PERSIST", "getex")? {
             return Err(SYNTAX);
@@ -52,7 +52,7 @@ pub(super) fn get_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     }
     let value = draft.string(&words[0])?;
     match expiry {
-        ExpiryOption::Null => {}
+        ExpiryOption::Unset => {}
         ExpiryOption::Keep => drop(draft.expire(&words[0], Expires::Never)),
         ExpiryOption::Expires(expires) => drop(draft.expire(&words[0], expires)),
     }
@@ -61,7 +61,7 @@ pub(super) fn get_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let (key, value) = (&words[0], string(&words[1])?);
-    let (mut absent, mut present, mut returns, mut expiry) = (false, false, false, ExpiryOption::Null);
+    let (mut absent, mut present, mut returns, mut expiry) = (false, false, false, ExpiryOption::Unset);
     let mut options = words[2..].iter();
     while let Some(option) = options.next() {
         let flags = [("NX", &mut absent), ("XX", &mut present), ("GET", &mut returns)];
@@ -78,7 +78,7 @@ pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let is_written = (!absent || !draft.exists(key)) && (!present || draft.exists(key));
     if is_written {
         match expiry {
-            ExpiryOption::Null => draft.set(key, value, Expires::Never),
+            ExpiryOption::Unset => draft.set(key, value, Expires::Never),
             ExpiryOption::Keep => draft.replace(key, value),
             ExpiryOption::Expires(expires) => draft.set(key, value, expires),
         }

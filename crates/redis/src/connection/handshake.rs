@@ -34,10 +34,10 @@ impl Connection<'_> {
         }
     }
 
-    /// Authenticates with a token. The user name before it is ignored, because the token contains it.
+    /// Authenticates with a token. The user name argument is ignored, because the token contains the name.
     fn authenticate(&mut self, token: &[u8]) -> Result<(), Refusal> {
         if !self.accepted.is_among_users() {
-            // Passwords are ignored, but they do not replace a certificate.
+            // Without a users file, any password is accepted, but it does not replace a client certificate.
             let refused =
                 |failure: Failure| format!("WRONGPASS {}, which no password replaces", failure.reason);
             return self.accepted.rights().map(drop).map_err(|failure| Refusal(refused(failure).into()));

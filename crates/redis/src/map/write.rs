@@ -63,7 +63,7 @@ fn client_expected(expected: &Expected) -> client::Expected {
     }
 }
 
-/// The time to live that all operations share, if they are puts without conditions.
+/// The TTL that all operations share, if all are puts and there are no conditions. `Some(None)` means no expiry.
 fn shared_ttl(txn: &Txn) -> Option<Option<NonZeroU64>> {
     let mut ttls = txn
         .then
@@ -146,8 +146,8 @@ impl Map {
         Ok(deleted.deleted)
     }
 
-    /// Adds a log entry, because a key whose time has passed expires only with the next one. The leader's clock decides,
-    /// so that a lock is not taken from its owner too early.
+    /// Commits an empty transaction, because an overdue key expires only when the next log entry is applied. The
+    /// leader's clock decides, so that a lock is not taken from its owner too early.
     pub(crate) async fn advance_time(&self, overdue: Bytes) -> Result<(), MapError> {
         let request = self.client.txn().when(overdue, client::Expected::Absent);
         // The transaction changes no key, so even an unknown outcome is reported as not applied.

@@ -8,10 +8,10 @@ use mlua::{Function, Lua, MultiValue, Table, Value};
 /// The parser does not accept a greater nesting depth.
 const DECODE_DEPTH_MAX: usize = 127;
 
-/// The maximum values of the settings for sparse lists.
+/// The upper limit of `sparse_ratio` and `sparse_from`.
 const SPARSE_MAX: usize = 1 << 30;
 
-/// How NaN and infinity are encoded, which JSON cannot represent.
+/// How to encode NaN and infinity, which JSON cannot represent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum InvalidNumbers {
     Refuse,
@@ -20,8 +20,8 @@ pub(super) enum InvalidNumbers {
 }
 
 pub(super) struct JsonSettings {
-    /// A list is sparse if it is longer than `sparse_from`, and more than `sparse_ratio` times as long as the number of
-    /// its elements. It is refused, or converted to an object.
+    /// Whether a sparse list is converted to an object instead of rejected. A list is sparse if its length exceeds both
+    /// `sparse_from` and `sparse_ratio` times the number of its elements.
     pub(super) converts_sparse: bool,
     pub(super) sparse_ratio: usize,
     pub(super) sparse_from: usize,
@@ -30,6 +30,7 @@ pub(super) struct JsonSettings {
     /// The number of significant digits.
     pub(super) digits: usize,
     pub(super) invalid_numbers: InvalidNumbers,
+    /// Has no effect. Scripts can only set it and read it back.
     keeps_buffer: bool,
     /// Whether decoded lists get `list_mark` as their metatable, so that empty ones are encoded as lists again.
     pub(super) marks_lists: bool,
@@ -53,7 +54,7 @@ impl JsonSettings {
     }
 }
 
-/// Sets a switch to an argument, if there is one.
+/// Updates a boolean setting if an argument is given. Returns the current value.
 fn switch(setting: &mut bool, argument: Option<&Value>) -> mlua::Result<Value> {
     match argument {
         None | Some(Value::Nil) => {}
@@ -65,7 +66,7 @@ fn switch(setting: &mut bool, argument: Option<&Value>) -> mlua::Result<Value> {
     Ok(Value::Boolean(*setting))
 }
 
-/// Sets a number to an argument, if there is one.
+/// Updates a numeric setting if an argument is given. Returns the current value.
 fn number(setting: &mut usize, argument: Option<&Value>, min: usize, max: usize) -> mlua::Result<Value> {
     let requested = match argument {
         None | Some(Value::Nil) => None,

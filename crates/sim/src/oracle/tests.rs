@@ -1,4 +1,4 @@
-//! Each guarantee is broken once, and must be reported.
+//! Each test violates a guarantee, and checks that the oracle reports it.
 
 use bytes::Bytes;
 
@@ -116,7 +116,7 @@ fn two_entries_at_one_index_are_detected_when_applied() {
 }
 
 #[test]
-fn promises_and_applies_before_the_write_are_detected() {
+fn acknowledging_applying_or_voting_before_the_sync_is_detected() {
     let mut oracle = Oracle::new(3, 3);
     oracle.appends(A, &write(vec![entry(1, 1, "a")])).unwrap();
     assert_violates(oracle.acknowledges_entries(A, Term(1), LogIndex(1), false), "durable before promised");

@@ -9,11 +9,11 @@ use super::environment::Spread;
 use super::faults::{Class, Crash, Fault, MembersChange, Planned, Target};
 use crate::time::Time;
 
-/// Kinds that use random numbers of their own, so that they do not affect the other faults.
+/// Fault classes with their own random number generators, so that they do not affect the other faults.
 pub(super) const DRAWN_SEPARATELY: [Class; 2] = [Class::Upgrades, Class::Wipes];
 
-/// Draws servers that lose their disks one after another, in some runs only: either at any time, or while the cluster
-/// forms and soon after.
+/// Draws up to three disk wipes in sequence, in one run out of six unless `often` is set. They start either at any
+/// time, or while the cluster forms and soon after.
 pub(super) fn wipes(rng: &mut Rng, nodes: u64, until: Time, often: bool) -> Vec<Planned> {
     if !often && rng.u32(..6) > 0 {
         return Vec::new();

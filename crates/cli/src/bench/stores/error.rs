@@ -1,4 +1,4 @@
-//! Errors of the other stores.
+//! Errors of the stores that are benchmarked for comparison: etcd and Redis.
 
 /// Why a request to a store failed.
 #[derive(Debug, thiserror::Error)]
