@@ -58,7 +58,7 @@ pub(crate) struct Watch {
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..), conflicts_with = "new")]
     after: Option<u64>,
 
-    /// End after so many lines
+    /// Exit after this many lines
     #[arg(long, value_name = "COUNT", value_parser = clap::value_parser!(u64).range(1..))]
     limit: Option<u64>,
 

@@ -145,7 +145,7 @@ impl Client {
         loop {
             match attempts.call(request, target, 0).await {
                 Ok(response) => return Ok(response),
-                Err(failed) => attempts.retry(&failed.of_read()).await?,
+                Err(failed) => attempts.retry(&failed.without_effect()).await?,
             };
         }
     }

@@ -114,8 +114,8 @@ impl Failed {
         Self { next: Next::Elsewhere, retry_after: Duration::ZERO, ..self }
     }
 
-    /// The same failure for a read, which changes nothing.
-    pub(crate) fn of_read(self) -> Self {
+    /// The same failure for a call that changes nothing, such as a read.
+    pub(crate) fn without_effect(self) -> Self {
         Self { maybe_applied: false, ..self }
     }
 }

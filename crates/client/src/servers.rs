@@ -92,7 +92,7 @@ impl Server {
             Self::Remote(link) => request.over_network(link, until).await,
             Self::Local(local) => local.call(request, until).await,
         };
-        if C::FAILURE_IS_HARMLESS { response.map_err(Failed::of_read) } else { response }
+        if C::FAILURE_IS_HARMLESS { response.map_err(Failed::without_effect) } else { response }
     }
 
     /// Makes a call and returns its messages. The server in this process must send the first one by `until`.

@@ -80,7 +80,7 @@ impl Core {
             "heartbeats must be more frequent than elections"
         );
         let Restored { hard_state, base, terms, last, state, applied, state_invalid, memberships } = restored;
-        assert!(applied <= last || hard_state.damaged, "applied {applied} behind the end of the log {last}");
+        assert!(applied <= last || hard_state.damaged, "applied {applied} is past the end of the log {last}");
         assert!(memberships.first().is_some_and(|first| first.0 == base.index), "no membership at {base:?}");
         let log = LogView::new(base, terms, last, config.cache_bytes);
         let mut rng = fastrand::Rng::with_seed(config.seed);

@@ -16,7 +16,7 @@ Examples:
     raftmap-torture --rounds 20
   Ten minutes of kills and power cuts, as root:
     raftmap-torture --minutes 10 --faults kill,power
-  Two hundred rounds with membership changes in each, next to other faults:
+  Two hundred rounds with membership changes in each, in addition to other faults:
     raftmap-torture --rounds 200 --always members
   Half an hour at half of the maximum load with a fault every ten seconds, to see whether memory or disk use grows:
     raftmap-torture --soak 30";

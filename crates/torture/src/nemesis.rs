@@ -36,7 +36,7 @@ pub enum Class {
     Clock,
     /// Cut the power: what was not synced is lost.
     Power,
-    /// Add, remove and replace servers, next to other faults.
+    /// Add, remove and replace servers, in addition to other faults.
     Members,
 }
 

@@ -8,7 +8,7 @@ use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
-use super::dial::{Calls, DialError, dial};
+use super::dial::{Channel, DialError, dial};
 use super::endpoint::Endpoint;
 use super::runtime::TaskRuntime;
 use super::security::Secured;
@@ -25,7 +25,7 @@ pub(super) struct Connection {
     runtime: Arc<TaskRuntime>,
     state: Mutex<State>,
     /// Further connections to the same server, opened while there are too many long calls for one.
-    extra: Mutex<Vec<Weak<Calls>>>,
+    extra: Mutex<Vec<Weak<Channel>>>,
     reachability: RwLock<Reachability>,
     /// Whether this server was the leader and another one has replaced it.
     superseded: watch::Sender<bool>,
@@ -37,7 +37,7 @@ pub(super) struct Connection {
 
 #[derive(Default)]
 struct State {
-    calls: Option<Arc<Calls>>,
+    calls: Option<Arc<Channel>>,
     /// When and why the last attempt to connect failed. All callers that waited for that attempt get this error.
     failed: Option<(Instant, DialError)>,
 }
@@ -46,28 +46,28 @@ struct State {
 #[derive(Default)]
 struct Reachability {
     /// The open connection, if any.
-    calls: Weak<Calls>,
+    calls: Weak<Channel>,
     /// When the client started to connect, unless it has succeeded since.
     connecting_since: Option<Instant>,
 }
 
 /// A connection with a permit for one long call. Keep it until the call has ended.
 pub(crate) struct LongCalls {
-    calls: Arc<Calls>,
+    calls: Arc<Channel>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl LongCalls {
-    fn on(calls: Arc<Calls>) -> Option<Self> {
+    fn on(calls: Arc<Channel>) -> Option<Self> {
         let permit = Arc::clone(&calls.long_permits).try_acquire_owned().ok()?;
         Some(Self { calls, _permit: permit })
     }
 }
 
 impl Deref for LongCalls {
-    type Target = Calls;
+    type Target = Channel;
 
-    fn deref(&self) -> &Calls {
+    fn deref(&self) -> &Channel {
         &self.calls
     }
 }
@@ -116,7 +116,7 @@ impl Connection {
         change(&mut self.reachability.write().unwrap_or_else(PoisonError::into_inner));
     }
 
-    pub(super) async fn calls(&self) -> Result<Arc<Calls>, Failed> {
+    pub(super) async fn calls(&self) -> Result<Arc<Channel>, Failed> {
         let began = Instant::now();
         let mut state = self.state.lock().await;
         if let Some(calls) = &state.calls
@@ -169,7 +169,7 @@ impl Connection {
     }
 
     /// Connects on the client's runtime. Stops if the caller stops waiting.
-    async fn dial(&self) -> Result<Calls, DialError> {
+    async fn dial(&self) -> Result<Channel, DialError> {
         let (endpoint, secured) = (self.endpoint.clone(), self.secured.clone());
         let mut dialing = JoinSet::new();
         dialing.spawn_on(async move { dial(&endpoint, secured.as_deref()).await }, &self.runtime.handle());
@@ -187,7 +187,7 @@ impl Connection {
     }
 
     /// Stops using a broken connection. The next call opens another one.
-    pub(super) async fn discard(&self, broken: &Arc<Calls>) {
+    pub(super) async fn discard(&self, broken: &Arc<Channel>) {
         let mut state = self.state.lock().await;
         if state.calls.as_ref().is_some_and(|calls| Arc::ptr_eq(calls, broken)) {
             state.calls = None;

@@ -77,7 +77,7 @@ impl Transport {
 const LONG_CALLS_MAX: usize = 128;
 
 /// One open connection, as the generated gRPC clients that make calls on it.
-pub(crate) struct Calls {
+pub(crate) struct Channel {
     /// Permits for long calls.
     pub(super) long_permits: Arc<Semaphore>,
     /// Whether any call on this connection has succeeded.
@@ -105,14 +105,14 @@ pub(super) enum DialError {
 }
 
 /// Connects to `endpoint`, and creates the clients.
-pub(super) async fn dial(endpoint: &Endpoint, secured: Option<&Secured>) -> Result<Calls, DialError> {
+pub(super) async fn dial(endpoint: &Endpoint, secured: Option<&Secured>) -> Result<Channel, DialError> {
     let transport = transport(endpoint, secured).await?;
     let headers = secured.map(|secured| secured.headers.clone()).unwrap_or_default();
     let config = ClientConfig::new(endpoint.uri(secured.is_some()))
         .with_protocol(Protocol::Grpc)
         .with_default_headers(headers)
         .with_default_max_message_size(MESSAGE_BYTES_MAX);
-    Ok(Calls {
+    Ok(Channel {
         long_permits: Arc::new(Semaphore::new(LONG_CALLS_MAX)),
         has_succeeded: AtomicBool::new(false),
         map: MapClient::new(transport.clone(), config.clone()),

@@ -26,7 +26,7 @@ use tokio::sync::Notify;
 use tokio::time::Instant;
 
 use super::connection::{Connection, LongCalls};
-use super::dial::Calls;
+use super::dial::Channel;
 use super::endpoint::Endpoint;
 use super::pending::PendingCalls;
 use super::runtime::TaskRuntime;
@@ -62,7 +62,7 @@ const WRITE_GROUP_MIN: usize = 128;
 /// A server that the client knows.
 pub(crate) struct Link {
     connection: Arc<Connection>,
-    /// The pending calls of the shared stream. In contrast, `Calls` is an open connection with its gRPC clients.
+    /// The pending calls of the shared stream.
     calls: Arc<PendingCalls>,
     runtime: Arc<TaskRuntime>,
     deprioritized_until: Mutex<Option<Instant>>,
@@ -190,7 +190,7 @@ impl Link {
     pub(crate) async fn call<T>(
         &self,
         until: Instant,
-        call: impl AsyncFnOnce(&Calls, CallOptions) -> Result<T, ConnectError>,
+        call: impl AsyncFnOnce(&Channel, CallOptions) -> Result<T, ConnectError>,
     ) -> Result<T, Failed> {
         self.call_on(self.connection.calls(), until, Duration::ZERO, call).await
     }
@@ -198,10 +198,10 @@ impl Link {
     /// Like [`Self::call`], over the connection that `connect` returns. The server may hold the call for up to `wait`.
     async fn call_on<T>(
         &self,
-        connect: impl Future<Output = Result<impl Deref<Target = Calls>, Failed>>,
+        connect: impl Future<Output = Result<impl Deref<Target = Channel>, Failed>>,
         until: Instant,
         wait: Duration,
-        call: impl AsyncFnOnce(&Calls, CallOptions) -> Result<T, ConnectError>,
+        call: impl AsyncFnOnce(&Channel, CallOptions) -> Result<T, ConnectError>,
     ) -> Result<T, Failed> {
         let began = Instant::now();
         let mut sent = false;
@@ -224,7 +224,7 @@ impl Link {
 
     /// Converts the error of a call. If the first call on a connection fails because the server is overloaded, the
     /// server has no room for the connection, but another one may.
-    fn failed(&self, calls: &Calls, error: &ConnectError) -> Failed {
+    fn failed(&self, calls: &Channel, error: &ConnectError) -> Failed {
         let failed = failed_call(self.server(), error);
         let is_full =
             failed.cause.code == Some(Code::OVERLOADED) && !calls.has_succeeded.load(Ordering::Relaxed);
@@ -232,7 +232,7 @@ impl Link {
     }
 
     /// The connection for a separate call.
-    pub(crate) async fn calls(&self) -> Result<Arc<Calls>, Failed> {
+    pub(crate) async fn calls(&self) -> Result<Arc<Channel>, Failed> {
         self.connection.calls().await
     }
 
@@ -245,7 +245,7 @@ impl Link {
     pub(crate) fn messages<V, M>(
         &self,
         opened: Result<ServerStream<Incoming, V>, ConnectError>,
-        calls: impl Deref<Target = Calls> + Send + 'static,
+        calls: impl Deref<Target = Channel> + Send + 'static,
     ) -> Result<MessageStream<M>, Failed>
     where
         V: MessageView<'static, Owned = M> + Send + 'static,

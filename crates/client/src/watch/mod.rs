@@ -232,7 +232,7 @@ async fn forward(
     while let Some(message) = messages.next().await {
         let message = match message {
             Ok(message) => message,
-            Err(failed) => return Some(failed.of_read()),
+            Err(failed) => return Some(failed.without_effect()),
         };
         interruption.end();
         let Some(changes) = resume.receive(message) else { continue };
@@ -246,7 +246,7 @@ async fn forward(
             }
         }
     }
-    Some(Failed::lost(messages.server().name(), "the server ended the watch").of_read())
+    Some(Failed::lost(messages.server().name(), "the server ended the watch").without_effect())
 }
 
 /// A running watch. Read its changes with [`Self::next_changes`] or as a [`Stream`]. If a server fails, the watch

@@ -12,7 +12,7 @@ use hyper::body::{Body, Incoming};
 use raftmap_state::validate::InvalidRequest;
 use tokio::time::{timeout, timeout_at};
 
-use super::budget::Share;
+use super::budget::Reservation;
 use super::encoded::SizeLimit;
 use crate::api::{Code, Failure};
 
@@ -36,7 +36,7 @@ pub(super) async fn take(
     body: &mut Incoming,
     framed: bool,
     limit: SizeLimit,
-    share: &Share,
+    share: &Reservation,
 ) -> Result<Bytes, Failure> {
     let mut received = Received::default();
     match fill(&mut received, body, framed, limit, share).await {
@@ -53,7 +53,7 @@ async fn fill(
     body: &mut Incoming,
     framed: bool,
     limit: SizeLimit,
-    share: &Share,
+    share: &Reservation,
 ) -> Result<(), Failure> {
     let prefix_bytes = if framed { PREFIX_BYTES } else { 0 };
     let body_max = limit.encoded_bytes.saturating_add(prefix_bytes);

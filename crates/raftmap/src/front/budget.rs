@@ -16,13 +16,13 @@ use crate::api::{Code, Failure};
 pub(super) struct Budget {
     limit: usize,
     held: AtomicUsize,
-    /// Locked by the first waiter in [`Share::grow_within`], so that released memory is assigned in order.
+    /// Locked by the first waiter in [`Reservation::grow_within`], so that released memory is assigned in order.
     queue: Mutex<()>,
     released: Notify,
 }
 
 /// The part of the budget that one request or stream holds. It is released on drop.
-pub(super) struct Share {
+pub(super) struct Reservation {
     budget: Arc<Budget>,
     bytes: AtomicUsize,
 }
@@ -44,12 +44,12 @@ impl Budget {
         }
     }
 
-    pub(super) fn share(self: &Arc<Self>) -> Arc<Share> {
-        Arc::new(Share { budget: Arc::clone(self), bytes: AtomicUsize::new(0) })
+    pub(super) fn share(self: &Arc<Self>) -> Arc<Reservation> {
+        Arc::new(Reservation { budget: Arc::clone(self), bytes: AtomicUsize::new(0) })
     }
 }
 
-impl Share {
+impl Reservation {
     /// Reserves `bytes` more.
     ///
     /// # Errors
@@ -105,7 +105,7 @@ impl Share {
     }
 }
 
-impl Drop for Share {
+impl Drop for Reservation {
     fn drop(&mut self) {
         self.budget.release(*self.bytes.get_mut());
     }

@@ -17,7 +17,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::{CallerRights, ProtectedNode};
-use super::budget::{Budget, Share};
+use super::budget::{Budget, Reservation};
 use super::config::ClientPortConfig;
 use super::gate::Admitted;
 use super::meters::{Kind, Meters};
@@ -304,6 +304,6 @@ pub(super) fn caller_rights(ctx: &RequestContext) -> CallerRights<'_> {
 }
 
 /// The memory that is reserved for the request and its response.
-pub(super) fn share(ctx: &RequestContext) -> &Arc<Share> {
+pub(super) fn share(ctx: &RequestContext) -> &Arc<Reservation> {
     &Admitted::of(ctx).share
 }

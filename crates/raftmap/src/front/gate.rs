@@ -21,7 +21,7 @@ use hyper::body::Incoming;
 use tower_service::Service;
 
 use super::access::Caller;
-use super::budget::{Budget, Share};
+use super::budget::{Budget, Reservation};
 use super::client_text::excerpt;
 use super::config::ClientPortConfig;
 use super::encoded::{EncodedSizes, SizeLimit};
@@ -40,7 +40,7 @@ pub(super) struct Admitted {
     /// The time at which the caller stops waiting.
     pub(super) deadline: Instant,
     /// The memory that is reserved for the request and its response.
-    pub(super) share: Arc<Share>,
+    pub(super) share: Arc<Reservation>,
 }
 
 impl Admitted {
@@ -173,7 +173,7 @@ impl<D: Dispatcher> Gate<D> {
         protocol: Option<RequestProtocol>,
         caller: &Caller,
         body: &mut Incoming,
-        share: &Share,
+        share: &Reservation,
     ) -> Result<CheckedRequest, Failure> {
         let path = call_path(&parts.uri);
         let unsupported = |reason: String| Err(Failure::not_applied(Code::Unsupported, reason));

@@ -17,7 +17,7 @@ use tracing::{debug, info};
 
 use super::accept::set_socket_options;
 use super::access::{Admission, Caller};
-use super::budget::{Budget, Share};
+use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
 use super::meters::{GaugeGuard, Kind, Meters};
@@ -64,7 +64,7 @@ pub struct AcceptedConnection {
     meters: Arc<Meters>,
     tracer: Tracer,
     trust: Trust,
-    share: Arc<Share>,
+    share: Arc<Reservation>,
     _counted: GaugeGuard,
     _permit: ConnectionPermit,
 }

@@ -44,7 +44,7 @@ use self::request::{FinishedRequest, RunningRequest};
 use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::{CallerRights, ReturnedKeys, filter_response};
-use super::budget::Share;
+use super::budget::Reservation;
 use super::calls::{Calls, unsent};
 use super::config::PipelineLimits;
 use super::convert::Input;
@@ -71,7 +71,7 @@ const CONCURRENT_READS_MIN: usize = 16;
 pub(super) fn open<N: ReadAndWrite>(
     calls: Arc<Calls<N>>,
     caller: &Caller,
-    share: &Arc<Share>,
+    share: &Arc<Reservation>,
     requests: InboundStream<v1::PipelineRequest>,
 ) -> ServiceStream<v1::PipelineResponse> {
     let (sender, receiver) = mpsc::unbounded_channel();
@@ -120,7 +120,7 @@ struct StreamTask<N> {
     sender: mpsc::UnboundedSender<Result<SizedResponse, ConnectError>>,
     unsent: Arc<Unsent>,
     /// The stream's share of the memory budget, for running requests and unsent responses.
-    share: Arc<Share>,
+    share: Arc<Reservation>,
     bytes_in_flight: usize,
     gets_in_flight: usize,
     /// Includes writes that are not submitted yet.
@@ -454,7 +454,7 @@ struct Unsent {
 struct Responses {
     receiver: mpsc::UnboundedReceiver<Result<SizedResponse, ConnectError>>,
     unsent: Arc<Unsent>,
-    share: Arc<Share>,
+    share: Arc<Reservation>,
     /// A response that did not fit into the last message, or the error that ends the stream.
     held_back: Option<Result<SizedResponse, ConnectError>>,
     /// Size of the last message. It counts as unsent until the next one is requested.

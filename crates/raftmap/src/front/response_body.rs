@@ -11,7 +11,7 @@ use connectrpc::ConnectRpcBody;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use hyper::body::{Body, Frame, SizeHint};
 
-use super::budget::Share;
+use super::budget::Reservation;
 
 /// Maximum size of the pieces that a connection receives. HTTP/2 buffers a whole piece as soon as the client's window
 /// has room for one byte. With small pieces, nearly all of what a slow client does not read stays here, where it is
@@ -61,11 +61,11 @@ pub(super) struct ResponseBody {
     content: Content,
     /// The rest of a frame that is sent in pieces.
     rest: Bytes,
-    _share: Arc<Share>,
+    _share: Arc<Reservation>,
 }
 
 impl ResponseBody {
-    pub(super) fn new(content: impl Into<Content>, share: Arc<Share>) -> Self {
+    pub(super) fn new(content: impl Into<Content>, share: Arc<Reservation>) -> Self {
         Self { content: content.into(), rest: Bytes::new(), _share: share }
     }
 

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::CallerRights;
-use super::budget::{Budget, Share};
+use super::budget::{Budget, Reservation};
 use super::calls::Calls;
 use super::meters::{GaugeGuard, Kind, Meters};
 use super::sizes::Counted;
@@ -47,7 +47,7 @@ const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
 /// later, so that it uses no memory meanwhile.
 async fn next_message(
     pages: &mut WatchPages,
-    share: &Share,
+    share: &Reservation,
     bytes_max: usize,
     idle: Duration,
 ) -> Result<(v1::WatchResponse, usize), Failure> {
@@ -81,7 +81,7 @@ pub(super) async fn page<N: ReadAndWrite>(
     caller_rights: CallerRights<'_>,
     request: v1::WatchRequest,
     arrival: &Arrival,
-    share: &Share,
+    share: &Reservation,
 ) -> Result<v1::WatchResponse, Failure> {
     let (map, input, wait) = convert::watch(request, arrival)?;
     let ranges = input.watch.ranges.clone();
@@ -142,7 +142,7 @@ struct Messages {
     meters: Arc<Meters>,
     stop: CancellationToken,
     budget: Arc<Budget>,
-    share: Arc<Share>,
+    share: Arc<Reservation>,
     /// Size of the last message. It counts as unsent until the next one is requested.
     unsent_bytes: usize,
     /// How long to wait for changes before the next keepalive.

@@ -145,7 +145,7 @@ fn start_threads(
     let formation =
         FormationKeeper { file: Arc::new(log.formation()), inbox: inbox.clone(), failstop: failstop.clone() };
     let (log, mut threads) = start_log(config, shared, log)?;
-    let (changes, state_thread) = start_state(config, shared, worker, dirs.clone(), current)?;
+    let (state_jobs, state_thread) = start_state(config, shared, worker, dirs.clone(), current)?;
     threads.push(state_thread);
     let snapshots = SnapshotFetcher {
         peers: Arc::clone(peers),
@@ -162,7 +162,7 @@ fn start_threads(
     let handles = DriverHandles {
         tick: config.tick,
         log,
-        changes,
+        state_jobs,
         state: shared.state.clone(),
         formation,
         peers: Arc::clone(peers),
@@ -243,8 +243,8 @@ fn start_state(
         },
         failstop: failstop.clone(),
     };
-    let (changes, run) = StateQueue::new(keeper, Threading::for_cores(config.cores));
-    Ok((changes, failstop.spawn("state", run)?))
+    let (state_jobs, run) = StateQueue::new(keeper, Threading::for_cores(config.cores));
+    Ok((state_jobs, failstop.spawn("state", run)?))
 }
 
 impl StateObserver for Watches {

@@ -290,9 +290,9 @@ pub(super) struct Outbox {
 
 /// The limits of an [`Outbox`].
 #[derive(Clone, Copy, Debug)]
-pub(super) struct OutboxLimits {
-    pub(super) messages: usize,
-    pub(super) bytes: usize,
+struct OutboxLimits {
+    messages: usize,
+    bytes: usize,
 }
 
 #[derive(Debug, Default)]
@@ -326,7 +326,7 @@ pub(super) enum Outgoing {
 }
 
 impl Outbox {
-    pub(super) fn new(limits: OutboxLimits) -> Self {
+    fn new(limits: OutboxLimits) -> Self {
         Self { limits, queue: Mutex::default(), filled: Notify::new(), refused: CancellationToken::new() }
     }
 

@@ -39,8 +39,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 pub(crate) struct DriverHandles {
     pub(crate) tick: Duration,
     pub(crate) log: LogQueues,
-    /// The queue for changes to the state machine.
-    pub(crate) changes: StateQueue,
+    /// The queue of the state machine.
+    pub(crate) state_jobs: StateQueue,
     pub(crate) state: StateSlot,
     pub(crate) formation: FormationKeeper,
     pub(crate) peers: Arc<Peers>,
@@ -253,11 +253,11 @@ impl Driver {
                 Effect::Apply(entries) => self.committed.push(entries),
                 Effect::PersistState => {
                     self.apply()?;
-                    self.handles.changes.send(StateJob::Persist);
+                    self.handles.state_jobs.send(StateJob::Persist);
                 }
                 Effect::Install { state, position: _ } => {
                     self.apply()?;
-                    self.handles.changes.send(StateJob::Install(state));
+                    self.handles.state_jobs.send(StateJob::Install(state));
                 }
                 Effect::FetchSnapshot { from, at_least } => self.handles.snapshots.fetch(from, at_least),
                 Effect::CancelSnapshot => self.handles.snapshots.cancel(),
@@ -266,9 +266,9 @@ impl Driver {
                     drop(self.handles.log.fetches.send(FetchRequest { purpose, from, to, max_bytes }));
                 }
                 Effect::Await { number, awaited } => {
-                    self.handles.changes.send(StateJob::Await(number, awaited));
+                    self.handles.state_jobs.send(StateJob::Await(number, awaited));
                 }
-                Effect::Forget { number } => self.handles.changes.forget(number),
+                Effect::Forget { number } => self.handles.state_jobs.forget(number),
                 Effect::Send { to, batch } => self.handles.peers.send(to, batch),
                 Effect::RefusePeer { peer, reason, kind } => {
                     self.handles.peers.refuse(peer, Refusal { reason, kind });
@@ -310,7 +310,7 @@ impl Driver {
     }
 
     fn apply(&mut self) -> Result<(), NodeError> {
-        self.committed.drain(..).try_for_each(|entries| self.handles.changes.apply(entries))
+        self.committed.drain(..).try_for_each(|entries| self.handles.state_jobs.apply(entries))
     }
 
     fn now(&self) -> Now {

@@ -285,18 +285,18 @@ impl fmt::Debug for Callback {
 ///
 /// If the driver woke each caller itself, each wake-up would take a system call. The callers would also run one by
 /// one, so that their connection would send each response in a system call of its own.
-pub(super) struct Relay(UnboundedReceiver<(Box<Reply>, Response)>);
+struct Relay(UnboundedReceiver<(Box<Reply>, Response)>);
 
 impl Relay {
     /// Routes the replies of `requests` through a new relay.
-    pub(super) fn of<T>(requests: Vec<(T, Reply)>) -> (Vec<(T, Reply)>, Self) {
+    fn of<T>(requests: Vec<(T, Reply)>) -> (Vec<(T, Reply)>, Self) {
         let (sender, receiver) = mpsc::unbounded_channel();
         let relayed = |(request, reply)| (request, Reply::Relayed(Box::new(reply), sender.clone()));
         (requests.into_iter().map(relayed).collect(), Self(receiver))
     }
 
     /// Runs until all replies are completed or dropped.
-    pub(super) async fn run(mut self) {
+    async fn run(mut self) {
         while let Some((reply, response)) = self.0.recv().await {
             reply.send(response);
             self.deliver_all();
