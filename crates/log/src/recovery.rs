@@ -35,7 +35,7 @@ pub(crate) struct ScannedLog {
     pub(crate) from: ReadFrom,
     /// How the log ends.
     pub(crate) ending: Ending,
-    /// The base from which the log must be restarted, because the current base or entries after it are damaged.
+    /// If set, cutting the log at the damage is not enough: it must be restarted at this base, without entries.
     pub(crate) restart_from: Option<Base>,
     /// The last segment with any data.
     pub(crate) last_used: u64,
@@ -210,8 +210,11 @@ impl<D: Disk> Scan<'_, D> {
         }
     }
 
-    /// Builds the result. The log must be restarted if damage affected its base, or if entries are missing that no
-    /// readable base covers. `first` is the lowest segment.
+    /// Builds the result. `first` is the lowest segment. The log must be restarted, without entries, in two cases:
+    ///
+    /// - A base record is readable after the damage. Cutting would lose it, so the log restarts at that base.
+    /// - Entries at the start are missing, and no base covers them. The log restarts at the last base that was read,
+    ///   or else at index 0.
     fn into_result(self, first: u64, missing: Missing, stopped_at: (u64, u32), survey: Survey) -> ScannedLog {
         let Self { replay, at, marked, from, .. } = self;
         let end = (at.generation, at.place);

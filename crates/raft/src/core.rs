@@ -474,6 +474,7 @@ impl Core {
 
     // Requests.
 
+    /// Records which request proposed the entry at `index`, to report its outcome later.
     pub(crate) fn expect_proposal(&mut self, index: LogIndex, ctx: Ctx) {
         self.proposals.push_back((index, ctx));
     }

@@ -73,7 +73,8 @@ impl Transport {
     }
 }
 
-/// How many long calls may use one connection. A server handles 256 requests at a time on each.
+/// How many long calls (watches and waiting transactions) may use one connection; further ones open another. A server
+/// handles 256 requests at a time on each, so this leaves room for other calls.
 const LONG_CALLS_MAX: usize = 128;
 
 /// One open connection, as the generated gRPC clients that make calls on it.

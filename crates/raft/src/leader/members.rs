@@ -55,8 +55,8 @@ impl Leader {
         if voters.is_empty() || !voters.is_disjoint(learners) {
             return Err(ChangeRefusal::InvalidMembership);
         }
-        // An uncommitted membership may be rolled back, which would leave the next one without its base. Until an
-        // entry of this term is committed, that also holds for the membership of an earlier leader (scenario 28).
+        // A change builds on the current membership, so that must be committed: otherwise it may be rolled back. Until
+        // an entry of this term is committed, that also holds for the membership of an earlier leader (scenario 28).
         let settled = core.commit() >= self.noop_index && core.membership_index() <= core.commit();
         if !settled || current.is_joint() || self.transfer.is_some() {
             return Err(ChangeRefusal::Busy);
@@ -123,8 +123,8 @@ impl Leader {
         });
     }
 
-    /// Whether this leader is no longer a voter and that is committed. A leader that never was a voter first commits
-    /// an entry of its term, so that a voter can take over.
+    /// Whether this leader is not a voter and that is committed. A non-voter can be elected (`Core::may_campaign`).
+    /// It first commits an entry of its term, so that a voter can take over.
     pub(super) fn is_removed_leader(&self, core: &Core) -> bool {
         let membership = core.membership();
         let settled = core.commit() >= self.noop_index && core.membership_index() <= core.commit();

@@ -50,7 +50,7 @@ pub struct BackupHeader {
     pub server: NodeId,
     /// The last entry that it contains. Its index is the revision.
     pub position: LogPosition,
-    /// Cluster time at that entry, in milliseconds since the Unix epoch.
+    /// Log time at that entry, in milliseconds; see "Times" in docs/format.md.
     pub log_time_ms: u64,
     /// When the backup was made, by the clock of that machine, in milliseconds since the Unix epoch.
     pub made_at_ms: u64,

@@ -53,6 +53,7 @@ pub(super) fn get_ex(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let value = draft.string(&words[0])?;
     match expiry {
         ExpiryOption::Unset => {}
+        // For `GETEX`, this option is `PERSIST`, which removes the expiry time.
         ExpiryOption::Keep => drop(draft.expire(&words[0], Expires::Never)),
         ExpiryOption::Expires(expires) => drop(draft.expire(&words[0], expires)),
     }
