@@ -25,8 +25,9 @@ use super::tables::{Ingestion, Tables, TablesView};
 use super::{Engine, Ingest, Row, RowChange, Snapshot};
 use crate::space::DiskSpace;
 
-/// The minimum and maximum size of a layer.
-const LAYER_BYTES: RangeInclusive<u64> = 16 << 20..=64 << 20;
+/// The minimum and maximum size of a layer. Each compaction of the log seals a layer, too. The maximum usually holds all
+/// rows between two of them, so that they become one table instead of a large and a small one.
+const LAYER_BYTES: RangeInclusive<u64> = 16 << 20..=96 << 20;
 /// Between these limits, a layer has this fraction of the size of all tables. Its rows are spread over the whole key
 /// range, so each layer is merged with most tables. The fewer layers there are, the less is merged per row.
 const LAYER_FRACTION: u64 = 16;
@@ -148,7 +149,7 @@ impl Ingest for DiskIngest<'_> {
     type Engine = DiskEngine;
 
     fn add(&mut self, key: Bytes, value: Bytes) -> Result<(), EngineError> {
-        self.rows.add(key, Some(value))
+        self.rows.add(&key, Some(&value))
     }
 
     fn finish(self) -> Result<DiskEngine, EngineError> {
@@ -236,6 +237,6 @@ mod tests {
     fn layers_grow_with_the_tables_within_bounds() {
         assert_eq!(layer_bytes(0), 16 << 20);
         assert_eq!(layer_bytes(1 << 29), 32 << 20);
-        assert_eq!(layer_bytes(1 << 40), 64 << 20);
+        assert_eq!(layer_bytes(1 << 40), 96 << 20);
     }
 }

@@ -12,7 +12,7 @@ use super::recent::{Layer, Recent};
 /// The maximum number of sealed layers that wait for the disk. Beyond it, commits wait.
 const SEALED_MAX: usize = 2;
 /// With this many runs of tables, layers wait until some runs are merged.
-const RUNS_MAX: usize = 16;
+const RUNS_MAX: usize = 24;
 /// More runs than this mean that merging has stopped working, which is an error. See [`super::tables`] for what
 /// would happen at 256.
 const RUNS_ERROR: usize = 128;

@@ -120,12 +120,15 @@ impl Recent {
     /// Seals the newest layer, unless it is empty. Must be called between two commits.
     pub(super) fn seal(&self) -> bool {
         let mut state = self.state();
-        let has_rows = !state.newest.read().by_key.is_empty();
-        if has_rows {
-            let sealed = std::mem::take(&mut state.newest);
+        let count = state.newest.read().by_key.len();
+        if count > 0 {
+            // The next layer will probably have as many rows. Growing its hash table would delay commits.
+            let by_key = IndexMap::with_capacity_and_hasher(count, RandomState::default());
+            let next = Layer { rows: RwLock::new(Rows { by_key, ..Rows::default() }) };
+            let sealed = std::mem::replace(&mut state.newest, Arc::new(next));
             state.sealed.push(sealed);
         }
-        has_rows
+        count > 0
     }
 
     /// The size that the rows will have in tables, in bytes.

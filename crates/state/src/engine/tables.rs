@@ -24,6 +24,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use lsm_tree::compaction::Leveled;
+use lsm_tree::config::PinningPolicy;
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, Guard as _, SequenceNumberCounter, Slice};
 use rustix::fs::statvfs;
 
@@ -33,7 +34,7 @@ use super::files::{FileCheck, WrittenFile};
 use super::flusher::{Freed, Store};
 use super::options::DiskOptions;
 use super::recent::{Layer, Recent};
-use super::upkeep::{Extent, Merge, Needs, Room, TableStats};
+use super::upkeep::{Extent, Merge, Needs, Room, TABLE_BYTES, TableStats};
 use super::write_behind::{MergeWriteBehind, WriteBehind};
 use crate::space::DiskSpace;
 
@@ -50,8 +51,6 @@ const EARLIER_TREE: &str = "keyspaces/1";
 const EARLIER_OTHER_FILES: [&str; 2] = ["keyspaces", "version"];
 const EARLIER_JOURNAL: &str = "jnl";
 
-/// The size of tables when all are merged, in bytes; the same as in other merges.
-const TABLE_BYTES: u64 = 64 << 20;
 /// With this many runs, tables are merged even if the disk is nearly full: more runs would soon make the tree
 /// unreadable.
 const RUNS_TO_FORCE_MERGE: usize = 64;
@@ -197,7 +196,7 @@ impl Tables {
                 let metadata = &table.metadata;
                 stats.rows += metadata.item_count;
                 stats.removed += metadata.tombstone_count;
-                let key = |key: &Slice| Bytes::from(key.clone());
+                let key = |key: &Slice| Bytes::copy_from_slice(key);
                 let (first, last) = (key(metadata.key_range.min()), key(metadata.key_range.max()));
                 extents.push(Extent { first, last, bytes: metadata.file_size });
             }
@@ -248,7 +247,10 @@ impl Tables {
         let watermark = self.open_views.watermark(&self.visible);
         let leveled = Leveled::default();
         let merged = match merge {
-            Merge::Regular => self.tree.compact(Arc::new(leveled), watermark),
+            Merge::Regular { level_tables } => {
+                let levels = leveled.with_l0_threshold(level_tables).with_table_target_size(TABLE_BYTES);
+                self.tree.compact(Arc::new(levels), watermark)
+            }
             Merge::All => self.tree.major_compact(TABLE_BYTES, watermark),
             // With this threshold every level counts as too large, and the last of them is merged first.
             Merge::Part { table_bytes } => {
@@ -280,7 +282,7 @@ impl Tables {
         let mut rows = self.ingest()?;
         for table in all_but_last {
             for number in 0..count {
-                rows.add(divider(table, number), None)?;
+                rows.add(&divider(table, number), None)?;
             }
         }
         rows.finish()?;
@@ -290,7 +292,7 @@ impl Tables {
         let runs = above_bytes / table_bytes.max(1) + 1;
         for _ in first.len() as u64 + 1..runs {
             let mut rows = self.ingest()?;
-            rows.add(divider(&all_but_last[0], 0), None)?;
+            rows.add(&divider(&all_but_last[0], 0), None)?;
             rows.finish()?;
         }
         Ok(())
@@ -308,16 +310,17 @@ impl Store for Tables {
     /// Adds the rows of a layer as tables, in one atomic step.
     fn add(&self, layer: &Layer) -> Result<(), EngineError> {
         let mut rows = self.ingest()?;
-        layer.try_for_each(|key, value| rows.add(key, value.cloned()))?;
+        layer.try_for_each(|key, value| rows.add(key, value.map(|value| &value[..])))?;
         rows.finish()?;
         *locked(&self.needs) = self.stats().needs();
         Ok(())
     }
 
     fn merge_some(&self) -> Result<bool, EngineError> {
-        let has_many_runs = self.runs() >= RUNS_TO_FORCE_MERGE;
-        let next = self.stats().next_merge(&self.room()?);
-        next.or(has_many_runs.then_some(Merge::Regular)).map_or(Ok(false), |merge| self.merge(merge))
+        let (stats, room) = (self.stats(), self.room()?);
+        let regular = Merge::Regular { level_tables: stats.level_tables(&room) };
+        let forced = (self.runs() >= RUNS_TO_FORCE_MERGE).then_some(regular);
+        stats.next_merge(&room).or(forced).map_or(Ok(false), |merge| self.merge(merge))
     }
 
     fn free_space(&self) -> Result<Freed, EngineError> {
@@ -388,7 +391,7 @@ impl TablesView {
         }
         let value =
             self.tables.tree.get(key, self.at).map_err(|error| EngineError::new("read a key", error))?;
-        Ok(value.map(Bytes::from))
+        Ok(value.map(Bytes::from_owner))
     }
 
     /// The rows from `start` (inclusive) to `end` (exclusive). `start` must be less than `end`.
@@ -400,7 +403,7 @@ impl TablesView {
         self.tables.tree.range(start..end, self.at, None).map(|guard| {
             let (key, value): (Slice, Slice) =
                 guard.into_inner().map_err(|error| EngineError::new("read a range", error))?;
-            Ok((key.into(), value.into()))
+            Ok((Bytes::copy_from_slice(&key), Bytes::from_owner(value)))
         })
     }
 }
@@ -432,9 +435,8 @@ pub(super) struct Ingestion<'a> {
 
 impl Ingestion<'_> {
     /// Adds a row; `None` marks it as removed.
-    pub(super) fn add(&mut self, key: impl Into<Slice>, value: Option<Bytes>) -> Result<(), EngineError> {
-        let key = key.into();
-        self.write_behind.add(key.len() + value.as_ref().map_or(0, Bytes::len));
+    pub(super) fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError> {
+        self.write_behind.add(key.len() + value.map_or(0, <[u8]>::len));
         let added = match value {
             Some(value) => self.rows.write(key, value),
             None => self.rows.write_tombstone(key),
@@ -464,6 +466,11 @@ fn open_tree(path: &Path, cache_bytes: u64) -> Result<(AnyTree, SequenceNumberCo
     let (next, visible) = (SequenceNumberCounter::default(), SequenceNumberCounter::default());
     let config = Config::new(path, next.clone(), visible.clone());
     let config = config.use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)));
+    // The whole filter or index of a table has hundreds of KiB. A read would load all of it whenever the cache has
+    // dropped it.
+    let config = config.filter_block_partitioning_policy(PinningPolicy::all(true));
+    // Dividers are written to the first levels, where a partitioned index would store one more copy of each.
+    let config = config.index_block_partitioning_policy(PinningPolicy::new([false, false, true]));
     let config = config.with_compaction_filter_factory(Some(Arc::new(MergeWriteBehind(path.to_owned()))));
     let tree = config.open().map_err(|error| EngineError::new("open tables", error))?;
     let first_unused = tree.get_highest_seqno().map_or(0, |highest| highest + 1);

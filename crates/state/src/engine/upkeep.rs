@@ -11,12 +11,15 @@
 //! last level    ─────────  ─────────  ────────────
 //! ```
 
+use std::ops::RangeInclusive;
+
 use bytes::Bytes;
 
-/// lsm-tree merges the first level when it has this many tables, and lets the next level grow to this size. See
-/// `Leveled::default`.
-const FIRST_LEVEL_TABLES: usize = 4;
-const LEVEL_BYTES: u64 = 256 << 20;
+/// The size of the tables that merges write, in bytes.
+pub(super) const TABLE_BYTES: u64 = 64 << 20;
+/// [`TableStats::level_tables`] is the size of all tables divided by `BYTES_PER_LEVEL_TABLE`, within `LEVEL_TABLES`.
+const LEVEL_TABLES: RangeInclusive<u8> = 4..=12;
+const BYTES_PER_LEVEL_TABLE: u64 = 128 << 20;
 
 /// The largest size for which all tables are merged at once while there is enough disk space. No other merge can run
 /// meanwhile, so writes would have to wait.
@@ -39,8 +42,9 @@ const PARTS_MAX: u64 = 256;
 /// last level.
 const SLICE_BYTES_MIN: u64 = 64 << 10;
 const SLICES_MAX: u64 = 256;
-/// The maximum number of runs in the first level when slices are written. Smaller slices need more runs for lsm-tree to
-/// merge that level first.
+/// The maximum number of runs (sets of tables written together) in the first level when slices are written. To make
+/// lsm-tree merge that level first, [`super::tables`] adds a filler run for each slice of the level above the last one.
+/// So a slice has at least that level's size divided by this.
 const SLICE_RUNS: u64 = 96;
 
 /// The key range of a table, and its size on disk.
@@ -65,7 +69,10 @@ pub(super) struct TableStats {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Merge {
     /// The merge that lsm-tree would do next.
-    Regular,
+    Regular {
+        /// See [`TableStats::level_tables`].
+        level_tables: u8,
+    },
     /// Merges all tables into the last level.
     All,
     /// Writes the tables of the first level as tables of this size above the last level. None of them overlaps more
@@ -165,11 +172,25 @@ impl TableStats {
     /// The next merge after writes, or a smaller one if there is no space for it. `None`: there is no space for that
     /// either.
     pub(super) fn next_merge(&self, room: &Room) -> Option<Merge> {
-        if room.is_enough_for(self.regular_merge_bytes()) {
-            Some(Merge::Regular)
+        let level_tables = self.level_tables(room);
+        if room.is_enough_for(self.regular_merge_bytes(level_tables)) {
+            Some(Merge::Regular { level_tables })
         } else {
             self.next_part(room)
         }
+    }
+
+    /// The number of tables at which the first level is merged; the next level grows to as many full tables. With larger
+    /// levels, each row is rewritten less often, but reads search more tables, and merges need more space. So the
+    /// levels grow with the data, and shrink again as the disk fills.
+    pub(super) fn level_tables(&self, room: &Room) -> u8 {
+        // Larger levels must not make the disk count as nearly full. So half of the space must be enough to slice
+        // them. Slicing n bytes writes n, and n / SLICE_RUNS of filler for each table of the last level.
+        let last_tables = self.levels.last().map_or(0, Vec::len) as u64;
+        let spare_bytes = if room.is_low { 0 } else { room.merge_bytes_max() / 2 };
+        let bytes = self.bytes().min(spare_bytes / (SLICE_RUNS + last_tables) * SLICE_RUNS);
+        let tables = u8::try_from(bytes / BYTES_PER_LEVEL_TABLE).unwrap_or(u8::MAX);
+        tables.clamp(*LEVEL_TABLES.start(), *LEVEL_TABLES.end())
     }
 
     /// The next merge of a few tables. `None`: there is no space for it, or nothing to merge.
@@ -201,7 +222,8 @@ impl TableStats {
         let (first, above, last) = self.split()?;
         let (above_bytes, bytes) = (bytes_of(above), bytes_of(first) + bytes_of(above));
         let table_bytes = (bytes / SLICES_MAX).max(SLICE_BYTES_MIN).max(above_bytes / SLICE_RUNS);
-        // [`super::tables`] adds this much data so that slices end where tables do.
+        // lsm-tree starts a new table only after `table_bytes`. So that a slice ends where a table of the last level
+        // does, `Tables::divide` adds that much filler there.
         let bytes = bytes + table_bytes * last.len() as u64;
         (last.len() > 1).then_some(Slices { table_bytes, bytes })
     }
@@ -232,17 +254,18 @@ impl TableStats {
     }
 
     /// The most that the next regular merge reads and therefore writes, in bytes.
-    pub(super) fn regular_merge_bytes(&self) -> u64 {
+    fn regular_merge_bytes(&self, level_tables: u8) -> u64 {
+        let level_bytes = TABLE_BYTES * u64::from(level_tables);
         let Some((fresh, settled)) = self.levels.split_first() else { return 0 };
         let mut bytes = 0;
-        if fresh.len() >= FIRST_LEVEL_TABLES {
+        if fresh.len() >= usize::from(level_tables) {
             let next = settled.iter().position(|level| !level.is_empty());
             let next_bytes = next.map_or(0, |next| bytes_of(&settled[next]));
             // lsm-tree does not merge into a full last level, but starts the level above it.
-            let begins_level = next == settled.len().checked_sub(1) && next_bytes > LEVEL_BYTES;
+            let begins_level = next == settled.len().checked_sub(1) && next_bytes > level_bytes;
             bytes = bytes_of(fresh) + if begins_level { 0 } else { next_bytes };
         }
-        for pair in settled.windows(2).filter(|pair| bytes_of(&pair[0]) > LEVEL_BYTES) {
+        for pair in settled.windows(2).filter(|pair| bytes_of(&pair[0]) > level_bytes) {
             bytes = bytes.max(smallest_merge_bytes(&pair[0], &pair[1]).unwrap_or(0));
         }
         bytes
@@ -290,7 +313,7 @@ mod tests {
     #[test]
     fn the_size_of_a_regular_merge_is_predicted() {
         let fresh = |tables: usize| vec![table("a", "z", 16); tables];
-        let bytes = |levels| stats(levels, 1, 0).regular_merge_bytes() / MIB;
+        let bytes = |levels| stats(levels, 1, 0).regular_merge_bytes(4) / MIB;
         assert_eq!(bytes([fresh(3), vec![], vec![table("a", "z", 64)]]), 0, "nothing is merged yet");
         assert_eq!(bytes([fresh(4), vec![], vec![table("a", "z", 64)]]), 64 + 64);
         assert_eq!(bytes([fresh(4), vec![], vec![table("a", "z", 300)]]), 64, "a new level is started");
@@ -298,7 +321,23 @@ mod tests {
         let upper = vec![table("a", "e", 200), table("f", "g", 60), table("h", "z", 60)];
         let lower = vec![table("a", "c", 64), table("d", "k", 64), table("l", "z", 64)];
         assert_eq!(bytes([vec![], upper, lower]), 60 + 64, "f to g, into d to k");
-        assert_eq!(TableStats::default().regular_merge_bytes(), 0);
+        assert_eq!(TableStats::default().regular_merge_bytes(4), 0);
+    }
+
+    #[test]
+    fn levels_grow_with_the_data_while_the_disk_has_space() {
+        let with = |mib| stats([vec![table("a", "z", 30); 6], vec![], vec![table("a", "z", mib)]], 1, 0);
+        let tables = |mib, free| with(mib).level_tables(&room(free, false));
+        assert_eq!([0, 459, 460, 1_356, 90_000].map(|mib| tables(mib, 900_000)), [4, 4, 5, 12, 12]);
+        assert_eq!([3_300, 3_200, 1_500, 1_400, 0].map(|free| tables(2_000, free)), [12, 11, 5, 4, 4]);
+        assert_eq!(with(2_000).level_tables(&room(9_000, true)), 4, "the reserve is not for larger levels");
+        let copied = stats([vec![], vec![], vec![table("a", "z", 64); 480]], 1, 0);
+        assert_eq!([5_000, 19_000].map(|free| copied.level_tables(&room(free, false))), [4, 12]);
+        assert_eq!(with(2_000).next_merge(&room(9_000, false)), Some(Merge::Regular { level_tables: 12 }));
+        let merge_mib = |mib, tables| with(mib).regular_merge_bytes(tables) / MIB;
+        assert_eq!(merge_mib(300, 7), 0, "the first level is not full");
+        assert_eq!(merge_mib(300, 6), 180 + 300, "the last level is not full");
+        assert_eq!(merge_mib(300, 4), 180, "a new level starts above the last one");
     }
 
     #[test]
@@ -317,7 +356,7 @@ mod tests {
         let whole = stats([fresh(), vec![], last()], 1, 0);
         assert_eq!(
             [336, 335, 145].map(|free| next(&whole, free)),
-            [Some(Merge::Regular), Some(slice), Some(slice)]
+            [Some(Merge::Regular { level_tables: 4 }), Some(slice), Some(slice)]
         );
         assert_eq!(next(&whole, 144), None);
         let above = vec![table("b", "c", 2), table("d", "k", 2), table("r", "s", 2)];

@@ -203,7 +203,7 @@ fn earlier_database(log: &Server<MemoryEngine>, applied: usize, directory: &Path
     let mut tables = keyspace.start_ingestion().unwrap();
     for row in rows.range(&[], &[0xFF]) {
         let (key, value) = row.unwrap();
-        tables.write(key, value).unwrap();
+        tables.write(&key[..], &value[..]).unwrap();
     }
     tables.finish().unwrap();
     for n in 0..150_u32 {
