@@ -11,8 +11,13 @@ use super::recent::{Layer, Recent};
 
 /// The maximum number of sealed layers that wait for the disk. Beyond it, commits wait.
 const SEALED_MAX: usize = 2;
-/// With this many runs of tables, layers wait until some runs are merged.
-const RUNS_MAX: usize = 24;
+/// Beyond this many runs of tables, each layer is delayed, so that writes slow down to the pace of the merges. One merge
+/// can take a minute, and requests would time out if they had to wait for its end.
+const RUNS_WITHOUT_DELAY: usize = 16;
+const DELAY_PER_RUN: Duration = Duration::from_millis(250);
+const DELAY_MAX: Duration = Duration::from_secs(3);
+/// With this many runs, layers wait until some runs are merged.
+const RUNS_MAX: usize = 60;
 /// More runs than this mean that merging has stopped working, which is an error. See [`super::tables`] for what
 /// would happen at 256.
 const RUNS_ERROR: usize = 128;
@@ -173,6 +178,12 @@ impl Progress {
     fn has_room_for_a_run(&self) -> bool {
         self.runs < RUNS_MAX || !self.may_need_merge
     }
+
+    /// How long the next layer waits for merges to catch up.
+    fn delay(&self) -> Duration {
+        let excess = if self.may_need_merge { self.runs.saturating_sub(RUNS_WITHOUT_DELAY) } else { 0 };
+        DELAY_PER_RUN.saturating_mul(u32::try_from(excess).unwrap_or(u32::MAX)).min(DELAY_MAX)
+    }
 }
 
 impl Shared {
@@ -203,6 +214,11 @@ impl Shared {
             let ready =
                 |progress: &Progress| progress.sealed > progress.flushed && progress.has_room_for_a_run();
             let progress = self.wait_for(ready);
+            let delay = progress.delay();
+            let waited = self.changed.wait_timeout_while(progress, delay, |progress| {
+                progress.failed.is_none() && !progress.closing && !progress.delay().is_zero()
+            });
+            let (progress, _) = waited.unwrap_or_else(PoisonError::into_inner);
             if progress.closing || progress.failed.is_some() {
                 return Ok(());
             }
@@ -479,37 +495,42 @@ mod tests {
         assert_eq!(checks, POSTPONED_MAX as usize - 1);
     }
 
-    /// Each layer adds a run, and each merge removes one.
-    #[test]
-    fn layers_wait_while_too_many_runs_are_not_merged() {
+    /// Seals a layer while the store has `runs` runs. Each merge waits for a message to the sender, and removes one run.
+    /// The receiver gets a message when the layer is written.
+    fn seal_beside(runs: usize) -> (Sender<()>, Receiver<()>) {
         let merge = |store: &TestStore| {
             store.wait()?;
             store.add_runs(-1)?;
             Ok(true)
         };
         let (store, proceed) = TestStore::new(|store| store.add_runs(1), merge);
-        let recent = Arc::new(Recent::default());
-        let (sender, receiver) = channel();
-        let flusher = Arc::new(Flusher::start(Arc::clone(&recent), store.clone()).expect("threads"));
-        // Dropped before the flusher, whose threads wait for it.
-        let proceed = proceed;
-        let sealer = Arc::clone(&flusher);
+        *store.runs.lock().unwrap() = runs;
+        let (sender, written) = channel();
         thread::spawn(move || {
-            for _ in 0..RUNS_MAX + 3 {
-                recent.commit(&[(Bytes::from_static(b"k"), None)]);
-                sealer.seal();
-                sealer.wait_for_all().expect("written in time");
-                sender.send(()).expect("the test is running");
-            }
+            let flusher = Flusher::start(with_a_row(), store).expect("threads");
+            flusher.seal();
+            flusher.wait_for_all().expect("the store works");
+            sender.send(()).expect("the test is running");
         });
-        for _ in 0..RUNS_MAX {
-            receiver.recv_timeout(TIMEOUT).expect("there is room");
-        }
-        for _ in 0..3 {
-            assert!(receiver.recv_timeout(SHORT_TIME).is_err(), "the next one waits");
-            assert_eq!(store.runs(), RUNS_MAX);
-            proceed.send(()).expect("it merges");
-            receiver.recv_timeout(TIMEOUT).expect("there is room again");
-        }
+        (proceed, written)
+    }
+
+    #[test]
+    fn layers_are_delayed_during_a_long_merge_but_do_not_wait_for_its_end() {
+        let began = Instant::now();
+        let (_proceed, written) = seal_beside(RUNS_WITHOUT_DELAY + 2);
+        written.recv_timeout(TIMEOUT).expect("no merge is needed");
+        assert!(began.elapsed() >= 2 * DELAY_PER_RUN);
+        let delay = |runs, may_need_merge| Progress { runs, may_need_merge, ..Progress::default() }.delay();
+        assert_eq!([16, 17, 59].map(|runs| delay(runs, true)), [Duration::ZERO, DELAY_PER_RUN, DELAY_MAX]);
+        assert_eq!(delay(59, false), Duration::ZERO, "waiting would not help");
+    }
+
+    #[test]
+    fn layers_wait_while_too_many_runs_are_not_merged() {
+        let (proceed, written) = seal_beside(RUNS_MAX);
+        assert!(written.recv_timeout(DELAY_MAX + SHORT_TIME).is_err(), "the layer waits");
+        proceed.send(()).expect("it merges");
+        written.recv_timeout(TIMEOUT).expect("there is room again");
     }
 }
