@@ -44,7 +44,12 @@ fn corrupt_tables(world: &World, id: NodeId, offset: impl Fn(u64) -> u64) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => continue,
             Err(error) => panic!("{error}"),
         };
-        let (at, mut byte) = (offset(file.metadata().unwrap().len()), [0]);
+        let length = file.metadata().unwrap().len();
+        // The server has only just created this file, for a table that it has not written.
+        if length == 0 {
+            continue;
+        }
+        let (at, mut byte) = (offset(length), [0]);
         file.read_exact_at(&mut byte, at).unwrap();
         file.write_all_at(&[byte[0] ^ 0x10], at).unwrap();
     }
