@@ -3,6 +3,7 @@
 //! Batches need not be durable at once, since the log is. After a crash, the engine has the state after *some* batch,
 //! at or after the last [`Engine::persist`], and the log is applied again from there. A batch is never visible in part.
 
+mod directory;
 mod disk;
 mod error;
 mod files;
@@ -18,12 +19,12 @@ mod write_behind;
 
 use bytes::Bytes;
 
+pub use self::directory::shadow;
 pub use self::disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
 pub use self::error::EngineError;
 pub use self::files::FileCheck;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
 pub use self::options::DiskOptions;
-pub use self::tables::shadow;
 
 /// A row that a batch sets (`Some`) or removes (`None`).
 pub type RowChange = (Bytes, Option<Bytes>);
