@@ -73,7 +73,7 @@ impl ManPages {
             let path = folder.join(format!("{}.1", command.get_display_name().unwrap_or(command.get_name())));
             let mut file = OutFile::create(&path, true)?.with_mode(0o644)?;
             file.write(&page(command).map_err(failed)?)?;
-            file.place()?;
+            file.commit()?;
         }
         Ok(())
     }

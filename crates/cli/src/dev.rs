@@ -10,7 +10,7 @@ use clap::Args;
 use raftmap::ReadAndWrite;
 use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
 use raftmap::local_cluster::free_loopback_addresses;
-use raftmap::node::{self, FoundingMember, Node, NodeConfig, NodeId};
+use raftmap::node::{self, Node, NodeConfig, NodeId, ServerAddresses};
 use raftmap::observe::logs::{self, LogFormat};
 use raftmap_redis::RedisPort;
 use tempfile::TempDir;
@@ -154,7 +154,7 @@ impl Dev {
         let client = listener.local_addr().map_err(unusable)?;
         let peer = free_loopback_addresses(1).map_err(unusable)?[0];
         let member =
-            FoundingMember { node: ID, peer_address: peer.to_string(), client_address: client.to_string() };
+            ServerAddresses { node: ID, peer_address: peer.to_string(), client_address: client.to_string() };
         let cluster = CLUSTER.parse().expect("the constant is a valid cluster name");
         node::init(data, &cluster, ID, vec![member])?;
         Ok((listener, peer))

@@ -104,7 +104,7 @@ impl Failure {
     /// The failure of a restore, which created nothing.
     pub(crate) fn of_restore(file: &Path, error: RestoreError) -> Self {
         match error {
-            RestoreError::Backup(error) if error.is_of_file() => {
+            RestoreError::Backup(error) if error.is_invalid_file() => {
                 Self::Damaged(format!("{}: {error}\nNothing was restored.", file.display()))
             }
             RestoreError::SameCluster(_) | RestoreError::Generation(_) => Self::Usage(error.to_string()),

@@ -7,7 +7,7 @@ use std::time::Instant;
 use clap::{Args, ValueEnum};
 use data_encoding::BASE64;
 use indicatif::{ProgressBar, ProgressStyle};
-use raftmap::text::{Utf16, without_mark};
+use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
 use serde_json::{Map, Value, json};
 
@@ -160,9 +160,9 @@ impl Export {
             json!({ "file": self.out, "revision": revision, "keys": keys, "bytes": bytes, "seconds": seconds })
                 .to_string()
         } else {
-            let place = self.out.as_ref().map_or_else(String::new, |path| format!("{}: ", path.display()));
+            let path = self.out.as_ref().map_or_else(String::new, |path| format!("{}: ", path.display()));
             let keys = output::counted(*keys, "key");
-            format!("{place}revision {revision}, {keys}, {bytes} bytes, in {seconds:.2} s")
+            format!("{path}revision {revision}, {keys}, {bytes} bytes, in {seconds:.2} s")
         };
         super::backup::report(is_file, &text)
     }
@@ -277,8 +277,8 @@ impl Lines {
                 if entry.expires_at_ms.is_some() && !self.has_expiry {
                     return Err(Unsupported::Expiry);
                 }
-                for (place, cell) in [&entry.key, &entry.value].into_iter().enumerate() {
-                    if place > 0 {
+                for (index, cell) in [&entry.key, &entry.value].into_iter().enumerate() {
+                    if index > 0 {
                         line.push(b',');
                     }
                     let cell = self.encoding.encode(cell);
@@ -314,8 +314,8 @@ fn write_cell(cell: &[u8], line: &mut Vec<u8>) {
         return line.extend_from_slice(cell);
     }
     line.push(b'"');
-    for (place, part) in cell.split(|byte| *byte == b'"').enumerate() {
-        if place > 0 {
+    for (index, part) in cell.split(|byte| *byte == b'"').enumerate() {
+        if index > 0 {
             line.extend_from_slice(b"\"\"");
         }
         line.extend_from_slice(part);
@@ -333,7 +333,7 @@ fn unsupported_reason(entry: &Entry, line: &[u8], is_first: bool) -> Option<&'st
         // An import would regard it as part of the line break.
         () if entry.value.ends_with(b"\r") => Some("its value ends with a carriage return"),
         // An import would detect the wrong encoding.
-        () if is_first && (Utf16::of(line).is_some() || without_mark(line).len() < line.len()) => {
+        () if is_first && (Utf16::of(line).is_some() || strip_bom(line).len() < line.len()) => {
             Some("with its value, it looks like text in another encoding")
         }
         () => None,
@@ -374,9 +374,9 @@ mod tests {
         for (format, lines, supported) in
             [(OutputFormat::Tsv, Format::Tsv, 4), (OutputFormat::Jsonl, Format::Jsonl, entries.len())]
         {
-            for (place, entry) in entries.iter().enumerate() {
+            for (index, entry) in entries.iter().enumerate() {
                 let line = line(format, entry);
-                assert_eq!(line.is_ok(), place < supported, "{format:?} {entry:?} {line:?}");
+                assert_eq!(line.is_ok(), index < supported, "{format:?} {entry:?} {line:?}");
                 let Ok(line) = line else { continue };
                 let read: Vec<_> = ReadLines::new(&line[..], lines).map(Result::unwrap).collect();
                 let [read] = &read[..] else { panic!("{format:?} {entry:?}: {read:?}") };

@@ -8,7 +8,7 @@ use raftmap::node;
 use raftmap::tls::identity::ClusterName;
 use raftmap_client::cluster::{Member, MemberAddresses, Members};
 use raftmap_client::{Client, Identity, Security, Tls};
-use raftmap_log::{FoundingMember, Identity as ServerIdentity, RestoredFrom};
+use raftmap_log::{Identity as ServerIdentity, RestoredFrom, ServerAddresses};
 use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
 use serde_json::json;
 
@@ -54,7 +54,7 @@ pub(crate) struct Init {
     /// Initial member: its ID, and the HOST:PORT of its peer port and of its client port; repeat this for
     /// each member, or with --join, name only this server
     #[arg(long = "member", value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member, required = true)]
-    members: Vec<FoundingMember>,
+    members: Vec<ServerAddresses>,
 
     /// Prepare to join a running cluster, with the client addresses of one or more of its servers
     #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',')]
@@ -79,7 +79,7 @@ pub(super) fn parse_id(text: &str) -> Result<NodeId, String> {
     id.map(NodeId).ok_or_else(|| format!("{text:?} is not a server ID: use a number from 1"))
 }
 
-pub(super) fn parse_member(text: &str) -> Result<FoundingMember, String> {
+pub(super) fn parse_member(text: &str) -> Result<ServerAddresses, String> {
     let syntax_error = "use ID=PEER_ADDRESS,CLIENT_ADDRESS, for example 1=host1:7001,host1:7000";
     let (id, addresses) = text.split_once('=').ok_or(syntax_error)?;
     let (peer, client) = addresses.split_once(',').ok_or(syntax_error)?;
@@ -89,7 +89,7 @@ pub(super) fn parse_member(text: &str) -> Result<FoundingMember, String> {
     if peer == client {
         return Err(format!("{peer} cannot be both the peer port and the client port: use two ports"));
     }
-    Ok(FoundingMember {
+    Ok(ServerAddresses {
         node: parse_id(id)?,
         peer_address: peer.to_owned(),
         client_address: client.to_owned(),
@@ -151,7 +151,7 @@ impl Init {
         let known = client.cluster_members().await?;
         let initial_members: Vec<_> = known.initial_members.iter().map(to_founding_member).collect();
         let is_contact = |member: &&Member| member.id != id.0 && !member.peer_address.is_empty();
-        let contacts = known.members.iter().filter(is_contact).map(|member| FoundingMember {
+        let contacts = known.members.iter().filter(is_contact).map(|member| ServerAddresses {
             node: NodeId(member.id),
             peer_address: member.peer_address.clone(),
             client_address: member.client_address.clone(),
@@ -232,8 +232,8 @@ fn restored_from(known: &Members) -> Result<Option<RestoredFrom>, Failure> {
     Ok(Some(RestoredFrom { position, digest: u128::from_be_bytes(digest) }))
 }
 
-fn to_founding_member(member: &MemberAddresses) -> FoundingMember {
-    FoundingMember {
+fn to_founding_member(member: &MemberAddresses) -> ServerAddresses {
+    ServerAddresses {
         node: NodeId(member.id),
         peer_address: member.peer_address.clone(),
         client_address: member.client_address.clone(),

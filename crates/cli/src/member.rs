@@ -6,7 +6,7 @@ use clap::{Args, Subcommand};
 use data_encoding::HEXLOWER;
 use raftmap_client::cluster::{self, MemberAddresses, Members, Role};
 use raftmap_client::{Client, Error};
-use raftmap_log::FoundingMember;
+use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
 use serde_json::{Value, json};
 
@@ -66,7 +66,7 @@ pub(crate) struct List {
 struct Add {
     /// New server: its ID, and the HOST:PORT of its peer port and of its client port
     #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
-    member: FoundingMember,
+    member: ServerAddresses,
 
     #[command(flatten)]
     wait: Wait,
@@ -99,7 +99,7 @@ struct Replace {
 
     /// New server: its ID, and the HOST:PORT of its peer port and of its client port
     #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
-    member: FoundingMember,
+    member: ServerAddresses,
 
     #[command(flatten)]
     wait: Wait,
@@ -115,7 +115,7 @@ struct Replace {
 struct Move {
     /// Member: its ID, and the new HOST:PORT of its peer port and of its client port
     #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
-    member: FoundingMember,
+    member: ServerAddresses,
 
     #[command(flatten)]
     output_format: OutputFormat,
@@ -230,7 +230,7 @@ fn find(members: &Members, id: NodeId) -> Option<&cluster::Member> {
     members.members.iter().find(|member| member.id == id.0)
 }
 
-fn addresses(member: FoundingMember) -> MemberAddresses {
+fn addresses(member: ServerAddresses) -> MemberAddresses {
     MemberAddresses {
         id: member.node.0,
         peer_address: member.peer_address,
@@ -240,7 +240,7 @@ fn addresses(member: FoundingMember) -> MemberAddresses {
 
 async fn add_server(
     connect: &ConnectArgs,
-    member: FoundingMember,
+    member: ServerAddresses,
     replaces: Option<NodeId>,
     wait: &Wait,
     output_format: OutputFormat,
@@ -351,7 +351,7 @@ async fn remove_server(
 
 async fn change_addresses(
     connect: &ConnectArgs,
-    member: FoundingMember,
+    member: ServerAddresses,
     output_format: OutputFormat,
 ) -> Result<(), Failure> {
     let (id, client) = (member.node, connect.cluster_client().await?);

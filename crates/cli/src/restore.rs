@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use clap::Args;
 use raftmap::backup::{BackupHeader, BackupSummary, Origin, RestorePlan, generation_of, restore_in};
 use raftmap::tls::identity::ClusterName;
-use raftmap_log::FoundingMember;
+use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
 use serde_json::json;
 
@@ -49,7 +49,7 @@ pub(crate) struct Restore {
 
     /// Member of the new cluster: its ID, and the HOST:PORT of its peer port and of its client port
     #[arg(long = "member", value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member, required = true)]
-    members: Vec<FoundingMember>,
+    members: Vec<ServerAddresses>,
 
     /// Generation of the new cluster's revisions; by default, one more than the backup's
     ///

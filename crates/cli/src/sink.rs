@@ -39,7 +39,7 @@ impl Sink {
 
     pub(crate) fn finish(self) -> Result<(), Failure> {
         let is_file = self.is_file();
-        self.0.place().map_err(|error| write_failed(is_file, &error))
+        self.0.commit().map_err(|error| write_failed(is_file, &error))
     }
 }
 

@@ -302,8 +302,8 @@ fn reported_problem(member: &MemberView, view: &ClusterView) -> Option<String> {
         // Another note already says so.
         return None;
     }
-    if let Some(own) = own.filter(|own| !own.trouble.is_empty()) {
-        return Some(own.trouble.clone());
+    if let Some(own) = own.filter(|own| !own.problem.is_empty()) {
+        return Some(own.problem.clone());
     }
     // If a server does not run, it is obvious that others cannot connect to it.
     let is_relevant = |away: &&Away| !away.reason.is_empty() && (own.is_some() || away.refused);
@@ -412,7 +412,7 @@ mod tests {
         let away =
             |reason: &str, refused| [(NodeId(1), Away { ms: 1, reason: reason.to_owned(), refused })].into();
         let fine = member(1, Some(status(1, State::LEADER, 7)), None);
-        let unready = MemberStatus { trouble: "no majority".to_owned(), ..status(2, State::FOLLOWER, 7) };
+        let unready = MemberStatus { problem: "no majority".to_owned(), ..status(2, State::FOLLOWER, 7) };
         let view = ClusterView {
             leader: Some(NodeId(1)),
             term: 7,

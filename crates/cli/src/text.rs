@@ -13,8 +13,8 @@ pub(crate) const LINE_BYTES_MAX: usize = 96 << 20;
 /// image by mistake.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-/// Reads the next line, without its line break; `None` at the end. Reads only a little more than [`LINE_BYTES_MAX`] of
-/// longer lines.
+/// Reads the next line, without its line break; `None` at the end. Stops just after [`LINE_BYTES_MAX`] bytes, so that
+/// the caller can detect a line that is too long.
 pub(crate) fn read_line(reader: &mut impl BufRead) -> io::Result<Option<Vec<u8>>> {
     let mut line = Vec::new();
     if reader.take(LINE_BYTES_MAX as u64 + 2).read_until(b'\n', &mut line)? == 0 {

@@ -72,5 +72,5 @@ fn write(path: &Path, token: &str) -> Result<(), Failure> {
         error => error.into(),
     })?;
     file.write(format!("{token}\n").as_bytes())?;
-    Ok(file.place()?)
+    Ok(file.commit()?)
 }

@@ -205,7 +205,7 @@ impl StreamingCall for ScanRequest {
     type Message = ScanResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<ScanResponse>, Failed> {
-        let calls = link.calls().await?;
+        let calls = link.channel().await?;
         let opened = calls.map.scan(self.clone()).await;
         link.messages(opened, calls)
     }
@@ -223,7 +223,7 @@ impl StreamingCall for WatchRequest {
     type Message = WatchResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<WatchResponse>, Failed> {
-        let calls = link.long_calls().await?;
+        let calls = link.channel_for_long_call().await?;
         let opened = calls.map.watch(self.clone()).await;
         link.messages(opened, calls)
     }
@@ -241,7 +241,7 @@ impl StreamingCall for BackupRequest {
     type Message = BackupResponse;
 
     async fn over_network(&self, link: &Link) -> Result<MessageStream<BackupResponse>, Failed> {
-        let calls = link.calls().await?;
+        let calls = link.channel().await?;
         let opened = calls.cluster.backup(self.clone()).await;
         link.messages(opened, calls)
     }

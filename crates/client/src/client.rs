@@ -21,7 +21,7 @@ use crate::messages::Messages;
 use crate::network::{READS_MAX, Target, request_bytes};
 use crate::retry::{Failed, History, Next};
 use crate::servers::{Server, Servers};
-use crate::session::{Sequence, Sessions, WaitingSessions};
+use crate::session::{Sequence, SessionSlot, WaitingSessions};
 use crate::timeouts::{Timeouts, sending_time};
 use crate::write_limit::{IN_FLIGHT_BYTES_MAX, WriteLimit};
 
@@ -38,7 +38,7 @@ pub struct Client {
 struct Inner {
     servers: Servers,
     timeouts: Timeouts,
-    sessions: Sessions,
+    sessions: SessionSlot,
     /// Separate sessions for transactions that wait at their server.
     waiting: WaitingSessions,
     contended: Contended,
@@ -54,7 +54,7 @@ impl Client {
 
     pub(crate) fn new(servers: Servers, timeouts: Timeouts) -> Self {
         let (sessions, waiting, write_limit) =
-            (Sessions::default(), WaitingSessions::default(), WriteLimit::default());
+            (SessionSlot::default(), WaitingSessions::default(), WriteLimit::default());
         let contended = Contended::default();
         let inner = Inner { servers, timeouts, sessions, waiting, contended, write_limit };
         Self { inner: Arc::new(inner), map: Arc::default() }
@@ -151,7 +151,7 @@ impl Client {
     }
 
     /// Takes the next sequence number of the session. Opens a session if there is none, and waits if it is full.
-    async fn sequence(&self, sessions: &Sessions, attempts: &mut Attempts<'_>) -> Result<Sequence, Error> {
+    async fn sequence(&self, sessions: &SessionSlot, attempts: &mut Attempts<'_>) -> Result<Sequence, Error> {
         // A session belongs to the cluster, not to one map.
         let request = OpenSessionRequest::default();
         loop {
@@ -203,7 +203,7 @@ impl Client {
 
     async fn write_in(
         &self,
-        sessions: &Sessions,
+        sessions: &SessionSlot,
         request: &mut Request,
         timeouts: Timeouts,
     ) -> Result<Response, Error> {

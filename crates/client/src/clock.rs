@@ -33,7 +33,7 @@ impl Moment {
     }
 
     /// Waits until `self`. If the machine is suspended meanwhile, this returns within 100 ms after it resumes.
-    pub async fn reached(self) {
+    pub async fn wait(self) {
         loop {
             let left = self.left();
             if left.is_zero() {
@@ -116,7 +116,7 @@ pub(crate) mod tests {
             tokio::time::sleep(CHECK_INTERVAL / 2).await;
             suspend(hour);
         };
-        let waited = tokio::time::timeout(Duration::from_secs(60), end.reached());
+        let waited = tokio::time::timeout(Duration::from_secs(60), end.wait());
         assert!(tokio::join!(waited, wake).0.is_ok());
         assert!(began.elapsed() >= hour && end.left().is_zero());
     }

@@ -120,6 +120,6 @@ pub use scan::{Entries, Page, Pages, Scan};
 pub use timeouts::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_TIMEOUT, TIMEOUT_MAX};
 pub use txn::{CompareAndSwap, Expected, Operation, OperationResult, Swap, Txn, TxnAnswer};
 #[doc(hidden)]
-pub use validity::as_dates;
+pub use validity::explain_certificate_dates;
 pub use watch::{Change, ChangeKind, Changes, Mirror, MirrorRequest, Watch, Watching};
 pub use write::{Delete, DeleteMany, Deleted, DeletedMany, Put, PutMany, Written, WrittenMany};

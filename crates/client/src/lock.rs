@@ -170,8 +170,8 @@ const UNCONTENDED_WITHIN: Duration = Duration::from_millis(5);
 struct Attempt<'a> {
     client: &'a Client,
     key: &'a Bytes,
-    /// The key's value, if it is unique to this attempt: only then is it safe to delete the key. Otherwise the lock
-    /// expires. It is set to `None` once the outcome is known.
+    /// The value that this attempt writes, if no other attempt uses it: only then is it safe to delete the key. `None`
+    /// once the outcome is known, or if the caller chose the value; an abandoned lock is then left to expire.
     unique_value: Option<Bytes>,
 }
 
@@ -239,7 +239,7 @@ impl Held {
             let extend = Operation::extend(self.key.clone(), self.ttl);
             match self.txn().then(extend).timeout(until - sent).await {
                 Ok(answer) => return answer.succeeded.then_some(sent),
-                Err(_) => until.min(Moment::now() + RETRY_PAUSE).reached().await,
+                Err(_) => until.min(Moment::now() + RETRY_PAUSE).wait().await,
             }
         }
     }
@@ -301,7 +301,7 @@ impl Lock {
             tokio::select! {
                 // The sender is dropped with its runtime. Then the lock is not renewed any more.
                 changed = lease.changed() => if changed.is_err() { return },
-                () = until.reached() => {}
+                () = until.wait() => {}
             }
         }
     }
@@ -313,7 +313,7 @@ impl Lock {
         lease.is_lost || self.held.until(lease.renewed) <= Moment::now()
     }
 
-    /// When others can take the lock, unless it is renewed or was lost before.
+    /// The time at which the lease ends unless it is renewed. If the lock was lost, others may take it earlier.
     #[doc(hidden)]
     pub fn expires(&self) -> Moment {
         self.lease.borrow().renewed + self.held.ttl
@@ -350,10 +350,10 @@ async fn keep_renewed(held: Held, lease: watch::Sender<Lease>) {
             return;
         }
         let until = held.until(renewed);
-        (renewed + held.ttl / RENEWALS).reached().await;
+        (renewed + held.ttl / RENEWALS).wait().await;
         let renewed = tokio::select! {
             renewed = held.renew(until) => renewed,
-            () = until.reached() => None,
+            () = until.wait() => None,
         };
         lease.send_modify(|lease| match renewed {
             // Once `is_lost` was true, it must not become false again.

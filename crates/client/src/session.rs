@@ -17,7 +17,7 @@ use crate::retry::Failed;
 
 /// The client's session. It is opened by the first write, and again after the servers have forgotten it.
 #[derive(Default)]
-pub(crate) struct Sessions {
+pub(crate) struct SessionSlot {
     current: RwLock<Option<Arc<Session>>>,
     /// Locked by the task that opens a session, so that all others wait for it. Holds the last failure to open one,
     /// which all tasks that waited for it return as well.
@@ -27,33 +27,33 @@ pub(crate) struct Sessions {
 /// Sessions for transactions that wait at their server. Each has a session of its own, because later writes of a shared
 /// session would have to wait for it.
 #[derive(Default)]
-pub(crate) struct WaitingSessions(Mutex<Vec<Sessions>>);
+pub(crate) struct WaitingSessions(Mutex<Vec<SessionSlot>>);
 
 impl WaitingSessions {
     pub(crate) fn take(&self) -> WaitingSession<'_> {
         let free = self.0.lock().unwrap_or_else(PoisonError::into_inner).pop();
-        WaitingSession { all: self, sessions: free.unwrap_or_default() }
+        WaitingSession { all: self, slot: free.unwrap_or_default() }
     }
 }
 
 /// A session for one waiting transaction. It can be reused when this is dropped.
 pub(crate) struct WaitingSession<'a> {
     all: &'a WaitingSessions,
-    sessions: Sessions,
+    slot: SessionSlot,
 }
 
 impl Deref for WaitingSession<'_> {
-    type Target = Sessions;
+    type Target = SessionSlot;
 
-    fn deref(&self) -> &Sessions {
-        &self.sessions
+    fn deref(&self) -> &SessionSlot {
+        &self.slot
     }
 }
 
 impl Drop for WaitingSession<'_> {
     fn drop(&mut self) {
-        let sessions = std::mem::take(&mut self.sessions);
-        self.all.0.lock().unwrap_or_else(PoisonError::into_inner).push(sessions);
+        let slot = std::mem::take(&mut self.slot);
+        self.all.0.lock().unwrap_or_else(PoisonError::into_inner).push(slot);
     }
 }
 
@@ -120,7 +120,7 @@ impl Drop for Sequence {
     }
 }
 
-impl Sessions {
+impl SessionSlot {
     /// Takes the next sequence number of the current session. Calls `open` if there is none, and waits while the
     /// session is full.
     pub(crate) async fn sequence<F>(&self, open: impl Fn() -> F) -> Result<Sequence, Failed>
@@ -207,17 +207,17 @@ mod tests {
         Ok(OpenSessionResponse { session_id: 7, max_in_flight: 3, ..OpenSessionResponse::default() })
     }
 
-    async fn assert_full(sessions: &Sessions) {
-        let waiting = tokio::time::timeout(Duration::from_secs(5), sessions.sequence(opened));
+    async fn assert_full(slot: &SessionSlot) {
+        let waiting = tokio::time::timeout(Duration::from_secs(5), slot.sequence(opened));
         assert!(waiting.await.is_err(), "a sequence number beyond the limit was issued");
     }
 
     #[tokio::test(start_paused = true)]
     async fn the_acknowledgement_is_the_lowest_sequence_still_needed() {
-        let sessions = Sessions::default();
-        let first = sessions.sequence(opened).await.unwrap();
-        let second = sessions.sequence(opened).await.unwrap();
-        let third = sessions.sequence(opened).await.unwrap();
+        let slot = SessionSlot::default();
+        let first = slot.sequence(opened).await.unwrap();
+        let second = slot.sequence(opened).await.unwrap();
+        let third = slot.sequence(opened).await.unwrap();
         assert_eq!(third.tag(), SessionTag { session_id: 7, sequence: 3, acknowledged_below: 1 });
         drop(second);
         assert_eq!(third.tag().acknowledged_below, 1, "the first one is needed");
@@ -227,42 +227,42 @@ mod tests {
 
     #[tokio::test(start_paused = true)]
     async fn a_slow_write_delays_writes_too_far_ahead_of_it() {
-        let sessions = Sessions::default();
-        let slow = sessions.sequence(opened).await.unwrap();
+        let slot = SessionSlot::default();
+        let slow = slot.sequence(opened).await.unwrap();
         for _ in 0..2 {
-            drop(sessions.sequence(opened).await.unwrap());
+            drop(slot.sequence(opened).await.unwrap());
         }
-        assert_full(&sessions).await;
+        assert_full(&slot).await;
         drop(slow);
-        assert_eq!(sessions.sequence(opened).await.unwrap().tag().sequence, 4);
+        assert_eq!(slot.sequence(opened).await.unwrap().tag().sequence, 4);
     }
 
     #[tokio::test(start_paused = true)]
     async fn writes_waiting_for_a_forgotten_session_continue_in_the_next_one() {
-        let sessions = Arc::new(Sessions::default());
+        let slot = Arc::new(SessionSlot::default());
         let mut sequences = Vec::new();
         for _ in 0..3 {
-            sequences.push(sessions.sequence(opened).await.unwrap());
+            sequences.push(slot.sequence(opened).await.unwrap());
         }
         let waiting = tokio::spawn({
-            let sessions = Arc::clone(&sessions);
-            async move { sessions.sequence(opened).await.unwrap().tag() }
+            let slot = Arc::clone(&slot);
+            async move { slot.sequence(opened).await.unwrap().tag() }
         });
         tokio::task::yield_now().await;
-        sessions.forget(&sequences[0]);
+        slot.forget(&sequences[0]);
         assert_eq!(waiting.await.unwrap().sequence, 1);
     }
 
     #[tokio::test(start_paused = true)]
     async fn a_session_is_opened_once_for_all_waiting_writes() {
-        let sessions = Sessions::default();
+        let slot = SessionSlot::default();
         let openings = std::sync::atomic::AtomicU32::new(0);
         let open = || async {
             openings.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
             tokio::task::yield_now().await;
             opened().await
         };
-        let (a, b) = tokio::join!(sessions.sequence(open), sessions.sequence(open));
+        let (a, b) = tokio::join!(slot.sequence(open), slot.sequence(open));
         assert_ne!(a.unwrap().tag().sequence, b.unwrap().tag().sequence);
         assert_eq!(openings.into_inner(), 1);
     }

@@ -110,8 +110,9 @@ impl Operation {
         Self(operation::Operation::Rename(RenameEntry { key: key.into(), to: to.into() }))
     }
 
-    /// Sets a key and changes its elements, in which the Redis port stores large collections. The key keeps its expiry
-    /// time and its other elements. Use it to write what [`Scan::elements`](crate::Scan::elements) returns.
+    /// Sets the value of a key and applies `changes` to its elements. Elements are extra rows of a key, in which the
+    /// Redis port stores a large hash, set or sorted set. The key keeps its expiry time and its other elements. Use it
+    /// to write what [`Scan::elements`](crate::Scan::elements) returns.
     pub fn elements(key: impl Into<Bytes>, value: impl Into<Bytes>, changes: Bytes) -> Self {
         Self(operation::Operation::Elements(ElementsEntry { key: key.into(), value: value.into(), changes }))
     }

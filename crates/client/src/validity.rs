@@ -13,7 +13,7 @@ use crate::network::{Security, Tls};
 
 /// Rewrites a TLS error about a certificate that is not valid at present, with dates. `whose` names the owner of the
 /// certificate and `by` the owner of the clock, for example "the server's". Returns `None` for other errors.
-pub fn as_dates(error: &str, whose: &str, by: &str) -> Option<String> {
+pub fn explain_certificate_dates(error: &str, whose: &str, by: &str) -> Option<String> {
     let time_after = |prefix: &str| {
         let (_, rest) = error.split_once(prefix)?;
         let end = rest.find(|letter: char| !letter.is_ascii_digit()).unwrap_or(rest.len());
@@ -33,7 +33,7 @@ pub fn as_dates(error: &str, whose: &str, by: &str) -> Option<String> {
 
 /// Rewrites the error about a server's certificate.
 pub(crate) fn of_server(error: String) -> String {
-    as_dates(&error, "the server's", "this machine's").unwrap_or(error)
+    explain_certificate_dates(&error, "the server's", "this machine's").unwrap_or(error)
 }
 
 /// Rewrites the reason why servers rejected the client, if its certificate has expired.
@@ -41,7 +41,7 @@ pub(crate) fn of_client(reason: String, security: &Security) -> String {
     let alert = Error::AlertReceived(AlertDescription::CertificateExpired).to_string();
     let (Some(alert_start), Security::Tls(tls)) = (reason.find(&alert), security) else { return reason };
     let text = match own_certificate_error(tls) {
-        Some(error) => as_dates(&error, "the client", "this machine's"),
+        Some(error) => explain_certificate_dates(&error, "the client", "this machine's"),
         None => Some(
             "the server says that the client certificate is not valid now, but by this machine's clock it is: \
              compare the clocks"

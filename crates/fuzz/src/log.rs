@@ -3,7 +3,9 @@
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
-use raftmap_log::{FoundingMember, Identity, Log, LogOptions, MemDisk, MemDiskOptions, OpenError, Recovered};
+use raftmap_log::{
+    Identity, Log, LogOptions, MemDisk, MemDiskOptions, OpenError, Recovered, ServerAddresses,
+};
 use raftmap_raft::{
     Base, Entry, HardState, LogIndex, LogPosition, Membership, NodeId, Payload, StateId, Term, Write, WriteId,
 };
@@ -73,7 +75,7 @@ fn read_to_the_end(log: &Log<MemDisk>, last: LogIndex) {
 /// Writes a log with a few batches in two segments, a sync mark, a truncation and two base records. The second base
 /// makes the first segment obsolete. If `cut` is set, that segment is removed.
 fn fill(disk: &MemDisk, cut: bool) {
-    let members = (1..=3).map(|id| FoundingMember {
+    let members = (1..=3).map(|id| ServerAddresses {
         node: NodeId(id),
         peer_address: format!("server-{id}:7001"),
         client_address: format!("server-{id}:7000"),

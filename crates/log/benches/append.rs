@@ -6,7 +6,7 @@ use std::thread::JoinHandle;
 use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
-use raftmap_log::{FoundingMember, Identity, Log, LogOptions, RealDisk};
+use raftmap_log::{Identity, Log, LogOptions, RealDisk, ServerAddresses};
 use raftmap_raft::{Entry, HardState, LogIndex, NodeId, Payload, Term, Write, WriteId};
 
 const BATCHES: [usize; 3] = [1, 16, 64];
@@ -19,7 +19,7 @@ fn main() {
 fn append(bencher: Bencher, batch: usize) {
     let folder = tempfile::tempdir().expect("a temporary directory");
     let directory = folder.path().join("log");
-    let member = FoundingMember {
+    let member = ServerAddresses {
         node: NodeId(1),
         peer_address: "127.0.0.1:7001".to_owned(),
         client_address: "127.0.0.1:7000".to_owned(),

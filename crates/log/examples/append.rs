@@ -9,7 +9,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use raftmap_log::{FoundingMember, Identity, Log, LogOptions, RealDisk};
+use raftmap_log::{Identity, Log, LogOptions, RealDisk, ServerAddresses};
 use raftmap_raft::{Entry, HardState, LogIndex, NodeId, Payload, Term, Write, WriteId};
 
 fn main() -> Result<(), Box<dyn Error>> {
@@ -38,7 +38,7 @@ fn main() -> Result<(), Box<dyn Error>> {
 }
 
 fn append(dir: &Path, count: usize, batch_size: usize) -> Result<Vec<Duration>, Box<dyn Error>> {
-    let member = FoundingMember {
+    let member = ServerAddresses {
         node: NodeId(1),
         peer_address: "127.0.0.1:7001".to_owned(),
         client_address: "127.0.0.1:7000".to_owned(),

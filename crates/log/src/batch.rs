@@ -60,8 +60,8 @@ pub(crate) struct LogIds {
 pub(crate) struct Position {
     /// The number of the segment. It is called generation because a reused file gets a new one.
     pub(crate) generation: u64,
-    /// The place in the segment, in blocks.
-    pub(crate) place: u32,
+    /// The offset in the segment, in blocks.
+    pub(crate) block_number: u32,
     /// The length of the segment, in blocks.
     pub(crate) segment_blocks: u32,
     /// The number of the batch or mark.
@@ -133,7 +133,7 @@ fn seal(
         kind,
         generation: at.generation,
         sequence: at.sequence,
-        place: at.place + part,
+        block_number: at.block_number + part,
         part,
     };
     let mut rest_checksum = 0;
@@ -356,7 +356,7 @@ mod tests {
 
     const IDS: LogIds = LogIds { cluster: 5, node: NodeId(2), group: GroupId(1) };
     const AT: Position =
-        Position { generation: 4, place: 9, segment_blocks: 5000, sequence: 77, previous: 0xABCD };
+        Position { generation: 4, block_number: 9, segment_blocks: 5000, sequence: 77, previous: 0xABCD };
 
     fn any_entry() -> impl Strategy<Value = Entry> {
         let payload = prop_oneof![
@@ -442,7 +442,7 @@ mod tests {
             for (part, block) in (0..).zip(buffer.chunks(BLOCK_BYTES)) {
                 let kind = if part == 0 { BlockKind::Head } else { BlockKind::Continuation };
                 let expected = BlockHeader {
-                    kind, part, place: AT.place + part, generation: AT.generation, sequence: AT.sequence,
+                    kind, part, block_number: AT.block_number + part, generation: AT.generation, sequence: AT.sequence,
                 };
                 prop_assert_eq!(classify(block), Block::Valid(expected));
             }

@@ -44,9 +44,9 @@ pub(crate) struct BlockHeader {
     pub(crate) generation: u64,
     /// The number of the batch or mark in the whole log, from 1, without gaps.
     pub(crate) sequence: u64,
-    /// The block's place in the segment, in blocks. It reveals misdirected writes.
-    pub(crate) place: u32,
-    /// The block's place in the batch, in blocks.
+    /// The block's offset in the segment, in blocks. It reveals misdirected writes.
+    pub(crate) block_number: u32,
+    /// The block's offset in the batch, in blocks.
     pub(crate) part: u32,
 }
 
@@ -76,7 +76,7 @@ impl BlockHeader {
         block[6..8].fill(0);
         block[8..16].copy_from_slice(&self.generation.to_le_bytes());
         block[16..24].copy_from_slice(&self.sequence.to_le_bytes());
-        block[24..28].copy_from_slice(&self.place.to_le_bytes());
+        block[24..28].copy_from_slice(&self.block_number.to_le_bytes());
         block[28..32].copy_from_slice(&self.part.to_le_bytes());
         let checksum = crc32c::crc32c(&block[4..]);
         block[..4].copy_from_slice(&checksum.to_le_bytes());
@@ -106,7 +106,7 @@ pub(crate) fn classify(block: &[u8]) -> Block {
         kind,
         generation: read_u64(block, 8),
         sequence: read_u64(block, 16),
-        place: read_u32(block, 24),
+        block_number: read_u32(block, 24),
         part: read_u32(block, 28),
     };
     if block[6..8] != [0, 0] || (header.part == 0) != (kind != BlockKind::Continuation) {
@@ -139,9 +139,9 @@ mod tests {
     fn any_header() -> impl Strategy<Value = BlockHeader> {
         let kinds = prop_oneof![Just(BlockKind::Head), Just(BlockKind::Mark), Just(BlockKind::Continuation)];
         (kinds, any::<u64>(), any::<u64>(), any::<u32>(), 1..u32::MAX).prop_map(
-            |(kind, generation, sequence, place, part)| {
+            |(kind, generation, sequence, block_number, part)| {
                 let part = if kind == BlockKind::Continuation { part } else { 0 };
-                BlockHeader { kind, generation, sequence, place, part }
+                BlockHeader { kind, generation, sequence, block_number, part }
             },
         )
     }
@@ -173,7 +173,8 @@ mod tests {
 
     #[test]
     fn every_field_of_the_header_is_checked() {
-        let header = BlockHeader { kind: BlockKind::Head, generation: 1, sequence: 2, place: 3, part: 0 };
+        let header =
+            BlockHeader { kind: BlockKind::Head, generation: 1, sequence: 2, block_number: 3, part: 0 };
         let mut block = [0; BLOCK_BYTES];
         header.seal(&mut block);
         assert_eq!(resealed(block, 4, 2), Block::UnknownVersion(2));

@@ -14,7 +14,7 @@ pub struct Damage {
     /// The first lost entry.
     pub first_lost: LogIndex,
     /// The last readable index after the damage; the log may have been longer.
-    pub reached: Option<LogIndex>,
+    pub highest_index: Option<LogIndex>,
     /// What is wrong.
     pub reason: DamageReason,
 }
@@ -60,8 +60,8 @@ impl fmt::Display for Damage {
             "segment {} is damaged at offset {}: {}; entries from index {} on are lost",
             self.segment, self.offset, self.reason, self.first_lost
         )?;
-        match self.reached {
-            Some(reached) => write!(f, " (the log reached at least {reached})"),
+        match self.highest_index {
+            Some(highest_index) => write!(f, " (the log reached at least {highest_index})"),
             None => Ok(()),
         }
     }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use raftmap_raft::{Base, HardState, LogIndex, LogPosition, Membership, Term, TermRun};
 
 use crate::block::BLOCK_BYTES;
+use crate::classify::Ending;
 use crate::damage::Damage;
 use crate::directory::{self, Locked};
 use crate::disk::Disk;
@@ -14,10 +15,9 @@ use crate::hard_state::HardStateFile;
 use crate::identity::Identity;
 use crate::options::LogOptions;
 use crate::reader::{LogReader, Shared};
-use crate::recovery::{ScannedLog, read_log};
+use crate::recovery::{FoundLog, read_log};
 use crate::repair::damage_of;
 use crate::reuse::Reuse;
-use crate::scan::Ending;
 use crate::segment::SegmentFolder;
 
 /// The content of a data directory. While this exists, no server can start on the directory.
@@ -39,7 +39,7 @@ pub struct ExaminedHardState {
     /// Term, vote and damaged flag.
     pub hard_state: HardState,
     /// The last index that a damaged log is known to have reached.
-    pub reached: Option<LogIndex>,
+    pub highest_index: Option<LogIndex>,
     /// What is wrong with each slot. The next start rewrites an unreadable one.
     pub unreadable: [Option<&'static str>; 2],
 }
@@ -103,7 +103,7 @@ pub fn examine<D: Disk>(disk: &D, dir: &Path, options: &LogOptions) -> Result<Ex
     let path = directory::hard_state_path(dir, options.group);
     let hard_state = HardStateFile::inspect(disk, &path, ids).map(|(stored, unreadable)| ExaminedHardState {
         hard_state: stored.hard_state,
-        reached: stored.reached,
+        highest_index: stored.highest_index,
         unreadable,
     });
     let folder = SegmentFolder { disk: disk.clone(), path: directory::group_path(dir, options.group) };
@@ -124,7 +124,7 @@ pub fn examine<D: Disk>(disk: &D, dir: &Path, options: &LogOptions) -> Result<Ex
     Ok(Examination { identity, fenced, hard_state, log, _lock: lock })
 }
 
-fn examined<D: Disk>(folder: SegmentFolder<D>, found: ScannedLog, segments: usize) -> ExaminedLog<D> {
+fn examined<D: Disk>(folder: SegmentFolder<D>, found: FoundLog, segments: usize) -> ExaminedLog<D> {
     let end = match found.ending {
         Ending::Clean => LogEnd::Whole,
         Ending::Torn(segment, begin) => {
@@ -142,7 +142,7 @@ fn examined<D: Disk>(folder: SegmentFolder<D>, found: ScannedLog, segments: usiz
         reader: LogReader::new(Arc::new(Shared::new(
             folder,
             found.index,
-            (found.next.generation, found.next.place),
+            (found.next.generation, found.next.block_number),
             Reuse::default(),
         ))),
     }

@@ -34,7 +34,7 @@ pub(crate) struct StoredState {
     /// Term, vote and damaged flag.
     pub(crate) hard_state: HardState,
     /// The last index that a damaged log is known to have reached.
-    pub(crate) reached: Option<LogIndex>,
+    pub(crate) highest_index: Option<LogIndex>,
 }
 
 /// The result of reading a slot.
@@ -96,8 +96,12 @@ impl<D: Disk> HardStateFile<D> {
     }
 
     /// Makes a new state durable, in both slots.
-    pub(crate) fn write(&mut self, hard_state: HardState, reached: Option<LogIndex>) -> Result<(), LogError> {
-        self.stored = StoredState { counter: self.stored.counter + 1, hard_state, reached };
+    pub(crate) fn write(
+        &mut self,
+        hard_state: HardState,
+        highest_index: Option<LogIndex>,
+    ) -> Result<(), LogError> {
+        self.stored = StoredState { counter: self.stored.counter + 1, hard_state, highest_index };
         SLOTS.into_iter().try_for_each(|slot| self.write_slot(slot))
     }
 
@@ -181,7 +185,7 @@ fn encode(stored: &StoredState, ids: &LogIds, block: &mut [u8]) {
     block[16..24].copy_from_slice(&hard_state.term.0.to_le_bytes());
     block[24..32].copy_from_slice(&hard_state.vote.map_or(0, |node| node.0).to_le_bytes());
     block[32] = u8::from(hard_state.damaged);
-    block[40..48].copy_from_slice(&stored.reached.map_or(0, |index| index.0).to_le_bytes());
+    block[40..48].copy_from_slice(&stored.highest_index.map_or(0, |index| index.0).to_le_bytes());
     block[48..64].copy_from_slice(&ids.cluster.to_le_bytes());
     block[64..72].copy_from_slice(&ids.node.0.to_le_bytes());
     block[72..80].copy_from_slice(&ids.group.0.to_le_bytes());
@@ -203,7 +207,7 @@ fn decode(block: &[u8], ids: &LogIds) -> Slot {
             vote: Some(NodeId(read_u64(block, 24))).filter(|node| node.0 != 0),
             damaged: block[32] == 1,
         },
-        reached: Some(LogIndex(read_u64(block, 40))).filter(|index| index.0 != 0),
+        highest_index: Some(LogIndex(read_u64(block, 40))).filter(|index| index.0 != 0),
     };
     let mut expected = [0; BLOCK_BYTES];
     encode(&stored, ids, &mut expected);
@@ -229,7 +233,7 @@ mod tests {
         StoredState {
             counter,
             hard_state: HardState { term: Term(term), vote: Some(NodeId(2)), damaged: true },
-            reached: Some(LogIndex(99)),
+            highest_index: Some(LogIndex(99)),
         }
     }
 
@@ -277,15 +281,15 @@ mod tests {
     proptest! {
         #[test]
         fn a_slot_round_trips_and_any_flipped_bit_is_detected(
-            counter: u64, term: u64, vote: u64, damaged: bool, reached: u64, bit in 0..BLOCK_BYTES * 8,
+            counter: u64, term: u64, vote: u64, damaged: bool, highest_index: u64, bit in 0..BLOCK_BYTES * 8,
         ) {
             let hard_state = HardState {
                 term: Term(term),
                 vote: Some(NodeId(vote)).filter(|node| node.0 != 0),
                 damaged,
             };
-            let reached = Some(LogIndex(reached)).filter(|index| index.0 != 0);
-            let stored = StoredState { counter, hard_state, reached };
+            let highest_index = Some(LogIndex(highest_index)).filter(|index| index.0 != 0);
+            let stored = StoredState { counter, hard_state, highest_index };
             let mut block = encoded(&stored);
             prop_assert_eq!(decode(&block, &IDS), Slot::Valid(stored));
             block[bit / 8] ^= 1 << (bit % 8);

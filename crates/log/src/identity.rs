@@ -6,9 +6,9 @@ use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
 
 use crate::error::IdentityError;
 
-/// An initial member of the cluster, or the addresses of another server.
+/// The ID and the addresses of a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FoundingMember {
+pub struct ServerAddresses {
     /// The ID of the server.
     pub node: NodeId,
     /// The address for other servers.
@@ -34,7 +34,7 @@ pub struct Identity {
     cluster: u128,
     node: NodeId,
     incarnation: u64,
-    founding_members: Vec<FoundingMember>,
+    founding_members: Vec<ServerAddresses>,
     restored_from: Option<RestoredFrom>,
     joined: Option<Joined>,
 }
@@ -42,8 +42,8 @@ pub struct Identity {
 /// Addresses for a server that was not an initial member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Joined {
-    own: FoundingMember,
-    contacts: Vec<FoundingMember>,
+    own: ServerAddresses,
+    contacts: Vec<ServerAddresses>,
 }
 
 const TITLE: &str = "# Who this raftmap server is. Written once by `raftmap init`; do not change it.\n";
@@ -63,7 +63,7 @@ impl Identity {
         cluster: u128,
         node: NodeId,
         incarnation: u64,
-        mut founding_members: Vec<FoundingMember>,
+        mut founding_members: Vec<ServerAddresses>,
     ) -> Result<Self, IdentityError> {
         founding_members.sort_by_key(|member| member.node);
         if !(1..=MEMBERS_MAX).contains(&founding_members.len()) {
@@ -87,9 +87,9 @@ impl Identity {
     pub fn joining(
         cluster: u128,
         incarnation: u64,
-        own: FoundingMember,
-        founding_members: Vec<FoundingMember>,
-        mut contacts: Vec<FoundingMember>,
+        own: ServerAddresses,
+        founding_members: Vec<ServerAddresses>,
+        mut contacts: Vec<ServerAddresses>,
     ) -> Result<Self, IdentityError> {
         let identity = Self::new(cluster, own.node, incarnation, founding_members)?;
         contacts.sort_by_key(|contact| contact.node);
@@ -110,14 +110,14 @@ impl Identity {
     }
 
     /// This server's own addresses.
-    pub fn own(&self) -> Option<&FoundingMember> {
+    pub fn own(&self) -> Option<&ServerAddresses> {
         let founder = self.founding_members.iter().find(|member| member.node == self.node);
         founder.or(self.joined.as_ref().map(|joined| &joined.own))
     }
 
     /// The addresses of all servers, including this one, at the time of `init`. If there are two for a server, the
     /// later one is current.
-    pub fn addresses(&self) -> impl Iterator<Item = &FoundingMember> {
+    pub fn addresses(&self) -> impl Iterator<Item = &ServerAddresses> {
         let joined = self.joined.iter().flat_map(|joined| joined.contacts.iter().chain([&joined.own]));
         self.founding_members.iter().chain(joined)
     }
@@ -148,7 +148,7 @@ impl Identity {
     }
 
     /// The initial members, in the order of their IDs.
-    pub fn founding_members(&self) -> &[FoundingMember] {
+    pub fn founding_members(&self) -> &[ServerAddresses] {
         &self.founding_members
     }
 
@@ -226,14 +226,14 @@ impl Identity {
     }
 }
 
-fn lines<'a>(name: &str, members: impl IntoIterator<Item = &'a FoundingMember>) -> String {
-    let line = |member: &FoundingMember| {
+fn lines<'a>(name: &str, members: impl IntoIterator<Item = &'a ServerAddresses>) -> String {
+    let line = |member: &ServerAddresses| {
         format!("{name} = {} {} {}\n", member.node, member.peer_address, member.client_address)
     };
     members.into_iter().map(line).collect()
 }
 
-fn check_addresses(member: &FoundingMember) -> Result<(), IdentityError> {
+fn check_addresses(member: &ServerAddresses) -> Result<(), IdentityError> {
     if member.node == NodeId(0) {
         return Err(IdentityError::NodeZero);
     }
@@ -290,7 +290,7 @@ impl<'a> Lines<'a> {
         })
     }
 
-    fn member(&mut self, key: &str) -> Result<FoundingMember, IdentityError> {
+    fn member(&mut self, key: &str) -> Result<ServerAddresses, IdentityError> {
         let value = self.value(key)?;
         let malformed = IdentityError::Malformed(self.number);
         let mut parts = value.split(' ');
@@ -299,7 +299,7 @@ impl<'a> Lines<'a> {
         else {
             return Err(malformed);
         };
-        Ok(FoundingMember {
+        Ok(ServerAddresses {
             node: NodeId(node.parse().map_err(|_| malformed)?),
             peer_address: peer.to_owned(),
             client_address: client.to_owned(),
@@ -313,8 +313,8 @@ mod tests {
 
     use super::*;
 
-    fn member(id: u64) -> FoundingMember {
-        FoundingMember {
+    fn member(id: u64) -> ServerAddresses {
+        ServerAddresses {
             node: NodeId(id),
             peer_address: format!("host-{id}.example:7001"),
             client_address: format!("[fd00::{id}]:7000"),
@@ -350,7 +350,7 @@ mod tests {
         let other = |members| Identity::new(1, NodeId(9), 1, members).unwrap().founding_hash();
         assert_eq!(other(vec![member(1), member(2), member(3)]), hash);
         assert_ne!(other(vec![member(1), member(2)]), hash);
-        let moved = FoundingMember { peer_address: "host-9.example:7001".to_owned(), ..member(3) };
+        let moved = ServerAddresses { peer_address: "host-9.example:7001".to_owned(), ..member(3) };
         assert_ne!(other(vec![member(1), member(2), moved]), hash);
     }
 
@@ -417,7 +417,7 @@ mod tests {
         assert_eq!(new(0, vec![member(1)]), Err(IdentityError::NodeZero));
         assert_eq!(new(1, vec![member(0)]), Err(IdentityError::NodeZero));
         for address in ["", "a b", "a\n", "\"a\"", "ä", &"a".repeat(301)] {
-            let bad = FoundingMember { client_address: address.to_owned(), ..member(1) };
+            let bad = ServerAddresses { client_address: address.to_owned(), ..member(1) };
             assert!(matches!(new(1, vec![bad]), Err(IdentityError::Address { .. })), "{address:?}");
         }
     }

@@ -13,8 +13,8 @@ pub(crate) struct Span {
     pub(crate) segment: u64,
     /// The number of the batch.
     pub(crate) sequence: u64,
-    /// The place of the batch in the segment, in blocks.
-    pub(crate) place: u32,
+    /// The offset of the batch in the segment, in blocks.
+    pub(crate) block_number: u32,
     /// The start of the first entry's record in the batch's stream.
     pub(crate) start: u32,
     /// The end of the last entry's record in the batch's stream.
@@ -121,8 +121,8 @@ impl Index {
         Ok(())
     }
 
-    /// Moves the base to `to`, whose record is in `segment`. `last` must be the last entry of the log, which keeps the
-    /// entries after `to`, or equal to `to`, which removes all entries.
+    /// Moves the base to `to`, whose record is in `segment`. If `last` is the index of `to`, all entries are removed.
+    /// Otherwise, `last` must be the last index of the log, and the entries after `to` stay.
     pub(crate) fn rebase(&mut self, to: LogPosition, last: LogIndex, segment: u64) -> Result<(), OutOfOrder> {
         let refused = OutOfOrder::Base { to, base: self.base, last: self.last };
         if to.index < self.base.index {
@@ -185,7 +185,7 @@ mod tests {
     use super::*;
 
     fn span(first: u64, sequence: u64, start: u32, end: u32) -> Span {
-        Span { first: LogIndex(first), segment: 1, sequence, place: 0, start, end }
+        Span { first: LogIndex(first), segment: 1, sequence, block_number: 0, start, end }
     }
 
     fn found(index: &Index, from: u64, to: u64) -> Vec<(u64, u64)> {

@@ -18,7 +18,7 @@
 //! |---|---|
 //! | segment | a log file; its number is also called its generation |
 //! | batch | the records of one write and sync, in one or more blocks of 4 KiB |
-//! | place | the offset of a block in its segment, in blocks |
+//! | block number | the offset of a block in its segment, in blocks |
 //! | mark | a block that proves that everything before it was synced |
 //! | base | the last compacted entry; the log starts after it |
 //! | cut | the removal of segments that the log no longer needs |
@@ -36,6 +36,7 @@
 mod base;
 mod batch;
 mod block;
+mod classify;
 mod cut;
 mod damage;
 mod directory;
@@ -56,7 +57,6 @@ mod recovery;
 mod repair;
 mod replay;
 mod reuse;
-mod scan;
 mod scrub;
 mod segment;
 mod text_file;
@@ -72,7 +72,7 @@ pub use crate::disk::{Disk, DiskFile, Space};
 pub use crate::error::{IdentityError, InitError, LogError, OpenError};
 pub use crate::examine::{Examination, ExaminedHardState, ExaminedLog, LogEnd, examine};
 pub use crate::formation::{Formation, FormationFile, FormationRecord};
-pub use crate::identity::{FoundingMember, Identity, RestoredFrom};
+pub use crate::identity::{Identity, RestoredFrom, ServerAddresses};
 pub use crate::log::{Log, Preparation};
 pub use crate::mem_disk::{MemDisk, MemDiskOptions};
 pub use crate::options::LogOptions;

@@ -136,7 +136,7 @@ impl<D: Disk> Log<D> {
             terms: found.index.terms().to_vec(),
             segments: segments.uses(&found.index, 0),
             memberships: found.memberships,
-            reached: hard_state.stored().reached,
+            highest_index: hard_state.stored().highest_index,
             identity,
             repair,
             formation: formation::read(&folder.disk, &folder.path)?,
@@ -158,7 +158,7 @@ impl<D: Disk> Log<D> {
             shared: Arc::new(Shared::new(
                 folder,
                 found.index,
-                (found.next.generation, found.next.place),
+                (found.next.generation, found.next.block_number),
                 reuse,
             )),
             lock: Arc::new(lock),
@@ -166,17 +166,17 @@ impl<D: Disk> Log<D> {
         Ok((log, recovered))
     }
 
-    /// Durably flags this node as damaged: it had entries up to `reached` that are missing in its log. For callers that
+    /// Durably flags this node as damaged: it had entries up to `highest_index` that are missing in its log. For callers that
     /// detect a loss which recovery could not see.
     ///
     /// # Errors
     /// See [`Self::write`].
-    pub fn flag_damaged(&mut self, reached: LogIndex) -> Result<HardState, LogError> {
+    pub fn flag_damaged(&mut self, highest_index: LogIndex) -> Result<HardState, LogError> {
         self.guarded(|log| {
             let stored = log.hard_state.stored();
             let hard_state = HardState { damaged: true, ..stored.hard_state };
-            let reached = stored.reached.max(Some(reached));
-            log.hard_state.write(hard_state, reached)?;
+            let highest_index = stored.highest_index.max(Some(highest_index));
+            log.hard_state.write(hard_state, highest_index)?;
             Ok(hard_state)
         })
     }
@@ -336,8 +336,8 @@ impl<D: Disk> Log<D> {
 
     fn write_stage(&mut self, stage: &Stage<'_>) -> Result<(), LogError> {
         if let Some(hard_state) = stage.hard_state {
-            let reached = self.hard_state.stored().reached.filter(|_| hard_state.damaged);
-            self.hard_state.write(hard_state, reached)?;
+            let highest_index = self.hard_state.stored().highest_index.filter(|_| hard_state.damaged);
+            self.hard_state.write(hard_state, highest_index)?;
         }
         let mut records = &stage.records[..];
         // A scrub may have found the current segment corrupted.
@@ -367,7 +367,7 @@ impl<D: Disk> Log<D> {
 
     /// Appends the buffer with one write and one sync.
     fn append_buffer(&mut self, checksum: u32) -> Result<(), LogError> {
-        let offset = u64::from(self.next.place) * BLOCK_BYTES as u64;
+        let offset = u64::from(self.next.block_number) * BLOCK_BYTES as u64;
         let path = |log: &Self| log.shared.folder.segment_path(log.segment.number);
         self.segment
             .file
@@ -375,11 +375,11 @@ impl<D: Disk> Log<D> {
             .map_err(|error| LogError::io("write", &path(self))(error))?;
         self.segment.file.sync_data().map_err(|error| LogError::io("sync", &path(self))(error))?;
         let blocks = self.buffer.len() / BLOCK_BYTES;
-        self.next.place += u32::try_from(blocks).expect("a batch fits a segment");
+        self.next.block_number += u32::try_from(blocks).expect("a batch fits a segment");
         self.written_bytes += self.buffer.len() as u64;
         self.next.sequence += 1;
         self.next.previous = checksum;
-        self.shared.set_end((self.segment.number, self.next.place));
+        self.shared.set_end((self.segment.number, self.next.block_number));
         Ok(())
     }
 
@@ -399,7 +399,7 @@ impl<D: Disk> Log<D> {
                         first: entry.index,
                         segment: at.generation,
                         sequence: at.sequence,
-                        place: at.place,
+                        block_number: at.block_number,
                         start: to_u32(start),
                         end: to_u32(end),
                     };
@@ -412,7 +412,7 @@ impl<D: Disk> Log<D> {
     }
 
     fn free_blocks(&self) -> u32 {
-        self.segment.blocks - self.next.place
+        self.segment.blocks - self.next.block_number
     }
 
     fn enter_next_segment(&mut self) -> Result<(), LogError> {
@@ -435,7 +435,7 @@ impl<D: Disk> Log<D> {
         self.segments.add(self.segment.number, self.segment.bytes());
         self.next.generation = self.segment.number;
         self.next.segment_blocks = self.segment.blocks;
-        self.next.place = 0;
+        self.next.block_number = 0;
         Ok(())
     }
 }

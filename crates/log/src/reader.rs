@@ -189,7 +189,7 @@ impl<D: Disk> LogReader<D> {
         self.read_blocks(span)?;
         let inconsistent = ReadError::Failed(LogError::Damaged {
             segment: span.segment,
-            offset: u64::from(span.place) * BLOCK_BYTES as u64,
+            offset: u64::from(span.block_number) * BLOCK_BYTES as u64,
             reason: DamageReason::Inconsistent,
         });
         let mut stream = StreamReader::of_range(&self.buffer, span.start, span.end);
@@ -224,7 +224,7 @@ impl<D: Disk> LogReader<D> {
         let (first, last) = (first_part(span.start), first_part(span.end - 1));
         let segment = self.segment(span.segment)?;
         self.buffer.resize((last - first + 1) as usize * BLOCK_BYTES);
-        let offset = |part: u32| u64::from(span.place + part) * BLOCK_BYTES as u64;
+        let offset = |part: u32| u64::from(span.block_number + part) * BLOCK_BYTES as u64;
         let path = self.shared.folder.segment_path(span.segment);
         segment.file.read_at(&mut self.buffer, offset(first)).map_err(LogError::io("read", &path))?;
         for (part, block) in (first..=last).zip(self.buffer.chunks_exact(BLOCK_BYTES)) {
@@ -235,7 +235,7 @@ impl<D: Disk> LogReader<D> {
                 return Err(damaged(DamageReason::Checksum));
             };
             let kind = if part == 0 { BlockKind::Head } else { BlockKind::Continuation };
-            if (header.generation, header.place) != (span.segment, span.place + part) {
+            if (header.generation, header.block_number) != (span.segment, span.block_number + part) {
                 return Err(damaged(DamageReason::Misplaced));
             }
             if (header.kind, header.sequence, header.part) != (kind, span.sequence, part) {

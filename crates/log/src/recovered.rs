@@ -25,7 +25,7 @@ pub struct Recovered {
     pub memberships: Vec<(LogIndex, Membership)>,
     /// The last index that a damaged log is known to have reached, if anything after the damage could be read. The log
     /// may have been longer. `None` unless the damaged flag is set.
-    pub reached: Option<LogIndex>,
+    pub highest_index: Option<LogIndex>,
     /// What had to be repaired.
     pub repair: Repair,
     /// How the server's cluster formed. `None`: unknown, for example because the server joined later or was first

@@ -6,17 +6,17 @@ use raftmap_raft::{Base, LogIndex, Membership, Payload, Term};
 use crate::base::{self, BaseError};
 use crate::batch::{LogIds, Position, RecordHeader, StreamReader};
 use crate::block::{BLOCK_BYTES, BlockKind, VERSION};
+use crate::classify::{Batch, Ending, Missing, Survey, batch_at, blocks_of, start_after_compaction};
 use crate::damage::DamageReason;
 use crate::disk::aligned::AlignedBuffer;
 use crate::disk::{Disk, DiskFile, ReadFrom};
 use crate::error::{LogError, OpenError};
 use crate::index::{Index, Span};
 use crate::replay::Replay;
-use crate::scan::{Batch, Ending, Missing, Survey, batch_at, blocks_of, start_after_compaction};
 use crate::segment::SegmentFolder;
 
 /// The result of reading the log.
-pub(crate) struct ScannedLog {
+pub(crate) struct FoundLog {
     /// The valid entries.
     pub(crate) index: Index,
     /// The base of the log.
@@ -40,13 +40,13 @@ pub(crate) struct ScannedLog {
     /// The last segment with any data.
     pub(crate) last_used: u64,
     /// The highest readable index after the end.
-    pub(crate) reached: Option<LogIndex>,
+    pub(crate) highest_index: Option<LogIndex>,
     /// The lowest readable index after the end.
-    pub(crate) lowest: Option<LogIndex>,
+    pub(crate) lowest_index: Option<LogIndex>,
 }
 
 /// Reads all segments of a log without changing them.
-pub(crate) fn read_log<D: Disk>(folder: &SegmentFolder<D>, ids: LogIds) -> Result<ScannedLog, OpenError> {
+pub(crate) fn read_log<D: Disk>(folder: &SegmentFolder<D>, ids: LogIds) -> Result<FoundLog, OpenError> {
     let numbers = folder.numbers()?;
     // Data that an earlier process wrote must be synced before it counts. Only the segment in use can have unsynced
     // data and, after a crash between two segments, the one after it.
@@ -55,20 +55,20 @@ pub(crate) fn read_log<D: Disk>(folder: &SegmentFolder<D>, ids: LogIds) -> Resul
         folder.open(*number)?.file.sync_data().map_err(LogError::io("sync", &path))?;
     }
     let first = numbers.first().copied().unwrap_or(1);
-    let mut scan = Scan {
+    let mut recovery = Recovery {
         folder,
         ids,
         numbers,
         replay: Replay::new(first == 1),
-        at: Position { generation: first, place: 0, segment_blocks: 0, sequence: 1, previous: 0 },
+        at: Position { generation: first, block_number: 0, segment_blocks: 0, sequence: 1, previous: 0 },
         marked: true,
         from: ReadFrom::Disk,
     };
-    let (missing, stopped_at, survey) = scan.run()?;
-    Ok(scan.into_result(first, missing, stopped_at, survey))
+    let (missing, stopped_at, survey) = recovery.run()?;
+    Ok(recovery.into_result(first, missing, stopped_at, survey))
 }
 
-struct Scan<'a, D: Disk> {
+struct Recovery<'a, D: Disk> {
     folder: &'a SegmentFolder<D>,
     ids: LogIds,
     numbers: Vec<u64>,
@@ -79,8 +79,8 @@ struct Scan<'a, D: Disk> {
     from: ReadFrom,
 }
 
-impl<D: Disk> Scan<'_, D> {
-    /// Reads batch after batch. Returns why there is no further one, the generation and place where that was found, and
+impl<D: Disk> Recovery<'_, D> {
+    /// Reads batch after batch. Returns why there is no further one, the generation and block number where that was found, and
     /// a survey of everything after it.
     fn run(&mut self) -> Result<(Missing, (u64, u32), Survey), OpenError> {
         let (mut current, mut next) = (AlignedBuffer::default(), AlignedBuffer::default());
@@ -89,21 +89,21 @@ impl<D: Disk> Scan<'_, D> {
         }
         self.at.segment_blocks = length_in_blocks(&current);
         if self.at.generation > 1 {
-            let lowest = self.at.generation;
-            match start_after_compaction(&current, &self.ids, lowest) {
+            let lowest_index = self.at.generation;
+            match start_after_compaction(&current, &self.ids, lowest_index) {
                 Ok(start) => self.at = start,
-                Err(missing) => return self.survey(missing, (lowest, 0), &current),
+                Err(missing) => return self.survey(missing, (lowest_index, 0), &current),
             }
         }
         loop {
             let missing = self.take_batches(&current)?;
-            let here = (self.at.generation, self.at.place);
+            let here = (self.at.generation, self.at.block_number);
             if missing != Missing::Old || !self.load(here.0 + 1, &mut next)? {
                 return self.survey(missing, here, &current);
             }
             let start = Position {
                 generation: here.0 + 1,
-                place: 0,
+                block_number: 0,
                 segment_blocks: length_in_blocks(&next),
                 ..self.at
             };
@@ -136,7 +136,7 @@ impl<D: Disk> Scan<'_, D> {
             };
             self.take_records(segment, &batch)?;
             self.marked = batch.kind == BlockKind::Mark;
-            self.at.place += batch.header.blocks;
+            self.at.block_number += batch.header.blocks;
             self.at.sequence += 1;
             self.at.previous = batch.checksum;
         }
@@ -145,9 +145,9 @@ impl<D: Disk> Scan<'_, D> {
     fn take_records(&mut self, segment: &[u8], batch: &Batch) -> Result<(), OpenError> {
         let malformed = OpenError::Malformed {
             segment: self.at.generation,
-            offset: u64::from(self.at.place) * BLOCK_BYTES as u64,
+            offset: u64::from(self.at.block_number) * BLOCK_BYTES as u64,
         };
-        let blocks = blocks_of(segment, self.at.place, &batch.header);
+        let blocks = blocks_of(segment, self.at.block_number, &batch.header);
         let mut stream = StreamReader::of_batch(blocks, &batch.header);
         let mut records = 0;
         loop {
@@ -177,7 +177,7 @@ impl<D: Disk> Scan<'_, D> {
                         first: index,
                         segment: self.at.generation,
                         sequence: self.at.sequence,
-                        place: self.at.place,
+                        block_number: self.at.block_number,
                         start,
                         end: stream.position(),
                     };
@@ -215,9 +215,9 @@ impl<D: Disk> Scan<'_, D> {
     /// - A base record is readable after the damage. Cutting would lose it, so the log restarts at that base.
     /// - Entries at the start are missing, and no base covers them. The log restarts at the last base that was read,
     ///   or else at index 0.
-    fn into_result(self, first: u64, missing: Missing, stopped_at: (u64, u32), survey: Survey) -> ScannedLog {
+    fn into_result(self, first: u64, missing: Missing, stopped_at: (u64, u32), survey: Survey) -> FoundLog {
         let Self { replay, at, marked, from, .. } = self;
-        let end = (at.generation, at.place);
+        let end = (at.generation, at.block_number);
         let mut ending = survey.ending(stopped_at, missing, (end.0 + 1, 0));
         let is_base = |base: &Base| base.position.index > LogIndex(0) || base.is_state_invalid();
         let known = replay.base().cloned().filter(is_base);
@@ -232,7 +232,7 @@ impl<D: Disk> Scan<'_, D> {
             }
         }
         let last_used = survey.last_used.map_or(end.0, |used| used.max(end.0));
-        let found = ScannedLog {
+        let found = FoundLog {
             members: members.or_else(|| known.as_ref().map(|base| base.membership.clone())),
             term: replay.last().term,
             index: replay.index(),
@@ -244,19 +244,19 @@ impl<D: Disk> Scan<'_, D> {
             ending,
             restart_from: None,
             last_used,
-            reached: survey.reached,
-            lowest: survey.lowest,
+            highest_index: survey.highest_index,
+            lowest_index: survey.lowest_index,
         };
         let Some(restart_from) = restart_from else { return found };
         let last = Some(found.index.last().index).filter(|index| *index > LogIndex(0));
-        ScannedLog {
+        FoundLog {
             term: found.term.max(restart_from.position.term),
             index: Index::starting_at(restart_from.position, 0),
             memberships: Vec::new(),
             base: Some(restart_from.clone()).filter(is_base),
-            next: Position { sequence: at.sequence.max(survey.highest + 1), ..at },
-            reached: found.reached.max(last),
-            lowest: None,
+            next: Position { sequence: at.sequence.max(survey.highest_sequence + 1), ..at },
+            highest_index: found.highest_index.max(last),
+            lowest_index: None,
             restart_from: Some(restart_from),
             ..found
         }
@@ -279,7 +279,7 @@ impl<D: Disk> Scan<'_, D> {
         }
         let mut survey = Survey::new(self.ids, self.at.sequence);
         let at = self.at.generation;
-        survey.add_blocks(current, at, self.at.place).map_err(|version| unknown(at, version))?;
+        survey.add_blocks(current, at, self.at.block_number).map_err(|version| unknown(at, version))?;
         let mut buffer = AlignedBuffer::default();
         for number in self.numbers.iter().copied().filter(|number| *number > at) {
             self.folder.read(number, &mut buffer)?;

@@ -1,7 +1,8 @@
 //! Repairs the end of the log, as recovery found it.
 //!
-//! Cutting never overwrites a block. It creates a new file with the valid blocks, which replaces the old one. After a
-//! crash at any step, the next start finds the same situation, or one with fewer steps left.
+//! Removing a torn or damaged tail never overwrites a block. It creates a new file with the valid blocks, which
+//! replaces the old one. After a crash at any step, the next start finds the same situation, or one with fewer steps
+//! left.
 //!
 //! A log that must restart from a base gets that base as the first record of a new segment, after all others and with
 //! the highest sequence number. Only then are the other segments moved aside, in ascending order. If a crash leaves
@@ -12,6 +13,7 @@ use raftmap_raft::{Base, HardState, LogIndex};
 use crate::base::BaseRecord;
 use crate::batch::{self, LogIds, Position, Record};
 use crate::block::BLOCK_BYTES;
+use crate::classify::{Ending, is_old};
 use crate::damage::{Damage, DamageReason};
 use crate::disk::aligned::AlignedBuffer;
 use crate::disk::{Disk, ReadFrom};
@@ -21,8 +23,7 @@ use crate::identity::Identity;
 use crate::index::Index;
 use crate::options::LogOptions;
 use crate::recovered::Repair;
-use crate::recovery::ScannedLog;
-use crate::scan::{Ending, is_old};
+use crate::recovery::FoundLog;
 use crate::segment::{SegmentFolder, blocks_of};
 
 /// How many copies of torn tails are kept; older ones are removed. Copies of damaged segments are never removed.
@@ -38,9 +39,9 @@ pub(crate) fn repair<D: Disk>(
     identity: &Identity,
     ids: LogIds,
     options: &LogOptions,
-    found: &mut ScannedLog,
+    found: &mut FoundLog,
 ) -> Result<Repair, OpenError> {
-    let (number, place) = (found.next.generation, found.next.place);
+    let (number, block_number) = (found.next.generation, found.next.block_number);
     let (repair, rewritten) = match found.ending {
         Ending::Clean => (Repair::Clean, false),
         Ending::Torn(segment, begin) => {
@@ -59,22 +60,22 @@ pub(crate) fn repair<D: Disk>(
         }
     };
     // Even a mark may be only in the page cache. It must be on the disk before the batches that follow it in the chain.
-    if found.from == ReadFrom::Cache && place > 0 && !rewritten {
-        rewrite(folder, number, place, options.segment_bytes)?;
+    if found.from == ReadFrom::Cache && block_number > 0 && !rewritten {
+        rewrite(folder, number, block_number, options.segment_bytes)?;
     }
     remove_unused(folder, options, found)?;
     Ok(repair)
 }
 
-/// Describes damage that was found at `found_at`, a segment and a place in it.
-pub(crate) fn damage_of(found: &ScannedLog, found_at: Option<(u64, u32)>, reason: DamageReason) -> Damage {
-    let (segment, place) = found_at.unwrap_or((found.next.generation, found.next.place));
+/// Describes damage that was found at `found_at`, a segment and a block number in it.
+pub(crate) fn damage_of(found: &FoundLog, found_at: Option<(u64, u32)>, reason: DamageReason) -> Damage {
+    let (segment, block_number) = found_at.unwrap_or((found.next.generation, found.next.block_number));
     let first_lost = found.index.last().index.next();
     Damage {
         segment,
-        offset: u64::from(place) * BLOCK_BYTES as u64,
-        first_lost: found.lowest.map_or(first_lost, |lowest| lowest.min(first_lost)),
-        reached: found.reached,
+        offset: u64::from(block_number) * BLOCK_BYTES as u64,
+        first_lost: found.lowest_index.map_or(first_lost, |lowest_index| lowest_index.min(first_lost)),
+        highest_index: found.highest_index,
         reason,
     }
 }
@@ -84,7 +85,7 @@ fn flag_damaged<D: Disk>(
     file: &mut HardStateFile<D>,
     identity: &Identity,
     options: &LogOptions,
-    found: &ScannedLog,
+    found: &FoundLog,
     damage: &Damage,
 ) -> Result<(), OpenError> {
     let stored = file.stored();
@@ -95,12 +96,12 @@ fn flag_damaged<D: Disk>(
         return Ok(file.write(HardState { damaged: false, ..stored.hard_state }, None)?);
     }
     let last = Some(found.index.last().index).filter(|index| *index > LogIndex(0));
-    let reached = stored.reached.max(damage.reached).max(last);
-    Ok(file.write(HardState { damaged: true, ..stored.hard_state }, reached)?)
+    let highest_index = stored.highest_index.max(damage.highest_index).max(last);
+    Ok(file.write(HardState { damaged: true, ..stored.hard_state }, highest_index)?)
 }
 
 /// Whether this node is the only member, as far as it knows.
-fn is_only_member(identity: &Identity, found: &ScannedLog) -> bool {
+fn is_only_member(identity: &Identity, found: &FoundLog) -> bool {
     match &found.members {
         Some(membership) => membership.all() == [identity.node()].into(),
         None => identity.founding_members().iter().all(|member| member.node == identity.node()),
@@ -110,13 +111,13 @@ fn is_only_member(identity: &Identity, found: &ScannedLog) -> bool {
 fn cut_torn<D: Disk>(
     folder: &SegmentFolder<D>,
     number: u64,
-    place: u32,
+    block_number: u32,
     sequence: u64,
 ) -> Result<String, LogError> {
     let mut segment = AlignedBuffer::default();
     folder.read(number, &mut segment)?;
     let bytes = segment.len() as u64;
-    let (kept, cut) = segment.split_at_mut(place as usize * BLOCK_BYTES);
+    let (kept, cut) = segment.split_at_mut(block_number as usize * BLOCK_BYTES);
     // Blocks of an earlier use of the file do not belong to the batch.
     cut.chunks_exact_mut(BLOCK_BYTES).filter(|block| is_old(block, number)).for_each(|block| block.fill(0));
     let used = cut.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
@@ -133,9 +134,9 @@ fn cut_torn<D: Disk>(
 fn cut_damaged<D: Disk>(
     folder: &SegmentFolder<D>,
     options: &LogOptions,
-    found: &ScannedLog,
+    found: &FoundLog,
 ) -> Result<(), LogError> {
-    let (number, place) = (found.next.generation, found.next.place);
+    let (number, block_number) = (found.next.generation, found.next.block_number);
     let taken = folder.aside()?;
     let name = |number| unused_name(&taken, number);
     let numbers = folder.numbers()?;
@@ -144,7 +145,7 @@ fn cut_damaged<D: Disk>(
         folder.read(number, &mut segment)?;
         folder.keep_aside(&name(number), &segment)?;
     }
-    rewrite(folder, number, place, options.segment_bytes)?;
+    rewrite(folder, number, block_number, options.segment_bytes)?;
     for later in numbers.into_iter().filter(|later| (number + 1..=found.last_used).contains(later)) {
         folder.move_aside(later, &name(later))?;
     }
@@ -165,7 +166,7 @@ fn restart_at<D: Disk>(
     options: &LogOptions,
     ids: LogIds,
     base: &Base,
-    found: &mut ScannedLog,
+    found: &mut FoundLog,
 ) -> Result<(), LogError> {
     let numbers = folder.numbers()?;
     let number = numbers.last().map_or(1, |last| last + 1);
@@ -181,8 +182,8 @@ fn restart_at<D: Disk>(
         }
     }
     found.index = Index::starting_at(base.position, number);
-    let place = blocks_of(batch.len() as u64);
-    found.next = Position { place, sequence: at.sequence + 1, previous: checksum, ..at };
+    let block_number = blocks_of(batch.len() as u64);
+    found.next = Position { block_number, sequence: at.sequence + 1, previous: checksum, ..at };
     found.marked = false;
     Ok(())
 }
@@ -199,25 +200,25 @@ pub(crate) fn first_batch_at(
     let needed = batch::blocks_for(record[0].size_bytes()) * BLOCK_BYTES;
     // The segment size may have been reduced since the base was written.
     let segment_blocks = blocks_of(options.segment_bytes.max(needed as u64));
-    let at = Position { generation: number, place: 0, segment_blocks, sequence, previous: 0 };
+    let at = Position { generation: number, block_number: 0, segment_blocks, sequence, previous: 0 };
     let mut batch = AlignedBuffer::default();
     let checksum = batch::encode(&ids, &at, &record, &mut batch);
     (at, batch, checksum)
 }
 
-/// Replaces a segment by a new file with the blocks before `place`.
+/// Replaces a segment by a new file with the blocks before `block_number`.
 fn rewrite<D: Disk>(
     folder: &SegmentFolder<D>,
     number: u64,
-    place: u32,
+    block_number: u32,
     bytes_if_empty: u64,
 ) -> Result<(), LogError> {
-    if place == 0 {
+    if block_number == 0 {
         return folder.make(number, bytes_if_empty, &[]).map(drop);
     }
     let mut segment = AlignedBuffer::default();
     folder.read(number, &mut segment)?;
-    folder.make(number, segment.len() as u64, &segment[..place as usize * BLOCK_BYTES]).map(drop)
+    folder.make(number, segment.len() as u64, &segment[..block_number as usize * BLOCK_BYTES]).map(drop)
 }
 
 /// Removes the empty segments after the one in use. The very next one stays if it has the configured size; an entry
@@ -225,7 +226,7 @@ fn rewrite<D: Disk>(
 fn remove_unused<D: Disk>(
     folder: &SegmentFolder<D>,
     options: &LogOptions,
-    found: &ScannedLog,
+    found: &FoundLog,
 ) -> Result<(), LogError> {
     let number = found.next.generation;
     let mut removed = false;

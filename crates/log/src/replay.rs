@@ -144,7 +144,8 @@ mod tests {
     use super::*;
 
     fn entry(replay: &mut Replay, index: u64, term: u64) -> Result<(), Impossible> {
-        let at = Span { first: LogIndex(index), segment: 3, sequence: index, place: 0, start: 56, end: 80 };
+        let at =
+            Span { first: LogIndex(index), segment: 3, sequence: index, block_number: 0, start: 56, end: 80 };
         replay.entry(at, Term(term))
     }
 

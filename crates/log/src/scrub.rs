@@ -8,13 +8,13 @@ use raftmap_raft::LogIndex;
 
 use crate::batch::{LogIds, Position};
 use crate::block::BLOCK_BYTES;
+use crate::classify::{Missing, Survey, batch_at, start_after_compaction};
 use crate::damage::DamageReason;
 use crate::disk::aligned::AlignedBuffer;
 use crate::disk::{Disk, DiskFile, UNREADABLE, UNREADABLE_BLOCKS_MAX};
 use crate::error::LogError;
 use crate::reader::Shared;
 use crate::reuse::Hold;
-use crate::scan::{Missing, Survey, batch_at, start_after_compaction};
 use crate::segment::blocks_of;
 
 /// How much is read at once.
@@ -159,17 +159,17 @@ impl<D: Disk> Scrub<D> {
                 self.at = None;
                 ScrubStep::More
             }
-            Err((place, reason)) => self.corrupted(reading.number, place, reason),
+            Err((block_number, reason)) => self.corrupted(reading.number, block_number, reason),
         };
         Ok((bytes, step))
     }
 
-    fn corrupted(&self, segment: u64, place: u32, reason: DamageReason) -> ScrubStep {
+    fn corrupted(&self, segment: u64, block_number: u32, reason: DamageReason) -> ScrubStep {
         self.shared.abandon(segment);
         let last = self.shared.index().last_in(segment);
         ScrubStep::Corrupted(Corruption {
             segment,
-            offset: u64::from(place) * BLOCK_BYTES as u64,
+            offset: u64::from(block_number) * BLOCK_BYTES as u64,
             reason,
             last,
         })
@@ -187,8 +187,8 @@ impl<D: Disk> Scrub<D> {
             return Ok(first);
         }
         // The log was never compacted, but may have been restarted after damage.
-        let lowest = self.shared.folder.numbers()?.first().copied().unwrap_or(1);
-        Ok(first_entry.map_or(lowest, |first| first.min(lowest)))
+        let lowest_index = self.shared.folder.numbers()?.first().copied().unwrap_or(1);
+        Ok(first_entry.map_or(lowest_index, |first| first.min(lowest_index)))
     }
 
     /// Opens a segment; `None` if it does not exist or the log no longer needs it.
@@ -238,7 +238,7 @@ impl<D: Disk> Scrub<D> {
         let segment = &self.buffer[..];
         let here = Position {
             generation: reading.number,
-            place: 0,
+            block_number: 0,
             segment_blocks: reading.blocks,
             sequence: 1,
             previous: 0,
@@ -254,36 +254,36 @@ impl<D: Disk> Scrub<D> {
             }
         };
         loop {
-            if reading.end.is_some_and(|end| at.place >= end) {
+            if reading.end.is_some_and(|end| at.block_number >= end) {
                 break;
             }
             match batch_at(segment, &self.ids, &at) {
                 Ok(batch) => {
-                    at.place += batch.header.blocks;
+                    at.block_number += batch.header.blocks;
                     at.sequence += 1;
                     at.previous = batch.checksum;
                 }
                 Err(Missing::Old) if reading.end.is_none() && self.ends_at(segment, &at) => break,
-                Err(missing) => return Err(damage_from(at.place, missing)),
+                Err(missing) => return Err(damage_from(at.block_number, missing)),
             }
         }
         self.at = Some(at);
         Ok(())
     }
 
-    /// Whether there is no batch after this position. Old blocks there may be corrupted, since recovery does not check
-    /// them either.
+    /// Whether there is no batch after this position. Corrupted blocks after it are ignored, since recovery does not
+    /// check them either.
     fn ends_at(&self, segment: &[u8], at: &Position) -> bool {
         let mut survey = Survey::new(self.ids, at.sequence);
-        survey.add_blocks(segment, at.generation, at.place).is_ok() && survey.highest == 0
+        survey.add_blocks(segment, at.generation, at.block_number).is_ok() && survey.highest_sequence == 0
     }
 }
 
 /// Why a batch that was written and synced is missing.
-fn damage_from(place: u32, missing: Missing) -> (u32, DamageReason) {
+fn damage_from(block_number: u32, missing: Missing) -> (u32, DamageReason) {
     match missing {
-        Missing::Damaged(part, reason) => (place + part, reason),
-        Missing::Old | Missing::Torn => (place, DamageReason::Missing),
-        Missing::UnknownVersion(_) => (place, DamageReason::Checksum),
+        Missing::Damaged(part, reason) => (block_number + part, reason),
+        Missing::Old | Missing::Torn => (block_number, DamageReason::Missing),
+        Missing::UnknownVersion(_) => (block_number, DamageReason::Checksum),
     }
 }

@@ -12,7 +12,7 @@ use crate::disk::aligned::AlignedBuffer;
 use crate::disk::{Disk, DiskFile, ReadFrom, Space, read_past_cache};
 use crate::error::LogError;
 
-/// The largest segment, in bytes: its places and lengths fit in 32 bits, and a start reads it as a whole.
+/// The largest segment, in bytes: its offsets and lengths fit in 32 bits, and a start reads it as a whole.
 pub(crate) const SEGMENT_BYTES_MAX: u64 = 1 << 30;
 
 const PREFIX: &str = "segment-";

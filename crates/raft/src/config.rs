@@ -78,7 +78,7 @@ pub struct Restored {
     /// The terms of the log's entries, in ascending order.
     pub terms: Vec<TermRun>,
     pub last: LogIndex,
-    /// The ID of the state machine that the log records.
+    /// The state machine's ID, as stored in the log's base record.
     pub state: StateId,
     /// The last entry that the state machine has applied. After `last` only if the log is damaged; before `base` only
     /// if the state machine is lost and needs a snapshot from another node.

@@ -165,9 +165,9 @@ impl Core {
     }
 
     /// Records that this node denied a pre-vote because the sender's log is less complete. This node may then start an
-    /// election even as a non-voter. This is needed because the membership in the sender's log may list this node as a
-    /// voter, although the one in its own log does not. The sender then needs this node's vote, and no other node may
-    /// be able to win.
+    /// election even as a non-voter. Otherwise the group could stay without a leader. The sender's membership may still
+    /// list this node as a voter. The sender then needs a vote that it will never get, and this node may be the only
+    /// one that can win.
     pub(crate) fn note_denied_vote(&mut self) {
         self.denied_vote = true;
     }
@@ -192,16 +192,16 @@ impl Core {
     /// that membership is committed: the others may need entries of its log to commit it (dissertation, section 4.2.2).
     /// It does not count its own vote then. A non-voter may start one after [denying a vote](Self::note_denied_vote).
     pub(crate) fn may_campaign(&self) -> bool {
-        !self.is_state_lost() && self.may_campaign_with_state()
+        !self.is_state_lost() && self.may_campaign_ignoring_lost_state()
     }
 
     /// Whether a lost state machine is the only reason why this node may not start an election. It may be the only
     /// node that can win one.
     pub(crate) fn only_lacks_state(&self) -> bool {
-        self.is_state_lost() && self.may_campaign_with_state()
+        self.is_state_lost() && self.may_campaign_ignoring_lost_state()
     }
 
-    fn may_campaign_with_state(&self) -> bool {
+    fn may_campaign_ignoring_lost_state(&self) -> bool {
         let settled = self.membership_index() <= self.commit;
         let votes = |(_, membership): &(LogIndex, Membership)| membership.is_voter(self.id());
         let latest = self.memberships.iter().rev().take(if settled { 1 } else { 2 });

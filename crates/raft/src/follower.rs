@@ -273,7 +273,7 @@ impl Follower {
         let has_committed = core.log.matches(commit);
         if has_committed {
             core.commit_to(commit.index);
-            // Do not delay: no append may follow.
+            // Apply now: there may be no further append to trigger it.
             core.apply_without_delay(commit.index);
         }
         let conflict = (!has_committed).then(|| core.conflict_at(commit));

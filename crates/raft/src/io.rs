@@ -196,11 +196,11 @@ pub enum ChangeRefusal {
     NotCaughtUp { id: NodeId },
     /// Too few of the new voters are connected and undamaged, so nothing could be committed.
     #[error(
-        "only {fit} of the {voters} new voters are connected and undamaged: the cluster would lose its majority"
+        "only {available} of the {voters} new voters are connected and undamaged: the cluster would lose its majority"
     )]
     NoQuorum {
         /// The number of connected, undamaged new voters.
-        fit: usize,
+        available: usize,
         /// The number of new voters.
         voters: usize,
     },

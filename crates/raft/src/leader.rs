@@ -380,7 +380,7 @@ impl Leader {
                 self.progress.get(&id).map_or(0, Progress::counted_round)
             }
         };
-        let confirmed = quorum::reached(core.membership(), answered);
+        let confirmed = quorum::quorum_value(core.membership(), answered);
         if confirmed <= self.confirmed_round {
             return;
         }
@@ -409,7 +409,7 @@ impl Leader {
                 self.progress.get(&id).map_or(LogIndex(0), Progress::counted_match)
             }
         };
-        let index = quorum::reached(core.membership(), on_disk);
+        let index = quorum::quorum_value(core.membership(), on_disk);
         if index > core.commit() && core.log.term_at(index) == Some(core.term()) {
             core.commit_to(index);
         }

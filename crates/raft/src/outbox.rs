@@ -162,8 +162,8 @@ impl Outbox {
     /// come free messages, and last the promises whose writes are durable, unless `term` is newer than theirs.
     pub(crate) fn take(&mut self, term: Term) -> Vec<Action> {
         self.close_write();
-        for (place, write) in self.closed.drain(..).enumerate() {
-            self.actions.insert(place, Action::Write(write));
+        for (index, write) in self.closed.drain(..).enumerate() {
+            self.actions.insert(index, Action::Write(write));
         }
         // Called after every step, so it does not allocate if there is nothing to return.
         let mut actions = std::mem::take(&mut self.actions);

@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use crate::ids::NodeId;
 use crate::membership::Membership;
 
-/// The number of voters up to which [`reached`] does not allocate.
+/// The number of voters up to which [`quorum_value`] does not allocate.
 const VOTERS_INLINE_MAX: usize = 8;
 
 /// The result of a vote.
@@ -60,7 +60,10 @@ pub(crate) fn is_quorum(membership: &Membership, holds: impl Fn(NodeId) -> bool)
 
 /// The greatest value that a quorum has reached, given the value of each node. Computes the commit index from match
 /// indexes, and the confirmed round from acknowledged rounds.
-pub(crate) fn reached<T: Copy + Ord + Default>(membership: &Membership, value: impl Fn(NodeId) -> T) -> T {
+pub(crate) fn quorum_value<T: Copy + Ord + Default>(
+    membership: &Membership,
+    value: impl Fn(NodeId) -> T,
+) -> T {
     // Runs with every acknowledgement, so it allocates only for many voters.
     let (mut few, mut many) = ([T::default(); VOTERS_INLINE_MAX], Vec::new());
     halves(membership)
@@ -72,7 +75,7 @@ pub(crate) fn reached<T: Copy + Ord + Default>(membership: &Membership, value: i
                     &mut many[..]
                 }
             };
-            values.iter_mut().zip(voters).for_each(|(place, id)| *place = value(*id));
+            values.iter_mut().zip(voters).for_each(|(slot, id)| *slot = value(*id));
             values.sort_unstable_by(|a, b| b.cmp(a));
             // An empty set of voters must never count as a quorum, so it yields the default value.
             values.get(majority(voters) - 1).copied().unwrap_or_default()
@@ -97,9 +100,9 @@ mod tests {
         let four = Membership::of_voters(ids(&[1, 2, 3, 4]));
         assert!(!is_quorum(&four, |id| id.0 <= 2));
         assert!(is_quorum(&four, |id| id.0 <= 3));
-        assert_eq!(reached(&four, |id| [0, 9, 9, 5, 5][usize::try_from(id.0).unwrap()]), 5);
-        assert_eq!(reached(&four, |id| [0, 9, 9, 5, 4][usize::try_from(id.0).unwrap()]), 5);
-        assert_eq!(reached(&four, |id| [0, 9, 9, 3, 4][usize::try_from(id.0).unwrap()]), 4);
+        assert_eq!(quorum_value(&four, |id| [0, 9, 9, 5, 5][usize::try_from(id.0).unwrap()]), 5);
+        assert_eq!(quorum_value(&four, |id| [0, 9, 9, 5, 4][usize::try_from(id.0).unwrap()]), 5);
+        assert_eq!(quorum_value(&four, |id| [0, 9, 9, 3, 4][usize::try_from(id.0).unwrap()]), 4);
     }
 
     /// Scenario 30.
@@ -124,13 +127,13 @@ mod tests {
     fn an_empty_set_of_voters_is_no_quorum() {
         let nobody = Membership::default();
         assert!(!is_quorum(&nobody, |_| true));
-        assert_eq!(reached(&nobody, |_| 7), 0);
+        assert_eq!(quorum_value(&nobody, |_| 7), 0);
     }
 
     proptest! {
         /// Scenario 13: sorting gives the same result as counting.
         #[test]
-        fn reached_is_the_greatest_value_of_a_quorum(
+        fn quorum_value_is_the_greatest_value_of_a_quorum(
             voters in prop::collection::btree_set(1u64..8, 1..6),
             outgoing in prop::collection::btree_set(1u64..8, 0..6),
             values in prop::collection::vec(0u64..6, 8),
@@ -142,7 +145,7 @@ mod tests {
             };
             let value = |id: NodeId| values[usize::try_from(id.0).unwrap()];
             let by_counting = (0..6).rev().find(|v| is_quorum(&membership, |id| value(id) >= *v));
-            prop_assert_eq!(Some(reached(&membership, value)), by_counting);
+            prop_assert_eq!(Some(quorum_value(&membership, value)), by_counting);
         }
     }
 }

@@ -50,7 +50,8 @@ impl Consumer {
             if self.candidates.is_empty() {
                 self.candidates = first_keys(client).await?;
             }
-            // A consumer keeps the order until it notices another one.
+            // Take items in queue order until a claim fails, which shows that there are other consumers. From then on,
+            // pick at random.
             let at = if self.failed_claims == 0 { 0 } else { fastrand::usize(..self.candidates.len()) };
             let Entry { key, revision, .. } = self.candidates.remove(at);
             let claim = client.txn().when(key.clone(), Expected::Revision(revision));

@@ -4,7 +4,7 @@ use std::io;
 use std::path::Path;
 
 use raftmap_log::{
-    FoundingMember, Identity, IdentityError, InitError, Log, LogOptions, RealDisk, RestoredFrom,
+    Identity, IdentityError, InitError, Log, LogOptions, RealDisk, RestoredFrom, ServerAddresses,
 };
 use raftmap_raft::NodeId;
 
@@ -37,10 +37,10 @@ pub enum InitFailure {
 pub fn init_joining(
     data_dir: &Path,
     cluster: &ClusterName,
-    own: FoundingMember,
-    initial_members: Vec<FoundingMember>,
+    own: ServerAddresses,
+    initial_members: Vec<ServerAddresses>,
     restored_from: Option<RestoredFrom>,
-    contacts: Vec<FoundingMember>,
+    contacts: Vec<ServerAddresses>,
 ) -> Result<Identity, InitFailure> {
     let incarnation = random_u64().map_err(InitFailure::Random)?;
     let joining = Identity::joining(cluster_id(cluster), incarnation, own, initial_members, contacts)?;
@@ -58,7 +58,7 @@ pub fn init(
     data_dir: &Path,
     cluster: &ClusterName,
     node: NodeId,
-    members: Vec<FoundingMember>,
+    members: Vec<ServerAddresses>,
 ) -> Result<Identity, InitFailure> {
     let identity = initial_identity(cluster, node, members)?;
     Log::init(&RealDisk, data_dir, &identity, &LogOptions::default())?;
@@ -72,7 +72,7 @@ pub fn init(
 pub(crate) fn initial_identity(
     cluster: &ClusterName,
     node: NodeId,
-    members: Vec<FoundingMember>,
+    members: Vec<ServerAddresses>,
 ) -> Result<Identity, InitFailure> {
     if !members.iter().any(|member| member.node == node) {
         return Err(InitFailure::NotAMember(node.0));

@@ -253,7 +253,7 @@ fn combine(answers: &[StatusResponse], mut silent: Vec<(String, String)>) -> Clu
             let Some(member) = members.get_mut(&status.id) else { continue };
             member.votes |= status.role == Role::VOTER;
             if status.away_ms > 0 {
-                let (reason, refused) = (status.trouble.clone(), status.refused);
+                let (reason, refused) = (status.problem.clone(), status.refused);
                 member.away.insert(NodeId(answer.answered_by), Away { ms: status.away_ms, reason, refused });
             }
         }

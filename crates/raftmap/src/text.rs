@@ -44,7 +44,7 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
         }
         None => (bytes, true),
     };
-    let text = without_mark(text);
+    let text = strip_bom(text);
     let invalid = |valid: &[u8]| TextError { line: 1 + valid.iter().filter(|byte| **byte == b'\n').count() };
     let text = std::str::from_utf8(text).map_err(|error| invalid(&text[..error.valid_up_to()]))?;
     if !is_valid {
@@ -60,8 +60,14 @@ pub fn counted(count: u64, noun: &str) -> String {
 }
 
 /// Removes a byte-order mark.
-pub fn without_mark(text: &[u8]) -> &[u8] {
+pub fn strip_bom(text: &[u8]) -> &[u8] {
     text.strip_prefix(BYTE_ORDER_MARK).unwrap_or(text)
+}
+
+/// The earlier name of [`strip_bom`].
+#[deprecated(note = "use `strip_bom`")]
+pub fn without_mark(text: &[u8]) -> &[u8] {
+    strip_bom(text)
 }
 
 /// Finds a character outside of quotes that only looks like the required one, and describes it.

@@ -10,7 +10,7 @@ use futures::TryStreamExt;
 use raftmap::api::{Call, Code as ServerCode, WatchInput};
 use raftmap::client::{Client, Code, Error, Expected, Operation, Swap};
 use raftmap::local_cluster::free_loopback_addresses;
-use raftmap::node::{self, FoundingMember, NodeId};
+use raftmap::node::{self, NodeId, ServerAddresses};
 use raftmap::state::{Watch, WatchFrom};
 use raftmap::{Node, NodeConfig, ReadAndWrite};
 use raftmap_raft::LogIndex;
@@ -30,7 +30,7 @@ impl Cluster {
     async fn start(count: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let ports = free_loopback_addresses(count).unwrap();
-        let member = |at: usize| FoundingMember {
+        let member = |at: usize| ServerAddresses {
             node: NodeId(at as u64 + 1),
             peer_address: ports[at].to_string(),
             client_address: ports[at].to_string(),

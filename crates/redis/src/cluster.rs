@@ -82,7 +82,8 @@ impl Cluster {
         if self.is_ready() {
             return Ok(());
         }
-        let reason = self.node.trouble().await.unwrap_or_else(|| "this server is not ready".to_owned());
+        let reason =
+            self.node.unready_reason().await.unwrap_or_else(|| "this server is not ready".to_owned());
         Err(Refusal(format!("LOADING {reason}").into()))
     }
 

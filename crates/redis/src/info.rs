@@ -162,9 +162,9 @@ fn cpu_lines() -> Vec<String> {
     let Ok(stat) = std::fs::read_to_string("/proc/self/stat") else { return Vec::new() };
     // The name of the program may contain spaces. It ends with the last parenthesis.
     let fields: Vec<&str> = stat.rsplit(')').next().unwrap_or_default().split_whitespace().collect();
-    let ticks = |place: usize| fields.get(place).and_then(|ticks| ticks.parse::<u64>().ok());
-    let line = |(name, place)| {
-        let ticks = ticks(place)?;
+    let ticks = |index: usize| fields.get(index).and_then(|ticks| ticks.parse::<u64>().ok());
+    let line = |(name, index)| {
+        let ticks = ticks(index)?;
         Some(format!("{name}:{}.{:02}0000", ticks / 100, ticks % 100))
     };
     [("used_cpu_sys", 12), ("used_cpu_user", 11)].into_iter().filter_map(line).collect()

@@ -25,7 +25,7 @@ impl ClientRoute {
 }
 
 /// The host and port of the primary, for a client that reached this server by `route`.
-fn place(primary: Primary, route: &ClientRoute) -> (String, u16) {
+fn address_of(primary: Primary, route: &ClientRoute) -> (String, u16) {
     match primary {
         Primary::Here => (route.host.clone(), route.port),
         Primary::At(server) => (server.host, server.port),
@@ -37,7 +37,7 @@ pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, route: &ClientRoute) ->
     let cluster = &shared.cluster;
     let is_one_of = |names: &[&str]| names.iter().any(|name| is(&words[0], name));
     // A server that is cut off knows no primary, so clients ask the next one.
-    let primary = cluster.primary().map(|primary| place(primary, route));
+    let primary = cluster.primary().map(|primary| address_of(primary, route));
     let others = || {
         let own = cluster.own_id();
         cluster.servers().into_iter().filter(move |server| server.id != own)
@@ -51,12 +51,12 @@ pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, route: &ClientRoute) ->
             }))
         }
         [_] if is_one_of(&["MASTERS"]) => {
-            Ok(Reply::Array(primary.map(|place| master(&place, cluster)).into_iter().collect()))
+            Ok(Reply::Array(primary.map(|address| master(&address, cluster)).into_iter().collect()))
         }
         [_, name] if is_one_of(&["MASTER", "SENTINELS", "REPLICAS", "SLAVES", "CKQUORUM"]) => {
-            let Some(place) = primary.filter(|_| has_name(name)) else { return no_such_name() };
+            let Some(address) = primary.filter(|_| has_name(name)) else { return no_such_name() };
             if is_one_of(&["MASTER"]) {
-                return Ok(master(&place, cluster));
+                return Ok(master(&address, cluster));
             }
             if is_one_of(&["CKQUORUM"]) {
                 let usable = cluster.servers().len().max(1);
@@ -74,11 +74,11 @@ pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, route: &ClientRoute) ->
                 ));
             }
             let replicas =
-                cluster.servers().into_iter().filter(|it| (&it.host, it.port) != (&place.0, place.1));
+                cluster.servers().into_iter().filter(|it| (&it.host, it.port) != (&address.0, address.1));
             let of_primary = [
                 ("master-link-status", "ok".to_owned()),
-                ("master-host", place.0.clone()),
-                ("master-port", place.1.to_string()),
+                ("master-host", address.0.clone()),
+                ("master-port", address.1.to_string()),
             ];
             Ok(Reply::Array(replicas.map(|server| described(&server, "slave", &of_primary)).collect()))
         }
@@ -122,7 +122,7 @@ fn described(server: &RedisServer, flags: &str, more: &[(&'static str, String)])
 /// The section of `INFO` that only Sentinels have.
 pub(crate) fn info_lines(cluster: &Cluster, route: &ClientRoute) -> Vec<String> {
     let Some(primary) = cluster.primary() else { return vec!["sentinel_masters:0".to_owned()] };
-    let ((host, port), servers) = (place(primary, route), cluster.servers().len().max(1));
+    let ((host, port), servers) = (address_of(primary, route), cluster.servers().len().max(1));
     let others = servers - 1;
     vec![
         "sentinel_masters:1".to_owned(),

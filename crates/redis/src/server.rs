@@ -170,7 +170,7 @@ pub(crate) fn command(words: &[Bytes]) -> Outcome {
 fn describe(command: &Command) -> Reply {
     let flag = Reply::Status(if command.writes { "write" } else { "readonly" }.into());
     let mut words = vec![Reply::text(command.name), Reply::Integer(command.arity), Reply::Array(vec![flag])];
-    words.extend(command.keys.places().map(Reply::Integer));
+    words.extend(command.keys.positions().map(Reply::Integer));
     Reply::Array(words)
 }
 

@@ -63,7 +63,7 @@ pub(crate) fn cluster(words: &[Bytes], cluster: &Cluster, route: &ClientRoute) -
         [_] if named("SHARDS") => {
             let slots = Reply::Array(vec![Reply::Integer(0), Reply::Integer((SLOTS - 1).into())]);
             let nodes =
-                members(cluster, route)?.into_iter().enumerate().map(|(place, member)| shard(place, member));
+                members(cluster, route)?.into_iter().enumerate().map(|(index, member)| shard(index, member));
             let nodes = Reply::Array(nodes.collect());
             let shard = vec![(Reply::text("slots"), slots), (Reply::text("nodes"), nodes)];
             Ok(Reply::Array(vec![Reply::Map(shard)]))
@@ -89,7 +89,7 @@ pub(crate) fn cluster(words: &[Bytes], cluster: &Cluster, route: &ClientRoute) -
     }
 }
 
-fn shard(place: usize, member: Member) -> Reply {
+fn shard(index: usize, member: Member) -> Reply {
     let host = || Reply::text(member.server.host.clone());
     let fields = [
         ("id", Reply::text(member.id.clone())),
@@ -97,7 +97,7 @@ fn shard(place: usize, member: Member) -> Reply {
         ("ip", host()),
         ("endpoint", host()),
         ("hostname", host()),
-        ("role", Reply::text(if place == 0 { "master" } else { "replica" })),
+        ("role", Reply::text(if index == 0 { "master" } else { "replica" })),
         ("replication-offset", Reply::Integer(0)),
         ("health", Reply::text("online")),
     ];
@@ -107,7 +107,7 @@ fn shard(place: usize, member: Member) -> Reply {
 /// The lines of `CLUSTER NODES`.
 fn nodes(members: &[Member]) -> String {
     let primary = members.first().map_or("-", |member| &member.id);
-    let line = |(place, member): (usize, &Member)| {
+    let line = |(index, member): (usize, &Member)| {
         let Member { id, server: RedisServer { host, port, .. }, is_own } = member;
         let myself = if *is_own { "myself," } else { "" };
         // An address may be followed by a host name, which clients prefer.
@@ -115,7 +115,7 @@ fn nodes(members: &[Member]) -> String {
             Ok(ip) => format!("{}@{port}", SocketAddr::new(ip, *port)),
             Err(_) => format!("{host}:{port}@{port},{host}"),
         };
-        match place {
+        match index {
             0 => format!("{id} {address} {myself}master - 0 0 1 connected 0-{}\n", SLOTS - 1),
             _ => format!("{id} {address} {myself}slave {primary} 0 0 1 connected\n"),
         }

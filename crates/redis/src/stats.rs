@@ -38,7 +38,7 @@ pub(crate) fn code_of(error: &str) -> &str {
     error.split(' ').next().unwrap_or_default()
 }
 
-/// The code of an error for the metrics, which count requests of all clients.
+/// Converts a Redis error to the [`Code`] under which the server's metrics count it.
 pub(crate) fn metric_of(error: &str) -> Code {
     match code_of(error) {
         "NOAUTH" | "WRONGPASS" => Code::Unauthenticated,

@@ -48,9 +48,9 @@ impl<'a> Cluster<'a> {
     /// Whether a majority of these voters is connected. Consensus only knows which servers have not replied for a
     /// while, not which connections are closed.
     pub(crate) fn check_quorum(&self, voters: &BTreeSet<NodeId>) -> Result<(), ChangeRefusal> {
-        let fit = voters.iter().filter(|id| self.is_reachable(**id)).count();
-        if 2 * fit <= voters.len() && !voters.is_empty() {
-            return Err(ChangeRefusal::NoQuorum { fit, voters: voters.len() });
+        let available = voters.iter().filter(|id| self.is_reachable(**id)).count();
+        if 2 * available <= voters.len() && !voters.is_empty() {
+            return Err(ChangeRefusal::NoQuorum { available, voters: voters.len() });
         }
         Ok(())
     }

@@ -30,7 +30,7 @@ pub(crate) enum Verdict {
     /// Servers have different states, and more digests are needed to decide.
     Disputed,
     /// These servers form a quorum with a different state.
-    Outvoted(BTreeSet<NodeId>),
+    InMinority(BTreeSet<NodeId>),
     /// The servers with another state have discarded it.
     Settled,
     /// No quorum has the same state, and no further digest can change that.
@@ -145,7 +145,7 @@ impl Digests {
         let digests: BTreeSet<u128> = voters.iter().filter_map(|id| digest_of(*id)).chain([own]).collect();
         let has = |id: NodeId, digest: u128| digest_of(id) == Some(digest);
         if let Some(digest) = digests.iter().find(|digest| membership.is_quorum(|id| has(id, **digest))) {
-            return Verdict::Outvoted(voters.into_iter().filter(|id| has(*id, *digest)).collect());
+            return Verdict::InMinority(voters.into_iter().filter(|id| has(*id, *digest)).collect());
         }
         let may_still_report =
             |id: NodeId| digest_of(id).is_none() && connected(id) && !self.is_stateless(id);
@@ -209,7 +209,7 @@ mod tests {
     }
 
     fn outvoted(by: &[u64]) -> Verdict {
-        Verdict::Outvoted(by.iter().copied().map(NodeId).collect())
+        Verdict::InMinority(by.iter().copied().map(NodeId).collect())
     }
 
     #[test]

@@ -3,7 +3,7 @@
 use raftmap_log::{FormationRecord, LogError};
 use raftmap_raft::{Ctx, Entry, FetchPurpose, LogIndex, LogPosition, NodeId, Snapshot, StateId, WriteId};
 use raftmap_state::{
-    Answer, Awaited, DiskSpace, Introduction, Member, Outcome, SessionId, TraceContext, Write,
+    Answer, Awaited, DiskSpace, Member, MemberAddress, Outcome, SessionId, TraceContext, Write,
 };
 
 use crate::digests::{DigestKind, StateDigest};
@@ -57,14 +57,14 @@ pub enum Event {
         outcomes: Vec<Outcome>,
         view: StateView,
     },
-    /// The reply to [`Effect::Await`]: the numbers of all subscriptions that hold.
-    Reached(Vec<u64>),
+    /// The reply to [`Effect::Subscribe`]: the numbers of all subscriptions that hold.
+    Satisfied(Vec<u64>),
     /// The client of this request is gone.
     ClientGone(Ctx),
-    /// The hash of all rows at the entry of a scan; see [`crate::StateWorker::take_scan`].
-    Scanned(StateDigest),
+    /// The hash of all rows at the entry of a scan; see [`crate::StateWorker::take_integrity_scan`].
+    IntegrityScanDone(StateDigest),
     /// A scan found unreadable rows.
-    ScanFailed {
+    IntegrityScanFailed {
         /// The entry that requested the scan.
         index: LogIndex,
         /// The storage engine's error.
@@ -155,7 +155,7 @@ pub enum RequestKind {
     /// Adds a server, or changes the addresses of a member. Only the leader accepts it. The request has been
     /// validated. The server becomes a learner, and the request ends with [`Effect::Answer`]. Once the learner has
     /// caught up, it becomes a voter automatically and takes the place of the server that it replaces, if any.
-    AddMember(Introduction),
+    AddMember(MemberAddress),
     /// Removes a member. Only the leader accepts it. Ends with [`Effect::Answer`] once the member is removed.
     RemoveMember(NodeId),
     /// Reads from the map. Ends with [`Effect::Read`] when the local state can be read, or with [`Effect::Answer`] if
@@ -177,15 +177,15 @@ pub enum Effect {
     Send { to: NodeId, batch: PeerBatch },
     /// Apply these entries, then report [`Event::Applied`].
     Apply(Vec<Entry>),
-    /// Subscribe to this at the state machine. Report with [`Event::Reached`] whether it holds now, and with each
+    /// Subscribe to this at the state machine. Report with [`Event::Satisfied`] whether it holds now, and with each
     /// [`Event::Applied`] later.
-    Await {
+    Subscribe {
         /// Identifies the subscription.
         number: u64,
         awaited: Awaited,
     },
     /// End a subscription.
-    Forget { number: u64 },
+    Unsubscribe { number: u64 },
     /// Make the state machine durable while it continues to apply entries, then report [`Event::StatePersisted`].
     PersistState,
     /// Copy the state of another server, and store it durably beside this server's state. Then report
@@ -230,9 +230,9 @@ pub enum Effect {
     /// [`Event::FormationStored`].
     StoreFormation(Option<FormationRecord>),
     /// Update the addresses of the servers. Issued at the start and after each change.
-    Locate {
-        /// See [`StateView::introductions`]. The addresses of other members are in the data directory.
-        introductions: Vec<Introduction>,
+    UpdateAddresses {
+        /// See [`StateView::member_addresses`]. The addresses of other members are in the data directory.
+        member_addresses: Vec<MemberAddress>,
         /// See [`StateView::removed`].
         removed: Vec<NodeId>,
         /// See [`StateView::members_index`].

@@ -142,16 +142,16 @@ impl JoinState {
     }
 }
 
-/// Whether a leader may have accepted this server, although its formation is stored as pending. The server counts for
-/// quorums before that record is removed. If it were treated as new after a crash, it could join without a leader, even
-/// if its log has lost entries that it had acknowledged.
+/// Whether a leader may have accepted this server, although its formation is stored as pending. An accepted server
+/// starts to count for quorums before that record is removed, and can crash in between. It must not restart as new: it
+/// could then regain its vote without a leader, although its log may have lost acknowledged entries.
 fn may_have_been_accepted(recovered: &Recovered) -> bool {
     let hard_state = recovered.hard_state;
     let first_term = recovered.identity.restored_from().map(|from| from.position.term).unwrap_or_default();
     // Until it is accepted, a new server is flagged as damaged and has no vote. Real damage sets the flag again, so a
     // server that lost entries may have been accepted too.
     let was_accepted = !hard_state.damaged || hard_state.vote.is_some();
-    let lost_entries = recovered.reached.is_some() || matches!(recovered.repair, Repair::Damaged(_));
+    let lost_entries = recovered.highest_index.is_some() || matches!(recovered.repair, Repair::Damaged(_));
     hard_state.term > first_term && (was_accepted || lost_entries)
 }
 
@@ -300,30 +300,30 @@ impl Formation {
         self.messages.clear();
     }
 
-    /// Returns [`Self::unformed`] if it has changed since the last call.
+    /// Returns [`Self::formation_wait`] if it has changed since the last call.
     pub(crate) fn take_changed(&mut self, peers: &Peers) -> Option<FormationWait> {
-        let unformed = self.unformed(peers);
-        let has_changed = self.reported != unformed;
-        self.reported.clone_from(&unformed);
-        unformed.filter(|_| has_changed)
+        let formation_wait = self.formation_wait(peers);
+        let has_changed = self.reported != formation_wait;
+        self.reported.clone_from(&formation_wait);
+        formation_wait.filter(|_| has_changed)
     }
 
     /// What this server is waiting for, if it is new.
-    pub(crate) fn unformed(&self, peers: &Peers) -> Option<FormationWait> {
+    pub(crate) fn formation_wait(&self, peers: &Peers) -> Option<FormationWait> {
         let Stage::New { initial_members } = &self.stage else { return None };
-        let mut unformed = FormationWait::default();
+        let mut formation_wait = FormationWait::default();
         for (id, message) in &self.messages {
             match message {
-                FormationMessage::Joined(_) => unformed.joined.push(*id),
+                FormationMessage::Joined(_) => formation_wait.joined.push(*id),
                 FormationMessage::New(None) if initial_members.contains(id) => {
-                    unformed.partly_connected.push(*id)
+                    formation_wait.partly_connected.push(*id)
                 }
                 FormationMessage::New(_) => {}
             }
         }
         let is_missing = |id: &&NodeId| peers.incarnation_of(**id).is_none();
-        unformed.missing = initial_members.iter().filter(is_missing).copied().collect();
-        Some(unformed)
+        formation_wait.missing = initial_members.iter().filter(is_missing).copied().collect();
+        Some(formation_wait)
     }
 }
 
@@ -393,9 +393,9 @@ mod tests {
         server.connect(2, 20);
         assert_eq!(server.formation.message(&server.peers), FormationMessage::New(None));
         assert_eq!(server.receive_from(2, FormationMessage::New(None)), None);
-        let unformed =
+        let formation_wait =
             FormationWait { missing: vec![NodeId(3)], partly_connected: vec![NodeId(2)], joined: Vec::new() };
-        assert_eq!(server.formation.unformed(&server.peers), Some(unformed));
+        assert_eq!(server.formation.formation_wait(&server.peers), Some(formation_wait));
         server.connect(3, 30);
         assert_eq!(server.formation.message(&server.peers), sees([10, 20, 30]));
         assert_eq!(server.receive_from(3, sees([10, 20, 30])), None, "server 2 has not seen all of them");
@@ -412,20 +412,20 @@ mod tests {
 
     #[test]
     fn a_new_server_reports_what_it_waits_for() {
-        let unformed = |missing: &[u64], partly_connected: &[u64], joined: &[u64]| {
+        let formation_wait = |missing: &[u64], partly_connected: &[u64], joined: &[u64]| {
             let [missing, partly_connected, joined] =
                 [missing, partly_connected, joined].map(|ids| ids.iter().copied().map(NodeId).collect());
             FormationWait { missing, partly_connected, joined }.to_string()
         };
         let all = "this server is new: it does not vote until all initial members have been connected to each other once";
-        assert_eq!(unformed(&[], &[], &[]), all);
-        assert_eq!(unformed(&[2, 3, 4], &[], &[]), format!("{all}; servers 2, 3 and 4 are missing"));
+        assert_eq!(formation_wait(&[], &[], &[]), all);
+        assert_eq!(formation_wait(&[2, 3, 4], &[], &[]), format!("{all}; servers 2, 3 and 4 are missing"));
         assert_eq!(
-            unformed(&[3], &[2], &[]),
+            formation_wait(&[3], &[2], &[]),
             format!("{all}; server 3 is missing; server 2 does not see all others")
         );
         let accepted = "this server is new: it does not vote until a leader accepts it, since server 3 belongs to a cluster";
-        assert_eq!(unformed(&[2], &[], &[3]), accepted);
+        assert_eq!(formation_wait(&[2], &[], &[3]), accepted);
     }
 
     #[test]
@@ -448,8 +448,8 @@ mod tests {
         for known in [None, Some(founders([10, 20, 30]))] {
             assert_eq!(server.receive_from(3, FormationMessage::Joined(known)), None);
         }
-        let unformed = server.formation.unformed(&server.peers).unwrap();
-        assert_eq!(unformed, FormationWait { joined: vec![NodeId(3)], ..FormationWait::default() });
+        let formation_wait = server.formation.formation_wait(&server.peers).unwrap();
+        assert_eq!(formation_wait, FormationWait { joined: vec![NodeId(3)], ..FormationWait::default() });
     }
 
     #[test]

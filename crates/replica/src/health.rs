@@ -205,12 +205,12 @@ impl StateCheck {
     }
 
     /// Whether the result of a scan belongs to the state in use.
-    pub(crate) fn takes_scans(&self) -> bool {
+    pub(crate) fn takes_integrity_scans(&self) -> bool {
         self.usable == Usable::Yes && !self.installing
     }
 
     /// Handles the digest of a scan.
-    pub(crate) fn scanned(&mut self, digest: StateDigest, cluster: Cluster<'_>) -> Vec<Notice> {
+    pub(crate) fn integrity_scan_done(&mut self, digest: StateDigest, cluster: Cluster<'_>) -> Vec<Notice> {
         let mut notices = Vec::new();
         self.scan = Some(digest);
         self.digests.add_own(DigestKind::Content, digest);
@@ -222,7 +222,7 @@ impl StateCheck {
     ///
     /// # Errors
     /// If no server has a state to replace this one. The server must then exit for this reason.
-    pub(crate) fn scan_failed(
+    pub(crate) fn integrity_scan_failed(
         &mut self,
         index: LogIndex,
         reason: String,
@@ -315,7 +315,7 @@ impl StateCheck {
         {
             verdict = digests.judge_previous_dispute(own, membership, kind, index);
         }
-        if let Verdict::Outvoted(by) = verdict {
+        if let Verdict::InMinority(by) = verdict {
             notices.push(Notice::Quarantined { kind, index, by: by.iter().copied().collect() });
             return self.quarantine(by, notices);
         }
@@ -459,7 +459,7 @@ mod tests {
     fn a_quarantined_state_is_ignored_until_a_snapshot_replaces_it() {
         let servers = Servers::new(3);
         let (mut check, _) = servers.judge(&[2, 2]);
-        assert!(!check.takes_scans());
+        assert!(!check.takes_integrity_scans());
         assert_eq!(check.own_digests(&view(AT, 1)), PeerBatch::default());
         // The result of entries that were already being applied does not matter.
         assert_eq!(check.applied(&view(AT.next(), 1), servers.led_by(None)), []);
@@ -520,7 +520,7 @@ mod tests {
     fn the_last_state_is_not_quarantined() {
         let fails = |servers: &Servers, reported: &[u128]| {
             let (mut check, _) = servers.judge(reported);
-            let failed = check.scan_failed(AT, "a checksum".to_owned(), servers.led_by(None));
+            let failed = check.integrity_scan_failed(AT, "a checksum".to_owned(), servers.led_by(None));
             (failed.is_err(), check.health(AT, LogIndex(0)))
         };
         assert_eq!(fails(&Servers::new(1), &[]), (true, StateHealth::Good));

@@ -27,7 +27,6 @@
 //! | quarantine | a server stops using a state that is wrong or unreadable, until a snapshot replaces it |
 //! | incarnation | the random ID of a data directory |
 //! | founders | the initial members, with their incarnations |
-//! | introduction | a log entry with the addresses of a member |
 //! | wait | a transaction that waits at the leader until its conditions hold |
 //! | notice | an event that the driver logs for the operator |
 //!
@@ -51,7 +50,7 @@
 //! | `compaction.rs` | when the log is compacted, and up to where |
 //! | `retention.rs` | for which members the log keeps entries |
 //! | `copying.rs` | whether a snapshot that is being copied is still useful |
-//! | `scans.rs`, `gossip.rs` | when rows are hashed, and when digests are sent |
+//! | `integrity_scans.rs`, `gossip.rs` | when rows are hashed, and when digests are sent |
 
 #![allow(missing_docs, reason = "internal crate: most names need no comment")]
 
@@ -67,6 +66,7 @@ mod formation;
 mod gathering;
 mod gossip;
 mod health;
+mod integrity_scans;
 mod leader;
 mod levels;
 mod limits;
@@ -77,7 +77,6 @@ mod peers;
 mod replica;
 mod requests;
 mod retention;
-mod scans;
 mod start;
 mod state_worker;
 mod status;

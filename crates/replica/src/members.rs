@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use raftmap_raft::{Membership, NodeId};
-use raftmap_state::Introduction;
+use raftmap_state::MemberAddress;
 
 use crate::failure::Reason;
 use crate::view::StateView;
@@ -19,10 +19,10 @@ pub(crate) struct NextMembers {
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Addition {
     /// It is already a member, so only its addresses change.
-    Addresses(Introduction),
+    Addresses(MemberAddress),
     /// It becomes a learner. Its addresses come first in the log, so that every server that learns of the member can
     /// connect to it.
-    Learner(Introduction, NextMembers),
+    Learner(MemberAddress, NextMembers),
 }
 
 /// How to remove a server.
@@ -41,12 +41,12 @@ impl NextMembers {
 
 /// Handles a request to add a server.
 pub(crate) fn add(
-    mut introduction: Introduction,
+    mut member_address: MemberAddress,
     membership: &Membership,
     view: &StateView,
 ) -> Result<Addition, Reason> {
     let mut next = NextMembers::of(membership);
-    let (id, replaces) = (introduction.node_id, introduction.replaces);
+    let (id, replaces) = (member_address.node_id, member_address.replaces);
     let votes = next.voters.contains(&id);
     if view.removed.contains(&id) {
         return Err(Reason::MemberRemoved { id });
@@ -62,11 +62,11 @@ pub(crate) fn add(
     }
     if votes || next.learners.contains(&id) {
         // If only the addresses of a learner change, it still replaces the same voter.
-        introduction.replaces = replaces.or(replaced_by(id, view));
-        return Ok(Addition::Addresses(introduction));
+        member_address.replaces = replaces.or(replaced_by(id, view));
+        return Ok(Addition::Addresses(member_address));
     }
     next.learners.insert(id);
-    Ok(Addition::Learner(introduction, next))
+    Ok(Addition::Learner(member_address, next))
 }
 
 pub(crate) fn remove(id: NodeId, membership: &Membership, view: &StateView) -> Result<Removal, Reason> {
@@ -103,7 +103,7 @@ pub(crate) fn promote(
 
 /// The voter that the server `id` was added to replace, if any.
 fn replaced_by(id: NodeId, view: &StateView) -> Option<NodeId> {
-    view.introductions.iter().find(|introduction| introduction.node_id == id)?.replaces
+    view.member_addresses.iter().find(|member_address| member_address.node_id == id)?.replaces
 }
 
 #[cfg(test)]
@@ -118,8 +118,8 @@ mod tests {
         NextMembers { voters: ids(voters), learners: ids(learners) }
     }
 
-    fn introduction(id: u64, replaces: Option<u64>) -> Introduction {
-        Introduction {
+    fn member_address(id: u64, replaces: Option<u64>) -> MemberAddress {
+        MemberAddress {
             node_id: NodeId(id),
             peer_address: String::new(),
             client_address: String::new(),
@@ -130,30 +130,30 @@ mod tests {
     /// Three voters and two learners. Server 5 will replace server 3. Server 9 was removed.
     fn cluster() -> (Membership, StateView) {
         let membership = Membership { learners: ids(&[4, 5]), ..Membership::of_voters(ids(&[1, 2, 3])) };
-        let introductions = vec![introduction(4, None), introduction(5, Some(3))];
-        (membership, StateView { removed: vec![NodeId(9)], introductions, ..StateView::default() })
+        let member_addresses = vec![member_address(4, None), member_address(5, Some(3))];
+        (membership, StateView { removed: vec![NodeId(9)], member_addresses, ..StateView::default() })
     }
 
     #[test]
     fn a_server_is_added_as_a_learner_or_only_changes_its_addresses() {
         let (membership, view) = cluster();
-        let learner = |server: Introduction, learners: &[u64]| {
+        let learner = |server: MemberAddress, learners: &[u64]| {
             Ok(Addition::Learner(server, next(&[1, 2, 3], learners)))
         };
         let cases = [
-            ((6, None), learner(introduction(6, None), &[4, 5, 6])),
-            ((6, Some(3)), learner(introduction(6, Some(3)), &[4, 5, 6])),
+            ((6, None), learner(member_address(6, None), &[4, 5, 6])),
+            ((6, Some(3)), learner(member_address(6, Some(3)), &[4, 5, 6])),
             ((6, Some(4)), Err(Reason::NotAMember { id: NodeId(4) })),
             ((9, None), Err(Reason::MemberRemoved { id: NodeId(9) })),
-            ((2, None), Ok(Addition::Addresses(introduction(2, None)))),
+            ((2, None), Ok(Addition::Addresses(member_address(2, None)))),
             ((2, Some(3)), Err(Reason::VotesAlready { id: NodeId(2) })),
             // It has already replaced that server.
-            ((2, Some(9)), Ok(Addition::Addresses(introduction(2, Some(9))))),
-            ((5, None), Ok(Addition::Addresses(introduction(5, Some(3))))),
-            ((5, Some(2)), Ok(Addition::Addresses(introduction(5, Some(2))))),
+            ((2, Some(9)), Ok(Addition::Addresses(member_address(2, Some(9))))),
+            ((5, None), Ok(Addition::Addresses(member_address(5, Some(3))))),
+            ((5, Some(2)), Ok(Addition::Addresses(member_address(5, Some(2))))),
         ];
         for ((id, replaces), expected) in cases {
-            let added = add(introduction(id, replaces), &membership, &view);
+            let added = add(member_address(id, replaces), &membership, &view);
             assert_eq!(added, expected, "server {id}, replaces {replaces:?}");
         }
     }

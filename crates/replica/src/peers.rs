@@ -22,7 +22,7 @@ struct Peer {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RefusalKind {
     /// Temporary: an operator can solve the problem on one of the servers, so the refused one keeps trying.
-    Unfit,
+    Temporary,
     /// The server was removed from the cluster. This is final, so it must exit.
     Removed,
     /// The server lost its data, including votes and entries that it had acknowledged. It must exit.
@@ -234,7 +234,7 @@ impl Peers {
     fn objection_to(&self, peer: &Peer, view: &StateView) -> Option<Objection> {
         let own = &self.own.member;
         let Member { node_id, incarnation, founding_hash } = peer.member;
-        let objection = |reason| Some(Objection { reason, kind: RefusalKind::Unfit });
+        let objection = |reason| Some(Objection { reason, kind: RefusalKind::Temporary });
         // Checked first, since the same ID in another cluster is another server.
         if founding_hash != own.founding_hash {
             return objection(format!(
@@ -276,7 +276,7 @@ impl Peers {
     /// An ID that no member has had, as far as this server knows.
     fn unused_id(&self, view: &StateView) -> NodeId {
         let recorded = view.members.iter().map(|member| member.node_id);
-        let introduced = view.introductions.iter().map(|introduction| introduction.node_id);
+        let introduced = view.member_addresses.iter().map(|member_address| member_address.node_id);
         let known = self.known().map(|member| member.node_id).chain(self.founders.keys().copied());
         let all = known.chain(recorded).chain(introduced).chain(view.removed.iter().copied());
         NodeId(all.max().map_or(1, |last| last.0.saturating_add(1)))
@@ -291,7 +291,7 @@ fn objection_to_level(id: NodeId, level: u8, needed: u8) -> Option<Objection> {
              the cluster uses level {needed}; start a newer version on its data directory"
         )
     };
-    (level < needed).then(|| Objection { reason: reason(), kind: RefusalKind::Unfit })
+    (level < needed).then(|| Objection { reason: reason(), kind: RefusalKind::Temporary })
 }
 
 #[cfg(test)]

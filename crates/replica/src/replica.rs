@@ -25,6 +25,7 @@ use crate::formation::{Formation, Joined};
 use crate::gathering::Gathering;
 use crate::gossip::Gossip;
 use crate::health::{StateCheck, StateHealth};
+use crate::integrity_scans::IntegrityScanSchedule;
 use crate::leader::LeaderWatch;
 use crate::limits::Limits;
 use crate::outbox::Outbox;
@@ -32,7 +33,6 @@ use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
 use crate::peers::{Delivery, Peers, RefusalKind};
 use crate::requests::{Batches, Queue, Requests};
 use crate::retention::Retention;
-use crate::scans::ScanSchedule;
 use crate::status::{ReplicaStatus, Unready};
 use crate::view::StateView;
 use crate::waits::Waits;
@@ -74,7 +74,7 @@ pub struct Replica {
     /// What the state may be used for, as last reported to the driver.
     serves: Serves,
     gossip: Gossip,
-    scans: ScanSchedule,
+    integrity_scans: IntegrityScanSchedule,
     /// A pending command that this server proposed on its own. There is at most one.
     own_command: Option<Ctx>,
     outbox: Outbox,
@@ -120,7 +120,7 @@ impl Replica {
             state: StateCheck::new(health),
             serves: Serves::default(),
             gossip: Gossip::new(config.raft.heartbeat_ticks),
-            scans: ScanSchedule::new(config.scan_every_ms),
+            integrity_scans: IntegrityScanSchedule::new(config.scan_every_ms),
             own_command: None,
             outbox: Outbox::default(),
             config,
@@ -142,12 +142,13 @@ impl Replica {
             Event::PeerLost(peer) => self.peer_lost(peer),
             Event::Persisted(write) => self.raft.step(Input::Persisted(write)),
             Event::Applied { outcomes, view } => self.applied(now, outcomes, view),
-            Event::Reached(reached) => self.waits.set_reached(reached),
+            Event::Satisfied(satisfied) => self.waits.set_satisfied(satisfied),
             Event::ClientGone(ctx) => self.cancel(ctx),
             // The state is invalid or being replaced, so its scans do not matter.
-            Event::Scanned(_) | Event::ScanFailed { .. } if !self.state.takes_scans() => {}
-            Event::Scanned(digest) => self.scanned(digest),
-            Event::ScanFailed { index, reason } => self.scan_failed(index, reason),
+            Event::IntegrityScanDone(_) | Event::IntegrityScanFailed { .. }
+                if !self.state.takes_integrity_scans() => {}
+            Event::IntegrityScanDone(digest) => self.integrity_scan_done(digest),
+            Event::IntegrityScanFailed { index, reason } => self.integrity_scan_failed(index, reason),
             Event::LogCorrupted { last, reason } => self.log_corrupted(last, reason),
             Event::Fetched { purpose, entries } => self.raft.step(Input::Fetched { purpose, entries }),
             Event::FormationStored => self.formation_stored(),
@@ -233,7 +234,7 @@ impl Replica {
             return Some(Unready::Fails(Reason::ShuttingDown));
         }
         if self.formation.is_new() {
-            return Some(Unready::New(self.formation.unformed(&self.peers).unwrap_or_default()));
+            return Some(Unready::New(self.formation.formation_wait(&self.peers).unwrap_or_default()));
         }
         if let Err(reason) = self.health().check_read() {
             return Some(Unready::Fails(reason));
@@ -274,7 +275,7 @@ impl Replica {
     pub fn status(&self) -> ReplicaStatus {
         ReplicaStatus {
             raft: self.raft.status(),
-            unformed: self.formation.unformed(&self.peers),
+            formation_wait: self.formation.formation_wait(&self.peers),
             unready: self.unready(),
             state: self.health(),
             requests: self.active_requests(),
@@ -288,7 +289,7 @@ impl Replica {
             log_kept_for: self.kept_for.clone(),
             space: self.limits.space(),
             membership: self.raft.membership().clone(),
-            introductions: self.view.introductions.clone(),
+            member_addresses: self.view.member_addresses.clone(),
             members_index: self.view.members_index,
         }
     }
@@ -324,8 +325,8 @@ impl Replica {
         }
         if self.formation.tick() {
             self.send_formation();
-            if let Some(unformed) = self.formation.take_changed(&self.peers) {
-                self.outbox.notice(Notice::FormationWait(unformed));
+            if let Some(formation_wait) = self.formation.take_changed(&self.peers) {
+                self.outbox.notice(Notice::FormationWait(formation_wait));
             }
         }
         if self.gossip.tick(self.view.applied) {
@@ -369,7 +370,7 @@ impl Replica {
                         self.outbox.effect(Effect::RefusePeer {
                             peer: from,
                             reason,
-                            kind: RefusalKind::Unfit,
+                            kind: RefusalKind::Temporary,
                         });
                         return;
                     }
@@ -400,7 +401,7 @@ impl Replica {
         }
         assert!(proposals.peek().is_none(), "a proposal was applied and has no outcome");
         // Waiting transactions are proposed before any later request.
-        self.waits.set_reached(std::mem::take(&mut view.reached));
+        self.waits.set_satisfied(std::mem::take(&mut view.satisfied));
         self.raft.step(Input::Applied(view.applied));
         self.clock.advance_to(view.log_time_ms, now);
         let before = std::mem::replace(&mut self.view, view);
@@ -429,14 +430,14 @@ impl Replica {
         }
     }
 
-    fn scanned(&mut self, digest: StateDigest) {
+    fn integrity_scan_done(&mut self, digest: StateDigest) {
         self.gossip.send_soon();
-        let notices = self.state.scanned(digest, Cluster::of(&self.raft, &self.peers));
+        let notices = self.state.integrity_scan_done(digest, Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
     }
 
-    fn scan_failed(&mut self, index: LogIndex, reason: String) {
-        match self.state.scan_failed(index, reason, Cluster::of(&self.raft, &self.peers)) {
+    fn integrity_scan_failed(&mut self, index: LogIndex, reason: String) {
+        match self.state.integrity_scan_failed(index, reason, Cluster::of(&self.raft, &self.peers)) {
             Ok(notices) => self.handle_state_notices(notices),
             Err(reason) => self.outbox.effect(Effect::Stop { reason, replace_by: None }),
         }

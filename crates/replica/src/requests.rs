@@ -244,7 +244,8 @@ impl Requests {
         }
     }
 
-    /// Returns a read to the queue, because the leader changed before confirming it. Returns its minimum revision, or
+    /// Resets a read to [`Stage::Queued`], because the leader changed before confirming it. Returns its minimum
+    /// revision, with which the caller queues it again, or
     /// `None` if it is not such a read.
     pub(crate) fn unconfirmed(&mut self, ctx: Ctx) -> Option<LogIndex> {
         let Stage::Confirming { min_revision } = self.get(ctx)?.stage else { return None };

@@ -2,7 +2,7 @@
 
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
 use raftmap_state::{
-    Awaited, Command, ContentDigest, Engine, Introduction, Member, StateError, StateMachine,
+    Awaited, Command, ContentDigest, Engine, Member, MemberAddress, StateError, StateMachine,
 };
 
 use crate::digests::StateDigest;
@@ -14,7 +14,7 @@ pub struct StateWorker<E: Engine> {
     machine: StateMachine<E>,
     members: Vec<Member>,
     removed: Vec<NodeId>,
-    introductions: Vec<Introduction>,
+    member_addresses: Vec<MemberAddress>,
     introduced: LogIndex,
     scan: Option<ContentDigest>,
 }
@@ -23,8 +23,8 @@ impl<E: Engine> StateWorker<E> {
     pub fn new(machine: StateMachine<E>) -> Result<Self, StateError> {
         let reader = machine.reader();
         let (members, removed) = (reader.members()?, reader.removed()?);
-        let (introduced, introductions) = reader.introductions()?;
-        Ok(Self { machine, members, removed, introductions, introduced, scan: None })
+        let (introduced, member_addresses) = reader.member_addresses()?;
+        Ok(Self { machine, members, removed, member_addresses, introduced, scan: None })
     }
 
     pub fn machine(&self) -> &StateMachine<E> {
@@ -39,7 +39,7 @@ impl<E: Engine> StateWorker<E> {
         let awaited = self.machine.awaited();
         *self = Self::new(machine)?;
         for (number, awaited) in awaited {
-            self.machine.await_for(number, awaited)?;
+            self.machine.subscribe(number, awaited)?;
         }
         Ok(Event::Applied { outcomes: Vec::new(), view: self.view() })
     }
@@ -59,27 +59,27 @@ impl<E: Engine> StateWorker<E> {
                 .map(|(index, digest)| StateDigest { index, digest: digest.0 }),
             members: self.members.clone(),
             removed: self.removed.clone(),
-            introductions: self.introductions.clone(),
+            member_addresses: self.member_addresses.clone(),
             scanned_ms: self.machine.scanned_ms(),
-            reached: self.machine.reached(),
+            satisfied: self.machine.satisfied(),
             members_index: self
                 .introduced
                 .max(self.machine.membership().map_or(LogIndex(0), |known| known.0)),
         }
     }
 
-    /// Carries out [`crate::Effect::Await`]. It may read from disk.
+    /// Carries out [`crate::Effect::Subscribe`]. It may read from disk.
     ///
     /// # Errors
     /// If the engine fails.
-    pub fn await_for(&mut self, number: u64, awaited: Awaited) -> Result<Event, StateError> {
-        self.machine.await_for(number, awaited)?;
-        Ok(Event::Reached(self.machine.reached()))
+    pub fn subscribe(&mut self, number: u64, awaited: Awaited) -> Result<Event, StateError> {
+        self.machine.subscribe(number, awaited)?;
+        Ok(Event::Satisfied(self.machine.satisfied()))
     }
 
-    /// Carries out [`crate::Effect::Forget`].
-    pub fn forget(&mut self, number: u64) {
-        self.machine.forget(number);
+    /// Carries out [`crate::Effect::Unsubscribe`].
+    pub fn unsubscribe(&mut self, number: u64) {
+        self.machine.unsubscribe(number);
     }
 
     /// Carries out [`crate::Effect::Apply`].
@@ -99,7 +99,7 @@ impl<E: Engine> StateWorker<E> {
             let reader = self.machine.reader();
             self.members = reader.members()?;
             self.removed = reader.removed()?;
-            (self.introduced, self.introductions) = reader.introductions()?;
+            (self.introduced, self.member_addresses) = reader.member_addresses()?;
         }
         Ok(Event::Applied { outcomes, view: self.view() })
     }
@@ -114,8 +114,8 @@ impl<E: Engine> StateWorker<E> {
     }
 
     /// The scan that the last entries requested, if any. It must run in the background at a limited rate. Then report
-    /// [`Event::Scanned`] or [`Event::ScanFailed`], unless the state machine was replaced meanwhile.
-    pub fn take_scan(&mut self) -> Option<ContentDigest> {
+    /// [`Event::IntegrityScanDone`] or [`Event::IntegrityScanFailed`], unless the state machine was replaced meanwhile.
+    pub fn take_integrity_scan(&mut self) -> Option<ContentDigest> {
         self.scan.take()
     }
 }

@@ -1,5 +1,5 @@
 use raftmap_raft::{LogIndex, Membership, NodeId};
-use raftmap_state::{DiskSpace, Introduction};
+use raftmap_state::{DiskSpace, MemberAddress};
 
 use crate::clock::ClockStatus;
 use crate::failure::Reason;
@@ -25,7 +25,7 @@ pub enum Unready {
 pub struct ReplicaStatus {
     pub raft: raftmap_raft::Status,
     /// What a new server is waiting for before it may vote.
-    pub unformed: Option<FormationWait>,
+    pub formation_wait: Option<FormationWait>,
     /// Why this server cannot serve requests. `None` if it can.
     pub unready: Option<Unready>,
     pub state: StateHealth,
@@ -52,8 +52,8 @@ pub struct ReplicaStatus {
     pub space: Option<DiskSpace>,
     /// The current membership, committed or not.
     pub membership: Membership,
-    /// See [`crate::StateView::introductions`].
-    pub introductions: Vec<Introduction>,
+    /// See [`crate::StateView::member_addresses`].
+    pub member_addresses: Vec<MemberAddress>,
     /// See [`crate::StateView::members_index`].
     pub members_index: LogIndex,
 }

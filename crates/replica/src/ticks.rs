@@ -9,7 +9,7 @@ const STALL_TICKS: u32 = 10;
 const QUIET_TICKS_MAX: u32 = 100;
 
 /// The ticks of one driver. The driver sleeps until [`Self::due`] or until something happens. Then it passes the
-/// ticks of [`Self::caught_up`], all events, and the tick of [`Self::is_due`], in this order. All times are relative
+/// ticks of [`Self::take_elapsed`], all events, and the tick of [`Self::is_due`], in this order. All times are relative
 /// to some moment before the start.
 #[derive(Clone, Copy, Debug)]
 pub struct Ticks {
@@ -32,9 +32,9 @@ impl Ticks {
         self.next + self.every * self.quiet
     }
 
-    /// The number of quiet ticks that passed during a sleep, to be passed before other events. 0 if the process was
-    /// paused, because a leader's messages could not arrive during that time.
-    pub fn caught_up(&mut self, now: Duration) -> u32 {
+    /// The number of quiet ticks that elapsed during a sleep. The driver gives them to the replica before other events.
+    /// 0 if the process was paused, because a leader's messages could not arrive during that time.
+    pub fn take_elapsed(&mut self, now: Duration) -> u32 {
         let due = self.next + self.every * self.quiet;
         if now > due + self.every * STALL_TICKS {
             return 0;
@@ -69,10 +69,10 @@ mod tests {
     fn quiet_ticks_are_returned_after_a_sleep() {
         let mut ticks = Ticks::new(ms(50), ms(0));
         assert_eq!(ticks.due(4), ms(250), "four quiet ticks, then one that causes an action");
-        assert_eq!(ticks.caught_up(ms(130)), 2);
+        assert_eq!(ticks.take_elapsed(ms(130)), 2);
         assert!(!ticks.is_due(ms(130)));
         assert_eq!(ticks.due(2), ms(250));
-        assert_eq!(ticks.caught_up(ms(251)), 2);
+        assert_eq!(ticks.take_elapsed(ms(251)), 2);
         assert!(ticks.is_due(ms(251)));
         assert_eq!(ticks.due(0), ms(300));
     }
@@ -81,7 +81,7 @@ mod tests {
     fn a_late_tick_is_one_tick() {
         let mut ticks = Ticks::new(ms(50), ms(0));
         ticks.due(0);
-        assert_eq!(ticks.caught_up(ms(400)), 0);
+        assert_eq!(ticks.take_elapsed(ms(400)), 0);
         assert!(ticks.is_due(ms(400)));
         assert_eq!(ticks.due(0), ms(400));
     }
@@ -90,7 +90,7 @@ mod tests {
     fn ticks_during_a_pause_of_the_process_do_not_count() {
         let mut ticks = Ticks::new(ms(50), ms(0));
         ticks.due(10);
-        assert_eq!(ticks.caught_up(ms(5000)), 0);
+        assert_eq!(ticks.take_elapsed(ms(5000)), 0);
         assert!(ticks.is_due(ms(5000)));
         assert!(ticks.is_due(ms(5000)), "after a pause, ticks continue from now");
         assert!(!ticks.is_due(ms(5000)));

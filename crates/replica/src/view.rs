@@ -1,7 +1,7 @@
 //! What a replica knows of its state machine.
 
 use raftmap_raft::{LogIndex, NodeId, Term};
-use raftmap_state::{Introduction, Member, TimeOffset};
+use raftmap_state::{Member, MemberAddress, TimeOffset};
 
 use crate::digests::StateDigest;
 
@@ -29,18 +29,18 @@ pub struct StateView {
     /// Former members, sorted by ID.
     pub removed: Vec<NodeId>,
     /// The recorded addresses of members and of servers that are to become members, sorted by ID.
-    pub introductions: Vec<Introduction>,
+    pub member_addresses: Vec<MemberAddress>,
     /// The index of the last entry that changed the membership or an address.
     pub members_index: LogIndex,
     /// The log time of the last scan, in milliseconds.
     pub scanned_ms: Option<u64>,
-    /// The numbers of all subscriptions that hold; see [`crate::Effect::Await`].
-    pub reached: Vec<u64>,
+    /// The numbers of all subscriptions that hold; see [`crate::Effect::Subscribe`].
+    pub satisfied: Vec<u64>,
 }
 
 impl StateView {
     /// All information about members.
-    pub(crate) fn member_records(&self) -> (LogIndex, &[Member], &[NodeId], &[Introduction]) {
-        (self.members_index, &self.members, &self.removed, &self.introductions)
+    pub(crate) fn member_records(&self) -> (LogIndex, &[Member], &[NodeId], &[MemberAddress]) {
+        (self.members_index, &self.members, &self.removed, &self.member_addresses)
     }
 }

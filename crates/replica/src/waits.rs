@@ -29,14 +29,14 @@ pub(crate) struct Wait {
     arrival: u64,
     /// The server that forwarded it, with that server's sequence number.
     peer: Option<(NodeId, u64)>,
-    place: Place,
+    location: Location,
 }
 
 /// Where a transaction waits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Place {
+enum Location {
     /// Not decided yet: there is no leader, or the transaction has not been sent to it.
-    Unplaced,
+    Unassigned,
     /// At the leader, which is another server.
     AtLeader,
     Here {
@@ -70,8 +70,8 @@ pub(crate) struct Waits {
     /// By the number of the subscription that reports that the transaction was already applied.
     outcomes: BTreeMap<u64, Ctx>,
     /// The numbers of the subscriptions that hold, as last reported by the state machine.
-    reached: Vec<u64>,
-    unplaced: BTreeSet<Ctx>,
+    satisfied: Vec<u64>,
+    unassigned: BTreeSet<Ctx>,
     /// Transactions that wait on this server and are not being tried.
     here: BTreeSet<Ctx>,
     /// Transactions that other servers forwarded, by their sequence numbers.
@@ -107,7 +107,7 @@ fn changes_awaited_keys(txn: &Txn) -> bool {
 }
 
 impl Waits {
-    /// Adds a transaction, whose place is not decided yet. `peer` is the server that forwarded it, if any, with its
+    /// Adds a transaction, whose location is not decided yet. `peer` is the server that forwarded it, if any, with its
     /// sequence number.
     pub(crate) fn add(
         &mut self,
@@ -119,16 +119,16 @@ impl Waits {
     ) {
         self.bytes += held_bytes(&body);
         self.of_peers.extend(peer.map(|peer| (peer, ctx)));
-        self.unplaced.insert(ctx);
+        self.unassigned.insert(ctx);
         self.ends.insert((until_ms, ctx));
-        let (arrival, place) = (self.next_arrival, Place::Unplaced);
-        self.all.insert(ctx, Wait { body, trace, until_ms, arrival, peer, place });
+        let (arrival, location) = (self.next_arrival, Location::Unassigned);
+        self.all.insert(ctx, Wait { body, trace, until_ms, arrival, peer, location });
         self.next_arrival += 1;
     }
 
     /// The number of transactions for which there is nothing to do at the moment.
     pub(crate) fn idle(&self) -> usize {
-        self.all.len() - self.unplaced.len() - self.tried
+        self.all.len() - self.unassigned.len() - self.tried
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -141,8 +141,8 @@ impl Waits {
     }
 
     /// The transactions that have no server to wait at yet.
-    pub(crate) fn unplaced(&self) -> Vec<Ctx> {
-        self.unplaced.iter().copied().collect()
+    pub(crate) fn unassigned(&self) -> Vec<Ctx> {
+        self.unassigned.iter().copied().collect()
     }
 
     pub(crate) fn waiting_here(&self) -> Vec<Ctx> {
@@ -162,18 +162,20 @@ impl Waits {
     }
 
     pub(crate) fn is_at_leader(&self, ctx: Ctx) -> bool {
-        self.all.get(&ctx).is_some_and(|wait| wait.place == Place::AtLeader)
+        self.all.get(&ctx).is_some_and(|wait| wait.location == Location::AtLeader)
     }
 
     /// Lets a transaction wait on this server.
     pub(crate) fn wait_here(&mut self, ctx: Ctx) {
-        let Some(wait) = self.all.get_mut(&ctx).filter(|wait| wait.place == Place::Unplaced) else { return };
+        let Some(wait) = self.all.get_mut(&ctx).filter(|wait| wait.location == Location::Unassigned) else {
+            return;
+        };
         let Body::Write(Write { map, request: WriteRequest::Txn(txn), session, .. }) = &wait.body else {
             return;
         };
         let mut subscribe = |awaited| {
             self.next_number += 1;
-            self.effects.push(Effect::Await { number: self.next_number, awaited });
+            self.effects.push(Effect::Subscribe { number: self.next_number, awaited });
             self.next_number
         };
         let condition_set = (map.clone(), txn.conditions.clone());
@@ -190,32 +192,32 @@ impl Waits {
         };
         let outcome = session.map(|tag| subscribe(Awaited::Outcome(tag)));
         self.outcomes.extend(outcome.map(|outcome| (outcome, ctx)));
-        wait.place = Place::Here { group: number, outcome, is_tried: false };
+        wait.location = Location::Here { group: number, outcome, is_tried: false };
         let is_exclusive = changes_awaited_keys(txn);
         let arrival = wait.arrival;
         if let Some(group) = self.groups.get_mut(&number) {
             group.size += 1;
             group.queue(is_exclusive).insert(arrival, ctx);
         }
-        self.unplaced.remove(&ctx);
+        self.unassigned.remove(&ctx);
         self.here.insert(ctx);
     }
 
     /// Lets a transaction wait at the leader, which then enforces its timeout.
     pub(crate) fn move_to_leader(&mut self, ctx: Ctx) {
         if let Some(wait) = self.all.get_mut(&ctx) {
-            wait.place = Place::AtLeader;
-            self.unplaced.remove(&ctx);
+            wait.location = Location::AtLeader;
+            self.unassigned.remove(&ctx);
             self.ends.remove(&(wait.until_ms, ctx));
         }
     }
 
-    /// Ends the wait at the present place, so that the transaction can wait at another one.
-    pub(crate) fn unplace(&mut self, ctx: Ctx) {
+    /// Ends the wait at the present location, so that the transaction can wait at another one.
+    pub(crate) fn unassign(&mut self, ctx: Ctx) {
         self.leave(ctx);
         if let Some(wait) = self.all.get_mut(&ctx) {
-            wait.place = Place::Unplaced;
-            self.unplaced.insert(ctx);
+            wait.location = Location::Unassigned;
+            self.unassigned.insert(ctx);
             self.ends.insert((wait.until_ms, ctx));
         }
     }
@@ -225,7 +227,7 @@ impl Waits {
         self.leave(ctx);
         let wait = self.all.remove(&ctx)?;
         self.bytes -= held_bytes(&wait.body);
-        self.unplaced.remove(&ctx);
+        self.unassigned.remove(&ctx);
         self.ends.remove(&(wait.until_ms, ctx));
         if let Some(peer) = wait.peer {
             self.of_peers.remove(&peer);
@@ -234,7 +236,7 @@ impl Waits {
     }
 
     fn leave(&mut self, ctx: Ctx) {
-        let Some(Wait { place: Place::Here { group: number, outcome, is_tried }, arrival, .. }) =
+        let Some(Wait { location: Location::Here { group: number, outcome, is_tried }, arrival, .. }) =
             self.all.get(&ctx)
         else {
             return;
@@ -244,7 +246,7 @@ impl Waits {
         self.tried -= usize::from(*is_tried);
         if let Some(outcome) = outcome {
             self.outcomes.remove(&outcome);
-            self.effects.push(Effect::Forget { number: outcome });
+            self.effects.push(Effect::Unsubscribe { number: outcome });
         }
         let Some(group) = self.groups.get_mut(&number) else { return };
         group.size -= 1;
@@ -255,20 +257,20 @@ impl Waits {
             && let Some(Group { map, conditions, .. }) = self.groups.remove(&number)
         {
             self.by_conditions.remove(&(map, conditions));
-            self.effects.push(Effect::Forget { number });
+            self.effects.push(Effect::Unsubscribe { number });
         }
     }
 
     /// Stores the numbers of all subscriptions that hold.
-    pub(crate) fn set_reached(&mut self, reached: Vec<u64>) {
-        self.reached = reached;
+    pub(crate) fn set_satisfied(&mut self, satisfied: Vec<u64>) {
+        self.satisfied = satisfied;
     }
 
     /// The transactions to try now, in order. Each of them ends, or returns with [`Self::failed`].
     pub(crate) fn take_ready(&mut self) -> Vec<Ctx> {
         // Exclusive transactions go last, since they may change the conditions of the others.
         let (mut shared, mut exclusive) = (Vec::new(), Vec::new());
-        for number in &self.reached {
+        for number in &self.satisfied {
             if let Some(group) = self.groups.get(number) {
                 shared.extend(&group.shared);
                 exclusive
@@ -287,7 +289,7 @@ impl Waits {
 
     /// Marks a transaction as being tried. Returns false if it already is.
     fn try_now(&mut self, ctx: Ctx) -> bool {
-        let Some(Wait { place: Place::Here { group, is_tried, .. }, arrival, until_ms, .. }) =
+        let Some(Wait { location: Location::Here { group, is_tried, .. }, arrival, until_ms, .. }) =
             self.all.get_mut(&ctx)
         else {
             return false;
@@ -314,14 +316,16 @@ impl Waits {
     /// Returns a transaction to waiting, because its conditions did not hold when it was applied.
     pub(crate) fn failed(&mut self, ctx: Ctx) {
         let Some(wait) = self.all.get_mut(&ctx) else { return };
-        let Place::Here { group: number, is_tried: is_tried @ true, .. } = &mut wait.place else { return };
+        let Location::Here { group: number, is_tried: is_tried @ true, .. } = &mut wait.location else {
+            return;
+        };
         *is_tried = false;
         self.tried -= 1;
         self.here.insert(ctx);
         self.ends.insert((wait.until_ms, ctx));
         // The change that made it fail may not be applied on this server yet, so wait for the next report of the
         // state machine.
-        self.reached.retain(|reached| reached != number);
+        self.satisfied.retain(|satisfied| satisfied != number);
         let is_exclusive = txn(&wait.body).is_some_and(changes_awaited_keys);
         if let Some(group) = self.groups.get_mut(number) {
             group.exclusive_running.take_if(|exclusive_running| *exclusive_running == ctx);

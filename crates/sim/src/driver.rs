@@ -45,7 +45,7 @@ impl World {
         let (clocks, local) = (clock.now(now), clock.local(now).duration());
         let Some(running) = &mut server.running else { return Ok(()) };
         running.woken = false;
-        for _ in 0..running.ticks.caught_up(local) {
+        for _ in 0..running.ticks.take_elapsed(local) {
             running.replica.step(clocks, Event::Tick);
         }
         for event in std::mem::take(&mut running.inbox) {
@@ -123,17 +123,17 @@ impl World {
                 Ok(())
             }
             Effect::Apply(entries) => self.start_apply(id, entries),
-            Effect::Await { number, awaited } => {
+            Effect::Subscribe { number, awaited } => {
                 let Some(running) = &mut self.server(id).running else { return Ok(()) };
-                match running.worker.await_for(number, awaited) {
+                match running.worker.subscribe(number, awaited) {
                     Ok(event) => self.deliver(id, event),
                     Err(error) => return broken!("the state machine of server {id} fails: {error}"),
                 }
                 Ok(())
             }
-            Effect::Forget { number } => {
+            Effect::Unsubscribe { number } => {
                 if let Some(running) = &mut self.server(id).running {
-                    running.worker.forget(number);
+                    running.worker.unsubscribe(number);
                 }
                 Ok(())
             }
@@ -193,7 +193,7 @@ impl World {
                 Ok(())
             }
             // Addresses never change in the simulator.
-            Effect::Locate { .. } => Ok(()),
+            Effect::UpdateAddresses { .. } => Ok(()),
             Effect::Serve(serves) => {
                 if let Some(running) = &mut self.server(id).running {
                     running.serves = serves;

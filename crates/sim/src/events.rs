@@ -42,7 +42,7 @@ pub(crate) enum SimEvent {
     Start(NodeId),
     /// A server is upgraded to the new version.
     Upgrade(NodeId),
-    /// A paused server resumes. The number is its `life` (start count) when it was paused.
+    /// A paused server resumes. The number is its `incarnation` (start count) when it was paused.
     Resume(NodeId, u64),
     /// The fault with this number is injected.
     Fault(usize),
@@ -107,8 +107,8 @@ impl SimEvent {
 pub(crate) struct Scheduled {
     pub(crate) at: Time,
     pub(crate) order: u64,
-    /// The `life` (start count) of the server when the event was scheduled. A later restart drops the event.
-    pub(crate) life: Option<u64>,
+    /// The `incarnation` (start count) of the server when the event was scheduled. A later restart drops the event.
+    pub(crate) incarnation: Option<u64>,
     /// Boxed, since the heap moves its elements often.
     pub(crate) event: Box<SimEvent>,
 }

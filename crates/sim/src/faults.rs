@@ -98,7 +98,7 @@ impl World {
                 if self.servers[&id].is_up() && !self.servers[&id].paused {
                     self.count("pauses");
                     self.server(id).paused = true;
-                    self.schedule(duration, SimEvent::Resume(id, self.servers[&id].life));
+                    self.schedule(duration, SimEvent::Resume(id, self.servers[&id].incarnation));
                 }
             }
             Fault::ClockJump { target, by_ms } => {
@@ -169,7 +169,7 @@ impl World {
         if engine_lost {
             self.count("state machines lost");
         }
-        if how.rot && self.budget.damage(id) {
+        if how.corrupts_block && self.budget.damage(id) {
             self.corrupt_log(id, !was_writing);
         }
         self.schedule(down, SimEvent::Start(id));
@@ -297,7 +297,7 @@ impl World {
         let block = written[self.rng.usize(..written.len())];
         let bit = (block * BLOCK_BYTES * 8) as u64 + self.rng.u64(..BLOCK_BYTES as u64 * 8);
         if disk.flip_bit(path, bit).is_ok() {
-            self.count("rotten blocks");
+            self.count("corrupted blocks");
             self.trace.text(self.now, || format!("server {id}: bit {bit} of {} is flipped", path.display()));
         }
     }

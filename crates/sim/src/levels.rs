@@ -96,8 +96,8 @@ impl World {
         }
     }
 
-    /// Whether a server may be rejected as too old: a log contains a level that it does not support. A server that is
-    /// down may be in the middle of an upgrade, and have been rejected before.
+    /// Whether a server may be rejected as too old: some log has an entry of a level that it does not support. Also
+    /// true for any server that is down, since the rejection may concern the version that it ran before an upgrade.
     pub(crate) fn is_too_old(&self, id: NodeId) -> bool {
         self.servers[&id].level < self.level_proposed || !self.servers[&id].is_up()
     }

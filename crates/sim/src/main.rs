@@ -17,7 +17,7 @@ Examples:
   Run many seeds:
     raftmap-sim --seeds 5000
   Run for ten minutes with some kinds of faults:
-    raftmap-sim --minutes 10 --faults power,rot
+    raftmap-sim --minutes 10 --faults power,corruption
   Repeat one seed, and write a trace:
     raftmap-sim --seed 17 --seeds 1 --trace trace.txt";
 
@@ -189,9 +189,9 @@ fn print_failure(arguments: &Arguments, seed: u64, failure: &str) -> Result<(), 
     println!("shrinking ...");
     let shrunk = shrink::shrink(&arguments.plan(seed));
     println!("{} of its faults are enough:", shrunk.only.len());
-    for place in &shrunk.only {
-        let planned = &shrunk.plan.faults[*place];
-        println!("  {place:>4}  {:>12}  {}", planned.at.to_string(), planned.fault);
+    for index in &shrunk.only {
+        let planned = &shrunk.plan.faults[*index];
+        println!("  {index:>4}  {:>12}  {}", planned.at.to_string(), planned.fault);
     }
     let path = PathBuf::from(format!("trace-{seed}.txt"));
     let mut plan = shrunk.plan.clone();

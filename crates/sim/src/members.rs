@@ -2,7 +2,7 @@
 
 use raftmap_raft::{Ctx, Membership, NodeId};
 use raftmap_replica::{Event, RefusalKind, Request, RequestKind};
-use raftmap_state::Introduction;
+use raftmap_state::MemberAddress;
 
 use crate::oracle::{Checked, broken};
 use crate::plan::MembersChange;
@@ -25,7 +25,7 @@ impl World {
                 let fresh =
                     |server: &NodeId| !membership.all().contains(server) && self.never_was_member(*server);
                 let Some(node_id) = self.ids().into_iter().find(fresh) else { return };
-                RequestKind::AddMember(Introduction {
+                RequestKind::AddMember(MemberAddress {
                     node_id,
                     peer_address: format!("server-{node_id}:7001"),
                     client_address: format!("server-{node_id}:7000"),
@@ -83,7 +83,7 @@ impl World {
         kind: RefusalKind,
     ) -> Checked {
         let is_justified = match kind {
-            RefusalKind::Unfit => self.is_too_old(peer),
+            RefusalKind::Temporary => self.is_too_old(peer),
             RefusalKind::Removed => self.knows_removed(id, peer),
             RefusalKind::DataLost { .. } => self.confirm_disk_loss(peer),
         };
@@ -92,7 +92,7 @@ impl World {
         }
         self.disconnect(id, peer);
         match kind {
-            RefusalKind::Unfit => self.count_repair("servers refused as too old"),
+            RefusalKind::Temporary => self.count_repair("servers refused as too old"),
             RefusalKind::Removed => drop(self.notified_removed.insert(peer)),
             RefusalKind::DataLost { .. } => {}
         }

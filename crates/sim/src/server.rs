@@ -7,7 +7,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use raftmap_log::mem_disk::Fault as DiskFault;
 use raftmap_log::{
-    FoundingMember, Identity, Log, LogError, LogOptions, LogReader, MemDisk, MemDiskOptions, OpenError,
+    Identity, Log, LogError, LogOptions, LogReader, MemDisk, MemDiskOptions, OpenError, ServerAddresses,
 };
 use raftmap_raft::{Config, Ctx, Entry, GroupId, LogIndex, LogPosition, NodeId, StateId, Write};
 use raftmap_replica::{
@@ -43,8 +43,8 @@ pub(crate) struct Server {
     pub(crate) disk: MemDisk,
     /// The stores of the state machine and of received snapshots.
     pub(crate) engines: BTreeMap<StateId, MemoryEngine>,
-    /// The number of starts. Events for an earlier life of the process are ignored.
-    pub(crate) life: u64,
+    /// The number of starts. Events for an earlier incarnation of the process are ignored.
+    pub(crate) incarnation: u64,
     pub(crate) running: Option<Box<Running>>,
     pub(crate) clock: Clock,
     /// The feature level that the server's version supports.
@@ -164,7 +164,7 @@ impl Server {
             id,
             disk,
             engines: BTreeMap::from([(StateId(0), MemoryEngine::new())]),
-            life: 0,
+            incarnation: 0,
             running: None,
             clock,
             level: plan.first_level(id),
@@ -196,7 +196,7 @@ impl Server {
     /// Starts the server with the data on its disk.
     pub(crate) fn start(&mut self, environment: &Environment, now: Time) -> Result<Started, StartFailure> {
         self.disk = self.disk.restart();
-        self.life += 1;
+        self.incarnation += 1;
         let options = log_options(environment);
         let (mut log, recovered) =
             Log::open(self.disk.clone(), Path::new(DATA_DIR), &options).map_err(StartFailure::of_open)?;
@@ -249,7 +249,7 @@ impl Server {
             .ok_or_else(|| StartFailure::Data(format!("its log names state {state}, which is not there")))?;
         let mut machine = StateMachine::open(engine.clone(), GroupId::DEFAULT).map_err(StartFailure::data)?;
         // The change log is often made too small on purpose, so that lagging watchers miss changes.
-        machine.keep_changes([500, 3_000, 100_000][(self.life % 3) as usize]);
+        machine.keep_changes([500, 3_000, 100_000][(self.incarnation % 3) as usize]);
         Ok(machine)
     }
 
@@ -300,7 +300,7 @@ impl Server {
 
 /// The identity of a server with a new disk.
 fn identity(id: NodeId, voters: u64, rng: &mut Rng) -> Identity {
-    let members = (1..=voters).map(|id| FoundingMember {
+    let members = (1..=voters).map(|id| ServerAddresses {
         node: NodeId(id),
         peer_address: format!("server-{id}:7001"),
         client_address: format!("server-{id}:7000"),

@@ -60,7 +60,7 @@ impl World {
         if transfer.is_some() {
             self.count_repair("snapshots that became useless");
             self.are_copies_too_slow |= self.faults_ended;
-            self.snapshot_fails(id, "the leader's log begins behind it");
+            self.snapshot_fails(id, "the leader has compacted the entries that follow it");
         }
     }
 
@@ -114,7 +114,7 @@ impl World {
                 self.snapshot_fails(id, "the sender does not trust its state");
                 Ok(())
             }
-            Some(stream) if stream.life != sender.life => {
+            Some(stream) if stream.incarnation != sender.incarnation => {
                 self.snapshot_fails(id, "the sender has restarted");
                 Ok(())
             }
@@ -162,7 +162,7 @@ impl World {
             return Ok(None);
         }
         match SnapshotInstall::new(GroupId::DEFAULT, reader.header_bytes(), MemoryIngest::default()) {
-            Ok(install) => Ok(Some(Stream { life: sender.life, reader, install })),
+            Ok(install) => Ok(Some(Stream { incarnation: sender.incarnation, reader, install })),
             Err(error) => broken!("the header of a snapshot is rejected: {error}"),
         }
     }

@@ -31,7 +31,7 @@ impl World {
             server.installed.get_or_insert(base.index);
         }
         let Some(running) = &server.running else { return Ok(()) };
-        let ReplicaStatus { raft: status, unformed, .. } = running.replica.status();
+        let ReplicaStatus { raft: status, formation_wait, .. } = running.replica.status();
         let hard_state =
             raftmap_raft::HardState { term: status.term, vote: status.vote, damaged: status.damaged };
         self.trace.event(now, "start", &[id.0, entries.len() as u64], || {
@@ -45,13 +45,13 @@ impl World {
             return broken!("server {id} reports that its state machine is lost, but it was not damaged");
         }
         self.budget.disk_was_read(id);
-        if status.damaged && unformed.is_none() && !self.budget.is_damaged(id) {
+        if status.damaged && formation_wait.is_none() && !self.budget.is_damaged(id) {
             if !self.oracle.is_marked_damaged(id) {
                 return broken!("server {id} reports that its disk is damaged, but it was not");
             }
             self.budget.joined_incomplete(id);
         }
-        if (!status.damaged || unformed.is_some()) && !status.state_lost {
+        if (!status.damaged || formation_wait.is_some()) && !status.state_lost {
             self.budget.mark_intact(id);
         }
         self.oracle.started(id, base.index, &entries, hard_state)?;

@@ -46,18 +46,18 @@ impl World {
         self.scan(id)
     }
 
-    /// Applies entries. If the state is `in_doubt`, applies and checks them one by one: the digests of other servers
-    /// are known only at the indexes where their batches ended.
-    fn apply(&mut self, id: NodeId, entries: &[Entry], in_doubt: bool) -> Result<Vec<Outcome>, Violation> {
+    /// Applies entries. With `one_by_one`, checks the state after each entry, to see whether a wrong state has become
+    /// correct again: the digests of other servers are known only at the indexes where their batches ended.
+    fn apply(&mut self, id: NodeId, entries: &[Entry], one_by_one: bool) -> Result<Vec<Outcome>, Violation> {
         let mut outcomes = Vec::new();
-        for part in entries.chunks(if in_doubt { 1 } else { entries.len().max(1) }) {
+        for part in entries.chunks(if one_by_one { 1 } else { entries.len().max(1) }) {
             let Some(running) = &mut self.server(id).running else { break };
             match running.worker.apply(part) {
                 Ok(Event::Applied { outcomes: of_part, view: _ }) => outcomes.extend(of_part),
                 Ok(other) => return broken!("the state machine of server {id} applies entries to {other:?}"),
                 Err(error) => return broken!("the state machine of server {id} fails: {error}"),
             }
-            if in_doubt {
+            if one_by_one {
                 self.check_state(id)?;
             }
         }

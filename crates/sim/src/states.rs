@@ -25,9 +25,9 @@ impl World {
         if !self.servers[&id].misapplies {
             return false;
         }
-        let known = &self.misapplied;
-        let mut unknown = entries.iter_mut().filter(|entry| !known.contains(&entry.index));
-        let Some(entry) = unknown.find_map(|entry| Some((altered(entry)?, entry))) else { return false };
+        let already_misapplied = &self.misapplied;
+        let mut candidates = entries.iter_mut().filter(|entry| !already_misapplied.contains(&entry.index));
+        let Some(entry) = candidates.find_map(|entry| Some((altered(entry)?, entry))) else { return false };
         if !self.others_can_verify(id, entry.1.index.previous()) || !self.budget.make_state_wrong(id) {
             return false;
         }
@@ -82,7 +82,7 @@ impl World {
     /// Runs the scan that the state machine has requested. Sometimes skips it, like a server whose previous scan is
     /// still running.
     pub(crate) fn scan(&mut self, id: NodeId) -> Checked {
-        let scan = self.server(id).running.as_mut().and_then(|running| running.worker.take_scan());
+        let scan = self.server(id).running.as_mut().and_then(|running| running.worker.take_integrity_scan());
         let Some(mut scan) = scan else { return Ok(()) };
         // Once the faults have ended, no scan is skipped, so that the cluster settles in time.
         if !self.faults_ended && self.rng.u8(..8) == 0 {
@@ -100,7 +100,7 @@ impl World {
         self.trace.event(self.now, "scanned", &[id.0, index.0], || {
             format!("server {id} scans at {index}: {digest}")
         });
-        self.deliver(id, Event::Scanned(StateDigest { index, digest: digest.0 }));
+        self.deliver(id, Event::IntegrityScanDone(StateDigest { index, digest: digest.0 }));
         Ok(())
     }
 
@@ -162,8 +162,8 @@ impl World {
             && !membership.is_quorum(is_right)
     }
 
-    /// Restarts all servers, those with a wrong state last, once the others agree. An operator does this while members
-    /// are changing, when no server can be removed.
+    /// Restarts all running servers. Those with a wrong state stay down until the others have had time to agree. An
+    /// operator does this during a membership change, since no server can be removed then.
     pub(crate) fn restart_correct_servers_first(&mut self) {
         self.count_repair("clusters that their operator restarted");
         for id in self.ids() {

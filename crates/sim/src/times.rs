@@ -44,8 +44,8 @@ impl Times {
 
     /// Checks that the stamps of the committed entries advance like real time, with this tolerance for clock drift.
     pub(crate) fn check(&self, stamps: impl Iterator<Item = Stamp>, drift_ms: i64) -> Checked {
-        // The first leader starts log time. If another one restores it from wall clocks, servers can disagree for a
-        // while.
+        // The first term in `resumed` only starts log time. In later ones, log time was restored from wall clocks, so
+        // servers can disagree for a while.
         let unsure_from = self.resumed.iter().skip(1).min();
         // `span` holds the lowest and the highest `ahead_ms` since log time was last allowed to jump.
         let (mut span, mut term): (Option<(i64, i64)>, _) = (None, Term(0));

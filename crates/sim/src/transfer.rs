@@ -13,8 +13,8 @@ pub(crate) struct Transfer {
 
 /// The two ends of a transfer.
 pub(crate) struct Stream {
-    /// The life of the sender when the transfer started.
-    pub(crate) life: u64,
+    /// The incarnation of the sender when the transfer started.
+    pub(crate) incarnation: u64,
     pub(crate) reader: SnapshotReader<MemorySnapshot>,
     pub(crate) install: SnapshotInstall<MemoryIngest>,
 }

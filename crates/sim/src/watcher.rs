@@ -19,7 +19,7 @@ const CHANGES_BYTES: usize = 64 << 20;
 pub(crate) struct Watcher {
     ranges: Vec<KeyRange>,
     pub(crate) server: NodeId,
-    /// The watch at the server, with the server's life (its number of starts) when the watch started.
+    /// The watch at the server, with the server's incarnation (its number of starts) when the watch started.
     pub(crate) cursor: Option<(u64, Cursor)>,
     mirror: BTreeMap<Bytes, Record>,
     /// Changes since the watcher last had everything up to a revision.
@@ -61,14 +61,14 @@ impl Watcher {
     }
 
     /// Starts a watch at the server, or resumes there.
-    pub(crate) fn connect(&mut self, life: u64) -> &mut (u64, Cursor) {
+    pub(crate) fn connect(&mut self, incarnation: u64) -> &mut (u64, Cursor) {
         let from = match (&self.next, self.through) {
             (Some(next), _) => WatchFrom::Place(next.clone()),
-            (None, LogIndex(0)) => WatchFrom::Entries,
+            (None, LogIndex(0)) => WatchFrom::Records,
             (None, through) => WatchFrom::After(through),
         };
-        let cursor = self.cursor(from).expect("a server gave the place");
-        self.cursor.insert((life, cursor))
+        let cursor = self.cursor(from).expect("a server gave the position");
+        self.cursor.insert((incarnation, cursor))
     }
 
     fn cursor(&self, from: WatchFrom) -> Option<Cursor> {
@@ -119,7 +119,7 @@ impl Watcher {
         self.reference.apply(&committed[from..to]).map_err(failed)?;
         let reader = self.reference.reader();
         if !has_missed_messages {
-            let mut cursor = self.cursor(WatchFrom::After(before)).expect("that is no place");
+            let mut cursor = self.cursor(WatchFrom::After(before)).expect("that is no position");
             let all = cursor.next(&reader, u64::MAX).map_err(failed)?.unwrap_or_default().changes;
             if !messages.iter().eq(all.iter().filter(|change| is_published(change))) {
                 return broken!(

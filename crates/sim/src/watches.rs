@@ -54,18 +54,20 @@ impl World {
             .as_ref()
             .filter(|running| may_respond && running.serves.reads && !running.had_wrong_state);
         let connected = match (running, &mut watcher.cursor) {
-            (Some(running), Some(connected)) if connected.0 == server.life => Some((running, connected)),
-            (Some(running), _) => Some((running, watcher.connect(server.life))),
+            (Some(running), Some(connected)) if connected.0 == server.incarnation => {
+                Some((running, connected))
+            }
+            (Some(running), _) => Some((running, watcher.connect(server.incarnation))),
             _ => None,
         };
         // A server must have applied everything that the watcher has seen.
         let received = match connected {
             Some((running, (_, cursor)))
-                if running.state.changed_keys().moment().index >= cursor.awaits() =>
+                if running.state.changed_keys().moment().index >= cursor.min_applied_index() =>
             {
                 let page = cursor.next(&running.state, bytes_max);
                 let page = page.map_err(|error| Violation(format!("cannot watch: {error}")))?;
-                Some((page, cursor.through()))
+                Some((page, cursor.sent_through()))
             }
             _ => None,
         };

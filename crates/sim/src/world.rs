@@ -59,7 +59,7 @@ pub(crate) struct World {
     events: u64,
     pub(crate) rng: Rng,
     pub(crate) servers: BTreeMap<NodeId, Server>,
-    /// The events that wait for a paused server, each with the life that it is for. A *life* is one start of a server's
+    /// The events that wait for a paused server, each with the incarnation that it is for. A *incarnation* is one start of a server's
     /// process, by number.
     pub(crate) deferred: BTreeMap<NodeId, Vec<(Option<u64>, SimEvent)>>,
     pub(crate) network: Network,
@@ -134,14 +134,14 @@ impl World {
     }
 
     pub(crate) fn schedule(&mut self, delay: Time, event: SimEvent) {
-        let life = event
+        let incarnation = event
             .process()
             .filter(|_| event.dies_with_process())
             .and_then(|id| self.servers.get(&id))
-            .map(|server| server.life);
+            .map(|server| server.incarnation);
         self.order += 1;
         let (at, event) = (self.now + delay, Box::new(event));
-        self.queue.push(Reverse(Scheduled { at, order: self.order, life, event }));
+        self.queue.push(Reverse(Scheduled { at, order: self.order, incarnation, event }));
     }
 
     /// Runs until the end, or until a guarantee is broken.
@@ -228,7 +228,7 @@ impl World {
             if self.now > end || self.events > EVENTS_MAX {
                 return broken!("no progress: {}", self.unsettled_reason().unwrap_or_default());
             }
-            self.dispatch(next.life, *next.event)?;
+            self.dispatch(next.incarnation, *next.event)?;
         }
         Ok(true)
     }
@@ -237,15 +237,17 @@ impl World {
         self.servers.keys().copied().collect()
     }
 
-    fn dispatch(&mut self, life: Option<u64>, event: SimEvent) -> Checked {
+    fn dispatch(&mut self, incarnation: Option<u64>, event: SimEvent) -> Checked {
         if let Some(id) = event.process() {
             let server = &self.servers[&id];
-            if life.is_some_and(|life| life != server.life) || (life.is_some() && !server.is_up()) {
+            if incarnation.is_some_and(|incarnation| incarnation != server.incarnation)
+                || (incarnation.is_some() && !server.is_up())
+            {
                 return Ok(());
             }
             if server.paused {
                 // The sockets of a paused process still receive data, which it handles when it resumes.
-                self.deferred.entry(id).or_default().push((life, event));
+                self.deferred.entry(id).or_default().push((incarnation, event));
                 return Ok(());
             }
         }
@@ -269,7 +271,7 @@ impl World {
             SimEvent::Read(id, attempt) => self.read(id, attempt),
             SimEvent::Start(id) => self.start(id),
             SimEvent::Upgrade(id) => self.upgrade(id),
-            SimEvent::Resume(id, life) => self.resume(id, life),
+            SimEvent::Resume(id, incarnation) => self.resume(id, incarnation),
             SimEvent::Fault(index) => self.inject(index),
             SimEvent::FaultEnd(end) => self.end_fault(end),
             SimEvent::ClientTimer(client, token) => self.handle_client_timer(client, token),
@@ -280,14 +282,14 @@ impl World {
         }
     }
 
-    fn resume(&mut self, id: NodeId, life: u64) -> Checked {
+    fn resume(&mut self, id: NodeId, incarnation: u64) -> Checked {
         let server = self.server(id);
-        if server.life != life || !std::mem::replace(&mut server.paused, false) {
+        if server.incarnation != incarnation || !std::mem::replace(&mut server.paused, false) {
             return Ok(());
         }
         self.trace.event(self.now, "resume", &[id.0], || format!("server {id} resumes"));
-        for (life, event) in self.deferred.get_mut(&id).map(std::mem::take).unwrap_or_default() {
-            self.dispatch(life, event)?;
+        for (incarnation, event) in self.deferred.get_mut(&id).map(std::mem::take).unwrap_or_default() {
+            self.dispatch(incarnation, event)?;
         }
         Ok(())
     }

@@ -39,14 +39,15 @@ pub enum Body {
     Write(Write),
     /// Opens a session whose ID is the index of this entry.
     OpenSession(SessionLimits),
-    /// Opens a session with a random ID. Needs [`crate::LEVEL_OF_RANDOM_SESSIONS`].
+    /// Opens a session whose ID was drawn at random by the server that received the request.
+    /// Needs [`crate::LEVEL_OF_RANDOM_SESSIONS`].
     OpenDrawnSession(NewSession),
     /// Advances log time, so that keys and sessions expire without other traffic.
     Time,
     /// Records a member's identity when it first connects.
     RecordMember(Member),
     /// Sets the addresses of a member, or of a server that is about to become one.
-    IntroduceMember(Introduction),
+    IntroduceMember(MemberAddress),
     /// Raises the cluster's feature level; see [`crate::LEVEL`]. A lower level changes nothing.
     RaiseLevel(u8),
     /// Starts an integrity scan: all servers hash their rows at this entry, to find corrupted ones.
@@ -127,7 +128,7 @@ pub struct Member {
 
 /// The addresses of a new server, or of a member that moved.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Introduction {
+pub struct MemberAddress {
     /// The server's ID in the cluster.
     pub node_id: NodeId,
     /// The address for other servers, as `host:port`.

@@ -1,7 +1,8 @@
 //! Ranges of the map that are known to be empty, so that scans can skip them.
 //!
-//! An engine visits every removed row until its tables are merged. At the start of a queue, these are all items that
-//! were ever taken from it. Scans therefore remember where they found nothing, until a key is set there.
+//! An engine visits every removed row until its tables are merged. If a client uses a key range as a queue, a scan for
+//! its first item would visit the tombstones of all items taken before. Scans therefore remember where they found
+//! nothing, until a key is set there.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

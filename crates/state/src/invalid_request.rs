@@ -33,10 +33,10 @@ pub enum InvalidRequest {
         /// The oneof or enum field.
         field: &'static str,
     },
-    /// A number is invalid.
+    /// A field has an invalid value, usually a number.
     #[error("{field}: {reason}")]
     Number {
-        /// The field of the number.
+        /// The name of the field.
         field: &'static str,
         /// What is wrong with it.
         reason: &'static str,

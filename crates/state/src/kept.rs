@@ -73,8 +73,8 @@ struct Part {
 
 impl GroupRow {
     fn add(&mut self, sequence: u64, request_hash: u128, result: &[u8]) {
-        let place = self.parts.partition_point(|part| part.sequence < sequence);
-        let tail = match self.parts.get(place) {
+        let index = self.parts.partition_point(|part| part.sequence < sequence);
+        let tail = match self.parts.get(index) {
             Some(next) => self.bytes.split_off(next.begin),
             None => Vec::new(),
         };
@@ -83,10 +83,10 @@ impl GroupRow {
         self.bytes.put_u128_le(request_hash);
         put_bytes(&mut self.bytes, result);
         let end = self.bytes.len();
-        self.parts.insert(place, Part { sequence, begin, result: end - result.len()..end });
+        self.parts.insert(index, Part { sequence, begin, result: end - result.len()..end });
         if !tail.is_empty() {
             self.bytes.extend_from_slice(&tail);
-            self.parts.range_mut(place + 1..).for_each(|later| later.move_by(end - begin));
+            self.parts.range_mut(index + 1..).for_each(|later| later.move_by(end - begin));
         }
     }
 
@@ -110,8 +110,8 @@ impl GroupRow {
 
     /// The encoded result of `sequence`, if it is in this group.
     fn result(&self, sequence: u64) -> Option<&[u8]> {
-        let place = self.parts.binary_search_by_key(&sequence, |part| part.sequence).ok()?;
-        self.bytes.get(self.parts[place].result.clone())
+        let index = self.parts.binary_search_by_key(&sequence, |part| part.sequence).ok()?;
+        self.bytes.get(self.parts[index].result.clone())
     }
 }
 
@@ -162,12 +162,12 @@ impl KeptAnswers {
     fn add(&mut self, kept: Kept) {
         self.bytes += kept.bytes;
         let is_last = self.answers.back().is_none_or(|last| last.sequence < kept.sequence);
-        let place = if is_last { self.answers.len() } else { self.place(kept.sequence) };
-        self.answers.insert(place, kept);
+        let index = if is_last { self.answers.len() } else { self.index_of(kept.sequence) };
+        self.answers.insert(index, kept);
     }
 
     /// The number of results with lower sequences.
-    fn place(&self, sequence: u64) -> usize {
+    fn index_of(&self, sequence: u64) -> usize {
         self.answers.partition_point(|kept| kept.sequence < sequence)
     }
 
@@ -177,13 +177,13 @@ impl KeptAnswers {
 
     /// The hash of the request whose result is kept for `sequence`.
     pub(crate) fn request_hash(&self, sequence: u64) -> Option<u128> {
-        let kept = self.answers.get(self.place(sequence))?;
+        let kept = self.answers.get(self.index_of(sequence))?;
         (kept.sequence == sequence).then_some(kept.request_hash)
     }
 
     /// Whether the result of `sequence` has a row of its own.
     pub(crate) fn is_large(&self, sequence: u64) -> bool {
-        self.answers.get(self.place(sequence)).is_some_and(|kept| kept.sequence == sequence && kept.large)
+        self.answers.get(self.index_of(sequence)).is_some_and(|kept| kept.sequence == sequence && kept.large)
     }
 
     /// Whether this result fits in `limit` bytes. The first one always does, however large; otherwise, the session

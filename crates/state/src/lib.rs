@@ -28,6 +28,7 @@ mod batch_cost;
 mod code;
 mod command;
 mod digest;
+mod earlier_names;
 mod element_view;
 mod engine;
 mod error;
@@ -64,8 +65,10 @@ pub use answer::{
 };
 pub use applied_state::AppliedState;
 pub use code::Code;
-pub use command::{Body, Command, Introduction, Member, NewSession, SessionLimits, Write};
+pub use command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 pub use digest::{ContentDigest, Digest};
+#[expect(deprecated, reason = "programs use these names")]
+pub use earlier_names::{FailureCode, Introduction, LEVEL_OF_DRAWN_SESSIONS};
 pub use element_view::{ElementView, Elements, ElementsId};
 pub use engine::{
     Damage, DiskEngine, DiskIngest, DiskOptions, DiskSnapshot, Engine, EngineError, FileCheck,
@@ -100,11 +103,3 @@ pub use time_offset::TimeOffset;
 pub use trace::TraceContext;
 pub use watch::{Awaited, ChangeCause, ChangedKeys, MapChange, Moment, WatchPage, Watcher};
 pub use whole_hash::WHOLE_HASH_BYTES_MAX;
-
-/// The former name of [`Code`].
-#[deprecated(note = "use Code")]
-pub type FailureCode = Code;
-
-/// The former name of [`LEVEL_OF_RANDOM_SESSIONS`].
-#[deprecated(note = "use LEVEL_OF_RANDOM_SESSIONS")]
-pub const LEVEL_OF_DRAWN_SESSIONS: u8 = LEVEL_OF_RANDOM_SESSIONS;

@@ -10,14 +10,14 @@ use raftmap_raft::{Entry, GroupId, LogIndex, LogPosition, Membership, Payload};
 
 use crate::answer::{Answer, Outcome, Refusal};
 use crate::batch_cost::BatchCost;
-use crate::command::{Body, Command, Introduction, Member, NewSession, Write};
+use crate::command::{Body, Command, Member, MemberAddress, NewSession, Write};
 use crate::digest::Digest;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::expiry::Deadlines;
 use crate::expiry_time::ExpiryTime;
 use crate::format::{
-    Applied, RequestBytes, decode_member, encode_introduction, encode_member, encode_membership,
+    Applied, RequestBytes, decode_member, encode_member, encode_member_address, encode_membership,
     encode_scanned, put_result, table,
 };
 use crate::gaps::Gaps;
@@ -174,9 +174,9 @@ impl<E: Engine> StateMachine<E> {
     /// leader proposes [`Body::Time`].
     ///
     /// The value can be earlier than the actual next deadline, so one such proposal may remove nothing. Each entry
-    /// removes a bounded number of rows, so several proposals may be necessary. At the start of a term, the value is 0:
-    /// expiry pauses for a moment, and only a command can start that pause. It is also 0 while rows of dropped maps
-    /// remain. `None`: no key expires.
+    /// removes a bounded number of rows, so several proposals may be necessary. At the start of a term, the value is 0,
+    /// so that the leader proposes a command at once: expiry resumes one second after the first command of the term. It
+    /// is also 0 while rows of dropped maps remain. `None`: no key expires.
     pub fn next_deadline_ms(&self) -> Option<u64> {
         if self.maps.any_dropped() {
             return Some(0);
@@ -380,9 +380,9 @@ impl<E: Engine> StateMachine<E> {
         let before = self.membership.as_ref().map(|(_, before)| before.all()).unwrap_or_default();
         for removed in before.difference(&members_now) {
             overlay.set(table::removed_key(*removed), Bytes::new());
-            let introduction = table::introduction_key(*removed);
-            if overlay.get(&introduction)?.is_some() {
-                overlay.remove(introduction);
+            let member_address = table::member_address_key(*removed);
+            if overlay.get(&member_address)?.is_some() {
+                overlay.remove(member_address);
             }
         }
         overlay.set(Bytes::from_static(&table::MEMBERSHIP_KEY), encode_membership(index, membership));
@@ -415,7 +415,7 @@ impl<E: Engine> StateMachine<E> {
             Body::OpenDrawnSession(session) => Ok(self.open_session(&mut step, session)),
             Body::Time => Ok(Ok(Answer::Done)),
             Body::RecordMember(member) => record_member(step.overlay, member),
-            Body::IntroduceMember(introduction) => introduce_member(&mut step, &introduction),
+            Body::IntroduceMember(member_address) => introduce_member(&mut step, &member_address),
             Body::RaiseLevel(level) => {
                 self.applied.level = self.applied.level.max(level);
                 Ok(Ok(Answer::Done))
@@ -517,11 +517,11 @@ fn record_member<E: Engine>(
 /// Sets the addresses of a server that is or will become a member. Removed members are ignored.
 fn introduce_member<E: Engine>(
     step: &mut Step<'_, '_, E>,
-    introduction: &Introduction,
+    member_address: &MemberAddress,
 ) -> Result<Result<Answer, Refusal>, StateError> {
-    let (index, id) = (step.index, introduction.node_id);
+    let (index, id) = (step.index, member_address.node_id);
     if step.overlay.get(&table::removed_key(id))?.is_none() {
-        step.overlay.set(table::introduction_key(id), encode_introduction(index, introduction));
+        step.overlay.set(table::member_address_key(id), encode_member_address(index, member_address));
     }
     Ok(Ok(Answer::Done))
 }

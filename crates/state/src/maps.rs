@@ -23,7 +23,7 @@ pub(crate) struct Maps {
 
 impl Maps {
     pub(crate) fn load(snapshot: &impl Snapshot, default: MapId) -> Result<Self, StateError> {
-        let any_elements = snapshot.get(&table::OWNERS_KEY)?.is_some();
+        let any_elements = snapshot.get(&table::ELEMENT_ID_COUNT_KEY)?.is_some();
         let mut maps = Self {
             default,
             ids: BTreeMap::new(),

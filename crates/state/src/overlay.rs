@@ -60,7 +60,7 @@ struct ChangedRow {
 
 struct Change {
     /// The row's index in [`Overlay::rows`].
-    place: usize,
+    row_index: usize,
     /// The row was removed because it had expired.
     expired: bool,
     /// The row's previous state in the overlay, if any.
@@ -144,8 +144,8 @@ impl<'a, E: Engine> Overlay<'a, E> {
         if self.orders_maps || !table::is_of_map(&key) {
             self.in_order.insert(key.clone());
         }
-        let (place, before) = self.rows.insert_full(key, ChangedRow { value, entry: self.entry });
-        self.changes.push(Change { place, expired, before });
+        let (row_index, before) = self.rows.insert_full(key, ChangedRow { value, entry: self.entry });
+        self.changes.push(Change { row_index, expired, before });
     }
 
     /// Adds a changed row to the digest only. The caller must pass its final content to [`Self::write`] before the
@@ -190,7 +190,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
     /// Whether the current entry has set a key of a map since `mark`.
     pub(crate) fn has_set_key(&self, mark: Mark) -> bool {
         let is_set = |change: &Change| {
-            let row = self.rows.get_index(change.place);
+            let row = self.rows.get_index(change.row_index);
             row.is_some_and(|(key, row)| row.value.is_some() && table::is_of_map(key))
         };
         self.changes[mark.changes..].iter().any(is_set)
@@ -209,10 +209,10 @@ impl<'a, E: Engine> Overlay<'a, E> {
     /// Reverts all changes since `mark`.
     pub(crate) fn roll_back(&mut self, mark: Mark) {
         while self.changes.len() > mark.changes {
-            let Some(Change { place, before, .. }) = self.changes.pop() else { break };
+            let Some(Change { row_index, before, .. }) = self.changes.pop() else { break };
             if let Some(row) = before {
-                self.rows[place] = row;
-            } else if let Some((key, _)) = self.rows.swap_remove_index(place) {
+                self.rows[row_index] = row;
+            } else if let Some((key, _)) = self.rows.swap_remove_index(row_index) {
                 // This index is still valid for the row: later rows come only from `write`, and no change refers to
                 // them.
                 self.in_order.remove(&key);
@@ -242,7 +242,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
             row: None,
         });
         let of_maps = self.changes.iter().filter(is_first).filter_map(|change| {
-            let (row_key, row) = self.rows.get_index(change.place)?;
+            let (row_key, row) = self.rows.get_index(change.row_index)?;
             let (id, key) = table::decode_map_key(row_key)?;
             let map = maps.name(id)?;
             let kind = match row.value {

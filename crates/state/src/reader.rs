@@ -9,12 +9,12 @@ use raftmap_raft::{GroupId, LogIndex, Membership, NodeId};
 
 use crate::answer::GetAnswer;
 use crate::applied_state::AppliedState;
-use crate::command::{Introduction, Member};
+use crate::command::{Member, MemberAddress};
 use crate::digest::ContentDigest;
 use crate::element_view::ElementView;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
-use crate::format::{Applied, MapRow, decode_introduction_row, decode_member, table};
+use crate::format::{Applied, MapRow, decode_member, decode_member_address_row, table};
 use crate::gaps::Gaps;
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::lookup::{live_row, map_id, read_key, read_membership};
@@ -27,7 +27,8 @@ use crate::whole_hash::{self, Joined, WHOLE_HASH_BYTES_MAX};
 
 /// A handle for reads. Clones share the engine.
 ///
-/// Gets and scans return a Redis hash with elements as one value if it fits; see [`Self::with_value_limit`].
+/// If a Redis hash is stored in several rows (elements), gets and scans join them into one value, provided that it
+/// fits; see [`Self::with_value_limit`].
 #[derive(Clone)]
 pub struct Reader<E> {
     engine: E,
@@ -199,9 +200,9 @@ impl<E: Engine> Reader<E> {
         self.start_scan(map, scan, false)
     }
 
-    /// Like [`Self::scan_map`], but after each key with elements, further records follow that have its key and
-    /// revision 0. Their values are [`crate::ElementChanges`] that set all its elements. None follow a hash that is
-    /// returned as one value.
+    /// Like [`Self::scan_map`], but also returns elements. The record of a key with elements is followed by extra
+    /// records with the same key and revision 0. Their values are [`crate::ElementChanges`] that together set all its
+    /// elements. A hash that is returned as one value has no extra records.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
@@ -279,16 +280,16 @@ impl<E: Engine> Reader<E> {
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    pub fn introductions(&self) -> Result<(LogIndex, Vec<Introduction>), StateError> {
-        let (start, end) = table::INTRODUCTIONS_SPAN;
-        let (mut last, mut introductions) = (LogIndex(0), Vec::new());
+    pub fn member_addresses(&self) -> Result<(LogIndex, Vec<MemberAddress>), StateError> {
+        let (start, end) = table::MEMBER_ADDRESSES_SPAN;
+        let (mut last, mut member_addresses) = (LogIndex(0), Vec::new());
         for row in self.engine.snapshot().range(&start, &end) {
             let (key, value) = row?;
-            let (index, introduction) = decode_introduction_row(&key, value)?;
+            let (index, member_address) = decode_member_address_row(&key, value)?;
             last = last.max(index);
-            introductions.push(introduction);
+            member_addresses.push(member_address);
         }
-        Ok((last, introductions))
+        Ok((last, member_addresses))
     }
 
     /// The recorded identity of a member.

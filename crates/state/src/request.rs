@@ -311,10 +311,10 @@ pub struct Watch {
 pub enum WatchFrom {
     /// With the current records.
     #[default]
-    Entries,
+    Records,
     /// With the changes after this log index, which is [`crate::WatchPage::through`] of an earlier watch.
     After(LogIndex),
-    /// Where an earlier watch stopped: [`crate::WatchPage::next`] of its last page.
+    /// At the position where an earlier watch stopped: [`crate::WatchPage::next`] of its last page.
     Place(Bytes),
 }
 

@@ -8,7 +8,7 @@ use std::collections::HashSet;
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 
-use crate::command::{Body, Command, Introduction, NewSession};
+use crate::command::{Body, Command, MemberAddress, NewSession};
 use crate::request::{
     Delete, ElementsEntry, Get, Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionTag, Txn,
     Watch, WatchFrom, WriteRequest,
@@ -42,7 +42,7 @@ pub const VALUE_BYTES_CEILING: usize = 64 << 20;
 pub const RANGES_MAX: usize = 100;
 
 /// The size of an encoded watch position in addition to its key.
-const PLACE_BYTES: usize = 64;
+const POSITION_BYTES: usize = 64;
 
 impl Default for RequestLimits {
     /// 4 KiB keys, 1 MiB values, 4 MiB requests and responses, 10,000 keys or operations.
@@ -86,7 +86,7 @@ pub(crate) fn check_possible(command: &Command) -> Result<(), InvalidRequest> {
         // Invalid levels fail to decode.
         Body::Time | Body::Scan | Body::RaiseLevel(_) | Body::SetTimeOffset(_) => Ok(()),
         Body::RecordMember(member) => positive("node_id", member.node_id.0),
-        Body::IntroduceMember(introduction) => check_introduction(introduction),
+        Body::IntroduceMember(member_address) => check_member_address(member_address),
     }
 }
 
@@ -94,8 +94,8 @@ pub(crate) fn check_possible(command: &Command) -> Result<(), InvalidRequest> {
 ///
 /// # Errors
 /// The first violation.
-pub fn check_introduction(introduction: &Introduction) -> Result<(), InvalidRequest> {
-    let Introduction { node_id, peer_address, client_address, replaces } = introduction;
+pub fn check_member_address(member_address: &MemberAddress) -> Result<(), InvalidRequest> {
+    let MemberAddress { node_id, peer_address, client_address, replaces } = member_address;
     if node_id.0 == 0 {
         return Err(InvalidRequest::Number { field: "node_id", reason: "must not be 0" });
     }
@@ -112,6 +112,15 @@ pub fn check_introduction(introduction: &Introduction) -> Result<(), InvalidRequ
         }
     }
     Ok(())
+}
+
+/// The earlier name of [`check_member_address`].
+///
+/// # Errors
+/// The first violation.
+#[deprecated(note = "use `check_member_address`")]
+pub fn check_introduction(address: &MemberAddress) -> Result<(), InvalidRequest> {
+    check_member_address(address)
 }
 
 impl RequestLimits {
@@ -198,8 +207,8 @@ impl RequestLimits {
             self.check_bound("ranges.start", &range.start)?;
             self.check_bound("ranges.end", &range.end)?;
         }
-        if let WatchFrom::Place(place) = &watch.from {
-            self.size("from", place.len(), 2 * self.key_bytes_max + PLACE_BYTES)?;
+        if let WatchFrom::Place(position) = &watch.from {
+            self.size("from", position.len(), 2 * self.key_bytes_max + POSITION_BYTES)?;
         }
         Watcher::new(watch).ok_or(InvalidRequest::Number {
             field: "from",

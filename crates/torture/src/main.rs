@@ -154,7 +154,10 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         arguments.always.iter().partition(|class| is_supported(class));
     skipped.extend(skipped_always);
     for class in &skipped {
-        eprintln!("SKIPPED: {class}: requires {}", supported.missing(*class).unwrap_or("rounds"));
+        eprintln!(
+            "SKIPPED: {class}: requires {}",
+            supported.missing(*class).unwrap_or("a run without --soak")
+        );
     }
     if classes.is_empty() || (arguments.all && !skipped.is_empty()) {
         let names: Vec<String> = skipped.iter().map(Class::to_string).collect();
@@ -252,7 +255,7 @@ fn print_report(report: &Report) {
     println!();
     println!("{} rounds in {:.0} s: all linearizable", report.rounds, report.seconds);
     println!("acknowledged writes {} · lost 0", report.acknowledged_writes);
-    println!("keys read again at the end {} · changed since 0", report.keys_read_again);
+    println!("keys read again at the end {} · changed 0", report.keys_read_again);
     println!("states shown to watchers {} · wrong 0", report.watched);
     println!("writes under a lock {} · overwritten 0", report.under_lock);
     println!("numbers counted by Redis clients {} · lost 0 · doubled 0", report.by_redis);

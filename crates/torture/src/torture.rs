@@ -44,7 +44,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 /// The timeout for the reads at the end of a round.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Less than the default, so that a failed round is reported soon.
+/// Fewer steps than the default for minimising a violation, so that a failed round is reported soon.
 const CHECK_OPTIONS: Options = Options { steps_max: 100_000_000, minimise_steps_max: 5_000_000 };
 
 #[derive(Clone, Debug)]
@@ -192,7 +192,8 @@ fn draw(settings: &Settings, round: u64, rng: &mut Rng) -> Vec<Fault> {
 impl<'a> Run<'a> {
     async fn start(settings: &'a Settings, supported: &SupportedFaults) -> Result<Self, Failure> {
         let mut arguments = SERVE_ARGUMENTS.to_vec();
-        // Servers have more threads from four cores on. Any machine tests both arrangements.
+        // A server uses more threads if it has four or more cores. The seed selects `--cores`, so any machine tests
+        // both cases.
         arguments.extend(["--cores", if settings.seed.is_multiple_of(2) { "2" } else { "4" }]);
         if !settings.namespaces {
             arguments.extend(redis_counters::SERVE_ARGUMENTS);

@@ -1,7 +1,7 @@
 //! Disk images whose power can be cut. The data directory of each server is its own file system.
 //!
 //! ```text
-//! FOLDER/pool.img         a file system whose files can share blocks (XFS), mounted on
+//! FOLDER/pool.img         a file system whose files can share blocks (XFS), mounted on FOLDER/pool
 //! FOLDER/pool/node-N.img  the disk image of server N, mounted on its data directory
 //! ```
 //!

@@ -1,4 +1,5 @@
 //! Embeds three nodes, and uses them as this release's documentation says: each node has a client without a network.
+#![expect(deprecated, reason = "old names go on working")]
 
 use std::error::Error;
 use std::net::{Ipv4Addr, SocketAddr, TcpListener};

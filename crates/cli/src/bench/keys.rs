@@ -90,8 +90,8 @@ impl Zipf {
         if scaled < 1.0 + 0.5_f64.powf(Self::THETA) {
             return 1;
         }
-        let place = self.count * (self.eta * chance - self.eta + 1.0).powf(self.alpha);
-        place.min(self.count - 1.0) as u32
+        let rank = self.count * (self.eta * chance - self.eta + 1.0).powf(self.alpha);
+        rank.min(self.count - 1.0) as u32
     }
 }
 

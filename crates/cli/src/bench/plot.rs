@@ -37,7 +37,7 @@ pub(super) fn write(report: &Report, path: &Path) -> Result<(), Failure> {
     drawn.map_err(|error| Failure::Failed(format!("cannot draw the plot: {error}")))?;
     let mut file = OutFile::create(path, true)?.with_mode(0o644)?;
     file.write(svg.as_bytes())?;
-    Ok(file.place()?)
+    Ok(file.commit()?)
 }
 
 fn draw<'a>(report: &Report, backend: SVGBackend<'a>) -> Drawn<'a> {

@@ -18,7 +18,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use raftmap::front::console_page;
-use raftmap_client::{HttpConnection, Security, as_dates};
+use raftmap_client::{HttpConnection, Security, explain_certificate_dates};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Mutex;
@@ -159,7 +159,8 @@ impl ProxyState {
                 Ok(opened) => return Ok(Arc::clone(connection.insert(Arc::new(opened)))),
                 Err(error) => {
                     let error = error.to_string();
-                    let reason = as_dates(&error, "the server's", "this machine's").unwrap_or(error);
+                    let reason =
+                        explain_certificate_dates(&error, "the server's", "this machine's").unwrap_or(error);
                     reasons.push(format!("{endpoint}: {reason}"));
                 }
             }

@@ -51,12 +51,12 @@ pub(super) fn is_array(head: &[u8]) -> bool {
 
 /// What follows an opening bracket.
 fn elements(head: &[u8]) -> Option<&[u8]> {
-    text::without_mark(head).trim_ascii_start().strip_prefix(b"[").map(<[u8]>::trim_ascii_start)
+    text::strip_bom(head).trim_ascii_start().strip_prefix(b"[").map(<[u8]>::trim_ascii_start)
 }
 
 /// Whether the first JSON object has line breaks.
 pub(super) fn is_on_several_lines(head: &[u8]) -> bool {
-    let text = text::without_mark(head).trim_ascii_start();
+    let text = text::strip_bom(head).trim_ascii_start();
     let Some(end) = text.iter().position(|byte| *byte == b'\n') else { return false };
     let first = serde_json::from_slice::<serde::de::IgnoredAny>(&text[..end]);
     text.starts_with(b"{") && first.is_err_and(|error| error.is_eof())
@@ -67,7 +67,7 @@ pub(super) fn is_on_several_lines(head: &[u8]) -> bool {
 /// # Errors
 /// With the reason why the file cannot be imported.
 pub(super) fn detect_format(path: &Path, head: &[u8]) -> Result<InputFormat, &'static str> {
-    let text = text::without_mark(head);
+    let text = text::strip_bom(head);
     let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
     let Some(first) = lines.clone().next() else { return Ok(InputFormat::Tsv) };
     let has_tab = first.contains(&b'\t');

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use bytes::Bytes;
 use data_encoding::{BASE64, DecodeError, HEXLOWER_PERMISSIVE};
-use raftmap::text::without_mark;
+use raftmap::text::strip_bom;
 use raftmap_state::ElementChanges;
 use serde::{Deserialize, Serialize};
 
@@ -103,7 +103,7 @@ impl<R: BufRead> Lines<R> {
             let Some(mut text) = text::read_line(&mut self.reader)? else { return Ok(None) };
             self.number += 1;
             if self.number == 1 {
-                text = without_mark(&text).to_vec();
+                text = strip_bom(&text).to_vec();
             }
             if text.len() > LINE_BYTES_MAX {
                 return Err(Reason::TooLong);

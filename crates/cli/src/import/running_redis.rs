@@ -50,10 +50,10 @@ pub(super) fn address_of(text: &str) -> RedisResult<ConnectionInfo> {
 
 /// Whether an address names a database.
 pub(super) fn names_database(text: &str) -> bool {
-    let (place, query) = text.split_once('?').unwrap_or((text, ""));
-    let path = place
+    let (address, query) = text.split_once('?').unwrap_or((text, ""));
+    let path = address
         .strip_prefix("redis://")
-        .or(place.strip_prefix("rediss://"))
+        .or(address.strip_prefix("rediss://"))
         .and_then(|rest| rest.rsplit_once('/'));
     path.is_some_and(|(_, database)| database.parse::<u32>().is_ok())
         || query.split('&').any(|pair| pair.starts_with("db="))

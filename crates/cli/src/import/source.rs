@@ -120,9 +120,9 @@ impl Source {
         let unusable =
             |error| Failure::Usage(format!("--from-redis is not the address of a Redis server: {error}"));
         let info = running_redis::address_of(address).map_err(unusable)?;
-        let place = info.addr().to_string();
+        let server = info.addr().to_string();
         let unreadable = |error: ReadError| {
-            Failure::Failed(format!("cannot read Redis at {place}: {error}\nNothing was written."))
+            Failure::Failed(format!("cannot read Redis at {server}: {error}\nNothing was written."))
         };
         let connection = running_redis::connect(info).map_err(unreadable)?;
         let mut redis = RunningRedis::new(connection, features()?);
@@ -209,7 +209,7 @@ fn ends_lines_in_cr(head: &[u8]) -> bool {
     if Table::find(&as_lines).is_ok() {
         return true;
     }
-    let mut lines: Vec<&[u8]> = text::without_mark(head).split(|byte| *byte == b'\r').collect();
+    let mut lines: Vec<&[u8]> = text::strip_bom(head).split(|byte| *byte == b'\r').collect();
     if head.len() == HEAD_BYTES {
         // The last line may be incomplete.
         lines.pop();

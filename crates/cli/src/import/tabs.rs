@@ -5,7 +5,7 @@
 
 use std::io::BufRead;
 
-use raftmap::text::without_mark;
+use raftmap::text::strip_bom;
 
 use super::foreign::csv::{Table, third_column};
 use super::foreign::error::ForeignError;
@@ -58,7 +58,7 @@ pub(super) fn meaning(head: &[u8], mut input: impl BufRead) -> Result<InputForma
     let (mut rows, mut number) = (Rows::default(), 0);
     while let Some(line) = read_line(&mut input)? {
         number += 1;
-        let line = if number == 1 { without_mark(&line) } else { &line };
+        let line = if number == 1 { strip_bom(&line) } else { &line };
         if !line.iter().all(u8::is_ascii_whitespace) {
             rows.add(number, line);
         }
@@ -179,23 +179,23 @@ fn quotes_of(text: &[u8]) -> (Quotes, usize) {
     if !text.starts_with(b"\"") {
         return (Quotes::None, plain);
     }
-    let (mut place, mut is_doubled) = (1, false);
+    let (mut offset, mut is_doubled) = (1, false);
     loop {
-        match (text.get(place), text.get(place + 1)) {
-            (Some(b'"'), Some(b'"')) => (place, is_doubled) = (place + 2, true),
+        match (text.get(offset), text.get(offset + 1)) {
+            (Some(b'"'), Some(b'"')) => (offset, is_doubled) = (offset + 2, true),
             (Some(b'"'), None | Some(b'\t')) => break,
             (None | Some(b'"'), _) => return (Quotes::Open, plain),
-            _ => place += 1,
+            _ => offset += 1,
         }
     }
-    let content = &text[1..place];
+    let content = &text[1..offset];
     let needs_quotes = |byte: &u8| matches!(byte, b',' | b';');
     let quotes = match () {
         () if is_doubled || content.contains(&b'\t') => Quotes::Doubled,
         () if content.iter().any(needs_quotes) => Quotes::Needed,
         () => Quotes::Needless,
     };
-    (quotes, place + 1)
+    (quotes, offset + 1)
 }
 
 #[cfg(test)]

@@ -95,7 +95,7 @@ async fn guard() -> io::Result<()> {
                 Ok(time_left) => kill_at = Moment::now() + Duration::from_millis(time_left),
                 Err(_) => break,
             },
-            () = kill_at.reached() => {
+            () = kill_at.wait() => {
                 command.with_descendants(pid).signal(Signal::KILL);
                 kill_at = Moment::now() + KILL_INTERVAL;
             }
@@ -106,7 +106,7 @@ async fn guard() -> io::Result<()> {
     processes.signal(Signal::TERM);
     tokio::select! {
         () = processes.all_exited() => {}
-        () = kill_at.reached() => {
+        () = kill_at.wait() => {
             command.with_descendants(pid).signal(Signal::KILL);
             processes.signal(Signal::KILL);
         }

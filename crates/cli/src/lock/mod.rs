@@ -224,7 +224,7 @@ impl Lock {
                 }
                 () = processes.all_exited(), if status.is_some() => break,
                 received = signals.next() => processes.pass_on(&child, received),
-                () = extend_guard_at.reached(), if kill_at.is_none() => {
+                () = extend_guard_at.wait(), if kill_at.is_none() => {
                     guard.extend(kill_in()).await;
                     extend_guard_at = Moment::now() + ttl / GUARD_FRACTION;
                 }
@@ -234,7 +234,7 @@ impl Lock {
                     let deadline = lock.expires() - ttl / KILL_MARGIN_FRACTION;
                     kill_at = Some(deadline.min(Moment::now() + ttl / EXIT_FRACTION));
                 }
-                () = kill_at.unwrap_or_else(Moment::now).reached(), if kill_at.is_some() => {
+                () = kill_at.unwrap_or_else(Moment::now).wait(), if kill_at.is_some() => {
                     processes.signal_all(&child, Signal::KILL);
                     kill_at = Some(Moment::now() + Duration::from_secs(1));
                 }

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use raftmap::node::StartFailure;
 use raftmap_client::look_up_within;
-use raftmap_log::{FoundingMember, Identity, OpenError};
+use raftmap_log::{Identity, OpenError, ServerAddresses};
 use tokio::net::TcpListener;
 
 use super::super::exit::{Failure, port_hint};
@@ -32,7 +32,7 @@ pub(crate) fn read_identity(data: &Path) -> Result<Identity, Failure> {
 const IDENTITY_BYTES_MAX: u64 = 1 << 20;
 
 /// This server's entry in the member list of its identity file.
-pub(crate) fn own_entry(identity: &Identity) -> Result<&FoundingMember, Failure> {
+pub(crate) fn own_entry(identity: &Identity) -> Result<&ServerAddresses, Failure> {
     identity.own().ok_or_else(|| {
         Failure::Failed(format!(
             "the data directory is damaged: its members do not include its own server {}",

@@ -210,7 +210,7 @@ impl Serve {
         let write = move || {
             let mut file = OutFile::create(&path, true)?;
             file.write(format!("{ready}\n").as_bytes())?;
-            file.place()
+            file.commit()
         };
         let thread = std::thread::Builder::new().name("raftmap-ready".to_owned());
         let spawned = thread.spawn(move || drop(sender.send(write())));
@@ -378,7 +378,7 @@ fn readiness(node: &Node) -> Readiness {
     let node = node.clone();
     Arc::new(move || {
         let node = node.clone();
-        async move { node.trouble().await.map_or(Ok(()), Err) }.boxed()
+        async move { node.unready_reason().await.map_or(Ok(()), Err) }.boxed()
     })
 }
 

@@ -3,7 +3,7 @@
 use std::future::pending;
 use std::io::stdin;
 
-use raftmap::text::{Utf16, without_mark};
+use raftmap::text::{Utf16, strip_bom};
 
 use super::commands::{Commands, Next};
 use crate::exit::Failure;
@@ -29,7 +29,7 @@ pub(super) fn run(commands: &Commands, keep_going: bool) -> Result<(), Failure> 
             let message = "standard input is UTF-16: save the commands as UTF-8";
             return Err(Failure::Usage(message.to_owned()));
         }
-        let line = if number == 1 { without_mark(&line) } else { &line };
+        let line = if number == 1 { strip_bom(&line) } else { &line };
         let failure = match commands.run(line, pending()) {
             Ok(Next::Line) => continue,
             Ok(Next::End) => break,

@@ -62,7 +62,7 @@ async fn restored(file: &Path) -> World {
 }
 
 fn number(json: &str, field: &str) -> u64 {
-    // A server that exits early is reported by its own error.
+    // The output also contains standard error, such as a note that the backup started again.
     let json = json.lines().find(|line| line.starts_with('{')).unwrap_or_else(|| panic!("no JSON: {json}"));
     let json: serde_json::Value = serde_json::from_str(json).unwrap();
     json[field].as_u64().unwrap()

@@ -74,7 +74,7 @@ async fn a_new_cluster_needs_all_initial_members_once() {
     let missing = format!("server {last} is missing");
     for id in [first, second] {
         let status =
-            world.status_when(id, "waiting for one server", |status| status.trouble.contains(&missing)).await;
+            world.status_when(id, "waiting for one server", |status| status.problem.contains(&missing)).await;
         assert!(status.is_new && !status.damaged && status.term == 0, "{status:?}");
     }
     world.start(last).await.unwrap();

@@ -75,7 +75,8 @@ fn use_databases(address: &str) {
     assert_eq!(ask::<String>(&mut zero, "GET b"), "2");
     ask::<()>(&mut zero, "SELECT 0");
 
-    // A transaction and a script can select their database. Only the transaction changes that of the connection.
+    // A transaction and a script can select their database. After a transaction, the connection stays in that database;
+    // after a script, it does not.
     let selected = eval::<String>(&mut zero, "redis.call('SELECT', 1); return redis.call('GET', 'b')");
     assert_eq!(selected.unwrap(), "2");
     let both = "redis.call('SET', 'c', 0); redis.call('SELECT', 1); return redis.call('SET', 'c', 1)";
@@ -146,7 +147,7 @@ async fn nothing_runs_in_another_database_after_a_refused_select() {
     soon("the client", tokio::task::spawn_blocking(move || use_absent_database(&address))).await.unwrap();
 }
 
-/// Programs for release 71410b1 know nothing of elements.
+/// Programs for release 71410b1 copy a hash with a get and a put. That must still work if each field has a row.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hash_with_elements_is_copied_by_value_if_it_fits_in_one() {
     let world = World::start_with(&[&ARGUMENTS[..], &["--value-bytes-max", "4000"]].concat()).await;

@@ -52,7 +52,7 @@ impl Lossy {
             .when("counter", Expected::Value(value.to_string().into()))
             .then(Operation::put("counter", next.clone()))
             .otherwise(Operation::get("counter"));
-        self.proxies.iter().for_each(|proxy| proxy.link.hold_answers());
+        self.proxies.iter().for_each(|proxy| proxy.link.hold_responses());
         let lose_response = async {
             let counter = until("the write to be applied", async || {
                 let entry =

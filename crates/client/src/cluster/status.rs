@@ -78,7 +78,7 @@ pub struct MemberStatus {
     /// Whether one of these two servers rejects the other.
     pub is_rejected: bool,
     /// Why it does not serve requests, or why there is no connection to it; empty if it works and is connected.
-    pub trouble: String,
+    pub problem: String,
     /// Whether it does not belong to a cluster yet.
     pub is_new: bool,
     /// The servers whose votes made it the leader; empty if it does not lead.
@@ -177,7 +177,7 @@ impl MemberStatus {
             uptime: Duration::from_millis(status.uptime_ms),
             disconnected_for: known(status.away_ms).map(Duration::from_millis),
             is_rejected: status.refused,
-            trouble: status.trouble,
+            problem: status.problem,
             is_new: status.is_new,
             elected_by: status.elected_by,
             memory_bytes: known(status.memory_bytes),

@@ -37,7 +37,7 @@ pub(super) struct Connection {
 
 #[derive(Default)]
 struct State {
-    calls: Option<Arc<Channel>>,
+    channel: Option<Arc<Channel>>,
     /// When and why the last attempt to connect failed. All callers that waited for that attempt get this error.
     failed: Option<(Instant, DialError)>,
 }
@@ -46,21 +46,21 @@ struct State {
 #[derive(Default)]
 struct Reachability {
     /// The open connection, if any.
-    calls: Weak<Channel>,
+    channel: Weak<Channel>,
     /// When the client started to connect, unless it has succeeded since.
     connecting_since: Option<Instant>,
 }
 
 /// A connection with a permit for one long call. Keep it until the call has ended.
 pub(crate) struct LongCalls {
-    calls: Arc<Channel>,
+    channel: Arc<Channel>,
     _permit: OwnedSemaphorePermit,
 }
 
 impl LongCalls {
-    fn on(calls: Arc<Channel>) -> Option<Self> {
-        let permit = Arc::clone(&calls.long_permits).try_acquire_owned().ok()?;
-        Some(Self { calls, _permit: permit })
+    fn on(channel: Arc<Channel>) -> Option<Self> {
+        let permit = Arc::clone(&channel.long_permits).try_acquire_owned().ok()?;
+        Some(Self { channel, _permit: permit })
     }
 }
 
@@ -68,7 +68,7 @@ impl Deref for LongCalls {
     type Target = Channel;
 
     fn deref(&self) -> &Channel {
-        &self.calls
+        &self.channel
     }
 }
 
@@ -103,7 +103,7 @@ impl Connection {
     /// Returns whether the server is connected.
     pub(super) fn is_open(&self) -> bool {
         let reachability = self.reachability.read().unwrap_or_else(PoisonError::into_inner);
-        reachability.calls.upgrade().is_some_and(|calls| !calls.transport.is_closed())
+        reachability.channel.upgrade().is_some_and(|channel| !channel.transport.is_closed())
     }
 
     /// Returns whether connecting has taken longer than usual.
@@ -116,15 +116,15 @@ impl Connection {
         change(&mut self.reachability.write().unwrap_or_else(PoisonError::into_inner));
     }
 
-    pub(super) async fn calls(&self) -> Result<Arc<Channel>, Failed> {
+    pub(super) async fn channel(&self) -> Result<Arc<Channel>, Failed> {
         let began = Instant::now();
         let mut state = self.state.lock().await;
-        if let Some(calls) = &state.calls
-            && !calls.transport.is_closed()
+        if let Some(channel) = &state.channel
+            && !channel.transport.is_closed()
         {
-            return Ok(Arc::clone(calls));
+            return Ok(Arc::clone(channel));
         }
-        state.calls = None;
+        state.channel = None;
         if let Some((at, error)) = &state.failed
             && *at >= began
         {
@@ -134,13 +134,13 @@ impl Connection {
             reachability.connecting_since = reachability.connecting_since.or(Some(began))
         });
         match self.dial().await {
-            Ok(calls) => {
-                let calls = Arc::new(calls);
+            Ok(channel) => {
+                let channel = Arc::new(channel);
                 self.update_reachability(|reachability| {
-                    *reachability = Reachability { calls: Arc::downgrade(&calls), connecting_since: None }
+                    *reachability = Reachability { channel: Arc::downgrade(&channel), connecting_since: None }
                 });
-                state.calls = Some(Arc::clone(&calls));
-                Ok(calls)
+                state.channel = Some(Arc::clone(&channel));
+                Ok(channel)
             }
             Err(error) => {
                 let failed = self.not_connected(&error);
@@ -151,21 +151,21 @@ impl Connection {
     }
 
     /// Returns a connection for a call that takes long.
-    pub(super) async fn long_calls(&self) -> Result<LongCalls, Failed> {
-        let main = self.calls().await?;
+    pub(super) async fn channel_for_long_call(&self) -> Result<LongCalls, Failed> {
+        let main = self.channel().await?;
         if let Some(permit) = LongCalls::on(main) {
             return Ok(permit);
         }
         let mut extra = self.extra.lock().await;
-        extra.retain(|extra| extra.upgrade().is_some_and(|calls| !calls.transport.is_closed()));
-        for calls in extra.iter().filter_map(Weak::upgrade) {
-            if let Some(permit) = LongCalls::on(calls) {
+        extra.retain(|extra| extra.upgrade().is_some_and(|channel| !channel.transport.is_closed()));
+        for channel in extra.iter().filter_map(Weak::upgrade) {
+            if let Some(permit) = LongCalls::on(channel) {
                 return Ok(permit);
             }
         }
-        let calls = Arc::new(self.dial().await.map_err(|error| self.not_connected(&error))?);
-        extra.push(Arc::downgrade(&calls));
-        Ok(LongCalls::on(calls).expect("a new connection has free permits"))
+        let channel = Arc::new(self.dial().await.map_err(|error| self.not_connected(&error))?);
+        extra.push(Arc::downgrade(&channel));
+        Ok(LongCalls::on(channel).expect("a new connection has free permits"))
     }
 
     /// Connects on the client's runtime. Stops if the caller stops waiting.
@@ -189,9 +189,9 @@ impl Connection {
     /// Stops using a broken connection. The next call opens another one.
     pub(super) async fn discard(&self, broken: &Arc<Channel>) {
         let mut state = self.state.lock().await;
-        if state.calls.as_ref().is_some_and(|calls| Arc::ptr_eq(calls, broken)) {
-            state.calls = None;
-            self.update_reachability(|reachability| reachability.calls = Weak::new());
+        if state.channel.as_ref().is_some_and(|channel| Arc::ptr_eq(channel, broken)) {
+            state.channel = None;
+            self.update_reachability(|reachability| reachability.channel = Weak::new());
         }
     }
 
@@ -210,9 +210,9 @@ impl Connection {
     /// Closes the connection, unless it has more than this many `holders`. The next call opens another one.
     pub(super) async fn close_unless_used(&self, holders: usize) {
         let mut state = self.state.lock().await;
-        if state.calls.as_ref().is_some_and(|calls| Arc::strong_count(calls) <= holders) {
-            state.calls = None;
-            self.update_reachability(|reachability| reachability.calls = Weak::new());
+        if state.channel.as_ref().is_some_and(|channel| Arc::strong_count(channel) <= holders) {
+            state.channel = None;
+            self.update_reachability(|reachability| reachability.channel = Weak::new());
         }
     }
 

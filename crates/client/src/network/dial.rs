@@ -77,7 +77,7 @@ impl Transport {
 /// handles 256 requests at a time on each, so this leaves room for other calls.
 const LONG_CALLS_MAX: usize = 128;
 
-/// One open connection, as the generated gRPC clients that make calls on it.
+/// One open connection, and the generated gRPC clients that make calls on it.
 pub(crate) struct Channel {
     /// Permits for long calls.
     pub(super) long_permits: Arc<Semaphore>,

@@ -41,7 +41,7 @@ impl Endpoint {
         }
     }
 
-    /// Parses an endpoint, or a URL that contains nothing else.
+    /// Parses `host:port`, optionally with `http://` or `https://` before it. A URL must have no path other than `/`.
     pub(crate) fn parse(endpoint: &str) -> Result<Self, SetupError> {
         let invalid = |reason: &str| SetupError::BadEndpoint {
             endpoint: endpoint.to_owned(),

@@ -119,7 +119,7 @@ impl Link {
 
     /// Connects, unless the server is connected.
     pub(super) async fn connect(&self) -> Result<(), Failed> {
-        self.connection.calls().await.map(drop)
+        self.connection.channel().await.map(drop)
     }
 
     /// Sets whether another server has replaced this one as the leader.
@@ -159,8 +159,8 @@ impl Link {
 
     /// Sends `request` as a separate call.
     async fn send_separately(&self, request: &Request, until: Instant) -> Result<Response, Failed> {
-        self.call(until, async |calls, options| {
-            let map = &calls.map;
+        self.call(until, async |channel, options| {
+            let map = &channel.map;
             Ok(match request.clone() {
                 Request::Get(get) => Response::Get(map.get_with_options(get, options).await?.into_owned()),
                 Request::Put(put) => Response::Put(map.put_with_options(put, options).await?.into_owned()),
@@ -180,9 +180,10 @@ impl Link {
     async fn send_waiting(&self, txn: &TxnRequest, until: Instant) -> Result<Response, Failed> {
         // The wait starts when the server receives the request.
         let wait = Duration::from_millis(txn.wait_ms.into());
-        let result = self.call_on(self.connection.long_calls(), until, wait, async |calls, options| {
-            Ok(calls.map.txn_with_options(txn.clone(), options).await?.into_owned())
-        });
+        let result =
+            self.call_on(self.connection.channel_for_long_call(), until, wait, async |channel, options| {
+                Ok(channel.map.txn_with_options(txn.clone(), options).await?.into_owned())
+            });
         result.await.map(Response::Txn)
     }
 
@@ -192,7 +193,7 @@ impl Link {
         until: Instant,
         call: impl AsyncFnOnce(&Channel, CallOptions) -> Result<T, ConnectError>,
     ) -> Result<T, Failed> {
-        self.call_on(self.connection.calls(), until, Duration::ZERO, call).await
+        self.call_on(self.connection.channel(), until, Duration::ZERO, call).await
     }
 
     /// Like [`Self::call`], over the connection that `connect` returns. The server may hold the call for up to `wait`.
@@ -206,13 +207,13 @@ impl Link {
         let began = Instant::now();
         let mut sent = false;
         let work = async {
-            let calls = connect.await?;
+            let channel = connect.await?;
             sent = true;
             let left = until.saturating_duration_since(Instant::now()).saturating_sub(wait);
             let options = CallOptions::default().with_timeout(wait + server_timeout(left));
-            let result = call(&calls, options).await.map_err(|e| self.failed(&calls, &e));
+            let result = call(&channel, options).await.map_err(|e| self.failed(&channel, &e));
             if result.is_ok() {
-                calls.has_succeeded.store(true, Ordering::Relaxed);
+                channel.has_succeeded.store(true, Ordering::Relaxed);
             }
             result
         };
@@ -224,42 +225,44 @@ impl Link {
 
     /// Converts the error of a call. If the first call on a connection fails because the server is overloaded, the
     /// server has no room for the connection, but another one may.
-    fn failed(&self, calls: &Channel, error: &ConnectError) -> Failed {
+    fn failed(&self, channel: &Channel, error: &ConnectError) -> Failed {
         let failed = failed_call(self.server(), error);
         let is_full =
-            failed.cause.code == Some(Code::OVERLOADED) && !calls.has_succeeded.load(Ordering::Relaxed);
+            failed.cause.code == Some(Code::OVERLOADED) && !channel.has_succeeded.load(Ordering::Relaxed);
         if is_full { failed.retry_elsewhere() } else { failed }
     }
 
     /// The connection for a separate call.
-    pub(crate) async fn calls(&self) -> Result<Arc<Channel>, Failed> {
-        self.connection.calls().await
+    pub(crate) async fn channel(&self) -> Result<Arc<Channel>, Failed> {
+        self.connection.channel().await
     }
 
     /// The connection for a call that may take long.
-    pub(crate) async fn long_calls(&self) -> Result<LongCalls, Failed> {
-        self.connection.long_calls().await
+    pub(crate) async fn channel_for_long_call(&self) -> Result<LongCalls, Failed> {
+        self.connection.channel_for_long_call().await
     }
 
-    /// The messages of a stream that was `opened` on the connection `calls`. They keep it open.
+    /// The messages of a stream that was `opened` on `channel`. They keep it open.
     pub(crate) fn messages<V, M>(
         &self,
         opened: Result<ServerStream<Incoming, V>, ConnectError>,
-        calls: impl Deref<Target = Channel> + Send + 'static,
+        channel: impl Deref<Target = Channel> + Send + 'static,
     ) -> Result<MessageStream<M>, Failed>
     where
         V: MessageView<'static, Owned = M> + Send + 'static,
         M: HasMessageView<View<'static> = V> + Message + JsonDeserialize + Send + 'static,
     {
-        let opened = opened.map_err(|e| self.failed(&calls, &e))?;
-        let messages =
-            stream::unfold((opened, calls, self.server().to_owned()), async |(mut opened, calls, server)| {
+        let opened = opened.map_err(|e| self.failed(&channel, &e))?;
+        let messages = stream::unfold(
+            (opened, channel, self.server().to_owned()),
+            async |(mut opened, channel, server)| {
                 let message = match opened.message().await {
                     Ok(message) => Ok(message?.to_owned_message()),
                     Err(e) => Err(failed_call(&server, &e)),
                 };
-                Some((message, (opened, calls, server)))
-            });
+                Some((message, (opened, channel, server)))
+            },
+        );
         Ok(messages.boxed())
     }
 }
@@ -280,7 +283,7 @@ fn serve_stream(connection: Arc<Connection>, calls: Arc<PendingCalls>) -> impl F
 /// Opens the stream when a call is queued, and opens it again after it has ended.
 async fn serve(connection: &Connection, calls: &PendingCalls) {
     while calls.wait().await {
-        let connected = match connection.calls().await {
+        let connected = match connection.channel().await {
             Ok(connected) => connected,
             Err(failed) => {
                 calls.fail_queued(&failed);

@@ -18,8 +18,8 @@ enum Observation<'a> {
     Other,
 }
 
-/// Whether a linearizable history would still be linearizable without this write, since no response in the rest depends
-/// on it.
+/// Whether no response in `rest` depends on this write, so that removing it cannot create a contradiction that the
+/// history did not have.
 ///
 /// A write is kept if a response contains its record, even if it should have been overwritten by then: a stale read is
 /// explained by the write that it returned and the one that it missed.

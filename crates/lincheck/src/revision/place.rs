@@ -65,8 +65,9 @@ struct Choice {
 enum Next {
     /// A write was placed.
     Placed,
-    /// The replay must return to the conflict of the last choice, to find writes with conditions.
-    Widen,
+    /// No write without conditions is left for the last choice. Replay up to its conflict again, and try the writes
+    /// with conditions.
+    TryConditional,
     Exhausted,
 }
 
@@ -115,7 +116,7 @@ impl<'a> Search<'a> {
 
     pub(super) fn run(mut self) -> SearchResult {
         let mut first_conflict = None;
-        let mut widen = false;
+        let mut try_conditional = false;
         loop {
             let conflict = self.replay.run(self.steps_max).err();
             if self.is_out_of_steps() {
@@ -131,13 +132,13 @@ impl<'a> Search<'a> {
             if first_conflict.is_none() {
                 first_conflict = Some(self.contradiction(&conflict));
             }
-            if !widen {
+            if !try_conditional {
                 self.choices.push(Choice::default());
             }
-            self.find_placements(&conflict, widen);
+            self.find_placements(&conflict, try_conditional);
             match self.try_next() {
-                Next::Placed => widen = false,
-                Next::Widen => widen = true,
+                Next::Placed => try_conditional = false,
+                Next::TryConditional => try_conditional = true,
                 // The limit cut the list of placements short, so the next iteration returns "undecided".
                 Next::Exhausted if self.is_out_of_steps() => {}
                 Next::Exhausted => {
@@ -164,7 +165,7 @@ impl<'a> Search<'a> {
                 return Next::Placed;
             }
             if !self.choices[number].includes_conditional {
-                return Next::Widen;
+                return Next::TryConditional;
             }
             let causes = self.choices.pop().map(|failed| failed.causes).unwrap_or_default();
             let Some(culprit) = causes.last().copied() else { return Next::Exhausted };
@@ -226,7 +227,8 @@ impl<'a> Search<'a> {
             causes.extend(self.used.get(&conflict.op).copied().flatten());
         }
         for key in keys {
-            // A chosen write in a high slot leaves little room for writes that must follow it.
+            // If an earlier choice placed the last write to this key, that choice is a cause: a lower slot for it would
+            // leave more room for writes that must follow it.
             let writer = self.choice_at(self.replay.written(key));
             self.slots_contested |= writer.is_some();
             causes.extend(writer);

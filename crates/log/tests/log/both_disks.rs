@@ -29,7 +29,7 @@ fn a_new_log_is_empty<D: Disk>(place: &TestDir<D>) {
     assert_eq!(recovered.identity, identity(3));
     assert_eq!(recovered.hard_state, HardState::default());
     assert_eq!(recovered.last, LogPosition::default());
-    assert_eq!((recovered.terms, recovered.memberships, recovered.reached), (vec![], vec![], None));
+    assert_eq!((recovered.terms, recovered.memberships, recovered.highest_index), (vec![], vec![], None));
     assert_eq!(recovered.repair, Repair::Clean);
     let nothing = log.reader().entries(LogIndex(1), LogIndex(1), 1);
     assert!(matches!(nothing, Err(LogError::NotInLog { index: LogIndex(1), last: LogIndex(0) })));

@@ -117,14 +117,18 @@ fn check(disk: &MemDisk, history: &History, context: &str) -> Recovered {
     assert!(history.allows(&found), "{context}: {found:?}");
     if matches!(recovered.repair, Repair::Damaged(_)) {
         assert!(recovered.hard_state.damaged, "{context}");
-        assert!(recovered.reached >= Some(found.last().index).filter(|index| index.0 > 0), "{context}");
+        assert!(recovered.highest_index >= Some(found.last().index).filter(|index| index.0 > 0), "{context}");
     }
     drop(log);
     disk.cut_power();
     let disk = disk.restart();
     let (mut log, again) = reopen(&disk).unwrap();
     assert_eq!(again.repair, Repair::Clean, "{context}");
-    assert_eq!((again.hard_state, again.reached), (recovered.hard_state, recovered.reached), "{context}");
+    assert_eq!(
+        (again.hard_state, again.highest_index),
+        (recovered.hard_state, recovered.highest_index),
+        "{context}"
+    );
     assert_eq!(Content::of(&log, &again), found, "{context}");
     common::cut(&mut log);
     let index = log.last().index.next();
@@ -235,7 +239,7 @@ fn missing_segments_are_found_if_they_are_needed() {
             let damage = damage(&recovered.repair);
             assert_eq!(damage.reason, DamageReason::Missing, "{context}");
             if up_to + 1 < numbers[numbers.len() - 1] {
-                assert_eq!(recovered.reached, Some(history.last().last().index), "{context}");
+                assert_eq!(recovered.highest_index, Some(history.last().last().index), "{context}");
             }
             assert_eq!(
                 recovered.last.index,
@@ -342,8 +346,8 @@ fn a_base_in_a_torn_tail_does_not_count() {
     assert!(seen.iter().all(|count| *count > 5), "{seen:?}");
 }
 
-/// Runs a script of random writes that move the base, with removals and marks among them. Also returns the operation
-/// and step at which each write of a batch started, and the last term.
+/// Runs a script of random writes that move the base, with removals and marks among them. Returns the history; for each
+/// write with records, the number of disk operations and of history steps before it; and the last term.
 fn run(disk: &MemDisk, seed: u64) -> (History, Vec<(u64, usize)>, Term) {
     let mut rng = fastrand::Rng::with_seed(seed);
     let (mut log, _) = reopen(disk).unwrap();

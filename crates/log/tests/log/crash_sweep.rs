@@ -33,8 +33,9 @@ struct Model {
 impl Model {
     fn begin(&mut self, writes: &[Write]) {
         let mut state = self.acknowledged.clone();
-        // If several writes are made durable together, their hard states come before their entries. Any of these hard
-        // states can therefore exist with any number of the records.
+        // If several writes are made durable together, their hard states come before their entries. A crash can
+        // therefore leave any of these hard states with none of the records, or the last hard state with any prefix of
+        // the records.
         let mut hard_states = vec![state.hard_state];
         hard_states.extend(writes.iter().filter_map(|write| write.hard_state));
         let mut logs = vec![state.log.clone()];
@@ -194,7 +195,8 @@ fn sweep(seed: u64, options: &MemDiskOptions, fault: Fault, power_fails_too: boo
             (log, recovered) = open_through_crashes(&mut disk, &mut rng, &context);
             model.check_recovered(State::of(&log, &recovered), &context);
         }
-        // New entries can follow and are durable, too. Segments that are still to be removed are returned again.
+        // New entries can follow and are durable, too. `Log::cut` removes the segments that were still to be removed at
+        // the crash.
         let mut next = Write { id: WriteId(1), ..Write::default() };
         next.hard_state = Some(HardState { term: Term(1000), ..HardState::default() });
         next.entries = vec![common::large(log.last().index.next().0, 1000, 9000)];

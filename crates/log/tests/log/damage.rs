@@ -69,7 +69,7 @@ fn a_flipped_bit_in_any_block_is_reported_with_its_place() {
             assert!(states.contains(&remaining) && Some(&remaining) != states.last(), "{context}");
             assert!(damage.first_lost <= LogIndex(remaining.len() as u64 + 1), "{context}");
             if (number, block) < (segments(&disk).len() as u64, 0) {
-                assert!(damage.reached.is_some(), "{context}: later batches can be read");
+                assert!(damage.highest_index.is_some(), "{context}: later batches can be read");
             }
             // The removed part was copied, and the next start still knows about the damage.
             let aside = dir().join("group-1/aside");
@@ -78,8 +78,8 @@ fn a_flipped_bit_in_any_block_is_reported_with_its_place() {
             disk.cut_power();
             let (log, again) = reopen(&disk.restart()).unwrap();
             assert_eq!((again.repair, again.hard_state.damaged), (Repair::Clean, true), "{context}");
-            assert_eq!(again.reached, recovered.reached, "{context}");
-            assert!(again.reached >= damage.reached, "{context}");
+            assert_eq!(again.highest_index, recovered.highest_index, "{context}");
+            assert!(again.highest_index >= damage.highest_index, "{context}");
             assert_eq!(entries(&log), remaining, "{context}");
         }
     }
@@ -261,7 +261,7 @@ fn a_lost_batch_in_the_middle_is_reported() {
         "segment 1 is damaged at offset 4096: a batch is missing, although later ones exist; entries from \
          index 2 on are lost (the log reached at least 3)"
     );
-    assert_eq!(recovered.reached, Some(LogIndex(3)));
+    assert_eq!(recovered.highest_index, Some(LogIndex(3)));
     assert_eq!(entries(&log).len(), 1);
 }
 
@@ -279,8 +279,8 @@ fn the_first_lost_entry_may_precede_the_damage() {
     disk.flip_bit(&segment(1), BLOCK * 8 + 700).unwrap();
     let (log, recovered) = reopen(&disk.restart()).unwrap();
     let damage = damage(recovered.repair);
-    assert_eq!((damage.first_lost, damage.reached), (LogIndex(3), Some(LogIndex(3))));
-    assert_eq!((log.last().index, recovered.reached), (LogIndex(5), Some(LogIndex(5))));
+    assert_eq!((damage.first_lost, damage.highest_index), (LogIndex(3), Some(LogIndex(3))));
+    assert_eq!((log.last().index, recovered.highest_index), (LogIndex(5), Some(LogIndex(5))));
 }
 
 /// Crashes at any step of the repair: the node never starts with less than it acknowledged unless the damaged flag is
@@ -568,7 +568,7 @@ fn corruption_is_found_on_a_real_disk() {
     let (log, recovered) = open();
     let damage = damage(recovered.repair);
     assert_eq!((damage.segment, damage.offset, damage.first_lost), (1, 5 * BLOCK, LogIndex(6)));
-    assert_eq!((damage.reached, entries(&log).len()), (Some(LogIndex(9)), 5));
+    assert_eq!((damage.highest_index, entries(&log).len()), (Some(LogIndex(9)), 5));
     for aside in ["aside/damaged-000000000001-1", "aside/damaged-000000000002-1"] {
         assert!(path(aside).is_file(), "{aside}");
     }

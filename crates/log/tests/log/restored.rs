@@ -212,7 +212,7 @@ fn an_unreadable_slot_of_the_hard_state_is_reported_and_not_changed() {
     let disk = common::mem_disk(1);
     write_sample_log(&disk);
     let hard_state = HardState { term: Term(20), vote: Some(NodeId(3)), damaged: false };
-    let whole = ExaminedHardState { hard_state, reached: None, unreadable: [None, None] };
+    let whole = ExaminedHardState { hard_state, highest_index: None, unreadable: [None, None] };
     assert_eq!(inspect(&disk).hard_state.unwrap(), whole);
     disk.flip_bit(&common::hard_state_file(), (BLOCK + 20) * 8).unwrap();
     disk.drop_caches();

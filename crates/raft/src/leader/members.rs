@@ -68,10 +68,10 @@ impl Leader {
             return Err(ChangeRefusal::NotCaughtUp { id: *id });
         }
         let next = Membership { voters: voters.clone(), ..Membership::default() };
-        let fit = |id| id == core.id() || self.progress.get(&id).is_some_and(Progress::is_healthy);
-        if !quorum::is_quorum(&next, fit) {
-            let fit = voters.iter().filter(|id| fit(**id)).count();
-            return Err(ChangeRefusal::NoQuorum { fit, voters: voters.len() });
+        let available = |id| id == core.id() || self.progress.get(&id).is_some_and(Progress::is_healthy);
+        if !quorum::is_quorum(&next, available) {
+            let available = voters.iter().filter(|id| available(**id)).count();
+            return Err(ChangeRefusal::NoQuorum { available, voters: voters.len() });
         }
         Ok(())
     }

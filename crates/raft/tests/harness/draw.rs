@@ -178,7 +178,9 @@ fn fail_reason(reason: FailReason) -> String {
             ChangeRefusal::NothingToChange => "nothing to change".into(),
             ChangeRefusal::Busy => "another change is in progress".into(),
             ChangeRefusal::NotCaughtUp { id } => format!("n{id} has not caught up"),
-            ChangeRefusal::NoQuorum { fit, voters } => format!("{fit} of {voters} voters are connected"),
+            ChangeRefusal::NoQuorum { available, voters } => {
+                format!("{available} of {voters} voters are connected")
+            }
         },
         FailReason::Overloaded => "overloaded".into(),
         FailReason::TooLarge { limit_bytes } => format!("more than {limit_bytes} bytes"),

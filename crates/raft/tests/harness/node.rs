@@ -82,13 +82,13 @@ impl Node {
         self.starts += 1;
         self.install_recorded_snapshot();
         self.snapshots.clear();
-        let durable = self.disk.state().1;
-        if durable == Base::STATE_INVALID {
+        let (_, recorded_durable) = self.disk.state();
+        if recorded_durable == Base::STATE_INVALID {
             // An invalid state machine is discarded, so the node starts with an empty one.
             (self.applied, self.durable) = (LogIndex(0), LogIndex(0));
         }
         assert!(
-            durable <= self.applied || self.applied == LogIndex(0),
+            recorded_durable <= self.applied || self.applied == LogIndex(0),
             "the log records more applied entries than the state machine has"
         );
         let seed = self.config.seed.wrapping_mul(1_000_003).wrapping_add(self.id.0 * 1009 + self.starts);

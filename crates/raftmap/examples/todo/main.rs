@@ -18,7 +18,8 @@ use tokio::net::TcpListener;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let setting = |name: &str| std::env::var(name).map_err(|_| format!("which one? Set {name}"));
+    let setting =
+        |name: &str| std::env::var(name).map_err(|_| format!("set the environment variable {name}"));
     let (endpoints, certs) = (setting("RAFTMAP_ENDPOINTS")?, setting("RAFTMAP_CERTS")?);
     let name = std::env::var("RAFTMAP_AS").unwrap_or_else(|_| "client".to_owned());
     let read = |file: String| std::fs::read(format!("{certs}/{file}"));

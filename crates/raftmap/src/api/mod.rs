@@ -17,7 +17,7 @@ use raftmap_proto::v1;
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::validate::{InvalidRequest, RequestLimits};
 use raftmap_state::{
-    Answer, Delete, DeleteAnswer, Get, GetAnswer, Introduction, LEVEL, MapName, Put, PutAnswer, Scan,
+    Answer, Delete, DeleteAnswer, Get, GetAnswer, LEVEL, MapName, MemberAddress, Put, PutAnswer, Scan,
     ScanAnswer, SessionId, SessionOpened, SessionTag, TraceContext, Txn, TxnAnswer, Watch, WatchPage,
     Watcher, WriteRequest,
 };
@@ -145,7 +145,7 @@ pub type WatchPages = Box<dyn Watching>;
 pub enum MembersChange {
     /// Adds a server, first as a learner and then automatically as a voter. For an existing member, it changes the
     /// addresses.
-    Add(Introduction),
+    Add(MemberAddress),
     /// Removes a member. Its ID cannot be used again.
     Remove(NodeId),
 }

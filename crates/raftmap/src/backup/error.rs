@@ -66,7 +66,13 @@ pub enum BackupError {
 
 impl BackupError {
     /// Whether the cause is an invalid file, rather than a failing disk.
-    pub fn is_of_file(&self) -> bool {
+    pub fn is_invalid_file(&self) -> bool {
         !matches!(self, Self::Io(_) | Self::Store(_))
+    }
+
+    /// The earlier name of [`Self::is_invalid_file`].
+    #[deprecated(note = "use `is_invalid_file`")]
+    pub fn is_of_file(&self) -> bool {
+        self.is_invalid_file()
     }
 }

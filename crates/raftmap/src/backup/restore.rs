@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use raftmap_log::{FoundingMember, Identity, InitError, Log, LogOptions, RealDisk, RestoredFrom};
+use raftmap_log::{Identity, InitError, Log, LogOptions, RealDisk, RestoredFrom, ServerAddresses};
 use raftmap_raft::{Base, GroupId, LogIndex, LogPosition, Membership, NodeId, StateId};
 use raftmap_state::{Discarded, DiskEngine, DiskOptions, EngineError, OfNewCluster, SnapshotError};
 
@@ -25,7 +25,7 @@ pub struct RestorePlan {
     /// The server to create.
     pub node: NodeId,
     /// All servers of the new cluster. The list must be the same for each of them.
-    pub members: Vec<FoundingMember>,
+    pub members: Vec<ServerAddresses>,
 }
 
 /// Why a restore failed.

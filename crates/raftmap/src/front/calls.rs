@@ -173,7 +173,7 @@ impl<N: ReadAndWrite> Calls<N> {
         arrival: &Arrival,
     ) -> Result<v1::AddMemberResponse, Failure> {
         let call = convert::call(request.request_id.clone(), arrival)?;
-        let change = MembersChange::Add(convert::introduction(request)?);
+        let change = MembersChange::Add(convert::member_address(request)?);
         let request_id = call.request_id.clone();
         self.node.authorize(caller_rights).change_members(change, call).await?;
         Ok(v1::AddMemberResponse { request_id })

@@ -11,12 +11,12 @@ use raftmap_proto::v1;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_raft::{LogIndex, NodeId};
-use raftmap_state::validate::{InvalidRequest, RequestLimits, check_introduction};
+use raftmap_state::validate::{InvalidRequest, RequestLimits, check_member_address};
 use raftmap_state::{
     AddEntry, Answer, ChangeCause, Condition, Delete, DeleteAnswer, DropMapAnswer, ElementChanges,
-    ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, GetAnswer, Introduction, KeyRange, MapChange,
-    MapName, Operation, OperationResult, PublishEntry, Put, PutAnswer, PutEntry, Record, RenameEntry, Scan,
-    SessionId, SessionOpened, SessionTag, Txn, TxnAnswer, Watch, WatchFrom, WatchPage, WriteRequest,
+    ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, GetAnswer, KeyRange, MapChange, MapName,
+    MemberAddress, Operation, OperationResult, PublishEntry, Put, PutAnswer, PutEntry, Record, RenameEntry,
+    Scan, SessionId, SessionOpened, SessionTag, Txn, TxnAnswer, Watch, WatchFrom, WatchPage, WriteRequest,
 };
 
 use super::arrival::Arrival;
@@ -61,15 +61,15 @@ pub fn fuzz_request(bytes: &[u8]) {
 }
 
 /// The addresses of the server to add.
-pub(super) fn introduction(request: v1::AddMemberRequest) -> Result<Introduction, Failure> {
+pub(super) fn member_address(request: v1::AddMemberRequest) -> Result<MemberAddress, Failure> {
     let Some(v1::MemberAddresses { id, peer_address, client_address, .. }) = request.member.into_option()
     else {
         return Err(InvalidRequest::Unset { field: "member" }.into());
     };
     let replaces = Some(NodeId(request.replaces)).filter(|id| id.0 > 0);
-    let introduction = Introduction { node_id: NodeId(id), peer_address, client_address, replaces };
-    check_introduction(&introduction)?;
-    Ok(introduction)
+    let member_address = MemberAddress { node_id: NodeId(id), peer_address, client_address, replaces };
+    check_member_address(&member_address)?;
+    Ok(member_address)
 }
 
 /// The ID, deadline and trace of a request.
@@ -200,7 +200,7 @@ pub(super) fn watch(
     let call = call(request.request_id, arrival)?;
     let from = match (request.from, request.after) {
         (position, _) if !position.is_empty() => WatchFrom::Place(position),
-        (_, 0) => WatchFrom::Entries,
+        (_, 0) => WatchFrom::Records,
         (_, after) => WatchFrom::After(LogIndex(after)),
     };
     let range = |v1::KeyRange { start, end, .. }| KeyRange { start, end };

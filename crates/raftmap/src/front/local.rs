@@ -162,7 +162,7 @@ impl<E: EmbeddedNode> LocalService for LocalPort<E> {
     fn add_member(&self, request: v1::AddMemberRequest, deadline: Instant) -> LocalAnswer<'_, ()> {
         self.serve(move |node| async move {
             let call = call(request.request_id.clone(), deadline)?;
-            node.change_members(MembersChange::Add(convert::introduction(request)?), call).await
+            node.change_members(MembersChange::Add(convert::member_address(request)?), call).await
         })
     }
 

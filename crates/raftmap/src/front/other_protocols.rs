@@ -220,7 +220,7 @@ impl AcceptedConnection {
     ///
     /// # Errors
     /// Fails if the token is malformed, unknown or revoked.
-    pub fn show_token(&mut self, token: &str) -> Result<(), Failure> {
+    pub fn authenticate(&mut self, token: &str) -> Result<(), Failure> {
         self.caller = self.caller.with_token(token)?;
         Ok(())
     }
@@ -269,7 +269,7 @@ impl AcceptedConnection {
     }
 
     /// Whether the server has a users file. Without one, tokens are ignored.
-    pub fn is_among_users(&self) -> bool {
+    pub fn has_users_file(&self) -> bool {
         self.caller.has_users_file()
     }
 

@@ -24,8 +24,8 @@ use crate::api::{Code, Failure, ReadAndWrite, WatchPages};
 pub(super) const KEEPALIVE_INTERVAL: Duration = Duration::from_millis(1800);
 
 /// Returns the time until the next keepalive of the idle watches of a connection. `since` is the time since the program
-/// started. All watches of a connection send their keepalives together, since a thousand small messages then cost as
-/// much as a few. The `port` of the client staggers the keepalives of different connections.
+/// started. All watches of a connection send their keepalives together, so that they share a few writes to the socket.
+/// The `port` of the client staggers the keepalives of different connections.
 fn next_keepalive(since: Duration, port: u16) -> Duration {
     const SPREAD: Duration = Duration::from_millis(97);
     let passed = (since + SPREAD * port.into()).as_millis() % KEEPALIVE_INTERVAL.as_millis();

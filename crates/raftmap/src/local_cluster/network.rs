@@ -55,8 +55,14 @@ impl Link {
     }
 
     /// Holds back data to the dialing side.
-    pub fn hold_answers(&self) {
+    pub fn hold_responses(&self) {
         self.backward.send_replace(Flow::Held);
+    }
+
+    /// The earlier name of [`Self::hold_responses`].
+    #[deprecated(note = "use `hold_responses`")]
+    pub fn hold_answers(&self) {
+        self.hold_responses();
     }
 
     /// Restores the link in both directions.

@@ -5,7 +5,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
-use raftmap_log::FoundingMember;
+use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
 
 use super::ports::free_loopback_addresses;
@@ -78,8 +78,8 @@ impl LocalPlan {
     }
 
     /// The initial members for all data directories.
-    pub fn founding_members(&self) -> Vec<FoundingMember> {
-        let member = |member: &LocalMember| FoundingMember {
+    pub fn founding_members(&self) -> Vec<ServerAddresses> {
+        let member = |member: &LocalMember| ServerAddresses {
             node: member.id,
             peer_address: member.peer_address.clone(),
             client_address: member.client_address.clone(),

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
-use raftmap_log::{FoundingMember, RestoredFrom};
+use raftmap_log::{RestoredFrom, ServerAddresses};
 use raftmap_proto::v1;
 use raftmap_raft::{FollowerStatus, Membership, NodeId, RoleName};
 use raftmap_replica::{Reason, ReplicaStatus, StateHealth, Unready};
@@ -13,19 +13,19 @@ use raftmap_state::LEVEL;
 use super::Node;
 use crate::VERSION;
 use crate::observe::memory_bytes;
-use crate::peers::{PeerStatus, Trouble};
+use crate::peers::{DisconnectReason, PeerStatus};
 
 impl Node {
     /// Returns why this server cannot serve requests, or `None` if it can.
-    pub async fn trouble(&self) -> Option<String> {
+    pub async fn unready_reason(&self) -> Option<String> {
         match self.replica_status().await {
-            Ok(status) => self.trouble_of(&status),
+            Ok(status) => self.unready_reason_of(&status),
             Err(failure) => Some(failure.reason),
         }
     }
 
     /// Adds the reasons why connections to other servers are missing, if this server needs them.
-    fn trouble_of(&self, status: &ReplicaStatus) -> Option<String> {
+    fn unready_reason_of(&self, status: &ReplicaStatus) -> Option<String> {
         let unready = status.unready.as_ref()?;
         let mut text = unready.to_string();
         let needs_others =
@@ -33,8 +33,8 @@ impl Node {
         let missing = self.shared.peers.status().into_iter().filter(|peer| {
             needs_others && status.membership.is_voter(peer.id) && !status.connected.contains(&peer.id)
         });
-        for PeerStatus { id, trouble, .. } in missing {
-            if let Some(Trouble { reason, .. }) = trouble {
+        for PeerStatus { id, disconnect_reason, .. } in missing {
+            if let Some(DisconnectReason { reason, .. }) = disconnect_reason {
                 text.push_str(&format!("; no connection to server {id}: {reason}"));
             }
         }
@@ -60,7 +60,7 @@ impl Node {
                 peer_address,
             }
         };
-        let initial_member = |initial_member: &FoundingMember| v1::MemberAddresses {
+        let initial_member = |initial_member: &ServerAddresses| v1::MemberAddresses {
             id: initial_member.node.0,
             peer_address: initial_member.peer_address.clone(),
             client_address: initial_member.client_address.clone(),
@@ -125,9 +125,9 @@ impl Node {
             last_log_index: raft.durable.0,
             commit_index: raft.commit.0,
             applied_index: raft.applied.0,
-            damaged: raft.damaged && status.unformed.is_none(),
-            is_new: status.unformed.is_some(),
-            trouble: self.trouble_of(status).unwrap_or_default(),
+            damaged: raft.damaged && status.formation_wait.is_none(),
+            is_new: status.formation_wait.is_some(),
+            problem: self.unready_reason_of(status).unwrap_or_default(),
             state_lost: !status.state.is_usable(),
             quarantined: status.state == StateHealth::Quarantined,
             states_differ: status.state == StateHealth::StatesDiffer,
@@ -174,12 +174,13 @@ impl Node {
     /// The address of a server, and how long it has been disconnected.
     fn describe_address(&self, id: NodeId) -> v1::MemberStatus {
         let peer = self.shared.peers.status().into_iter().find(|peer| peer.id == id);
-        let (away_since, trouble) = peer.map(|peer| (peer.away_since, peer.trouble)).unwrap_or_default();
+        let (disconnected_at, why) =
+            peer.map(|peer| (peer.away_since, peer.disconnect_reason)).unwrap_or_default();
         v1::MemberStatus {
             id: id.0,
-            refused: trouble.as_ref().is_some_and(|trouble| trouble.refused),
-            trouble: trouble.map(|trouble| trouble.reason).unwrap_or_default(),
-            away_ms: away_since.map_or(0, |since| millis(since.elapsed()).max(1)),
+            refused: why.as_ref().is_some_and(|why| why.refused),
+            problem: why.map(|why| why.reason).unwrap_or_default(),
+            away_ms: disconnected_at.map_or(0, |since| millis(since.elapsed()).max(1)),
             client_address: self.client_address(id).unwrap_or_default(),
             ..v1::MemberStatus::default()
         }

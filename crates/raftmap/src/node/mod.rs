@@ -44,9 +44,13 @@ pub use crate::VERSION;
 pub use crate::access::tls::identity::cluster_id;
 pub use crate::data_dir::{InitFailure, init, init_joining};
 pub use crate::runtime::{ClusterClock, NodeError};
-pub use raftmap_log::{FoundingMember, RestoredFrom};
+pub use raftmap_log::{RestoredFrom, ServerAddresses};
 pub use raftmap_raft::NodeId;
 pub use raftmap_replica::CompactionConfig;
+
+/// The earlier name of [`ServerAddresses`].
+#[deprecated(note = "use ServerAddresses")]
+pub type FoundingMember = ServerAddresses;
 
 /// A running node. Clones are handles of the same node. It stops with [`Node::shut_down`], or by itself if its disk
 /// fails or an invariant is violated: [`Node::failed`].

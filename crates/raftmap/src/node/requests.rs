@@ -157,7 +157,7 @@ impl ReadAndWrite for Node {
 
     async fn change_members(&self, change: MembersChange, call: Call) -> Result<(), Failure> {
         let kind = match change {
-            MembersChange::Add(introduction) => RequestKind::AddMember(introduction),
+            MembersChange::Add(member_address) => RequestKind::AddMember(member_address),
             MembersChange::Remove(id) => RequestKind::RemoveMember(id),
         };
         loop {

@@ -22,7 +22,7 @@ use crate::access::tls::identity::cluster_id;
 use crate::peers::{PeerLimits, PeersConfig, Security};
 use crate::runtime::{
     AddressBook, ClusterClock, Driver, DriverHandles, Failstop, FetchWorker, FormationKeeper, Inbox,
-    InboxReceiver, LogQueues, LogThread, Meters, NodeError, Ready, Runtimes, Scanner, ScrubThread,
+    InboxReceiver, IntegrityScanner, LogQueues, LogThread, Meters, NodeError, Ready, Runtimes, ScrubThread,
     SnapshotFetcher, StateDirs, StateKeeper, StateObserver, StateQueue, StateSource, Threading,
 };
 
@@ -235,7 +235,7 @@ fn start_state(
         watch_bytes: config.watch_bytes,
         observer: Arc::clone(watches) as _,
         inbox: inbox.clone(),
-        scanner: Scanner {
+        scanner: IntegrityScanner {
             inbox: inbox.clone(),
             failstop: failstop.clone(),
             bytes_per_second: config.scan_bytes_per_second,

@@ -187,7 +187,7 @@ pub(super) mod tests {
     use crate::NodeConfig;
     use crate::api::{ReadAndWrite, WatchInput};
     use crate::local_cluster::free_loopback_addresses;
-    use crate::node::{FoundingMember, Node, init};
+    use crate::node::{Node, ServerAddresses, init};
     use crate::runtime::StateHandle;
 
     /// A deadline that only a failed test reaches.
@@ -198,7 +198,7 @@ pub(super) mod tests {
         let folder = tempfile::tempdir().unwrap();
         let address = free_loopback_addresses(1).unwrap()[0];
         let (peer_address, client_address) = (address.to_string(), address.to_string());
-        let member = FoundingMember { node: NodeId(1), peer_address, client_address };
+        let member = ServerAddresses { node: NodeId(1), peer_address, client_address };
         let data = folder.path().join("data");
         init(&data, &"one".parse().unwrap(), NodeId(1), vec![member]).unwrap();
         let node = Node::start(NodeConfig::new(data, address, None)).await.unwrap();

@@ -30,9 +30,9 @@ impl Node {
     /// Starts a watch once this server is up to date.
     pub(super) async fn begin_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {
         let confirmed = Instant::now();
-        let options = ReadOptions { min_revision: watcher.awaits(), ..ReadOptions::default() };
+        let options = ReadOptions { min_revision: watcher.min_applied_index(), ..ReadOptions::default() };
         self.await_readable(options, call).await?;
-        let interest = self.shared.watches.register(watcher.interests(), &self.shared.state);
+        let interest = self.shared.watches.register(watcher.qualified_ranges(), &self.shared.state);
         let node = Arc::downgrade(&self.shared);
         let before = watcher.clone();
         Ok(Box::new(NodeWatch { node, watcher, before, interest, is_caught_up: false, confirmed }))
@@ -89,7 +89,7 @@ impl NodeWatch {
         }
         let state = node.shared.state.get();
         self.before = self.watcher.clone();
-        let page = if self.watcher.reads_entries() {
+        let page = if self.watcher.reads_records() {
             let watches = Arc::clone(&node.shared.watches);
             let _permit = watches.transfers.acquire().await;
             let (mut watcher, held) = (self.watcher.clone(), Arc::clone(&state));
@@ -112,8 +112,8 @@ impl NodeWatch {
     /// Skips log entries up to `moment`, for which no signal was raised. Does nothing if the watcher registered too
     /// late to have been signalled for all of them.
     fn skip_to(&mut self, moment: Moment) {
-        if self.watcher.through().is_some_and(|through| through.index >= self.interest.since) {
-            self.watcher.pass(moment);
+        if self.watcher.sent_through().is_some_and(|through| through.index >= self.interest.since) {
+            self.watcher.skip_to(moment);
         }
     }
 
@@ -129,7 +129,7 @@ impl NodeWatch {
             }
             self.skip_to(moment);
         }
-        Ok(self.watcher.through().map(|through| WatchPage {
+        Ok(self.watcher.sent_through().map(|through| WatchPage {
             through: Some(through.index),
             expired_ms: through.expired_ms,
             ..WatchPage::default()

@@ -71,7 +71,7 @@ pub const METRICS: [Metric; 67] = [
     counter(
         "raftmap_requests_answered_total",
         &["call"],
-        "Successful requests; `Redis` are the commands of Redis clients",
+        "Successful requests; commands of Redis clients have `Redis` as their `call` label",
     ),
     counter("raftmap_requests_failed_total", &["call", "code"], "Failed requests"),
     histogram("raftmap_request_seconds", &["call"], "Duration of successful requests"),

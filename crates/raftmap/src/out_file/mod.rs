@@ -159,12 +159,21 @@ impl OutFile {
     ///
     /// # Errors
     /// Fails if a file with this name exists by now, or if the data cannot be written.
-    pub fn place(mut self) -> Result<(), OutFileError> {
+    pub fn commit(mut self) -> Result<(), OutFileError> {
         self.sync()?;
         match self.0 {
-            Kind::Regular(file) => file.place(),
+            Kind::Regular(file) => file.commit(),
             Kind::Stream { .. } => Ok(()),
         }
+    }
+
+    /// The earlier name of [`Self::commit`].
+    ///
+    /// # Errors
+    /// See there.
+    #[deprecated(note = "use `commit`")]
+    pub fn place(self) -> Result<(), OutFileError> {
+        self.commit()
     }
 }
 
@@ -198,7 +207,7 @@ impl Partial {
         synced.map_err(failed("sync", &self.partial))
     }
 
-    fn place(mut self) -> Result<(), OutFileError> {
+    fn commit(mut self) -> Result<(), OutFileError> {
         match rename(&self.partial, &self.path, self.force) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {
                 return Err(OutFileError::Exists(self.path.clone()));
@@ -281,7 +290,7 @@ mod tests {
         file.write(b"of another server").unwrap();
         file.restart().unwrap();
         file.write(b"whole").unwrap();
-        file.place().unwrap();
+        file.commit().unwrap();
         assert_eq!(
             (names(folder.path()), fs::read(&path).unwrap()),
             (vec!["b".to_owned()], b"whole".to_vec())
@@ -297,7 +306,7 @@ mod tests {
         file.write(b"whole").unwrap();
         let opened = OpenOptions::new().write(true).open(&partial).unwrap();
         assert!(is_at(&opened, &partial));
-        file.place().unwrap();
+        file.commit().unwrap();
         opened.try_lock().unwrap();
         assert!(!is_at(&opened, &partial));
         fs::write(&partial, "another one").unwrap();
@@ -310,13 +319,13 @@ mod tests {
         let path = folder.path().join("b");
         let late = OutFile::create(&path, false).unwrap();
         fs::write(&path, "precious").unwrap();
-        assert!(matches!(late.place(), Err(OutFileError::Exists(_))), "the file was created meanwhile");
+        assert!(matches!(late.commit(), Err(OutFileError::Exists(_))), "the file was created meanwhile");
         assert!(matches!(OutFile::create(&path, false), Err(OutFileError::Exists(_))));
         assert_eq!(fs::read(&path).unwrap(), b"precious");
         let mut file = OutFile::create(&path, true).unwrap();
         file.write(b"new").unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"precious", "the old file stays until the new one is complete");
-        file.place().unwrap();
+        file.commit().unwrap();
         assert_eq!(fs::read(&path).unwrap(), b"new");
     }
     #[test]
@@ -332,7 +341,7 @@ mod tests {
             out.write(text.as_bytes()).unwrap();
             assert!(out.is_whole() && out.restart().unwrap());
             out.write(text.as_bytes()).unwrap();
-            out.place().unwrap();
+            out.commit().unwrap();
             assert_eq!(fs::read_to_string(&file).unwrap(), text);
         }
         assert!(matches!(OutFile::create(&link, false), Err(OutFileError::Exists(_))));
@@ -355,7 +364,7 @@ mod tests {
         let mut out = OutFile::create(&path, true).unwrap();
         assert!(!out.is_whole() && !out.restart().unwrap());
         out.write(b"piped").unwrap();
-        out.place().unwrap();
+        out.commit().unwrap();
         assert_eq!(reader.join().unwrap(), "piped");
         assert!(fs::metadata(&path).unwrap().file_type().is_fifo());
 
@@ -363,7 +372,7 @@ mod tests {
         open.write_all(b"before, ").unwrap();
         let mut out = OutFile::create(Path::new(&format!("/dev/fd/{}", open.as_raw_fd())), true).unwrap();
         out.write(b"after").unwrap();
-        out.place().unwrap();
+        out.commit().unwrap();
         assert_eq!(fs::read_to_string(folder.path().join("log")).unwrap(), "before, after");
     }
 
@@ -377,7 +386,7 @@ mod tests {
         }
         assert!(fs::metadata(&socket).unwrap().file_type().is_socket());
         assert!(!fs::metadata("/dev/null").unwrap().is_file());
-        OutFile::create(Path::new("/dev/null"), true).unwrap().place().unwrap();
+        OutFile::create(Path::new("/dev/null"), true).unwrap().commit().unwrap();
         assert!(!fs::metadata("/dev/null").unwrap().is_file());
     }
 }

@@ -71,7 +71,7 @@ pub struct Refusal {
 
 impl From<String> for Refusal {
     fn from(reason: String) -> Self {
-        Self { reason, kind: RefusalKind::Unfit }
+        Self { reason, kind: RefusalKind::Temporary }
     }
 }
 

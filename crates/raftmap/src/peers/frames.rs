@@ -236,7 +236,8 @@ impl DirectReader {
         while self.checks.poll_tick(context).is_ready() {
             if std::mem::take(&mut self.has_received) {
                 self.misses = 0;
-                // The other side may be sending a long frame, and cannot send a ping meanwhile.
+                // Send a pong unasked, to show that this side is alive: the other side cannot ping while it sends a
+                // long frame.
                 self.connection.send_control(context, PONG);
                 continue;
             }

@@ -75,7 +75,7 @@ use self::snapshots::{CopyStatusSender, Fetch, FetchTarget, Pacer, SnapshotCache
 pub use self::events::{PeerEvent, PeerInfo, PeerSink, Refusal, Room, SinkClosed};
 pub use self::hello::PROTOCOL;
 pub use self::limits::PeerLimits;
-pub use self::peer::{PeerStatus, Trouble};
+pub use self::peer::{DisconnectReason, PeerStatus};
 pub use self::security::{Security, SecurityError};
 pub use self::snapshots::{CopyStatus, FetchError, HeldSnapshot, SnapshotSource};
 #[doc(hidden)]

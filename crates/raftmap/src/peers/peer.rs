@@ -46,7 +46,7 @@ struct State {
     /// When the last connection ended, or else when this server started.
     closed_at: Instant,
     /// Why the peer is not connected.
-    trouble: Option<Trouble>,
+    disconnect_reason: Option<DisconnectReason>,
     /// Cancelled when a newer connection replaces the current one.
     newest: CancellationToken,
 }
@@ -58,7 +58,7 @@ impl State {
             forgotten: CancellationToken::new(),
             connection: None,
             closed_at: Instant::now(),
-            trouble: None,
+            disconnect_reason: None,
             newest: CancellationToken::new(),
         }
     }
@@ -162,7 +162,7 @@ impl Peer {
         let outbox = Arc::new(Outbox::new(self.outbox_limits));
         let mut state = self.state();
         state.connection = Some(OpenConnection { member, info, outbox: Arc::clone(&outbox), full: false });
-        state.trouble = None;
+        state.disconnect_reason = None;
         drop(state);
         self.connected.send_replace(true);
         self.meters.connected(true);
@@ -191,9 +191,10 @@ impl Peer {
     /// the refused server may have exited.
     pub(super) fn set_trouble(&self, reason: &str, refused: bool) {
         let mut state = self.state();
-        let has_refusal = state.trouble.as_ref().is_some_and(|trouble| trouble.refused);
+        let has_refusal =
+            state.disconnect_reason.as_ref().is_some_and(|disconnect_reason| disconnect_reason.refused);
         if refused || !has_refusal {
-            state.trouble = Some(Trouble { reason: reason.to_owned(), refused });
+            state.disconnect_reason = Some(DisconnectReason { reason: reason.to_owned(), refused });
         }
     }
 
@@ -232,7 +233,7 @@ impl Peer {
             id: self.id,
             connected: state.connection.as_ref().map(|connection| connection.info.clone()),
             away_since: state.connection.is_none().then_some(state.closed_at),
-            trouble: state.trouble.clone(),
+            disconnect_reason: state.disconnect_reason.clone(),
             queued_bytes: state.connection.as_ref().map_or(0, |connection| connection.outbox.bytes()),
             dropped_batches: self.meters.dropped_batches(),
         }
@@ -250,7 +251,7 @@ pub(super) enum Located {
 
 /// Why a peer is not connected.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Trouble {
+pub struct DisconnectReason {
     /// The reason, for operators.
     pub reason: String,
     /// Whether one side refused the other on their last connection.
@@ -267,7 +268,7 @@ pub struct PeerStatus {
     /// Since when it has been disconnected, if it is.
     pub away_since: Option<Instant>,
     /// Why it is disconnected, if known.
-    pub trouble: Option<Trouble>,
+    pub disconnect_reason: Option<DisconnectReason>,
     /// Size of the queue to it.
     pub queued_bytes: usize,
     /// Number of batches dropped since this server started, because the queue was full or the peer was not connected.

@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{PoisonError, RwLock, RwLockReadGuard};
 
-use raftmap_log::{FoundingMember, Identity};
+use raftmap_log::{Identity, ServerAddresses};
 use raftmap_raft::{LogIndex, NodeId};
-use raftmap_state::Introduction;
+use raftmap_state::MemberAddress;
 
 /// The addresses of servers: those in the log, else those in the data directory.
 pub(crate) struct AddressBook {
-    initial: BTreeMap<NodeId, FoundingMember>,
-    known: RwLock<BTreeMap<NodeId, FoundingMember>>,
+    initial: BTreeMap<NodeId, ServerAddresses>,
+    known: RwLock<BTreeMap<NodeId, ServerAddresses>>,
     /// The index of the entry that changed members or addresses last.
     index: AtomicU64,
 }
@@ -23,15 +23,15 @@ impl AddressBook {
         Self { known: RwLock::new(initial.clone()), initial, index: AtomicU64::new(0) }
     }
 
-    fn known(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, FoundingMember>> {
+    fn known(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, ServerAddresses>> {
         self.known.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn update(&self, index: LogIndex, introductions: &[Introduction], removed: &[NodeId]) {
+    pub(crate) fn update(&self, index: LogIndex, member_addresses: &[MemberAddress], removed: &[NodeId]) {
         let mut known = self.initial.clone();
-        known.extend(introductions.iter().map(|introduction| {
-            let Introduction { node_id, peer_address, client_address, replaces: _ } = introduction.clone();
-            (node_id, FoundingMember { node: node_id, peer_address, client_address })
+        known.extend(member_addresses.iter().map(|member_address| {
+            let MemberAddress { node_id, peer_address, client_address, replaces: _ } = member_address.clone();
+            (node_id, ServerAddresses { node: node_id, peer_address, client_address })
         }));
         known.retain(|id, _| !removed.contains(id));
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
@@ -44,7 +44,7 @@ impl AddressBook {
     }
 
     /// The addresses of a server, if known.
-    pub(crate) fn of(&self, id: NodeId) -> Option<FoundingMember> {
+    pub(crate) fn of(&self, id: NodeId) -> Option<ServerAddresses> {
         self.known().get(&id).cloned()
     }
 

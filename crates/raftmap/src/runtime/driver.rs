@@ -122,7 +122,7 @@ impl Driver {
             let wake_at = self.replica.wake_at_ms().map(|until_ms| self.clocks.instant_of(until_ms));
             let due = wake_at.map_or(self.began + due, |wake_at| wake_at.min(self.began + due));
             let first = self.wait(timer.as_mut(), due.min(next_check)).await;
-            for _ in 0..self.ticks.caught_up(self.began.elapsed()) {
+            for _ in 0..self.ticks.take_elapsed(self.began.elapsed()) {
                 self.tick();
             }
             self.process(first);
@@ -159,8 +159,8 @@ impl Driver {
     /// Waits for the next event, at most until `until`.
     async fn wait(&mut self, mut timer: Pin<&mut Sleep>, until: Instant) -> Option<Inbound> {
         loop {
-            // Resetting a timer wakes the thread once more. A timer that fires too early is therefore kept: usually, an
-            // event comes first.
+            // Resetting the timer costs an extra wake-up of the thread. So a timer that is set too early is left as it
+            // is: usually an event arrives before it fires.
             if timer.is_elapsed() || timer.deadline() > until.into() {
                 timer.as_mut().reset(until.into());
             }
@@ -265,17 +265,17 @@ impl Driver {
                 Effect::Fetch { purpose, from, to, max_bytes } => {
                     drop(self.handles.log.fetches.send(FetchRequest { purpose, from, to, max_bytes }));
                 }
-                Effect::Await { number, awaited } => {
-                    self.handles.state_jobs.send(StateJob::Await(number, awaited));
+                Effect::Subscribe { number, awaited } => {
+                    self.handles.state_jobs.send(StateJob::Subscribe(number, awaited));
                 }
-                Effect::Forget { number } => self.handles.state_jobs.forget(number),
+                Effect::Unsubscribe { number } => self.handles.state_jobs.unsubscribe(number),
                 Effect::Send { to, batch } => self.handles.peers.send(to, batch),
                 Effect::RefusePeer { peer, reason, kind } => {
                     self.handles.peers.refuse(peer, Refusal { reason, kind });
                 }
                 Effect::StoreFormation(record) => self.handles.formation.store(record)?,
-                Effect::Locate { introductions, removed, index } => {
-                    self.handles.addresses.update(index, &introductions, &removed);
+                Effect::UpdateAddresses { member_addresses, removed, index } => {
+                    self.handles.addresses.update(index, &member_addresses, &removed);
                     self.handles.peers.locate(self.handles.addresses.peer_addresses());
                 }
                 Effect::Answer { ctx, result } => self.respond(ctx, result.map(Some)),

@@ -63,7 +63,7 @@ pub(super) fn log_notice(notice: &Notice) {
             );
         }
         Notice::ClusterTimeRight => tracing::info!("cluster time agrees with the servers' clocks again"),
-        Notice::FormationWait(unformed) => tracing::info!("{unformed}"),
+        Notice::FormationWait(formation_wait) => tracing::info!("{formation_wait}"),
         Notice::Joined(Joined::Formed) => {
             tracing::info!("the cluster has formed: all initial members have met");
         }

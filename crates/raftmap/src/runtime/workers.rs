@@ -18,9 +18,9 @@ use raftmap_state::{Awaited, DiskEngine, DiskOptions, DiskSpace, StateError, Sta
 
 use super::failstop::{Failstop, NodeError};
 use super::inbox::Inbox;
+use super::integrity_scan::IntegrityScanner;
 use super::meters::Meters;
 use super::runtimes::Threading;
-use super::scan::Scanner;
 use super::scrub::Never;
 use super::state::{StateHandle, StateSlot};
 use super::state_dirs::StateDirs;
@@ -163,10 +163,10 @@ impl<D: Disk> FetchWorker<D> {
 pub(crate) enum StateJob {
     /// Applies entries.
     Apply(Vec<Entry>),
-    /// Watches the condition with this number, and reports whether it holds; see [`raftmap_replica::Effect::Await`].
-    Await(u64, Awaited),
+    /// Watches the condition with this number, and reports whether it holds; see [`raftmap_replica::Effect::Subscribe`].
+    Subscribe(u64, Awaited),
     /// Stops watching the condition with this number.
-    Forget(u64),
+    Unsubscribe(u64),
     /// Makes the state so far durable, while further entries are applied.
     Persist,
     /// Replaces the state machine with this one.
@@ -217,12 +217,12 @@ impl StateQueue {
     }
 
     /// Stops watching the condition with this number.
-    pub(crate) fn forget(&self, number: u64) {
+    pub(crate) fn unsubscribe(&self, number: u64) {
         // This is faster than waking the thread.
         if self.shared.waiting.load(Ordering::Acquire) == 0 {
-            self.shared.keeper().worker.forget(number);
+            self.shared.keeper().worker.unsubscribe(number);
         } else {
-            self.send(StateJob::Forget(number));
+            self.send(StateJob::Unsubscribe(number));
         }
     }
 
@@ -252,11 +252,11 @@ impl SharedState {
             let mut keeper = self.keeper();
             match job {
                 StateJob::Apply(entries) => keeper.apply(&entries)?,
-                StateJob::Await(number, awaited) => {
-                    let event = keeper.worker.await_for(number, awaited)?;
+                StateJob::Subscribe(number, awaited) => {
+                    let event = keeper.worker.subscribe(number, awaited)?;
                     keeper.inbox.event(event);
                 }
-                StateJob::Forget(number) => keeper.worker.forget(number),
+                StateJob::Unsubscribe(number) => keeper.worker.unsubscribe(number),
                 StateJob::Persist => keeper.persist()?,
                 StateJob::Install(state) => keeper.install(state)?,
             }
@@ -298,7 +298,7 @@ pub(crate) struct StateKeeper {
     pub(crate) watch_bytes: usize,
     pub(crate) observer: Arc<dyn StateObserver>,
     pub(crate) inbox: Inbox,
-    pub(crate) scanner: Scanner,
+    pub(crate) scanner: IntegrityScanner,
     pub(crate) failstop: Failstop,
 }
 
@@ -307,7 +307,7 @@ impl StateKeeper {
         let began = Instant::now();
         let applied = self.worker.apply(entries)?;
         self.report(applied, entries.len(), began);
-        match self.worker.take_scan() {
+        match self.worker.take_integrity_scan() {
             Some(rows) => self.scanner.begin(self.slot.get().engine.file_check(), rows),
             None => Ok(()),
         }

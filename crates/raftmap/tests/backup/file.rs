@@ -48,7 +48,7 @@ fn every_changed_byte_is_found_with_its_position() {
             let mut bytes = intact.clone();
             bytes[at] ^= change;
             let error = read(&bytes).expect_err("a changed byte was accepted");
-            assert!(error.is_of_file(), "{error}");
+            assert!(error.is_invalid_file(), "{error}");
             let position = at as u64;
             match error {
                 BackupError::NotABackup => assert!(at < 8),

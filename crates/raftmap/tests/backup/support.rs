@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
 use raftmap::backup::{BackupHeader, BackupParts, Origin};
-use raftmap::node::FoundingMember;
+use raftmap::node::ServerAddresses;
 use raftmap_raft::{Entry, GroupId, LogIndex, Membership, NodeId, Payload, Term};
 use raftmap_state::{
     Body, Command, Engine, MapName, Member, MemoryEngine, Put, PutEntry, SessionId, SessionLimits,
@@ -78,8 +78,8 @@ pub(crate) fn write(folder: &Path, name: &str, bytes: &[u8]) -> PathBuf {
 }
 
 /// The members of a new cluster.
-pub(crate) fn members(ids: std::ops::RangeInclusive<u64>) -> Vec<FoundingMember> {
-    let member = |id| FoundingMember {
+pub(crate) fn members(ids: std::ops::RangeInclusive<u64>) -> Vec<ServerAddresses> {
+    let member = |id| ServerAddresses {
         node: NodeId(id),
         peer_address: format!("host{id}:7001"),
         client_address: format!("host{id}:7000"),

@@ -223,7 +223,7 @@ impl ReadAndWrite for Node {
 
     async fn submit_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {
         self.wait_while_held(&call).await?;
-        self.check_min_revision(watcher.awaits())?;
+        self.check_min_revision(watcher.min_applied_index())?;
         let before = watcher.clone();
         Ok(Box::new(NodeWatch { watcher, before, reader: self.machine.lock().unwrap().reader() }))
     }
@@ -296,7 +296,7 @@ impl Watching for NodeWatch {
                     return Ok(page);
                 }
                 if Instant::now() >= until {
-                    let through = self.watcher.through().map(|moment| moment.index);
+                    let through = self.watcher.sent_through().map(|moment| moment.index);
                     return Ok(WatchPage { through, ..WatchPage::default() });
                 }
                 tokio::time::sleep(Duration::from_millis(2)).await;

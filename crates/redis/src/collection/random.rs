@@ -25,16 +25,16 @@ impl Collection {
             }
             _ if are_distinct && count >= len => self.iter(),
             _ => {
-                let mut places = match are_distinct {
+                let mut positions = match are_distinct {
                     true => fastrand::choose_multiple(0..len, count),
                     false => (0..count).map(|_| fastrand::usize(..len)).collect(),
                 };
-                fastrand::shuffle(&mut places);
+                fastrand::shuffle(&mut positions);
                 let mut chosen: BTreeMap<usize, Option<(Bytes, Bytes)>> =
-                    places.iter().map(|place| (*place, None)).collect();
+                    positions.iter().map(|position| (*position, None)).collect();
                 let mut bytes = 0;
-                for (place, (name, value)) in self.iter().enumerate() {
-                    let Some(element) = chosen.get_mut(&place) else { continue };
+                for (position, (name, value)) in self.iter().enumerate() {
+                    let Some(element) = chosen.get_mut(&position) else { continue };
                     bytes += name.len() + value.len();
                     *element = Some((name, value));
                     // These are already too large for a reply, so the command fails.
@@ -42,7 +42,7 @@ impl Collection {
                         break;
                     }
                 }
-                Box::new(places.into_iter().filter_map(move |place| chosen[&place].clone()))
+                Box::new(positions.into_iter().filter_map(move |position| chosen[&position].clone()))
             }
         }
     }

@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::connection::ConnectionCommand;
-use super::key_places::Keys;
+use super::key_positions::Keys;
 use crate::draft::Draft;
 use crate::refusal::Refusal;
 use crate::reply::Reply;

@@ -6,7 +6,7 @@ mod connection;
 mod definition;
 mod expiry;
 mod hashes;
-mod key_places;
+mod key_positions;
 mod keys;
 mod ranges;
 mod sets;
@@ -25,7 +25,7 @@ use foldhash::fast::RandomState;
 
 pub(crate) use self::connection::ConnectionCommand;
 pub(crate) use self::definition::{Command, Outcome, Run};
-use self::key_places::Keys;
+use self::key_positions::Keys;
 pub(crate) use self::table::COMMANDS;
 pub(crate) use self::words::{is, wrong_number};
 use crate::refusal::Refusal;

@@ -28,7 +28,7 @@ enum Range {
     Members(MemberBound, MemberBound),
 }
 
-/// A place between members.
+/// A position between members.
 enum MemberBound {
     First,
     Before(Bytes),

@@ -153,12 +153,13 @@ pub(super) fn get_range(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let (first, last) = (number(&words[1])?, number(&words[2])?);
     let value = draft.string(&words[0])?.unwrap_or_default();
     let length = i64::try_from(value.len()).unwrap_or(i64::MAX);
-    let place = |place: i64| if place < 0 { place.saturating_add(length).max(0) } else { place };
+    let position =
+        |position: i64| if position < 0 { position.saturating_add(length).max(0) } else { position };
     // Both are counted from the end, and the range is empty.
     if first < 0 && last < 0 && first > last {
         return Ok(Reply::Bulk(Bytes::new()));
     }
-    let (first, end) = (place(first), place(last).saturating_add(1).min(length));
+    let (first, end) = (position(first), position(last).saturating_add(1).min(length));
     let range = usize::try_from(first).unwrap_or(0)..usize::try_from(end).unwrap_or(0);
     Ok(Reply::Bulk(if range.start < range.end { value.slice(range) } else { Bytes::new() }))
 }

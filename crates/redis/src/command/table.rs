@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::algebra::Operator::{Difference, Intersection, Union};
 use super::connection::ConnectionCommand;
 use super::definition::{Command, Outcome, Run};
-use super::key_places::Keys;
+use super::key_positions::Keys;
 use super::ranges::By;
 use super::{algebra, collections, expiry, hashes, keys, ranges, sets, sorted_sets, strings};
 use crate::collection::Kind::{Hash, Set, SortedSet};

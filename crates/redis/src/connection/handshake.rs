@@ -36,20 +36,21 @@ impl Connection<'_> {
 
     /// Authenticates with a token. The user name argument is ignored, because the token contains the name.
     fn authenticate(&mut self, token: &[u8]) -> Result<(), Refusal> {
-        if !self.accepted.is_among_users() {
+        if !self.accepted.has_users_file() {
             // Without a users file, any password is accepted, but it does not replace a client certificate.
             let refused =
                 |failure: Failure| format!("WRONGPASS {}, which no password replaces", failure.reason);
             return self.accepted.rights().map(drop).map_err(|failure| Refusal(refused(failure).into()));
         }
-        let is_valid = std::str::from_utf8(token).is_ok_and(|token| self.accepted.show_token(token).is_ok());
+        let is_valid =
+            std::str::from_utf8(token).is_ok_and(|token| self.accepted.authenticate(token).is_ok());
         let reason = "WRONGPASS invalid username-password pair or user is disabled.";
         if is_valid { Ok(()) } else { Err(Refusal(reason.into())) }
     }
 
     /// The error for a client without any permission.
     pub(super) fn unauthenticated(&self, failure: &Failure) -> Refusal {
-        if failure.code == Code::Unauthenticated && self.accepted.is_among_users() {
+        if failure.code == Code::Unauthenticated && self.accepted.has_users_file() {
             let reason = "NOAUTH Authentication required: send a user's token with AUTH, or present a client certificate";
             return Refusal(reason.into());
         }
@@ -77,7 +78,7 @@ impl Connection<'_> {
             }
         }
         if let Err(failure) = self.accepted.rights() {
-            if !self.accepted.is_among_users() {
+            if !self.accepted.has_users_file() {
                 return Err(self.unauthenticated(&failure));
             }
             let reason = "NOAUTH HELLO must be called with the client already authenticated, otherwise the \

@@ -17,8 +17,8 @@ use crate::reply::Reply;
 use crate::request::Request;
 use crate::run::{self, Unit};
 
-/// Replies above this size are sent before further ones are added. So a client that does not read its replies gets no
-/// more.
+/// Once the buffered replies exceed this size, they are sent before more are added. This limits the memory for a client
+/// that does not read its replies.
 const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// The result of planning a request.

@@ -157,9 +157,9 @@ impl<'a> Connection<'a> {
     ) -> Result<Vec<Reply>, MapError> {
         let mut all = Vec::with_capacity(replies.len() + others.len());
         let mut replies = replies.into_iter();
-        for place in 0..=replies.len() {
+        for index in 0..=replies.len() {
             while let Some((_, connection_command, mut words)) =
-                others.pop_front_if(|(before, ..)| *before == place)
+                others.pop_front_if(|(before, ..)| *before == index)
             {
                 if matches!(connection_command, Of::Wait | Of::WaitAof)
                     && let Some(timeout_ms) = words.last_mut()

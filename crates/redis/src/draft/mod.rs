@@ -111,7 +111,7 @@ impl Draft {
 
     /// The original states of all keys that were read.
     pub(crate) fn read_states(&self) -> Vec<(Bytes, KeyState)> {
-        let read = self.slots.iter().filter(|(_, slot)| slot.read > Read::Null);
+        let read = self.slots.iter().filter(|(_, slot)| slot.read > Read::Nothing);
         read.map(|(key, slot)| (key.clone(), slot.before)).collect()
     }
 

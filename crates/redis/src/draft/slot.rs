@@ -70,7 +70,7 @@ impl Content {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Read {
     #[default]
-    Null,
+    Nothing,
     /// The value, or whether the key exists.
     Value,
     ValueAndExpiry,

@@ -51,8 +51,8 @@ impl Lock {
     /// Removes the job with these locks. Returns `false` if another connection has taken it.
     fn withdraw(&self, locks: &Arc<[usize]>) -> bool {
         let mut waiting = self.waiting();
-        let place = waiting.iter().position(|job| Arc::ptr_eq(&job.locks, locks));
-        place.and_then(|place| waiting.remove(place)).is_some()
+        let index = waiting.iter().position(|job| Arc::ptr_eq(&job.locks, locks));
+        index.and_then(|index| waiting.remove(index)).is_some()
     }
 }
 

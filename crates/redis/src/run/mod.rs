@@ -56,7 +56,8 @@ fn within_size(units: &[Arc<Unit>]) -> &[Arc<Unit>] {
 
 /// How many of the units to run again after their transaction has failed for the `conflicts`th time.
 fn kept_after_conflict(units: &[Arc<Unit>], conflicts: usize) -> usize {
-    // Direct units cannot conflict on their own. On a draft, they also make the other units conflict.
+    // Direct units never conflict when they are sent as they are. On a draft, the keys that they read become
+    // conditions, which can fail the whole transaction. So separate them from the other units.
     match units.iter().position(|unit| unit.is_direct() != units[0].is_direct()) {
         Some(boundary) => boundary,
         // The first conflict may come from a stale read. After further ones, fewer units have a better chance.
@@ -104,14 +105,16 @@ impl<'a> Run<'a> {
                 if is_direct { self.attempt_direct().await } else { self.attempt_draft(writes).await };
             match attempt {
                 Ok(Some(replies)) => return replies.into_iter().map(Ok).collect(),
-                // A fresh read has conflicted. All units have waited this long, and others wait for their locks.
+                // Even an attempt on an up-to-date snapshot has conflicted, and the timeout is over. Fail all units:
+                // they have waited just as long, and other connections need the locks.
                 Ok(None) if self.conflicts > conflicts.max(1) && Instant::now() >= deadline => {
                     return all.iter().map(|_| Err(MapError::Refused(KEYS_ARE_BUSY))).collect();
                 }
                 Ok(None) => {}
                 // The error may be that of a later unit, or all together may be too large.
                 Err(MapError::Invalid(_)) if self.units.len() > 1 => self.keep(self.units.len() / 2),
-                // The response of the map has a lower limit than a reply, so a draft may succeed.
+                // The map's response may have been too large. A Redis reply may be larger than that, so try again on a
+                // draft.
                 Err(MapError::Invalid(_)) if is_direct => self.may_be_direct = false,
                 Err(error) => return self.units.iter().map(|_| Err(error.clone())).collect(),
             }

@@ -73,8 +73,8 @@ impl Interpreter {
     fn load(&mut self, call: &Arc<Call>) -> Result<Loaded, Refusal> {
         let is_same =
             |kept: &Loaded| kept.call.source == call.source && Arc::ptr_eq(&kept.call.rights, &call.rights);
-        if let Some(place) = self.kept.iter().position(is_same) {
-            let loaded = self.kept.swap_remove(place);
+        if let Some(index) = self.kept.iter().position(is_same) {
+            let loaded = self.kept.swap_remove(index);
             json::reset(&loaded.lua).map_err(no_engine)?;
             return Ok(loaded);
         }

@@ -189,7 +189,7 @@ impl Running {
         if database != self.draft.database {
             let known = self.others.iter().position(|draft| draft.database == database);
             let selected = match known {
-                Some(place) => self.others.swap_remove(place),
+                Some(index) => self.others.swap_remove(index),
                 None => self.draft.for_database(database),
             };
             self.others.push(std::mem::replace(&mut self.draft, selected));

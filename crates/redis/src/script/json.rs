@@ -93,22 +93,22 @@ impl Writer<'_> {
     fn length(&self, table: &Table) -> mlua::Result<Option<usize>> {
         let (mut last, mut count) = (0, 0);
         for pair in table.pairs::<Value, Value>() {
-            let place = match pair?.0 {
-                Value::Integer(place) => usize::try_from(place).unwrap_or(0),
+            let index = match pair?.0 {
+                Value::Integer(index) => usize::try_from(index).unwrap_or(0),
                 #[expect(
                     clippy::cast_possible_truncation,
                     clippy::cast_sign_loss,
                     reason = "the range is checked"
                 )]
-                Value::Number(place) if place.fract() == 0.0 && (1.0..1e15).contains(&place) => {
-                    place as usize
+                Value::Number(index) if index.fract() == 0.0 && (1.0..1e15).contains(&index) => {
+                    index as usize
                 }
                 _ => 0,
             };
-            if place == 0 {
+            if index == 0 {
                 return Ok(None);
             }
-            (last, count) = (last.max(place), count + 1);
+            (last, count) = (last.max(index), count + 1);
         }
         let JsonSettings { sparse_ratio, sparse_from, .. } = *self.settings;
         if sparse_ratio > 0 && last > sparse_from && last > sparse_ratio.saturating_mul(count) {
@@ -124,19 +124,19 @@ impl Writer<'_> {
     fn put_table(&mut self, table: &Table, depth: usize) -> mlua::Result<()> {
         if let Some(length) = self.length(table)? {
             self.out.push(b'[');
-            for place in 1..=length {
-                if place > 1 {
+            for index in 1..=length {
+                if index > 1 {
                     self.out.push(b',');
                 }
-                self.put(&table.raw_get::<Value>(place)?, depth + 1)?;
+                self.put(&table.raw_get::<Value>(index)?, depth + 1)?;
             }
             self.out.push(b']');
             return Ok(());
         }
         self.out.push(b'{');
-        for (place, pair) in table.pairs::<Value, Value>().enumerate() {
+        for (index, pair) in table.pairs::<Value, Value>().enumerate() {
             let (key, value) = pair?;
-            if place > 0 {
+            if index > 0 {
                 self.out.push(b',');
             }
             match key {

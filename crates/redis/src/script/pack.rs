@@ -106,7 +106,7 @@ fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
             let pairs = table.pairs::<Value, Value>().count();
             if pairs == length {
                 put_length(out, length, (0x90, 16), [None, Some(0xdc), Some(0xdd)])?;
-                return (1..=length).try_for_each(|place| encode(out, &table.raw_get(place)?, depth + 1));
+                return (1..=length).try_for_each(|index| encode(out, &table.raw_get(index)?, depth + 1));
             }
             put_length(out, pairs, (0x80, 16), [None, Some(0xde), Some(0xdf)])?;
             for pair in table.pairs::<Value, Value>() {
@@ -203,8 +203,8 @@ fn decode(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
 
 fn array(lua: &Lua, rest: &mut &[u8], length: usize, depth: usize) -> mlua::Result<Value> {
     let table = lua.create_table()?;
-    for place in 1..=length {
-        table.raw_set(place, decode(lua, rest, depth + 1)?)?;
+    for index in 1..=length {
+        table.raw_set(index, decode(lua, rest, depth + 1)?)?;
     }
     Ok(Value::Table(table))
 }

@@ -4,7 +4,7 @@ use mlua::{Lua, MultiValue, Table, Value};
 
 use super::tables::table;
 
-/// The maximum length in a format.
+/// The largest `n` in the format option `cn`, a string of `n` bytes.
 const SIZE_MAX: usize = 1 << 20;
 
 /// One element of a format.
@@ -169,10 +169,10 @@ fn packed(lua: &Lua, format: &[u8], mut values: impl Iterator<Item = Value>) -> 
 
 /// Decodes the values. The last one is the position after them.
 fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<MultiValue> {
-    let (mut format, mut place, mut values) = (Format::new(format), from, Vec::new());
+    let (mut format, mut offset, mut values) = (Format::new(format), from, Vec::new());
     while let Some((part, align)) = format.next()? {
-        place = place.next_multiple_of(align);
-        let rest = data.get(place..).ok_or_else(too_short)?;
+        offset = offset.next_multiple_of(align);
+        let rest = data.get(offset..).ok_or_else(too_short)?;
         let ordered = |count: usize| {
             let mut bytes = rest.get(..count).ok_or_else(too_short)?.to_vec();
             if format.is_big_endian {
@@ -192,7 +192,7 @@ fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<
             Part::Float => (Value::Number(f32::from_bits(u32::try_from(ordered(4)?).unwrap_or(0)).into()), 4),
             Part::Double => (Value::Number(f64::from_bits(ordered(8)?)), 8),
             Part::Padding => {
-                place += 1;
+                offset += 1;
                 continue;
             }
             Part::Text(0) => {
@@ -217,9 +217,9 @@ fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<
             }
         };
         values.push(value);
-        place += taken;
+        offset += taken;
     }
     #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
-    values.push(Value::Number((place + 1) as f64));
+    values.push(Value::Number((offset + 1) as f64));
     Ok(MultiValue::from_iter(values))
 }

@@ -99,8 +99,8 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
                 return pairs.collect::<mlua::Result<Vec<_>>>().map(Reply::Map);
             }
             let mut all = Vec::new();
-            for place in 1.. {
-                match table.raw_get::<Value>(place)? {
+            for index in 1.. {
+                match table.raw_get::<Value>(index)? {
                     Value::Nil => break,
                     value => all.push(to_reply(&value, depth + 1, bytes)?),
                 }

@@ -46,7 +46,7 @@ impl Replica {
     pub(super) fn refused(&mut self, reason: String, kind: RefusalKind) {
         match kind {
             // The transport has logged this. The other server may be the one that is wrong.
-            RefusalKind::Unfit => {}
+            RefusalKind::Temporary => {}
             RefusalKind::DataLost { applied, .. }
                 if self.peers.is_own_recorded(&self.view) && !self.formed_new_cluster_alone(applied) =>
             {
@@ -65,7 +65,7 @@ impl Replica {
     fn stop(&mut self, reason: String, kind: RefusalKind) {
         let replace_by = match kind {
             RefusalKind::DataLost { unused_id, .. } => Some(unused_id),
-            RefusalKind::Unfit | RefusalKind::Removed => None,
+            RefusalKind::Temporary | RefusalKind::Removed => None,
         };
         self.outbox.effect(Effect::Stop { reason, replace_by });
     }
@@ -101,7 +101,7 @@ impl Replica {
             self.peers.formed_with(founders.incarnations.clone());
         }
         self.raft.step(Input::Join { rank });
-        // Servers that do not see all others join because of this message.
+        // This message lets an initial member join even if it is not connected to all the others.
         self.send_formation();
     }
 
@@ -128,7 +128,11 @@ impl Replica {
 
     /// Passes the addresses of the members, as the log has them, to the driver.
     pub(super) fn report_addresses(&mut self) {
-        let (introductions, removed) = (self.view.introductions.clone(), self.view.removed.clone());
-        self.outbox.effect(Effect::Locate { introductions, removed, index: self.view.members_index });
+        let (member_addresses, removed) = (self.view.member_addresses.clone(), self.view.removed.clone());
+        self.outbox.effect(Effect::UpdateAddresses {
+            member_addresses,
+            removed,
+            index: self.view.members_index,
+        });
     }
 }

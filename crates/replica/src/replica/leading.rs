@@ -1,7 +1,7 @@
 //! The tasks of a leader: it changes members, transfers leadership and proposes some commands on its own.
 
 use raftmap_raft::{ChangeRefusal, Ctx, FollowerStatus, Input, NodeId};
-use raftmap_state::{Answer, Body, Introduction, LEVEL_OF_TIME_OFFSETS};
+use raftmap_state::{Answer, Body, LEVEL_OF_TIME_OFFSETS, MemberAddress};
 
 use super::Replica;
 use crate::event::Now;
@@ -16,21 +16,21 @@ enum LeaderTask {
 }
 
 impl Replica {
-    pub(super) fn add_member(&mut self, now: Now, ctx: Ctx, introduction: Introduction) {
+    pub(super) fn add_member(&mut self, now: Now, ctx: Ctx, member_address: MemberAddress) {
         if !self.raft.is_leader() {
             return self.refuse(ctx, self.cluster().no_leader());
         }
-        match members::add(introduction, self.raft.membership(), &self.view) {
+        match members::add(member_address, self.raft.membership(), &self.view) {
             Err(reason) => self.refuse(ctx, reason),
-            Ok(Addition::Addresses(introduction)) => {
-                self.propose(now, ctx, Body::IntroduceMember(introduction), None);
+            Ok(Addition::Addresses(member_address)) => {
+                self.propose(now, ctx, Body::IntroduceMember(member_address), None);
             }
-            Ok(Addition::Learner(introduction, next)) => {
+            Ok(Addition::Learner(member_address, next)) => {
                 if let Err(refusal) = self.check_change(&next) {
                     return self.refuse(ctx, Reason::Members(refusal));
                 }
                 let before = self.raft.last_index();
-                self.propose_own(now, Body::IntroduceMember(introduction));
+                self.propose_own(now, Body::IntroduceMember(member_address));
                 if self.raft.last_index() == before {
                     // The log is full at the moment.
                     return self.refuse(ctx, Reason::Members(ChangeRefusal::Busy));
@@ -123,7 +123,7 @@ impl Replica {
     fn choose_task(&mut self, now: Now) -> Option<LeaderTask> {
         let log_time_ms = self.clock.log_time_ms(now)?;
         // Allowed even if the states differ, since a scan may settle which one is right.
-        if self.scans.is_due(log_time_ms, &self.view, self.state.are_rows_disputed()) {
+        if self.integrity_scans.is_due(log_time_ms, &self.view, self.state.are_rows_disputed()) {
             return Some(LeaderTask::Propose(Body::Scan));
         }
         self.health().check_read().ok()?;

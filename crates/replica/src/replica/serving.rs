@@ -36,7 +36,7 @@ impl Replica {
                 // `body_at` converts the command if the feature level does not allow random IDs yet.
                 self.queue.push_command(ctx, Body::OpenDrawnSession(session), trace);
             }
-            RequestKind::AddMember(introduction) => self.add_member(now, ctx, introduction),
+            RequestKind::AddMember(member_address) => self.add_member(now, ctx, member_address),
             RequestKind::RemoveMember(id) => self.remove_member(ctx, id),
             RequestKind::Read { linearizable: true, min_revision } => self.queue.push_read(ctx, min_revision),
             // The map of a new server may be empty although other servers have data.
@@ -282,7 +282,7 @@ impl Replica {
 
     /// Fails the queued requests, and the transactions that wait for a leader.
     pub(super) fn fail_queued(&mut self, failure: &Failure) {
-        for ctx in self.queue.drain().into_iter().chain(self.waits.unplaced()) {
+        for ctx in self.queue.drain().into_iter().chain(self.waits.unassigned()) {
             self.respond(ctx, Err(failure.clone()));
         }
     }

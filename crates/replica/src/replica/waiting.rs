@@ -50,7 +50,7 @@ impl Replica {
         }
         let wait_server = self.server_for_waits();
         if wait_server == Some(self.raft.id()) {
-            self.waits.unplaced().into_iter().for_each(|ctx| self.waits.wait_here(ctx));
+            self.waits.unassigned().into_iter().for_each(|ctx| self.waits.wait_here(ctx));
             self.try_waits(now);
         } else {
             self.waits.waiting_here().into_iter().for_each(|ctx| self.leave_local_wait(ctx));
@@ -66,7 +66,7 @@ impl Replica {
     fn leave_local_wait(&mut self, ctx: Ctx) {
         match self.requests.get(ctx).map(|pending| pending.origin) {
             Some(Origin::Client) => {
-                self.waits.unplace(ctx);
+                self.waits.unassign(ctx);
                 self.requests.set_stage(ctx, Stage::Waiting);
             }
             _ => self.refuse(ctx, self.cluster().no_leader()),
@@ -128,7 +128,7 @@ impl Replica {
     }
 
     fn forward_waits(&mut self, now: Now, leader: NodeId) {
-        for ctx in self.waits.unplaced() {
+        for ctx in self.waits.unassigned() {
             let Some(wait) = self.waits.get(ctx) else { continue };
             let (body, trace) = (wait.body.clone(), wait.trace.clone());
             let wait_ms = wait.until_ms.saturating_sub(now.monotonic_ms);
@@ -167,7 +167,7 @@ impl Replica {
         }
         self.leader_refused_waits = true;
         self.cancel_at_leader(ctx);
-        self.waits.unplace(ctx);
+        self.waits.unassign(ctx);
         self.requests.set_stage(ctx, Stage::Waiting);
         true
     }

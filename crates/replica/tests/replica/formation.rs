@@ -5,7 +5,7 @@ use raftmap_raft::{LogIndex, NodeId};
 use raftmap_replica::{Event, Joined, Notice, Reason, RequestKind};
 use raftmap_state::{Answer, LEVEL, SessionId};
 
-use crate::common::{Cluster, Completion, Server, introduction};
+use crate::common::{Cluster, Completion, Server, member_address};
 
 /// Longer than any automatic step takes.
 const LONG_MS: u64 = 10_000;
@@ -41,8 +41,8 @@ fn the_first_formation_needs_all_three_servers() {
     cluster.connect_both_ways(1, 2);
     cluster.pass(LONG_MS);
     assert_eq!(cluster.leader(), None, "the third one may have data");
-    let unformed = cluster.nodes[&1].replica.status().unformed.unwrap();
-    assert_eq!(unformed.missing, [NodeId(3)]);
+    let formation_wait = cluster.nodes[&1].replica.status().formation_wait.unwrap();
+    assert_eq!(formation_wait.missing, [NodeId(3)]);
     let stale = cluster.read_with(1, "a", false, LogIndex(0));
     cluster.settle();
     assert_eq!(cluster.failure_of(stale).reason, Reason::New, "a new server must not report a missing key");
@@ -116,8 +116,8 @@ fn new_servers_wait_for_a_leader_while_one_has_data() {
     cluster.connect_both_ways(1, 2);
     cluster.pass(LONG_MS);
     assert_eq!(cluster.leader(), None);
-    let unformed = cluster.nodes[&1].replica.status().unformed.unwrap();
-    assert_eq!((unformed.missing, unformed.joined), (vec![], vec![NodeId(3)]));
+    let formation_wait = cluster.nodes[&1].replica.status().formation_wait.unwrap();
+    assert_eq!((formation_wait.missing, formation_wait.joined), (vec![], vec![NodeId(3)]));
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn a_server_that_starts_later_is_accepted_by_a_leader() {
     cluster.start_empty(3, 3, 0);
     connect_to_all(&mut cluster, 3);
     cluster.until("server 3 is repaired", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
-    assert_eq!(cluster.nodes[&3].replica.status().unformed, None);
+    assert_eq!(cluster.nodes[&3].replica.status().formation_wait, None);
     assert!(cluster.nodes[&3].notices.contains(&Notice::Joined(Joined::Accepted)));
 }
 
@@ -137,7 +137,7 @@ fn a_server_that_starts_later_is_accepted_by_a_leader() {
 fn a_server_that_formed_a_new_cluster_alone_exits_once_refused() {
     let mut cluster = Cluster::new(1);
     cluster.elect();
-    cluster.request(1, LONG_MS, RequestKind::AddMember(introduction(2, None)));
+    cluster.request(1, LONG_MS, RequestKind::AddMember(member_address(2, None)));
     cluster.settle();
     cluster.join(2);
     cluster.until("server 2 is a voter", |cluster| {

@@ -3,7 +3,7 @@
 
 use std::num::NonZeroU64;
 
-use crate::common::{self, Cluster, Completion, introduction, member};
+use crate::common::{self, Cluster, Completion, member, member_address};
 use bytes::Bytes;
 use raftmap_raft::{NodeId, Payload};
 use raftmap_replica::{
@@ -188,7 +188,7 @@ fn sessions_get_their_random_ids_once_all_members_support_them() {
 fn a_learner_holds_back_the_level_too() {
     let mut cluster = cluster([LEVEL, LEVEL, LEVEL_FIRST]);
     let leader = elect_one_of(&mut cluster, LEVEL, [LEVEL, LEVEL, LEVEL_FIRST]);
-    let added = cluster.request(leader, LONG_MS, RequestKind::AddMember(introduction(4, None)));
+    let added = cluster.request(leader, LONG_MS, RequestKind::AddMember(member_address(4, None)));
     cluster.settle();
     assert_eq!(*cluster.completion_of(added), Completion::Answered(Answer::Done));
     // It is a learner, but has not started yet.

@@ -1,16 +1,16 @@
 //! Adding and removing members, changing their addresses, and refusing servers.
 
-use crate::common::{Cluster, Completion, ELECTION_TICKS, TICK_MS, connected, introduction, member};
+use crate::common::{Cluster, Completion, ELECTION_TICKS, TICK_MS, connected, member, member_address};
 use raftmap_raft::{ChangeRefusal, Ctx, Membership, NodeId};
 use raftmap_replica::{Event, Reason, RequestKind};
-use raftmap_state::{Answer, Introduction, Member};
+use raftmap_state::{Answer, Member, MemberAddress};
 
 fn others(cluster: &Cluster, leader: u64) -> Vec<u64> {
     cluster.nodes.keys().copied().filter(|id| *id != leader).collect()
 }
 
-fn add(cluster: &mut Cluster, at: u64, introduction: Introduction) -> Ctx {
-    cluster.request(at, 10_000, RequestKind::AddMember(introduction))
+fn add(cluster: &mut Cluster, at: u64, member_address: MemberAddress) -> Ctx {
+    cluster.request(at, 10_000, RequestKind::AddMember(member_address))
 }
 
 fn remove(cluster: &mut Cluster, at: u64, id: u64) -> Ctx {
@@ -66,7 +66,7 @@ fn a_removal_ends_once_the_server_is_no_longer_a_member() {
     }
     let stopped = cluster.nodes[&removed].stopped.clone().expect("a removed server exits with a reason");
     assert!(stopped.contains("was removed"), "{stopped}");
-    let again = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(removed, None)));
+    let again = cluster.request(leader, 10_000, RequestKind::AddMember(member_address(removed, None)));
     cluster.settle();
     assert_eq!(cluster.failure_of(again).reason, Reason::MemberRemoved { id: NodeId(removed) });
 }
@@ -76,8 +76,8 @@ fn a_new_server_is_a_learner_until_it_has_caught_up_and_replaces_another() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let removed = (1..=3).find(|id| *id != leader).unwrap();
-    let unknown = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(4, Some(9))));
-    let added = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(4, Some(removed))));
+    let unknown = cluster.request(leader, 10_000, RequestKind::AddMember(member_address(4, Some(9))));
+    let added = cluster.request(leader, 10_000, RequestKind::AddMember(member_address(4, Some(removed))));
     cluster.settle();
     assert_eq!(cluster.failure_of(unknown).reason, Reason::NotAMember { id: NodeId(9) });
     assert_eq!(*cluster.completion_of(added), Completion::Answered(Answer::Done));
@@ -90,7 +90,7 @@ fn a_new_server_is_a_learner_until_it_has_caught_up_and_replaces_another() {
     let voters = (1..=4).filter(|id| *id != removed).map(NodeId).collect();
     assert_eq!(membership(&cluster), Membership { voters, ..Membership::default() });
     assert!(cluster.nodes[&removed].stopped.is_some(), "the replaced server exits");
-    assert_eq!(cluster.nodes[&4].located, [introduction(4, Some(removed))]);
+    assert_eq!(cluster.nodes[&4].member_addresses, [member_address(4, Some(removed))]);
     let known = cluster.nodes[&4].worker.view();
     assert!(known.members.iter().any(|member| member.node_id == NodeId(4)), "{:?}", known.members);
 }
@@ -100,11 +100,11 @@ fn adding_a_member_again_only_changes_its_addresses() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let before = cluster.nodes[&leader].replica.status().membership;
-    let moved = cluster.request(leader, 10_000, RequestKind::AddMember(introduction(2, None)));
+    let moved = cluster.request(leader, 10_000, RequestKind::AddMember(member_address(2, None)));
     cluster.settle();
     assert_eq!(*cluster.completion_of(moved), Completion::Answered(Answer::Done));
     for (id, node) in &cluster.nodes {
-        assert_eq!(node.worker.view().introductions, [introduction(2, None)], "server {id}");
+        assert_eq!(node.worker.view().member_addresses, [member_address(2, None)], "server {id}");
         assert_eq!(node.replica.status().membership, before, "server {id}");
     }
 }
@@ -149,9 +149,9 @@ fn a_refused_change_writes_nothing_to_the_log() {
         cluster.event(leader, Event::PeerLost(NodeId(id)));
     }
     let before = cluster.nodes[&leader].replica.status().raft.last;
-    let added = add(&mut cluster, leader, introduction(4, None));
+    let added = add(&mut cluster, leader, member_address(4, None));
     cluster.settle();
-    let refusal = ChangeRefusal::NoQuorum { fit: 1, voters: 3 };
+    let refusal = ChangeRefusal::NoQuorum { available: 1, voters: 3 };
     assert_eq!(cluster.failure_of(added).reason, Reason::Members(refusal));
     assert_eq!(cluster.nodes[&leader].replica.status().raft.last, before);
 }
@@ -161,14 +161,14 @@ fn a_voter_cannot_replace_another_but_may_repeat_its_request() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let [one, other]: [u64; 2] = others(&cluster, leader).try_into().unwrap();
-    let late = add(&mut cluster, leader, introduction(one, Some(other)));
+    let late = add(&mut cluster, leader, member_address(one, Some(other)));
     cluster.settle();
     assert_eq!(cluster.failure_of(late).reason, Reason::VotesAlready { id: NodeId(one) });
 
-    add(&mut cluster, leader, introduction(4, Some(other)));
+    add(&mut cluster, leader, member_address(4, Some(other)));
     cluster.join(4);
     cluster.until("the replaced server exits", |cluster| cluster.nodes[&other].stopped.is_some());
-    let again = add(&mut cluster, leader, introduction(4, Some(other)));
+    let again = add(&mut cluster, leader, member_address(4, Some(other)));
     cluster.settle();
     assert_eq!(*cluster.completion_of(again), Completion::Answered(Answer::Done));
 }
@@ -179,9 +179,9 @@ fn a_learner_with_new_addresses_still_replaces_its_voter() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
     let removed = others(&cluster, leader)[0];
-    add(&mut cluster, leader, introduction(4, Some(removed)));
+    add(&mut cluster, leader, member_address(4, Some(removed)));
     cluster.settle();
-    add(&mut cluster, leader, introduction(4, None));
+    add(&mut cluster, leader, member_address(4, None));
     cluster.join(4);
     cluster.until("the replaced server exits", |cluster| cluster.nodes[&removed].stopped.is_some());
     assert!(cluster.nodes[&leader].replica.status().membership.is_voter(NodeId(4)));
@@ -192,7 +192,7 @@ fn a_learner_with_new_addresses_still_replaces_its_voter() {
 fn a_learner_becomes_a_voter_only_after_its_first_write() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
-    add(&mut cluster, leader, introduction(4, None));
+    add(&mut cluster, leader, member_address(4, None));
     cluster.join(4);
     cluster.nodes.get_mut(&4).unwrap().slow_disk = true;
     cluster.pass(2_000);

@@ -274,8 +274,8 @@ fn a_dispute_ends_when_the_other_server_is_quarantined() {
     cluster.until("the leader serves snapshots", |cluster| cluster.nodes[&leader].serves.snapshots);
 }
 
-/// Without a leader, a quarantined server asks others for a snapshot. A server that is not known to have the
-/// majority's state may have the wrong one, and a request to a disconnected server takes long to fail.
+/// Without a leader, a quarantined server asks others for a snapshot. It asks only connected servers that are known to
+/// have the majority's state: any other state may be wrong, and a request to a disconnected server takes long to fail.
 #[test]
 fn a_quarantined_server_fetches_its_snapshot_from_the_connected_majority() {
     let (mut cluster, leader, followers) = elected(5);

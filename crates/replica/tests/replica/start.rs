@@ -3,7 +3,9 @@
 use std::path::Path;
 
 use bytes::Bytes;
-use raftmap_log::{Formation, FoundingMember, Identity, Log, LogOptions, MemDisk, MemDiskOptions, Recovered};
+use raftmap_log::{
+    Formation, Identity, Log, LogOptions, MemDisk, MemDiskOptions, Recovered, ServerAddresses,
+};
 use raftmap_raft::{
     Base, Entry, HardState, LogIndex, LogPosition, Membership, NodeId, Payload, StateId, Term, Write, WriteId,
 };
@@ -14,7 +16,7 @@ const DIR: &str = "/data";
 /// A log with three entries of term 1.
 fn log_of_three(nodes: u64, damaged: bool) -> (MemDisk, Log<MemDisk>, Recovered) {
     let disk = MemDisk::new(MemDiskOptions::default());
-    let members = (1..=nodes).map(|id| FoundingMember {
+    let members = (1..=nodes).map(|id| ServerAddresses {
         node: NodeId(id),
         peer_address: format!("server-{id}:7001"),
         client_address: format!("server-{id}:7000"),

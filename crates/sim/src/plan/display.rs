@@ -19,7 +19,7 @@ impl fmt::Display for Crash {
         if self.mid_write {
             f.write_str(" in the middle of a write")?;
         }
-        if self.rot {
+        if self.corrupts_block {
             f.write_str(", and its disk is corrupted")?;
         }
         if self.engine_lost {

@@ -14,9 +14,9 @@ pub enum Class {
     /// Cut the power: what was not synced is lost, in part or whole.
     Power,
     /// Corrupt disks while a server is down.
-    Rot,
+    Corruption,
     /// Let disks lose or misplace a write without an error.
-    Lies,
+    LostWrites,
     /// Let writes and syncs fail.
     DiskErrors,
     /// Slow disks down, or let them hang for a while.
@@ -38,7 +38,7 @@ pub enum Class {
     /// Cut clients off from a server.
     Clients,
     /// Transfer leadership.
-    Handovers,
+    Transfers,
     /// Add, remove and replace members.
     Members,
     /// Let a state machine apply an entry incorrectly.
@@ -52,8 +52,8 @@ pub enum Class {
 pub const CLASSES: [Class; 19] = [
     Class::Kill,
     Class::Power,
-    Class::Rot,
-    Class::Lies,
+    Class::Corruption,
+    Class::LostWrites,
     Class::DiskErrors,
     Class::SlowDisks,
     Class::FullDisks,
@@ -64,7 +64,7 @@ pub const CLASSES: [Class; 19] = [
     Class::Pauses,
     Class::Clocks,
     Class::Clients,
-    Class::Handovers,
+    Class::Transfers,
     Class::Members,
     Class::Divergence,
     Class::Upgrades,
@@ -87,7 +87,7 @@ pub struct Crash {
     /// Whether the crash interrupts a pending write.
     pub mid_write: bool,
     /// Whether a block of the log or hard state is corrupted, if the budget allows it.
-    pub rot: bool,
+    pub corrupts_block: bool,
     /// Whether the store of the state machine is empty after the restart.
     pub engine_lost: bool,
 }

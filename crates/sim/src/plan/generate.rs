@@ -62,10 +62,10 @@ impl FaultGenerator<'_> {
         self.spread(Time::ms(1), Time::ms(longest))
     }
 
-    fn crash(&mut self, power: bool, rot: bool, engine_lost: bool) -> Fault {
-        let how = Crash { power, mid_write: self.rng.bool(), rot, engine_lost };
+    fn crash(&mut self, power: bool, corrupts_block: bool, engine_lost: bool) -> Fault {
+        let how = Crash { power, mid_write: self.rng.bool(), corrupts_block, engine_lost };
         let down = self.duration();
-        if !rot && self.rng.u32(..5) == 0 {
+        if !corrupts_block && self.rng.u32(..5) == 0 {
             Fault::CrashAll { how, down }
         } else {
             Fault::Crash { target: self.target(), how, down }
@@ -76,13 +76,13 @@ impl FaultGenerator<'_> {
         let fault = match class {
             Class::Kill => self.crash(false, false, false),
             Class::Power => self.crash(true, false, false),
-            Class::Rot if self.rng.bool() => Fault::LogCorruption {
+            Class::Corruption if self.rng.bool() => Fault::LogCorruption {
                 target: self.target(),
                 scrubbed_after: self.spread(Time::ms(1), Time::secs(5)),
             },
-            Class::Rot => self.crash(true, true, false),
+            Class::Corruption => self.crash(true, true, false),
             Class::EngineLoss => self.crash(true, false, true),
-            Class::Lies => {
+            Class::LostWrites => {
                 let blocks = self.rng.bool().then(|| self.rng.i64(1..6));
                 Fault::SilentWriteError { target: self.target(), blocks }
             }
@@ -113,7 +113,7 @@ impl FaultGenerator<'_> {
                 Fault::ClockJump { target, by_ms: self.rng.i64(-jump_max_ms..=jump_max_ms) }
             }
             Class::Clients => Fault::ClientsCut { target: self.target(), duration: self.duration() },
-            Class::Handovers => {
+            Class::Transfers => {
                 let target = if self.rng.u32(..4) > 0 { Target::Leader } else { self.target() };
                 let to = self.rng.bool().then(|| self.server());
                 Fault::TransferLeadership { target, to }

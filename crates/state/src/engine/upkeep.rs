@@ -7,7 +7,7 @@
 //!
 //! ```text
 //! first level   ────────── removed rows ──────────      [Merge::Slice] writes them as small tables
-//! level above   ──  ──  ──  ──  ──  ──  ──  ──  ──      [Merge::Part] merges those that a large table covers into it
+//! level above   ──  ──  ──  ──  ──  ──  ──  ──  ──      [Merge::Part] merges small tables into the large table below them
 //! last level    ─────────  ─────────  ────────────
 //! ```
 
@@ -38,13 +38,14 @@ const PART_BYTES_MIN: u64 = 8 << 20;
 const PART_BYTES_MAX: u64 = 64 << 20;
 const PARTS_MAX: u64 = 256;
 
-/// The minimum size of slices, in bytes, and their maximum number, without those that end at a table boundary of the
-/// last level.
+/// The minimum size of slices, in bytes, and their maximum number. Each table boundary of the last level can add one
+/// more slice.
 const SLICE_BYTES_MIN: u64 = 64 << 10;
 const SLICES_MAX: u64 = 256;
-/// The maximum number of runs (sets of tables written together) in the first level when slices are written. To make
-/// lsm-tree merge that level first, [`super::tables`] adds a filler run for each slice of the level above the last one.
-/// So a slice has at least that level's size divided by this.
+/// The maximum number of runs (sets of tables written together) in the first level when slices are written. lsm-tree
+/// merges the level that exceeds its limit the most. To make this the first level, [`super::tables`] pads it with a run
+/// of tombstones for each slice that the second-to-last level would yield. Slices are made large enough to limit this
+/// padding.
 const SLICE_RUNS: u64 = 96;
 
 /// The key range of a table, and its size on disk.
@@ -276,8 +277,8 @@ fn bytes_of(level: &[Extent]) -> u64 {
     level.iter().map(|table| table.bytes).sum()
 }
 
-/// The size of the smallest possible merge of `upper` into `lower`, if any: neighbors in `lower` and all tables of
-/// `upper` whose keys are between theirs. The tables of each level are sorted and do not overlap.
+/// The size of the smallest possible merge of `upper` into `lower`, if any: one or more adjacent tables of `lower`, and
+/// all tables of `upper` within their key range. The tables of each level are sorted and do not overlap.
 fn smallest_merge_bytes(upper: &[Extent], lower: &[Extent]) -> Option<u64> {
     let from = |first: usize| {
         let upper = &upper[upper.partition_point(|table| table.first < lower[first].first)..];

@@ -10,7 +10,7 @@ use super::operation::{
     decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
 };
 use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, put_bytes, put_list, put_varint};
-use crate::command::{Body, Command, Introduction, Member, NewSession, SessionLimits, Write};
+use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
     LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
     LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
@@ -112,9 +112,9 @@ impl Command {
                 out.put_u128_le(member.incarnation);
                 out.put_u128_le(member.founding_hash);
             }
-            Body::IntroduceMember(introduction) => {
-                put_varint(&mut out, introduction.node_id.0);
-                put_introduction(&mut out, introduction);
+            Body::IntroduceMember(member_address) => {
+                put_varint(&mut out, member_address.node_id.0);
+                put_member_address(&mut out, member_address);
             }
             Body::RaiseLevel(level) => out.put_u8(*level),
             Body::SetTimeOffset(offset) => out.put_i64_le(offset.0),
@@ -408,7 +408,7 @@ fn decode_other(decoder: &mut Decoder, kind: u8) -> Result<Body, DecodeError> {
         })),
         INTRODUCE_MEMBER => {
             let node_id = NodeId(decoder.varint("node id")?);
-            Ok(Body::IntroduceMember(decode_introduction(decoder, node_id)?))
+            Ok(Body::IntroduceMember(decode_member_address(decoder, node_id)?))
         }
         RAISE_LEVEL => Ok(Body::RaiseLevel(decoder.level("raised level")?)),
         SCAN => Ok(Body::Scan),
@@ -427,23 +427,23 @@ fn decode_session_limits(decoder: &mut Decoder) -> Result<SessionLimits, DecodeE
 }
 
 /// Encodes the fields that the command and the row of a member's addresses have in common.
-pub(super) fn put_introduction(out: &mut BytesMut, introduction: &Introduction) {
-    put_bytes(out, introduction.peer_address.as_bytes());
-    put_bytes(out, introduction.client_address.as_bytes());
-    put_varint(out, introduction.replaces.map_or(0, |id| id.0));
+pub(super) fn put_member_address(out: &mut BytesMut, member_address: &MemberAddress) {
+    put_bytes(out, member_address.peer_address.as_bytes());
+    put_bytes(out, member_address.client_address.as_bytes());
+    put_varint(out, member_address.replaces.map_or(0, |id| id.0));
 }
 
-pub(super) fn decode_introduction(
+pub(super) fn decode_member_address(
     decoder: &mut Decoder,
     node_id: NodeId,
-) -> Result<Introduction, DecodeError> {
+) -> Result<MemberAddress, DecodeError> {
     let mut address = |what| {
         let bytes = decoder.bytes(what)?;
         String::from_utf8(bytes.into()).map_err(|_| DecodeError::Malformed { what })
     };
     let (peer_address, client_address) = (address("peer address")?, address("client address")?);
     let replaces = Some(NodeId(decoder.varint("replaced member")?)).filter(|id| id.0 > 0);
-    Ok(Introduction { node_id, peer_address, client_address, replaces })
+    Ok(MemberAddress { node_id, peer_address, client_address, replaces })
 }
 
 fn decode_tag(decoder: &mut Decoder) -> Result<SessionTag, DecodeError> {

@@ -17,9 +17,9 @@ pub use answer::{decode_result, encode_result};
 pub use command::{DecodedCommand, RequestBytes};
 pub use elements::{ELEMENT_NAME_BYTES_MAX, ElementChanges};
 pub(crate) use row::{
-    Applied, MapIdRow, MapRow, SessionRow, decode_introduction_row, decode_member, decode_membership,
-    decode_owners, decode_scanned, encode_introduction, encode_member, encode_membership, encode_owners,
-    encode_scanned,
+    Applied, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member, decode_member_address_row,
+    decode_membership, decode_scanned, encode_element_id_count, encode_member, encode_member_address,
+    encode_membership, encode_scanned,
 };
 
 use bytes::{BufMut, Bytes};

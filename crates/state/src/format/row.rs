@@ -5,9 +5,9 @@ use std::num::NonZeroU64;
 use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::{GroupId, LogIndex, LogPosition, Membership, MembershipError, NodeId, Term};
 
-use super::command::{decode_introduction, put_introduction};
+use super::command::{decode_member_address, put_member_address};
 use super::{DecodeError, Decoder, table};
-use crate::command::{Introduction, Member};
+use crate::command::{Member, MemberAddress};
 use crate::expiry_time::ExpiryTime;
 use crate::level::{LEVEL_FIRST, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_TIME_OFFSETS};
 use crate::map_name::MapId;
@@ -237,22 +237,22 @@ impl SessionRow {
     }
 }
 
-pub(crate) fn encode_introduction(index: LogIndex, introduction: &Introduction) -> Bytes {
+pub(crate) fn encode_member_address(index: LogIndex, member_address: &MemberAddress) -> Bytes {
     let mut out = BytesMut::new();
     out.put_u64_le(index.0);
-    put_introduction(&mut out, introduction);
+    put_member_address(&mut out, member_address);
     out.freeze()
 }
 
-pub(crate) fn decode_introduction_row(
+pub(crate) fn decode_member_address_row(
     row_key: &Bytes,
     value: Bytes,
-) -> Result<(LogIndex, Introduction), DecodeError> {
+) -> Result<(LogIndex, MemberAddress), DecodeError> {
     let mut decoder = Decoder::new(value);
-    let index = LogIndex(decoder.u64_le("introduction")?);
-    let introduction = decode_introduction(&mut decoder, table::decode_node_key(row_key)?)?;
-    decoder.end("introduction")?;
-    Ok((index, introduction))
+    let index = LogIndex(decoder.u64_le("member address")?);
+    let member_address = decode_member_address(&mut decoder, table::decode_node_key(row_key)?)?;
+    decoder.end("member address")?;
+    Ok((index, member_address))
 }
 
 pub(crate) fn encode_member(member: &Member) -> Bytes {
@@ -289,11 +289,11 @@ pub(crate) fn decode_scanned(bytes: Bytes) -> Result<u64, DecodeError> {
 }
 
 /// The number of keys that have ever had elements. The next such key takes its ID from this count.
-pub(crate) fn encode_owners(count: u64) -> Bytes {
+pub(crate) fn encode_element_id_count(count: u64) -> Bytes {
     Bytes::copy_from_slice(&count.to_le_bytes())
 }
 
-pub(crate) fn decode_owners(bytes: Bytes) -> Result<u64, DecodeError> {
+pub(crate) fn decode_element_id_count(bytes: Bytes) -> Result<u64, DecodeError> {
     const WHAT: &str = "number of keys with elements";
     let mut decoder = Decoder::new(bytes);
     let count = decoder.u64_le(WHAT)?;

@@ -1,8 +1,8 @@
 //! The keys of rows: one byte for the table, then the sort key, with big-endian numbers.
 //!
 //! The rows of the default map and their deadlines have tables of their own, whose keys contain no map ID.
-//! All other maps share two tables, in which the ID of the map comes before the client's key. The elements of
-//! a key are stored as such a map, too.
+//! All other maps share two tables, in which the ID of the map comes before the client's key. A key can have
+//! *elements*, such as the fields of a Redis hash. They are stored in these tables too, as a map without a name.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::NodeId;
@@ -20,7 +20,7 @@ const LARGE_ANSWERS: u8 = 6;
 const MEMBERS: u8 = 7;
 const MEMBERSHIP: u8 = 8;
 const REMOVED: u8 = 9;
-const INTRODUCTIONS: u8 = 10;
+const MEMBER_ADDRESSES: u8 = 10;
 const SCANNED: u8 = 12;
 /// No row has this prefix. Digests use it to distinguish published messages from rows.
 const MESSAGES: u8 = 13;
@@ -30,7 +30,7 @@ const DEADLINES_OF_MAPS: u8 = 16;
 const DROPPED_MAPS: u8 = 17;
 /// Like [`MESSAGES`], with the name of the map and a zero byte before the key.
 const MESSAGES_OF_MAPS: u8 = 18;
-const OWNERS: u8 = 19;
+const ELEMENT_ID_COUNT: u8 = 19;
 
 /// The table that a row belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,13 +44,13 @@ pub(crate) enum Table {
     Members,
     Membership,
     Removed,
-    Introductions,
+    MemberAddresses,
     Scanned,
     Maps,
     RowsOfMaps,
     DeadlinesOfMaps,
     DroppedMaps,
-    Owners,
+    ElementIdCount,
 }
 
 /// The table of a row, from its key. Tables with a single row allow only one key.
@@ -66,16 +66,16 @@ pub(crate) fn of(row_key: &Bytes) -> Result<Table, DecodeError> {
         Some(&MEMBERS) => Table::Members,
         Some(&MEMBERSHIP) => Table::Membership,
         Some(&REMOVED) => Table::Removed,
-        Some(&INTRODUCTIONS) => Table::Introductions,
+        Some(&MEMBER_ADDRESSES) => Table::MemberAddresses,
         Some(&SCANNED) => Table::Scanned,
         Some(&MAPS) => Table::Maps,
         Some(&ROWS_OF_MAPS) => Table::RowsOfMaps,
         Some(&DEADLINES_OF_MAPS) => Table::DeadlinesOfMaps,
         Some(&DROPPED_MAPS) => Table::DroppedMaps,
-        Some(&OWNERS) => Table::Owners,
+        Some(&ELEMENT_ID_COUNT) => Table::ElementIdCount,
         Some(&value) => return Err(DecodeError::Unknown { what: "table", value }),
     };
-    if matches!(table, Table::Applied | Table::Membership | Table::Scanned | Table::Owners) {
+    if matches!(table, Table::Applied | Table::Membership | Table::Scanned | Table::ElementIdCount) {
         check_end(row_key, 1)?;
     }
     Ok(table)
@@ -93,7 +93,7 @@ pub(crate) const ANSWERS_SPAN: Span = ([ANSWERS], [ANSWERS + 1]);
 pub(crate) const LARGE_ANSWERS_SPAN: Span = ([LARGE_ANSWERS], [LARGE_ANSWERS + 1]);
 pub(crate) const MEMBERS_SPAN: Span = ([MEMBERS], [MEMBERS + 1]);
 pub(crate) const REMOVED_SPAN: Span = ([REMOVED], [REMOVED + 1]);
-pub(crate) const INTRODUCTIONS_SPAN: Span = ([INTRODUCTIONS], [INTRODUCTIONS + 1]);
+pub(crate) const MEMBER_ADDRESSES_SPAN: Span = ([MEMBER_ADDRESSES], [MEMBER_ADDRESSES + 1]);
 pub(crate) const ALL_SPAN: Span = ([0], [u8::MAX]);
 
 /// The only row of [`super::Applied`].
@@ -105,8 +105,8 @@ pub(crate) const MEMBERSHIP_KEY: [u8; 1] = [MEMBERSHIP];
 /// The only row of [`super::encode_scanned`].
 pub(crate) const SCANNED_KEY: [u8; 1] = [SCANNED];
 
-/// The only row of [`super::encode_owners`].
-pub(crate) const OWNERS_KEY: [u8; 1] = [OWNERS];
+/// The only row of [`super::encode_element_id_count`].
+pub(crate) const ELEMENT_ID_COUNT_KEY: [u8; 1] = [ELEMENT_ID_COUNT];
 
 fn put_key(out: &mut impl BufMut, table: u8, parts: &[&[u8]]) {
     out.put_u8(table);
@@ -266,11 +266,11 @@ pub(crate) fn removed_key(id: NodeId) -> Bytes {
     key(REMOVED, &[&id.0.to_be_bytes()])
 }
 
-pub(crate) fn introduction_key(id: NodeId) -> Bytes {
-    key(INTRODUCTIONS, &[&id.0.to_be_bytes()])
+pub(crate) fn member_address_key(id: NodeId) -> Bytes {
+    key(MEMBER_ADDRESSES, &[&id.0.to_be_bytes()])
 }
 
-/// The node ID, from [`member_key`], [`removed_key`] or [`introduction_key`].
+/// The node ID, from [`member_key`], [`removed_key`] or [`member_address_key`].
 pub(crate) fn decode_node_key(row_key: &Bytes) -> Result<NodeId, DecodeError> {
     let (id, next) = big_endian(row_key, 1)?;
     check_end(row_key, next)?;

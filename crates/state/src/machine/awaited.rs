@@ -13,11 +13,11 @@ use crate::request::Condition;
 use crate::watch::{Awaited, ChangeKind, KeyChange};
 
 impl<E: Engine> StateMachine<E> {
-    /// Adds a condition to wait for. [`Self::reached`] returns `number` once it holds.
+    /// Adds a condition to wait for. [`Self::satisfied`] returns `number` once it holds.
     ///
     /// # Errors
     /// If the engine fails; the node must stop.
-    pub fn await_for(&mut self, number: u64, awaited: Awaited) -> Result<(), StateError> {
+    pub fn subscribe(&mut self, number: u64, awaited: Awaited) -> Result<(), StateError> {
         match awaited {
             Awaited::Conditions { map, conditions } => {
                 let (snapshot, applied) = (self.engine.snapshot(), self.applied);
@@ -38,13 +38,13 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Stops waiting for `number`.
-    pub fn forget(&mut self, number: u64) {
+    pub fn unsubscribe(&mut self, number: u64) {
         self.awaited.remove(number);
     }
 
     /// The numbers of all conditions that hold.
-    pub fn reached(&self) -> Vec<u64> {
-        self.awaited.reached()
+    pub fn satisfied(&self) -> Vec<u64> {
+        self.awaited.satisfied()
     }
 
     /// All conditions with their numbers, to be added to the state machine that replaces this one.
@@ -59,7 +59,7 @@ impl<E: Engine> StateMachine<E> {
     pub(super) fn recheck_awaited(&mut self) -> Result<(), StateError> {
         for (number, awaited) in self.awaited.all() {
             self.awaited.remove(number);
-            self.await_for(number, awaited)?;
+            self.subscribe(number, awaited)?;
         }
         Ok(())
     }

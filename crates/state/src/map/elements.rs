@@ -9,7 +9,7 @@ use bytes::Bytes;
 use super::MapStep;
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::{MapRow, decode_owners, encode_owners, table};
+use crate::format::{MapRow, decode_element_id_count, encode_element_id_count, table};
 use crate::map_name::MapId;
 use crate::request::{ElementsEntry, RenameEntry};
 
@@ -53,10 +53,15 @@ impl<E: Engine> MapStep<'_, '_, E> {
         Ok(())
     }
 
-    /// Allocates the map ID for the elements of a key. The row `OWNERS_KEY` counts the IDs allocated so far.
+    /// Allocates the map ID for the elements of a key. The row `ELEMENT_ID_COUNT_KEY` counts the IDs allocated so far.
     fn allocate_elements_id(&mut self) -> Result<MapId, StateError> {
-        let used = self.overlay.get(&table::OWNERS_KEY)?.map(decode_owners).transpose()?.unwrap_or(0);
-        self.overlay.set(Bytes::from_static(&table::OWNERS_KEY), encode_owners(used + 1));
+        let used = self
+            .overlay
+            .get(&table::ELEMENT_ID_COUNT_KEY)?
+            .map(decode_element_id_count)
+            .transpose()?
+            .unwrap_or(0);
+        self.overlay.set(Bytes::from_static(&table::ELEMENT_ID_COUNT_KEY), encode_element_id_count(used + 1));
         Ok(MapId::of_elements(used))
     }
 }

@@ -51,7 +51,7 @@ impl<I: Ingest> Ingest for OfNewCluster<I> {
         // Rows that cannot be decoded were rejected before.
         let value = match table::of(&key) {
             Ok(
-                Table::Members | Table::Membership | Table::Removed | Table::Introductions | Table::Scanned,
+                Table::Members | Table::Membership | Table::Removed | Table::MemberAddresses | Table::Scanned,
             ) => return Ok(()),
             Ok(Table::Applied) => {
                 let applied = Applied::decode(value.clone());

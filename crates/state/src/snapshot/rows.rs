@@ -5,8 +5,8 @@ use raftmap_raft::{LogIndex, Membership};
 
 use crate::expiry::check_deadline_row;
 use crate::format::{
-    Applied, DecodeError, MapIdRow, MapRow, SessionRow, decode_introduction_row, decode_member,
-    decode_membership, decode_owners, decode_scanned, table,
+    Applied, DecodeError, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member,
+    decode_member_address_row, decode_membership, decode_scanned, table,
 };
 use crate::kept::{check_answers_row, check_large_answer_row};
 use crate::validate::KEY_BYTES_CEILING;
@@ -70,12 +70,12 @@ impl SeenRows {
                     return Err(DecodeError::Malformed { what: "row of a removed member" });
                 }
             }
-            Table::Introductions => {
-                decode_introduction_row(key, value)?;
+            Table::MemberAddresses => {
+                decode_member_address_row(key, value)?;
             }
             Table::Membership => self.membership = Some(decode_membership(value)?),
-            Table::Owners => {
-                decode_owners(value)?;
+            Table::ElementIdCount => {
+                decode_element_id_count(value)?;
             }
             Table::Scanned => {
                 decode_scanned(value)?;

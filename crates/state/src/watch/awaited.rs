@@ -68,7 +68,7 @@ pub(crate) struct AllAwaited {
     by_key: HashMap<MapName, ByKey, FixedState>,
     by_tag: HashMap<(SessionId, u64), BTreeSet<u64>, FixedState>,
     by_expiry: BTreeSet<(u64, u64)>,
-    reached: BTreeSet<u64>,
+    satisfied: BTreeSet<u64>,
 }
 
 impl AllAwaited {
@@ -90,19 +90,19 @@ impl AllAwaited {
         let states =
             conditions.into_iter().map(|(condition, record)| ConditionState::new(condition, record.as_ref()));
         self.waiting.insert(number, Waiting::Conditions { map, states: states.collect(), expires_ms: None });
-        self.update_reached(number);
+        self.update_satisfied(number);
     }
 
     pub(crate) fn add_outcome(&mut self, number: u64, tag: SessionTag, is_decided: bool) {
         self.by_tag.entry((tag.session_id, tag.sequence)).or_default().insert(number);
         self.waiting.insert(number, Waiting::Outcome(tag));
         if is_decided {
-            self.reached.insert(number);
+            self.satisfied.insert(number);
         }
     }
 
     pub(crate) fn remove(&mut self, number: u64) {
-        self.reached.remove(&number);
+        self.satisfied.remove(&number);
         match self.waiting.remove(&number) {
             Some(Waiting::Conditions { map, states, expires_ms }) => {
                 if let Some(by_key) = self.by_key.get_mut(&map) {
@@ -160,12 +160,12 @@ impl AllAwaited {
 
     /// The write with this tag was applied.
     pub(crate) fn decided(&mut self, tag: SessionTag) {
-        self.reached.extend(self.by_tag.get(&(tag.session_id, tag.sequence)).into_iter().flatten());
+        self.satisfied.extend(self.by_tag.get(&(tag.session_id, tag.sequence)).into_iter().flatten());
     }
 
     /// The numbers of the waits whose conditions hold or whose outcome is final.
-    pub(crate) fn reached(&self) -> Vec<u64> {
-        self.reached.iter().copied().collect()
+    pub(crate) fn satisfied(&self) -> Vec<u64> {
+        self.satisfied.iter().copied().collect()
     }
 
     /// Everything that is awaited, to be added to another state machine.
@@ -193,19 +193,19 @@ impl AllAwaited {
                 }
             }
         }
-        self.update_reached(number);
+        self.update_satisfied(number);
     }
 
-    fn update_reached(&mut self, number: u64) {
+    fn update_satisfied(&mut self, number: u64) {
         let Some(Waiting::Conditions { states, expires_ms, .. }) = self.waiting.get_mut(&number) else {
             return;
         };
         let first_ms = states.iter().filter_map(|state| state.expires_ms).min();
         let before_ms = std::mem::replace(expires_ms, first_ms);
         if states.iter().all(|state| state.holds) {
-            self.reached.insert(number);
+            self.satisfied.insert(number);
         } else {
-            self.reached.remove(&number);
+            self.satisfied.remove(&number);
         }
         if before_ms != first_ms {
             if let Some(before_ms) = before_ms {

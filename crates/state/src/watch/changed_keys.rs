@@ -18,7 +18,7 @@ impl ChangedKeys {
     }
 
     /// Calls `take` with the log index and key of each change after `after`. Keys have the form that
-    /// [`crate::Watcher::interests`] uses; the key is `None` if a whole map was dropped. Returns [`Self::moment`], up
+    /// [`crate::Watcher::qualified_ranges`] uses; the key is `None` if a whole map was dropped. Returns [`Self::moment`], up
     /// to which changes were reported, or `None` if some of them are no longer in memory.
     pub fn since(&self, after: Moment, take: impl FnMut(LogIndex, Option<&Bytes>)) -> Option<Moment> {
         self.0.keys(after, take)

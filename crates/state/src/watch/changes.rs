@@ -6,7 +6,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::{Bytes, BytesMut};
 use raftmap_raft::LogIndex;
 
-use super::place::Place;
+use super::position::Position;
 use crate::expiry_time::ExpiryTime;
 use crate::map_name::MapName;
 use crate::time_offset::TimeOffset;
@@ -142,7 +142,7 @@ struct Kept {
 
 /// How far a reader of changes got.
 pub(crate) struct Progress {
-    pub(crate) place: Place,
+    pub(crate) position: Position,
     /// The last entry that was read completely; default if there was none.
     pub(crate) at: Moment,
     pub(crate) ended: Ended,
@@ -215,11 +215,11 @@ impl ChangeLog {
         mut take: impl FnMut(LogIndex, Option<&Bytes>),
     ) -> Option<Moment> {
         let to = self.applied();
-        let mut place = Place { index: after.index, part: 0 };
+        let mut position = Position { index: after.index, part: 0 };
         loop {
             // `take` runs without the lock.
             let mut keys = Vec::new();
-            let progress = self.read(place, to, |change| {
+            let progress = self.read(position, to, |change| {
                 let key = (change.kind != ChangeKind::MapDropped).then(|| change.qualified_key());
                 keys.push((change.at.index, key));
                 true
@@ -228,7 +228,7 @@ impl ChangeLog {
             if progress.ended == Ended::Done {
                 return Some(to);
             }
-            place = progress.place;
+            position = progress.position;
         }
     }
 
@@ -236,7 +236,7 @@ impl ChangeLog {
     /// these changes are no longer in memory.
     pub(crate) fn read(
         &self,
-        from: Place,
+        from: Position,
         to: Moment,
         mut take: impl FnMut(&Change) -> bool,
     ) -> Option<Progress> {
@@ -245,32 +245,32 @@ impl ChangeLog {
             return None;
         }
         if to.index <= from.index {
-            return Some(Progress { place: from, at: to, ended: Ended::Done });
+            return Some(Progress { position: from, at: to, ended: Ended::Done });
         }
         let is_before = |change: &Change| change.at.index <= from.index;
         let first = kept.batches.partition_point(|batch| batch.last().is_some_and(is_before));
         let passed = kept.batches.get(first).map_or(0, |batch| batch.partition_point(is_before));
         let rest = kept.batches.range(first..).flatten().skip(passed + from.part);
         let mut rest = rest.take_while(|change| change.at.index <= to.index).peekable();
-        let (mut place, mut at) = (from, Moment::default());
+        let (mut position, mut at) = (from, Moment::default());
         for _ in 0..READ_MAX {
             let Some(change) = rest.next() else {
-                place = Place { index: to.index, part: 0 };
-                return Some(Progress { place, at: to, ended: Ended::Done });
+                position = Position { index: to.index, part: 0 };
+                return Some(Progress { position, at: to, ended: Ended::Done });
             };
             if !take(change) {
-                return Some(Progress { place, at, ended: Ended::Refused });
+                return Some(Progress { position, at, ended: Ended::Refused });
             }
             if rest.peek().is_some_and(|next| next.at.index == change.at.index) {
-                // The place is relative to the entry before this one, not to the last entry that changed anything: a
-                // server that has not applied this entry must not resume here.
+                // This is the middle of an entry. Store the index before it, even if that entry changed nothing, so
+                // that a server must apply this entry before it resumes the watch.
                 let before = LogIndex(change.at.index.0 - 1);
-                let part = if place.index == before { place.part + 1 } else { 1 };
-                place = Place { index: before, part };
+                let part = if position.index == before { position.part + 1 } else { 1 };
+                position = Position { index: before, part };
             } else {
-                (place, at) = (Place { index: change.at.index, part: 0 }, change.at);
+                (position, at) = (Position { index: change.at.index, part: 0 }, change.at);
             }
         }
-        Some(Progress { place, at, ended: Ended::LimitReached })
+        Some(Progress { position, at, ended: Ended::LimitReached })
     }
 }

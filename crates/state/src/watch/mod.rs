@@ -8,7 +8,7 @@ mod awaited;
 mod changed_keys;
 mod changes;
 mod page;
-mod place;
+mod position;
 mod watcher;
 
 pub(crate) use awaited::AllAwaited;

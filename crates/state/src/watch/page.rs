@@ -47,7 +47,7 @@ pub struct WatchPage {
     /// Keys that expire up to this cluster time are absent, in milliseconds. The time belongs to `through` or, if that
     /// is `None`, to the last change sent.
     pub expired_ms: u64,
-    /// The place from which the watch can resume on any server, if `through` is `None`.
+    /// The position from which the watch can resume on any server, if `through` is `None`.
     pub next: Option<Bytes>,
 }
 

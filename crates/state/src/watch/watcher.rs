@@ -7,7 +7,7 @@ use raftmap_raft::LogIndex;
 
 use super::changes::{Change, ChangeKind, ChangeLog, Ended, Moment, map_prefix};
 use super::page::{Draft, WatchPage};
-use super::place::{self, Place, Sent};
+use super::position::{self, Position, Sent};
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::map_name::MapName;
@@ -26,7 +26,7 @@ pub struct Watcher {
     /// Which current records were sent.
     sent: Sent,
     /// The position in the change log up to which changes were sent.
-    place: Place,
+    position: Position,
     /// The last log index seen, and the time up to which keys had expired there.
     at: Moment,
     /// Whether the next page tells the client to discard what it has.
@@ -36,15 +36,15 @@ pub struct Watcher {
 impl Watcher {
     /// Returns `None` if [`WatchFrom::Place`] is invalid.
     pub fn new(watch: Watch) -> Option<Self> {
-        let (sent, place) = match watch.from {
-            WatchFrom::Entries => (Sent::Below(Bytes::new()), Place::default()),
-            WatchFrom::After(index) => (Sent::All, Place { index, part: 0 }),
-            WatchFrom::Place(bytes) => place::decode(bytes)?,
+        let (sent, position) = match watch.from {
+            WatchFrom::Records => (Sent::Below(Bytes::new()), Position::default()),
+            WatchFrom::After(index) => (Sent::All, Position { index, part: 0 }),
+            WatchFrom::Place(bytes) => position::decode(bytes)?,
         };
         let resets = sent == Sent::Below(Bytes::new());
         let Watch { keys_only, messages, .. } = watch;
         let (ranges, at) = (merged(watch.ranges).into(), Moment::default());
-        Some(Self { map: MapName::default(), ranges, keys_only, messages, sent, place, at, resets })
+        Some(Self { map: MapName::default(), ranges, keys_only, messages, sent, position, at, resets })
     }
 
     /// Watches `map` instead of the default map.
@@ -54,7 +54,7 @@ impl Watcher {
     }
 
     /// The watched ranges, in a form that distinguishes maps, for [`crate::ChangedKeys::since`].
-    pub fn interests(&self) -> Vec<KeyRange> {
+    pub fn qualified_ranges(&self) -> Vec<KeyRange> {
         if self.map.is_default() {
             return self.ranges.to_vec();
         }
@@ -74,30 +74,31 @@ impl Watcher {
     }
 
     /// The log index that a server must have applied before the watch can continue there.
-    pub fn awaits(&self) -> LogIndex {
-        if self.place.part > 0 { self.place.index.next() } else { self.place.index }
+    pub fn min_applied_index(&self) -> LogIndex {
+        if self.position.part > 0 { self.position.index.next() } else { self.position.index }
     }
 
     /// Whether the next page contains current records. Reading them from the engine may block.
-    pub fn reads_entries(&self) -> bool {
+    pub fn reads_records(&self) -> bool {
         self.sent != Sent::All
     }
 
     /// The moment up to which everything has been sent; `None` in the middle of records or of a log entry.
-    pub fn through(&self) -> Option<Moment> {
-        let is_complete = self.sent == Sent::All && self.place.part == 0;
-        is_complete.then_some(Moment { index: self.place.index, expired_ms: self.at.expired_ms })
+    pub fn sent_through(&self) -> Option<Moment> {
+        let is_complete = self.sent == Sent::All && self.position.part == 0;
+        is_complete.then_some(Moment { index: self.position.index, expired_ms: self.at.expired_ms })
     }
 
     /// Skips to `moment`. The caller knows that none of the watched keys has changed up to there.
-    pub fn pass(&mut self, moment: Moment) {
-        if self.through().is_some_and(|through| through.index <= moment.index) {
-            self.place = Place { index: moment.index, part: 0 };
+    pub fn skip_to(&mut self, moment: Moment) {
+        if self.sent_through().is_some_and(|through| through.index <= moment.index) {
+            self.position = Position { index: moment.index, part: 0 };
             self.update_time(moment);
         }
     }
 
-    /// Updates the expiry time. It takes the maximum, because some moments carry no expiry time.
+    /// Advances `self.at`. It takes the maximum of each field, because `expired_ms` is 0 in moments where it is
+    /// unknown.
     fn update_time(&mut self, Moment { index, expired_ms }: Moment) {
         self.at = Moment { index: self.at.index.max(index), expired_ms: self.at.expired_ms.max(expired_ms) };
     }
@@ -114,7 +115,7 @@ impl Watcher {
     ) -> Result<Option<WatchPage>, StateError> {
         let log = reader.changes();
         let mut draft = Draft::new(self.keys_only, bytes_max);
-        let is_complete = if self.reads_entries() {
+        let is_complete = if self.reads_records() {
             self.send_records(reader, &mut draft)?
         } else {
             let added = self.add_changes(log, log.applied(), &mut draft, true)?;
@@ -125,28 +126,28 @@ impl Watcher {
             added.is_some()
         };
         if !is_complete {
-            // Changes are missing, so the next pages send all records. This page is empty: the caller must first know
-            // that the next one reads from the engine.
+            // Changes are missing, so the next pages send all records. Return an empty page now: reading records may
+            // block, so the caller must first see that `reads_records` is true.
             draft = draft.to_empty();
             draft.expired_ms = log.applied().expired_ms;
-            // Keep the index: a server that has not applied it would return older records. Reset the expiry time: the
-            // time offset may have changed.
-            (self.sent, self.place.part, self.resets) = (Sent::Below(Bytes::new()), 0, true);
+            // Keep the index: a server that has not applied it would return older records. Reset `expired_ms`: the time
+            // offset may have changed.
+            (self.sent, self.position.part, self.resets) = (Sent::Below(Bytes::new()), 0, true);
             self.at = Moment::default();
         }
         Ok(Some(self.page(draft)))
     }
 
     fn page(&mut self, draft: Draft) -> WatchPage {
-        let through = self.through();
+        let through = self.sent_through();
         let expired_ms = self.at.expired_ms;
         WatchPage {
             reset: std::mem::take(&mut self.resets),
-            // A page that ends within a log entry has the expiry time of that entry.
+            // A page that ends within a log entry has the `expired_ms` of that entry.
             expired_ms: if through.is_some() { expired_ms } else { expired_ms.max(draft.expired_ms) },
             changes: draft.changes,
             through: through.map(|moment| moment.index),
-            next: through.is_none().then(|| place::encode(&self.sent, self.place)),
+            next: through.is_none().then(|| position::encode(&self.sent, self.position)),
         }
     }
 
@@ -161,7 +162,7 @@ impl Watcher {
     ) -> Result<Option<Ended>, StateError> {
         let (mut failed, mut was_dropped) = (None, false);
         loop {
-            let progress = log.read(self.place, to, |change| {
+            let progress = log.read(self.position, to, |change| {
                 was_dropped = change.kind == ChangeKind::MapDropped && change.key_in(&self.map).is_some();
                 if was_dropped {
                     return false;
@@ -177,7 +178,7 @@ impl Watcher {
             }
             // The records of a dropped map are gone without a change for each.
             let Some(progress) = progress.filter(|_| !was_dropped) else { return Ok(None) };
-            self.place = progress.place;
+            self.position = progress.position;
             self.update_time(progress.at);
             if progress.ended != Ended::LimitReached {
                 return Ok(Some(progress.ended));
@@ -203,13 +204,13 @@ impl Watcher {
 
     /// Makes the page end with a complete log entry. Only an entry that does not fit in a page is split.
     fn drop_partial_entry(&mut self, draft: &mut Draft) {
-        if self.place.part == 0 {
+        if self.position.part == 0 {
             return;
         }
-        let of_whole_entries = draft.changes.partition_point(|change| change.revision <= self.place.index);
+        let of_whole_entries = draft.changes.partition_point(|change| change.revision <= self.position.index);
         if of_whole_entries > 0 {
             draft.changes.truncate(of_whole_entries);
-            self.place = Place { index: self.at.index, part: 0 };
+            self.position = Position { index: self.at.index, part: 0 };
         }
     }
 
@@ -230,11 +231,11 @@ impl Watcher {
             let scan = Scan { start, end: end.clone(), keys_only: self.keys_only, ..Scan::default() };
             let mut cursor = reader.scan_map(&self.map, &scan)?;
             let at = Moment::new(cursor.revision, cursor.expiry, cursor.offset);
-            // Only the changes since the call above are added, so they may exceed the page limit.
+            // Catch up to the index of the scan. Ignore the page limit: few changes have happened since the call above.
             if !has_sent_nothing && self.add_changes(log, at, draft, false)?.is_none() {
                 return Ok(false);
             }
-            (self.place, self.at) = (Place { index: at.index, part: 0 }, at);
+            (self.position, self.at) = (Position { index: at.index, part: 0 }, at);
             let page = cursor.next_page(draft.bytes_left())?;
             self.sent = match page.records.last() {
                 Some(last) if page.more => Sent::Below([&last.key[..], &[0]].concat().into()),
@@ -249,7 +250,7 @@ impl Watcher {
         if self.has_sent_nothing() {
             // The ranges are empty, so there was nothing to read and everything has been sent.
             let at = log.applied();
-            (self.place, self.at) = (Place { index: at.index, part: 0 }, at);
+            (self.position, self.at) = (Position { index: at.index, part: 0 }, at);
         }
         self.sent = Sent::All;
         Ok(true)

@@ -23,7 +23,7 @@ proptest! {
             for (id, (conditions, first_step)) in awaited.iter().enumerate() {
                 if *first_step == number {
                     let conditions = Awaited::Conditions { map: MapName::default(), conditions: conditions.clone() };
-                    server.machine.await_for(id as u64, conditions).unwrap();
+                    server.machine.subscribe(id as u64, conditions).unwrap();
                 }
             }
             time_ms += elapsed_ms;
@@ -38,12 +38,12 @@ proptest! {
                 *first_step <= number && view.meets(&MapName::default(), conditions).unwrap()
             };
             let expected: Vec<u64> = (0..).zip(&awaited).filter(|(_, wait)| holds(wait)).map(|(id, _)| id).collect();
-            prop_assert_eq!(server.machine.reached(), expected);
+            prop_assert_eq!(server.machine.satisfied(), expected);
         }
         for id in 0..awaited.len() as u64 {
-            server.machine.forget(id);
+            server.machine.unsubscribe(id);
         }
-        prop_assert!(server.machine.reached().is_empty() && server.machine.awaited().is_empty());
+        prop_assert!(server.machine.satisfied().is_empty() && server.machine.awaited().is_empty());
     }
 }
 
@@ -53,13 +53,13 @@ fn a_write_with_a_final_outcome_need_not_wait() {
     let limits = SessionLimits { idle_expiry_ms: 1_000, ..SessionLimits::default() };
     let session = server.open_session(limits);
     let first = tag(session, 1);
-    server.machine.await_for(1, Awaited::Outcome(first)).unwrap();
-    server.machine.await_for(2, Awaited::Outcome(tag(session, 2))).unwrap();
-    assert_eq!(server.machine.reached(), [0; 0]);
+    server.machine.subscribe(1, Awaited::Outcome(first)).unwrap();
+    server.machine.subscribe(2, Awaited::Outcome(tag(session, 2))).unwrap();
+    assert_eq!(server.machine.satisfied(), [0; 0]);
     server.run(&at(100, tagged(put("a", "1"), first))).unwrap();
-    assert_eq!(server.machine.reached(), [1]);
-    server.machine.await_for(3, Awaited::Outcome(first)).unwrap();
+    assert_eq!(server.machine.satisfied(), [1]);
+    server.machine.subscribe(3, Awaited::Outcome(first)).unwrap();
     let unknown = raftmap_state::SessionId(session.0 + 1);
-    server.machine.await_for(4, Awaited::Outcome(tag(unknown, 1))).unwrap();
-    assert_eq!(server.machine.reached(), [1, 3, 4]);
+    server.machine.subscribe(4, Awaited::Outcome(tag(unknown, 1))).unwrap();
+    assert_eq!(server.machine.satisfied(), [1, 3, 4]);
 }

@@ -7,8 +7,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_state::{
-    Answer, Body, Command, Condition, Delete, Digest, ElementChanges, Engine, Expected, Get, Introduction,
-    MapName, MemoryEngine, Operation, Outcome, Put, PutEntry, Record, Refusal, Scan, SessionId,
+    Answer, Body, Command, Condition, Delete, Digest, ElementChanges, Engine, Expected, Get, MapName,
+    MemberAddress, MemoryEngine, Operation, Outcome, Put, PutEntry, Record, Refusal, Scan, SessionId,
     SessionLimits, SessionTag, StateMachine, Txn, Write, WriteRequest,
 };
 
@@ -57,10 +57,10 @@ pub(crate) fn record(key: &str, value: &str, revision: u64) -> Record {
 }
 
 /// The addresses of a server.
-pub(crate) fn introduction(id: u64, replaces: Option<u64>) -> Introduction {
+pub(crate) fn member_address(id: u64, replaces: Option<u64>) -> MemberAddress {
     let address = |port: &str| format!("a:{port}");
     let (peer_address, client_address) = (address("1"), address("2"));
-    Introduction { node_id: NodeId(id), peer_address, client_address, replaces: replaces.map(NodeId) }
+    MemberAddress { node_id: NodeId(id), peer_address, client_address, replaces: replaces.map(NodeId) }
 }
 
 pub(crate) fn tag(session_id: SessionId, sequence: u64) -> SessionTag {

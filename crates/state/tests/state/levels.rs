@@ -162,7 +162,7 @@ fn new_features_of_a_transaction_change_its_kind() {
     assert_eq!(levels_of(vec![], vec![], vec![add()]), new);
     let publish = Operation::Publish(PublishEntry { key: bytes("a"), value: bytes("1") });
     assert_eq!(levels_of(vec![], vec![publish], vec![]), new);
-    // Neither may be encoded as the other.
+    // Decoding refuses a transaction with new features under the old kind, and one without them under the new kind.
     for (request, kind) in [(txn(vec![], vec![add()], vec![]), 3), (txn(vec![], vec![], vec![]), 11)] {
         let mut command = timeless(write(request)).encode().to_vec();
         command[1] = kind;

@@ -177,13 +177,13 @@ fn awaited_conditions_apply_to_one_map() {
     };
     server.run(&timeless(write_to("a", put("lock", "1")))).unwrap();
     for (number, map) in (1..).zip(["", "a", "b"]) {
-        server.machine.await_for(number, absent(map)).unwrap();
+        server.machine.subscribe(number, absent(map)).unwrap();
     }
-    assert_eq!(server.machine.reached(), [1, 3]);
+    assert_eq!(server.machine.satisfied(), [1, 3]);
     server.run(&timeless(write_to("b", put("lock", "1")))).unwrap();
-    assert_eq!(server.machine.reached(), [1]);
+    assert_eq!(server.machine.satisfied(), [1]);
     server.run(&timeless(write_to("a", WriteRequest::DropMap))).unwrap();
-    assert_eq!(server.machine.reached(), [1, 2]);
+    assert_eq!(server.machine.satisfied(), [1, 2]);
 }
 
 /// The number of maps is limited, so empty ones must soon stop counting.

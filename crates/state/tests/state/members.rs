@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use raftmap_raft::{LogIndex, Membership, NodeId, Payload};
-use raftmap_state::{Answer, Body, Introduction, Member, Refusal};
+use raftmap_state::{Answer, Body, Member, MemberAddress, Refusal};
 
-use crate::common::{Server, introduction, timeless};
+use crate::common::{Server, member_address, timeless};
 
 #[test]
 fn members_are_recorded_once_and_contradictions_are_refused() {
@@ -25,20 +25,20 @@ fn members_are_recorded_once_and_contradictions_are_refused() {
     assert_eq!(reader.member(NodeId(3)).unwrap(), None);
 }
 
-fn introduce(server: &mut Server<impl raftmap_state::Engine>, introduction: Introduction) {
-    let answer = server.run(&timeless(Body::IntroduceMember(introduction)));
+fn introduce(server: &mut Server<impl raftmap_state::Engine>, member_address: MemberAddress) {
+    let answer = server.run(&timeless(Body::IntroduceMember(member_address)));
     assert_eq!(answer, Ok(Answer::Done));
 }
 
 #[test]
 fn the_latest_addresses_of_a_member_replace_earlier_ones() {
     let mut server = Server::in_memory();
-    introduce(&mut server, introduction(4, Some(2)));
-    introduce(&mut server, introduction(3, None));
-    let moved = Introduction { client_address: "b:2".to_owned(), ..introduction(4, None) };
+    introduce(&mut server, member_address(4, Some(2)));
+    introduce(&mut server, member_address(3, None));
+    let moved = MemberAddress { client_address: "b:2".to_owned(), ..member_address(4, None) };
     introduce(&mut server, moved.clone());
     let reader = server.machine.reader();
-    assert_eq!(reader.introductions().unwrap(), (LogIndex(3), vec![introduction(3, None), moved]));
+    assert_eq!(reader.member_addresses().unwrap(), (LogIndex(3), vec![member_address(3, None), moved]));
 }
 
 /// The ID of a removed server must not be reused.
@@ -51,23 +51,23 @@ fn removed_members_are_recorded_but_their_addresses_are_not() {
         server.catch_up(1);
     };
     let mut server = Server::in_memory();
-    introduce(&mut server, introduction(4, Some(2)));
+    introduce(&mut server, member_address(4, Some(2)));
     change(&mut server, &[1, 2, 3], &[], &[4]);
     change(&mut server, &[1, 3, 4], &[1, 2, 3], &[]);
     assert_eq!(server.machine.reader().removed().unwrap(), [], "both sets of voters are current");
     change(&mut server, &[1, 3, 4], &[], &[]);
     assert_eq!(server.machine.reader().removed().unwrap(), [NodeId(2)]);
     assert_eq!(
-        server.machine.reader().introductions().unwrap(),
-        (LogIndex(1), vec![introduction(4, Some(2))])
+        server.machine.reader().member_addresses().unwrap(),
+        (LogIndex(1), vec![member_address(4, Some(2))])
     );
 
     change(&mut server, &[1, 3], &[1, 3, 4], &[]);
     change(&mut server, &[1, 3], &[], &[]);
-    introduce(&mut server, introduction(4, None));
+    introduce(&mut server, member_address(4, None));
     assert_eq!(server.machine.reader().removed().unwrap(), [NodeId(2), NodeId(4)]);
     assert_eq!(
-        server.machine.reader().introductions().unwrap(),
+        server.machine.reader().member_addresses().unwrap(),
         (LogIndex(0), vec![]),
         "a removed member gets no addresses again"
     );

@@ -8,15 +8,15 @@ use proptest::prelude::*;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_state::validate::{InvalidRequest, KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
 use raftmap_state::{
-    Body, Code, Command, Condition, DecodeError, Delete, Engine, EngineError, Expected, Get, Introduction,
-    KeyRange, MapName, Member, MemoryEngine, MemorySnapshot, NewSession, Operation, Put, PutEntry, Refusal,
-    RowChange, Scan, SessionId, SessionLimits, SessionTag, StateError, StateMachine, TimeOffset,
+    Body, Code, Command, Condition, DecodeError, Delete, Engine, EngineError, Expected, Get, KeyRange,
+    MapName, Member, MemberAddress, MemoryEngine, MemorySnapshot, NewSession, Operation, Put, PutEntry,
+    Refusal, RowChange, Scan, SessionId, SessionLimits, SessionTag, StateError, StateMachine, TimeOffset,
     TraceContext, Txn, Watch, Write, WriteRequest,
 };
 
 use crate::common::{
     ANSWER_BYTES_MAX, SMALL_SESSIONS, Server, at, bytes, condition, content_digest, delete, entry,
-    entry_with_ttl, introduction, map_name, open, put, tag, tagged, timeless, txn, write,
+    entry_with_ttl, map_name, member_address, open, put, tag, tagged, timeless, txn, write,
 };
 
 fn hex(bytes: &[u8]) -> String {
@@ -77,8 +77,8 @@ fn one_of_each() -> Vec<(Command, &'static str)> {
             timeless(Body::RecordMember(member)),
             "01 06 00 03 00000000000000000000000000000001 02000000000000000000000000000000",
         ),
-        (timeless(Body::IntroduceMember(introduction(4, Some(2)))), "01 07 00 04 03613a31 03613a32 02"),
-        (timeless(Body::IntroduceMember(introduction(4, None))), "01 07 00 04 03613a31 03613a32 00"),
+        (timeless(Body::IntroduceMember(member_address(4, Some(2)))), "01 07 00 04 03613a31 03613a32 02"),
+        (timeless(Body::IntroduceMember(member_address(4, None))), "01 07 00 04 03613a31 03613a32 00"),
         (at(127, Body::RaiseLevel(2)), "01 08 01 7f 02"),
         (at(127, Body::Scan), "01 09 01 7f"),
         (at(127, Body::SetTimeOffset(TimeOffset(-2))), "01 0d 01 7f feffffffffffffff"),
@@ -230,11 +230,14 @@ fn a_command_that_violates_the_fixed_limits_stops_the_server() {
             ..NEW_SESSION
         }),
         Body::RecordMember(member),
-        Body::IntroduceMember(introduction(0, None)),
-        Body::IntroduceMember(introduction(4, Some(4))),
-        Body::IntroduceMember(Introduction { peer_address: String::new(), ..introduction(4, None) }),
-        Body::IntroduceMember(Introduction { client_address: "a b:1".to_owned(), ..introduction(4, None) }),
-        Body::IntroduceMember(Introduction { client_address: "a".repeat(301), ..introduction(4, None) }),
+        Body::IntroduceMember(member_address(0, None)),
+        Body::IntroduceMember(member_address(4, Some(4))),
+        Body::IntroduceMember(MemberAddress { peer_address: String::new(), ..member_address(4, None) }),
+        Body::IntroduceMember(MemberAddress {
+            client_address: "a b:1".to_owned(),
+            ..member_address(4, None)
+        }),
+        Body::IntroduceMember(MemberAddress { client_address: "a".repeat(301), ..member_address(4, None) }),
     ];
     for body in impossible {
         let error = error_at(Payload::Command(timeless(body.clone()).encode()));

@@ -72,7 +72,7 @@ impl Client {
                 self.take(page, history);
             }
             None => {
-                let moment = self.watcher.through().unwrap();
+                let moment = self.watcher.sent_through().unwrap();
                 assert_eq!(moment.index, machine.applied().index, "it is up to date");
                 self.compare(moment.index, moment.expired_ms, history);
             }
@@ -129,7 +129,7 @@ impl Client {
         let from = match (&self.next, self.through) {
             (Some(next), _) => WatchFrom::Place(next.clone()),
             (None, Some(through)) if !self.resets => WatchFrom::After(through),
-            _ => WatchFrom::Entries,
+            _ => WatchFrom::Records,
         };
         let ranges = self.ranges.clone();
         self.watcher = Watcher::new(Watch { ranges, messages: true, from, ..Watch::default() }).unwrap();
@@ -215,7 +215,7 @@ fn run(steps: Vec<Step>, kept: [usize; 2], lag: usize) {
                 let (client, machine) = (&mut clients[client], &mut machines[which]);
                 let applied = usize::try_from(machine.applied().index.0).unwrap();
                 // The second server lags, unless the client waits for it.
-                let awaited = usize::try_from(client.watcher.awaits().0).unwrap();
+                let awaited = usize::try_from(client.watcher.min_applied_index().0).unwrap();
                 let to = (server.log.len() - which * lag.min(server.log.len())).max(awaited).max(applied);
                 if applied < to {
                     machine.apply(&server.log[applied..to]).unwrap();
@@ -326,7 +326,7 @@ fn a_watch_that_stops_within_an_entry_resumes_only_where_it_is_applied() {
     assert_eq!((page.changes.len(), page.through), (1, None));
     let from = WatchFrom::Place(page.next.unwrap());
     let resumed = Watcher::new(Watch { from, ..Watch::default() }).unwrap();
-    assert_eq!(resumed.awaits(), LogIndex(3));
+    assert_eq!(resumed.min_applied_index(), LogIndex(3));
 }
 
 #[test]
@@ -385,7 +385,7 @@ fn a_watch_without_changes_reports_the_expiry_time() {
     server.run(&at(100, write(put_with_ttl("a", "1", 50)))).unwrap();
     let mut watcher = watcher_after(1);
     assert_eq!(watcher.next(&server.machine.reader(), u64::MAX).unwrap(), None);
-    assert_eq!(watcher.through(), Some(Moment { index: LogIndex(1), expired_ms: 100 }));
+    assert_eq!(watcher.sent_through(), Some(Moment { index: LogIndex(1), expired_ms: 100 }));
 }
 
 /// Changes are read in batches of a thousand, so that applying entries does not have to wait for long.

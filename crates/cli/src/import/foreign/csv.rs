@@ -149,7 +149,7 @@ pub(in crate::import) fn third_column(number: u64) -> ForeignError {
 
 /// The lines that are not empty, and how many are above each.
 fn rows(head: &[u8]) -> impl Iterator<Item = (usize, &[u8])> {
-    let lines = text::without_mark(head).split(|byte| *byte == b'\n').enumerate();
+    let lines = text::strip_bom(head).split(|byte| *byte == b'\n').enumerate();
     lines
         .filter(|(_, line)| line.iter().any(|byte| !byte.is_ascii_whitespace() && !SEPARATORS.contains(byte)))
 }
@@ -201,8 +201,8 @@ fn header(number: u64, line: &[u8]) -> Result<(u8, Vec<String>), ForeignError> {
 /// Explains an unreadable row. Usually, an older spreadsheet saved it in another encoding.
 fn invalid_text(error: csv::Error, line_offset: u64) -> ForeignError {
     match error.kind() {
-        ErrorKind::Utf8 { pos: Some(place), .. } => {
-            ForeignError::Line(place.line() + line_offset, NOT_UTF8.to_owned())
+        ErrorKind::Utf8 { pos: Some(position), .. } => {
+            ForeignError::Line(position.line() + line_offset, NOT_UTF8.to_owned())
         }
         _ => error.into(),
     }

@@ -79,10 +79,10 @@ pub(super) fn convert(
 /// The byte offset of the closing quote.
 fn closing(text: &str, quote: char) -> Option<usize> {
     let mut is_escaped = false;
-    text.char_indices().find_map(|(place, letter)| {
+    text.char_indices().find_map(|(offset, letter)| {
         let is_end = letter == quote && !is_escaped;
         is_escaped = quote == '"' && letter == '\\' && !is_escaped;
-        is_end.then_some(place)
+        is_end.then_some(offset)
     })
 }
 

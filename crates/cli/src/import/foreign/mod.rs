@@ -39,12 +39,12 @@ impl Conversion<'_> {
         output: &mut impl Write,
     ) -> Result<LeftOut, ForeignError> {
         let start = input.fill_buf()?;
-        let mark = start.len() - text::without_mark(start).len();
+        let mark = start.len() - text::strip_bom(start).len();
         input.consume(mark);
         let mut output = NumberedLines { output, number: 1, has_keys: false, has_values: false };
         let mut left_out = LeftOut::default();
         let lines = &mut output;
-        let is_object = text::without_mark(self.head).trim_ascii_start().starts_with(b"{");
+        let is_object = text::strip_bom(self.head).trim_ascii_start().starts_with(b"{");
         match self.format {
             InputFormat::Csv => Table::find(self.head)?.convert(input, lines)?,
             InputFormat::Sheet => Table::find_tabs(self.head).convert(input, lines)?,

@@ -107,7 +107,7 @@ impl World {
     pub(crate) async fn form(&mut self) {
         self.start_all().await.unwrap();
         for id in self.ids() {
-            self.status_when(id, "ready", |status| status.trouble.is_empty()).await;
+            self.status_when(id, "ready", |status| status.problem.is_empty()).await;
         }
     }
 

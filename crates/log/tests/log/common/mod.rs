@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use raftmap_log::{
-    Disk, FoundingMember, Identity, Log, LogOptions, MemDisk, MemDiskOptions, OpenError, Recovered,
+    Disk, Identity, Log, LogOptions, MemDisk, MemDiskOptions, OpenError, Recovered, ServerAddresses,
 };
 use raftmap_raft::{
     Base, Entry, HardState, LogIndex, LogPosition, Membership, NodeId, Payload, StateId, Term, Write, WriteId,
@@ -17,8 +17,8 @@ use raftmap_raft::{
 
 pub(crate) const BLOCK: u64 = 4096;
 
-pub(crate) fn member(id: u64) -> FoundingMember {
-    FoundingMember {
+pub(crate) fn member(id: u64) -> ServerAddresses {
+    ServerAddresses {
         node: NodeId(id),
         peer_address: format!("10.0.0.{id}:7001"),
         client_address: format!("10.0.0.{id}:7000"),

@@ -284,7 +284,7 @@ fn create(path: &Path, content: &str, mode: u32) -> Result<(), CertsError> {
     let create = || {
         let mut file = OutFile::create(path, false)?.with_mode(mode)?;
         file.write(content.as_bytes())?;
-        file.place()
+        file.commit()
     };
     create().map_err(|error| match error {
         OutFileError::Exists(_) | OutFileError::InUse(_) => CertsError::Exists(path.to_owned()),

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use raftmap_client::as_dates;
+use raftmap_client::explain_certificate_dates;
 use rustls::client::danger::HandshakeSignatureValid;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
@@ -40,7 +40,8 @@ impl LoggingVerifier {
             return;
         }
         let client = Identity::of_certificate(leaf).map(|it| it.role.to_string()).unwrap_or_default();
-        let reason = as_dates(&error.to_string(), "its", "this server's").unwrap_or_default();
+        let reason =
+            explain_certificate_dates(&error.to_string(), "its", "this server's").unwrap_or_default();
         // `Repeats` ignores ASCII digits, but names may differ only in their digits.
         let name: String =
             client.chars().map(|letter| letter.to_digit(10).map_or(letter, full_width_digit)).collect();

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use raftmap_client::as_dates;
+use raftmap_client::explain_certificate_dates;
 use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::{self, PemObject};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
@@ -220,7 +220,7 @@ impl Credentials {
 }
 
 fn untrusted(error: &rustls::Error) -> String {
-    as_dates(&error.to_string(), "the", "this machine's")
+    explain_certificate_dates(&error.to_string(), "the", "this machine's")
         .unwrap_or_else(|| format!("the certificate was not issued by a CA in ca.pem: {error}"))
 }
 

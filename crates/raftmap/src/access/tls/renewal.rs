@@ -10,7 +10,7 @@ use std::future::pending;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap_client::as_dates;
+use raftmap_client::explain_certificate_dates;
 use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, UnixTime};
 use rustls::server::danger::ClientCertVerifier;
@@ -208,7 +208,7 @@ impl Trust {
                 let whose = Identity::of_certificate(leaf)
                     .map_or_else(|_| String::new(), |it| format!(" of {}", it.role));
                 let error = error.to_string();
-                let reason = as_dates(&error, "the", "this server's").unwrap_or(error);
+                let reason = explain_certificate_dates(&error, "the", "this server's").unwrap_or(error);
                 return format!("the certificate{whose} is no longer trusted: {reason}");
             }
         }

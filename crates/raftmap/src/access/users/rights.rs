@@ -356,8 +356,8 @@ impl fmt::Display for Prefixes {
             return f.write_str("every key");
         }
         f.write_str("keys that begin with ")?;
-        for (place, prefix) in shown.iter().take(SHOWN_MAX).enumerate() {
-            let comma = if place > 0 { ", " } else { "" };
+        for (index, prefix) in shown.iter().take(SHOWN_MAX).enumerate() {
+            let comma = if index > 0 { ", " } else { "" };
             write!(f, "{comma}{}", Quoted(prefix))?;
         }
         let all = shown.len() <= SHOWN_MAX && self.parts.iter().all(|part| part.len() <= SHOWN_MAX);

@@ -109,14 +109,15 @@ fn check_identity(stopped: &Stopped, report: &mut CheckReport) {
 }
 
 fn check_hard_state(examined: &ExaminedHardState, report: &mut CheckReport) {
-    let ExaminedHardState { hard_state, reached, unreadable } = examined;
+    let ExaminedHardState { hard_state, highest_index, unreadable } = examined;
     let vote = hard_state.vote.map_or_else(|| "no vote".to_owned(), |node| format!("vote for server {node}"));
     let text = format!("term {}, {vote}", hard_state.term);
     if hard_state.damaged {
-        let reached =
-            reached.map_or_else(String::new, |reached| format!(" (it reached at least index {reached})"));
+        let highest_index = highest_index.map_or_else(String::new, |highest_index| {
+            format!(" (it reached at least index {highest_index})")
+        });
         let text = format!(
-            "{text}; the log lost entries{reached}: the server does not vote until a leader has sent them \
+            "{text}; the log lost entries{highest_index}: the server does not vote until a leader has sent them \
              again"
         );
         return report.add("hard state", Finding::Damaged, text);

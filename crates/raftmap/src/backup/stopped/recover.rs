@@ -202,7 +202,7 @@ impl Survivor {
             reaches.index, summary.digest
         );
         fence(&RealDisk, self.dir(), &reason)?;
-        out.place()?;
+        out.commit()?;
         Ok(summary)
     }
 }

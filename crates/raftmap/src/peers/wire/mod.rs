@@ -135,7 +135,7 @@ fn refusal_into_wire(Refusal { mut reason, kind }: Refusal) -> peer::Refusal {
         RefusalKind::DataLost { unused_id, applied } => {
             peer::Refusal { data_lost: true, unused_id: unused_id.0, applied_index: applied.0, ..refusal }
         }
-        RefusalKind::Unfit | RefusalKind::Removed => refusal,
+        RefusalKind::Temporary | RefusalKind::Removed => refusal,
     }
 }
 
@@ -146,7 +146,7 @@ fn refusal_from_wire(refusal: &peer::Refusal) -> Refusal {
             let (unused_id, applied) = (NodeId(refusal.unused_id), LogIndex(refusal.applied_index));
             RefusalKind::DataLost { unused_id, applied }
         }
-        _ => RefusalKind::Unfit,
+        _ => RefusalKind::Temporary,
     };
     Refusal { reason: printable(&refusal.reason), kind }
 }

@@ -330,7 +330,7 @@ fn formation_messages_are_encoded_beside_the_other_messages() {
 #[test]
 fn a_refusal_keeps_its_kind() {
     let lost = RefusalKind::DataLost { unused_id: NodeId(4), applied: LogIndex(5) };
-    for kind in [RefusalKind::Unfit, RefusalKind::Removed, lost] {
+    for kind in [RefusalKind::Temporary, RefusalKind::Removed, lost] {
         let refusal = Frame::Refusal(crate::peers::Refusal { reason: "why".to_owned(), kind });
         assert_eq!(round_trip(refusal.clone()), Ok(refusal));
     }

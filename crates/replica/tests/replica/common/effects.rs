@@ -26,19 +26,21 @@ impl Cluster {
                     server.misapply(&mut entries);
                     let applied = server.worker.apply(&entries).unwrap();
                     server.events.push_back(applied);
-                    let scan = server.worker.take_scan().filter(|_| server.scans);
+                    let scan = server.worker.take_integrity_scan().filter(|_| server.scans);
                     server.events.extend(scan.map(|mut scan| {
                         let index = scan.at().index;
                         match scan.advance(u64::MAX) {
-                            Ok(digest) => Event::Scanned(StateDigest { index, digest: digest.unwrap().0 }),
-                            Err(error) => Event::ScanFailed { index, reason: error.to_string() },
+                            Ok(digest) => {
+                                Event::IntegrityScanDone(StateDigest { index, digest: digest.unwrap().0 })
+                            }
+                            Err(error) => Event::IntegrityScanFailed { index, reason: error.to_string() },
                         }
                     }));
                 }
-                Effect::Await { number, awaited } => {
-                    server.events.push_back(server.worker.await_for(number, awaited).unwrap());
+                Effect::Subscribe { number, awaited } => {
+                    server.events.push_back(server.worker.subscribe(number, awaited).unwrap());
                 }
-                Effect::Forget { number } => server.worker.forget(number),
+                Effect::Unsubscribe { number } => server.worker.unsubscribe(number),
                 Effect::PersistState => {
                     let position = server.worker.machine().persist().unwrap();
                     server.events.push_back(Event::StatePersisted(position.index));
@@ -79,7 +81,9 @@ impl Cluster {
                     server.founders = founders;
                     server.events.push_back(Event::FormationStored);
                 }
-                Effect::Locate { introductions, removed: _, index: _ } => server.located = introductions,
+                Effect::UpdateAddresses { member_addresses, removed: _, index: _ } => {
+                    server.member_addresses = member_addresses
+                }
                 Effect::Stop { reason, replace_by } => {
                     server.stopped = Some(reason);
                     server.replace_by = replace_by;

@@ -7,7 +7,7 @@ mod server;
 
 use raftmap_raft::NodeId;
 use raftmap_replica::Event;
-use raftmap_state::{Introduction, LEVEL, Member};
+use raftmap_state::{LEVEL, Member, MemberAddress};
 
 pub(crate) use self::cluster::Cluster;
 pub(crate) use self::requests::{Completion, change, put, put_with_ttl};
@@ -23,9 +23,9 @@ pub(crate) fn member(id: u64) -> Member {
 }
 
 /// The request to add a server.
-pub(crate) fn introduction(id: u64, replaces: Option<u64>) -> Introduction {
+pub(crate) fn member_address(id: u64, replaces: Option<u64>) -> MemberAddress {
     let (peer_address, client_address) = (format!("host-{id}:7001"), format!("host-{id}:7000"));
-    Introduction { node_id: NodeId(id), peer_address, client_address, replaces: replaces.map(NodeId) }
+    MemberAddress { node_id: NodeId(id), peer_address, client_address, replaces: replaces.map(NodeId) }
 }
 
 /// Connects a server of the current version.

@@ -12,7 +12,7 @@ use raftmap_replica::{
     Event, LogSize, Notice, Replica, ReplicaConfig, Serves, StateHealth, StateView, StateWorker,
 };
 use raftmap_state::{
-    Body, Command, Engine, Introduction, MemoryEngine, Snapshot as _, StateMachine, WriteRequest,
+    Body, Command, Engine, MemberAddress, MemoryEngine, Snapshot as _, StateMachine, WriteRequest,
 };
 
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS, member};
@@ -34,7 +34,7 @@ pub(crate) struct Server {
     /// The stored data directories with which the cluster formed.
     pub(crate) founders: Option<FormationRecord>,
     /// The latest known addresses of the servers.
-    pub(crate) located: Vec<Introduction>,
+    pub(crate) member_addresses: Vec<MemberAddress>,
     /// Whether the next write gets another result than on other servers.
     pub(crate) misapplies: bool,
     /// Whether to carry out scans. If not, they are skipped as if another one were running.
@@ -85,7 +85,7 @@ impl Server {
             stopped: None,
             replace_by: None,
             founders: None,
-            located: Vec::new(),
+            member_addresses: Vec::new(),
             misapplies: false,
             scans: true,
             engine,
@@ -126,7 +126,7 @@ impl Server {
             ..Restored::default()
         };
         for (number, _) in self.worker.machine().awaited() {
-            self.worker.forget(number);
+            self.worker.unsubscribe(number);
         }
         self.config.level = level;
         self.config.raft.seed |= 1 << 32;

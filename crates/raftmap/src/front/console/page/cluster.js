@@ -66,10 +66,10 @@ function memberOf(id, { by, leader, own, led, seen }) {
   const isHeard = own !== null || (led !== null && !(isAway && number(led.lastLogIndex) === 0));
   const said = (value) => (own ? number(value) : null);
   // A server's own status takes precedence. If it is disconnected, another server reports the reason.
-  const trouble = own?.trouble ?? (isAway ? judge.trouble : undefined);
+  const problem = own?.problem ?? (isAway ? judge.problem : undefined);
   const notesOfMember = () => {
-    if (!own && !led && !trouble) return null;
-    const words = { ...told, damaged: (own ?? led ?? {}).damaged, lag: led?.lag, needsSnapshot: led?.needsSnapshot, trouble };
+    if (!own && !led && !problem) return null;
+    const words = { ...told, damaged: (own ?? led ?? {}).damaged, lag: led?.lag, needsSnapshot: led?.needsSnapshot, problem };
     return notesOf(words, { isAway, isOwn: id === by });
   };
   return {
@@ -107,7 +107,7 @@ function notesOf(told, { isAway, isOwn }) {
   else if (told.stateLost) note('state lost', 'answers no reads until it has installed a snapshot');
   else if (told.needsSnapshot) note('installs a snapshot', 'the entries that it needs are no longer in the log', false);
   if (told.diskNearlyFull) note('disk nearly full', 'free some space or delete keys: the leader rejects writes that need space');
-  if (told.trouble && !told.stateLost && !told.statesDiffer) note(isAway ? 'no connection' : 'not ready', told.trouble);
+  if (told.problem && !told.stateLost && !told.statesDiffer) note(isAway ? 'no connection' : 'not ready', told.problem);
   if (told.role === 'LEARNER') note('learner', 'becomes a voter when it has caught up', false);
   if (isOwn && told.role !== 'LEARNER' && told.role !== 'VOTER') note('not a member', 'add it with `raftmap member add`', false);
   if (!isAway && number(told.lag) >= LAG_NOTED) note('lagging', 'it is catching up', false);

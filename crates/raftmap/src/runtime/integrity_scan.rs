@@ -18,7 +18,7 @@ use super::inbox::Inbox;
 const STEP_BYTES: u64 = 256 << 10;
 
 /// Runs integrity scans, one at a time.
-pub(crate) struct Scanner {
+pub(crate) struct IntegrityScanner {
     pub(crate) inbox: Inbox,
     pub(crate) failstop: Failstop,
     pub(crate) bytes_per_second: u64,
@@ -31,7 +31,7 @@ pub(crate) struct Running {
     thread: JoinHandle<()>,
 }
 
-impl Scanner {
+impl IntegrityScanner {
     /// Starts a scan of the state and its files. It is skipped if the previous one is still running.
     ///
     /// # Errors
@@ -107,10 +107,10 @@ fn read(
                 let took = began.elapsed();
                 tracing::info!(%index, ?took, "integrity scan: all rows read, comparing with other servers");
                 metrics::histogram!("raftmap_scan_seconds").record(took);
-                return Ok(Some(Event::Scanned(StateDigest { index, digest: digest.0 })));
+                return Ok(Some(Event::IntegrityScanDone(StateDigest { index, digest: digest.0 })));
             }
             Err(error) if error.is_damage() => {
-                return Ok(Some(Event::ScanFailed { index, reason: with_causes(&error) }));
+                return Ok(Some(Event::IntegrityScanFailed { index, reason: with_causes(&error) }));
             }
             Err(error) => return Err(StateError::from(error).into()),
         }

@@ -109,8 +109,8 @@ fn a_scan_in_the_middle_of_a_batch_covers_the_state_at_its_entry() {
         for batch in batches {
             worker.apply(batch).unwrap();
         }
-        let mut scan = worker.take_scan().expect("a scan was requested");
-        assert!(worker.take_scan().is_none());
+        let mut scan = worker.take_integrity_scan().expect("a scan was requested");
+        assert!(worker.take_integrity_scan().is_none());
         (scan.at().index, scan.advance(u64::MAX).unwrap().unwrap())
     };
     let whole = scan_of(&[&entries]);
@@ -136,7 +136,10 @@ fn scans_wait_until_all_members_support_them() {
 fn rows_that_cannot_be_read_are_replaced() {
     let (mut cluster, _, followers) = scanned(3);
     let wrong = followers[0];
-    cluster.event(wrong, Event::ScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() });
+    cluster.event(
+        wrong,
+        Event::IntegrityScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() },
+    );
     cluster.until("it is replaced", |cluster| is_replaced(cluster, wrong));
     assert_eq!(read_key(&mut cluster, wrong), right_value());
 }
@@ -144,7 +147,10 @@ fn rows_that_cannot_be_read_are_replaced() {
 #[test]
 fn a_single_server_with_unreadable_rows_exits_with_advice() {
     let (mut cluster, leader, _) = scanned(1);
-    cluster.event(leader, Event::ScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() });
+    cluster.event(
+        leader,
+        Event::IntegrityScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() },
+    );
     cluster.settle();
     let stopped = cluster.nodes[&leader].stopped.clone().expect("the server exits");
     assert!(stopped.contains("restore a backup") && stopped.contains("a checksum is wrong"), "{stopped}");
@@ -156,12 +162,17 @@ fn the_last_valid_state_is_kept() {
     let (mut cluster, leader, followers) = scanned(3);
     cluster.nodes.values_mut().for_each(|server| server.serves.snapshots = false);
     for id in &followers {
-        cluster
-            .event(*id, Event::ScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() });
+        cluster.event(
+            *id,
+            Event::IntegrityScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() },
+        );
     }
     cluster.pass(1_000);
     assert!(followers.iter().all(|id| cluster.nodes[id].replica.status().state == StateHealth::Quarantined));
-    cluster.event(leader, Event::ScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() });
+    cluster.event(
+        leader,
+        Event::IntegrityScanFailed { index: LogIndex(2), reason: "a checksum is wrong".to_owned() },
+    );
     cluster.settle();
     let stopped = cluster.nodes[&leader].stopped.clone().expect("the server exits");
     assert!(stopped.contains("no server with a copy is connected"), "{stopped}");
@@ -178,8 +189,8 @@ fn a_scan_of_a_replaced_state_is_ignored() {
     cluster.until("the corruption is found", |cluster| was_quarantined(cluster, wrong));
     let index = cluster.nodes[&wrong].worker.view().applied;
     let notices_before = cluster.nodes[&wrong].notices.len();
-    cluster.event(wrong, Event::Scanned(StateDigest { index, digest: 7 }));
-    cluster.event(wrong, Event::ScanFailed { index, reason: "it is gone".to_owned() });
+    cluster.event(wrong, Event::IntegrityScanDone(StateDigest { index, digest: 7 }));
+    cluster.event(wrong, Event::IntegrityScanFailed { index, reason: "it is gone".to_owned() });
     cluster.settle();
     assert_eq!(cluster.nodes[&wrong].notices.len(), notices_before);
 }

@@ -1,5 +1,5 @@
 //! Classifies the blocks that recovery reads. These are pure functions of the bytes. The crate's documentation defines
-//! *batch*, *mark*, *generation* and *place*.
+//! *batch*, *mark*, *generation* and *block number*.
 //!
 //! [`batch_at`] checks whether there is a valid batch or mark at the expected position. If not, a [`Survey`] of
 //! everything after it distinguishes the normal end of the log, a torn last batch and damage:
@@ -41,23 +41,23 @@ pub(crate) enum Missing {
     UnknownVersion(u8),
 }
 
-/// A block, compared with the expected generation and place.
+/// A block, compared with the expected generation and block number.
 enum Seen {
     /// It is zeroed, or left over from an earlier use of the segment's file.
     Old,
-    /// It is valid, and has the expected generation and place.
+    /// It is valid, and has the expected generation and block number.
     Ours(BlockHeader),
     Corrupted(DamageReason),
     UnknownVersion(u8),
 }
 
-fn classify_at(block: &[u8], generation: u64, place: u32) -> Seen {
+fn classify_at(block: &[u8], generation: u64, block_number: u32) -> Seen {
     match classify(block) {
         Block::Zero => Seen::Old,
         Block::Corrupted => Seen::Corrupted(DamageReason::Checksum),
         Block::UnknownVersion(version) => Seen::UnknownVersion(version),
         Block::Valid(header) if header.generation < generation => Seen::Old,
-        Block::Valid(header) if header.generation > generation || header.place != place => {
+        Block::Valid(header) if header.generation > generation || header.block_number != block_number => {
             Seen::Corrupted(DamageReason::Misplaced)
         }
         Block::Valid(header) if header.sequence > SEQUENCE_MAX => Seen::Corrupted(DamageReason::Inconsistent),
@@ -70,13 +70,13 @@ pub(crate) fn is_old(block: &[u8], generation: u64) -> bool {
     matches!(classify_at(block, generation, 0), Seen::Old)
 }
 
-fn block_at(segment: &[u8], place: u32) -> Option<&[u8]> {
-    segment.get(place as usize * BLOCK_BYTES..)?.get(..BLOCK_BYTES)
+fn block_at(segment: &[u8], block_number: u32) -> Option<&[u8]> {
+    segment.get(block_number as usize * BLOCK_BYTES..)?.get(..BLOCK_BYTES)
 }
 
-/// The blocks of a valid batch at `place`.
-pub(crate) fn blocks_of<'a>(segment: &'a [u8], place: u32, header: &BatchHeader) -> &'a [u8] {
-    &segment[place as usize * BLOCK_BYTES..][..header.blocks as usize * BLOCK_BYTES]
+/// The blocks of a valid batch at `block_number`.
+pub(crate) fn blocks_of<'a>(segment: &'a [u8], block_number: u32, header: &BatchHeader) -> &'a [u8] {
+    &segment[block_number as usize * BLOCK_BYTES..][..header.blocks as usize * BLOCK_BYTES]
 }
 
 /// The position at which a log starts after its first segments were removed. It is taken from the first batch in
@@ -87,7 +87,7 @@ pub(crate) fn start_after_compaction(
     generation: u64,
 ) -> Result<Position, Missing> {
     let segment_blocks = u32::try_from(segment.len() / BLOCK_BYTES).expect("a segment has at most 1 GiB");
-    let at = Position { generation, place: 0, segment_blocks, sequence: 0, previous: 0 };
+    let at = Position { generation, block_number: 0, segment_blocks, sequence: 0, previous: 0 };
     if let Some(head) = block_at(segment, 0)
         && let Seen::Ours(header) = classify_at(head, generation, 0)
         && let Some(batch) = BatchHeader::decode(header.kind, head)
@@ -104,8 +104,8 @@ pub(crate) fn start_after_compaction(
 /// Returns the batch or mark at `at` if it is valid and continues the log. `segment` is the content of a whole segment.
 pub(crate) fn batch_at(segment: &[u8], ids: &LogIds, at: &Position) -> Result<Batch, Missing> {
     let damaged = |reason| Missing::Damaged(0, reason);
-    let head = block_at(segment, at.place).ok_or(Missing::Old)?;
-    let kind = match classify_at(head, at.generation, at.place) {
+    let head = block_at(segment, at.block_number).ok_or(Missing::Old)?;
+    let kind = match classify_at(head, at.generation, at.block_number) {
         Seen::Old => return Err(Missing::Old),
         Seen::Corrupted(reason) => return Err(damaged(reason)),
         Seen::UnknownVersion(version) => return Err(Missing::UnknownVersion(version)),
@@ -128,9 +128,10 @@ pub(crate) fn batch_at(segment: &[u8], ids: &LogIds, at: &Position) -> Result<Ba
     }
     let mut torn = false;
     for part in 1..header.blocks {
-        let block = at.place.checked_add(part).and_then(|place| block_at(segment, place));
+        let block =
+            at.block_number.checked_add(part).and_then(|block_number| block_at(segment, block_number));
         let block = block.ok_or(damaged(DamageReason::Inconsistent))?;
-        match classify_at(block, at.generation, at.place + part) {
+        match classify_at(block, at.generation, at.block_number + part) {
             Seen::Old => torn = true,
             Seen::Corrupted(reason) => return Err(Missing::Damaged(part, reason)),
             Seen::UnknownVersion(version) => return Err(Missing::UnknownVersion(version)),
@@ -143,7 +144,7 @@ pub(crate) fn batch_at(segment: &[u8], ids: &LogIds, at: &Position) -> Result<Ba
     if torn {
         return Err(Missing::Torn);
     }
-    if rest_checksum(&blocks_of(segment, at.place, &header)[BLOCK_BYTES..]) != header.rest_checksum {
+    if rest_checksum(&blocks_of(segment, at.block_number, &header)[BLOCK_BYTES..]) != header.rest_checksum {
         return Err(damaged(DamageReason::Inconsistent));
     }
     Ok(Batch { kind, header, checksum: checksum(head) })
@@ -159,18 +160,18 @@ pub(crate) struct Survey {
     damage: Option<(u64, u32, DamageReason)>,
     /// Whether there is a later batch or mark.
     later: bool,
-    /// Generation and place of the expected batch, if any of its blocks exists.
+    /// Generation and block number of the expected batch, if any of its blocks exists.
     torn_at: Option<(u64, u32)>,
     /// The highest index among the readable entries.
-    pub(crate) reached: Option<LogIndex>,
+    pub(crate) highest_index: Option<LogIndex>,
     /// The lowest index among the readable entries.
-    pub(crate) lowest: Option<LogIndex>,
+    pub(crate) lowest_index: Option<LogIndex>,
     /// The newest readable base.
     pub(crate) base: Option<Base>,
     /// The sequence number of its batch.
     base_sequence: u64,
     /// The highest sequence number.
-    pub(crate) highest: u64,
+    pub(crate) highest_sequence: u64,
     /// The last segment with a written block.
     pub(crate) last_used: Option<u64>,
 }
@@ -180,9 +181,9 @@ pub(crate) struct Survey {
 pub(crate) enum Ending {
     /// After a complete batch.
     Clean,
-    /// With a torn batch, which starts at this generation and place.
+    /// With a torn batch, which starts at this generation and block number.
     Torn(u64, u32),
-    /// With damage, found in the block at this generation and place; `None`: a batch is missing.
+    /// With damage, found in the block at this generation and block number; `None`: a batch is missing.
     Damaged(Option<(u64, u32)>, DamageReason),
 }
 
@@ -195,42 +196,47 @@ impl Survey {
             damage: None,
             later: false,
             torn_at: None,
-            reached: None,
-            lowest: None,
+            highest_index: None,
+            lowest_index: None,
             base: None,
             base_sequence: sequence,
-            highest: 0,
+            highest_sequence: 0,
             last_used: None,
         }
     }
 
-    /// Surveys the blocks of a segment from `place` on.
+    /// Surveys the blocks of a segment from `block_number` on.
     ///
     /// # Errors
     /// The version of a block, if this program does not know it.
-    pub(crate) fn add_blocks(&mut self, segment: &[u8], generation: u64, place: u32) -> Result<(), u8> {
-        let mut place = place;
-        while let Some(block) = block_at(segment, place) {
-            match classify_at(block, generation, place) {
+    pub(crate) fn add_blocks(
+        &mut self,
+        segment: &[u8],
+        generation: u64,
+        block_number: u32,
+    ) -> Result<(), u8> {
+        let mut block_number = block_number;
+        while let Some(block) = block_at(segment, block_number) {
+            match classify_at(block, generation, block_number) {
                 Seen::Old => {}
                 Seen::UnknownVersion(version) => return Err(version),
-                Seen::Corrupted(reason) => self.corrupted(generation, place, reason),
+                Seen::Corrupted(reason) => self.corrupted(generation, block_number, reason),
                 Seen::Ours(header) => self.add_valid_block(segment, &header),
             }
-            place += 1;
+            block_number += 1;
         }
         Ok(())
     }
 
-    fn corrupted(&mut self, generation: u64, place: u32, reason: DamageReason) {
+    fn corrupted(&mut self, generation: u64, block_number: u32, reason: DamageReason) {
         self.last_used = Some(generation);
-        self.damage = self.damage.or(Some((generation, place, reason)));
+        self.damage = self.damage.or(Some((generation, block_number, reason)));
     }
 
     fn add_valid_block(&mut self, segment: &[u8], header: &BlockHeader) {
         self.last_used = Some(header.generation);
-        self.highest = self.highest.max(header.sequence);
-        let begin = header.place.checked_sub(header.part);
+        self.highest_sequence = self.highest_sequence.max(header.sequence);
+        let begin = header.block_number.checked_sub(header.part);
         if header.kind != BlockKind::Continuation {
             self.read_records(segment, header);
         }
@@ -239,20 +245,20 @@ impl Survey {
             (std::cmp::Ordering::Equal, Some(begin)) => {
                 let torn_at = *self.torn_at.get_or_insert((header.generation, begin));
                 if torn_at != (header.generation, begin) {
-                    self.corrupted(header.generation, header.place, DamageReason::Inconsistent);
+                    self.corrupted(header.generation, header.block_number, DamageReason::Inconsistent);
                 }
             }
-            _ => self.corrupted(header.generation, header.place, DamageReason::Inconsistent),
+            _ => self.corrupted(header.generation, header.block_number, DamageReason::Inconsistent),
         }
     }
 
     /// Finds out which entries and which base were in a batch that is not valid any more.
     fn read_records(&mut self, segment: &[u8], head: &BlockHeader) {
-        let block = block_at(segment, head.place).expect("the head was just read");
+        let block = block_at(segment, head.block_number).expect("the head was just read");
         let Some(header) = BatchHeader::decode(head.kind, block) else { return };
         let at = Position {
             generation: head.generation,
-            place: head.place,
+            block_number: head.block_number,
             segment_blocks: header.segment_blocks,
             sequence: head.sequence,
             previous: header.previous,
@@ -260,12 +266,13 @@ impl Survey {
         if batch_at(segment, &self.ids, &at).is_err() {
             return;
         }
-        let mut stream = StreamReader::of_batch(blocks_of(segment, head.place, &header), &header);
+        let mut stream = StreamReader::of_batch(blocks_of(segment, head.block_number, &header), &header);
         while let Ok(Some(record)) = stream.next_header() {
             match record {
                 RecordHeader::Entry { content_bytes, index, .. } => {
-                    self.reached = self.reached.max(Some(index));
-                    self.lowest = Some(self.lowest.map_or(index, |lowest| lowest.min(index)));
+                    self.highest_index = self.highest_index.max(Some(index));
+                    self.lowest_index =
+                        Some(self.lowest_index.map_or(index, |lowest_index| lowest_index.min(index)));
                     stream.skip(content_bytes);
                 }
                 RecordHeader::Base { content_bytes, position } => {
@@ -273,7 +280,7 @@ impl Survey {
                     if let Ok((base, _)) = base::decode(position, &content)
                         && head.sequence >= self.base_sequence
                     {
-                        self.reached = self.reached.max(Some(position.index));
+                        self.highest_index = self.highest_index.max(Some(position.index));
                         (self.base, self.base_sequence) = (Some(base), head.sequence);
                     }
                 }
@@ -288,8 +295,8 @@ impl Survey {
         if let Missing::Damaged(part, reason) = missing {
             return Ending::Damaged(Some((at.0, at.1 + part)), reason);
         }
-        if let Some((generation, place, reason)) = self.damage {
-            return Ending::Damaged(Some((generation, place)), reason);
+        if let Some((generation, block_number, reason)) = self.damage {
+            return Ending::Damaged(Some((generation, block_number)), reason);
         }
         if self.later {
             return Ending::Damaged(None, DamageReason::Missing);

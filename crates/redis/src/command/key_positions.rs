@@ -37,7 +37,7 @@ impl Keys {
     }
 
     /// The positions for `COMMAND`: those of the first and the last key, and the step between keys.
-    pub(crate) fn places(self) -> [i64; 3] {
+    pub(crate) fn positions(self) -> [i64; 3] {
         match self {
             Self::None | Self::Counted(0) => [0, 0, 0],
             Self::First(count) | Self::Counted(count) => [1, i64::try_from(count).unwrap_or(1), 1],

@@ -10,14 +10,14 @@ const SCAN_AGAIN_MS: u64 = 60_000;
 
 /// Decides at a leader when a scan is due. Uses log time, which continues when the leader changes.
 #[derive(Debug)]
-pub(crate) struct ScanSchedule {
+pub(crate) struct IntegrityScanSchedule {
     /// `None`: never.
     every_ms: Option<u64>,
     /// When this server first became leader. Used if the cluster has never scanned.
     first_led_ms: Option<u64>,
 }
 
-impl ScanSchedule {
+impl IntegrityScanSchedule {
     pub(crate) fn new(every_ms: Option<u64>) -> Self {
         Self { every_ms, first_led_ms: None }
     }
@@ -40,7 +40,7 @@ mod tests {
 
     #[test]
     fn a_scan_is_due_a_while_after_the_last_one() {
-        let mut schedule = ScanSchedule::new(Some(DAY_MS));
+        let mut schedule = IntegrityScanSchedule::new(Some(DAY_MS));
         let mut is_due = |log_time_ms, scanned_ms, disputed| {
             let view = StateView { level: LEVEL_OF_SCANS, scanned_ms, ..StateView::default() };
             schedule.is_due(log_time_ms, &view, disputed)
@@ -57,7 +57,7 @@ mod tests {
     #[test]
     fn no_scan_is_due_if_scans_are_unsupported_or_turned_off() {
         for (every_ms, level) in [(None, LEVEL_OF_SCANS), (Some(DAY_MS), LEVEL_OF_SCANS - 1)] {
-            let mut schedule = ScanSchedule::new(every_ms);
+            let mut schedule = IntegrityScanSchedule::new(every_ms);
             let view = StateView { level, scanned_ms: Some(0), ..StateView::default() };
             assert!(!schedule.is_due(10 * DAY_MS, &view, false));
         }
