@@ -59,8 +59,8 @@ pub(crate) struct World {
     events: u64,
     pub(crate) rng: Rng,
     pub(crate) servers: BTreeMap<NodeId, Server>,
-    /// The events that wait for a paused server, each with the incarnation that it is for. A *incarnation* is one start of a server's
-    /// process, by number.
+    /// The events that wait for a paused server, each with the incarnation that it is for. An *incarnation* is one
+    /// start of a server's process, by number.
     pub(crate) deferred: BTreeMap<NodeId, Vec<(Option<u64>, SimEvent)>>,
     pub(crate) network: Network,
     pub(crate) clients: Clients,

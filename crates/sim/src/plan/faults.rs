@@ -14,8 +14,10 @@ pub enum Class {
     /// Cut the power: what was not synced is lost, in part or whole.
     Power,
     /// Corrupt disks while a server is down.
+    #[value(alias = "rot")]
     Corruption,
     /// Let disks lose or misplace a write without an error.
+    #[value(alias = "lies")]
     LostWrites,
     /// Let writes and syncs fail.
     DiskErrors,
@@ -38,6 +40,7 @@ pub enum Class {
     /// Cut clients off from a server.
     Clients,
     /// Transfer leadership.
+    #[value(alias = "handovers")]
     Transfers,
     /// Add, remove and replace members.
     Members,
