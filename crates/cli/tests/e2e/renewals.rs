@@ -131,8 +131,11 @@ async fn invalid_files_have_no_effect() {
     ] {
         let mark = world.log_mark(id);
         replace(&own("pem"), &broken);
-        let line = world.wait_for_log(id, mark, "the previous ones stay in use").await;
-        assert!(line.contains(reason), "{line}");
+        // Each port checks the files on its own. A late warning would be taken for that of the next file.
+        for port in RENEWED {
+            let line = world.wait_for_log(id, mark, &format!("the previous ones stay in use {port}")).await;
+            assert!(line.contains(reason), "{line}");
+        }
         client.put("k", "v").await.unwrap();
         world.client_of(id).await.unwrap().put("k", "v").await.unwrap();
     }
