@@ -87,6 +87,7 @@ fn grows_the_map(body: &Body) -> bool {
     match request {
         WriteRequest::Put(_) => true,
         WriteRequest::Delete(_) | WriteRequest::DropMap => false,
+        WriteRequest::Versioned(write) => write.request.may_grow_the_map(),
         WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
             let grows = |operation: &Operation| match operation {
                 Operation::Put(_) | Operation::Add(_) => true,

@@ -267,6 +267,11 @@ impl Replica {
         self.raft.leader()
     }
 
+    /// The latest term that this server has seen.
+    pub fn term(&self) -> raftmap_raft::Term {
+        self.raft.term()
+    }
+
     /// The commit index as far as this server knows it.
     pub fn commit(&self) -> LogIndex {
         self.raft.commit()

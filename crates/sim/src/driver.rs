@@ -234,6 +234,7 @@ impl World {
             Answer::Delete(delete) => delete.revision,
             Answer::Txn(txn) => txn.revision,
             Answer::MapDropped(dropped) => dropped.revision,
+            Answer::Versioned(answer) => answer.index,
             Answer::SessionOpened(opened) if !opened.session_id.is_random() => LogIndex(opened.session_id.0),
             Answer::SessionOpened(_) | Answer::Done => return Ok(()),
         };

@@ -30,6 +30,8 @@ pub enum Answer {
     SessionOpened(SessionOpened),
     /// Response to [`crate::WriteRequest::DropMap`].
     MapDropped(DropMapAnswer),
+    /// Response to [`crate::WriteRequest::Versioned`].
+    Versioned(Box<crate::versioned::Answer>),
 }
 
 impl Answer {

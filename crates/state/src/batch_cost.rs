@@ -7,12 +7,14 @@ use raftmap_raft::{Entry, Payload};
 
 use crate::command::{Body, Command};
 use crate::engine::{Engine, Snapshot};
+use crate::format::versioned::key as versioned_key;
 use crate::format::{MapRow, table};
 use crate::map_name::MapId;
 use crate::maps::Maps;
 use crate::request::{Operation, PutEntry, WriteRequest};
 use crate::sessions::Sessions;
 use crate::time_offset::TimeOffset;
+use crate::versioned::{self, Keys, Request};
 
 /// The limit for what a batch reads and writes in total, in bytes. Plain puts do not count.
 const BYTES_MAX: usize = 256 << 10;
@@ -32,6 +34,8 @@ pub(crate) struct BatchCost<'a, E: Engine> {
     pub(crate) earliest_ms: u64,
     pub(crate) log_time_ms: u64,
     pub(crate) offset: TimeOffset,
+    /// How long the versioned map keeps its history. A write that changes this can make history due for removal.
+    pub(crate) history_seconds: u64,
     /// The bytes that the entries read and write so far.
     pub(crate) bytes: usize,
     /// The largest value among them; any later entry may read it.
@@ -58,6 +62,7 @@ impl<E: Engine> BatchCost<'_, E> {
             }
             WriteRequest::Delete(delete) => delete.keys.iter().all(|key| self.add_read(map, key)),
             WriteRequest::DropMap => false,
+            WriteRequest::Versioned(write) => self.add_versioned(write),
             WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
                 txn.conditions.iter().all(|condition| self.add_read(map, &condition.key))
                     && txn
@@ -80,6 +85,36 @@ impl<E: Engine> BatchCost<'_, E> {
             Operation::Delete(_) | Operation::Get(_) | Operation::Add(_) => {}
         }
         self.add_read(map, operation.key())
+    }
+
+    fn add_versioned(&mut self, write: &versioned::Write) -> bool {
+        self.largest_bytes = self.largest_bytes.max(write.request.size_bytes());
+        write.history_seconds == self.history_seconds
+            && match &write.request {
+                Request::Txn(txn) => self.add_versioned_txn(txn),
+                Request::Renew(_) => self.add_bytes(0),
+                Request::Compact(_) | Request::Grant { .. } | Request::Revoke(_) | Request::Import(_) => {
+                    false
+                }
+            }
+    }
+
+    fn add_versioned_txn(&mut self, txn: &versioned::Txn) -> bool {
+        txn.compares.iter().all(|compare| matches!(&compare.keys, Keys::One(key) if self.add_version(key)))
+            && txn.operations().all(|operation| match operation {
+                versioned::Operation::Put(versioned::Put { key, .. })
+                | versioned::Operation::Delete(Keys::One(key)) => self.add_version(key),
+                versioned::Operation::Delete(Keys::Range(_)) => false,
+                versioned::Operation::CheckRevision(_) => true,
+                versioned::Operation::Txn(nested) => self.add_versioned_txn(nested),
+            })
+    }
+
+    /// Adds a read of a key's current version, and a write of the next one.
+    fn add_version(&mut self, key: &Bytes) -> bool {
+        let snapshot = self.snapshot.get_or_insert_with(|| self.engine.snapshot());
+        let bytes = snapshot.bytes_in_memory(&versioned_key::current(key));
+        bytes.is_some_and(|bytes| self.add_bytes(key.len() + bytes.max(self.largest_bytes)))
     }
 
     fn add_put(&mut self, map: MapId, entry: &PutEntry, returns_previous: bool) -> bool {
@@ -117,4 +152,13 @@ impl<E: Engine> BatchCost<'_, E> {
         self.bytes += OPERATION_BYTES + bytes;
         self.bytes <= BYTES_MAX
     }
+}
+
+/// The latest log time that is stamped on one of these entries; 0 if there is none.
+pub(crate) fn latest_stamp_ms(entries: &[Entry]) -> u64 {
+    let stamp = |entry: &Entry| match &entry.payload {
+        Payload::Command(bytes) => Command::stamped_time_of(bytes),
+        Payload::Noop | Payload::Membership(_) => None,
+    };
+    entries.iter().filter_map(stamp).max().unwrap_or(0)
 }

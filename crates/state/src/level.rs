@@ -15,6 +15,7 @@
 //! | 6 | transactions that wait at the leader; an offset between log time and the times that clients see |
 //! | 7 | maps with names |
 //! | 8 | keys with elements; renaming a key |
+//! | 9 | the versioned map |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -46,5 +47,8 @@ pub const LEVEL_OF_MAPS: u8 = 7;
 /// [`Operation::Rename`](crate::Operation::Rename).
 pub const LEVEL_OF_ELEMENTS: u8 = 8;
 
+/// The lowest level with the [versioned map](crate::versioned).
+pub const LEVEL_OF_VERSIONS: u8 = 9;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 8;
+pub const LEVEL: u8 = 9;

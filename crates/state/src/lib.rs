@@ -56,6 +56,7 @@ mod space;
 mod time_offset;
 mod trace;
 pub mod validate;
+pub mod versioned;
 mod watch;
 mod whole_hash;
 
@@ -82,7 +83,7 @@ pub use format::{
 };
 pub use level::{
     LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
-    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_WAITS,
+    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
 };
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};

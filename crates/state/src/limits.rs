@@ -37,7 +37,7 @@ pub fn result_bytes(record: Option<&Record>) -> u64 {
 /// The size of a response, in bytes. The encoded message of `map.proto` is never larger.
 pub fn answer_bytes(answer: &Answer) -> u64 {
     let results: u64 = match answer {
-        Answer::Done | Answer::SessionOpened(_) | Answer::MapDropped(_) => 0,
+        Answer::Done | Answer::SessionOpened(_) | Answer::MapDropped(_) | Answer::Versioned(_) => 0,
         Answer::Put(put) => put.previous.iter().map(|record| result_bytes(record.as_ref())).sum(),
         Answer::Delete(delete) => delete.previous.iter().map(|record| result_bytes(record.as_ref())).sum(),
         Answer::Txn(txn) => txn.results.iter().map(|result| result_bytes(result.record())).sum(),
@@ -61,6 +61,7 @@ impl WriteRequest {
             Self::Put(put) => put.entries.iter().map(entry).sum(),
             Self::Delete(delete) => keys_bytes(&delete.keys),
             Self::DropMap => 0,
+            Self::Versioned(write) => write.request.size_bytes(),
             Self::Txn(txn) | Self::AwaitedTxn(txn) => {
                 let operations = txn.then.iter().chain(&txn.otherwise).map(operation).sum::<usize>();
                 txn.conditions.iter().map(condition).sum::<usize>() + operations

@@ -2,6 +2,7 @@
 
 mod awaited;
 mod maps;
+mod versioned;
 
 use std::sync::Arc;
 
@@ -9,7 +10,7 @@ use bytes::{Bytes, BytesMut};
 use raftmap_raft::{Entry, GroupId, LogIndex, LogPosition, Membership, Payload};
 
 use crate::answer::{Answer, Outcome, Refusal};
-use crate::batch_cost::BatchCost;
+use crate::batch_cost::{BatchCost, latest_stamp_ms};
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, Write};
 use crate::digest::Digest;
 use crate::engine::Engine;
@@ -28,10 +29,11 @@ use crate::map_name::MapId;
 use crate::maps::Maps;
 use crate::overlay::{Buffers, Overlay};
 use crate::reader::Reader;
-use crate::request::SessionId;
+use crate::request::{SessionId, SessionTag, WriteRequest};
 use crate::sessions::{Admission, Sessions};
 use crate::time_offset::TimeOffset;
 use crate::validate::check_possible;
+use crate::versioned::VersionedMap;
 use crate::watch::{AllAwaited, Change, ChangeLog, Moment};
 
 /// The state of one replica. Servers that applied the same entries hold the same rows and returned the same results.
@@ -42,6 +44,7 @@ pub struct StateMachine<E: Engine> {
     sessions: Sessions,
     deadlines: Deadlines,
     maps: Maps,
+    versioned: VersionedMap,
     membership: Option<(LogIndex, Membership)>,
     milestone: Option<(LogIndex, Digest)>,
     scanned_ms: Option<u64>,
@@ -113,6 +116,7 @@ impl<E: Engine> StateMachine<E> {
             sessions,
             deadlines,
             maps,
+            versioned: VersionedMap::load(&snapshot)?,
             membership,
             milestone: None,
             scanned_ms,
@@ -170,8 +174,8 @@ impl<E: Engine> StateMachine<E> {
         self.applied.expiry
     }
 
-    /// The log time in milliseconds at which the next key may expire. When it is reached without other traffic, the
-    /// leader proposes [`Body::Time`].
+    /// The log time in milliseconds at which the next key or lease may expire, or history is to be removed. When it is
+    /// reached without other traffic, the leader proposes [`Body::Time`].
     ///
     /// The value can be earlier than the actual next deadline, so one such proposal may remove nothing. Each entry
     /// removes a bounded number of rows, so several proposals may be necessary. At the start of a term, the value is 0,
@@ -181,7 +185,9 @@ impl<E: Engine> StateMachine<E> {
         if self.maps.any_dropped() {
             return Some(0);
         }
-        self.deadlines.earliest_ms().map(|deadline_ms| self.applied.expiry.effective_ms(deadline_ms))
+        let expiry = self.applied.expiry;
+        let of_keys = self.deadlines.earliest_ms().map(|deadline_ms| expiry.effective_ms(deadline_ms));
+        of_keys.into_iter().chain(self.versioned.due_ms(expiry)).min()
     }
 
     /// The log time of the last [`Body::Scan`], in milliseconds; `None` before the first.
@@ -213,7 +219,9 @@ impl<E: Engine> StateMachine<E> {
     /// # Errors
     /// See [`Self::apply`].
     pub fn apply_without_disk(&mut self, entries: &[Entry]) -> Option<Result<Vec<Outcome>, StateError>> {
-        if !self.engine.has_room() || self.maps.any_dropped() {
+        let reaches = |due_ms| due_ms <= self.applied.log_time_ms.max(latest_stamp_ms(entries));
+        let has_versioned_work = self.versioned.due_ms(self.applied.expiry).is_some_and(reaches);
+        if !self.engine.has_room() || self.maps.any_dropped() || has_versioned_work {
             return None;
         }
         let mut cost = BatchCost {
@@ -225,6 +233,7 @@ impl<E: Engine> StateMachine<E> {
             earliest_ms: self.deadlines.earliest_ms().unwrap_or(u64::MAX),
             log_time_ms: self.applied.log_time_ms,
             offset: self.applied.offset,
+            history_seconds: self.versioned.history_seconds(),
             bytes: 0,
             largest_bytes: 0,
         };
@@ -344,6 +353,7 @@ impl<E: Engine> StateMachine<E> {
         };
         self.deadlines.remove_expired(overlay, self.applied.expiry)?;
         self.remove_dropped_rows(overlay)?;
+        self.versioned.do_due_work(overlay, self.applied.log_time_ms, self.applied.expiry)?;
         self.sessions.remove_expired(overlay, self.applied.expiry);
 
         if self.keeps_changes {
@@ -453,6 +463,9 @@ impl<E: Engine> StateMachine<E> {
                 Admission::Refused(refusal) => return Ok(Err(refusal)),
             }
         }
+        if let WriteRequest::Versioned(write) = &write.request {
+            return self.apply_versioned(step, write, tag);
+        }
         let before = overlay.mark();
         let (deadlines, level) = (&mut self.deadlines, self.applied.level);
         self.maps.any_elements |= write.request.needs_elements();
@@ -469,14 +482,10 @@ impl<E: Engine> StateMachine<E> {
         }
         if let Some((tag, hash)) = tag
             && !matches!(result, Err(Refusal::ConditionsFail | Refusal::TooManyMaps { .. }))
+            && let Err(refusal) = self.keep_result(overlay, tag, hash, &result)?
         {
-            self.result.clear();
-            put_result(&mut self.result, &result);
-            if let Err(refusal) = self.sessions.keep(overlay, tag, hash, &self.result)? {
-                overlay.roll_back(before);
-                return Ok(Err(refusal));
-            }
-            self.awaited.decided(tag);
+            overlay.roll_back(before);
+            return Ok(Err(refusal));
         }
         if creates_map && result.is_ok() {
             self.maps.add(write.map, id);
@@ -485,6 +494,20 @@ impl<E: Engine> StateMachine<E> {
             self.drop_map(overlay, &write.map, dropped.dropped, index);
         }
         Ok(result)
+    }
+
+    /// Keeps the result of a write in its session. If that refuses it, the caller must roll the write back.
+    fn keep_result(
+        &mut self,
+        overlay: &mut Overlay<'_, E>,
+        tag: SessionTag,
+        request_hash: u128,
+        result: &Result<Answer, Refusal>,
+    ) -> Result<Result<(), Refusal>, StateError> {
+        self.result.clear();
+        put_result(&mut self.result, result);
+        let kept = self.sessions.keep(overlay, tag, request_hash, &self.result)?;
+        Ok(kept.inspect(|()| self.awaited.decided(tag)))
     }
 }
 

@@ -101,6 +101,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
             WriteRequest::Txn(txn) => self.txn(txn, size, false),
             WriteRequest::AwaitedTxn(txn) => self.txn(txn, size, true),
             WriteRequest::DropMap => self.drop_all(),
+            WriteRequest::Versioned(_) => unreachable!("the versioned map applies its own writes"),
         });
         match answer {
             Ok(answer) => Ok(Ok(answer)),

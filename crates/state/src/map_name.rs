@@ -18,7 +18,20 @@ pub struct MapName(
 /// The longest name, in characters.
 pub const MAP_NAME_CHARS_MAX: usize = 64;
 
+/// The name of the [versioned map](crate::versioned).
+const VERSIONED: &str = "etcd";
+
 impl MapName {
+    /// The name under which gets and scans read the current values of the [versioned map](crate::versioned).
+    pub fn versioned() -> Self {
+        Self(Some(Arc::new(VERSIONED.to_owned())))
+    }
+
+    /// Whether this is [`Self::versioned`].
+    pub fn is_versioned(&self) -> bool {
+        self.as_str() == VERSIONED
+    }
+
     /// Checks a name.
     ///
     /// # Errors

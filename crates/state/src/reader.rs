@@ -20,8 +20,9 @@ use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::lookup::{live_row, map_id, read_key, read_membership};
 use crate::map_name::MapName;
 use crate::request::{Condition, Get, Scan};
-use crate::scan::{ElementsReader, ScanCursor, live_rows};
+use crate::scan::{ElementsReader, ScanCursor, decode_row, live_rows};
 use crate::snapshot::SnapshotReader;
+use crate::versioned::{self, current_row, current_rows};
 use crate::watch::{ChangeLog, ChangedKeys};
 use crate::whole_hash::{self, Joined, WHOLE_HASH_BYTES_MAX};
 
@@ -74,12 +75,16 @@ impl<E: Engine> MapView<E> {
     /// If the response would exceed `answer_bytes_max`, or the engine fails.
     pub fn get_in(&self, map: &MapName, get: &Get, answer_bytes_max: u32) -> Result<GetAnswer, ReadError> {
         let Self { snapshot, applied, hash_bytes_max } = self;
-        let map = map_id(snapshot, applied, map)?;
+        let (is_versioned, map) = (map.is_versioned(), map_id(snapshot, applied, map)?);
         let limit = u64::from(answer_bytes_max);
         let (mut bytes, mut discarded_bytes) = (ANSWER_BASE_BYTES, 0);
         let mut records = Vec::with_capacity(get.keys.len());
         for key in &get.keys {
-            let mut row = live_row(snapshot, map, key, applied)?;
+            let mut row = if is_versioned {
+                current_row(snapshot, key)?
+            } else {
+                live_row(snapshot, map, key, applied)?
+            };
             if let Some(MapRow { elements: Some(id), value, .. }) = &mut row {
                 if discarded_bytes > limit {
                     return Err(ReadError::AnswerTooLarge { limit });
@@ -183,6 +188,15 @@ impl<E: Engine> Reader<E> {
         ElementView::open(&self.engine, self.group, &self.gaps)
     }
 
+    /// Opens a view of the versioned map.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn open_versioned_view(&self) -> Result<versioned::View<E>, StateError> {
+        let (snapshot, applied) = self.view()?;
+        versioned::View::new(snapshot, &applied)
+    }
+
     /// Starts a scan of the default map. All pages have the same revision, because the cursor holds a snapshot. Do not
     /// keep it for long.
     ///
@@ -212,6 +226,10 @@ impl<E: Engine> Reader<E> {
 
     fn start_scan(&self, map: &MapName, scan: &Scan, with_elements: bool) -> Result<ScanCursor, StateError> {
         let (snapshot, applied) = self.view()?;
+        if map.is_versioned() {
+            let rows = current_rows(&snapshot, scan);
+            return ScanCursor::new(rows, scan, &applied, ElementsReader::new(snapshot, 0, false));
+        }
         let mut id = map_id(&snapshot, &applied, map)?;
         loop {
             let start = table::map_key(id, &scan.start);
@@ -222,7 +240,7 @@ impl<E: Engine> Reader<E> {
                 current if current == id => {
                     let rows = live_rows(&snapshot, &applied, &gap_scan, (start, end), scan.reverse)?;
                     let elements = ElementsReader::new(snapshot, self.hash_bytes_max, with_elements);
-                    return ScanCursor::new(rows, scan, &applied, elements);
+                    return ScanCursor::new(Box::new(rows.map(decode_row)), scan, &applied, elements);
                 }
                 // The map was dropped or created meanwhile.
                 current => id = current,
@@ -239,6 +257,9 @@ impl<E: Engine> Reader<E> {
         let (start, end) = table::MAPS_SPAN;
         for row in self.engine.snapshot().range(&start, &end) {
             names.push(table::decode_name(&row?.0)?);
+        }
+        if let Err(index) = names.binary_search(&MapName::versioned()) {
+            names.insert(index, MapName::versioned());
         }
         let mut maps = Vec::with_capacity(names.len());
         for name in names {

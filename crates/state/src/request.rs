@@ -9,7 +9,7 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use crate::format::ElementChanges;
-use crate::level::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS};
+use crate::level::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_VERSIONS};
 use crate::record::Record;
 
 /// A change of the map. Each request is one log entry and applied atomically.
@@ -26,6 +26,9 @@ pub enum WriteRequest {
     AwaitedTxn(Txn),
     /// Removes all keys of the map at once, however many there are. Needs [`crate::LEVEL_OF_MAPS`].
     DropMap,
+    /// Changes the versioned map. The map of the write must be the default one, which stays as it is. Needs
+    /// [`crate::LEVEL_OF_VERSIONS`].
+    Versioned(Box<crate::versioned::Write>),
 }
 
 /// Sets one or more keys.
@@ -101,6 +104,7 @@ impl WriteRequest {
             Self::Txn(txn) if txn.needs_renewals() => LEVEL_OF_RENEWALS,
             Self::AwaitedTxn(_) => LEVEL_OF_RENEWALS,
             Self::DropMap => LEVEL_OF_MAPS,
+            Self::Versioned(_) => LEVEL_OF_VERSIONS,
             _ => LEVEL_FIRST,
         }
     }

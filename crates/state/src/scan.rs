@@ -19,6 +19,12 @@ use crate::whole_hash::{self, Joined};
 /// Rows of a map, in the order of a scan.
 pub(crate) type Rows = Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>;
 
+/// A key within its map, and its decoded row.
+pub(crate) type KeyRow = Result<(Bytes, MapRow), StateError>;
+
+/// Decoded rows, in the order of a scan.
+pub(crate) type KeyRows = Box<dyn Iterator<Item = KeyRow> + Send>;
+
 /// How a scan treats keys with elements.
 pub(crate) struct ElementsReader {
     /// Returns the rows of the elements with an ID.
@@ -91,8 +97,7 @@ fn next_live_row(rows: &mut Rows, expiry: ExpiryTime) -> Result<Option<Row>, Sta
     Ok(None)
 }
 
-/// The key within its map, and the decoded row.
-pub(crate) fn decode_row(row: Result<Row, EngineError>) -> Result<(Bytes, MapRow), StateError> {
+pub(crate) fn decode_row(row: Result<Row, EngineError>) -> KeyRow {
     let (row_key, value) = row?;
     let (_, key) = table::decode_map_key(&row_key).unwrap_or_default();
     Ok((row_key.slice_ref(key), MapRow::decode(value)?))
@@ -106,7 +111,7 @@ pub struct ScanCursor {
     keys_only: bool,
     /// How many more records the limit allows.
     left: u64,
-    rows: Rows,
+    rows: KeyRows,
     /// The next record, read ahead to know whether the page is the last.
     next: Option<Record>,
     elements_reader: ElementsReader,
@@ -118,7 +123,7 @@ pub struct ScanCursor {
 
 impl ScanCursor {
     pub(crate) fn new(
-        rows: Rows,
+        rows: KeyRows,
         scan: &Scan,
         applied: &Applied,
         elements_reader: ElementsReader,
@@ -173,7 +178,7 @@ impl ScanCursor {
             return Ok(Some(record));
         }
         while let Some(row) = self.rows.next() {
-            let (key, mut row) = decode_row(row)?;
+            let (key, mut row) = row?;
             if row.is_live(self.expiry) {
                 if self.keys_only {
                     row.value = Bytes::new();

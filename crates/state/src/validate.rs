@@ -138,6 +138,7 @@ impl RequestLimits {
             WriteRequest::Delete(delete) => self.check_delete(delete)?,
             WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => self.check_txn(txn)?,
             WriteRequest::DropMap => {}
+            WriteRequest::Versioned(write) => self.check_versioned(&write.request)?,
         }
         session.map_or(Ok(()), check_session)
     }

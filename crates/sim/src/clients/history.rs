@@ -35,7 +35,7 @@ pub(super) fn response_of(response: &Answer) -> Response {
             succeeded: txn.succeeded,
             results: txn.results.iter().map(|result| result.record().map(recorded_record)).collect(),
         },
-        Answer::Done | Answer::SessionOpened(_) | Answer::MapDropped(_) => {
+        Answer::Done | Answer::SessionOpened(_) | Answer::MapDropped(_) | Answer::Versioned(_) => {
             unreachable!("no recorded request has this result")
         }
     }

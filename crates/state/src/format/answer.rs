@@ -5,7 +5,7 @@ use std::num::NonZeroU64;
 use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::{LogIndex, NodeId};
 
-use super::{DecodeError, Decoder, put_bytes, put_list, put_varint};
+use super::{DecodeError, Decoder, put_bytes, put_list, put_varint, versioned};
 use crate::answer::{
     Answer, DeleteAnswer, DropMapAnswer, OperationResult, PutAnswer, Refusal, SessionOpened, TxnAnswer,
 };
@@ -18,6 +18,7 @@ const DELETE: u8 = 2;
 const TXN: u8 = 3;
 const SESSION_OPENED: u8 = 4;
 const MAP_DROPPED: u8 = 5;
+const VERSIONED: u8 = 6;
 
 const SESSION_UNKNOWN: u8 = 65;
 const SEQUENCE_FORGOTTEN: u8 = 66;
@@ -84,6 +85,10 @@ fn put_answer(out: &mut impl BufMut, answer: &Answer) {
             out.put_u8(MAP_DROPPED);
             put_varint(out, dropped.revision.0);
             out.put_u8(u8::from(dropped.dropped));
+        }
+        Answer::Versioned(answer) => {
+            out.put_u8(VERSIONED);
+            versioned::put_answer(out, answer);
         }
         Answer::SessionOpened(session) => {
             out.put_u8(SESSION_OPENED);
@@ -183,6 +188,7 @@ fn decode_answer(decoder: &mut Decoder, kind: u8) -> Result<Answer, DecodeError>
             revision: LogIndex(decoder.varint("revision")?),
             dropped: decoder.bool("dropped")?,
         }),
+        VERSIONED => Answer::Versioned(Box::new(versioned::decode_answer(decoder)?)),
         SESSION_OPENED => Answer::SessionOpened(SessionOpened {
             session_id: SessionId(decoder.varint("session id")?),
             idle_expiry_ms: decoder.varint("idle expiry")?,

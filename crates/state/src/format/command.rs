@@ -9,11 +9,13 @@ use xxhash_rust::xxh3::xxh3_128_with_seed;
 use super::operation::{
     decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
 };
-use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, put_bytes, put_list, put_varint};
+use super::{
+    DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, put_bytes, put_list, put_varint, versioned,
+};
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
     LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
-    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
+    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
 };
 use crate::map_name::MapName;
 use crate::request::{
@@ -49,6 +51,7 @@ const TXN_OF_RENEWALS: u8 = 11;
 const AWAITED_TXN: u8 = 12;
 const SET_TIME_OFFSET: u8 = 13;
 const DROP_MAP: u8 = 14;
+const VERSIONED: u8 = 15;
 
 /// A command together with the encoding of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -136,6 +139,7 @@ impl Command {
             WriteRequest::Put(put) => put.entries.iter().map(entry).sum(),
             WriteRequest::Delete(delete) => delete.keys.iter().map(|key| NUMBERS + key.len()).sum(),
             WriteRequest::DropMap => 0,
+            WriteRequest::Versioned(write) => write.request.size_bytes(),
             WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
                 txn.conditions.iter().map(condition).sum::<usize>()
                     + txn.then.iter().chain(&txn.otherwise).map(operation).sum::<usize>()
@@ -156,7 +160,7 @@ impl Command {
         let mut decoder = Decoder::new(bytes);
         decoder.version("command", VERSION)?;
         let kind = decoder.u8("command kind")?;
-        let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP);
+        let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED);
         let known = STAMPED | TRACED | if write { TAGGED | IN_MAP | WITH_ELEMENTS } else { 0 };
         let flags = decoder.flags("command flags", known)?;
         let trace = if flags & TRACED == 0 { None } else { Some(decode_trace(&mut decoder)?) };
@@ -188,6 +192,7 @@ impl Command {
     /// session.
     pub fn level_at_least(bytes: &[u8]) -> u8 {
         match *bytes {
+            [VERSION, VERSIONED, ..] => LEVEL_OF_VERSIONS,
             [VERSION, TXN_OF_RENEWALS | AWAITED_TXN, flags, ..] if flags & WITH_ELEMENTS != 0 => {
                 LEVEL_OF_ELEMENTS
             }
@@ -218,6 +223,13 @@ impl Command {
             }
             _ => false,
         }
+    }
+
+    /// [`Self::stamped_time_ms`] of this encoded command.
+    pub(crate) fn stamped_time_of(bytes: &[u8]) -> Option<u64> {
+        let trace_bytes = if is_traced(bytes) { TRACE_BYTES } else { 0 };
+        let rest = bytes.get(HEAD_BYTES + trace_bytes..).filter(|_| bytes[2] & STAMPED != 0)?;
+        split_varint(rest).map(|(time_ms, _)| time_ms)
     }
 
     /// The trace of this encoded command. Without one, this reads a single byte.
@@ -256,7 +268,7 @@ fn never_expire(entries: &[u8]) -> Option<bool> {
     for _ in 0..count {
         for _key_and_value in 0..2 {
             let (bytes, after) = split_varint(rest)?;
-            rest = after.get(bytes..)?;
+            rest = after.get(usize::try_from(bytes).ok()?..)?;
         }
         let (&ttl, after) = rest.split_first()?;
         if ttl != 0 {
@@ -268,10 +280,10 @@ fn never_expire(entries: &[u8]) -> Option<bool> {
 }
 
 /// Decodes a valid varint and returns it with the remaining bytes.
-fn split_varint(bytes: &[u8]) -> Option<(usize, &[u8])> {
+fn split_varint(bytes: &[u8]) -> Option<(u64, &[u8])> {
     let last = bytes.iter().position(|byte| byte & 0x80 == 0)?;
     let (digits, rest) = bytes.split_at(last + 1);
-    Some((digits.iter().rev().fold(0, |number, byte| number << 7 | usize::from(byte & 0x7f)), rest))
+    Some((digits.iter().rev().fold(0, |number, byte| number << 7 | u64::from(byte & 0x7f)), rest))
 }
 
 fn is_traced(bytes: &[u8]) -> bool {
@@ -295,6 +307,7 @@ impl Body {
                 WriteRequest::Txn(txn) => kind_of_txn(txn),
                 WriteRequest::AwaitedTxn(_) => AWAITED_TXN,
                 WriteRequest::DropMap => DROP_MAP,
+                WriteRequest::Versioned(_) => VERSIONED,
             },
             Self::OpenSession(_) => OPEN_SESSION,
             Self::OpenDrawnSession(_) => OPEN_RANDOM_SESSION,
@@ -337,6 +350,7 @@ fn put_write(out: &mut BytesMut, write: &Write) {
             put_list(out, &txn.otherwise, put_operation);
         }
         WriteRequest::DropMap => {}
+        WriteRequest::Versioned(write) => versioned::put_write(out, write),
     }
 }
 
@@ -363,6 +377,8 @@ fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, Re
             WriteRequest::Delete(Delete { keys, return_previous })
         }
         DROP_MAP => WriteRequest::DropMap,
+        VERSIONED if !map.is_default() => return Err(DecodeError::Malformed { what: "command flags" }),
+        VERSIONED => WriteRequest::Versioned(Box::new(versioned::decode_write(decoder)?)),
         _ => {
             let txn = Txn {
                 conditions: decoder.list("txn conditions", decode_condition)?,

@@ -11,6 +11,7 @@ mod elements;
 mod operation;
 mod row;
 pub(crate) mod table;
+pub(crate) mod versioned;
 
 pub(crate) use answer::put_result;
 pub use answer::{decode_result, encode_result};

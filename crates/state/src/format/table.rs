@@ -32,6 +32,15 @@ const DROPPED_MAPS: u8 = 17;
 const MESSAGES_OF_MAPS: u8 = 18;
 const ELEMENT_ID_COUNT: u8 = 19;
 
+// The tables of the versioned map; see [`crate::versioned`].
+const COUNTERS: u8 = 20;
+pub(super) const CURRENT: u8 = 21;
+pub(super) const NAMES: u8 = 22;
+pub(super) const LEASES: u8 = 23;
+pub(super) const LEASED_KEYS: u8 = 24;
+pub(super) const DELETIONS: u8 = 25;
+pub(super) const CHANGES: u8 = 26;
+
 /// The table that a row belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Table {
@@ -51,6 +60,19 @@ pub(crate) enum Table {
     DeadlinesOfMaps,
     DroppedMaps,
     ElementIdCount,
+    Versioned(VersionedTable),
+}
+
+/// A table of the versioned map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum VersionedTable {
+    Counters,
+    Current,
+    Names,
+    Leases,
+    LeasedKeys,
+    Deletions,
+    Changes,
 }
 
 /// The table of a row, from its key. Tables with a single row allow only one key.
@@ -73,9 +95,16 @@ pub(crate) fn of(row_key: &Bytes) -> Result<Table, DecodeError> {
         Some(&DEADLINES_OF_MAPS) => Table::DeadlinesOfMaps,
         Some(&DROPPED_MAPS) => Table::DroppedMaps,
         Some(&ELEMENT_ID_COUNT) => Table::ElementIdCount,
+        Some(&COUNTERS) => Table::Versioned(VersionedTable::Counters),
+        Some(&CURRENT) => Table::Versioned(VersionedTable::Current),
+        Some(&NAMES) => Table::Versioned(VersionedTable::Names),
+        Some(&LEASES) => Table::Versioned(VersionedTable::Leases),
+        Some(&LEASED_KEYS) => Table::Versioned(VersionedTable::LeasedKeys),
+        Some(&DELETIONS) => Table::Versioned(VersionedTable::Deletions),
+        Some(&CHANGES) => Table::Versioned(VersionedTable::Changes),
         Some(&value) => return Err(DecodeError::Unknown { what: "table", value }),
     };
-    if matches!(table, Table::Applied | Table::Membership | Table::Scanned | Table::ElementIdCount) {
+    if [APPLIED, MEMBERSHIP, SCANNED, ELEMENT_ID_COUNT, COUNTERS].contains(&row_key[0]) {
         check_end(row_key, 1)?;
     }
     Ok(table)
@@ -94,6 +123,9 @@ pub(crate) const LARGE_ANSWERS_SPAN: Span = ([LARGE_ANSWERS], [LARGE_ANSWERS + 1
 pub(crate) const MEMBERS_SPAN: Span = ([MEMBERS], [MEMBERS + 1]);
 pub(crate) const REMOVED_SPAN: Span = ([REMOVED], [REMOVED + 1]);
 pub(crate) const MEMBER_ADDRESSES_SPAN: Span = ([MEMBER_ADDRESSES], [MEMBER_ADDRESSES + 1]);
+pub(crate) const NAMES_SPAN: Span = ([NAMES], [NAMES + 1]);
+pub(crate) const LEASES_SPAN: Span = ([LEASES], [LEASES + 1]);
+pub(crate) const DELETIONS_SPAN: Span = ([DELETIONS], [DELETIONS + 1]);
 pub(crate) const ALL_SPAN: Span = ([0], [u8::MAX]);
 
 /// The only row of [`super::Applied`].
@@ -108,6 +140,9 @@ pub(crate) const SCANNED_KEY: [u8; 1] = [SCANNED];
 /// The only row of [`super::encode_element_id_count`].
 pub(crate) const ELEMENT_ID_COUNT_KEY: [u8; 1] = [ELEMENT_ID_COUNT];
 
+/// The only row of the counters of the versioned map.
+pub(crate) const COUNTERS_KEY: [u8; 1] = [COUNTERS];
+
 fn put_key(out: &mut impl BufMut, table: u8, parts: &[&[u8]]) {
     out.put_u8(table);
     for part in parts {
@@ -115,7 +150,7 @@ fn put_key(out: &mut impl BufMut, table: u8, parts: &[&[u8]]) {
     }
 }
 
-fn key(table: u8, parts: &[&[u8]]) -> Bytes {
+pub(super) fn key(table: u8, parts: &[&[u8]]) -> Bytes {
     let mut out = BytesMut::with_capacity(1 + parts.iter().map(|part| part.len()).sum::<usize>());
     put_key(&mut out, table, parts);
     out.freeze()
@@ -278,7 +313,7 @@ pub(crate) fn decode_node_key(row_key: &Bytes) -> Result<NodeId, DecodeError> {
 }
 
 /// Checks that the key ends here: a longer one would be a second row for the same thing.
-fn check_end(row_key: &Bytes, at: usize) -> Result<(), DecodeError> {
+pub(super) fn check_end(row_key: &Bytes, at: usize) -> Result<(), DecodeError> {
     match row_key.len() - at {
         0 => Ok(()),
         bytes => Err(DecodeError::Trailing { what: "row key", bytes }),
@@ -286,7 +321,7 @@ fn check_end(row_key: &Bytes, at: usize) -> Result<(), DecodeError> {
 }
 
 /// Reads the number at offset `at`. Returns it with the offset after it.
-fn big_endian(row_key: &Bytes, at: usize) -> Result<(u64, usize), DecodeError> {
+pub(super) fn big_endian(row_key: &Bytes, at: usize) -> Result<(u64, usize), DecodeError> {
     match row_key.get(at..).and_then(|rest| rest.first_chunk()) {
         Some(bytes) => Ok((u64::from_be_bytes(*bytes), at + 8)),
         None => Err(DecodeError::Truncated { what: "row key" }),

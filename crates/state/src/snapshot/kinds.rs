@@ -1,11 +1,12 @@
 //! Special destinations for the rows of a snapshot.
 
-use bytes::Bytes;
+use bytes::{Bytes, BytesMut};
 use raftmap_raft::{LogIndex, LogPosition};
 
 use crate::engine::{EngineError, Ingest, MemoryEngine};
 use crate::format::Applied;
-use crate::format::table::{self, Table};
+use crate::format::table::{self, Table, VersionedTable};
+use crate::versioned::{Counters, REVISION_GAP};
 
 /// Keeps no rows, to verify a snapshot only.
 #[derive(Debug, Default)]
@@ -26,7 +27,8 @@ impl Ingest for Discarded {
 
 /// Turns a snapshot into the initial state of a new cluster. Omits everything about the old cluster's members: their
 /// identities, addresses and used IDs. The new log starts after a higher index than the old cluster's last one.
-/// Everything else stays: revisions, sessions and log time.
+/// The revision of the versioned map jumps, too, and its history counts as compacted, so that its watchers start anew.
+/// Everything else stays: the revisions of keys, sessions and log time.
 #[derive(Debug)]
 pub struct OfNewCluster<I> {
     ingest: I,
@@ -44,6 +46,14 @@ impl<I> OfNewCluster<I> {
     }
 }
 
+/// The row of the counters for a map that continues after [`REVISION_GAP`].
+fn after_a_gap(mut counters: Counters) -> Bytes {
+    counters.restart_at(counters.revision.saturating_add(REVISION_GAP));
+    let mut row = BytesMut::new();
+    counters.put(&mut row);
+    row.freeze()
+}
+
 impl<I: Ingest> Ingest for OfNewCluster<I> {
     type Engine = I::Engine;
 
@@ -56,6 +66,9 @@ impl<I: Ingest> Ingest for OfNewCluster<I> {
             Ok(Table::Applied) => {
                 let applied = Applied::decode(value.clone());
                 applied.map_or(value, |applied| self.begin(applied).encode())
+            }
+            Ok(Table::Versioned(VersionedTable::Counters)) => {
+                Counters::decode(value.clone()).map_or(value, after_a_gap)
             }
             _ => value,
         };

@@ -6,7 +6,7 @@ use raftmap_raft::{LogIndex, Membership};
 use crate::expiry::check_deadline_row;
 use crate::format::{
     Applied, DecodeError, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member,
-    decode_member_address_row, decode_membership, decode_scanned, table,
+    decode_member_address_row, decode_membership, decode_scanned, table, versioned,
 };
 use crate::kept::{check_answers_row, check_large_answer_row};
 use crate::validate::KEY_BYTES_CEILING;
@@ -26,7 +26,7 @@ pub(super) struct SeenRows {
 impl SeenRows {
     /// Validates a row and adds it.
     pub(super) fn add(&mut self, key: &Bytes, value: &Bytes) -> Result<(), DecodeError> {
-        use table::Table;
+        use table::{Table, VersionedTable};
         if key.len() > ROW_KEY_BYTES_MAX {
             return Err(DecodeError::Malformed { what: "row key" });
         }
@@ -79,6 +79,10 @@ impl SeenRows {
             }
             Table::Scanned => {
                 decode_scanned(value)?;
+            }
+            Table::Versioned(table) => {
+                versioned::check_row(table, key, value)?;
+                self.keys += u64::from(table == VersionedTable::Current);
             }
         }
         Ok(())

@@ -1,0 +1,24 @@
+//! The encodings of the versioned map: requests, results and rows.
+
+mod answer;
+pub(crate) mod key;
+mod request;
+mod row;
+
+use bytes::BufMut;
+
+pub(super) use self::answer::{decode_answer, put_answer};
+pub(super) use self::request::{decode_write, put_write};
+pub(crate) use self::row::{check_row, decode_position_row, put_position};
+use super::{DecodeError, Decoder, put_varint};
+
+/// Writes a signed number as the varint of its two's complement. Negative numbers are rare.
+fn put_signed(out: &mut impl BufMut, number: i64) {
+    put_varint(out, number.cast_unsigned());
+}
+
+impl Decoder {
+    fn signed(&mut self, what: &'static str) -> Result<i64, DecodeError> {
+        self.varint(what).map(u64::cast_signed)
+    }
+}

@@ -1,0 +1,59 @@
+//! Adds the keys of another store, with the revisions and leases that they have there.
+
+use super::answer::{Outcome, Rejection};
+use super::request::Import;
+use super::step::{Applied, Step};
+use super::version::{KeyValue, Position, Version};
+use crate::engine::Engine;
+use crate::format::table;
+
+/// Marks the steps of imported versions. Several of them can have the same revision, and so can earlier changes of
+/// this map.
+const IMPORTED: u64 = 1 << 63;
+
+impl<E: Engine> Step<'_, '_, E> {
+    pub(super) fn import(&mut self, Import { revision, leases, keys }: &Import) -> Applied<Outcome> {
+        let continues = self.counters.revision == *revision && self.counters.compacted == *revision;
+        let (start, end) = table::NAMES_SPAN;
+        if !continues {
+            if self.counters.revision >= *revision || !self.overlay.first_rows(&start, &end, 1)?.is_empty() {
+                return Ok(Err(Rejection::InUse));
+            }
+            self.counters.restart_at(*revision);
+        }
+        if let Err(rejection) = self.check_room_for_leases(leases.len()) {
+            return Ok(Err(rejection));
+        }
+        for (id, ttl_seconds) in leases {
+            self.start_lease(*id, *ttl_seconds);
+        }
+        let mut granted: Vec<i64> = leases.iter().map(|(id, _)| *id).collect();
+        granted.sort_unstable();
+        for imported in keys {
+            let lease = imported.lease;
+            if lease != 0 && granted.binary_search(&lease).is_err() && self.leases.get(lease).is_none() {
+                return Ok(Err(Rejection::LeaseNotFound));
+            }
+            match self.current(&imported.key)?.map(|found| found.into_key_value(imported.key.clone())) {
+                None => self.add_imported(imported),
+                Some(found) if found == *imported => {}
+                Some(_) => return Ok(Err(Rejection::InUse)),
+            }
+        }
+        Ok(Ok(Outcome::Done))
+    }
+
+    fn add_imported(&mut self, imported: &KeyValue) {
+        let version = Version {
+            created: Position::start_of(imported.create_revision),
+            written: Position { revision: imported.mod_revision, step: IMPORTED | self.counters.imported },
+            number: imported.version,
+            lease: imported.lease,
+            previous: None,
+            shortcut: None,
+            value: imported.value.clone(),
+        };
+        self.counters.imported += 1;
+        self.set(&imported.key, None, version);
+    }
+}

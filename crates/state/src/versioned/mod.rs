@@ -1,0 +1,52 @@
+//! The versioned map, which etcd's clients use: it keeps earlier values, and has leases.
+//!
+//! Its *revision* starts at 1 and rises by one with each transaction that changes a key; it is not a log index. Each
+//! change has a [`Position`]: its revision, and its *step* within that revision. A read at a position sees all changes
+//! before it.
+//!
+//! | table | key | value |
+//! |---|---|---|
+//! | counters | | the revision, and how much history is kept |
+//! | current | key | the key's current version |
+//! | names | key | where the key was created; for counting keys without reading their values |
+//! | changes | position | the key, and its new version or its deletion |
+//! | deletions | position | the key; for finding keys that existed at an earlier position |
+//! | leases | lease | time to live and deadline |
+//! | leased keys | lease, key | |
+//!
+//! Watchers read *changes* in order. Each version points to the one before it, so a read at an earlier position starts
+//! at the current version, or at a deletion, and follows these pointers.
+//!
+//! The result of a transaction holds no values, only which branches ran and how many keys were deleted. The server
+//! that received the request reads ranges and previous values afterwards, at the positions of their operations. So
+//! results stay small, and no server sorts a range while it applies the log.
+
+mod answer;
+mod apply;
+mod current;
+mod history;
+mod import;
+mod leases;
+mod query;
+mod request;
+mod step;
+mod validate;
+mod version;
+mod view;
+mod watcher;
+
+pub use answer::{Answer, Outcome, Rejection, TxnOutcome};
+pub(crate) use apply::VersionedMap;
+pub(crate) use current::{current_row, current_rows};
+pub(crate) use history::Counters;
+pub use history::{GRACE_MS, REVISION_GAP};
+pub(crate) use leases::LeaseRow;
+pub use leases::{LEASES_MAX, TTL_SECONDS_MAX};
+pub use query::{Query, Selection, SortBy};
+pub use request::{
+    Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
+};
+pub(crate) use version::{Change, Deletion, Version};
+pub use version::{KeyValue, Position};
+pub use view::{Lease, Rows, View};
+pub use watcher::{Event, Page, Watcher};

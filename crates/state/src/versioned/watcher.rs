@@ -1,0 +1,110 @@
+//! Reads the changes of the versioned map in order. A watcher is only a revision, so it can continue on any server.
+
+use super::request::Keys;
+use super::version::{Change, KeyValue, Position};
+use super::view::View;
+use crate::engine::{Engine, Snapshot};
+use crate::error::StateError;
+use crate::format::versioned::key as row_key;
+
+/// The cost of reading a change besides its key and values, in bytes.
+const CHANGE_BYTES: usize = 64;
+
+/// Which changes a client wants, and how far it has received them.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Watcher {
+    /// The watched keys.
+    pub keys: Keys,
+    /// The next revision to read.
+    pub next: i64,
+    /// Whether to return puts.
+    pub puts: bool,
+    /// Whether to return deletions.
+    pub deletions: bool,
+    /// Whether events include the previous values.
+    pub previous: bool,
+}
+
+/// A change of a key.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Event {
+    /// The key after a put. After a deletion, only `key` and `mod_revision` are set.
+    pub current: KeyValue,
+    /// The key before the change, if it existed and the watcher wants it.
+    pub previous: Option<KeyValue>,
+}
+
+/// The result of [`Watcher::read`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Page {
+    /// The events of some whole revisions, in order; possibly none.
+    Events(Vec<Event>),
+    /// The next changes are gone. This is the revision of the last compaction.
+    Compacted(i64),
+}
+
+impl Event {
+    /// Whether the key was deleted.
+    pub fn is_deletion(&self) -> bool {
+        self.current.version == 0
+    }
+}
+
+impl Watcher {
+    /// Watches all changes of these keys from revision `next` on, without previous values.
+    pub fn new(keys: Keys, next: i64) -> Self {
+        Self { keys, next, puts: true, deletions: true, previous: false }
+    }
+
+    /// Reads the next revisions, at most up to `through`. Stops after the revision in which it has read `bytes_max`,
+    /// including changes of other keys.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn read<E: Engine>(
+        &mut self,
+        view: &View<E>,
+        through: i64,
+        bytes_max: usize,
+    ) -> Result<Page, StateError> {
+        if self.next < view.counters.kept_from {
+            return Ok(Page::Compacted(view.compacted()));
+        }
+        let (start, mut end) = (Position::start_of(self.next), Position::after(through.min(view.revision())));
+        let (mut events, mut bytes) = (Vec::new(), 0);
+        for row in view.snapshot.range(&row_key::change(start), &row_key::change(end)) {
+            let (key, row) = row?;
+            let position = row_key::decode_position(&key)?;
+            if position.step == 0 && bytes > bytes_max {
+                end = position;
+                break;
+            }
+            bytes += CHANGE_BYTES + row.len();
+            if let Some(event) = self.event(view, position.revision, Change::decode(row)?)? {
+                bytes += event.previous.as_ref().map_or(0, |previous| previous.value.len());
+                events.push(event);
+            }
+        }
+        self.next = self.next.max(end.revision);
+        Ok(Page::Events(events))
+    }
+
+    fn event<E: Engine>(
+        &self,
+        view: &View<E>,
+        revision: i64,
+        change: Change,
+    ) -> Result<Option<Event>, StateError> {
+        let Change { key, previous, version, .. } = change;
+        let is_wanted = if version.is_some() { self.puts } else { self.deletions };
+        if !is_wanted || !self.keys.contains(&key) {
+            return Ok(None);
+        }
+        let previous = previous.filter(|_| self.previous).map(|written| view.load(written)).transpose()?;
+        let current = match version {
+            Some(version) => version.into_key_value(key),
+            None => KeyValue { key, mod_revision: revision, ..KeyValue::default() },
+        };
+        Ok(Some(Event { current, previous: previous.map(|(key, version)| version.into_key_value(key)) }))
+    }
+}
