@@ -7,9 +7,9 @@ use std::time::Instant as StdInstant;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, MapsRequest, MapsResponse, MembersRequest,
-    MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse,
-    StatusRequest, StatusResponse, WatchRequest, WatchResponse,
+    AddMemberRequest, BackupRequest, BackupResponse, ImportEtcdRequest, MapsRequest, MapsResponse,
+    MembersRequest, MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest,
+    ScanRequest, ScanResponse, StatusRequest, StatusResponse, WatchRequest, WatchResponse,
 };
 use tokio::time::Instant;
 
@@ -122,6 +122,23 @@ impl Call for MapsRequest {
         deadline: StdInstant,
     ) -> LocalAnswer<'a, MapsResponse> {
         service.maps(self.clone(), deadline)
+    }
+}
+
+impl Call for ImportEtcdRequest {
+    type Response = ();
+
+    const FAILURE_IS_HARMLESS: bool = false;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<(), Failed> {
+        link.call(until, async |calls, options| {
+            calls.map.import_etcd_with_options(self.clone(), options).await.map(drop)
+        })
+        .await
+    }
+
+    fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
+        service.import_etcd(self.clone(), deadline)
     }
 }
 

@@ -38,7 +38,7 @@ pub struct Client {
 struct Inner {
     servers: Servers,
     timeouts: Timeouts,
-    sessions: SessionSlot,
+    sessions: SessionSlot<Failed>,
     /// Separate sessions for transactions that wait at their server.
     waiting: WaitingSessions,
     contended: Contended,
@@ -151,7 +151,11 @@ impl Client {
     }
 
     /// Takes the next sequence number of the session. Opens a session if there is none, and waits if it is full.
-    async fn sequence(&self, sessions: &SessionSlot, attempts: &mut Attempts<'_>) -> Result<Sequence, Error> {
+    async fn sequence(
+        &self,
+        sessions: &SessionSlot<Failed>,
+        attempts: &mut Attempts<'_>,
+    ) -> Result<Sequence, Error> {
         // A session belongs to the cluster, not to one map.
         let request = OpenSessionRequest::default();
         loop {
@@ -203,7 +207,7 @@ impl Client {
 
     async fn write_in(
         &self,
-        sessions: &SessionSlot,
+        sessions: &SessionSlot<Failed>,
         request: &mut Request,
         timeouts: Timeouts,
     ) -> Result<Response, Error> {

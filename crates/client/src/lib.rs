@@ -117,6 +117,8 @@ pub use raftmap_proto::v1::failure::Code;
 pub use raftmap_proto::v1::{MemberAddresses, MemberStatus, MembersResponse, StatusResponse};
 pub use read::{Get, GetMany, Values};
 pub use scan::{Entries, Page, Pages, Scan};
+#[doc(hidden)]
+pub use session::{Sequence, SessionSlot};
 pub use timeouts::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_TIMEOUT, TIMEOUT_MAX};
 pub use txn::{CompareAndSwap, Expected, Operation, OperationResult, Swap, Txn, TxnAnswer};
 #[doc(hidden)]

@@ -8,9 +8,9 @@ use raftmap_proto::v1::failure::{Code, Outcome};
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, Failure, MapsRequest, MapsResponse, MembersRequest,
-    MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse,
-    StatusRequest, StatusResponse, WatchRequest, WatchResponse,
+    AddMemberRequest, BackupRequest, BackupResponse, Failure, ImportEtcdRequest, MapsRequest, MapsResponse,
+    MembersRequest, MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest,
+    ScanRequest, ScanResponse, StatusRequest, StatusResponse, WatchRequest, WatchResponse,
 };
 
 /// The future of a [`LocalService`] call.
@@ -50,6 +50,11 @@ pub trait LocalService: Send + Sync + 'static {
     /// `Maps`. By default, returns [`Code::UNSUPPORTED`].
     fn maps(&self, _request: MapsRequest, _deadline: Instant) -> LocalAnswer<'_, MapsResponse> {
         unsupported("this server does not list maps")
+    }
+
+    /// `ImportEtcd`. By default, returns [`Code::UNSUPPORTED`].
+    fn import_etcd(&self, _request: ImportEtcdRequest, _deadline: Instant) -> LocalAnswer<'_, ()> {
+        unsupported("this server has no map for etcd's clients")
     }
 
     /// `Members`.

@@ -1,4 +1,4 @@
-//! Calls on whole maps: listing and clearing them.
+//! Calls on whole maps: listing, clearing and importing them.
 
 use raftmap_proto::v1;
 use raftmap_proto::v1::tagged_request::Request;
@@ -40,5 +40,14 @@ impl Client {
             return Err(unexpected_write_answer());
         };
         Ok(Cleared { revision: dropped.revision, had_keys: dropped.dropped })
+    }
+
+    /// Adds keys of an etcd cluster to the map `etcd`, with their revisions and leases, as `raftmap import --from-etcd`
+    /// does. It is safe to repeat.
+    ///
+    /// # Errors
+    /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].
+    pub async fn import_etcd(&self, part: v1::ImportEtcdRequest) -> Result<(), Error> {
+        self.call(part).await
     }
 }

@@ -15,19 +15,25 @@ use tokio::time::Instant;
 
 use crate::retry::Failed;
 
-/// The client's session. It is opened by the first write, and again after the servers have forgotten it.
-#[derive(Default)]
-pub(crate) struct SessionSlot {
+/// The session of a client, or of a server that retries writes for its clients. It is opened by the first write, and
+/// again after the servers have forgotten it. `E` is the reason why it cannot be opened.
+pub struct SessionSlot<E> {
     current: RwLock<Option<Arc<Session>>>,
     /// Locked by the task that opens a session, so that all others wait for it. Holds the last failure to open one,
     /// which all tasks that waited for it return as well.
-    opening: tokio::sync::Mutex<Option<(Instant, Failed)>>,
+    opening: tokio::sync::Mutex<Option<(Instant, E)>>,
+}
+
+impl<E> Default for SessionSlot<E> {
+    fn default() -> Self {
+        Self { current: RwLock::default(), opening: tokio::sync::Mutex::default() }
+    }
 }
 
 /// Sessions for transactions that wait at their server. Each has a session of its own, because later writes of a shared
 /// session would have to wait for it.
 #[derive(Default)]
-pub(crate) struct WaitingSessions(Mutex<Vec<SessionSlot>>);
+pub(crate) struct WaitingSessions(Mutex<Vec<SessionSlot<Failed>>>);
 
 impl WaitingSessions {
     pub(crate) fn take(&self) -> WaitingSession<'_> {
@@ -39,13 +45,13 @@ impl WaitingSessions {
 /// A session for one waiting transaction. It can be reused when this is dropped.
 pub(crate) struct WaitingSession<'a> {
     all: &'a WaitingSessions,
-    slot: SessionSlot,
+    slot: SessionSlot<Failed>,
 }
 
 impl Deref for WaitingSession<'_> {
-    type Target = SessionSlot;
+    type Target = SessionSlot<Failed>;
 
-    fn deref(&self) -> &SessionSlot {
+    fn deref(&self) -> &Self::Target {
         &self.slot
     }
 }
@@ -92,7 +98,7 @@ impl Window {
 }
 
 /// The sequence number of one write. Dropping it acknowledges the response, so that the servers can forget it.
-pub(crate) struct Sequence {
+pub struct Sequence {
     session: Arc<Session>,
     number: u64,
 }
@@ -105,7 +111,7 @@ impl Sequence {
     }
 
     /// The tag for the next attempt of the write. Only its acknowledgement differs between attempts.
-    pub(crate) fn tag(&self) -> SessionTag {
+    pub fn tag(&self) -> SessionTag {
         let window = self.session.window.lock().unwrap_or_else(PoisonError::into_inner);
         SessionTag { session_id: self.session.id, sequence: self.number, acknowledged_below: window.lowest }
     }
@@ -120,12 +126,12 @@ impl Drop for Sequence {
     }
 }
 
-impl SessionSlot {
+impl<E: Clone> SessionSlot<E> {
     /// Takes the next sequence number of the current session. Calls `open` if there is none, and waits while the
     /// session is full.
-    pub(crate) async fn sequence<F>(&self, open: impl Fn() -> F) -> Result<Sequence, Failed>
+    pub async fn sequence<F>(&self, open: impl Fn() -> F) -> Result<Sequence, E>
     where
-        F: Future<Output = Result<OpenSessionResponse, Failed>>,
+        F: Future<Output = Result<OpenSessionResponse, E>>,
     {
         loop {
             let session = match self.current() {
@@ -139,7 +145,7 @@ impl SessionSlot {
     }
 
     /// Takes the next sequence number, if there is a session and it is not full.
-    pub(crate) fn try_sequence(&self) -> Option<Sequence> {
+    pub fn try_sequence(&self) -> Option<Sequence> {
         let session = self.current()?;
         session.permits.try_acquire().ok()?.forget();
         Some(Sequence::next(session))
@@ -151,7 +157,7 @@ impl SessionSlot {
     }
 
     /// Discards the session of `sequence`, which the servers have forgotten. The next write opens another one.
-    pub(crate) fn forget(&self, sequence: &Sequence) {
+    pub fn forget(&self, sequence: &Sequence) {
         let mut current = self.current.write().unwrap_or_else(PoisonError::into_inner);
         if current.as_ref().is_some_and(|session| Arc::ptr_eq(session, &sequence.session)) {
             *current = None;
@@ -163,9 +169,9 @@ impl SessionSlot {
         self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
-    async fn open<F>(&self, open: &impl Fn() -> F) -> Result<Arc<Session>, Failed>
+    async fn open<F>(&self, open: &impl Fn() -> F) -> Result<Arc<Session>, E>
     where
-        F: Future<Output = Result<OpenSessionResponse, Failed>>,
+        F: Future<Output = Result<OpenSessionResponse, E>>,
     {
         let began = Instant::now();
         let mut last_failure = self.opening.lock().await;

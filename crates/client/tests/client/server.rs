@@ -398,6 +398,14 @@ impl Map for Handler {
         Ok(MapsResponse { maps, ..MapsResponse::default() }.into())
     }
 
+    async fn import_etcd(
+        &self,
+        _: RequestContext,
+        _: ServiceRequest<'_, raftmap_proto::v1::ImportEtcdRequest>,
+    ) -> ServiceResult<raftmap_proto::v1::ImportEtcdResponse> {
+        Err(ConnectError::unimplemented("no test imports keys"))
+    }
+
     /// Sends one page for each entry.
     async fn scan(
         &self,

@@ -16,6 +16,7 @@ use futures::future::BoxFuture;
 use raftmap_proto::v1;
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::validate::{InvalidRequest, RequestLimits};
+use raftmap_state::versioned::Import;
 use raftmap_state::{
     Answer, Delete, DeleteAnswer, Get, GetAnswer, LEVEL, MapName, MemberAddress, Put, PutAnswer, Scan,
     ScanAnswer, SessionId, SessionOpened, SessionTag, TraceContext, Txn, TxnAnswer, Watch, WatchPage,
@@ -188,12 +189,20 @@ impl<T> Checked<T> {
     }
 }
 
+/// Refuses the versioned map, for writes and watches: these have no place for its revisions and leases.
+pub(crate) fn check_ordinary(map: &MapName) -> Result<(), InvalidRequest> {
+    let reason =
+        "the map etcd can only be read here: change and watch it with an etcd client (--etcd-listen)";
+    if map.is_versioned() { Err(InvalidRequest::Number { field: "map", reason }) } else { Ok(()) }
+}
+
 impl Checked<WriteInput> {
     pub(crate) fn write(
         map: MapName,
         input: WriteInput,
         limits: &RequestLimits,
     ) -> Result<Self, InvalidRequest> {
+        check_ordinary(&map)?;
         limits.check_write(&input.request, input.session.as_ref())?;
         Ok(Self { map, has_elements: false, input })
     }
@@ -337,6 +346,11 @@ pub trait ReadAndWrite: Send + Sync + 'static {
     /// The names of the maps that have keys.
     fn maps(&self, _call: Call) -> impl Future<Output = Result<Vec<MapName>, Failure>> + Send {
         async { Err(Failure::not_applied(Code::Unsupported, "this server does not list maps")) }
+    }
+
+    /// Adds keys of an etcd cluster to the versioned map. It checks the limits itself, and is safe to repeat.
+    fn import_etcd(&self, _import: Import, _call: Call) -> impl Future<Output = Result<(), Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no versioned map")) }
     }
 
     /// Starts a scan. Its pages are read from one snapshot, which is released when the stream is dropped.

@@ -1,13 +1,13 @@
-//! Accepts connections of the client port and performs their TLS handshakes.
+//! Accepts HTTP connections and performs their TLS handshakes.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use connectrpc::Dispatcher;
-use http::Request;
-use hyper::body::Incoming;
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response};
+use hyper::body::{Body, Incoming};
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite, BufReader};
 use tokio::net::{TcpListener, TcpStream};
@@ -19,12 +19,11 @@ use tokio_util::task::TaskTracker;
 use tracing::{debug, info, warn};
 
 use super::access::{Admission, Caller};
+use super::body;
 use super::config::{ClientPortConfig, Security};
 use super::connection::{self, CloseRequest, Version};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
-use super::gate::{Gate, status_in_trailers};
 use super::meters::{GaugeGuard, Meters};
-use super::{body, status};
 use crate::api::{Code, Failure};
 use crate::tls::renewal::{ServerTls, Trust};
 
@@ -61,27 +60,42 @@ pub(super) fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
     SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }
 
+/// Responds to the requests of all connections.
+pub(super) trait Handler: Send + Sync + 'static {
+    type Body: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static;
+    type Rejection: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static;
+
+    fn handle(
+        self: Arc<Self>,
+        caller: Caller,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Response<Self::Body>> + Send + 'static;
+
+    /// The response to a request with these headers on a connection that exceeds a limit.
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Rejection>;
+}
+
 /// Accepts connections. All of them share this state.
-pub(super) struct HttpAcceptor<D> {
+pub(super) struct HttpAcceptor<H> {
     security: Security,
     admission: Admission,
     config: Arc<ClientPortConfig>,
     meters: Arc<Meters>,
     stop: CancellationToken,
-    gate: Arc<Gate<D>>,
+    handler: Arc<H>,
     connections: Arc<ConnectionLimit>,
     handshakes: Arc<ConnectionLimit>,
     rejected: Arc<ConnectionLimit>,
 }
 
-impl<D: Dispatcher> HttpAcceptor<D> {
+impl<H: Handler> HttpAcceptor<H> {
     pub(super) fn new(
         security: Security,
         admission: Admission,
         config: Arc<ClientPortConfig>,
         meters: Arc<Meters>,
         stop: CancellationToken,
-        gate: Arc<Gate<D>>,
+        handler: Arc<H>,
     ) -> Self {
         let per_address = config.connections_per_address_max;
         let connections = ConnectionLimit::new(config.connections_max, per_address);
@@ -89,7 +103,7 @@ impl<D: Dispatcher> HttpAcceptor<D> {
         let handshakes =
             ConnectionLimit::new(config.handshakes_max, per_address.min(config.handshakes_max.div_ceil(2)));
         let rejected = ConnectionLimit::new(REJECTED_MAX, REJECTED_MAX / 2);
-        Self { security, admission, config, meters, stop, gate, connections, handshakes, rejected }
+        Self { security, admission, config, meters, stop, handler, connections, handshakes, rejected }
     }
 
     /// Accepts connections until the port is closed. Each is served by a task of `tracker`.
@@ -249,11 +263,10 @@ impl<D: Dispatcher> HttpAcceptor<D> {
     {
         debug!(%caller, ?version, "connected");
         let handle = {
-            let (gate, caller) = (Arc::clone(&self.gate), caller.clone());
+            let (handler, caller) = (Arc::clone(&self.handler), caller.clone());
             move |request: Request<Incoming>| {
-                let (parts, body) = request.into_parts();
                 // Boxed, because the future is moved several times before it runs.
-                Box::pin(Arc::clone(&gate).handle(caller.clone(), parts, body))
+                Box::pin(Arc::clone(&handler).handle(caller.clone(), request))
             }
         };
         match connection::serve(io, version, &self.config, &self.stop, close_request, handle).await {
@@ -274,14 +287,14 @@ impl<D: Dispatcher> HttpAcceptor<D> {
             .retry_after(RETRY_AFTER);
         let responded = Arc::new(Notify::new());
         let handle = {
-            let responded = Arc::clone(&responded);
+            let (responded, handler) = (Arc::clone(&responded), Arc::clone(&self.handler));
             move |request: Request<Incoming>| {
                 responded.notify_one();
-                let response = status::error(&failure).into_http_response(request.headers());
+                let response = handler.reject(request.headers(), &failure);
                 async move {
                     let (parts, mut body) = request.into_parts();
                     body::discard(&mut body, &parts.headers, Instant::now() + REJECT_TIMEOUT / 2).await;
-                    status_in_trailers(response)
+                    response
                 }
             }
         };

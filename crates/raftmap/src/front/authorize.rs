@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftmap_proto::v1;
 use raftmap_state::validate::RequestLimits;
+use raftmap_state::versioned::Import;
 use raftmap_state::{
     Answer, Get, GetAnswer, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS, MapName, Operation, Refusal,
     SessionOpened, SessionTag, WriteRequest,
@@ -116,7 +117,10 @@ fn returned_keys(request: &WriteRequest) -> Vec<Bytes> {
             put.entries.iter().map(|entry| entry.key.clone()).collect()
         }
         WriteRequest::Delete(delete) if delete.return_previous => delete.keys.clone(),
-        WriteRequest::Put(_) | WriteRequest::Delete(_) | WriteRequest::DropMap => Vec::new(),
+        WriteRequest::Put(_)
+        | WriteRequest::Delete(_)
+        | WriteRequest::DropMap
+        | WriteRequest::Versioned(_) => Vec::new(),
         WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
             let conditions = txn.conditions.iter().map(|condition| &condition.key);
             let operations = txn.then.iter().chain(&txn.otherwise).map(Operation::key);
@@ -143,6 +147,7 @@ fn log_changes(caller: &Caller, write: &Checked<WriteInput>) {
         WriteRequest::Put(put) => put.entries.iter().for_each(|entry| log(Kind::Put, &entry.key)),
         WriteRequest::Delete(delete) => delete.keys.iter().for_each(|key| log(Kind::Delete, key)),
         WriteRequest::DropMap => log(Kind::DropMap, &Bytes::new()),
+        WriteRequest::Versioned(_) => log(Kind::EtcdWrite, &Bytes::new()),
         WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
             txn.then.iter().chain(&txn.otherwise).for_each(|operation| match operation {
                 Operation::Get(_) => {}
@@ -194,6 +199,12 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         Ok(maps)
     }
 
+    /// Requires the right to write all keys of the versioned map, because an import discards its history.
+    pub(super) async fn import_etcd(&self, import: Import, call: Call) -> Result<(), Failure> {
+        self.caller_rights.rights.in_etcd().check_drop()?;
+        self.node.import_etcd(import, call).await
+    }
+
     /// Executes a write. A transaction may wait until its conditions hold.
     pub(super) async fn write(&self, write: Checked<WriteInput>, wait: Duration) -> Result<Answer, Failure> {
         let (write, returned) = self.check_write(write)?;
@@ -219,6 +230,7 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
             WriteRequest::Delete(delete) => rights.check_delete(delete)?,
             WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => rights.check_txn(txn)?,
             WriteRequest::DropMap => rights.check_drop()?,
+            WriteRequest::Versioned(_) => self.caller_rights.rights.in_etcd().check_drop()?,
         }
         log_changes(caller, &write);
         let keys = returned_keys(&write.input().request);

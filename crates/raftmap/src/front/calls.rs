@@ -144,6 +144,18 @@ impl<N: ReadAndWrite> Calls<N> {
         Ok(convert::maps_response(request_id, &self.node.authorize(caller_rights).maps(call).await?))
     }
 
+    pub(super) async fn import_etcd(
+        &self,
+        caller_rights: CallerRights<'_>,
+        request: v1::ImportEtcdRequest,
+        arrival: &Arrival,
+    ) -> Result<v1::ImportEtcdResponse, Failure> {
+        let call = convert::call(request.request_id.clone(), arrival)?;
+        let request_id = call.request_id.clone();
+        self.node.authorize(caller_rights).import_etcd(convert::import_etcd(request), call).await?;
+        Ok(v1::ImportEtcdResponse { request_id })
+    }
+
     pub(super) async fn members(
         &self,
         caller_rights: CallerRights<'_>,

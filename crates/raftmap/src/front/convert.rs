@@ -12,6 +12,7 @@ use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_raft::{LogIndex, NodeId};
 use raftmap_state::validate::{InvalidRequest, RequestLimits, check_member_address};
+use raftmap_state::versioned::{Import, KeyValue};
 use raftmap_state::{
     AddEntry, Answer, ChangeCause, Condition, Delete, DeleteAnswer, DropMapAnswer, ElementChanges,
     ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, GetAnswer, KeyRange, MapChange, MapName,
@@ -23,7 +24,7 @@ use super::arrival::Arrival;
 use super::client_text::REQUEST_ID_BYTES_MAX;
 use crate::api::{
     Call, Checked, Consistency, Failure, GetValueInput, ReadOptions, ScanInput, ScanPage, WatchInput,
-    WriteInput,
+    WriteInput, check_ordinary,
 };
 use crate::observe::traces::Tracer;
 
@@ -206,7 +207,9 @@ pub(super) fn watch(
     let range = |v1::KeyRange { start, end, .. }| KeyRange { start, end };
     let ranges = request.ranges.into_iter().map(range).collect();
     let watch = Watch { ranges, keys_only: request.keys_only, messages: request.messages, from };
-    Ok((MapName::new(&request.map)?, WatchInput { watch, call }, wait))
+    let map = MapName::new(&request.map)?;
+    check_ordinary(&map)?;
+    Ok((map, WatchInput { watch, call }, wait))
 }
 
 pub(super) fn watch_response(page: WatchPage) -> v1::WatchResponse {
@@ -256,7 +259,7 @@ pub(super) fn write_response(request_id: String, answer: Answer) -> Response {
         Answer::Put(answer) => Response::Put(put_response(request_id, answer)),
         Answer::Delete(answer) => Response::Delete(delete_response(request_id, answer)),
         Answer::Txn(answer) => Response::Txn(txn_response(request_id, answer)),
-        other @ (Answer::Done | Answer::SessionOpened(_)) => {
+        other @ (Answer::Done | Answer::SessionOpened(_) | Answer::Versioned(_)) => {
             unreachable!("the result of a write is {other:?}")
         }
     }
@@ -391,6 +394,22 @@ pub(super) fn scan_response(request_id: String, page: ScanPage) -> v1::ScanRespo
         entries: page.answer.records.into_iter().map(entry).collect(),
         done: page.last,
         more: page.answer.more,
+    }
+}
+
+pub(super) fn import_etcd(request: v1::ImportEtcdRequest) -> Import {
+    let key_value = |v1::EtcdEntry { key, value, create_revision, mod_revision, version, lease }| KeyValue {
+        key,
+        value,
+        create_revision,
+        mod_revision,
+        version,
+        lease,
+    };
+    Import {
+        revision: request.revision,
+        leases: request.leases.iter().map(|lease| (lease.id, lease.ttl_seconds)).collect(),
+        keys: request.entries.into_iter().map(key_value).collect(),
     }
 }
 

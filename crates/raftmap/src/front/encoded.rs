@@ -48,6 +48,11 @@ impl EncodedSizes {
     pub(super) fn of(&self, protocol: Option<RequestProtocol>) -> SizeLimit {
         let is_binary = protocol
             .is_some_and(|protocol| protocol.codec_format == CodecFormat::Proto && !protocol.is_text_mode);
+        self.of_format(is_binary)
+    }
+
+    /// The limit for a request in protobuf, or else in JSON.
+    pub(super) fn of_format(&self, is_binary: bool) -> SizeLimit {
         let encoded_bytes = if is_binary { self.binary } else { self.text };
         SizeLimit { encoded_bytes, stated_bytes: self.keys_and_values }
     }

@@ -20,6 +20,7 @@ use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use tower_service::Service;
 
+use super::accept::Handler;
 use super::access::Caller;
 use super::budget::{Budget, Reservation};
 use super::client_text::excerpt;
@@ -92,7 +93,7 @@ impl<D: Dispatcher> Gate<D> {
     }
 
     /// Handles one request.
-    pub(super) async fn handle(
+    async fn respond(
         self: Arc<Self>,
         mut caller: Caller,
         mut parts: Parts,
@@ -203,6 +204,24 @@ impl<D: Dispatcher> Gate<D> {
     }
 }
 
+impl<D: Dispatcher> Handler for Gate<D> {
+    type Body = ResponseBody;
+    type Rejection = ConnectRpcBody;
+
+    fn handle(
+        self: Arc<Self>,
+        caller: Caller,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Response<ResponseBody>> + Send + 'static {
+        let (parts, body) = request.into_parts();
+        self.respond(caller, parts, body)
+    }
+
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<ConnectRpcBody> {
+        status_in_trailers(status::error(failure).into_http_response(request))
+    }
+}
+
 /// The path of the call: `SERVICE/METHOD`.
 fn call_path(uri: &Uri) -> &str {
     let path = uri.path();
@@ -262,7 +281,7 @@ fn error_without_detail(body: &Full<Bytes>, status: StatusCode) -> Option<Connec
 
 /// Leaves the status of a gRPC error only in the trailers. `connectrpc` also puts it into the headers, but without the
 /// details. Clients that find a status in the headers, including `connectrpc`'s own, do not read the trailers.
-pub(super) fn status_in_trailers<B>(mut response: Response<B>) -> Response<B> {
+fn status_in_trailers<B>(mut response: Response<B>) -> Response<B> {
     if response.headers_mut().remove(&GRPC_STATUS).is_some() {
         response.headers_mut().remove("grpc-message");
     }

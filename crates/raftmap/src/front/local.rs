@@ -139,6 +139,13 @@ impl<E: EmbeddedNode> LocalService for LocalPort<E> {
         })
     }
 
+    fn import_etcd(&self, request: v1::ImportEtcdRequest, deadline: Instant) -> LocalAnswer<'_, ()> {
+        self.serve(move |node| async move {
+            let call = call(request.request_id.clone(), deadline)?;
+            node.import_etcd(convert::import_etcd(request), call).await
+        })
+    }
+
     fn members(
         &self,
         request: v1::MembersRequest,

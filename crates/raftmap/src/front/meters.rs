@@ -34,6 +34,11 @@ pub(super) enum Kind {
     Overview,
     /// A command of a Redis client.
     Redis,
+    /// Calls of etcd clients; see [`super::EtcdCall`].
+    EtcdRead,
+    EtcdWrite,
+    EtcdWait,
+    ImportEtcd,
 }
 
 impl Kind {
@@ -49,6 +54,7 @@ impl Kind {
             | Self::Backup
             | Self::Members
             | Self::Status
+            | Self::EtcdRead
             | Self::Overview => true,
             Self::Put
             | Self::Delete
@@ -57,11 +63,14 @@ impl Kind {
             | Self::OpenSession
             | Self::AddMember
             | Self::RemoveMember
+            | Self::EtcdWrite
+            | Self::EtcdWait
+            | Self::ImportEtcd
             | Self::Redis => false,
         }
     }
 
-    const ALL: [Self; 18] = [
+    const ALL: [Self; 22] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -80,6 +89,10 @@ impl Kind {
         Self::RemoveMember,
         Self::Overview,
         Self::Redis,
+        Self::EtcdRead,
+        Self::EtcdWrite,
+        Self::EtcdWait,
+        Self::ImportEtcd,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -102,6 +115,10 @@ impl Kind {
             Self::RemoveMember => "RemoveMember",
             Self::Overview => "Overview",
             Self::Redis => "Redis",
+            Self::EtcdRead => "EtcdRead",
+            Self::EtcdWrite => "EtcdWrite",
+            Self::EtcdWait => "EtcdWait",
+            Self::ImportEtcd => "ImportEtcd",
         }
     }
 }

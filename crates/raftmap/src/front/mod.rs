@@ -9,7 +9,7 @@
 //! | `accept`, `connection_limit` | accept connections, limit them in total and per address, and set a deadline for the handshake |
 //! | `connection` | serves HTTP on one connection, and closes it when it is idle or the server stops |
 //! | `cork` | combines the writes of a connection |
-//! | `other_protocols` | accepts connections for other protocols |
+//! | `other_protocols`, `http_service` | accept connections for other protocols: over TCP, and over HTTP |
 //! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
 //! | `authorize` | restricts a caller to the keys that it may read and write |
 //! | `gate` | reads a request's body within limits and deadline, and passes it to `unary` or `connectrpc` |
@@ -51,6 +51,7 @@ mod earlier_names;
 mod encoded;
 mod encodings;
 mod gate;
+mod http_service;
 pub(crate) mod local;
 mod meters;
 mod other_protocols;
@@ -94,6 +95,7 @@ pub use self::console::{is_of_this_machine, respond as console_page};
 #[doc(hidden)]
 pub use self::convert::fuzz_request;
 pub use self::earlier_names::*;
+pub use self::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpService};
 pub use self::other_protocols::{AcceptedConnection, ConnectionAcceptor, Io, RunningRequest};
 
 /// The size that was once reserved in `Pipeline` messages besides requests and responses.

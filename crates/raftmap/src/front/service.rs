@@ -113,6 +113,16 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         self.0.unary(Kind::Maps, &ctx, request.request_id, arrival, pin!(call)).await
     }
 
+    async fn import_etcd(
+        &self,
+        ctx: RequestContext,
+        request: ServiceRequest<'_, v1::ImportEtcdRequest>,
+    ) -> ServiceResult<v1::ImportEtcdResponse> {
+        let arrival = &self.0.arrival(&ctx, request.request_id);
+        let call = self.0.import_etcd(caller_rights(&ctx), request.to_owned_message(), arrival);
+        self.0.unary(Kind::ImportEtcd, &ctx, request.request_id, arrival, pin!(call)).await
+    }
+
     async fn txn(
         &self,
         ctx: RequestContext,

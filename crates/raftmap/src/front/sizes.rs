@@ -108,6 +108,12 @@ impl Counted for v1::AddMemberResponse {
     }
 }
 
+impl Counted for v1::ImportEtcdResponse {
+    fn counted_bytes(&self) -> usize {
+        ITEM_BYTES + self.request_id.len()
+    }
+}
+
 impl Counted for v1::RemoveMemberResponse {
     fn counted_bytes(&self) -> usize {
         ITEM_BYTES + self.request_id.len()

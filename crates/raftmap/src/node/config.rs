@@ -14,6 +14,7 @@ use raftmap_replica::{CompactionConfig, StartError};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{DiskOptions, StateError};
 
+use super::etcd_urls::EtcdListen;
 use crate::observe::traces::Tracer;
 use crate::peers::SecurityError;
 use crate::runtime::NodeError;
@@ -32,6 +33,11 @@ pub struct NodeConfig {
     pub tls: Option<TlsFiles>,
     /// Where this server listens for Redis clients, if it does. Other servers pass this address on to their clients.
     pub redis_listen: Option<SocketAddr>,
+    /// Where this server listens for etcd clients, if it does. Other servers pass this on to their clients.
+    pub etcd_listen: Option<EtcdListen>,
+    /// How long the versioned map keeps earlier revisions. `None`: until a client compacts them. Each write of this
+    /// server's clients sets it for the cluster.
+    pub etcd_history: Option<Duration>,
     /// The limits for requests.
     pub limits: RequestLimits,
     /// Log settings.
@@ -79,6 +85,8 @@ impl NodeConfig {
             peer_listen,
             tls,
             redis_listen: None,
+            etcd_listen: None,
+            etcd_history: Some(Duration::from_secs(60 * 60)),
             limits: RequestLimits::default(),
             log: LogOptions::default(),
             engine: DiskOptions::default(),

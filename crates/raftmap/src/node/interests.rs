@@ -26,6 +26,11 @@ impl Signal {
         self.raised.notify_one();
     }
 
+    /// Wakes the watcher without a change.
+    pub(super) fn wake(&self) {
+        self.raised.notify_one();
+    }
+
     /// Takes the first entry since the last call that changed a watched key.
     pub(super) fn take(&self) -> Option<LogIndex> {
         Some(self.first.swap(0, Ordering::AcqRel)).filter(|first| *first > 0).map(LogIndex)

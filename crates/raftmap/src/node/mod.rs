@@ -5,6 +5,7 @@ mod check;
 mod client;
 mod config;
 mod describe;
+mod etcd_urls;
 mod interests;
 mod opened;
 mod read_rows;
@@ -13,11 +14,12 @@ mod redis_servers;
 mod requests;
 mod start;
 mod state_view;
+mod versioned;
 mod waits;
 mod watches;
 mod watching;
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -34,12 +36,15 @@ use crate::peers::Peers;
 use crate::runtime::{AddressBook, Failstop, Inbox, Meters, Runtimes, StateSlot};
 
 use self::reads::Reads;
+use self::versioned::Versioned;
 use self::watches::Watches;
 
 pub use self::check::SettingsError;
 pub use self::config::{NodeConfig, StartFailure};
+pub use self::etcd_urls::EtcdListen;
 pub use self::redis_servers::RedisServer;
 pub use self::state_view::StateView;
+pub use self::versioned::{VersionedView, VersionedWatch};
 pub use crate::VERSION;
 pub use crate::access::tls::identity::cluster_id;
 pub use crate::data_dir::{InitFailure, init, init_joining};
@@ -70,6 +75,10 @@ struct Shared {
     leader: watch::Receiver<Option<NodeId>>,
     /// The address of the Redis port; empty if other machines cannot connect to it.
     redis_address: String,
+    /// The same for the URL of the etcd port.
+    etcd_url: String,
+    term: Arc<AtomicU64>,
+    versioned: Versioned,
     failstop: Failstop,
     started_at: Instant,
     meters: Arc<Meters>,
@@ -112,6 +121,16 @@ impl Node {
     /// The cluster time, by which keys expire.
     pub fn cluster_clock(&self) -> ClusterClock {
         self.shared.cluster_clock.clone()
+    }
+
+    /// The latest Raft term that this server has seen.
+    pub fn term(&self) -> u64 {
+        self.shared.term.load(Ordering::Relaxed)
+    }
+
+    /// The approximate size of all maps on this server's disk, without the log.
+    pub fn state_bytes(&self) -> u64 {
+        self.shared.state.get().bytes()
     }
 
     /// Waits until the node stops because of an error, and returns it.

@@ -76,9 +76,9 @@ fn redis_server(id: NodeId, address: &str) -> Option<RedisServer> {
     Some(RedisServer { id, host, port: port.parse().ok()? })
 }
 
-/// The address at which the other machines of the cluster reach a Redis port that listens on `listen`: the host of the
-/// client address, because clients know the server by it. `None` if the port is for programs on this machine, and the
-/// cluster has other machines.
+/// The address at which the other machines of the cluster reach a Redis or etcd port that listens on `listen`: the host
+/// of the client address, because clients know the server by it. `None` if the port is for programs on this machine,
+/// and the cluster has other machines.
 pub(super) fn reachable_address(listen: SocketAddr, client_address: &str) -> Option<String> {
     let (host, _) = client_address.rsplit_once(':')?;
     let plain = host.trim_start_matches('[').trim_end_matches(']');

@@ -9,6 +9,7 @@ use raftmap_proto::v1;
 use raftmap_raft::ChangeRefusal;
 use raftmap_replica::{Failure as ReplicaFailure, Reason, Request, RequestKind};
 use raftmap_state::validate::RequestLimits;
+use raftmap_state::versioned::{self, Import};
 use raftmap_state::{
     Answer, GetAnswer, LEVEL_FIRST, MapName, ReadError, ScanCursor, SessionId, SessionOpened, StateError,
     Watcher, Write,
@@ -123,6 +124,14 @@ impl ReadAndWrite for Node {
         maps.map_err(|error| self.state_failed(error))
     }
 
+    async fn import_etcd(&self, import: Import, call: Call) -> Result<(), Failure> {
+        let answer = self.write_versioned(versioned::Request::Import(import), call).await?;
+        answer
+            .result
+            .map(drop)
+            .map_err(|rejection| Failure::not_applied(Code::Invalid, rejection.to_string()))
+    }
+
     async fn submit_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {
         self.begin_watch(watcher, call).await
     }
@@ -220,7 +229,7 @@ impl Pages {
 }
 
 impl Node {
-    async fn write(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
+    pub(super) async fn write(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
         let (reply, answer) = oneshot::channel();
         self.submit(kind, call, Reply::Write(reply))?;
         self.await_write(answer).await

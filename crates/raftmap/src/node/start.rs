@@ -14,6 +14,7 @@ use tokio::task;
 
 use super::opened::Opened;
 use super::reads::Reads;
+use super::versioned::{Feed, Versioned};
 use super::waits::WAITING_MAX;
 use super::watches::Watches;
 use super::{Node, NodeConfig, Shared, StartFailure, Work, redis_servers};
@@ -65,7 +66,7 @@ fn connect(
     let (failstop, meters) = (Failstop::new(StateDirs::new(&config.data_dir)), Arc::new(Meters::new()));
     let source = StateSource { slot: state.clone(), failstop: failstop.clone(), meters: Arc::clone(&meters) };
     let peers_config = peers_config(config, identity, replica.status().raft.damaged)?;
-    let redis_address = peers_config.redis_address.clone();
+    let (redis_address, etcd_url) = (peers_config.redis_address.clone(), peers_config.etcd_url.clone());
     let (runtimes, address) = (Runtimes::start(Threading::for_cores(config.cores))?, config.peer_listen);
     let peers = runtimes
         .listen(address, peers_config, inbox.clone(), source)
@@ -80,6 +81,9 @@ fn connect(
         ready,
         leader,
         redis_address,
+        etcd_url,
+        term: Arc::default(),
+        versioned: Versioned::new(config.etcd_history),
         failstop,
         started_at: Instant::now(),
         meters,
@@ -116,11 +120,13 @@ fn peers_config(
         .redis_listen
         .and_then(|listen| redis_servers::reachable_address(listen, &client_address))
         .unwrap_or_default();
+    let etcd_url = config.etcd_listen.and_then(|listen| listen.reachable_url(&client_address));
     Ok(PeersConfig {
         cluster_id: identity.cluster(),
         member: member_of(identity),
         client_address,
         redis_address,
+        etcd_url: etcd_url.unwrap_or_default(),
         damaged,
         members: identity.addresses().map(|member| (member.node, member.peer_address.clone())).collect(),
         security,
@@ -171,6 +177,7 @@ fn start_threads(
         own_addresses: own_addresses.unwrap_or_default(),
         ready,
         leader,
+        term: Arc::clone(&shared.term),
         failstop: failstop.clone(),
         meters: Arc::clone(meters),
         cluster_clock: shared.cluster_clock.clone(),
@@ -233,7 +240,10 @@ fn start_state(
         group: config.log.group,
         options: config.engine,
         watch_bytes: config.watch_bytes,
-        observer: Arc::clone(watches) as _,
+        observer: Arc::new(Observers {
+            watches: Arc::clone(watches),
+            feed: Arc::clone(&shared.versioned.feed),
+        }),
         inbox: inbox.clone(),
         scanner: IntegrityScanner {
             inbox: inbox.clone(),
@@ -247,12 +257,20 @@ fn start_state(
     Ok((state_jobs, failstop.spawn("state", run)?))
 }
 
-impl StateObserver for Watches {
+/// Wakes the watchers of all maps.
+struct Observers {
+    watches: Arc<Watches>,
+    feed: Arc<Feed>,
+}
+
+impl StateObserver for Observers {
     fn applied(&self) {
-        self.applied();
+        self.watches.applied();
+        self.feed.applied();
     }
 
     fn replaced(&self) {
-        self.replaced();
+        self.watches.replaced();
+        self.feed.applied();
     }
 }

@@ -71,7 +71,7 @@ pub const METRICS: [Metric; 67] = [
     counter(
         "raftmap_requests_answered_total",
         &["call"],
-        "Successful requests; commands of Redis clients have `Redis` as their `call` label",
+        "Successful requests; commands of Redis clients have `Redis` as their `call` label, and those of etcd clients `EtcdRead`, `EtcdWrite` or `EtcdWait`",
     ),
     counter("raftmap_requests_failed_total", &["call", "code"], "Failed requests"),
     histogram("raftmap_request_seconds", &["call"], "Duration of successful requests"),

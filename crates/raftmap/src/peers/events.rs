@@ -86,6 +86,8 @@ pub struct PeerInfo {
     pub peer_address: String,
     /// The address of its Redis port; empty if other machines cannot connect to it.
     pub redis_address: String,
+    /// The same for the URL of its etcd port.
+    pub etcd_url: String,
     /// Its raftmap version.
     pub version: String,
     /// The highest feature level that it supports; see [`raftmap_state::LEVEL`].

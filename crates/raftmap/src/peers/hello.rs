@@ -39,6 +39,8 @@ pub(super) struct Hello {
     pub(super) peer_address: String,
     /// The address of its Redis port; empty if other machines cannot connect to it.
     pub(super) redis_address: String,
+    /// The same for the URL of its etcd port.
+    pub(super) etcd_url: String,
     /// Whether it may have lost acknowledged entries.
     pub(super) damaged: bool,
 }
@@ -205,6 +207,7 @@ impl Hello {
             client_address: self.client_address,
             peer_address: self.peer_address,
             redis_address: self.redis_address,
+            etcd_url: self.etcd_url,
             groups: vec![peer::GroupHello {
                 group_id: GroupId::DEFAULT.0,
                 founding_hash: u128_into_wire(founding_hash),
@@ -219,6 +222,7 @@ impl Hello {
             ("the client address", &hello.client_address),
             ("the peer address", &hello.peer_address),
             ("the Redis address", &hello.redis_address),
+            ("the etcd URL", &hello.etcd_url),
         ] {
             if text.len() > TEXT_BYTES_MAX {
                 return Err(WireError::Length { what, expected: TEXT_BYTES_MAX, found: text.len() });
@@ -249,6 +253,7 @@ impl Hello {
             client_address: printable(&hello.client_address),
             peer_address: printable(&hello.peer_address),
             redis_address: printable(&hello.redis_address),
+            etcd_url: printable(&hello.etcd_url),
             damaged: group.damaged,
         })
     }
@@ -269,6 +274,7 @@ mod tests {
             client_address: "a:1".to_owned(),
             peer_address: "a:2".to_owned(),
             redis_address: "a:3".to_owned(),
+            etcd_url: "http://a:4".to_owned(),
             damaged: false,
         }
     }

@@ -101,6 +101,8 @@ pub struct PeersConfig {
     pub client_address: String,
     /// The address of its Redis port; empty if other machines cannot connect to it.
     pub redis_address: String,
+    /// The same for the URL of its etcd port.
+    pub etcd_url: String,
     /// Whether this server may have lost acknowledged entries; see [`Peers::set_damaged`].
     pub damaged: bool,
     /// The initial addresses of the other members; see [`Peers::locate`].
@@ -133,6 +135,7 @@ impl Peers {
             member,
             client_address,
             redis_address,
+            etcd_url,
             damaged,
             members,
             security,
@@ -143,6 +146,7 @@ impl Peers {
             member,
             client_address,
             redis_address,
+            etcd_url,
             peer_address: RwLock::default(),
             damaged: AtomicBool::new(damaged),
             security,

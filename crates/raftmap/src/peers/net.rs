@@ -24,6 +24,7 @@ pub(super) struct Net {
     pub(super) member: Member,
     pub(super) client_address: String,
     pub(super) redis_address: String,
+    pub(super) etcd_url: String,
     /// The peer address of this server, as far as it is known.
     pub(super) peer_address: RwLock<String>,
     /// Whether this server reports itself as damaged in its hello.
@@ -87,6 +88,7 @@ impl Net {
             peer_id: peer,
             client_address: self.client_address.clone(),
             redis_address: self.redis_address.clone(),
+            etcd_url: self.etcd_url.clone(),
             peer_address: self.peer_address.read().expect("nothing panics while it holds this lock").clone(),
             damaged: self.damaged.load(Ordering::Relaxed),
         }

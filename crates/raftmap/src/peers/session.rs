@@ -175,8 +175,11 @@ pub(super) async fn run_session(
         () = net.cut.cancelled() => return false,
         active = peer.activate() => active,
     };
-    let Hello { version, level, client_address, peer_address, redis_address, damaged, member, .. } = hello;
-    let info = PeerInfo { address, client_address, peer_address, redis_address, version, level, damaged };
+    let Hello {
+        version, level, client_address, peer_address, redis_address, etcd_url, damaged, member, ..
+    } = hello;
+    let info =
+        PeerInfo { address, client_address, peer_address, redis_address, etcd_url, version, level, damaged };
     let outbox = peer.open(member, info.clone());
     let connected = tokio::select! {
         biased;

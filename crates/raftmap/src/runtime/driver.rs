@@ -4,6 +4,7 @@
 use std::collections::HashMap;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
@@ -51,6 +52,8 @@ pub(crate) struct DriverHandles {
     pub(crate) ready: Ready,
     /// The leader, as far as this server knows it.
     pub(crate) leader: watch::Sender<Option<NodeId>>,
+    /// The latest term that this server has seen.
+    pub(crate) term: Arc<AtomicU64>,
     pub(crate) failstop: Failstop,
     pub(crate) meters: Arc<Meters>,
     pub(crate) cluster_clock: ClusterClock,
@@ -129,6 +132,7 @@ impl Driver {
             if self.ticks.is_due(self.began.elapsed()) {
                 self.tick();
             }
+            self.handles.term.store(self.replica.term().0, Ordering::Relaxed);
             self.carry_out()?;
             if !self.committed.is_empty() {
                 // Lets the peer connections send first, if they share this thread.

@@ -84,6 +84,7 @@ pub(crate) fn config(id: u64, security: Security, members: &[(u64, SocketAddr)])
         member: member(id),
         client_address: format!("clients-of-{id}:1"),
         redis_address: String::new(),
+        etcd_url: String::new(),
         damaged: false,
         members: members.iter().map(address).collect::<BTreeMap<_, _>>(),
         security,

@@ -25,6 +25,8 @@ pub(super) struct RoleEntry {
     /// By name of the map; [`OTHER_MAPS`] stands for those that are not named.
     #[serde(default)]
     pub(super) maps: BTreeMap<String, MapEntry>,
+    /// The rights in the versioned map.
+    pub(super) etcd: Option<MapEntry>,
 }
 
 /// The rights of a role in a map other than the default one.
@@ -37,7 +39,7 @@ pub(super) struct MapEntry {
     pub(super) write: Vec<PrefixEntry>,
 }
 
-/// All maps that a role does not name, except the default map.
+/// All maps that a role does not name, except the default map and the versioned one.
 pub(super) const OTHER_MAPS: &str = "*";
 
 #[derive(Deserialize)]

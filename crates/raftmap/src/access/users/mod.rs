@@ -11,6 +11,10 @@
 //! read = [""]
 //! write = [""]
 //!
+//! # For etcd's clients. "*" does not include their map.
+//! [roles.shop.etcd]
+//! read = ["/shop/"]
+//!
 //! [roles.keeper]
 //! admin = true                          # may change the cluster and take backups
 //!
@@ -336,6 +340,9 @@ fn rights(role: &str, entry: RoleEntry) -> Result<Rights, Fault> {
         }
         let map = MapName::new(&name).ok().filter(|map| !map.is_default());
         maps.insert(map.ok_or_else(|| Fault::Map { role: role.to_owned(), name })?, rights);
+    }
+    if let Some(MapEntry { read, write }) = entry.etcd {
+        maps.entry(MapName::versioned()).or_default().add(&of_map(read, write)?);
     }
     Ok(Rights::new(default, maps, others, entry.admin))
 }

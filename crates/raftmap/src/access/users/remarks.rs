@@ -49,7 +49,7 @@ impl Remarks {
 impl RoleEntry {
     /// The prefixes that are written as text, each with its right.
     fn texts(&self) -> impl Iterator<Item = (&'static str, &str)> {
-        let maps = self.maps.values().map(|map| (&map.read, &map.write));
+        let maps = self.maps.values().chain(&self.etcd).map(|map| (&map.read, &map.write));
         let all = std::iter::once((&self.read, &self.write)).chain(maps).flat_map(|(read, write)| {
             let read = read.iter().map(|prefix| ("read", prefix));
             read.chain(write.iter().map(|prefix| ("write", prefix)))

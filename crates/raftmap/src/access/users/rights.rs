@@ -5,6 +5,7 @@ use std::fmt;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use raftmap_state::versioned::Keys;
 use raftmap_state::{Condition, Delete, Get, KeyRange, MapName, Operation, Put, Scan, Txn};
 
 use crate::api::{Code, Failure};
@@ -16,8 +17,10 @@ pub struct Rights {
     default: MapRights,
     /// The rights in maps that a role names.
     maps: BTreeMap<MapName, MapRights>,
-    /// The rights in all other maps.
+    /// The rights in all other maps, except the versioned one.
     others: MapRights,
+    /// The rights in the versioned map. A role must name it: it may hold the secrets of programs that came later.
+    etcd: MapRights,
     admin: bool,
 }
 
@@ -41,11 +44,12 @@ pub struct Prefixes {
 impl Rights {
     pub(super) fn new(
         default: MapRights,
-        maps: BTreeMap<MapName, MapRights>,
+        mut maps: BTreeMap<MapName, MapRights>,
         others: MapRights,
         admin: bool,
     ) -> Self {
-        Self { default, maps, others, admin }
+        let etcd = maps.remove(&MapName::versioned()).unwrap_or_default();
+        Self { default, maps, others, etcd, admin }
     }
 
     /// No rights.
@@ -55,7 +59,10 @@ impl Rights {
 
     /// All keys of all maps, but no cluster administration.
     pub fn all_keys() -> Self {
-        Self::new(MapRights::all(), BTreeMap::new(), MapRights::all(), false)
+        Self {
+            etcd: MapRights::all(),
+            ..Self::new(MapRights::all(), BTreeMap::new(), MapRights::all(), false)
+        }
     }
 
     /// All rights.
@@ -73,12 +80,22 @@ impl Rights {
             rights.add(more.in_map(name));
         }
         self.others.add(&more.others);
+        self.etcd.add(&more.etcd);
         self.admin |= more.admin;
     }
 
     /// The rights in a map.
     pub fn in_map(&self, map: &MapName) -> &MapRights {
-        if map.is_default() { &self.default } else { self.maps.get(map).unwrap_or(&self.others) }
+        match map {
+            _ if map.is_default() => &self.default,
+            _ if map.is_versioned() => &self.etcd,
+            _ => self.maps.get(map).unwrap_or(&self.others),
+        }
+    }
+
+    /// The rights in the versioned map, which etcd's clients use.
+    pub fn in_etcd(&self) -> &MapRights {
+        &self.etcd
     }
 
     /// The keys of the default map that may be read.
@@ -167,7 +184,7 @@ impl MapRights {
         Self::new(Prefixes::all(), Prefixes::all())
     }
 
-    fn add(&mut self, more: &Self) {
+    pub(super) fn add(&mut self, more: &Self) {
         self.read.add(&more.read);
         self.write.add(&more.write);
     }
@@ -265,6 +282,32 @@ impl MapRights {
             // The response contains current or previous values.
             operation => self.check_change(operation.key(), true),
         })
+    }
+
+    /// Checks that the user may read these keys of the versioned map.
+    ///
+    /// # Errors
+    /// Fails with [`Code::Denied`] if the user lacks the right.
+    pub fn check_read_keys(&self, keys: &Keys) -> Result<(), Failure> {
+        match keys {
+            Keys::One(key) => self.check_read(key),
+            Keys::Range(range) => self.check_range(&range.start, &range.end),
+        }
+    }
+
+    /// Checks that the user may change these keys of the versioned map.
+    ///
+    /// # Errors
+    /// Fails with [`Code::Denied`] if the user lacks the right.
+    pub fn check_write_keys(&self, keys: &Keys) -> Result<(), Failure> {
+        match keys {
+            Keys::One(key) => self.check_change(key, false),
+            Keys::Range(range) if self.write.cover(&range.start, &range.end) => Ok(()),
+            Keys::Range(_) => {
+                let reason = format!("this user cannot write the whole range: it can write {}", self.write);
+                Err(Failure::not_applied(Code::Denied, reason))
+            }
+        }
     }
 
     fn check_change(&self, key: &Bytes, returns_previous: bool) -> Result<(), Failure> {

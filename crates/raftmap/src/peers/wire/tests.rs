@@ -238,6 +238,7 @@ fn hello() -> impl Strategy<Value = Hello> {
             // A different value, so that a mix-up is noticed.
             peer_address: format!("p{client_address}"),
             redis_address: format!("r{client_address}"),
+            etcd_url: format!("e{client_address}"),
             client_address,
             damaged,
         },

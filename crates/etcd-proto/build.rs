@@ -1,0 +1,64 @@
+//! Generates the messages and services from `proto/`, without `protoc`, and a table of the fields of each message.
+
+use std::error::Error;
+use std::fmt::Write;
+use std::path::{Path, PathBuf};
+use std::{env, fs};
+
+use buffa_codegen::{BytesRepr, CodeGenConfig};
+use protox::prost_reflect::DescriptorPool;
+use protox::prost_reflect::prost::Message;
+
+const FILES: [&str; 4] = ["kv.proto", "rpc.proto", "lock.proto", "election.proto"];
+
+fn main() -> Result<(), Box<dyn Error>> {
+    let protos = Path::new("proto");
+    println!("cargo:rerun-if-changed={}", protos.display());
+    let out = PathBuf::from(env::var("OUT_DIR")?);
+    let mut compiler = protox::Compiler::new([protos])?;
+    compiler.include_imports(true).open_files(FILES)?;
+    fs::write(out.join("fields.rs"), fields(&compiler.descriptor_pool())?)?;
+
+    // etcd's JSON has the names of the .proto files, not their usual conversion to camel case.
+    let mut set = compiler.file_descriptor_set();
+    for message in set.file.iter_mut().flat_map(|file| &mut file.message_type) {
+        message.field.iter_mut().for_each(|field| field.json_name.clone_from(&field.name));
+    }
+    let set_file = out.join("etcd.fds");
+    fs::write(&set_file, set.encode_to_vec())?;
+
+    let mut messages = CodeGenConfig::default();
+    messages.generate_json = true;
+    messages.preserve_unknown_fields = false;
+    messages.idiomatic_field_names = true;
+    messages.emit_register_fn = false;
+    messages.bytes_fields = vec![(".".to_owned(), BytesRepr::Bytes)];
+    messages.unboxed_oneof_fields = vec![".".to_owned()];
+    connectrpc_build::Config::new()
+        .descriptor_set(set_file)
+        .files(&FILES)
+        .buffa_config(messages)
+        .include_file("_connectrpc.rs")
+        .emit_rerun_directives(false)
+        .compile()?;
+    Ok(())
+}
+
+/// The source of the `match` that `src/lib.rs` includes.
+fn fields(pool: &DescriptorPool) -> Result<String, Box<dyn Error>> {
+    let mut text = "match message {\n".to_owned();
+    for message in pool.all_messages() {
+        writeln!(text, "{:?} => &[", message.full_name())?;
+        for field in message.fields() {
+            let (number, name, camel_case, kind) =
+                (field.number(), field.name(), field.json_name(), field.kind());
+            let message = kind.as_message().map(|message| message.full_name());
+            writeln!(
+                text,
+                "Field {{ number: {number}, name: {name:?}, camel_case: {camel_case:?}, message: {message:?} }},"
+            )?;
+        }
+        text.push_str("],\n");
+    }
+    Ok(text + "_ => &[],\n}\n")
+}

@@ -1,0 +1,267 @@
+//! Ports for other protocols over HTTP, with the same limits on connections, certificates, users and tokens as the
+//! client port.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use http::{HeaderMap, Request, Response};
+use hyper::body::{Body, Incoming};
+use raftmap_state::validate::RequestLimits;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+
+use super::accept::{Handler, HttpAcceptor};
+use super::access::{Admission, Caller};
+use super::arrival::Arrival;
+use super::budget::{Budget, Reservation};
+use super::config::{ClientPortConfig, Security};
+use super::encoded::EncodedSizes;
+use super::meters::{GaugeGuard, Kind, Meters};
+use super::{body, timeouts, watch};
+use crate::api::{Call, Failure, FailureOutcome, by_deadline};
+use crate::users::Rights;
+
+/// A protocol over HTTP/2 and HTTP/1.1.
+pub trait HttpService: Send + Sync + 'static {
+    /// The body of a response.
+    type Body: Body<Data = Bytes, Error = io::Error> + Send + 'static;
+
+    /// Handles a request. Its timeout was removed from the headers: see [`HttpCall::deadline`].
+    fn handle(
+        self: Arc<Self>,
+        call: HttpCall,
+        request: Request<Incoming>,
+    ) -> impl Future<Output = Response<Self::Body>> + Send + 'static;
+
+    /// The response to a request with these headers on a connection that exceeds a limit.
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Body>;
+}
+
+/// An open port of an [`HttpService`].
+pub struct HttpPort {
+    address: SocketAddr,
+    stop: CancellationToken,
+    connections: TaskTracker,
+}
+
+impl HttpPort {
+    /// Serves `service` on `listener` until `stop` is cancelled, or the port is closed or dropped, which cancels it.
+    /// The limits of `config` apply to this port alone. Needs a tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if the listener's address cannot be determined.
+    pub fn open<S: HttpService>(
+        listener: TcpListener,
+        (security, admission): (Security, Admission),
+        config: ClientPortConfig,
+        limits: &RequestLimits,
+        service: Arc<S>,
+        stop: CancellationToken,
+    ) -> io::Result<Self> {
+        let address = listener.local_addr()?;
+        let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
+        let port = Arc::new(Port {
+            config: Arc::clone(&config),
+            meters: Arc::clone(&meters),
+            sizes: EncodedSizes::new(limits),
+            budget: Budget::new(config.held_bytes_max),
+            stream_budget: Budget::new(watch::BYTES_MAX),
+        });
+        let handler = Arc::new(ServiceHandler { service, port });
+        let acceptor =
+            Arc::new(HttpAcceptor::new(security, admission, config, meters, stop.clone(), handler));
+        let connections = TaskTracker::new();
+        connections.spawn(acceptor.accept(listener, connections.clone()));
+        Ok(Self { address, stop, connections })
+    }
+
+    /// The address that it listens on.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Accepts no further connections, gives running requests the drain timeout to finish, and returns once all
+    /// connections are closed.
+    pub async fn close(self) {
+        self.stop.cancel();
+        self.connections.close();
+        self.connections.wait().await;
+    }
+}
+
+impl Drop for HttpPort {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
+
+/// What the calls of one port share.
+struct Port {
+    config: Arc<ClientPortConfig>,
+    meters: Arc<Meters>,
+    sizes: EncodedSizes,
+    budget: Arc<Budget>,
+    /// Separate from `budget`, so that slow readers of streams do not block requests.
+    stream_budget: Arc<Budget>,
+}
+
+struct ServiceHandler<S> {
+    service: Arc<S>,
+    port: Arc<Port>,
+}
+
+impl<S: HttpService> Handler for ServiceHandler<S> {
+    type Body = S::Body;
+    type Rejection = S::Body;
+
+    fn handle(
+        self: Arc<Self>,
+        caller: Caller,
+        mut request: Request<Incoming>,
+    ) -> impl Future<Output = Response<S::Body>> + Send + 'static {
+        let config = &self.port.config;
+        let timeout = timeouts::take(request.headers_mut()).unwrap_or(config.request_timeout);
+        let deadline = Instant::now() + timeout.min(config.request_timeout_max);
+        let traceparent = || request.headers().get("traceparent").and_then(|value| value.to_str().ok());
+        let arrival = Arrival::new(&config.tracer, deadline, traceparent, "");
+        Arc::clone(&self.service).handle(HttpCall { caller, arrival, port: Arc::clone(&self.port) }, request)
+    }
+
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<S::Body> {
+        self.service.reject(request, failure)
+    }
+}
+
+/// How a call of an etcd client is counted in metrics.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EtcdCall {
+    /// It changes nothing.
+    Read,
+    /// It may change keys or leases.
+    Write,
+    /// It waits for other clients, or is a stream.
+    Wait,
+}
+
+/// One request to an [`HttpService`]: its caller, deadline and trace.
+pub struct HttpCall {
+    caller: Caller,
+    arrival: Arrival,
+    port: Arc<Port>,
+}
+
+impl HttpCall {
+    /// Authenticates by a token, whose rights replace those of the certificate. Without a users file, tokens are
+    /// ignored.
+    ///
+    /// # Errors
+    /// Fails if the token is malformed, unknown or revoked.
+    pub fn authenticate(&mut self, token: &str) -> Result<(), Failure> {
+        self.caller = self.caller.with_token(token)?;
+        Ok(())
+    }
+
+    /// The current rights of the caller.
+    ///
+    /// # Errors
+    /// Fails if the caller may do nothing at all.
+    pub fn rights(&self) -> Result<Arc<Rights>, Failure> {
+        self.caller.rights()
+    }
+
+    /// Whether the server has a users file.
+    pub fn has_users_file(&self) -> bool {
+        self.caller.has_users_file()
+    }
+
+    /// When the caller stops waiting, but no later than the longest timeout that the port allows.
+    pub fn deadline(&self) -> Instant {
+        self.arrival.deadline
+    }
+
+    /// The call to the node for this request.
+    pub fn node_call(&self) -> Call {
+        Call { request_id: String::new(), deadline: self.deadline(), trace: self.arrival.trace() }
+    }
+
+    /// A call to the node for one step of a long request or a stream. Its time starts now.
+    pub fn next_node_call(&self) -> Call {
+        Call { deadline: Instant::now() + self.port.config.request_timeout, ..self.node_call() }
+    }
+
+    /// An empty share of the port's memory for requests and responses.
+    pub fn memory(&self) -> HeldMemory {
+        HeldMemory(self.port.budget.share())
+    }
+
+    /// An empty share of the port's memory for the messages of streams.
+    pub fn stream_memory(&self) -> HeldMemory {
+        HeldMemory(self.port.stream_budget.share())
+    }
+
+    /// Reads the only message of a request, and adds it to `memory`: a binary one with the prefix of gRPC, which is
+    /// kept, or else text.
+    ///
+    /// # Errors
+    /// Fails if the message is too large, incomplete, compressed or late, or if the memory is used up.
+    pub async fn read_message(
+        &self,
+        body: &mut Incoming,
+        is_grpc: bool,
+        memory: &HeldMemory,
+    ) -> Result<Bytes, Failure> {
+        let message =
+            std::pin::pin!(body::take(body, is_grpc, self.port.sizes.of_format(is_grpc), &memory.0));
+        by_deadline(self.deadline(), FailureOutcome::NotApplied, message).await
+    }
+
+    /// Reads and drops the rest of a refused request. Some clients miss a response that comes before its end.
+    pub async fn discard(&self, body: &mut Incoming, request: &HeaderMap) {
+        body::discard(body, request, self.deadline()).await;
+    }
+
+    /// Counts a running watch, until the result is dropped.
+    pub fn count_watch(&self) -> impl Send + Sync + use<> {
+        GaugeGuard::new(&self.port.meters.watches)
+    }
+
+    /// Records the result of the request in metrics, logs and traces. `name` is that of its span.
+    pub fn record(&self, kind: EtcdCall, name: &'static str, failure: Option<&Failure>) {
+        let kind = match kind {
+            EtcdCall::Read => Kind::EtcdRead,
+            EtcdCall::Write => Kind::EtcdWrite,
+            EtcdCall::Wait => Kind::EtcdWait,
+        };
+        match failure {
+            None => self.port.meters.answered(kind, &self.caller, "", self.arrival.since),
+            Some(failure) => self.port.meters.failed(kind, &self.caller, "", failure),
+        }
+        self.arrival.answered(&self.port.config.tracer, name, "", failure);
+    }
+}
+
+/// A share of a port's memory. It is released on drop.
+pub struct HeldMemory(Arc<Reservation>);
+
+impl HeldMemory {
+    /// Changes the share to `bytes` in total.
+    ///
+    /// # Errors
+    /// Fails if the port has less left.
+    pub fn hold(&self, bytes: usize) -> Result<(), Failure> {
+        self.0.hold(bytes)
+    }
+
+    /// Releases the share, and waits at most for `timeout` until it can be `bytes`.
+    ///
+    /// # Errors
+    /// Fails if the port still has less left then.
+    pub async fn hold_within(&self, bytes: usize, timeout: Duration) -> Result<(), Failure> {
+        self.0.hold(0)?;
+        self.0.grow_within(bytes, timeout).await
+    }
+}

@@ -1,0 +1,89 @@
+//! One watch of a node's versioned map.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use raftmap_state::versioned::{Page, Watcher};
+
+use super::feed::Interest;
+use crate::api::Failure;
+use crate::node::Node;
+
+/// About how many bytes of changes one page covers. A page always has whole revisions.
+const PAGE_BYTES: usize = 256 << 10;
+
+/// The time limit for reading a page.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// A watch of the versioned map. It keeps its node running, and does not end by itself.
+pub struct VersionedWatch {
+    node: Node,
+    watcher: Watcher,
+    interest: Interest,
+    /// The revision up to which the watcher could have read at its last page.
+    available: i64,
+}
+
+impl Node {
+    /// Starts a watch. The caller checks that its first revision is not compacted. Needs a tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if the keys are invalid, or the engine has failed.
+    pub fn watch_versioned(&self, watcher: Watcher) -> Result<VersionedWatch, Failure> {
+        self.shared.limits.check_keys(&watcher.keys)?;
+        let interest = self.shared.versioned.feed.register(&watcher.keys, self)?;
+        Ok(VersionedWatch { node: self.clone(), watcher, interest, available: i64::MAX })
+    }
+
+    /// The latest revision that watches can read. From now on, [`VersionedWatch::read`] reads at least that far.
+    ///
+    /// # Errors
+    /// Fails if this server's state cannot be read.
+    pub fn latest_watched_revision(&self) -> Result<i64, Failure> {
+        self.shared.versioned.feed.catch_up(self)
+    }
+}
+
+impl VersionedWatch {
+    /// What is watched, and how far it was read.
+    pub fn watcher(&self) -> &Watcher {
+        &self.watcher
+    }
+
+    /// Whether there is more to read at once. If not, wait for [`Self::changed`].
+    pub fn is_behind(&self) -> bool {
+        self.watcher.next <= self.available
+    }
+
+    /// Completes when a watched key may have changed since the last read, or when the watch is dropped.
+    pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
+        let signal = Arc::clone(&self.interest.signal);
+        async move { signal.raised().await }
+    }
+
+    /// Reads the next events, which may be none, at most up to revision `through`. Dropping the future loses none.
+    ///
+    /// # Errors
+    /// Fails if this server's state cannot be read.
+    pub async fn read(&mut self, through: i64) -> Result<Page, Failure> {
+        self.available = self.node.shared.versioned.feed.skip(&mut self.interest, &mut self.watcher);
+        let through = through.min(self.available);
+        let view = self.node.versioned_view()?;
+        if self.watcher.next > through {
+            return view.check(Ok(Page::Events(Vec::new())));
+        }
+        let revisions = usize::try_from(through - self.watcher.next).unwrap_or(usize::MAX);
+        let mut watcher = self.watcher.clone();
+        let read = move || (view.check(watcher.read(&view, through, PAGE_BYTES)), watcher);
+        let (page, watcher) = self.node.read_rows(revisions, Instant::now() + READ_TIMEOUT, read).await?;
+        self.watcher = watcher;
+        page
+    }
+}
+
+impl Drop for VersionedWatch {
+    fn drop(&mut self) {
+        self.node.shared.versioned.feed.unregister(&self.interest);
+        self.interest.signal.wake();
+    }
+}

@@ -1,0 +1,103 @@
+//! Writes to the versioned map. Clients of etcd do not retry writes, so the node does: in a session of its own, which
+//! applies each write once. A client then only notices a failover if its own server fails.
+
+use std::time::Instant;
+
+use raftmap_client::Sequence;
+use raftmap_proto::v1::OpenSessionResponse;
+use raftmap_replica::RequestKind;
+use raftmap_state::versioned::{self, Request};
+use raftmap_state::{Answer, MapName, SessionId, SessionTag, Write, WriteRequest};
+
+use crate::api::{Call, Code, Failure, FailureOutcome, ReadAndWrite, by_deadline};
+use crate::node::{Node, POLL_INTERVAL};
+
+/// Whether the request failed because the leader changed. Requests wait for the next leader by themselves, so
+/// [`Code::NoLeader`] can also mean that this takes long.
+fn is_failover(failure: &Failure) -> bool {
+    matches!(failure.code, Code::LeadershipLost | Code::NoLeader)
+}
+
+impl Node {
+    /// Applies a request to the versioned map, at most once.
+    ///
+    /// # Errors
+    /// Fails if the request exceeds a limit, or as a put does.
+    pub async fn write_versioned(&self, request: Request, call: Call) -> Result<versioned::Answer, Failure> {
+        self.shared.limits.check_versioned(&request)?;
+        let write = versioned::Write { request, history_seconds: self.shared.versioned.history_seconds };
+        let mut sequence = self.next_sequence(&call).await?;
+        let mut outcome = FailureOutcome::NotApplied;
+        loop {
+            let failure = match self.attempt(&write, &sequence, call.clone()).await {
+                Ok(answer) => return Ok(answer),
+                Err(failure) => failure,
+            };
+            if failure.outcome == FailureOutcome::Unknown {
+                outcome = FailureOutcome::Unknown;
+            }
+            if failure.code == Code::SessionUnknown {
+                self.shared.versioned.session.forget(&sequence);
+            }
+            if failure.code == Code::SessionUnknown && outcome == FailureOutcome::NotApplied {
+                sequence = self.next_sequence(&call).await?;
+            } else if !self.may_retry(&failure, &call).await {
+                return Err(Failure { outcome, ..failure });
+            }
+        }
+    }
+
+    /// Whether another attempt can succeed. Pauses before it, in case the former leader still counts as such here.
+    async fn may_retry(&self, failure: &Failure, call: &Call) -> bool {
+        let is_ready = *self.shared.ready.borrow();
+        let may_retry = is_failover(failure) && is_ready && Instant::now() + POLL_INTERVAL < call.deadline;
+        if may_retry {
+            tokio::time::sleep(POLL_INTERVAL).await;
+        }
+        may_retry
+    }
+
+    async fn attempt(
+        &self,
+        write: &versioned::Write,
+        sequence: &Sequence,
+        call: Call,
+    ) -> Result<versioned::Answer, Failure> {
+        let tag = sequence.tag();
+        let session = Some(SessionTag {
+            session_id: SessionId(tag.session_id),
+            sequence: tag.sequence,
+            acknowledged_below: tag.acknowledged_below,
+        });
+        let request = WriteRequest::Versioned(Box::new(write.clone()));
+        let answer_bytes_max = self.shared.limits.answer_bytes_max;
+        let write = Write { map: MapName::default(), request, session, answer_bytes_max };
+        match self.write(RequestKind::Write(write), call).await? {
+            Answer::Versioned(answer) => Ok(*answer),
+            other => unreachable!("the result of a write to the versioned map is {other:?}"),
+        }
+    }
+
+    async fn next_sequence(&self, call: &Call) -> Result<Sequence, Failure> {
+        let session = &self.shared.versioned.session;
+        if let Some(sequence) = session.try_sequence() {
+            return Ok(sequence);
+        }
+        // Boxed, so that the future of other writes is small.
+        let sequence = session.sequence(|| self.open_own_session(call));
+        Box::pin(by_deadline(call.deadline, FailureOutcome::NotApplied, sequence)).await
+    }
+
+    async fn open_own_session(&self, call: &Call) -> Result<OpenSessionResponse, Failure> {
+        loop {
+            match self.open_session(call.clone()).await {
+                Ok(opened) => {
+                    let (session_id, max_in_flight) = (opened.session_id.0, opened.in_flight_max);
+                    return Ok(OpenSessionResponse { session_id, max_in_flight, ..Default::default() });
+                }
+                Err(failure) if self.may_retry(&failure, call).await => {}
+                Err(failure) => return Err(Failure { outcome: FailureOutcome::NotApplied, ..failure }),
+            }
+        }
+    }
+}
