@@ -1,10 +1,10 @@
-//! What the cluster can store. Servers of earlier versions lack named maps, sets and large collections.
+//! What the cluster can store. Servers of earlier versions lack named maps, sets, large collections and etcd's map.
 
 use std::time::{Duration, Instant};
 
 use raftmap_client::Client;
 use raftmap_redis::Kind;
-use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS};
+use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_VERSIONS};
 
 use super::lines::Line;
 use crate::exit::Failure;
@@ -24,19 +24,35 @@ pub(super) struct Features {
 
 impl Features {
     pub(super) async fn of(client: &Client) -> Result<Self, Failure> {
-        let began = Instant::now();
-        loop {
-            let status = client.cluster_status().await.map_err(Failure::of_read)?;
-            let own = status.members.iter().find(|member| member.id == status.responded_by);
-            let has = |level: u8| own.is_some_and(|own| own.feature_level >= Some(level.into()));
-            let features = Self { has_maps: has(LEVEL_OF_MAPS), has_collections: has(LEVEL_OF_ELEMENTS) };
-            let may_rise = !features.has_collections
-                && own.is_some_and(|own| own.feature_level_max >= Some(LEVEL_OF_ELEMENTS.into()));
-            if !may_rise || began.elapsed() >= RAISE_TIMEOUT {
-                return Ok(features);
-            }
-            tokio::time::sleep(RAISE_PAUSE).await;
+        let level = level(client, LEVEL_OF_ELEMENTS).await?;
+        Ok(Self { has_maps: level >= LEVEL_OF_MAPS, has_collections: level >= LEVEL_OF_ELEMENTS })
+    }
+}
+
+/// The cluster's feature level. Waits for `wanted` if the server that responds supports it.
+async fn level(client: &Client, wanted: u8) -> Result<u8, Failure> {
+    let began = Instant::now();
+    loop {
+        let status = client.cluster_status().await.map_err(Failure::of_read)?;
+        let own = status.members.iter().find(|member| member.id == status.responded_by);
+        let level =
+            own.and_then(|own| own.feature_level).map_or(0, |level| level.try_into().unwrap_or(u8::MAX));
+        let may_rise = level < wanted && own.is_some_and(|own| own.feature_level_max >= Some(wanted.into()));
+        if !may_rise || began.elapsed() >= RAISE_TIMEOUT {
+            return Ok(level);
         }
+        tokio::time::sleep(RAISE_PAUSE).await;
+    }
+}
+
+/// Fails if the cluster lacks the map of etcd's clients.
+pub(super) async fn check_versions(client: &Client) -> Result<(), Failure> {
+    match level(client, LEVEL_OF_VERSIONS).await? {
+        LEVEL_OF_VERSIONS.. => Ok(()),
+        level => Err(Failure::Failed(format!(
+            "the cluster is at feature level {level}, but etcd's keys need level {LEVEL_OF_VERSIONS}\nUpgrade all its \
+             servers, and run the import again."
+        ))),
     }
 }
 

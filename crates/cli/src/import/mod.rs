@@ -10,6 +10,7 @@
 
 mod batches;
 mod detect;
+mod etcd;
 mod features;
 mod foreign;
 mod hashed;
@@ -60,6 +61,8 @@ Examples:
     etcdctl get --prefix '' -w json | raftmap import -
   All databases of a running Redis server:
     raftmap import --from-redis host:6379
+  The keys and leases of a running etcd, with their revisions:
+    raftmap import --from-etcd host:2379
   After an interruption, run the same command to continue, or start over:
     raftmap import prices.tsv --restart";
 
@@ -83,17 +86,30 @@ Examples:
 /// --map, or a database in the address, only one database is imported. Lists and streams are left out, and so is what is too large;
 /// standard error says how many. Until all servers of the cluster are upgraded, so are sets, sorted sets, hashes above 1 MiB and the
 /// other databases. What changes in Redis meanwhile can be missing: stop the writers first.
+///
+/// --from-etcd first copies all keys to temporary files, and then writes them to the map etcd, which must be empty. Keys keep their
+/// revisions, versions and leases; earlier values, users and roles are not imported. Stop etcd's writers first: standard error says if
+/// changes are missing.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Import {
     /// File to import, or - for standard input
-    #[arg(value_name = "FILE", required_unless_present = "from_redis")]
+    #[arg(value_name = "FILE", required_unless_present_any = ["from_redis", "from_etcd"])]
     file: Option<PathBuf>,
 
     /// Import the keys of a Redis server instead: HOST:PORT, or redis://USER:PASSWORD@HOST:PORT/DATABASE (with TLS, rediss://); the password
     /// can be in REDISCLI_AUTH
     #[arg(long, value_name = "ADDRESS", conflicts_with_all = ["file", "format", "progress", "restart"])]
     from_redis: Option<String>,
+
+    /// Import the keys and leases of an etcd server instead: HOST:PORT, or an http:// or https:// URL; TLS and the user are set as for
+    /// etcdctl, in ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_USER and ETCDCTL_PASSWORD
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        conflicts_with_all = ["file", "from_redis", "format", "empty_values", "progress", "restart", "in_flight"]
+    )]
+    from_etcd: Option<String>,
 
     /// Format of the file [default: by its content; tsv if that could be anything]
     #[arg(long, value_name = "FORMAT")]
@@ -151,6 +167,9 @@ impl From<Failure> for Stop {
 
 impl Import {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        if let Some(address) = &self.from_etcd {
+            return etcd::run(address, &self.connect, self.json);
+        }
         let sources = match &self.from_redis {
             Some(address) => {
                 let features =

@@ -5,27 +5,15 @@ use connectrpc::Protocol;
 use connectrpc::client::{BidiStream, ClientConfig, Http2Connection, SharedHttp2Connection};
 use hyper::Uri;
 use hyper::body::Incoming;
-
-use self::generated::etcdserverpb::request_op::Request;
-use self::generated::etcdserverpb::watch_request::RequestUnion;
-use self::generated::etcdserverpb::{
+use raftmap_etcd_proto::etcdserverpb::request_op::Request;
+use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use raftmap_etcd_proto::etcdserverpb::{
     KvClient, LeaseClient, LeaseGrantRequest, MaintenanceClient, PutRequest, RangeRequest, RequestOp,
     StatusRequest, TxnRequest, WatchClient, WatchCreateRequest, WatchRequest, WatchResponseView,
 };
-use self::generated::v3lockpb::{LockClient, LockRequest, UnlockRequest};
-use super::error::StoreError;
+use raftmap_etcd_proto::v3lockpb::{LockClient, LockRequest, UnlockRequest};
 
-#[allow(
-    missing_docs,
-    unreachable_pub,
-    dead_code,
-    clippy::all,
-    clippy::pedantic,
-    clippy::cast_possible_truncation
-)]
-mod generated {
-    connectrpc::include_generated!();
-}
+use super::error::StoreError;
 
 /// The lifetime of an owner's lease, in seconds. Longer than any measurement, so that it needs no renewal.
 const LEASE_SECONDS: i64 = 3600;
@@ -72,7 +60,7 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn put(&self, key: Bytes, value: Bytes) -> Result<u64, StoreError> {
-        let answer = self.kv.put(PutRequest { key, value }).await?;
+        let answer = self.kv.put(put_request(key, value)).await?;
         Ok(answer.into_owned().header.revision.cast_unsigned())
     }
 
@@ -82,7 +70,7 @@ impl Etcd {
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn watch(&self, key: Bytes) -> Result<EtcdWatch, StoreError> {
         let mut stream = self.watch.watch().await?;
-        let create = WatchCreateRequest { key };
+        let create = WatchCreateRequest { key, ..WatchCreateRequest::default() };
         stream.send(WatchRequest { request_union: Some(RequestUnion::CreateRequest(create)) }).await?;
         let mut watch = EtcdWatch { stream };
         // The first message confirms that the watch has started.
@@ -95,7 +83,7 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn lease(&self) -> Result<i64, StoreError> {
-        Ok(self.lease.lease_grant(LeaseGrantRequest { ttl: LEASE_SECONDS }).await?.into_owned().id)
+        Ok(self.lease.lease_grant(LeaseGrantRequest { ttl: LEASE_SECONDS, id: 0 }).await?.into_owned().id)
     }
 
     /// Waits for a lock. Returns the key with which to unlock it.
@@ -120,7 +108,7 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn get(&self, key: Bytes) -> Result<bool, StoreError> {
-        let found = self.kv.range(RangeRequest { key }).await?;
+        let found = self.kv.range(RangeRequest { key, ..RangeRequest::default() }).await?;
         Ok(!found.into_owned().kvs.is_empty())
     }
 
@@ -129,11 +117,15 @@ impl Etcd {
     /// # Errors
     /// If etcd returns an error or the connection is lost.
     pub(crate) async fn put_many(&self, entries: Vec<(Bytes, Bytes)>) -> Result<(), StoreError> {
-        let put = |(key, value)| RequestOp { request: Some(Request::RequestPut(PutRequest { key, value })) };
+        let put = |(key, value)| RequestOp { request: Some(Request::RequestPut(put_request(key, value))) };
         let success = entries.into_iter().map(put).collect();
-        self.kv.txn(TxnRequest { success }).await?;
+        self.kv.txn(TxnRequest { success, ..TxnRequest::default() }).await?;
         Ok(())
     }
+}
+
+fn put_request(key: Bytes, value: Bytes) -> PutRequest {
+    PutRequest { key, value, ..PutRequest::default() }
 }
 
 /// A watch of one key.

@@ -1,0 +1,152 @@
+//! `raftmap import --from-etcd`.
+//!
+//! The keys are first copied to temporary files, at one revision. So nothing is written if the source fails, and a slow
+//! cluster does not give the source more time to compact that revision.
+
+mod access;
+mod connection;
+mod copy;
+mod parts;
+mod source;
+mod target;
+
+use std::io;
+use std::time::Instant;
+
+use connectrpc::ConnectError;
+use raftmap_client::Client;
+use serde_json::json;
+
+use self::access::Access;
+use self::copy::KeyCopy;
+use self::parts::Parts;
+use self::source::{Cursor, Leases, Snapshot, Source};
+use self::target::Target;
+use super::features;
+use super::progress::progress_bar;
+use crate::connect::ConnectArgs;
+use crate::exit::Failure;
+use crate::output::{self, counted};
+
+/// The result of an import.
+struct Imported {
+    /// The new revision of the map.
+    revision: i64,
+    written: u64,
+    expired: u64,
+    leases: u64,
+}
+
+/// Imports the keys and leases of the etcd at `address`.
+pub(super) fn run(address: &str, connect: &ConnectArgs, as_json: bool) -> Result<(), Failure> {
+    connect.refuse_map().map_err(|_| {
+        Failure::Usage("--from-etcd always imports into the map etcd: remove --map".to_owned())
+    })?;
+    let access = Access::from_environment(address)?;
+    let unreadable =
+        |error| Failure::Failed(format!("{}\nNothing was written.", source::explain(&access, &error)));
+    let began = Instant::now();
+    connect.block_on(async {
+        let client = connect.cluster_client().await?;
+        features::check_versions(&client).await?;
+        let (mut source, snapshot) = Source::open(&access).await.map_err(unreadable)?;
+        let copy = copy_keys(&mut source, snapshot, unreadable).await?;
+        let leases = source.leases(&copy.leases).await.map_err(unreadable)?;
+        let imported = write(&client, snapshot, copy, &leases).await?;
+        let has_changed = has_changed(&mut source, &access, snapshot.revision).await;
+        let seconds = began.elapsed().as_secs_f64();
+        report(&imported, snapshot, has_changed, seconds, as_json).map_err(Failure::after_a_write)
+    })
+}
+
+async fn copy_keys(
+    source: &mut Source<'_>,
+    snapshot: Snapshot,
+    unreadable: impl Fn(ConnectError) -> Failure,
+) -> Result<KeyCopy, Failure> {
+    let mut copy = KeyCopy::new().map_err(temporary_file_failed)?;
+    let bar = progress_bar(snapshot.keys, 0);
+    let mut cursor = Cursor::new(snapshot.revision);
+    while let Some(page) = source.page(&mut cursor).await.map_err(&unreadable)? {
+        bar.inc(page.len() as u64);
+        page.into_iter().try_for_each(|entry| copy.add(entry)).map_err(temporary_file_failed)?;
+    }
+    bar.finish_and_clear();
+    Ok(copy)
+}
+
+async fn write(
+    client: &Client,
+    snapshot: Snapshot,
+    copy: KeyCopy,
+    leases: &Leases,
+) -> Result<Imported, Failure> {
+    let sizes = copy.sizes;
+    let mut parts = Parts::new(copy.into_entries().map_err(temporary_file_failed)?, leases);
+    let target = Target::begin(client, snapshot.revision, sizes).await?;
+    let bar = progress_bar(snapshot.keys, 0);
+    let mut written = 0;
+    let unreadable = |error| temporary_file_failed(error).after_a_write();
+    while let Some(part) = parts.next(Instant::now()).map_err(unreadable)? {
+        written += part.entries.len() as u64;
+        target.write(part).await?;
+        bar.set_position(written + parts.expired);
+    }
+    bar.finish_and_clear();
+    Ok(Imported { revision: target.revision, written, expired: parts.expired, leases: leases.len() as u64 })
+}
+
+/// Whether the source has changed since the revision `copied`; `None` if that is unknown. Warns unless it has not.
+async fn has_changed(source: &mut Source<'_>, access: &Access, copied: i64) -> Option<bool> {
+    let current = source.revision().await;
+    match &current {
+        Ok(current) if *current == copied => {}
+        Ok(current) => note!(
+            "raftmap: etcd has changed during the import, from revision {copied} to {current}: these changes are \
+             missing\nUnless only leases have expired, stop etcd's writers first, empty the map with `etcdctl del \"\" \
+             --prefix` on raftmap's etcd port, and run the import again."
+        ),
+        Err(error) => note!(
+            "raftmap: changes after revision {copied} are missing, if there are any; the check for them failed: {}",
+            source::explain(access, error)
+        ),
+    }
+    current.ok().map(|current| current != copied)
+}
+
+fn report(
+    &Imported { revision, written, expired, leases }: &Imported,
+    source: Snapshot,
+    has_changed: Option<bool>,
+    seconds: f64,
+    as_json: bool,
+) -> Result<(), Failure> {
+    if as_json {
+        return output::json(&json!({
+            "keys": written + expired,
+            "written": written,
+            "expired": expired,
+            "leases": leases,
+            "revision": revision,
+            "source_revision": source.revision,
+            "source_changed": has_changed,
+            "seconds": seconds,
+        }));
+    }
+    let (written, leases) = (counted(written, "key"), counted(leases, "lease"));
+    let mut text = format!(
+        "imported {written} and {leases} from revision {} in {seconds:.2} s; the map etcd is at revision {revision}",
+        source.revision
+    );
+    if expired > 0 {
+        text.push_str(&format!("; {} left out (lease expired)", counted(expired, "key")));
+    }
+    output::line(&text)
+}
+
+fn temporary_file_failed(error: io::Error) -> Failure {
+    Failure::Failed(format!(
+        "cannot keep the keys in a temporary file: {error}\nSet TMPDIR to a folder with enough space, and run the \
+         import again."
+    ))
+}

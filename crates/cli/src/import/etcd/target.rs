@@ -1,0 +1,96 @@
+//! Writes the parts of an import to the cluster.
+
+use raftmap_client::{Client, Code, Error};
+use raftmap_proto::v1::ImportEtcdRequest;
+use raftmap_state::versioned::{REVISION_GAP, Rejection};
+
+use super::copy::Sizes;
+use super::parts::Part;
+use crate::exit::Failure;
+
+/// How many revisions to try, each [`REVISION_GAP`] above the last. A map that was emptied after an import of the same
+/// source is above the first.
+const GAPS_MAX: i64 = 32;
+
+const EMPTY_THE_MAP: &str = "Stop the clients of raftmap's etcd port. Empty the map with `etcdctl del \"\" --prefix` on that \
+                             port (not on the source), and run the import again.";
+
+/// The versioned map, during an import.
+pub(super) struct Target<'a> {
+    client: &'a Client,
+    /// The revision that the map has from now on.
+    pub(super) revision: i64,
+    sizes: Sizes,
+}
+
+impl<'a> Target<'a> {
+    /// Sets the revision of the map, or finds it set by an earlier run that can be continued.
+    pub(super) async fn begin(
+        client: &'a Client,
+        source_revision: i64,
+        sizes: Sizes,
+    ) -> Result<Self, Failure> {
+        for gaps in 1..=GAPS_MAX {
+            let target =
+                Self { client, revision: source_revision.saturating_add(gaps * REVISION_GAP), sizes };
+            match target.send(Part::default()).await {
+                Ok(()) => return Ok(target),
+                Err(error) if is_in_use(&error) => {}
+                Err(error) => return Err(target.failure(error)),
+            }
+        }
+        Err(Failure::Failed(format!(
+            "the map etcd is in use: it has keys, or a far higher revision than the source\n{EMPTY_THE_MAP}"
+        )))
+    }
+
+    pub(super) async fn write(&self, part: Part) -> Result<(), Failure> {
+        self.send(part).await.map_err(|error| self.failure(error).after_a_write())
+    }
+
+    async fn send(&self, Part { leases, entries }: Part) -> Result<(), Error> {
+        let revision = self.revision;
+        self.client.import_etcd(ImportEtcdRequest { revision, leases, entries, ..Default::default() }).await
+    }
+
+    fn failure(&self, error: Error) -> Failure {
+        let cause = error.cause();
+        let too_large = |what: &str, bytes: usize, option: &str| {
+            Failure::Usage(format!(
+                "{what} has {bytes} bytes, but the cluster's limit is {}\nThe import is incomplete. Start all servers \
+                 with {option} {bytes} or more, or delete such keys in etcd. Then run the import again.",
+                cause.limit
+            ))
+        };
+        let is_too_large = cause.code == Some(Code::TOO_LARGE);
+        match () {
+            () if is_too_large && cause.field == "key" => {
+                too_large("the longest key", self.sizes.key_bytes_max, "--key-bytes-max")
+            }
+            () if is_too_large && (1..self.sizes.entry_bytes_max as u64).contains(&cause.limit) => {
+                too_large("the largest key with its value", self.sizes.entry_bytes_max, "--request-bytes-max")
+            }
+            () if is_too_large => Failure::Usage(format!(
+                "{cause}\nThe import is incomplete. Start all servers with the default limits, and run it again."
+            )),
+            () if is_in_use(&error) || is_rejection(&error, Rejection::LeaseNotFound) => {
+                Failure::Failed(format!(
+                    "the map etcd has changed during the import: a client wrote to it, or a lease expired\n{EMPTY_THE_MAP}"
+                ))
+            }
+            () if matches!(error, Error::OutcomeUnknown(_)) => {
+                Failure::OutcomeUnknown(format!("{error}\nThe import is incomplete: run it again."))
+            }
+            () => error.into(),
+        }
+    }
+}
+
+fn is_in_use(error: &Error) -> bool {
+    is_rejection(error, Rejection::InUse)
+}
+
+/// All rejections have the same code, so only the text tells them apart.
+fn is_rejection(error: &Error, rejection: Rejection) -> bool {
+    error.cause().code == Some(Code::INVALID) && error.cause().reason.contains(&rejection.to_string())
+}
