@@ -5,6 +5,7 @@
 
 mod draw;
 mod history;
+mod versioned;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -15,6 +16,7 @@ use raftmap_replica::{Failure, Reason, RequestKind};
 use raftmap_state::{Answer, Get, MapName, Refusal, Scan, SessionId, SessionTag};
 
 use self::history::response_of;
+use self::versioned::VersionedCall;
 use crate::locks::{self, Locks};
 use crate::oracle::{Checked, broken};
 use crate::plan::{Environment, Spread};
@@ -51,6 +53,10 @@ pub(crate) struct Attempt {
 pub(crate) enum ReadRequest {
     Get(Get),
     Scan(Scan),
+    /// Reads of the versioned map, which are drawn from this seed and the state that they find.
+    Versioned {
+        seed: u64,
+    },
 }
 
 /// The response to an attempt.
@@ -58,6 +64,8 @@ pub(crate) enum ReadRequest {
 pub(crate) enum Reply {
     Answer(Answer),
     Read(Response),
+    /// The versioned map was read at this index.
+    VersionedRead(LogIndex),
     Failed(Failure),
     /// The connection was lost.
     Broken,
@@ -86,6 +94,8 @@ pub(crate) struct Clients {
     /// For each operation in the history, the highest revision that any client had received when it was called.
     acknowledged_before: Vec<u64>,
     next_ctx: u64,
+    /// The revision of the versioned map in the last response.
+    versioned_revision: i64,
     pub(crate) locks: Locks,
     /// Whether clients finish, and start no new requests.
     closing: bool,
@@ -101,6 +111,8 @@ struct Client {
     seen: LogIndex,
     /// The fencing token of the lock, while the client believes that it holds the lock.
     lock: Option<u64>,
+    /// The lease of the versioned map that the client has just been granted, or has renewed.
+    granted: Option<i64>,
     /// Whether the client has written once after the end of all faults.
     wrote_last: bool,
     /// Whether the client does nothing but wait for the lock.
@@ -115,6 +127,7 @@ enum Call {
     /// A request outside the history, since it uses expiry, messages or cluster time.
     Unrecorded(RequestKind),
     Lock(locks::Step, RequestKind),
+    Versioned(VersionedCall),
 }
 
 #[derive(Clone, Debug)]
@@ -137,6 +150,24 @@ struct Session {
     unfinished: BTreeSet<u64>,
 }
 
+impl Session {
+    /// Numbers a new write, if the session is open.
+    fn next_number(&mut self) -> Option<(SessionId, u64)> {
+        let session_id = self.id?;
+        self.next_sequence += 1;
+        self.unfinished.insert(self.next_sequence);
+        Some((session_id, self.next_sequence))
+    }
+
+    fn finish(&mut self, number: Option<(SessionId, u64)>) {
+        if let Some((session_id, sequence)) = number
+            && self.id == Some(session_id)
+        {
+            self.unfinished.remove(&sequence);
+        }
+    }
+}
+
 impl Clients {
     pub(crate) fn new(environment: &Environment, nodes: u64, mut rng: Rng) -> Self {
         let client = |rng: &mut Rng| Client {
@@ -146,6 +177,7 @@ impl Clients {
             token: 0,
             seen: LogIndex(0),
             lock: None,
+            granted: None,
             wrote_last: false,
             awaits_lock: false,
         };
@@ -160,6 +192,7 @@ impl Clients {
             history: Vec::new(),
             acknowledged_before: Vec::new(),
             next_ctx: 1,
+            versioned_revision: 1,
             locks: Locks::default(),
             closing: false,
         }
@@ -238,7 +271,7 @@ impl Clients {
         self.clients[client as usize].waits_for
     }
 
-    /// The minimum revision that the pending request may return, if it is a linearizable read.
+    /// The minimum revision that the pending request may return, if it is a read with such a guarantee.
     pub(crate) fn min_revision(&self, client: u32) -> Option<u64> {
         match &self.clients[client as usize].call {
             Some(Call::Recorded(Recorded {
@@ -246,6 +279,7 @@ impl Clients {
                 kind: RequestKind::Read { linearizable: true, .. },
                 ..
             })) => Some(self.acknowledged_before[*history_index]),
+            Some(Call::Versioned(call)) => Some(call.min_index),
             _ => None,
         }
     }
@@ -277,13 +311,14 @@ impl Clients {
                 (RequestKind::OpenSession(session_id), None)
             }
             Call::Unrecorded(kind) | Call::Lock(_, kind) => (kind, None),
+            Call::Versioned(call) => (self.with_session_tag(id, &call.kind, call.number), call.read),
             Call::Recorded(recorded) => {
                 if now >= recorded.deadline {
                     let outcome =
                         if recorded.may_be_applied { Outcome::Unknown } else { Outcome::NotApplied };
                     return self.finish(id, outcome, now);
                 }
-                (self.with_session_tag(id, &recorded), recorded.read)
+                (self.with_session_tag(id, &recorded.kind, recorded.number), recorded.read)
             }
         };
         let ctx = Ctx(self.next_ctx);
@@ -297,10 +332,15 @@ impl Clients {
         &mut self.sessions[id / CLIENTS_PER_SESSION]
     }
 
-    fn with_session_tag(&self, id: usize, recorded: &Recorded) -> RequestKind {
-        let mut kind = recorded.kind.clone();
+    fn with_session_tag(
+        &self,
+        id: usize,
+        kind: &RequestKind,
+        number: Option<(SessionId, u64)>,
+    ) -> RequestKind {
+        let mut kind = kind.clone();
         if let (RequestKind::Write(write) | RequestKind::Await { write, .. }, Some((session_id, sequence))) =
-            (&mut kind, recorded.number)
+            (&mut kind, number)
         {
             let own = &self.sessions[id / CLIENTS_PER_SESSION];
             let unfinished = own.unfinished.first().filter(|_| own.id == Some(session_id));
@@ -340,6 +380,7 @@ impl Clients {
                 }
                 self.retry(id, &reply)
             }
+            Call::Versioned(call) => self.handle_versioned_reply(id, &call, &reply, now),
             Call::Recorded(recorded) => self.handle_recorded_reply(id, recorded, reply, now),
         }
     }
@@ -359,11 +400,7 @@ impl Clients {
                 return self.finish(id, Outcome::Done(response), now);
             }
             Reply::Failed(Failure { reason: Reason::Refused(refusal), .. }) => {
-                if let Refusal::SessionUnknown { session_id } = refusal
-                    && self.session(id).id == Some(*session_id)
-                {
-                    *self.session(id) = Session::default();
-                }
+                self.forget_unknown_session(id, refusal);
                 return self.finish(id, failed_outcome, now);
             }
             // If a member is gone, the feature level never rises far enough for named maps.
@@ -379,9 +416,18 @@ impl Clients {
                 }
             }
             Reply::Failed(_) | Reply::Broken => {}
+            Reply::VersionedRead(_) => unreachable!("no recorded request reads the versioned map"),
         }
         self.clients[id].call = Some(Call::Recorded(recorded));
         self.retry(id, &reply)
+    }
+
+    fn forget_unknown_session(&mut self, id: usize, refusal: &Refusal) {
+        if let Refusal::SessionUnknown { session_id } = refusal
+            && self.session(id).id == Some(*session_id)
+        {
+            *self.session(id) = Session::default();
+        }
     }
 
     /// Schedules another attempt: at the leader if the failure names one, otherwise at a random server.
@@ -406,11 +452,7 @@ impl Clients {
             operation.outcome = outcome;
             let wrote = is_write(&recorded.kind) && operation.end.is_some();
             self.clients[id].wrote_last |= self.closing && wrote;
-            if let Some((session_id, sequence)) = recorded.number
-                && self.session(id).id == Some(session_id)
-            {
-                self.session(id).unfinished.remove(&sequence);
-            }
+            self.session(id).finish(recorded.number);
         }
         Next::Wait(self.environment.think.draw(&mut self.rng))
     }

@@ -53,6 +53,8 @@ pub(crate) enum SimEvent {
     Reply(u32, Ctx, Reply),
     /// A watcher requests the next changes.
     Watch(usize),
+    /// A watcher of the versioned map requests the next changes.
+    WatchVersioned(usize),
     EndFaults,
 }
 

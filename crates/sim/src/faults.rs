@@ -365,7 +365,10 @@ impl World {
         let (applied, last, durable) = last_indexes[0];
         let are_in_sync =
             last_indexes.iter().all(|end| *end == last_indexes[0]) && applied == last && applied == durable;
-        (!are_in_sync).then(|| format!("the servers are not at the same index: {last_indexes:?}"))
+        if !are_in_sync {
+            return Some(format!("the servers are not at the same index: {last_indexes:?}"));
+        }
+        self.ledger.as_ref()?.unfinished_work()
     }
 
     fn states(&self, members: &BTreeSet<NodeId>) -> impl Iterator<Item = (ReplicaStatus, u128)> {
@@ -394,6 +397,9 @@ impl World {
             &[self.clients.history().len() as u64],
             || "the cluster has settled",
         );
+        if let Some(ledger) = &mut self.ledger {
+            ledger.count_end();
+        }
         self.check_watchers()?;
         self.clients.locks.check()?;
         self.check_times()?;

@@ -15,6 +15,7 @@
 //!
 //! **Where to read.** `world.rs`: the main loop. `driver.rs`, `log_thread.rs`, `state_thread.rs`: the threads of a server.
 //! `plan/`: what is drawn from the seed. `faults.rs`: how faults are injected. `oracle.rs`: what is checked.
+//! `versioned/`: the model of the versioned map.
 
 #![allow(missing_docs, reason = "internal crate: most names need no comment")]
 
@@ -44,6 +45,7 @@ mod time;
 mod times;
 mod trace;
 mod transfer;
+mod versioned;
 mod watcher;
 mod watches;
 mod wipes;

@@ -80,6 +80,7 @@ struct Summary {
     calls: BTreeMap<&'static str, u64>,
     faults: BTreeMap<&'static str, u64>,
     repairs: BTreeMap<&'static str, u64>,
+    versioned: BTreeMap<&'static str, u64>,
     /// The sum of all trace hashes, which does not depend on the order of the runs.
     trace_hash: u64,
     failed_seed: Option<u64>,
@@ -224,6 +225,7 @@ impl Summary {
             (&mut self.calls, &outcome.calls),
             (&mut self.faults, &outcome.faults),
             (&mut self.repairs, &outcome.repairs),
+            (&mut self.versioned, &outcome.versioned),
         ];
         for (sums, counts) in kinds {
             for (kind, count) in counts {
@@ -261,8 +263,13 @@ impl Summary {
             self.seeds, self.wall_seconds, self.virtual_seconds, self.events, self.committed
         );
         println!("trace hash {:016x}", self.trace_hash);
-        for (title, counts) in [("calls", &self.calls), ("faults", &self.faults), ("repairs", &self.repairs)]
-        {
+        let kinds = [
+            ("calls", &self.calls),
+            ("faults", &self.faults),
+            ("repairs", &self.repairs),
+            ("versioned map", &self.versioned),
+        ];
+        for (title, counts) in kinds {
             println!("{title}:");
             for (kind, count) in counts {
                 println!("  {count:>10}  {kind}");

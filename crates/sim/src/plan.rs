@@ -15,7 +15,7 @@ use fastrand::Rng;
 use self::generate::{DRAWN_SEPARATELY, FaultGenerator, upgrades, wipes};
 use crate::time::Time;
 
-pub use self::environment::{Environment, Spread};
+pub use self::environment::{Environment, Spread, Versioned};
 pub use self::faults::{CLASSES, Class, Crash, Fault, MembersChange, Planned, Target};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +58,7 @@ impl Plan {
         let classes: BTreeSet<Class> = chosen.filter(|_| rng.u32(..8) < frequency).collect();
         let mut environment = environment::draw(&mut rng);
         environment.keep_log(&mut Rng::with_seed(seed ^ 0x0C0_1E5));
+        environment.versioned = Versioned::draw(&mut Rng::with_seed(seed ^ 0xE7CD));
         if !classes.contains(&Class::Chaos) {
             environment.chaos = 0;
         }

@@ -51,15 +51,22 @@ impl World {
         }
         self.trace
             .event(self.now, "reply", &[u64::from(client), ctx.0], || format!("client {client}: {reply:?}"));
-        if let Some(min_revision) = self.clients.min_revision(client)
-            && let Reply::Read(response) = &reply
+        let read_at = match &reply {
+            Reply::Read(response) => Some(response.revision()),
+            Reply::VersionedRead(index) => Some(index.0),
+            _ => None,
+        };
+        if let (Some(revision), Some(min_revision)) = (read_at, self.clients.min_revision(client))
+            && revision < min_revision
         {
-            let revision = response.revision();
-            if revision < min_revision {
-                return broken!(
-                    "stale read: client {client} reads at revision {revision}, but {min_revision} was acknowledged before the read"
-                );
-            }
+            return broken!(
+                "stale read: client {client} reads at revision {revision}, but {min_revision} was acknowledged before the read"
+            );
+        }
+        if let (Reply::Answer(answer), Some(ledger)) = (&reply, &mut self.ledger)
+            && let Some(write) = self.clients.versioned_write(client)
+        {
+            ledger.check_response(&write, answer)?;
         }
         let next = self.clients.handle_reply(client, reply, self.now);
         self.client_continues(client, next);

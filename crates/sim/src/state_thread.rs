@@ -1,5 +1,6 @@
 //! The thread of a server's state machine.
 
+use fastrand::Rng;
 use raftmap_lincheck::Response;
 use raftmap_raft::{Entry, NodeId};
 use raftmap_replica::Event;
@@ -15,6 +16,9 @@ impl World {
         self.oracle.applies(id, &entries)?;
         let is_new = |entry: &&Entry| entry.index.0 > self.committed.len() as u64;
         let new: Vec<Entry> = entries.iter().filter(is_new).cloned().collect();
+        if let Some(ledger) = &mut self.ledger {
+            new.iter().try_for_each(|entry| ledger.commit(entry))?;
+        }
         self.committed.extend(new);
         if let Some(running) = &mut self.server(id).running {
             running.applying = entries;
@@ -74,6 +78,14 @@ impl World {
         let map = self.clients.recorded_map();
         let response = match &attempt.read {
             None => return broken!("a write ended like a read"),
+            Some(ReadRequest::Versioned { seed }) => {
+                let view = running.state.open_versioned_view()?;
+                if let Some(ledger) = &mut self.ledger {
+                    ledger.check_reads(&view, &mut Rng::with_seed(*seed))?;
+                }
+                self.reply_to_client(id, attempt.ctx, Reply::VersionedRead(view.index()));
+                return Ok(());
+            }
             Some(ReadRequest::Get(get)) => {
                 let view = running.state.open_view().map_err(|error| failed(&error))?;
                 let response = view.get_in(map, get, RESPONSE_BYTES_MAX).map_err(|error| failed(&error))?;

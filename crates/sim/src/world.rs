@@ -18,6 +18,7 @@ use crate::server::Server;
 use crate::time::Time;
 use crate::times::Times;
 use crate::trace::Trace;
+use crate::versioned::{Ledger, WATCHERS, Watch};
 use crate::watcher::Watcher;
 
 /// The maximum time to settle after the end of all faults.
@@ -45,6 +46,8 @@ pub struct Outcome {
     pub repairs: BTreeMap<&'static str, u64>,
     /// The number of requests by outcome.
     pub calls: BTreeMap<&'static str, u64>,
+    /// The number of checked cases of the versioned map, by kind.
+    pub versioned: BTreeMap<&'static str, u64>,
     /// The number of committed entries.
     pub committed: u64,
 }
@@ -66,6 +69,9 @@ pub(crate) struct World {
     pub(crate) clients: Clients,
     pub(crate) watchers: Vec<Watcher>,
     pub(crate) watchers_rng: Rng,
+    /// Checks the versioned map, if clients use it.
+    pub(crate) ledger: Option<Ledger>,
+    pub(crate) versioned_watches: Vec<Watch>,
     /// All entries that any server has applied.
     pub(crate) committed: Vec<Entry>,
     /// Checks log time and cluster time.
@@ -113,6 +119,8 @@ impl World {
             rng: seeds.fork(),
             watchers: Watcher::all(),
             watchers_rng: seeds.fork(),
+            ledger: plan.environment.versioned.map(Ledger::new),
+            versioned_watches: (0..WATCHERS).map(|_| Watch::new(seeds.fork())).collect(),
             committed: Vec::new(),
             times: Times::default(),
             plan,
@@ -163,6 +171,7 @@ impl World {
             faults: self.faults.clone(),
             repairs: self.repairs.clone(),
             calls: self.clients.counts(),
+            versioned: self.ledger.map(|ledger| ledger.counts.0).unwrap_or_default(),
             committed: self.oracle.committed() as u64,
         }
     }
@@ -182,6 +191,9 @@ impl World {
         }
         for index in 0..self.watchers.len() {
             self.schedule(Time::ms(1), SimEvent::Watch(index));
+        }
+        if self.ledger.is_some() {
+            (0..WATCHERS).for_each(|index| self.schedule(Time::ms(1), SimEvent::WatchVersioned(index)));
         }
         for index in 0..self.plan.faults.len() {
             let planned = &self.plan.faults[index];
@@ -278,6 +290,7 @@ impl World {
             SimEvent::Request(id, attempt) => self.receive_request(id, attempt),
             SimEvent::Reply(client, ctx, reply) => self.receive_reply(client, ctx, reply),
             SimEvent::Watch(index) => self.watch(index),
+            SimEvent::WatchVersioned(index) => self.watch_versioned(index),
             SimEvent::EndFaults => self.end_faults(),
         }
     }

@@ -22,10 +22,20 @@ fn the_same_seed_gives_the_same_run() {
 
 #[test]
 fn many_seeds_keep_all_guarantees() {
+    let mut versioned = BTreeSet::new();
     for seed in 1000..1040 {
         let outcome = run(plan(seed), Trace::default());
         assert_eq!(outcome.violation, None, "seed {seed}");
         assert!(outcome.committed > 0, "seed {seed}");
+        versioned.extend(outcome.versioned.into_iter().filter(|(_, count)| *count > 0).map(|(case, _)| case));
+    }
+    for case in [
+        "retries of applied writes",
+        "reads within a revision",
+        "expired leases with several keys",
+        "compacted watches",
+    ] {
+        assert!(versioned.contains(case), "no run has {case}");
     }
 }
 

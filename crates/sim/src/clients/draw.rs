@@ -35,6 +35,9 @@ impl Clients {
             session.opening = true;
             return Call::OpenSession;
         }
+        if let Some(call) = self.draw_versioned(id, now, acknowledged, tagged) {
+            return call;
+        }
         if self.rng.u32(..25) == 0 {
             return Call::Unrecorded(self.unrecorded_write());
         }
@@ -52,12 +55,7 @@ impl Clients {
         let is_write = is_write(&kind);
         // A stale read only has to be consistent with one revision, so the history does not say when it was called.
         let stale = matches!(kind, RequestKind::Read { linearizable: false, .. });
-        let session = &mut self.sessions[id / CLIENTS_PER_SESSION];
-        let number = session.id.filter(|_| is_write && tagged).map(|session_id| {
-            session.next_sequence += 1;
-            session.unfinished.insert(session.next_sequence);
-            (session_id, session.next_sequence)
-        });
+        let number = if is_write && tagged { self.session(id).next_number() } else { None };
         self.history.push(Operation {
             client: id as u64,
             call: if stale { 0 } else { now.0 },
@@ -228,6 +226,6 @@ impl Clients {
 }
 
 /// A write that has no session tag yet.
-fn untagged_write(map: MapName, request: WriteRequest) -> RequestKind {
+pub(super) fn untagged_write(map: MapName, request: WriteRequest) -> RequestKind {
     RequestKind::Write(Write { map, request, session: None, answer_bytes_max: RESPONSE_BYTES_MAX })
 }

@@ -74,6 +74,33 @@ pub struct Environment {
     pub scan_ms: u64,
     /// Whether a power failure can leave a block half written.
     pub tears_blocks: bool,
+    /// How clients use the versioned map, if they do.
+    pub versioned: Option<Versioned>,
+}
+
+/// How clients use the versioned map.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Versioned {
+    /// Its percentage of all requests.
+    pub share: u32,
+    /// The number of keys.
+    pub keys: u8,
+    /// How long history is usually kept; 0: until a client compacts it.
+    pub history_seconds: u64,
+    /// Whether the run lasts until all compacted rows are removed.
+    pub awaits_removal: bool,
+}
+
+impl Versioned {
+    /// Half of all runs use the versioned map.
+    pub(super) fn draw(rng: &mut Rng) -> Option<Self> {
+        rng.bool().then(|| Self {
+            share: [30, 70][rng.usize(..2)],
+            keys: [1, 3, 6, 12][rng.usize(..4)],
+            history_seconds: [0, 1, 3, 15][rng.usize(..4)],
+            awaits_removal: rng.u32(..4) == 0,
+        })
+    }
 }
 
 /// Longer than any server is unreachable in a run.
@@ -135,6 +162,7 @@ pub(super) fn draw(rng: &mut Rng) -> Environment {
         session_idle_ms: [2_000, 20_000, 600_000][rng.usize(..3)],
         scan_ms: [1_000, 5_000, 20_000][rng.usize(..3)],
         tears_blocks: rng.u32(..8) == 0,
+        versioned: None,
         map: MapName::new(if rng.u32(..5) == 0 { "recorded" } else { "" }).expect("the name is valid"),
     }
 }

@@ -1,0 +1,235 @@
+//! Feeds the model with the committed entries, and remembers what it expects after each.
+//!
+//! A real state machine applies the same entries one by one. It must agree with the model after each entry. The model
+//! takes only one decision from it: whether a session has refused a write.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
+use raftmap_state::versioned::{Answer, GRACE_MS, Outcome, Position, Rejection};
+use raftmap_state::{
+    Answer as AnyAnswer, Body, Command, Engine, MemoryEngine, Refusal, SessionId, Snapshot, StateMachine,
+    TimeOffset, Write, WriteRequest,
+};
+
+use super::model::{Lease, Model};
+use super::{Counts, expect_equal};
+use crate::oracle::{Checked, Violation, broken};
+use crate::plan::Versioned;
+
+/// No lease expires for this long after the first command of a term.
+const EXPIRY_PAUSE_MS: u64 = 1000;
+
+/// The first bytes of the row keys in the tables of deletions and of changes.
+const DELETIONS: u8 = 25;
+const CHANGES: u8 = 26;
+
+/// The expected state after an entry.
+#[derive(Clone, Debug, Default)]
+pub(super) struct State {
+    pub(super) revision: i64,
+    pub(super) compacted: i64,
+    /// The revision of the last compaction whose grace time is over. All changes from there on must be stored.
+    pub(super) kept_from: i64,
+    pub(super) leases: BTreeMap<i64, Lease>,
+    pub(super) offset: TimeOffset,
+}
+
+pub(crate) struct Ledger {
+    pub(super) usage: Versioned,
+    pub(super) model: Model,
+    pub(crate) counts: Counts,
+    engine: MemoryEngine,
+    machine: StateMachine<MemoryEngine>,
+    /// By log index, from 0.
+    states: Vec<State>,
+    /// The writes that ran, without their retries.
+    writes: BTreeMap<LogIndex, (Write, Answer)>,
+    /// The entry in which each tagged write ran.
+    tagged: BTreeMap<(SessionId, u64), LogIndex>,
+    /// The log time and the revision of the compactions whose grace time lasts.
+    recent_compactions: VecDeque<(u64, i64)>,
+    term: Term,
+    /// The log time of the first command of the term.
+    term_start_ms: Option<u64>,
+    offset: TimeOffset,
+}
+
+impl Ledger {
+    pub(crate) fn new(usage: Versioned) -> Self {
+        let engine = MemoryEngine::new();
+        Self {
+            usage,
+            model: Model::default(),
+            counts: Counts::default(),
+            machine: StateMachine::open(engine.clone(), GroupId::DEFAULT).expect("the engine is empty"),
+            engine,
+            states: vec![State { revision: 1, ..State::default() }],
+            writes: BTreeMap::new(),
+            tagged: BTreeMap::new(),
+            recent_compactions: VecDeque::new(),
+            term: Term(0),
+            term_start_ms: None,
+            offset: TimeOffset(0),
+        }
+    }
+
+    pub(super) fn state_at(&self, index: LogIndex) -> &State {
+        &self.states[usize::try_from(index.0).expect("logs fit into memory")]
+    }
+
+    /// Applies the next committed entry.
+    pub(crate) fn commit(&mut self, entry: &Entry) -> Checked {
+        let result = self.machine.apply(std::slice::from_ref(entry))?.remove(0).result;
+        if std::mem::replace(&mut self.term, entry.term) != entry.term {
+            self.term_start_ms = None;
+        }
+        if let Payload::Command(bytes) = &entry.payload {
+            let decoded = Command::decode(bytes.clone()).map_err(|error| Violation(error.to_string()))?;
+            self.command(entry.index, decoded.command, &result)?;
+        }
+        self.expire_leases();
+        self.counts.add("compactions by age", self.model.compact_by_age());
+        let state = self.next_state();
+        let view = self.machine.reader().open_versioned_view()?;
+        let found = (view.revision(), view.compacted());
+        expect_equal(
+            ("the revision and compaction at", entry.index),
+            &found,
+            &(state.revision, state.compacted),
+        )?;
+        let mut leases = view.leases()?;
+        leases.sort_unstable();
+        expect_equal(("the leases at", entry.index), &leases, &state.leases.keys().copied().collect())?;
+        self.states.push(state);
+        Ok(())
+    }
+
+    fn command(&mut self, index: LogIndex, command: Command, result: &Result<AnyAnswer, Refusal>) -> Checked {
+        if let Some(time_ms) = command.stamped_time_ms {
+            self.model.log_time_ms = self.model.log_time_ms.max(time_ms);
+            self.term_start_ms.get_or_insert(self.model.log_time_ms);
+        }
+        match command.body {
+            Body::SetTimeOffset(offset) => self.offset = offset,
+            Body::Write(write) => {
+                let WriteRequest::Versioned(versioned) = &write.request else { return Ok(()) };
+                if command.stamped_time_ms.is_none() {
+                    return broken!(
+                        "versioned map: entry {index} has no time, so leases and history end early"
+                    );
+                }
+                let tag = write.session.map(|tag| (tag.session_id, tag.sequence));
+                let expected = if tag.is_some() && result.is_err() {
+                    self.counts.add("writes that a session refused", true);
+                    return Ok(());
+                } else if let Some(first) = tag.and_then(|tag| self.tagged.get(&tag)) {
+                    self.counts.add("retries of applied writes", true);
+                    self.writes[first].1.clone()
+                } else {
+                    let result = self.model.write(versioned);
+                    self.counts.add(case_of(&result), true);
+                    let answer = Answer { index, revision: self.model.revision(), result };
+                    self.tagged.extend(tag.map(|tag| (tag, index)));
+                    self.writes.insert(index, (write, answer.clone()));
+                    answer
+                };
+                return expect_equal(
+                    ("the result at", index),
+                    result,
+                    &Ok(AnyAnswer::Versioned(expected.into())),
+                );
+            }
+            _ => {}
+        }
+        Ok(())
+    }
+
+    /// Ends all overdue leases. Clients have too few keys to reach the limit of one entry.
+    fn expire_leases(&mut self) {
+        let is_paused =
+            self.term_start_ms.is_none_or(|start_ms| self.model.log_time_ms < start_ms + EXPIRY_PAUSE_MS);
+        for lease in self.model.overdue_leases() {
+            if is_paused {
+                return self.counts.add("expiries that a new term delayed", true);
+            }
+            let changes = self.model.changes.len();
+            self.model.end_lease(lease);
+            self.counts.add("expired leases", true);
+            self.counts.add("expired leases with several keys", self.model.changes.len() > changes + 1);
+        }
+    }
+
+    fn next_state(&mut self) -> State {
+        let Model { compacted, log_time_ms, .. } = self.model;
+        let before = self.states.last().expect("index 0 has a state");
+        if compacted != before.compacted {
+            self.recent_compactions.push_back((log_time_ms, compacted));
+        }
+        let mut kept_from = before.kept_from;
+        while let Some(&(time_ms, revision)) = self.recent_compactions.front()
+            && time_ms + GRACE_MS <= log_time_ms
+        {
+            kept_from = revision;
+            self.recent_compactions.pop_front();
+        }
+        let (revision, leases) = (self.model.revision(), self.model.leases.clone());
+        State { revision, compacted, kept_from, leases, offset: self.offset }
+    }
+
+    /// Checks the response that a client receives for `sent`.
+    pub(crate) fn check_response(&mut self, sent: &Write, answer: &AnyAnswer) -> Checked {
+        let AnyAnswer::Versioned(answer) = answer else {
+            return broken!("versioned map: a client receives {answer:?}");
+        };
+        let Some((write, expected)) = self.writes.get(&answer.index) else {
+            return broken!("versioned map: a client receives {answer:?}, but no write ran in that entry");
+        };
+        let identity = |write: &Write| write.session.map(|tag| (tag.session_id, tag.sequence));
+        let (sent, ran) = ((&sent.request, identity(sent)), (&write.request, identity(write)));
+        expect_equal(("the write at", answer.index), &sent, &ran)?;
+        self.counts.add("responses", true);
+        expect_equal("a response", &**answer, expected)
+    }
+
+    /// What an idle cluster has yet to do: end all leases and, in some runs, remove all compacted rows.
+    pub(crate) fn unfinished_work(&self) -> Option<String> {
+        if !self.model.leases.is_empty() {
+            return Some(format!("abandoned leases do not expire: {:?}", self.model.leases));
+        }
+        if !self.usage.awaits_removal {
+            return None;
+        }
+        if self.model.will_compact() {
+            return Some("old revisions are not compacted".to_owned());
+        }
+        let start = Position::start_of(self.model.compacted);
+        let kept = &self.model.changes[self.model.count_before(start)..];
+        let deletions = kept.iter().filter(|change| change.event.is_deletion()).count();
+        let expected = [deletions, kept.len() + self.model.map_at(start).count()];
+        let snapshot = self.engine.snapshot();
+        let found = [DELETIONS, CHANGES].map(|table| snapshot.range(&[table], &[table + 1]).count());
+        (found != expected).then(|| format!("{found:?} deletions and changes are stored, not {expected:?}"))
+    }
+
+    /// Records that a run has ended without [`Self::unfinished_work`].
+    pub(crate) fn count_end(&mut self) {
+        self.counts.add(
+            "runs that removed all compacted rows",
+            self.usage.awaits_removal && self.model.compacted > 1,
+        );
+    }
+}
+
+fn case_of(result: &Result<Outcome, Rejection>) -> &'static str {
+    match result {
+        Ok(Outcome::Txn(txn)) if txn.branches.len() > 1 => "nested transactions",
+        Ok(Outcome::Txn(txn)) if txn.deleted.iter().any(|count| *count > 1) => "deletes of several keys",
+        Ok(Outcome::Txn(_)) => "other transactions",
+        Ok(Outcome::Lease { .. }) => "grants and renewals",
+        Ok(Outcome::Done) => "compactions and revocations",
+        Err(Rejection::KeyNotFound) => "rejections: no key",
+        Err(Rejection::Compacted | Rejection::FutureRevision) => "rejections: revision",
+        Err(_) => "rejections: lease",
+    }
+}

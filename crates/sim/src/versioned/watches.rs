@@ -1,0 +1,123 @@
+//! Watchers of the versioned map. They start at any revision, and move between servers, including ones that lag.
+
+use fastrand::Rng;
+use raftmap_raft::NodeId;
+use raftmap_state::MemoryEngine;
+use raftmap_state::versioned::{Event, Page, Position, View, Watcher};
+
+use super::draw::Draw;
+use super::expect_equal;
+use super::ledger::{Ledger, State};
+use super::model::includes;
+use crate::events::SimEvent;
+use crate::oracle::{Checked, broken};
+use crate::plan::{Spread, Versioned};
+use crate::time::Time;
+use crate::world::World;
+
+pub(crate) const WATCHERS: usize = 2;
+
+/// The time between two requests of a watcher.
+const REQUEST_INTERVAL: Spread = Spread(Time::ms(1), Time::ms(500));
+/// A rare pause, which can be longer than the grace time of a compaction.
+const LONG_PAUSE: Spread = Spread(Time::secs(5), Time::secs(25));
+
+/// A client that watches.
+#[derive(Debug)]
+pub(crate) struct Watch {
+    rng: Rng,
+    server: NodeId,
+    watcher: Option<Watcher>,
+}
+
+impl Watch {
+    pub(crate) fn new(rng: Rng) -> Self {
+        Self { rng, server: NodeId(1), watcher: None }
+    }
+
+    fn start(&mut self, state: &State, usage: Versioned) -> Watcher {
+        let rng = &mut self.rng;
+        let next = match rng.u32(..3) {
+            0 => rng.i64(state.kept_from - 2..=state.kept_from + 2).max(1),
+            1 => state.revision + rng.i64(0..4),
+            _ => rng.i64(state.kept_from..=state.revision),
+        };
+        let (puts, deletions, previous) = (rng.u32(..5) > 0, rng.u32(..5) > 0, rng.u32(..4) > 0);
+        Watcher {
+            keys: Draw { rng, usage, revision: state.revision }.keys(),
+            next,
+            puts,
+            deletions,
+            previous,
+        }
+    }
+}
+
+impl World {
+    /// Lets a watcher request the next changes.
+    pub(crate) fn watch_versioned(&mut self, nth: usize) -> Checked {
+        let rng = &mut self.versioned_watches[nth].rng;
+        let pause = if rng.u32(..100) == 0 { LONG_PAUSE } else { REQUEST_INTERVAL }.draw(rng);
+        self.schedule(pause, SimEvent::WatchVersioned(nth));
+        let Some(ledger) = &mut self.ledger else { return Ok(()) };
+        let watch = &mut self.versioned_watches[nth];
+        let server = &self.servers[&watch.server];
+        let responds = !server.paused && !self.budget.is_state_wrong(server.id) && watch.rng.u32(..5) > 0;
+        let Some(running) = server.running.as_ref().filter(|running| responds && running.serves.reads) else {
+            watch.server = NodeId(watch.rng.u64(1..=self.plan.nodes));
+            return Ok(());
+        };
+        let view = running.state.open_versioned_view()?;
+        let mut watcher = match watch.watcher.take().filter(|_| watch.rng.u32(..20) > 0) {
+            Some(watcher) => watcher,
+            None => watch.start(ledger.state_at(view.index()), ledger.usage),
+        };
+        let through = if watch.rng.u32(..4) == 0 { watcher.next + watch.rng.i64(-2..8) } else { i64::MAX };
+        let bytes_max = [0, 1_000, 20_000][watch.rng.usize(..3)];
+        let before = watcher.clone();
+        let page = watcher.read(&view, through, bytes_max)?;
+        let numbers = [nth as u64, watch.server.0, watcher.next.cast_unsigned()];
+        self.trace.hash_event(self.now, "watch versioned", &numbers);
+        match page {
+            Page::Compacted(revision) => ledger.check_compacted(&view, &before, revision),
+            Page::Events(events) => {
+                ledger.check_events(&before, watcher.next, through.min(view.revision()), &events)?;
+                ledger.counts.add("watches ahead of their server", before.next > view.revision() + 1);
+                watch.watcher = Some(watcher);
+                Ok(())
+            }
+        }
+    }
+}
+
+impl Ledger {
+    fn check_compacted(&mut self, view: &View<MemoryEngine>, watcher: &Watcher, revision: i64) -> Checked {
+        self.counts.add("compacted watches", true);
+        let state = self.state_at(view.index());
+        if watcher.next >= state.kept_from {
+            return broken!("versioned map: {watcher:?} is cancelled as compacted, in {state:?}");
+        }
+        expect_equal("the compaction that a watcher receives", &revision, &state.compacted)
+    }
+
+    /// Checks that a watcher has advanced to `next`, at most past `through`, with exactly the events before it.
+    fn check_events(&mut self, watcher: &Watcher, next: i64, through: i64, events: &[Event]) -> Checked {
+        let allowed =
+            if watcher.next > through { watcher.next - 1..=watcher.next - 1 } else { watcher.next..=through };
+        if !allowed.contains(&(next - 1)) {
+            return broken!("versioned map: {watcher:?} reads through {through}, and continues at {next}");
+        }
+        let [start, end] = [watcher.next, next].map(|at| self.model.count_before(Position::start_of(at)));
+        let is_wanted = |event: &&Event| {
+            includes(&watcher.keys, &event.current.key)
+                && if event.current.version == 0 { watcher.deletions } else { watcher.puts }
+        };
+        let wanted = self.model.changes[start..end].iter().map(|change| &change.event).filter(is_wanted);
+        let expected: Vec<_> = wanted
+            .cloned()
+            .map(|event| Event { previous: event.previous.filter(|_| watcher.previous), ..event })
+            .collect();
+        self.counts.add("watch events", events.len() as u64);
+        expect_equal(("the page of", watcher), &events, &&expected[..])
+    }
+}
