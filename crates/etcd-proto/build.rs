@@ -19,10 +19,12 @@ fn main() -> Result<(), Box<dyn Error>> {
     compiler.include_imports(true).open_files(FILES)?;
     fs::write(out.join("fields.rs"), fields(&compiler.descriptor_pool())?)?;
 
-    // etcd's JSON has the names of the .proto files, not their usual conversion to camel case.
+    // etcd's JSON has the names of the .proto files, not their usual conversion to camel case. The fields with URLs set
+    // their names themselves, because `peerURLs` would become `peer_ur_ls` in Rust.
     let mut set = compiler.file_descriptor_set();
     for message in set.file.iter_mut().flat_map(|file| &mut file.message_type) {
-        message.field.iter_mut().for_each(|field| field.json_name.clone_from(&field.name));
+        let fields = message.field.iter_mut().filter(|field| !field.name().ends_with("_urls"));
+        fields.for_each(|field| field.json_name.clone_from(&field.name));
     }
     let set_file = out.join("etcd.fds");
     fs::write(&set_file, set.encode_to_vec())?;

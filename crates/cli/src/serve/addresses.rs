@@ -138,9 +138,9 @@ pub(super) async fn bind_for_metrics(address: SocketAddr) -> Result<TcpListener,
     bind(address, "choose another address with --metrics-listen".to_owned()).await
 }
 
-/// Binds a port for Redis clients, which `option` sets. Users give this address to their Redis clients, so they may
+/// Binds a port for Redis or etcd clients, which `option` sets. Users give this address to their clients, so they may
 /// choose another one.
-pub(super) async fn bind_for_redis(address: SocketAddr, option: &str) -> Result<TcpListener, Failure> {
+pub(super) async fn bind_for_protocol(address: SocketAddr, option: &str) -> Result<TcpListener, Failure> {
     let address = without_missing_ipv6(address, has_ipv6());
     bind(address, format!("choose another address with {option}")).await
 }

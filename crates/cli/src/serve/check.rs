@@ -59,6 +59,7 @@ impl Serve {
             ("metrics-listen", self.metrics_listen),
             ("redis-listen", self.redis_listen),
             ("redis-sentinel-listen", self.redis_sentinel_listen),
+            ("etcd-listen", self.etcd_listen),
         ];
         let all: Vec<_> = all.into_iter().filter_map(|(name, address)| Some((name, address?))).collect();
         for (index, (name, address)) in all.iter().enumerate() {

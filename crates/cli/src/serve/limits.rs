@@ -39,11 +39,14 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(super) watch_mib: u64,
 
+    /// How long etcd clients can read and watch earlier revisions, in minutes; 0: until they compact them; use the same value on all servers
+    #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = clap::value_parser!(u64).range(..=1 << 32))]
+    pub(super) etcd_history_minutes: u64,
     /// Maximum number of client connections (at least 1); lower if the limit of open files requires it
     #[arg(long, value_name = "COUNT", default_value_t = 1024)]
     pub(super) connections_max: usize,
 
-    /// Maximum number of client connections from one IPv4 address or IPv6 /64 network (1 to connections-max) [default: half of connections-max, and for Redis clients all of them]
+    /// Maximum number of client connections from one IPv4 address or IPv6 /64 network (1 to connections-max) [default: half of connections-max, and for Redis and etcd clients all of them]
     #[arg(long, value_name = "COUNT")]
     pub(super) connections_per_address_max: Option<NonZeroUsize>,
 
@@ -95,8 +98,8 @@ impl LimitArgs {
         self.connections_per_address_max.map_or_else(|| connections_max.div_ceil(2), NonZeroUsize::get)
     }
 
-    /// The same for the Redis port. Redis libraries open pools of connections, often behind one address.
-    pub(super) fn redis_connections_per_address_max(&self, connections_max: usize) -> usize {
+    /// The same for the ports of Redis and etcd. Their libraries open pools of connections, often behind one address.
+    pub(super) fn protocol_connections_per_address_max(&self, connections_max: usize) -> usize {
         self.connections_per_address_max.map_or(connections_max, NonZeroUsize::get)
     }
 

@@ -18,20 +18,21 @@ use clap::{Args, ValueEnum};
 use futures::FutureExt;
 use futures::future::join_all;
 use raftmap::backup::{OutFile, OutFileError};
-use raftmap::front::{ClientPort, ClientPortConfig, ConnectionAcceptor};
-use raftmap::node::{Node, NodeConfig, NodeError};
+use raftmap::front::{ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
+use raftmap::node::{EtcdListen, Node, NodeConfig, NodeError};
 use raftmap::observe::audit::Audit;
 use raftmap::observe::http::{Observation, Readiness};
 use raftmap::observe::logs::{self, LogFormat};
 use raftmap::observe::metrics;
 use raftmap::observe::traces::Tracer;
 use raftmap::tls::config::TlsFiles;
+use raftmap_etcd::EtcdPort;
 use raftmap_log::Identity;
 use raftmap_redis::RedisPort;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
 
-use self::addresses::{bind_for_clients, bind_for_metrics, bind_for_redis};
+use self::addresses::{bind_for_clients, bind_for_metrics, bind_for_protocol};
 pub(crate) use self::addresses::{own_entry, read_identity};
 use self::limits::{LimitArgs, TimingArgs};
 use self::security::SecurityArgs;
@@ -93,6 +94,9 @@ pub(crate) struct Serve {
     /// Where to tell Redis clients which server is the primary, as a Sentinel does; few libraries need it besides --redis-listen
     #[arg(long, value_name = "IP:PORT", requires = "redis_listen", help_heading = "Addresses")]
     redis_sentinel_listen: Option<SocketAddr>,
+    /// Where to serve etcd clients, by gRPC and JSON: in plain text on loopback or with --insecure, otherwise with TLS [default: off]
+    #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
+    etcd_listen: Option<SocketAddr>,
 
     #[command(flatten)]
     limits: LimitArgs,
@@ -204,6 +208,7 @@ impl Serve {
             "metrics": metrics,
             "redis": server.redis.as_ref().map(RedisPort::address),
             "redis_sentinel": server.sentinel.as_ref().map(RedisPort::address),
+            "etcd": server.etcd.as_ref().map(EtcdPort::address),
             "pid": std::process::id(),
         });
         // A separate thread writes the file, because a pipe without a reader must not block the server.
@@ -230,6 +235,8 @@ impl Serve {
         config.cores = limits.cores();
         config.watch_bytes = usize::try_from(limits.watch_mib << 20).unwrap_or(usize::MAX);
         config.space_reserve_bytes = limits.space_reserve_mib.saturating_mul(1 << 20);
+        config.etcd_history =
+            (limits.etcd_history_minutes > 0).then(|| Duration::from_secs(60 * limits.etcd_history_minutes));
         config.compaction = limits.compaction();
         config.snapshot_bytes_per_second = limits.snapshot_mib_per_second.unwrap_or(0) << 20;
         config.scan_every = (limits.scan_every > 0).then(|| Duration::from_secs(limits.scan_every));
@@ -275,6 +282,7 @@ struct Server {
     client_port: ClientPort,
     redis: Option<RedisPort>,
     sentinel: Option<RedisPort>,
+    etcd: Option<EtcdPort>,
     observation: Option<Observation>,
     traces: Traces,
     client_address: SocketAddr,
@@ -286,7 +294,8 @@ impl Server {
         let (client_listen, peer_listen) = (serve.client_listen(identity)?, serve.peer_listen(identity)?);
         let checked = serve.check_identity(identity, [client_listen, peer_listen])?;
         let recorder = metrics::init().map_err(|error| Failure::Failed(error.to_string()))?;
-        let ports = 1 + [serve.redis_listen, serve.redis_sentinel_listen].iter().flatten().count();
+        let ports =
+            1 + [serve.redis_listen, serve.redis_sentinel_listen, serve.etcd_listen].iter().flatten().count();
         let connections_max = files::connections_max(serve.limits.connections_max, ports);
         // Bind the ports before the data directory is opened, so that conflicts are reported before it is touched.
         let client_listener = bind_for_clients(client_listen).await?;
@@ -295,30 +304,45 @@ impl Server {
             None => None,
         };
         let redis_listener = match serve.redis_listen {
-            Some(address) => Some(bind_for_redis(address, "--redis-listen").await?),
+            Some(address) => Some(bind_for_protocol(address, "--redis-listen").await?),
             None => None,
         };
         let sentinel_listener = match serve.redis_sentinel_listen {
-            Some(address) => Some(bind_for_redis(address, "--redis-sentinel-listen").await?),
+            Some(address) => Some(bind_for_protocol(address, "--redis-sentinel-listen").await?),
             None => None,
         };
         let (client_port_security, admission) = checked.client_port()?;
+        let unusable = |error: io::Error| Failure::Failed(format!("cannot use a port: {error}"));
+        let etcd = match serve.etcd_listen {
+            Some(address) => {
+                let listener = bind_for_protocol(address, "--etcd-listen").await?;
+                let secured = security::for_protocol(&listener, &client_port_security, &admission);
+                Some((secured.map_err(unusable)?, listener))
+            }
+            None => None,
+        };
         let audit = serve.security.audit()?;
         let traces = serve.traces.begin(identity);
         let mut config = serve.node_config(peer_listen, checked.files);
         config.tracer = traces.tracer.clone();
         config.redis_listen = redis_listener.as_ref().and_then(|listener| listener.local_addr().ok());
         let peer_address = config.peer_listen;
+        config.etcd_listen = etcd.as_ref().and_then(|((security, _), listener)| {
+            Some(EtcdListen {
+                address: listener.local_addr().ok()?,
+                has_tls: matches!(security, Security::Tls(_)),
+            })
+        });
         let node = Node::start(config).await?;
-        let unusable = |error: io::Error| Failure::Failed(format!("cannot use a port: {error}"));
         let config = serve.client_port_config(connections_max, audit, traces.tracer.clone());
-        let redis_config = ClientPortConfig {
-            connections_per_address_max: serve.limits.redis_connections_per_address_max(connections_max),
+        let protocol_config = ClientPortConfig {
+            connections_per_address_max: serve.limits.protocol_connections_per_address_max(connections_max),
             ..config.clone()
         };
         let acceptor = |listener: &TcpListener| {
-            let secured = security::for_redis(listener, &client_port_security, &admission);
-            secured.map(|(security, admission)| ConnectionAcceptor::new(security, admission, &redis_config))
+            let secured = security::for_protocol(listener, &client_port_security, &admission);
+            secured
+                .map(|(security, admission)| ConnectionAcceptor::new(security, admission, &protocol_config))
         };
         let redis = match redis_listener {
             Some(listener) => {
@@ -335,6 +359,10 @@ impl Server {
             }
             _ => None,
         };
+        let etcd = etcd.map(|((security, admission), listener)| {
+            EtcdPort::open(listener, security, admission, protocol_config.clone(), &node)
+        });
+        let etcd = etcd.transpose().map_err(unusable)?;
         let client_port = ClientPort::open(
             client_listener,
             client_port_security,
@@ -356,6 +384,7 @@ impl Server {
             client_port,
             redis,
             sentinel,
+            etcd,
             observation,
             traces,
             client_address,
@@ -368,7 +397,8 @@ impl Server {
         let redis = async {
             join_all(self.redis.into_iter().chain(self.sentinel).map(RedisPort::close)).await;
         };
-        tokio::join!(self.client_port.close(), redis, self.node.shut_down(timeout));
+        let etcd = join_all(self.etcd.map(EtcdPort::close));
+        tokio::join!(self.client_port.close(), redis, etcd, self.node.shut_down(timeout));
         self.traces.end().await;
     }
 }

@@ -64,9 +64,9 @@ enum ClientCertificates {
     None,
 }
 
-/// The security of the Redis port. On loopback it uses neither TLS nor certificates, because few Redis clients support
-/// client certificates.
-pub(super) fn for_redis(
+/// The security of a port for Redis or etcd clients. On loopback it uses neither TLS nor certificates: such programs
+/// expect that there, and few Redis clients support client certificates.
+pub(super) fn for_protocol(
     listener: &TcpListener,
     security: &Security,
     admission: &Admission,

@@ -173,6 +173,14 @@ impl HttpCall {
         self.caller.rights()
     }
 
+    /// Checks a token, without changing the rights of this call.
+    ///
+    /// # Errors
+    /// Fails if the token is malformed, unknown or revoked, or if the connection may not be used at all.
+    pub fn check_token(&self, token: &str) -> Result<(), Failure> {
+        self.caller.with_token(token)?.rights().map(drop)
+    }
+
     /// Whether the server has a users file.
     pub fn has_users_file(&self) -> bool {
         self.caller.has_users_file()

@@ -1,0 +1,62 @@
+//! Refuses transactions that may put a key twice, or put and delete it, as etcd does.
+
+use std::collections::BTreeMap;
+use std::ops::Bound;
+
+use raftmap::state::versioned::Keys;
+
+use super::operation::{Operation, Txn};
+use crate::error::{self, Error};
+
+/// What an operation may change.
+#[derive(Default)]
+struct Changes<'a> {
+    puts: Vec<&'a [u8]>,
+    deletes: Vec<&'a Keys>,
+}
+
+pub(super) fn check(txn: &Txn) -> Result<(), Error> {
+    of_txn(txn).map(drop)
+}
+
+/// Only one branch runs, so the branches may change the same keys.
+fn of_txn(txn: &Txn) -> Result<Changes<'_>, Error> {
+    let (mut changes, otherwise) = (of_branch(&txn.then)?, of_branch(&txn.otherwise)?);
+    changes.puts.extend(otherwise.puts);
+    changes.deletes.extend(otherwise.deletes);
+    Ok(changes)
+}
+
+fn of_branch(operations: &[Operation]) -> Result<Changes<'_>, Error> {
+    // Both with the index of their operation.
+    let (mut puts, mut deletes) = (BTreeMap::new(), Vec::new());
+    for (index, operation) in operations.iter().enumerate() {
+        let changes = match operation {
+            Operation::Range(_) => continue,
+            Operation::Put { put, .. } => Changes { puts: vec![&put.key], ..Changes::default() },
+            Operation::Delete { keys, .. } => Changes { deletes: vec![keys], ..Changes::default() },
+            Operation::Txn(nested) => of_txn(nested)?,
+        };
+        if changes.puts.into_iter().any(|key| puts.insert(key, index).is_some_and(|other| other != index)) {
+            return Err(error::DUPLICATE_KEY);
+        }
+        deletes.extend(changes.deletes.into_iter().map(|keys| (keys, index)));
+    }
+    for (keys, index) in &deletes {
+        let bounds = match keys {
+            Keys::One(key) => (Bound::Included(&key[..]), Bound::Included(&key[..])),
+            Keys::Range(range) if range.start < range.end => {
+                (Bound::Included(&range.start[..]), Bound::Excluded(&range.end[..]))
+            }
+            // etcd lets a transaction delete all keys from some key on, and put some of them.
+            Keys::Range(_) => continue,
+        };
+        if puts.range::<[u8], _>(bounds).any(|(_, other)| other != index) {
+            return Err(error::DUPLICATE_KEY);
+        }
+    }
+    Ok(Changes {
+        puts: puts.into_keys().collect(),
+        deletes: deletes.into_iter().map(|(keys, _)| keys).collect(),
+    })
+}

@@ -1,0 +1,82 @@
+//! Ranges, puts, deletes, transactions and compaction. Each call on keys runs as a transaction.
+
+mod duplicates;
+mod operation;
+mod reply;
+mod request;
+
+use raftmap::ReadAndWrite;
+use raftmap::api::{Code, Consistency, Failure, ReadOptions};
+use raftmap::node::VersionedView;
+use raftmap::state::versioned::{self, Outcome, Position, Request, TxnOutcome};
+use raftmap::users::MapRights;
+use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
+
+pub(crate) use self::operation::Operation;
+use self::reply::ReplyBuilder;
+pub(crate) use self::request::keys_of;
+use crate::call::Call;
+use crate::error::Error;
+use crate::wire::{Document, Reply};
+
+/// Runs an operation, and encodes its response.
+pub(crate) async fn run(call: &Call, operation: Operation) -> Result<Reply, Error> {
+    operation.check_limits(call.shared.node.limits())?;
+    call.check(|rights| operation.check_rights(rights))?;
+    let document =
+        if operation.is_read_only() { read(call, operation).await? } else { write(call, operation).await? };
+    document.into_reply(call).await
+}
+
+/// Runs an operation that changes nothing. It needs no log entry.
+async fn read(call: &Call, operation: Operation) -> Result<Document, Error> {
+    let view = call.view(operation.is_serializable()).await?;
+    // The rights may have changed while the request waited.
+    call.check(|rights| operation.check_rights(rights))?;
+    let (format, header, keys) = (call.format, call.shared.header(view.revision()), operation.keys_read());
+    let read = move |view: &VersionedView| {
+        let outcome = match &operation {
+            Operation::Txn(_) => view.decide(&operation.to_txn())?,
+            _ => TxnOutcome { revision_before: view.revision(), ..TxnOutcome::default() },
+        };
+        ReplyBuilder::new(format, Some(view)).build(&operation, &outcome, header)
+    };
+    call.read(&view, keys, read).await?
+}
+
+/// Applies an operation, and then reads what its response includes.
+async fn write(call: &Call, operation: Operation) -> Result<Document, Error> {
+    let answer = call.shared.write(Request::Txn(operation.to_txn()), call.node_call()).await?;
+    let Outcome::Txn(outcome) = answer.result? else { unreachable!("a transaction has another result") };
+    let (format, header) = (call.format, call.shared.header(answer.revision));
+    let keys = operation.keys_read_by(&outcome);
+    if keys == 0 {
+        return ReplyBuilder::new(format, None).build(&operation, &outcome, header).expect("nothing is read");
+    }
+    let read = async {
+        let options = ReadOptions { consistency: Consistency::Stale, min_revision: answer.index };
+        let view = call.shared.node.open_versioned(options, call.node_call()).await?;
+        call.check(|rights| operation.check_rights(rights))?;
+        if !view.keeps(Position::after(outcome.revision_before)) {
+            return Err(versioned::Rejection::Compacted.into());
+        }
+        let read = move |view: &VersionedView| {
+            ReplyBuilder::new(format, Some(view)).build(&operation, &outcome, header)
+        };
+        call.read(&view, keys, read).await?
+    };
+    // Any other error would tell the client that nothing was applied.
+    Box::pin(read).await.map_err(|error: Error| {
+        let cause = error.failure.map_or(error.message.into_owned(), |failure| failure.reason);
+        Failure::unknown(Code::Deadline, format!("the write was applied, but its response is lost: {cause}"))
+            .into()
+    })
+}
+
+/// Needs the right to write all keys. `physical` makes no difference: no read sees compacted revisions afterwards, and
+/// nothing has to wait until their space is free.
+pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<CompactionResponse, Error> {
+    call.check(MapRights::check_drop)?;
+    let (revision, _) = call.write(Request::Compact(request.revision)).await?;
+    Ok(CompactionResponse { header: call.shared.header(revision).into() })
+}

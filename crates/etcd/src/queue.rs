@@ -1,0 +1,160 @@
+//! The queue behind a lock or an election: the keys `NAME/LEASE`, in the order of their creation. The oldest one has
+//! its turn. etcd's client libraries use the same keys for their own locks, so both kinds exclude each other.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use raftmap::node::VersionedView;
+use raftmap::state::versioned::{
+    Compare, KeyValue, Keys, Operand, Operation, Outcome, Page, Position, Put, Query, Relation, Request,
+    SortBy, Txn, Watcher,
+};
+use raftmap::state::{KeyRange, StateError};
+use raftmap_etcd_proto::etcdserverpb::LeaseGrantRequest;
+
+use crate::call::{Call, MANY_KEYS};
+use crate::error::{Error, Status};
+use crate::lease;
+
+/// The time to live of the lease for a client that names none, as in etcd.
+const TTL_SECONDS: i64 = 60;
+
+/// The keys of one name.
+#[derive(Clone)]
+pub(crate) struct Queue(KeyRange);
+
+/// A client's key, when it has its turn.
+pub(crate) struct Turn {
+    pub(crate) own: KeyValue,
+    /// A revision at which the key was the oldest.
+    pub(crate) revision: i64,
+}
+
+/// Deletes a key on drop. Without that, a client that has stopped waiting would block the others.
+struct Waiting {
+    call: Arc<Call>,
+    key: Option<Bytes>,
+}
+
+impl Drop for Waiting {
+    fn drop(&mut self) {
+        let (Some(key), Ok(runtime)) = (self.key.take(), tokio::runtime::Handle::try_current()) else {
+            return;
+        };
+        let call = Arc::clone(&self.call);
+        // If this fails, the key ends with its lease.
+        runtime
+            .spawn(async move { call.write(Request::Txn(Txn::of(Operation::Delete(Keys::One(key))))).await });
+    }
+}
+
+/// Holds if `key` was created in this revision; 0: if it does not exist.
+pub(crate) fn was_created(key: &Bytes, revision: i64) -> Compare {
+    Compare {
+        keys: Keys::One(key.clone()),
+        relation: Relation::Equal,
+        operand: Operand::CreateRevision(revision),
+    }
+}
+
+/// Runs `then` if the comparison holds. Returns the revision after that, and whether it did.
+pub(crate) async fn run_if(call: &Call, compare: Compare, then: Operation) -> Result<(i64, bool), Error> {
+    match call.write(Request::Txn(Txn { compares: vec![compare], ..Txn::of(then) })).await? {
+        (revision, Outcome::Txn(outcome)) => Ok((revision, outcome.branches == [true])),
+        (_, other) => unreachable!("the result of a transaction is {other:?}"),
+    }
+}
+
+impl Queue {
+    pub(crate) fn of(call: &Call, name: &[u8]) -> Result<Self, Error> {
+        // "0" is the character after "/".
+        let queue = Self(KeyRange { start: [name, b"/"].concat().into(), end: [name, b"0"].concat().into() });
+        call.check(|rights| rights.check_read_keys(&queue.keys()))?;
+        Ok(queue)
+    }
+
+    pub(crate) fn keys(&self) -> Keys {
+        Keys::Range(self.0.clone())
+    }
+
+    /// The key that has its turn at this position.
+    pub(crate) fn first(&self, view: &VersionedView, at: Position) -> Result<Option<KeyValue>, StateError> {
+        Self::find(view, Query::all(self.keys()), at)
+    }
+
+    fn find(view: &VersionedView, query: Query, at: Position) -> Result<Option<KeyValue>, StateError> {
+        let mut found = None;
+        view.select(Query { sort_by: SortBy::CreateRevision, limit: 1, ..query }, at, |it| found = Some(it))?;
+        Ok(found)
+    }
+
+    /// Joins the queue with a lease, or with a new one if that is 0, and waits for its turn. A lease that is in the
+    /// queue already keeps its place. `expired` is the error if the key is deleted meanwhile.
+    pub(crate) async fn wait(
+        &self,
+        call: &Arc<Call>,
+        lease: i64,
+        value: Bytes,
+        expired: &'static str,
+    ) -> Result<Turn, Error> {
+        let lease = match lease {
+            0 => lease::grant(call, LeaseGrantRequest { ttl: TTL_SECONDS, id: 0 }).await?.id,
+            lease => lease,
+        };
+        let sign = if lease < 0 { "-" } else { "" };
+        let key =
+            Bytes::from([&self.0.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
+        call.check(|rights| rights.check_write_keys(&Keys::One(key.clone())))?;
+        let mut waiting = Waiting { call: Arc::clone(call), key: Some(key.clone()) };
+        let put = Operation::Put(Put { key: key.clone(), value: Some(value), lease: Some(lease) });
+        if let (_, false) = run_if(call, was_created(&key, 0), put).await? {
+            // An earlier call may hold the lock with this key. It must not lose it if this one fails.
+            waiting.key = None;
+        }
+        let turn = tokio::select! {
+            turn = self.wait_for_turn(call, &key) => turn?,
+            error = call.interrupted() => return Err(error),
+        };
+        waiting.key = None;
+        turn.ok_or(Error::new(Status::Unknown, expired))
+    }
+
+    /// `None`: the key is gone.
+    async fn wait_for_turn(&self, call: &Call, key: &Bytes) -> Result<Option<Turn>, Error> {
+        loop {
+            let (view, keys, own_key) = (call.view(false).await?, self.keys(), key.clone());
+            let read = move |view: &VersionedView| {
+                let Some(own) = view.get(&own_key, view.end())? else { return Ok(None) };
+                let earlier = Query {
+                    create_revisions: 0..=own.create_revision - 1,
+                    descending: true,
+                    ..Query::all(keys)
+                };
+                Ok(Some((own, Self::find(view, earlier, view.end())?)))
+            };
+            let (revision, found) = (view.revision(), call.read(&view, MANY_KEYS, read).await?);
+            drop(view);
+            match found {
+                None => return Ok(None),
+                Some((own, None)) => return Ok(Some(Turn { own, revision })),
+                // Each client waits for the one before it, so that a release wakes only one.
+                Some((own, Some(before))) => tokio::select! {
+                    deleted = wait_for_deletion(call, before.key, revision) => deleted?,
+                    deleted = wait_for_deletion(call, own.key, revision) => deleted?,
+                },
+            }
+        }
+    }
+}
+
+/// Returns when the key was deleted after `revision`, or that is no longer known.
+async fn wait_for_deletion(call: &Call, key: Bytes, revision: i64) -> Result<(), Error> {
+    let watcher = Watcher { puts: false, ..Watcher::new(Keys::One(key), revision + 1) };
+    let mut watch = call.shared.node.watch_versioned(watcher)?;
+    while watch.read(i64::MAX).await? == Page::Events(Vec::new()) {
+        if !watch.is_behind() {
+            watch.changed().await;
+        }
+    }
+    Ok(())
+}

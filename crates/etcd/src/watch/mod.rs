@@ -1,0 +1,246 @@
+//! Many watches on one stream.
+//!
+//! A watch has no queue: it is a revision, and reads its next changes when the client has room for them. So a slow
+//! client costs no memory, and loses nothing unless its changes are compacted.
+
+mod events;
+mod start;
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use futures::stream::{self, FuturesUnordered};
+use futures::{FutureExt, Stream, StreamExt};
+use raftmap::state::versioned::Page;
+use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
+use raftmap_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
+
+use self::start::{Refusal, Watch};
+use crate::call::Call;
+use crate::error::Error;
+use crate::wire::Requests;
+
+/// The ID in a response that is for no watch, or for all of them.
+const NO_WATCH: i64 = -1;
+
+/// How often a watch without events receives its revision, if it has asked for that.
+const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
+
+/// Serves a stream. It continues when the client has sent its last request.
+pub(crate) fn serve(
+    call: Arc<Call>,
+    requests: Requests<WatchRequest>,
+) -> impl Stream<Item = Result<WatchResponse, Error>> + Send {
+    let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let watches = Watches {
+        call,
+        requests: Some(requests),
+        by_id: BTreeMap::new(),
+        next_id: 0,
+        started: 0,
+        due: FuturesUnordered::new(),
+        ticks,
+        progress: None,
+        responses: VecDeque::new(),
+    };
+    stream::unfold(watches, |mut watches| async { Some((watches.next().await, watches)) })
+}
+
+/// The watches of one stream.
+struct Watches {
+    call: Arc<Call>,
+    /// `None` after the last one.
+    requests: Option<Requests<WatchRequest>>,
+    /// Each watch with its number among those that were ever started, since a client can use an ID again.
+    by_id: BTreeMap<i64, (u64, Watch)>,
+    next_id: i64,
+    started: u64,
+    /// One future for each watch, which returns its ID and number when it has something to read.
+    due: FuturesUnordered<BoxFuture<'static, (i64, u64)>>,
+    ticks: Interval,
+    progress: Option<Progress>,
+    responses: VecDeque<WatchResponse>,
+}
+
+/// Watches that are brought to one revision, to tell the client that it has all their events up to there. Nothing else
+/// is read meanwhile, because the client would go back to that revision when it resumes.
+struct Progress {
+    revision: i64,
+    unfinished: Vec<i64>,
+    /// Whether the client has requested it, for the whole stream. Otherwise each watch gets its own response.
+    is_for_all: bool,
+}
+
+impl Watches {
+    async fn next(&mut self) -> Result<WatchResponse, Error> {
+        loop {
+            if let Some(response) = self.responses.pop_front() {
+                return Ok(response);
+            }
+            // Reads need not wait, so a watch that is far behind would otherwise keep the thread from other clients.
+            tokio::task::coop::consume_budget().await;
+            if let Some(progress) = self.progress.take() {
+                self.advance(progress).await?;
+                continue;
+            }
+            let requests = self.requests.as_mut();
+            tokio::select! {
+                Some(request) = async { Some(requests?.next().await) } => match request? {
+                    Some(request) => self.handle(request).await?,
+                    None => self.requests = None,
+                },
+                Some((id, number)) = self.due.next() => {
+                    if self.by_id.get(&id).is_some_and(|(current, _)| *current == number) {
+                        self.read(id, i64::MAX).await?;
+                        self.schedule(id);
+                    }
+                }
+                _ = self.ticks.tick() => self.notify_idle_watches()?,
+            }
+        }
+    }
+
+    async fn handle(&mut self, request: WatchRequest) -> Result<(), Error> {
+        match request.request_union {
+            Some(RequestUnion::CreateRequest(request)) => self.create(request).await?,
+            Some(RequestUnion::CancelRequest(request)) => {
+                self.cancel(request.watch_id, WatchResponse::default())?
+            }
+            Some(RequestUnion::ProgressRequest(_)) => {
+                let revision = self.call.shared.node.latest_watched_revision()?;
+                // As in etcd, there is no response while a watch starts in the future.
+                if self.by_id.values().all(|(_, watch)| watch.start_revision <= revision + 1) {
+                    let unfinished = self.by_id.keys().copied().collect();
+                    self.progress = Some(Progress { revision, unfinished, is_for_all: true });
+                }
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Error> {
+        // A watch from now on must not begin before a write that another server has acknowledged.
+        let view = self.call.view(request.start_revision != 0 || !self.call.shared.is_ready()).await?;
+        let created = WatchResponse { created: true, ..self.response(NO_WATCH, view.revision()) };
+        let started = match self.by_id.contains_key(&request.watch_id) && request.watch_id != 0 {
+            true => Err(Refusal("mvcc: duplicate watch ID provided on the WatchStream".to_owned())),
+            false => Watch::start(&self.call, &request, view.revision()),
+        };
+        let watch = match started {
+            Ok(watch) => watch,
+            Err(Refusal(cancel_reason)) => {
+                self.responses.push_back(WatchResponse { canceled: true, cancel_reason, ..created });
+                return Ok(());
+            }
+        };
+        let id = if request.watch_id == 0 { self.unused_id() } else { request.watch_id };
+        self.responses.push_back(WatchResponse { watch_id: id, ..created });
+        let is_compacted = watch.start_revision < view.compacted();
+        self.started += 1;
+        self.by_id.insert(id, (self.started, watch));
+        if is_compacted {
+            return self.cancel(
+                id,
+                WatchResponse { compact_revision: view.compacted(), ..WatchResponse::default() },
+            );
+        }
+        self.schedule(id);
+        Ok(())
+    }
+
+    fn unused_id(&mut self) -> i64 {
+        loop {
+            self.next_id += 1;
+            if !self.by_id.contains_key(&(self.next_id - 1)) {
+                return self.next_id - 1;
+            }
+        }
+    }
+
+    /// Ends a watch, if it exists. `why` has the fields that give the reason.
+    fn cancel(&mut self, id: i64, why: WatchResponse) -> Result<(), Error> {
+        if self.by_id.remove(&id).is_some() {
+            let header = self.call.shared.current_header()?.into();
+            self.responses.push_back(WatchResponse { header, watch_id: id, canceled: true, ..why });
+        }
+        Ok(())
+    }
+
+    fn response(&self, watch_id: i64, revision: i64) -> WatchResponse {
+        WatchResponse {
+            header: self.call.shared.header(revision).into(),
+            watch_id,
+            ..WatchResponse::default()
+        }
+    }
+
+    /// Adds the future of a watch to `due`.
+    fn schedule(&mut self, id: i64) {
+        let Some((number, watch)) = self.by_id.get(&id) else { return };
+        let (due, changed) = ((id, *number), (!watch.changes.is_behind()).then(|| watch.changes.changed()));
+        self.due.push(futures::future::OptionFuture::from(changed).map(move |_| due).boxed());
+    }
+
+    /// Reads the next events of a watch, up to a revision, and queues their responses.
+    async fn read(&mut self, id: i64, through: i64) -> Result<(), Error> {
+        let Some((_, watch)) = self.by_id.get_mut(&id) else { return Ok(()) };
+        let page = watch.changes.read(through).await?;
+        let watcher = watch.changes.watcher();
+        if let Err(error) = self.call.check(|rights| rights.check_read_keys(&watcher.keys)) {
+            return self
+                .cancel(id, WatchResponse { cancel_reason: error.as_reason(), ..WatchResponse::default() });
+        }
+        match page {
+            Page::Compacted(compact_revision) => {
+                self.cancel(id, WatchResponse { compact_revision, ..WatchResponse::default() })?;
+            }
+            Page::Events(events) if events.is_empty() => {}
+            Page::Events(events) => {
+                // Some clients resume after the revision in the header, so it must not be above what was read.
+                let (revision, has_fragments) = (watcher.next - 1, watch.has_fragments);
+                watch.is_idle = false;
+                let response = self.response(id, revision);
+                self.responses.extend(events::responses(&response, events, has_fragments));
+            }
+        }
+        Ok(())
+    }
+
+    /// Starts the progress notifications for the watches that want them and had no events since the last tick.
+    fn notify_idle_watches(&mut self) -> Result<(), Error> {
+        let mut unfinished = Vec::new();
+        for (id, (_, watch)) in &mut self.by_id {
+            if std::mem::replace(&mut watch.is_idle, true) && watch.notifies_progress {
+                unfinished.push(*id);
+            }
+        }
+        if !unfinished.is_empty() {
+            let revision = self.call.shared.node.latest_watched_revision()?;
+            unfinished.retain(|id| self.by_id[id].1.start_revision <= revision + 1);
+            self.progress = Some(Progress { revision, unfinished, is_for_all: false });
+        }
+        Ok(())
+    }
+
+    /// Reads one page of the next unfinished watch.
+    async fn advance(&mut self, mut progress: Progress) -> Result<(), Error> {
+        let Progress { revision, is_for_all, .. } = progress;
+        let Some(&id) = progress.unfinished.last() else {
+            self.responses.extend(is_for_all.then(|| self.response(NO_WATCH, revision)));
+            return Ok(());
+        };
+        self.read(id, revision).await?;
+        let next = self.by_id.get(&id).map(|(_, watch)| watch.changes.watcher().next);
+        if next.is_none_or(|next| next > revision) {
+            progress.unfinished.pop();
+            self.responses.extend((!is_for_all && next.is_some()).then(|| self.response(id, revision)));
+        }
+        self.progress = Some(progress);
+        Ok(())
+    }
+}

@@ -1,0 +1,205 @@
+//! Encodes a response field by field, so that its keys and values need not be in memory at once.
+//!
+//! etcd limits requests, but not responses: one message can have all keys. gRPC sends the length of a message first,
+//! so long ranges are read twice from the same snapshot: once for their length, and once while they are sent.
+
+use std::io::Write;
+
+use buffa::encoding::encode_varint;
+use bytes::Bytes;
+use futures::stream;
+use raftmap::api::{Code, Failure, FailureOutcome, by_deadline};
+use raftmap::node::VersionedView;
+use raftmap::state::DiskEngine;
+use raftmap::state::versioned::Selection;
+use tokio::sync::mpsc;
+
+use super::rows::{FirstPass, LongRows, put_message, put_tag};
+use super::{Field, Format, Message, PREFIX_BYTES, Reply, put_prefix};
+use crate::call::Call;
+use crate::error::{self, Error};
+
+/// Enough for a header and a small key.
+const INITIAL_BYTES: usize = 256;
+
+/// The longest message that gRPC clients accept.
+const MESSAGE_BYTES_MAX: u32 = i32::MAX.cast_unsigned();
+
+/// The fields of a message. In JSON, the braces around them are added later.
+pub(crate) struct Document {
+    format: Format,
+    /// Long ranges, each with the bytes before it.
+    long: Vec<(Vec<u8>, LongRows)>,
+    /// The bytes after the last long range.
+    tail: Vec<u8>,
+    has_fields: bool,
+}
+
+impl Document {
+    pub(crate) fn new(format: Format) -> Self {
+        Self { format, long: Vec::new(), tail: Vec::with_capacity(INITIAL_BYTES), has_fields: false }
+    }
+
+    fn len(&self) -> u64 {
+        self.held_bytes() as u64 + self.long.iter().map(|(_, rows)| rows.bytes).sum::<u64>()
+    }
+
+    fn held_bytes(&self) -> usize {
+        self.tail.len() + self.long.iter().map(|(before, _)| before.len()).sum::<usize>()
+    }
+
+    /// Appends text in JSON, and nothing in gRPC.
+    fn json(&mut self, text: &str) {
+        if self.format == Format::Json {
+            self.tail.extend_from_slice(text.as_bytes());
+        }
+    }
+
+    fn name(&mut self, Field(_, name): Field) {
+        let start = if std::mem::replace(&mut self.has_fields, true) { ",\"" } else { "\"" };
+        [start, name, "\":"].into_iter().for_each(|text| self.json(text));
+    }
+
+    /// Adds a number, unless it is 0.
+    pub(crate) fn number(&mut self, field: Field, number: u64) {
+        if number > 0 {
+            self.name(field);
+            match self.format {
+                Format::Grpc => self.varint(field, number),
+                Format::Json => write!(self.tail, "\"{number}\"").expect("a vector takes any bytes"),
+            }
+        }
+    }
+
+    /// Adds a flag, if it is set.
+    pub(crate) fn flag(&mut self, field: Field, is_set: bool) {
+        if is_set {
+            self.name(field);
+            match self.format {
+                Format::Grpc => self.varint(field, 1),
+                Format::Json => self.json("true"),
+            }
+        }
+    }
+
+    fn varint(&mut self, Field(number, _): Field, value: u64) {
+        self.tail.push(number << 3);
+        encode_varint(value, &mut self.tail);
+    }
+
+    pub(crate) fn message(&mut self, field: Field, message: &impl Message) {
+        self.name(field);
+        put_message(&mut self.tail, self.format, field, message);
+    }
+
+    pub(crate) fn document(&mut self, field: Field, inner: Self) {
+        self.name(field);
+        self.embed(field, inner);
+    }
+
+    /// Adds a repeated field.
+    pub(crate) fn documents(&mut self, field: Field, all: Vec<Self>) {
+        if all.is_empty() {
+            return;
+        }
+        self.name(field);
+        for (index, inner) in all.into_iter().enumerate() {
+            self.json(if index == 0 { "[" } else { "," });
+            self.embed(field, inner);
+        }
+        self.json("]");
+    }
+
+    fn embed(&mut self, field: Field, inner: Self) {
+        if self.format == Format::Grpc {
+            put_tag(&mut self.tail, field);
+            encode_varint(inner.len(), &mut self.tail);
+        }
+        self.append(inner);
+    }
+
+    fn append(&mut self, inner: Self) {
+        self.json("{");
+        for (before, rows) in inner.long {
+            self.tail.extend(before);
+            self.long.push((std::mem::take(&mut self.tail), rows));
+        }
+        self.tail.extend(inner.tail);
+        self.json("}");
+    }
+
+    /// Adds the keys of a selection, after a first pass over them. Returns how many bytes of them stay in memory.
+    pub(crate) fn rows(
+        &mut self,
+        pass: FirstPass,
+        view: &VersionedView,
+        selection: Selection<DiskEngine>,
+    ) -> usize {
+        if pass.bytes == 0 {
+            return 0;
+        }
+        let (writer, held_bytes) = (pass.writer, pass.held.as_ref().map_or(0, Vec::len));
+        let (open, close) = if writer.is_list { ("[", "]") } else { ("", "") };
+        self.name(writer.field);
+        self.json(open);
+        match pass.held {
+            Some(held) => self.tail.extend(held),
+            None => {
+                let rows = LongRows { writer, view: view.clone(), selection, bytes: pass.bytes };
+                self.long.push((std::mem::take(&mut self.tail), rows));
+            }
+        }
+        self.json(close);
+        held_bytes
+    }
+
+    /// The response with this message.
+    pub(crate) async fn into_reply(self, call: &Call) -> Result<Reply, Error> {
+        let tail = Vec::with_capacity(PREFIX_BYTES + self.tail.len());
+        let mut whole = Self { format: self.format, long: Vec::new(), tail, has_fields: false };
+        if self.format == Format::Grpc {
+            let bytes = u32::try_from(self.len()).ok().filter(|bytes| *bytes <= MESSAGE_BYTES_MAX);
+            let too_long =
+                || Error::invalid("the response would exceed 2 GiB: read the range in pages, with a limit");
+            put_prefix(&mut whole.tail, bytes.ok_or_else(too_long)?);
+        }
+        whole.append(self);
+        if whole.long.is_empty() {
+            Ok(Reply::whole(whole.tail.into()))
+        } else {
+            Box::pin(whole.into_long_reply(call)).await
+        }
+    }
+
+    /// A task produces the pieces, so that it can release the snapshot if the client stops reading.
+    async fn into_long_reply(self, call: &Call) -> Result<Reply, Error> {
+        let permit = async { Ok(call.shared.long_responses.clone().acquire_owned().await) };
+        let permit = by_deadline(call.http.deadline(), FailureOutcome::NotApplied, permit).await?;
+        let (held_bytes, stall_timeout) = (self.held_bytes(), call.shared.stall_timeout);
+        let (sender, pieces) = mpsc::channel(1);
+        let producer = tokio::spawn(async move {
+            let _permit = permit;
+            let send = async |piece: Bytes| {
+                let stalled = |_| Failure::unknown(Code::Deadline, "the client does not read its response");
+                Ok::<_, Error>(sender.send_timeout(piece, stall_timeout).await.map_err(stalled)?)
+            };
+            for (before, rows) in self.long {
+                send(before.into()).await?;
+                let mut rest = Some(rows.second_pass());
+                while let Some(pass) = rest {
+                    let piece;
+                    (piece, rest) = pass.next_piece().await?;
+                    send(piece).await?;
+                }
+            }
+            send(self.tail.into()).await
+        });
+        let pieces = stream::try_unfold((pieces, producer), |(mut pieces, producer)| async {
+            match pieces.recv().await {
+                Some(piece) => Ok(Some((piece, (pieces, producer)))),
+                None => producer.await.unwrap_or(Err(error::STOPPED)).map(|()| None),
+            }
+        });
+        Ok(Reply::in_pieces(pieces, held_bytes))
+    }
+}
