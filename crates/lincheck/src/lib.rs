@@ -3,7 +3,8 @@
 //!
 //! [`check`] takes a *history*, a list of [`Operation`]s, and returns a [`Verdict`]: linearizable; not linearizable, with
 //! a drawing of the few operations that contradict each other; or undecided, which tests treat as a failure. The map is
-//! empty at the start of a history. Histories cannot contain keys that expire.
+//! empty at the start of a history. Histories cannot contain keys that expire. The module [`versioned`] checks
+//! histories of etcd's clients.
 //!
 //! # Method
 //!
@@ -50,6 +51,7 @@ mod model;
 mod program;
 mod revision;
 mod verdict;
+pub mod versioned;
 
 use self::draw::{Row, time_line};
 use self::finding::{Contradiction, Finding};

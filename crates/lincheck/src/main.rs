@@ -1,17 +1,20 @@
 //! `raftmap-lincheck`: checks recorded histories, and draws the operations that contradict each other.
 
 use std::fs::File;
-use std::io::{self, BufReader, Write as _};
+use std::io::{self, BufRead, BufReader, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
 use clap::Parser;
+use raftmap_lincheck::versioned::{self, Clocks};
 use raftmap_lincheck::{Options, ReadError, Undecided, Verdict, check, read_history};
 
 const EXAMPLES: &str = "\
 Examples:
   A history that raftmap-torture kept:
     raftmap-lincheck round-7.jsonl
+  One of etcd's clients:
+    raftmap-lincheck --etcd history-etcd.jsonl
   From another program:
     record-history | raftmap-lincheck -";
 
@@ -38,6 +41,14 @@ struct Arguments {
     #[arg(long, value_name = "N", default_value_t = Options::default().steps_max)]
     steps: u64,
 
+    /// The histories are of etcd's clients, in the format of the module `versioned`
+    #[arg(long, conflicts_with = "steps")]
+    etcd: bool,
+
+    /// With --etcd: the servers' clocks were wrong, so leases can have expired early
+    #[arg(long, requires = "etcd")]
+    wrong_clocks: bool,
+
     /// Obsolete; has no effect
     #[arg(long, value_name = "N", hide = true)]
     configurations: Option<usize>,
@@ -51,13 +62,14 @@ fn main() -> ExitCode {
         );
     }
     let options = Options { steps_max: arguments.steps, ..Options::default() };
+    let clocks = if arguments.wrong_clocks { Clocks::Wrong } else { Clocks::Correct };
     let mut any_violation = false;
     let mut any_undecided = false;
     for path in &arguments.files {
-        match check_file(path, &options) {
-            Ok(Verdict::Linearizable(_)) => {}
-            Ok(Verdict::NotLinearizable(_)) => any_violation = true,
-            Ok(Verdict::Undecided(_)) => any_undecided = true,
+        let checked = if arguments.etcd { check_etcd_file(path, clocks) } else { check_file(path, &options) };
+        match checked {
+            Ok(Some(is_correct)) => any_violation |= !is_correct,
+            Ok(None) => any_undecided = true,
             Err(error) => {
                 eprintln!("{}: {error}", path.display());
                 any_undecided = true;
@@ -71,13 +83,16 @@ fn main() -> ExitCode {
     }
 }
 
-/// Checks one history, and prints the verdict.
-fn check_file(path: &Path, options: &Options) -> Result<Verdict, ReadError> {
-    let history = if path == Path::new("-") {
-        read_history(io::stdin().lock())?
-    } else {
-        read_history(BufReader::new(File::open(path)?))?
-    };
+fn open(path: &Path) -> io::Result<Box<dyn BufRead>> {
+    match path == Path::new("-") {
+        true => Ok(Box::new(io::stdin().lock())),
+        false => Ok(Box::new(BufReader::new(File::open(path)?))),
+    }
+}
+
+/// Checks one history, and prints the verdict. Returns whether it is linearizable, or `None` if that is undecided.
+fn check_file(path: &Path, options: &Options) -> Result<Option<bool>, ReadError> {
+    let history = read_history(open(path)?)?;
     if history.is_empty() {
         // The empty history is linearizable, but an empty file is more likely a mistake.
         return Err(io::Error::new(io::ErrorKind::InvalidData, "it has no operations").into());
@@ -89,5 +104,16 @@ fn check_file(path: &Path, options: &Options) -> Result<Verdict, ReadError> {
     if let Verdict::Undecided(Undecided::Limit(_)) = verdict {
         let _ = writeln!(output, "Raise the limit with --steps, or record fewer writes of unknown outcome.");
     }
-    Ok(verdict)
+    Ok((!matches!(verdict, Verdict::Undecided(_))).then(|| verdict.is_linearizable()))
+}
+
+/// The same for a history of etcd's clients.
+fn check_etcd_file(path: &Path, clocks: Clocks) -> Result<Option<bool>, ReadError> {
+    let (text, is_correct) = match versioned::check(&versioned::read_history(open(path)?)?, clocks) {
+        Ok(summary) => (format!("correct: {summary}"), Some(true)),
+        Err(incomplete @ versioned::Violation::Incomplete) => (format!("undecided: {incomplete}"), None),
+        Err(violation) => (format!("wrong: {violation}"), Some(false)),
+    };
+    let _ = writeln!(io::stdout(), "{}: {text}", path.display());
+    Ok(is_correct)
 }

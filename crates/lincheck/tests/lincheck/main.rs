@@ -10,3 +10,4 @@ mod program;
 mod property;
 mod speed;
 mod subtle;
+mod versioned;
