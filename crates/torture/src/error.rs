@@ -48,6 +48,9 @@ pub enum Failure {
     /// A Redis client received a wrong response.
     #[error("Redis clients: {0}")]
     Redis(String),
+    /// The history of etcd's clients is wrong, or too few of their calls succeeded.
+    #[error("etcd's clients: {reason}\nhistory: {}", .history.display())]
+    Etcd { reason: String, history: PathBuf },
     /// The data of the servers differs.
     #[error("{0}")]
     Differs(String),
@@ -64,7 +67,7 @@ impl Failure {
     pub fn is_broken_guarantee(&self) -> bool {
         match self {
             Self::Cluster(_) | Self::Unexpected { .. } | Self::History { .. } => true,
-            Self::Watch(_) | Self::Lock(_) | Self::Redis(_) => true,
+            Self::Watch(_) | Self::Lock(_) | Self::Redis(_) | Self::Etcd { .. } => true,
             Self::Differs(_) | Self::Lost { .. } | Self::WrongExit { .. } | Self::Members(_) => true,
             Self::Machine { .. } | Self::Client(_) | Self::Unsupported(_) => false,
         }

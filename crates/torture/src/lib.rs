@@ -1,6 +1,6 @@
 //! Tests real servers with fault injection. Servers are killed, paused, isolated and slowed down, lose power, and get a
 //! wrong time. Meanwhile, client processes read, write, watch, share a lock, and increment a counter with Redis
-//! commands. [`raftmap_lincheck`] checks their history.
+//! commands. [`raftmap_lincheck`] checks their history. Optionally, etcd's Go client uses the etcd port.
 //!
 //! [`torture`] runs rounds of faults. [`soak`] runs a constant load for a long time, and measures the servers'
 //! resources. Other tests use [`Shim`], too.
@@ -10,6 +10,7 @@
 mod client;
 mod counters;
 mod error;
+mod etcd_clients;
 mod inspect;
 mod links;
 mod members;
@@ -26,6 +27,7 @@ mod watcher;
 
 pub use client::{ClientArguments, run as run_client};
 pub use error::Failure;
+pub use etcd_clients::build_etcd_program;
 pub use nemesis::Class;
 pub use shim::{Shim, SystemFault};
 pub use soak::{SoakReport, Usage, soak};

@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
 use raftmap_torture::{
-    Class, ClientArguments, Failure, Report, Settings, SoakReport, SupportedFaults, run_client, soak, torture,
+    Class, ClientArguments, Failure, Report, Settings, SoakReport, SupportedFaults, build_etcd_program,
+    run_client, soak, torture,
 };
 
 const EXAMPLES: &str = "\
@@ -18,6 +19,8 @@ Examples:
     raftmap-torture --minutes 10 --faults kill,power
   Two hundred rounds with membership changes in each, in addition to other faults:
     raftmap-torture --rounds 200 --always members
+  Fifty rounds in which etcd's Go client takes part:
+    raftmap-torture --rounds 50 --etcd
   Half an hour at half of the maximum load with a fault every ten seconds, to see whether memory or disk use grows:
     raftmap-torture --soak 30";
 
@@ -71,6 +74,15 @@ struct RunArguments {
     /// Run each server in a network namespace, and cut links with firewall rules instead of proxies; requires root, `ip` and `nft`
     #[arg(long)]
     namespaces: bool,
+
+    /// Also run etcd's Go client against the servers' etcd ports, and check its history; requires `go` or --etcd-program. The ports
+    /// are on loopback, so this excludes --namespaces
+    #[arg(long, conflicts_with_all = ["namespaces", "soak"])]
+    etcd: bool,
+
+    /// The program in crates/torture/etcd, already built [default: build it with `go`]
+    #[arg(long, value_name = "FILE", requires = "etcd")]
+    etcd_program: Option<PathBuf>,
 
     /// Fail if this machine does not support one of the kinds of faults
     #[arg(long)]
@@ -181,7 +193,12 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         )
         .into());
     }
+    let etcd_program = match &arguments.etcd_program {
+        None if arguments.etcd => Some(build_etcd_program(&folder)?),
+        given => given.clone(),
+    };
     let settings = Settings {
+        etcd_program,
         server_program,
         client_program,
         folder: folder.clone(),
@@ -259,6 +276,9 @@ fn print_report(report: &Report) {
     println!("states shown to watchers {} · wrong 0", report.watched);
     println!("writes under a lock {} · overwritten 0", report.under_lock);
     println!("numbers counted by Redis clients {} · lost 0 · doubled 0", report.by_redis);
+    if let Some(etcd) = &report.etcd {
+        println!("etcd's clients: {etcd} · wrong 0");
+    }
     println!("disks of all servers compared after a power cut {}", report.inspections);
     for (outcome, count) in &report.members {
         println!("membership changes {outcome} {count}");

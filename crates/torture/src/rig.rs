@@ -10,6 +10,7 @@ use raftmap::survey;
 use raftmap_raft::NodeId;
 
 use crate::error::{Failure, machine_error};
+use crate::etcd_clients::EtcdPorts;
 use crate::links::Links;
 use crate::nemesis::{Class, Fault, Target, pick};
 use crate::shim::{Shim, SystemFault};
@@ -32,6 +33,8 @@ pub(crate) struct Rig {
     pub(crate) links: Links,
     pub(crate) shim: Option<Shim>,
     pub(crate) volumes: Option<Volumes>,
+    /// Set if the servers open their etcd ports.
+    pub(crate) etcd_ports: Option<EtcdPorts>,
     /// Servers that were killed and must be started again.
     pub(crate) killed: BTreeSet<NodeId>,
     /// Servers that may exit, since their disk fails or is full.
@@ -59,6 +62,7 @@ impl Rig {
             links,
             shim,
             volumes,
+            etcd_ports: None,
             may_exit: BTreeSet::new(),
             exits: 0,
             leaving: BTreeSet::new(),
@@ -256,7 +260,9 @@ impl Rig {
         }
         let shim = self.shim.clone();
         let mut preloaded = Ok(());
+        let etcd_address = self.etcd_ports.as_mut().map(|ports| ports.address(id)).transpose()?;
         self.cluster.spawn(id, |command| {
+            command.args(etcd_address.map(|address| format!("--etcd-listen={address}")));
             preloaded = shim.map_or(Ok(()), |shim| shim.preload(&id.to_string(), command));
         })?;
         preloaded.map_err(machine_error("preload a server"))
@@ -341,6 +347,9 @@ impl Rig {
         self.killed.remove(&id);
         self.may_exit.remove(&id);
         self.links.forget(id)?;
+        if let Some(ports) = &mut self.etcd_ports {
+            ports.forget(id);
+        }
         let forget = |volumes: &mut Volumes| volumes.forget(id);
         self.volumes.as_mut().map_or(Ok(()), forget).map_err(machine_error("remove a disk image"))
     }

@@ -10,6 +10,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 use raftmap::local_cluster::{LocalPlan, Network};
 use raftmap_client::Client;
+use raftmap_lincheck::versioned::{Clocks, Summary};
 use raftmap_lincheck::{Operation, Options, Outcome, Record, Request, Response, check, write_history};
 use raftmap_raft::{LogIndex, NodeId};
 use serde::Serialize;
@@ -20,6 +21,7 @@ use tokio::time::{sleep, sleep_until, timeout};
 use crate::client::{CONNECTED, now, read_histories, send};
 use crate::counters::Counters;
 use crate::error::{Failure, machine_error};
+use crate::etcd_clients::{EtcdClients, EtcdPorts};
 use crate::inspect;
 use crate::links::Links;
 use crate::members::Operator;
@@ -53,6 +55,8 @@ pub struct Settings {
     pub server_program: PathBuf,
     /// This program, which is started again for each client.
     pub client_program: PathBuf,
+    /// The program with etcd's clients, if they take part.
+    pub etcd_program: Option<PathBuf>,
     /// The folder for all files.
     pub folder: PathBuf,
     /// The maximum number of rounds.
@@ -91,6 +95,9 @@ pub struct Report {
     pub under_lock: u64,
     /// The number of increments by Redis clients.
     pub by_redis: u64,
+    /// The totals of the histories of etcd's clients, if they took part.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub etcd: Option<Summary>,
     /// The number of affected servers by kind of fault.
     pub faults: BTreeMap<Class, u64>,
     /// The number of membership changes by result.
@@ -111,6 +118,7 @@ struct Run<'a> {
     rig: Rig,
     operator: Operator,
     client: Client,
+    etcd_clients: Option<EtcdClients>,
     /// Descriptions of the faults and changes of this round.
     events: Vec<String>,
     /// The records at the end of each round. Nothing writes to these keys afterwards.
@@ -199,12 +207,13 @@ impl<'a> Run<'a> {
             arguments.extend(redis_counters::SERVE_ARGUMENTS);
         }
         let mut rig = create_rig(settings, supported, &arguments)?;
+        rig.etcd_ports = settings.etcd_program.is_some().then(EtcdPorts::default);
         let members: BTreeSet<NodeId> = rig.cluster.ids().into_iter().collect();
         start_all(&mut rig).await?;
         let client = rig.cluster.client().await?;
         let operator = Operator::new(settings.server_program.clone(), members);
         let (final_records, events, report) = (Vec::new(), Vec::new(), Report::default());
-        Ok(Self { settings, rig, operator, client, events, final_records, report })
+        Ok(Self { settings, rig, operator, client, etcd_clients: None, events, final_records, report })
     }
 
     async fn round(&mut self, round: u64, faults: &[Fault], seed: u64) -> Result<String, Failure> {
@@ -220,6 +229,10 @@ impl<'a> Run<'a> {
         // Without TLS, the Redis port is open only on loopback, which other network namespaces cannot reach.
         let redis_counters = (!self.settings.namespaces)
             .then(|| RedisCounters::start(&shared_client, &self.settings.folder, &counters_prefix, seed));
+        if let (Some(program), Some(ports)) = (&self.settings.etcd_program, &self.rig.etcd_ports) {
+            self.etcd_clients =
+                Some(EtcdClients::start(program, &self.settings.folder, ports, &prefix, seed).await?);
+        }
         let mut clients = Vec::new();
         for (number, history) in histories.iter().enumerate() {
             clients.push(self.start_client(number as u64 + 1, &prefix, seed, history)?);
@@ -233,6 +246,7 @@ impl<'a> Run<'a> {
         self.events.extend(self.operator.finish(&mut self.rig).await?);
         self.rig.recover().await?;
         self.operator.settle(&mut self.rig).await?;
+        self.update_etcd_endpoints().await;
         // An idle client updates its list of members every 30 s. By then, all members that it knows may have been
         // replaced.
         self.client = self.rig.cluster.client().await?;
@@ -247,6 +261,7 @@ impl<'a> Run<'a> {
         if let Some(counters) = redis_counters {
             self.report.by_redis += counters.finish().await?;
         }
+        let etcd_line = self.finish_etcd_clients(faults).await?;
         self.agree().await?;
         let mut history = read_histories(&histories).map_err(machine_error("read a history"))?;
         let acknowledged = self.report.acknowledged_writes;
@@ -263,7 +278,31 @@ impl<'a> Run<'a> {
         if faults.iter().any(|fault| matches!(fault.class, Class::Power | Class::Members)) {
             self.inspect().await?;
         }
-        Ok(line)
+        Ok(line + &etcd_line)
+    }
+
+    async fn update_etcd_endpoints(&mut self) {
+        if let (Some(clients), Some(ports)) = (&mut self.etcd_clients, &self.rig.etcd_ports) {
+            clients.follow(ports).await;
+        }
+    }
+
+    /// Checks the history of etcd's clients, if they take part. Returns text for the line of the round.
+    async fn finish_etcd_clients(&mut self, faults: &[Fault]) -> Result<String, Failure> {
+        let Some(clients) = self.etcd_clients.take() else { return Ok(String::new()) };
+        // If all servers restart, cluster time continues by their wall clocks. It jumps if these are wrong, or if they
+        // were wrong at an earlier restart.
+        let restarts = |fault: &Fault| {
+            matches!(fault.class, Class::Kill | Class::Power | Class::DiskError | Class::FullDisk)
+        };
+        let can_jump = self.report.faults.contains_key(&Class::Clock) && faults.iter().any(restarts);
+        let summary = clients.finish(if can_jump { Clocks::Wrong } else { Clocks::Correct }).await?;
+        *self.report.etcd.get_or_insert_default() += summary;
+        Ok(format!(
+            " · etcd: {} calls, {} unknown",
+            summary.writes + summary.reads + summary.unknown,
+            summary.unknown
+        ))
     }
 
     fn start_client(&self, number: u64, prefix: &str, seed: u64, history: &Path) -> Result<Child, Failure> {
@@ -313,6 +352,7 @@ impl<'a> Run<'a> {
             if self.operator.start_next(&mut self.rig).await? {
                 self.reapply(&active)?;
             }
+            self.update_etcd_endpoints().await;
         }
     }
 
@@ -430,7 +470,7 @@ async fn start_all(rig: &mut Rig) -> Result<(), Failure> {
 }
 
 /// Waits until a client process is connected.
-async fn wait_until_connected(client: &mut Child) -> Result<(), Failure> {
+pub(crate) async fn wait_until_connected(client: &mut Child) -> Result<(), Failure> {
     let Some(out) = &mut client.stdout else { return Ok(()) };
     let mut line = [0; CONNECTED.len()];
     let read = timeout(CLIENT_TIMEOUT, out.read_exact(&mut line)).await;
@@ -440,7 +480,7 @@ async fn wait_until_connected(client: &mut Child) -> Result<(), Failure> {
     }
 }
 
-async fn wait_for_exit(client: Child) -> Result<(), Failure> {
+pub(crate) async fn wait_for_exit(client: Child) -> Result<(), Failure> {
     let output = timeout(CLIENT_TIMEOUT, client.wait_with_output()).await;
     let output = output.map_err(|_| Failure::Client("it does not exit".to_owned()))?;
     let output = output.map_err(machine_error("wait for a client"))?;
