@@ -10,8 +10,9 @@ use clap::Args;
 use raftmap::ReadAndWrite;
 use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
 use raftmap::local_cluster::free_loopback_addresses;
-use raftmap::node::{self, Node, NodeConfig, NodeId, ServerAddresses};
+use raftmap::node::{self, EtcdListen, Node, NodeConfig, NodeId, ServerAddresses};
 use raftmap::observe::logs::{self, LogFormat};
+use raftmap_etcd::EtcdPort;
 use raftmap_redis::RedisPort;
 use tempfile::TempDir;
 use tokio::net::TcpListener;
@@ -44,6 +45,10 @@ pub(crate) struct Dev {
     #[arg(long, value_name = "PORT")]
     redis_port: Option<u16>,
 
+    /// Port for etcd clients on 127.0.0.1 [default: 2379, or a free one if that is taken]
+    #[arg(long, value_name = "PORT")]
+    etcd_port: Option<u16>,
+
     /// Folder to keep the data in [default: a temporary one, which is deleted at the end]
     #[arg(long, value_name = "DIR")]
     data: Option<PathBuf>,
@@ -55,10 +60,12 @@ pub(crate) struct Dev {
 
 const DEFAULT_PORT: u16 = 7000;
 const REDIS_PORT: u16 = 6379;
+const ETCD_PORT: u16 = 2379;
 const ID: NodeId = NodeId(1);
 const CLUSTER: &str = "dev";
 const PORT_HINT: &str = ", or set another --port";
 const REDIS_PORT_HINT: &str = ", or set another --redis-port";
+const ETCD_PORT_HINT: &str = ", or set another --etcd-port";
 /// How long running requests may take to complete at shutdown.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -84,18 +91,21 @@ impl Dev {
         let temporary = if self.data.is_none() { Some(TempDir::new().map_err(failed)?) } else { None };
         let data = self.data.as_deref().or(temporary.as_ref().map(TempDir::path)).unwrap_or(Path::new("."));
         let (listener, peer_listen) = self.prepare(data).await?;
-        let config = NodeConfig::new(data, peer_listen, None);
+        let redis_listener = bind_or_default(self.redis_port, REDIS_PORT, REDIS_PORT_HINT).await?;
+        let etcd_listener = bind_or_default(self.etcd_port, ETCD_PORT, ETCD_PORT_HINT).await?;
+        let mut config = NodeConfig::new(data, peer_listen, None);
+        config.etcd_listen =
+            Some(EtcdListen { address: etcd_listener.local_addr().map_err(failed)?, has_tls: false });
         let node = Node::start(config).await?;
         let config = ClientPortConfig { serves_browsers: false, ..ClientPortConfig::default() };
         // All clients are on this machine, so one address may use all connections.
-        let redis_config =
+        let local_config =
             ClientPortConfig { connections_per_address_max: config.connections_max, ..config.clone() };
-        let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &redis_config);
-        let redis_listener = match self.redis_port {
-            Some(port) => bind(SocketAddr::from((Ipv4Addr::LOCALHOST, port)), REDIS_PORT_HINT).await?,
-            None => bind_or_any(REDIS_PORT).await?,
-        };
+        let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &local_config);
         let redis = RedisPort::open(redis_listener, acceptor, &node).map_err(failed)?;
+        let etcd =
+            EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, local_config, &node);
+        let etcd = etcd.map_err(failed)?;
         let served = Arc::new(node.clone());
         let client_port =
             ClientPort::open(listener, Security::Plaintext, Admission::Everyone, config, served);
@@ -106,7 +116,7 @@ impl Dev {
         let serving = async {
             // Fails only if the node has stopped, which is handled below.
             let _ended = readiness.wait_for(|ready| *ready).await.is_err();
-            self.announce(client_port.address(), redis.address(), &console.url())?;
+            self.announce(client_port.address(), redis.address(), etcd.address(), &console.url())?;
             let _page = if self.open { open_browser(&console.url()) } else { None };
             std::future::pending::<Result<(), Failure>>().await
         };
@@ -116,13 +126,12 @@ impl Dev {
             () = interrupted => {}
         }
         drop(console);
-        tokio::join!(client_port.close(), redis.close(), node.shut_down(SHUTDOWN_TIMEOUT));
+        tokio::join!(client_port.close(), redis.close(), etcd.close(), node.shut_down(SHUTDOWN_TIMEOUT));
         Ok(())
     }
 
     /// Creates the data directory if there is none, and binds the client port.
     async fn prepare(&self, data: &Path) -> Result<(TcpListener, SocketAddr), Failure> {
-        let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         if data.join("identity").exists() {
             let identity = read_identity(data)?;
             let own = own_entry(&identity)?;
@@ -146,10 +155,7 @@ impl Dev {
             }
             return Ok((bind(client, "").await?, peer));
         }
-        let listener = match self.port {
-            Some(port) => bind(address(port), PORT_HINT).await?,
-            None => bind_or_any(DEFAULT_PORT).await?,
-        };
+        let listener = bind_or_default(self.port, DEFAULT_PORT, PORT_HINT).await?;
         let unusable = |error| Failure::Failed(format!("cannot find a free port: {error}"));
         let client = listener.local_addr().map_err(unusable)?;
         let peer = free_loopback_addresses(1).map_err(unusable)?[0];
@@ -160,26 +166,35 @@ impl Dev {
         Ok((listener, peer))
     }
 
-    fn announce(&self, address: SocketAddr, redis: SocketAddr, console: &str) -> Result<(), Failure> {
+    fn announce(
+        &self,
+        address: SocketAddr,
+        redis: SocketAddr,
+        etcd: SocketAddr,
+        console: &str,
+    ) -> Result<(), Failure> {
         let storage = match &self.data {
             Some(folder) => format!("The data is in {}.", folder.display()),
             None => "The data is deleted at the end; --data DIR keeps it.".to_owned(),
         };
         output::line(&format!(
             "A server is ready at {address}. {storage}\n\nConsole: {console}\n\nFrom other terminals and programs:\n  \
-             export RAFTMAP_ENDPOINTS={address} RAFTMAP_INSECURE=true\n  raftmap put greeting hello\n  redis-cli -p {} get greeting\n\nPress \
-             Ctrl-C to stop.",
+             export RAFTMAP_ENDPOINTS={address} RAFTMAP_INSECURE=true\n  raftmap put greeting hello\n  redis-cli -p {} get greeting\n  \
+             etcdctl --endpoints {etcd} put color blue\n  raftmap get --map etcd color\n\nPress Ctrl-C to stop.",
             redis.port()
         ))
     }
 }
 
-/// Binds a loopback port, or any free one if it is taken.
-async fn bind_or_any(port: u16) -> Result<TcpListener, Failure> {
+/// Binds the chosen loopback port. Without one, binds the default port, or any free one if that is taken.
+async fn bind_or_default(chosen: Option<u16>, default: u16, hint: &str) -> Result<TcpListener, Failure> {
     let address = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
-    match TcpListener::bind(address(port)).await {
+    if let Some(port) = chosen {
+        return bind(address(port), hint).await;
+    }
+    match TcpListener::bind(address(default)).await {
         Ok(listener) => Ok(listener),
-        Err(_) => bind(address(0), PORT_HINT).await,
+        Err(_) => bind(address(0), hint).await,
     }
 }
 

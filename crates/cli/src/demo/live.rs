@@ -20,7 +20,7 @@ use super::super::live::screen::{Latency, Overlay, Screen, WriteCounts};
 use super::super::live::terminal::{Input, Terminal};
 use super::super::output;
 use super::load::{Load, TIMEOUT};
-use super::redis::RedisPorts;
+use super::ports::Ports;
 
 /// How often the screen is redrawn.
 const FRAME_INTERVAL: Duration = Duration::from_millis(100);
@@ -86,7 +86,7 @@ enum OpenOverlay {
 
 struct Live {
     cluster: LocalCluster,
-    ports: RedisPorts,
+    ports: Ports,
     network: Network,
     load: Load,
     watch: Watch,
@@ -133,7 +133,7 @@ impl Live {
         let network = Network::between(&mut plan)
             .map_err(|error| Failure::Failed(format!("cannot find free ports: {error}")))?;
         let mut cluster = plan.create()?;
-        let ports = RedisPorts::new(&cluster.ids())?;
+        let ports = Ports::new(&cluster.ids())?;
         ports.start_all(&mut cluster).await?;
         let selected = cluster.leader().await?.0;
         let client =
@@ -260,7 +260,8 @@ impl Live {
             String::new(),
             "To count at any server, also after the leader was killed:".to_owned(),
         ];
-        raftmap.into_iter().chain(self.ports.commands()).collect()
+        let etcd = [String::new(), "To use the servers as etcd:".to_owned(), self.ports.etcd_command()];
+        raftmap.into_iter().chain(self.ports.redis_commands()).chain(etcd).collect()
     }
 
     /// The isolated servers.

@@ -4,6 +4,7 @@ mod folder;
 mod input;
 mod live;
 mod load;
+mod ports;
 mod redis;
 mod tally;
 
@@ -23,7 +24,7 @@ use self::input::Line;
 #[cfg(test)]
 pub(crate) use self::live::KEYS;
 use self::load::TIMEOUT;
-use self::redis::RedisPorts;
+use self::ports::Ports;
 use self::tally::Tally;
 use super::connect::block_on_all_cores;
 use super::exit::{self, Failure};
@@ -135,7 +136,7 @@ impl Demo {
         let mut cluster = self.plan()?.create()?;
         let folder = self.folder.display();
         log.line(&format!("created certificates and three data directories in {folder}"))?;
-        let ports = RedisPorts::new(&cluster.ids())?;
+        let ports = Ports::new(&cluster.ids())?;
         ports.start_all(&mut cluster).await?;
         log.line(&describe_servers(&mut cluster)?)?;
         let leader = cluster.leader().await?;
@@ -175,7 +176,7 @@ impl Demo {
         &self,
         log: &EventLog,
         cluster: &mut LocalCluster,
-        ports: &RedisPorts,
+        ports: &Ports,
         client: &Client,
         lines: &[Line],
     ) -> Result<(Tally, NodeId), Failure> {
@@ -210,7 +211,7 @@ impl Demo {
 
 /// The faults that the demo injects: the leader is killed after half of the lines, and restarted after three quarters.
 struct Scenario<'a> {
-    ports: &'a RedisPorts,
+    ports: &'a Ports,
     half: usize,
     three_quarters: usize,
     killed: Option<NodeId>,
@@ -218,7 +219,7 @@ struct Scenario<'a> {
 }
 
 impl<'a> Scenario<'a> {
-    fn new(lines: usize, ports: &'a RedisPorts) -> Self {
+    fn new(lines: usize, ports: &'a Ports) -> Self {
         Self { ports, half: lines / 2, three_quarters: lines * 3 / 4, killed: None, revived: false }
     }
 

@@ -1,15 +1,11 @@
-//! The Redis ports of the servers, and a Redis client that increments a counter while the leader is killed.
+//! A Redis client that increments a counter while the leader is killed.
 
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread::sleep;
 use std::time::Duration;
 
-use raftmap::local_cluster::{LocalCluster, LocalClusterError, free_loopback_addresses};
-use raftmap_raft::NodeId;
 use redis::RedisResult;
 use tokio::task::JoinHandle;
 
@@ -19,49 +15,6 @@ use super::super::exit::Failure;
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// The pause between two commands, so that the counter uses little CPU time.
 const PAUSE: Duration = Duration::from_millis(10);
-
-/// The Redis address of each server. It stays the same after a restart.
-pub(super) struct RedisPorts(BTreeMap<NodeId, SocketAddr>);
-
-impl RedisPorts {
-    pub(super) fn new(servers: &[NodeId]) -> Result<Self, Failure> {
-        let addresses = free_loopback_addresses(servers.len());
-        let addresses =
-            addresses.map_err(|error| Failure::Failed(format!("cannot find free ports: {error}")))?;
-        Ok(Self(servers.iter().copied().zip(addresses).collect()))
-    }
-
-    /// Starts a server with its Redis port.
-    pub(super) fn spawn(&self, cluster: &mut LocalCluster, id: NodeId) -> Result<(), LocalClusterError> {
-        cluster.spawn(id, |command: &mut Command| {
-            if let Some(address) = self.0.get(&id) {
-                command.arg("--redis-listen").arg(address.to_string());
-            }
-        })
-    }
-
-    /// Starts all servers, and waits until they accept requests.
-    pub(super) async fn start_all(&self, cluster: &mut LocalCluster) -> Result<(), LocalClusterError> {
-        let ids = cluster.ids();
-        ids.iter().try_for_each(|id| self.spawn(cluster, *id))?;
-        for id in ids {
-            cluster.wait_ready(id).await?;
-        }
-        Ok(())
-    }
-
-    /// A `redis-cli` command for each server.
-    pub(super) fn commands(&self) -> impl Iterator<Item = String> {
-        self.0.values().map(|address| format!("redis-cli -p {} incr visits", address.port()))
-    }
-
-    /// Starts a client that increments a counter.
-    pub(super) fn count(&self) -> Counter {
-        let stop = Arc::new(AtomicBool::new(false));
-        let (addresses, task_stop): (Vec<_>, _) = (self.0.values().copied().collect(), Arc::clone(&stop));
-        Counter { stop, counting: tokio::task::spawn_blocking(move || count(&addresses, &task_stop)) }
-    }
-}
 
 /// A running Redis client that increments a counter.
 pub(super) struct Counter {
@@ -78,6 +31,12 @@ struct CounterResults {
 }
 
 impl Counter {
+    pub(super) fn start(addresses: Vec<SocketAddr>) -> Self {
+        let stop = Arc::new(AtomicBool::new(false));
+        let task_stop = Arc::clone(&stop);
+        Self { stop, counting: tokio::task::spawn_blocking(move || count(&addresses, &task_stop)) }
+    }
+
     /// Stops the client, and returns the result as text.
     pub(super) async fn finish(mut self) -> Result<String, Failure> {
         self.stop.store(true, Ordering::Relaxed);

@@ -11,6 +11,7 @@ use std::time::Duration;
 use raftmap_raft::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
+use crate::etcd_client::EtcdClient;
 use crate::support::{OneServer, TEST_TIMEOUT, raftmap, run, wait_exit, wait_until, write};
 
 /// A command that runs until it is stopped, and its output.
@@ -107,6 +108,25 @@ fn a_development_server_serves_local_programs_and_its_console() {
     }
     dev.interrupt();
     assert!(TcpStream::connect(&address).is_err() && TcpStream::connect(&console).is_err());
+}
+
+#[test]
+fn a_development_server_serves_etcd_clients() {
+    let mut command = raftmap();
+    command.args(["dev", "--port", "0", "--etcd-port", "0"]);
+    let mut dev = Running::start(command);
+    let variables = dev.wait_for("export ");
+    let etcd = dev.wait_for("etcdctl --endpoints ").split(' ').next().unwrap().to_owned();
+    EtcdClient::connect(&etcd).put("color", "blue", 0);
+    let mut get = raftmap();
+    get.envs(variables.split(' ').map(|variable| variable.split_once('=').unwrap()));
+    assert_eq!(run(get.args(["get", "--map", "etcd", "color"])).text(), "blue");
+
+    let (_, taken) = etcd.split_once(':').unwrap();
+    let error = run(raftmap().args(["dev", "--port", "0", "--etcd-port", taken])).failure(1);
+    assert!(error.contains("set another --etcd-port"), "{error}");
+    dev.interrupt();
+    assert!(TcpStream::connect(&etcd).is_err());
 }
 
 #[test]

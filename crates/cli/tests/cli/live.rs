@@ -5,6 +5,7 @@ use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 use std::path::Path;
 
+use crate::etcd_client::EtcdClient;
 use crate::screen::Screen;
 use crate::support::{OneServer, raftmap, run, wait_until};
 
@@ -45,10 +46,14 @@ fn a_live_demo_loses_nothing_under_any_fault() {
     demo.wait_for("A majority must run");
     demo.wait_for("export RAFTMAP_ENDPOINTS=127.0.0.1:");
     demo.wait("a command for each server", |text| text.matches("incr visits").count() == 3);
+    demo.wait_for("put greeting hello");
     let help = demo.text();
     let ports = help.split("redis-cli -p ").skip(1).map(|rest| rest.split(' ').next().unwrap());
     let ports: Vec<u16> = ports.map(|port| port.parse().unwrap()).collect();
     assert_eq!(increment(&ports), [1, 2, 3]);
+    let etcd = help.split_once("etcdctl --endpoints ").unwrap().1.split(' ').next().unwrap();
+    let revisions = etcd.split(',').map(|address| EtcdClient::connect(address).put("greeting", "hello", 0));
+    assert_eq!(revisions.collect::<Vec<_>>(), [2, 3, 4]);
     // Wait after Escape: if another key follows immediately, it means Alt.
     demo.press("\x1b");
     demo.wait("the help is closed", |text| !text.contains("A majority must run"));

@@ -6,6 +6,8 @@ mod clocks;
 mod console;
 mod cron;
 mod demo;
+mod etcd;
+mod etcd_client;
 mod export;
 mod features;
 mod formats;

@@ -22,7 +22,7 @@ use super::access::{Access, User};
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A larger response fails with [`ErrorCode::ResourceExhausted`]. The list of a million leases fits.
-const RESPONSE_BYTES_MAX: usize = 32 << 20;
+const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
 /// The clients of the services that an import needs.
 pub(super) struct Connection {

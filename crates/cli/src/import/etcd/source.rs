@@ -170,7 +170,7 @@ pub(super) fn explain(access: &Access, error: &ConnectError) -> String {
              --auto-compaction-retention), and run the import again."
         }
         _ if has(&["ProtocolVersion", "ServerTlsVersionIsDisabledByOurConfig"]) => {
-            "raftmap needs TLS 1.3. Upgrade etcd to 3.5 and remove its --tls-max-version, or import from an http:// \
+            "raftmap needs TLS 1.3. Upgrade etcd or remove its --tls-max-version, or import from an http:// \
              address that you add to its --listen-client-urls on the loopback interface."
         }
         _ if has(&["invalid peer certificate"]) => {
