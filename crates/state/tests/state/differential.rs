@@ -456,6 +456,7 @@ fn name(result: &Result<Answer, Refusal>) -> &'static str {
         Ok(Answer::Put(_)) => "put",
         Ok(Answer::Delete(_)) => "delete",
         Ok(Answer::MapDropped(_)) => "map dropped",
+        Ok(Answer::Versioned(_)) => "versioned",
         Ok(Answer::Txn(txn)) if txn.succeeded => "txn then",
         Ok(Answer::Txn(_)) => "txn otherwise",
         Ok(Answer::SessionOpened(_)) => "session opened",

@@ -26,5 +26,6 @@ mod snapshot_stream;
 mod snapshots;
 mod time_offsets;
 mod tombstones;
+mod versioned;
 mod watching;
 mod without_disk;

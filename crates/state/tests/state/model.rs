@@ -246,6 +246,7 @@ impl Model {
         let before = self.map.clone();
         let limit = u64::from(write.answer_bytes_max);
         let answer = match &write.request {
+            WriteRequest::Versioned(_) => unreachable!("the simulator has the model of the versioned map"),
             WriteRequest::Put(put) => {
                 let previous: Vec<_> = put.entries.iter().map(|entry| self.put(entry)).collect();
                 let previous = if put.return_previous { previous } else { Vec::new() };

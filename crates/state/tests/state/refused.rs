@@ -19,11 +19,11 @@ use crate::common::{
     entry_with_ttl, map_name, member_address, open, put, tag, tagged, timeless, txn, write,
 };
 
-fn hex(bytes: &[u8]) -> String {
+pub(crate) fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-fn unhex(text: &str) -> Bytes {
+pub(crate) fn unhex(text: &str) -> Bytes {
     let digits: Vec<u8> = text.bytes().filter(|byte| !byte.is_ascii_whitespace()).collect();
     digits.chunks(2).map(|pair| u8::from_str_radix(std::str::from_utf8(pair).unwrap(), 16).unwrap()).collect()
 }
@@ -120,7 +120,7 @@ fn a_command_of_a_newer_version_is_an_error() {
     let cases = [
         ("02 05 00", DecodeError::UnknownVersion { what: "command", version: 2 }),
         ("01 63 00", DecodeError::Unknown { what: "command kind", value: 0x63 }),
-        ("01 08 00 09", DecodeError::TooNew { what: "raised level", level: 9 }),
+        ("01 08 00 0a", DecodeError::TooNew { what: "raised level", level: 10 }),
         ("01 08 00 00", DecodeError::UnknownVersion { what: "raised level", version: 0 }),
         ("01 00 00", DecodeError::Unknown { what: "command kind", value: 0 }),
         ("01 05 08", DecodeError::Unknown { what: "command flags", value: 8 }),
@@ -198,7 +198,7 @@ fn error_at(payload: Payload) -> StateError {
 
 #[test]
 fn a_command_that_is_not_understood_stops_the_server() {
-    for bytes in ["02 05 00", "01 63 00", "01 01 00", "01 08 00 09"] {
+    for bytes in ["02 05 00", "01 63 00", "01 01 00", "01 08 00 0a"] {
         let error = error_at(Payload::Command(unhex(bytes)));
         assert!(matches!(error, StateError::Command { index: LogIndex(3), .. }), "{bytes}: {error}");
     }

@@ -215,3 +215,29 @@ fn a_repeated_large_response_is_read_from_the_disk() {
     assert!(needs_no_disk(&mut server, &cache, 1, [write(large)]));
     assert!(!needs_no_disk(&mut server, &cache, 1, [get()]));
 }
+
+#[test]
+fn single_keys_of_the_versioned_map_need_no_disk() {
+    use raftmap_state::versioned::{Operation, Request};
+
+    use crate::versioned::{all, delete, grant, keeping, put, txn};
+
+    let cache = CachingEngine::default();
+    let mut server = Server::on(cache.clone());
+    let mut alone = |time_ms, history_seconds, request| {
+        needs_no_disk(&mut server, &cache, time_ms, [write(keeping(history_seconds, request))])
+    };
+    assert!(!alone(0, 60, txn([put("a", "1")])));
+    assert!(alone(0, 60, txn([put("a", "2"), delete("a"), put("a", "3")])));
+    assert!(!alone(0, 60, txn([put("a", "4"), put("b", "1")])), "`b` may be on disk");
+    assert!(!alone(0, 30, txn([put("a", "5")])), "a shorter history can be due at once");
+    assert!(!alone(0, 30, grant(1, 5)));
+    cache.evict_all();
+    assert!(alone(1_000, 30, Request::Renew(1)));
+    assert!(!alone(1_000, 30, txn([put("a", "6")])));
+    assert!(alone(5_999, 30, txn([put("a", "7")])));
+    assert!(!alone(6_000, 30, txn([put("a", "8")])), "the lease expires");
+    assert!(alone(30_999, 30, txn([put("a", "9")])));
+    assert!(!alone(31_000, 30, txn([put("a", "10")])), "revisions are compacted");
+    assert!(!alone(31_000, 30, txn([Operation::Delete(all())])));
+}

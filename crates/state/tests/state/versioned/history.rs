@@ -1,0 +1,94 @@
+//! Long histories, and their removal.
+
+use raftmap_state::versioned::{GRACE_MS, Operation, Page, Position, Rejection, Request, Watcher};
+use raftmap_state::{Engine, StateError};
+
+use super::{CHANGES, Store, all, delete, keeping, key_value, nth_key, put, txn};
+use crate::common::{at, bytes, write};
+
+/// A key that is set in each revision, to the number of that revision.
+fn a_key_with_versions(last_revision: i64) -> Store {
+    let mut store = Store::new();
+    for revision in 2..=last_revision {
+        store.change([put("a", &revision.to_string())]);
+    }
+    store
+}
+
+fn assert_versions(store: &Store, revisions: impl Iterator<Item = i64>) {
+    for revision in revisions {
+        assert_eq!(
+            store.keys_at(revision),
+            [key_value("a", &revision.to_string(), [2, revision, revision - 1, 0])]
+        );
+    }
+}
+
+#[test]
+fn each_of_many_versions_can_be_read() {
+    let mut store = a_key_with_versions(400);
+    assert_versions(&store, 2..=400);
+    store.change([delete("a")]);
+    store.change([put("a", "again")]);
+    assert_versions(&store, 2..=400);
+    assert_eq!((store.keys_at(1), store.keys_at(401)), (vec![], vec![]));
+}
+
+#[test]
+fn no_read_follows_a_shortcut_to_a_removed_version() {
+    let mut store = a_key_with_versions(400);
+    for compacted in [128, 129, 130, 131, 200, 257, 258, 400] {
+        store.run(Request::Compact(compacted)).unwrap();
+        store.finish_work();
+        assert_versions(&store, compacted - 1..=400);
+    }
+}
+
+#[test]
+fn a_read_far_in_the_past_skips_most_versions() {
+    let store = a_key_with_versions(400);
+    let row_key = [&[CHANGES][..], &200u64.to_be_bytes(), &[0; 8]].concat();
+    store.engine.commit(vec![(row_key.into(), None)]).unwrap();
+    assert_versions(&store, 2..=128);
+    let missing = store.view().get(&bytes("a"), Position::after(200));
+    assert!(matches!(missing, Err(StateError::Inconsistent(_))), "{missing:?}");
+}
+
+#[test]
+fn compacted_rows_stay_for_the_grace_time_and_then_go_in_parts() {
+    let mut store = Store::new();
+    store.change((0..2_000).map(|nth| put(&nth_key(nth), "")));
+    store.change([Operation::Delete(all())]);
+    store.change([put("last", "")]);
+    store.run(Request::Compact(4)).unwrap();
+    assert_eq!(store.view().position_of(3), Err(Rejection::Compacted));
+    store.advance_to(GRACE_MS - 1);
+    assert_eq!(store.keys_at(2).len(), 2_000);
+    let read =
+        |store: &Store, next| Watcher::new(all(), next).read(&store.view(), i64::MAX, usize::MAX).unwrap();
+    assert!(matches!(read(&store, 2), Page::Events(events) if events.len() == 4_001));
+
+    assert_eq!(store.finish_work(), 4, "an entry visits 1,024 changes");
+    assert_eq!(store.rows().len(), 4, "the counters, and three rows of the last key");
+    assert_eq!(read(&store, 3), Page::Compacted(4));
+    assert!(matches!(read(&store, 4), Page::Events(events) if events.len() == 1));
+}
+
+#[test]
+fn rows_stay_bounded_under_constant_rewriting() {
+    const KEYS: usize = 100;
+    let mut store = Store { history_seconds: 2, ..Store::new() };
+    let mut counts = Vec::new();
+    // Each entry is a large write, so no idle entry helps with the removal.
+    for second in 0..120 {
+        let operations = (0..KEYS)
+            .map(|nth| if (second + nth) % 3 == 0 { delete(&nth_key(nth)) } else { put(&nth_key(nth), "") });
+        let request = keeping(store.history_seconds, txn(operations));
+        store.server.run(&at(1_000 * second as u64, write(request))).unwrap();
+        counts.push(store.rows().len());
+    }
+    // The history time, its rounding and two grace times make 23 seconds.
+    assert!(counts.iter().all(|count| *count < 26 * KEYS * 4 / 3), "{counts:?}");
+    store.finish_work();
+    assert!(store.rows().len() < 4 * KEYS);
+}

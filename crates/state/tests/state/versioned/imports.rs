@@ -1,0 +1,112 @@
+//! Imports of another store's keys.
+
+use raftmap_state::versioned::{
+    Event, Import, KeyValue, Operation, Outcome, Page, Rejection, Request, Watcher,
+};
+
+use super::{Store, all, delete, key_value, names, put};
+
+const REVISION: i64 = 100;
+
+/// `a` and `b` were written in the same revision.
+fn keys() -> [KeyValue; 3] {
+    [
+        key_value("a", "1", [2, 3, 2, 0]),
+        key_value("b", "2", [3, 3, 1, 7]),
+        key_value("c", "3", [2, 99, 50, 7]),
+    ]
+}
+
+fn part(leases: &[(i64, u64)], keys: &[KeyValue]) -> Request {
+    Request::Import(Import { revision: REVISION, leases: leases.to_vec(), keys: keys.to_vec() })
+}
+
+fn import_all(store: &mut Store) {
+    for request in [part(&[(7, 60)], &keys()[..2]), part(&[], &keys()[2..])] {
+        let answer = store.answer(request);
+        assert_eq!((answer.revision, answer.result), (REVISION, Ok(Outcome::Done)));
+    }
+}
+
+#[test]
+fn parts_keep_their_revisions_and_leases_and_can_be_repeated() {
+    let mut store = Store::new();
+    import_all(&mut store);
+    let rows = store.rows();
+    import_all(&mut store);
+    assert_eq!(store.rows(), rows);
+    assert_eq!(store.keys_at(REVISION), keys());
+    let view = store.view();
+    assert_eq!(view.count(&all(), view.end()).unwrap(), 3);
+    assert_eq!(view.position_of(REVISION - 1), Err(Rejection::Compacted));
+    assert_eq!(
+        Watcher::new(all(), REVISION - 1).read(&view, i64::MAX, 0).unwrap(),
+        Page::Compacted(REVISION)
+    );
+    assert_eq!(Watcher::new(all(), REVISION).read(&view, i64::MAX, 0).unwrap(), Page::Events(vec![]));
+    store.advance_to(60_000);
+    assert_eq!(names(&store.keys_at(REVISION + 1)), ["a"]);
+}
+
+#[test]
+fn imported_keys_have_a_history_from_then_on() {
+    let mut store = Store::new();
+    // These changes have the same revisions as imported keys.
+    store.change([put("a", "old"), put("z", "old")]);
+    store.change([put("a", "older"), delete("z")]);
+    store.change([delete("a")]);
+    import_all(&mut store);
+    assert_eq!(store.change([put("a", "new"), delete("b")]), REVISION + 1);
+    assert_eq!(store.keys_at(REVISION), keys());
+
+    let [a, b, _] = keys();
+    let events = vec![
+        Event { current: key_value("a", "new", [2, REVISION + 1, 3, 0]), previous: Some(a) },
+        Event { current: key_value("b", "", [0, REVISION + 1, 0, 0]), previous: Some(b) },
+    ];
+    let mut watcher = Watcher { previous: true, ..Watcher::new(all(), REVISION) };
+    assert_eq!(watcher.read(&store.view(), i64::MAX, usize::MAX).unwrap(), Page::Events(events));
+
+    store.change([Operation::Delete(all())]);
+    let revision = store.change([put("last", "")]);
+    store.run(Request::Compact(revision)).unwrap();
+    store.finish_work();
+    assert_eq!(store.rows().len(), 4, "the counters, and three rows of the last key");
+}
+
+fn assert_rejected(store: &mut Store, request: Request, rejection: Rejection) {
+    let rows = store.rows();
+    assert_eq!(store.run(request), Err(rejection));
+    assert_eq!(store.rows(), rows);
+}
+
+#[test]
+fn a_map_in_use_rejects_an_import() {
+    let mut store = Store::new();
+    store.change([put("other", "")]);
+    assert_rejected(&mut store, part(&[], &keys()[..1]), Rejection::InUse);
+
+    let mut store = Store::new();
+    while store.change([put("other", ""), delete("other")]) < REVISION {}
+    assert_rejected(&mut store, part(&[], &keys()[..1]), Rejection::InUse);
+
+    let mut store = Store::new();
+    store.run(part(&[], &keys()[..1])).unwrap();
+    let conflicting = [key_value("new", "", [2, 2, 1, 0]), key_value("a", "other", [2, 3, 2, 0])];
+    assert_rejected(&mut store, part(&[(8, 1)], &conflicting), Rejection::InUse);
+    assert_rejected(
+        &mut store,
+        Request::Import(Import { revision: REVISION + 1, ..Import::default() }),
+        Rejection::InUse,
+    );
+    store.change([put("other", "")]);
+    assert_rejected(&mut store, part(&[(7, 60)], &keys()[1..]), Rejection::InUse);
+}
+
+#[test]
+fn a_key_without_its_lease_rejects_the_whole_part() {
+    let mut store = Store::new();
+    assert_rejected(&mut store, part(&[(8, 60)], &keys()), Rejection::LeaseNotFound);
+    assert_eq!(store.run(Request::Renew(8)), Err(Rejection::LeaseNotFound));
+    assert_eq!(store.change([put("a", "")]), 2);
+}
