@@ -12,8 +12,8 @@ use crate::exit::Failure;
 /// source is above the first.
 const GAPS_MAX: i64 = 32;
 
-const EMPTY_THE_MAP: &str = "Stop the clients of raftmap's etcd port. Empty the map with `etcdctl del \"\" --prefix` on that \
-                             port (not on the source), and run the import again.";
+const EMPTY_THE_MAP: &str = "Stop the clients of raftmap's etcd port. Empty the map with \
+                             `etcdctl del \"\" --prefix` on that port (not on the source), and run the import again.";
 
 /// The versioned map, during an import.
 pub(super) struct Target<'a> {
