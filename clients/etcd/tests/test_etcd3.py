@@ -169,7 +169,12 @@ def test_the_leader_is_killed(cluster: EtcdServers, victim: int) -> None:
     leader, follower, last = cluster.ports_from(victim)
     # The library takes one address, but gRPC accepts a list and uses the first that works.
     addresses = f"ipv4:{HOST}:{leader},{HOST}:{follower},{HOST}"
-    with etcd3.client(addresses, last, timeout=10) as client, etcd3.client(HOST, follower) as observer:
+    # It would also send the list as the authority of each request, which raftmap rejects as malformed.
+    options = [("grpc.default_authority", HOST)]
+    with (
+        etcd3.client(addresses, last, timeout=10, grpc_options=options) as client,
+        etcd3.client(HOST, follower) as observer,
+    ):
         lease = client.lease(600)
         events, cancel = observer.watch("py/count")
         step = client.transactions

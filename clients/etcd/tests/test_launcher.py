@@ -33,6 +33,7 @@ def test_a_killed_server_restarts_with_its_data(scheme: str, tmp_path: Path) -> 
     flags = ["--auto-tls", "--data-dir", str(tmp_path / "data"), *urls]
     ca = tmp_path / "etcd-cluster.certs/ca.pem" if scheme == "https" else None
     with running(*flags), etcd3.client(HOST, port, ca_cert=ca, timeout=PATIENCE) as client:
+        assert client.status().leader
         client.put("key", "kept")
     with running(*flags), etcd3.client(HOST, port, ca_cert=ca, timeout=PATIENCE) as client:
         assert client.get("key")[0] == b"kept"
