@@ -51,7 +51,10 @@ fn of_branch(operations: &[Operation]) -> Result<Changes<'_>, Error> {
             // etcd lets a transaction delete all keys from some key on, and put some of them.
             Keys::Range(_) => continue,
         };
-        if puts.range::<[u8], _>(bounds).any(|(_, other)| other != index) {
+        // It also lets a nested transaction delete what an earlier one has put.
+        let is_nested = |index: &usize| matches!(operations[*index], Operation::Txn(_));
+        let is_allowed = |put: &usize| put <= index && is_nested(put) && is_nested(index);
+        if !puts.range::<[u8], _>(bounds).all(|(_, put)| is_allowed(put)) {
             return Err(error::DUPLICATE_KEY);
         }
     }
