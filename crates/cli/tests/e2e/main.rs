@@ -28,6 +28,7 @@ mod crashes;
 #[path = "../../../raftmap/tests/front/dial.rs"]
 mod dial;
 mod disks;
+mod etcd;
 mod faults;
 mod formation;
 mod full_disks;

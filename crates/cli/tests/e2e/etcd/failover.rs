@@ -1,0 +1,74 @@
+//! Clients whose server keeps running while others fail.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+
+use raftmap_etcd_proto::etcdserverpb::RangeRequest;
+
+use super::ARGUMENTS;
+use super::client::{Etcd, error_of, prefix, put, watch_prefix};
+use crate::support::{World, until};
+
+#[tokio::test(flavor = "multi_thread")]
+async fn no_write_fails_or_is_applied_twice_when_the_leader_is_killed() {
+    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut revision = 1;
+    for _ in 0..3 {
+        let leader = world.agree(&world.ids()).await;
+        let etcd = Etcd::connect(&world, world.others(&[leader])[0]).await;
+        let (is_over, written) = (Arc::new(AtomicBool::new(false)), Arc::new(AtomicI64::new(0)));
+        let mut writers = tokio::task::JoinSet::new();
+        for _ in 0..8 {
+            let (etcd, is_over, written) = (etcd.clone(), Arc::clone(&is_over), Arc::clone(&written));
+            writers.spawn(async move {
+                while !is_over.load(Ordering::Relaxed) {
+                    etcd.put("k/count", "").await;
+                    written.fetch_add(1, Ordering::Relaxed);
+                }
+            });
+        }
+        let more_writes = async || {
+            let wanted = written.load(Ordering::Relaxed) + 100;
+            until("more writes", async || (written.load(Ordering::Relaxed) >= wanted).then_some(())).await;
+        };
+        let mut watches = etcd.watches().await;
+        watches.create(watch_prefix("k/", revision + 1)).await;
+        more_writes().await;
+        world.kill(leader).unwrap();
+        more_writes().await;
+        is_over.store(true, Ordering::Relaxed);
+        writers.join_all().await;
+
+        let last = revision + written.load(Ordering::Relaxed);
+        assert_eq!(etcd.range(prefix("k/")).await.kvs[0].version, last - 1);
+        while revision < last {
+            for event in watches.next().await.events {
+                revision += 1;
+                assert_eq!(event.kv.mod_revision, revision);
+            }
+        }
+        world.start(leader).await.unwrap();
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn without_a_majority_only_serializable_reads_and_tolerant_watches_continue() {
+    let mut world = World::start_with(&ARGUMENTS).await;
+    let ids = world.ids();
+    let etcd = Etcd::connect(&world, ids[0]).await;
+    etcd.put("k/a", "1").await;
+    let (mut tolerant, mut strict) =
+        (etcd.watches().await, etcd.with_header("hasleader", "true").watches().await);
+    for watches in [&mut tolerant, &mut strict] {
+        watches.create(watch_prefix("k/", 0)).await;
+    }
+    ids[1..].iter().for_each(|id| world.kill(*id).unwrap());
+    assert_eq!(error_of(strict.try_next().await), "etcdserver: no leader");
+    assert_eq!(error_of(etcd.kv().put(put("k/a", "2")).await), "etcdserver: no leader");
+    assert_eq!(error_of(etcd.kv().range(prefix("k/")).await), "etcdserver: no leader");
+    assert_eq!(etcd.range(RangeRequest { serializable: true, ..prefix("k/") }).await.kvs[0].value, "1");
+
+    world.start_all().await.unwrap();
+    until("a leader", async || etcd.kv().put(put("k/a", "3")).await.ok()).await;
+    assert_eq!(tolerant.next().await.events[0].kv.value, "3");
+}

@@ -1,0 +1,11 @@
+//! The etcd port, by gRPC and by JSON. `clients/etcd` tests it with other people's clients.
+
+mod client;
+mod failover;
+mod gateway;
+mod keys;
+mod locks;
+mod rights;
+mod watches;
+
+const ARGUMENTS: [&str; 2] = ["--etcd-listen", "127.0.0.1:0"];
