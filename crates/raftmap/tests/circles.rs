@@ -9,8 +9,10 @@ use std::fs;
 use std::path::Path;
 
 /// `raft` is not among them: its roles form a state machine, in which each role creates the next one.
-const CRATES: [&str; 11] =
-    ["log", "state", "replica", "proto", "client", "raftmap", "redis", "cli", "sim", "lincheck", "torture"];
+const CRATES: [&str; 12] = [
+    "log", "state", "replica", "proto", "client", "raftmap", "redis", "etcd", "cli", "sim", "lincheck",
+    "torture",
+];
 
 /// The segments of a path. For a module, they start below the root of the crate.
 type Segments = Vec<String>;
