@@ -11,7 +11,8 @@ from cluster import HOST, EtcdServers
 
 FOLDER = Path(__file__).parents[1]
 
-NODE = ["node", "--test", "--test-timeout=150000", "--test-reporter=spec"]
+# After a failure, a lease or watch that is still open would keep Node.js running.
+NODE = ["node", "--test", "--test-force-exit", "--test-timeout=150000", "--test-reporter=spec"]
 # One test at a time, because a compaction removes the history of all keys.
 CARGO = ["cargo", "test", "--manifest-path=rust/Cargo.toml", "--locked", "--test=client", "--", "--test-threads=1"]
 
