@@ -1,5 +1,10 @@
 //! Keys and values in JSON.
 
+pub(crate) mod blob;
+pub(crate) mod blobs;
+pub(crate) mod pairs;
+pub(crate) mod records;
+
 use std::fmt;
 
 use base64::Engine as _;
@@ -53,70 +58,5 @@ impl<'de> Deserialize<'de> for Blob {
         }
 
         deserializer.deserialize_any(Form)
-    }
-}
-
-/// `#[serde(with)]` for a key or value.
-pub(crate) mod blob {
-    use super::*;
-
-    pub(crate) fn serialize<S: Serializer>(bytes: &Bytes, serializer: S) -> Result<S::Ok, S::Error> {
-        Blob(bytes.clone()).serialize(serializer)
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Bytes, D::Error> {
-        Blob::deserialize(deserializer).map(|blob| blob.0)
-    }
-}
-
-/// `#[serde(with)]` for a list of keys.
-pub(crate) mod blobs {
-    use super::*;
-
-    pub(crate) fn serialize<S: Serializer>(keys: &[Bytes], serializer: S) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(keys.iter().map(|key| Blob(key.clone())))
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Vec<Bytes>, D::Error> {
-        let keys = Vec::<Blob>::deserialize(deserializer)?;
-        Ok(keys.into_iter().map(|key| key.0).collect())
-    }
-}
-
-/// `#[serde(with)]` for a list of keys and values: `[key, value]` each.
-pub(crate) mod pairs {
-    use super::*;
-
-    pub(crate) fn serialize<S: Serializer>(
-        list: &[(Bytes, Bytes)],
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(list.iter().map(|(key, value)| (Blob(key.clone()), Blob(value.clone()))))
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>>(
-        deserializer: D,
-    ) -> Result<Vec<(Bytes, Bytes)>, D::Error> {
-        let list = Vec::<(Blob, Blob)>::deserialize(deserializer)?;
-        Ok(list.into_iter().map(|(key, value)| (key.0, value.0)).collect())
-    }
-}
-
-/// `#[serde(with)]` for a list of keys and records: `[key, record]` each.
-pub(crate) mod records {
-    use super::*;
-
-    pub(crate) fn serialize<S: Serializer, R: Serialize>(
-        list: &[(Bytes, R)],
-        serializer: S,
-    ) -> Result<S::Ok, S::Error> {
-        serializer.collect_seq(list.iter().map(|(key, record)| (Blob(key.clone()), record)))
-    }
-
-    pub(crate) fn deserialize<'de, D: Deserializer<'de>, R: Deserialize<'de>>(
-        deserializer: D,
-    ) -> Result<Vec<(Bytes, R)>, D::Error> {
-        let list = Vec::<(Blob, R)>::deserialize(deserializer)?;
-        Ok(list.into_iter().map(|(key, record)| (key.0, record)).collect())
     }
 }

@@ -3,11 +3,11 @@
 //! Values are unique, so a revision with a put has one candidate. But several deletes can fit one revision, and one
 //! delete can fit several, so the assignment is a bipartite matching, found with augmenting paths.
 
-use super::Violation;
-use super::calls::Timeline;
 use super::execute::execute;
 use super::history::{Call, Operation, Outcome, Request};
 use super::store::Store;
+use super::timeline::Timeline;
+use super::verdict::Violation;
 
 /// Finds a different call for each of these revisions.
 pub(super) fn assign(

@@ -2,10 +2,18 @@
 
 use std::collections::BTreeMap;
 
-use super::Clocks;
-use super::calls::Timeline;
 use super::history::{Call, Operation, Outcome, Reply, Request};
 use super::store::Store;
+use super::timeline::Timeline;
+
+/// Whether the servers' clocks can be trusted to measure the time to live of a lease.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clocks {
+    /// A lease must not expire before its time.
+    Correct,
+    /// A lease can expire at any time.
+    Wrong,
+}
 
 /// The least that a second of a time to live lasts, in microseconds. A new leader only estimates the time.
 const SECOND_MIN_US: u64 = 900_000;

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
 
-use super::Violation;
 use super::history::{Changes, Event, KeyValue, Keys};
+use super::verdict::Violation;
 
 pub(super) struct Store<'a> {
     start: i64,
