@@ -16,7 +16,6 @@ use raftmap_replica::{Failure, Reason, RequestKind};
 use raftmap_state::{Answer, Get, MapName, Refusal, Scan, SessionId, SessionTag};
 
 use self::history::response_of;
-use self::versioned::VersionedCall;
 use crate::locks::{self, Locks};
 use crate::oracle::{Checked, broken};
 use crate::plan::{Environment, Spread};
@@ -139,6 +138,17 @@ struct Recorded {
     number: Option<(SessionId, u64)>,
     deadline: Time,
     may_be_applied: bool,
+}
+
+#[derive(Clone, Debug)]
+struct VersionedCall {
+    kind: RequestKind,
+    read: Option<ReadRequest>,
+    /// The session and sequence number, which are the same in each attempt.
+    number: Option<(SessionId, u64)>,
+    /// The lowest log index that a read may see.
+    min_index: u64,
+    deadline: Time,
 }
 
 /// A session that several clients share, like users of one client library.

@@ -3,23 +3,12 @@
 use raftmap_raft::{LogIndex, Outcome as Certainty};
 use raftmap_replica::{Failure, Reason, RequestKind};
 use raftmap_state::versioned::Request;
-use raftmap_state::{Answer, MapName, SessionId, Write, WriteRequest};
+use raftmap_state::{Answer, MapName, Write, WriteRequest};
 
 use super::draw::untagged_write;
-use super::{CALL_TIMEOUT, Call, Clients, Next, ReadRequest, Reply};
+use super::{CALL_TIMEOUT, Call, Clients, Next, ReadRequest, Reply, VersionedCall};
 use crate::time::Time;
 use crate::versioned::draw::Draw;
-
-#[derive(Clone, Debug)]
-pub(super) struct VersionedCall {
-    pub(super) kind: RequestKind,
-    pub(super) read: Option<ReadRequest>,
-    /// The session and sequence number, which are the same in each attempt.
-    pub(super) number: Option<(SessionId, u64)>,
-    /// The lowest log index that a read may see.
-    pub(super) min_index: u64,
-    deadline: Time,
-}
 
 impl VersionedCall {
     /// The lease that the call grants or renews.

@@ -8,6 +8,7 @@ pub(crate) mod draw;
 mod ledger;
 mod model;
 mod reads;
+mod watcher;
 mod watches;
 
 use std::collections::BTreeMap;
@@ -16,7 +17,7 @@ use std::fmt::Debug;
 use raftmap_state::StateError;
 
 pub(crate) use self::ledger::Ledger;
-pub(crate) use self::watches::{WATCHERS, Watch};
+pub(crate) use self::watcher::{WATCHERS, Watch};
 use crate::oracle::{Checked, Violation, broken};
 
 /// How often each case was checked.

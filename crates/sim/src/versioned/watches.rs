@@ -1,57 +1,22 @@
 //! Watchers of the versioned map. They start at any revision, and move between servers, including ones that lag.
 
-use fastrand::Rng;
 use raftmap_raft::NodeId;
 use raftmap_state::MemoryEngine;
 use raftmap_state::versioned::{Event, Page, Position, View, Watcher};
 
-use super::draw::Draw;
 use super::expect_equal;
-use super::ledger::{Ledger, State};
+use super::ledger::Ledger;
 use super::model::includes;
 use crate::events::SimEvent;
 use crate::oracle::{Checked, broken};
-use crate::plan::{Spread, Versioned};
+use crate::plan::Spread;
 use crate::time::Time;
 use crate::world::World;
-
-pub(crate) const WATCHERS: usize = 2;
 
 /// The time between two requests of a watcher.
 const REQUEST_INTERVAL: Spread = Spread(Time::ms(1), Time::ms(500));
 /// A rare pause, which can be longer than the grace time of a compaction.
 const LONG_PAUSE: Spread = Spread(Time::secs(5), Time::secs(25));
-
-/// A client that watches.
-#[derive(Debug)]
-pub(crate) struct Watch {
-    rng: Rng,
-    server: NodeId,
-    watcher: Option<Watcher>,
-}
-
-impl Watch {
-    pub(crate) fn new(rng: Rng) -> Self {
-        Self { rng, server: NodeId(1), watcher: None }
-    }
-
-    fn start(&mut self, state: &State, usage: Versioned) -> Watcher {
-        let rng = &mut self.rng;
-        let next = match rng.u32(..3) {
-            0 => rng.i64(state.kept_from - 2..=state.kept_from + 2).max(1),
-            1 => state.revision + rng.i64(0..4),
-            _ => rng.i64(state.kept_from..=state.revision),
-        };
-        let (puts, deletions, previous) = (rng.u32(..5) > 0, rng.u32(..5) > 0, rng.u32(..4) > 0);
-        Watcher {
-            keys: Draw { rng, usage, revision: state.revision }.keys(),
-            next,
-            puts,
-            deletions,
-            previous,
-        }
-    }
-}
 
 impl World {
     /// Lets a watcher request the next changes.
