@@ -1,6 +1,7 @@
 //! Runs etcd's Go client against the servers' etcd ports, and checks its history. The program is in `../etcd`.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::fs::File;
 use std::io::{self, BufReader};
 use std::net::SocketAddr;
@@ -14,7 +15,7 @@ use tokio::io::AsyncWriteExt;
 use tokio::process::{Child, Command};
 
 use crate::error::{Failure, machine_error};
-use crate::torture::{wait_for_exit, wait_until_connected};
+use crate::processes::{wait_for_exit, wait_until_connected};
 
 /// The minimum number of acknowledged writes, of reads, and of watched events in a round. With fewer, a correct history
 /// shows too little.
@@ -42,8 +43,8 @@ pub(crate) struct EtcdPorts(BTreeMap<NodeId, SocketAddr>);
 impl EtcdPorts {
     /// Returns the address of a server, and assigns one if it has none.
     pub(crate) fn address(&mut self, id: NodeId) -> Result<SocketAddr, Failure> {
-        if !self.0.contains_key(&id) {
-            self.0.insert(id, free_loopback_addresses(1).map_err(machine_error("find a free port"))?[0]);
+        if let Entry::Vacant(entry) = self.0.entry(id) {
+            entry.insert(free_loopback_addresses(1).map_err(machine_error("find a free port"))?[0]);
         }
         Ok(self.0[&id])
     }

@@ -16,6 +16,7 @@ mod links;
 mod members;
 mod namespaces;
 mod nemesis;
+mod processes;
 mod redis_counters;
 mod rig;
 mod shim;

@@ -14,11 +14,10 @@ use raftmap_lincheck::versioned::{Clocks, Summary};
 use raftmap_lincheck::{Operation, Options, Outcome, Record, Request, Response, check, write_history};
 use raftmap_raft::{LogIndex, NodeId};
 use serde::Serialize;
-use tokio::io::AsyncReadExt;
 use tokio::process::{Child, Command};
-use tokio::time::{sleep, sleep_until, timeout};
+use tokio::time::{sleep, sleep_until};
 
-use crate::client::{CONNECTED, now, read_histories, send};
+use crate::client::{now, read_histories, send};
 use crate::counters::Counters;
 use crate::error::{Failure, machine_error};
 use crate::etcd_clients::{EtcdClients, EtcdPorts};
@@ -27,6 +26,7 @@ use crate::links::Links;
 use crate::members::Operator;
 use crate::namespaces::Namespaces;
 use crate::nemesis::{Class, Fault, pick};
+use crate::processes::{wait_for_exit, wait_until_connected};
 use crate::redis_counters::{self, RedisCounters};
 use crate::rig::Rig;
 use crate::shim::Shim;
@@ -39,9 +39,6 @@ const SERVE_ARGUMENTS: [&str; 6] = ["--space-reserve-mib", "64", "--log-mib", "1
 
 /// The time without faults at the start and end of a round.
 const QUIET_TIME: Duration = Duration::from_millis(200);
-
-/// The time in which a client process must connect or exit.
-const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// The timeout for the reads at the end of a round.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
@@ -467,25 +464,4 @@ async fn start_all(rig: &mut Rig) -> Result<(), Failure> {
     let ids = rig.cluster.ids();
     rig.cluster.agree(&ids).await?;
     Ok(())
-}
-
-/// Waits until a client process is connected.
-pub(crate) async fn wait_until_connected(client: &mut Child) -> Result<(), Failure> {
-    let Some(out) = &mut client.stdout else { return Ok(()) };
-    let mut line = [0; CONNECTED.len()];
-    let read = timeout(CLIENT_TIMEOUT, out.read_exact(&mut line)).await;
-    match read {
-        Ok(Ok(_)) => Ok(()),
-        _ => Err(Failure::Client("it cannot connect to a server".to_owned())),
-    }
-}
-
-pub(crate) async fn wait_for_exit(client: Child) -> Result<(), Failure> {
-    let output = timeout(CLIENT_TIMEOUT, client.wait_with_output()).await;
-    let output = output.map_err(|_| Failure::Client("it does not exit".to_owned()))?;
-    let output = output.map_err(machine_error("wait for a client"))?;
-    if output.status.success() {
-        return Ok(());
-    }
-    Err(Failure::Client(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
 }

@@ -1,0 +1,34 @@
+//! Waits for client processes, with a timeout.
+
+use std::time::Duration;
+
+use tokio::io::AsyncReadExt;
+use tokio::process::Child;
+use tokio::time::timeout;
+
+use crate::client::CONNECTED;
+use crate::error::{Failure, machine_error};
+
+/// The time in which a client process must connect or exit.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Waits until a client process is connected.
+pub(crate) async fn wait_until_connected(client: &mut Child) -> Result<(), Failure> {
+    let Some(out) = &mut client.stdout else { return Ok(()) };
+    let mut line = [0; CONNECTED.len()];
+    let read = timeout(CLIENT_TIMEOUT, out.read_exact(&mut line)).await;
+    match read {
+        Ok(Ok(_)) => Ok(()),
+        _ => Err(Failure::Client("it cannot connect to a server".to_owned())),
+    }
+}
+
+pub(crate) async fn wait_for_exit(client: Child) -> Result<(), Failure> {
+    let output = timeout(CLIENT_TIMEOUT, client.wait_with_output()).await;
+    let output = output.map_err(|_| Failure::Client("it does not exit".to_owned()))?;
+    let output = output.map_err(machine_error("wait for a client"))?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(Failure::Client(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+}
