@@ -7,7 +7,7 @@ use raftmap_raft::{Base, GroupId, LogIndex, LogPosition, Membership, NodeId, Sta
 use raftmap_state::{Discarded, DiskEngine, DiskOptions, EngineError, OfNewCluster, SnapshotError};
 
 use super::error::BackupError;
-use super::generation::{self, GenerationError};
+use super::generation::{self, GenerationError, generation_of};
 use super::header::BackupHeader;
 use super::reader::{BackupSummary, read_file};
 use crate::access::tls::identity::{ClusterName, cluster_id};
@@ -133,7 +133,10 @@ fn make_state(
     read: &mut impl FnMut(u64),
 ) -> Result<(), RestoreError> {
     let fresh = DiskEngine::fresh(directory, DiskOptions::default())?;
-    let (summary, install) = read_file(file, OfNewCluster::new(fresh.ingest()?, begins_at), read)?;
+    let generations = generation_of(begins_at) - generation_of(expected.header.position.index);
+    let gaps = u32::try_from(generations).expect("a generation has 22 bits");
+    let (summary, install) =
+        read_file(file, OfNewCluster::new(fresh.ingest()?, begins_at).with_gaps(gaps), read)?;
     if summary != *expected {
         return Err(RestoreError::Changed);
     }

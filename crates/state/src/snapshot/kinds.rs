@@ -33,12 +33,20 @@ impl Ingest for Discarded {
 pub struct OfNewCluster<I> {
     ingest: I,
     begins_at: LogIndex,
+    gaps: u32,
 }
 
 impl<I> OfNewCluster<I> {
     /// Writes to `ingest`, as if all entries up to `begins_at` had been applied.
     pub fn new(ingest: I, begins_at: LogIndex) -> Self {
-        Self { ingest, begins_at }
+        Self { ingest, begins_at, gaps: 1 }
+    }
+
+    /// Lets the revision of the versioned map jump by `gaps` times [`REVISION_GAP`], past the revisions of clusters that
+    /// were made from the same snapshot before.
+    #[must_use]
+    pub fn with_gaps(self, gaps: u32) -> Self {
+        Self { gaps, ..self }
     }
 
     fn begin(&self, applied: Applied) -> Applied {
@@ -46,9 +54,9 @@ impl<I> OfNewCluster<I> {
     }
 }
 
-/// The row of the counters for a map that continues after [`REVISION_GAP`].
-fn after_a_gap(mut counters: Counters) -> Bytes {
-    counters.restart_at(counters.revision.saturating_add(REVISION_GAP));
+/// The row of the counters for a map that continues after `gaps` times [`REVISION_GAP`].
+fn after_gaps(mut counters: Counters, gaps: u32) -> Bytes {
+    counters.restart_at(counters.revision.saturating_add(REVISION_GAP * i64::from(gaps)));
     let mut row = BytesMut::new();
     counters.put(&mut row);
     row.freeze()
@@ -68,7 +76,7 @@ impl<I: Ingest> Ingest for OfNewCluster<I> {
                 applied.map_or(value, |applied| self.begin(applied).encode())
             }
             Ok(Table::Versioned(VersionedTable::Counters)) => {
-                Counters::decode(value.clone()).map_or(value, after_a_gap)
+                Counters::decode(value.clone()).map_or(value, |counters| after_gaps(counters, self.gaps))
             }
             _ => value,
         };

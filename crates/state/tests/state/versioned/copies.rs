@@ -95,12 +95,12 @@ fn a_new_cluster_keeps_the_keys_and_leases_after_a_gap() {
     old.change([put("a", "1"), put("b", "1")]);
     let revision = old.change([leased("a", "2", 1), delete("b")]);
     let snapshot = old.server.machine.reader().snapshot().unwrap();
-    let ingest = OfNewCluster::new(MemoryIngest::default(), old.server.machine.applied().index);
+    let ingest = OfNewCluster::new(MemoryIngest::default(), old.server.machine.applied().index).with_gaps(3);
     let engine = install(snapshot.header_bytes(), &chunks_of(&snapshot, 300), ingest).unwrap().into_engine();
     let server = Server { log: old.server.log.clone(), machine: open(engine.clone()) };
     let mut new = Store { server, engine, history_seconds: 1 };
 
-    let (view, restored) = (new.view(), revision + REVISION_GAP);
+    let (view, restored) = (new.view(), revision + 3 * REVISION_GAP);
     assert_eq!((view.revision(), view.position_of(revision)), (restored, Err(Rejection::Compacted)));
     let mut watcher = Watcher::new(all(), revision + 1);
     assert_eq!(watcher.read(&view, i64::MAX, usize::MAX).unwrap(), Page::Compacted(restored));
