@@ -42,6 +42,13 @@ impl ExpiryTime {
         if self.resumes_ms == NOT_STARTED { 0 } else { deadline_ms.max(self.resumes_ms) }
     }
 
+    /// During a pause that has started: the log time of the term's first command, and how long before it expiry stopped.
+    pub(crate) fn interruption_ms(&self) -> Option<(u64, u64)> {
+        let first_command_ms =
+            self.resumes_ms.checked_sub(PAUSE_MS).filter(|_| self.resumes_ms != NOT_STARTED)?;
+        Some((first_command_ms, first_command_ms.saturating_sub(self.reached_ms)))
+    }
+
     /// Starts a pause, for a new term.
     pub(crate) fn pause(&mut self) {
         self.resumes_ms = NOT_STARTED;

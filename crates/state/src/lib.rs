@@ -38,6 +38,7 @@ mod format;
 mod gaps;
 mod invalid_request;
 mod kept;
+mod key_range;
 mod level;
 pub mod limits;
 mod lookup;
@@ -81,6 +82,7 @@ pub use format::{
     DecodeError, DecodedCommand, ELEMENT_NAME_BYTES_MAX, ElementChanges, RequestBytes, decode_result,
     encode_result,
 };
+pub use key_range::KeyRange;
 pub use level::{
     LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
     LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
@@ -90,8 +92,8 @@ pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
 pub use reader::{MapView, ReadError, Reader};
 pub use record::Record;
 pub use request::{
-    AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, KeyRange,
-    Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
+    AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, Operation,
+    PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
     WriteRequest,
 };
 pub use scan::ScanCursor;

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use crate::format::ElementChanges;
+use crate::key_range::KeyRange;
 use crate::level::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RENEWALS, LEVEL_OF_VERSIONS};
 use crate::record::Record;
 
@@ -275,26 +276,6 @@ pub struct Scan {
     pub reverse: bool,
     /// Omits the values: they are empty in the response.
     pub keys_only: bool,
-}
-
-/// A range of keys.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
-pub struct KeyRange {
-    /// The first key (inclusive).
-    pub start: Bytes,
-    /// The end (exclusive). Empty: the range goes to the last key.
-    pub end: Bytes,
-}
-
-impl KeyRange {
-    pub(crate) fn ends_after(&self, key: &[u8]) -> bool {
-        self.end.is_empty() || key < &self.end[..]
-    }
-
-    /// Whether the range contains the key.
-    pub fn contains(&self, key: &[u8]) -> bool {
-        self.start[..] <= *key && self.ends_after(key)
-    }
 }
 
 /// Returns the current records of some ranges, then every change to them.

@@ -52,6 +52,10 @@ pub(crate) struct Ledger {
     term: Term,
     /// The log time of the first command of the term.
     term_start_ms: Option<u64>,
+    /// The last log time at which leases could expire.
+    unpaused_ms: u64,
+    /// When the last term with leases started, and the log time up to which interruptions extend leases.
+    spared_ms: (u64, u64),
     offset: TimeOffset,
 }
 
@@ -70,6 +74,8 @@ impl Ledger {
             recent_compactions: VecDeque::new(),
             term: Term(0),
             term_start_ms: None,
+            unpaused_ms: 0,
+            spared_ms: (0, 0),
             offset: TimeOffset(0),
         }
     }
@@ -145,13 +151,25 @@ impl Ledger {
         Ok(())
     }
 
-    /// Ends all overdue leases. Clients have too few keys to reach the limit of one entry.
+    /// Extends or ends all overdue leases. Clients have too few keys to reach the limit of one entry.
     fn expire_leases(&mut self) {
         let is_paused =
             self.term_start_ms.is_none_or(|start_ms| self.model.log_time_ms < start_ms + EXPIRY_PAUSE_MS);
+        if !is_paused {
+            self.unpaused_ms = self.model.log_time_ms;
+        } else if let Some(start_ms) = self.term_start_ms.filter(|_| !self.model.leases.is_empty()) {
+            self.spared_ms = (start_ms, self.spared_ms.1.max(start_ms + (start_ms - self.unpaused_ms)));
+        }
         for lease in self.model.overdue_leases() {
             if is_paused {
                 return self.counts.add("expiries that a new term delayed", true);
+            }
+            let overdue = self.model.leases.get_mut(&lease).expect("it was just listed");
+            let deadline_ms = self.spared_ms.1.min(self.spared_ms.0 + 1000 * overdue.ttl_seconds);
+            if !overdue.is_extended && deadline_ms > self.model.log_time_ms {
+                (overdue.deadline_ms, overdue.is_extended) = (deadline_ms, true);
+                self.counts.add("leases that an interruption extended", true);
+                continue;
             }
             let changes = self.model.changes.len();
             self.model.end_lease(lease);

@@ -22,6 +22,7 @@ pub(super) struct Change {
 pub(super) struct Lease {
     pub(super) ttl_seconds: u64,
     pub(super) deadline_ms: u64,
+    pub(super) is_extended: bool,
 }
 
 #[derive(Default)]
@@ -188,7 +189,10 @@ impl Model {
     }
 
     fn start_lease(&mut self, id: i64, ttl_seconds: u64) -> Outcome {
-        self.leases.insert(id, Lease { ttl_seconds, deadline_ms: self.log_time_ms + 1000 * ttl_seconds });
+        self.leases.insert(
+            id,
+            Lease { ttl_seconds, deadline_ms: self.log_time_ms + 1000 * ttl_seconds, is_extended: false },
+        );
         Outcome::Lease { ttl_seconds }
     }
 

@@ -4,8 +4,8 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::answer::{Answer, Outcome};
-use super::history::Counters;
-use super::leases::{LeaseRow, Leases};
+use super::counters::Counters;
+use super::lease_table::{LeaseRow, Leases};
 use super::request::{Request, Write};
 use super::step::Step;
 use crate::engine::{Engine, Snapshot};
@@ -84,13 +84,18 @@ impl VersionedMap {
         log_time_ms: u64,
         expiry: ExpiryTime,
     ) -> Result<(), StateError> {
+        if let Some((resumed_ms, length_ms)) = expiry.interruption_ms().filter(|_| self.leases.count() > 0) {
+            let mut step = self.step(overlay, log_time_ms);
+            step.note_interruption(resumed_ms, length_ms);
+            self.keep(self.finish(step));
+        }
         let rows_max = overlay.entry_changes() + EXPIRED_KEYS_PER_ENTRY;
         while let Some((deadline_ms, lease)) = self.leases.next_to_expire()
             && deadline_ms <= expiry.reached_ms()
             && overlay.entry_changes() < rows_max
         {
             let mut step = self.step(overlay, log_time_ms);
-            step.end_lease(lease)?;
+            step.expire(lease, expiry.reached_ms())?;
             self.keep(self.finish(step));
         }
         if self.counters.due_ms().is_some_and(|due_ms| due_ms <= log_time_ms) {

@@ -9,7 +9,8 @@ use crate::engine::Snapshot;
 use crate::error::StateError;
 use crate::format::versioned::key as row_key;
 use crate::format::{DecodeError, MapRow};
-use crate::request::{KeyRange, Scan};
+use crate::key_range::KeyRange;
+use crate::request::Scan;
 use crate::scan::{KeyRow, KeyRows};
 
 fn map_row(row: Bytes) -> Result<MapRow, DecodeError> {

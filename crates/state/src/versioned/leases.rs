@@ -2,69 +2,20 @@
 //!
 //! Each renewal is a log entry, so a new leader knows all deadlines. They use the same time as the expiry of other
 //! keys: [`ExpiryTime`](crate::ExpiryTime).
-
-use std::collections::{BTreeMap, BTreeSet};
+//!
+//! No client can renew while there is no leader, and etcd's clients need the longer to reconnect, the longer that
+//! lasts. So after a new term's first command, a lease has as much time as the interruption took, up to its time to
+//! live. It gets this extension only once for each renewal: frequent elections must not keep abandoned leases alive.
 
 use super::answer::{Outcome, Rejection};
+use super::lease_table::{LEASES_MAX, LeaseRow};
 use super::step::{Applied, Step};
-use crate::engine::{Engine, Snapshot};
+use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::table;
 use crate::format::versioned::key as row_key;
-
-/// The maximum number of leases. Each takes about 100 bytes of memory on every server.
-pub const LEASES_MAX: usize = 1_000_000;
 
 /// The longest time to live, as in etcd.
 pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
-
-/// The row of a lease.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct LeaseRow {
-    pub(crate) ttl_seconds: u64,
-    /// A log time.
-    pub(crate) deadline_ms: u64,
-}
-
-/// A copy of all leases in memory.
-#[derive(Debug, Default)]
-pub(super) struct Leases {
-    by_id: BTreeMap<i64, LeaseRow>,
-    by_deadline: BTreeSet<(u64, i64)>,
-}
-
-impl Leases {
-    pub(super) fn load(snapshot: &impl Snapshot) -> Result<Self, StateError> {
-        let mut leases = Self::default();
-        let (start, end) = table::LEASES_SPAN;
-        for row in snapshot.range(&start, &end) {
-            let (key, value) = row?;
-            leases.set(row_key::decode_lease(&key)?, Some(LeaseRow::decode(value)?));
-        }
-        Ok(leases)
-    }
-
-    pub(super) fn get(&self, id: i64) -> Option<LeaseRow> {
-        self.by_id.get(&id).copied()
-    }
-
-    /// The deadline and the ID of the lease that expires next.
-    pub(super) fn next_to_expire(&self) -> Option<(u64, i64)> {
-        self.by_deadline.first().copied()
-    }
-
-    /// Sets a lease, or removes it.
-    pub(super) fn set(&mut self, id: i64, lease: Option<LeaseRow>) {
-        let old = match lease {
-            Some(lease) => self.by_id.insert(id, lease),
-            None => self.by_id.remove(&id),
-        };
-        if let Some(old) = old {
-            self.by_deadline.remove(&(old.deadline_ms, id));
-        }
-        self.by_deadline.extend(lease.map(|lease| (lease.deadline_ms, id)));
-    }
-}
 
 impl<E: Engine> Step<'_, '_, E> {
     pub(super) fn grant(&mut self, id: i64, ttl_seconds: u64) -> Result<Outcome, Rejection> {
@@ -76,7 +27,7 @@ impl<E: Engine> Step<'_, '_, E> {
     }
 
     pub(super) fn check_room_for_leases(&self, count: usize) -> Result<(), Rejection> {
-        if self.leases.by_id.len() + count > LEASES_MAX { Err(Rejection::TooManyLeases) } else { Ok(()) }
+        if self.leases.count() + count > LEASES_MAX { Err(Rejection::TooManyLeases) } else { Ok(()) }
     }
 
     pub(super) fn renew(&mut self, id: i64) -> Result<Outcome, Rejection> {
@@ -86,12 +37,34 @@ impl<E: Engine> Step<'_, '_, E> {
 
     /// Starts the time to live of a lease.
     pub(super) fn start_lease(&mut self, id: i64, ttl_seconds: u64) -> Outcome {
-        let lease =
-            LeaseRow { ttl_seconds, deadline_ms: self.log_time_ms.saturating_add(ttl_seconds * 1000) };
+        let deadline_ms = self.log_time_ms.saturating_add(ttl_seconds * 1000);
+        self.set_lease(id, LeaseRow { ttl_seconds, deadline_ms, is_extended: false });
+        Outcome::Lease { ttl_seconds }
+    }
+
+    fn set_lease(&mut self, id: i64, lease: LeaseRow) {
         let row = self.overlay.encode(LeaseRow::BYTES_MAX, |out| lease.put(out));
         self.overlay.set(row_key::lease(id), row);
         self.changed_leases.push((id, Some(lease)));
-        Outcome::Lease { ttl_seconds }
+    }
+
+    /// Notes that commands have resumed at a log time, after an interruption of some length.
+    pub(super) fn note_interruption(&mut self, resumed_ms: u64, length_ms: u64) {
+        self.counters.resumed_ms = resumed_ms;
+        self.counters.spared_until_ms =
+            self.counters.spared_until_ms.max(resumed_ms.saturating_add(length_ms));
+    }
+
+    /// Extends or ends a lease whose deadline has passed at `reached_ms`.
+    pub(super) fn expire(&mut self, id: i64, reached_ms: u64) -> Result<(), StateError> {
+        let lease = self.leases.get(id).ok_or(StateError::Inconsistent("an expired lease is missing"))?;
+        let whole_ttl_ms = self.counters.resumed_ms.saturating_add(lease.ttl_seconds * 1000);
+        let deadline_ms = whole_ttl_ms.min(self.counters.spared_until_ms);
+        if lease.is_extended || deadline_ms <= reached_ms {
+            return self.end_lease(id);
+        }
+        self.set_lease(id, LeaseRow { deadline_ms, is_extended: true, ..lease });
+        Ok(())
     }
 
     pub(super) fn revoke(&mut self, id: i64) -> Applied<Outcome> {
@@ -103,7 +76,7 @@ impl<E: Engine> Step<'_, '_, E> {
     }
 
     /// Removes a lease, and deletes its keys.
-    pub(super) fn end_lease(&mut self, id: i64) -> Result<(), StateError> {
+    fn end_lease(&mut self, id: i64) -> Result<(), StateError> {
         let mut unread = Some(row_key::leased_range(id));
         while unread.is_some() {
             for (leased, _) in self.next_rows(&mut unread)? {

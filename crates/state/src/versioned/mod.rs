@@ -23,9 +23,11 @@
 
 mod answer;
 mod apply;
+mod counters;
 mod current;
 mod history;
 mod import;
+mod lease_table;
 mod leases;
 mod query;
 mod request;
@@ -37,11 +39,12 @@ mod watcher;
 
 pub use answer::{Answer, Outcome, Rejection, TxnOutcome};
 pub(crate) use apply::VersionedMap;
+pub(crate) use counters::Counters;
+pub use counters::{GRACE_MS, REVISION_GAP};
 pub(crate) use current::{current_row, current_rows};
-pub(crate) use history::Counters;
-pub use history::{GRACE_MS, REVISION_GAP};
-pub(crate) use leases::LeaseRow;
-pub use leases::{LEASES_MAX, TTL_SECONDS_MAX};
+pub use lease_table::LEASES_MAX;
+pub(crate) use lease_table::LeaseRow;
+pub use leases::TTL_SECONDS_MAX;
 pub use query::{Query, Selection, SortBy};
 pub use request::{
     Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
@@ -49,4 +52,4 @@ pub use request::{
 pub(crate) use version::{Change, Deletion, Version};
 pub use version::{KeyValue, Position};
 pub use view::{Lease, Rows, View};
-pub use watcher::{Event, Page, Watcher};
+pub use watcher::{Event, Page, REVISION_BYTES_MAX, Watcher};

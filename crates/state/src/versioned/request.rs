@@ -5,7 +5,7 @@ use std::cmp::Ordering;
 use bytes::Bytes;
 
 use super::version::KeyValue;
-use crate::request::KeyRange;
+use crate::key_range::KeyRange;
 
 /// The maximum number of transactions within each other.
 pub const NESTING_MAX: usize = 32;

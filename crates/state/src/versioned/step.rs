@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::answer::{Rejection, TxnOutcome};
-use super::history::Counters;
-use super::leases::{LeaseRow, Leases};
+use super::counters::Counters;
+use super::lease_table::{LeaseRow, Leases};
 use super::request::{Compare, Keys, Operation, Put, Txn};
 use super::version::{Change, Deletion, Position, Version};
 use crate::engine::{Engine, Row};

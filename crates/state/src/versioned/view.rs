@@ -6,15 +6,15 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::answer::{Rejection, TxnOutcome};
-use super::history::Counters;
-use super::leases::LeaseRow;
+use super::counters::Counters;
+use super::lease_table::LeaseRow;
 use super::request::{Compare, Keys, Txn};
 use super::version::{Change, Deletion, KeyValue, Position, Version};
 use crate::engine::{Engine, EngineError, Row, Snapshot};
 use crate::error::StateError;
 use crate::format::versioned::{decode_position_row, key as row_key};
 use crate::format::{Applied, table};
-use crate::request::KeyRange;
+use crate::key_range::KeyRange;
 use crate::time_offset::TimeOffset;
 
 /// Keys with their values.
@@ -130,7 +130,7 @@ impl<E: Engine> View<E> {
     /// Reads a lease.
     pub fn lease(&self, id: i64) -> Result<Option<Lease>, StateError> {
         let row = self.snapshot.get(&row_key::lease(id))?.map(LeaseRow::decode).transpose()?;
-        Ok(row.map(|LeaseRow { ttl_seconds, deadline_ms }| Lease {
+        Ok(row.map(|LeaseRow { ttl_seconds, deadline_ms, .. }| Lease {
             ttl_seconds,
             expires_at_ms: self.offset.cluster_time_ms(deadline_ms),
         }))

@@ -10,6 +10,9 @@ use crate::format::versioned::key as row_key;
 /// The cost of reading a change besides its key and values, in bytes.
 const CHANGE_BYTES: usize = 64;
 
+/// The most bytes of events that a watcher gets for one revision. They are all in memory at once.
+pub const REVISION_BYTES_MAX: usize = 64 << 20;
+
 /// Which changes a client wants, and how far it has received them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Watcher {
@@ -39,7 +42,7 @@ pub struct Event {
 pub enum Page {
     /// The events of some whole revisions, in order; possibly none.
     Events(Vec<Event>),
-    /// The next changes are gone. This is the revision of the last compaction.
+    /// The next changes are gone, or exceed [`REVISION_BYTES_MAX`]. A new watch can start at this revision.
     Compacted(i64),
 }
 
@@ -67,26 +70,68 @@ impl Watcher {
         through: i64,
         bytes_max: usize,
     ) -> Result<Page, StateError> {
+        Ok(self.read_page(view, through, bytes_max, usize::MAX)?.expect("there is no limit to give up at"))
+    }
+
+    /// Like [`Self::read`], but gives up and returns `None` if it would read more than twice `bytes_max`.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn read_if_small<E: Engine>(
+        &mut self,
+        view: &View<E>,
+        through: i64,
+        bytes_max: usize,
+    ) -> Result<Option<Page>, StateError> {
+        self.read_page(view, through, bytes_max, bytes_max.saturating_mul(2))
+    }
+
+    fn read_page<E: Engine>(
+        &mut self,
+        view: &View<E>,
+        through: i64,
+        bytes_max: usize,
+        give_up_bytes: usize,
+    ) -> Result<Option<Page>, StateError> {
         if self.next < view.counters.kept_from {
-            return Ok(Page::Compacted(view.compacted()));
+            return Ok(Some(Page::Compacted(view.compacted())));
         }
         let (start, mut end) = (Position::start_of(self.next), Position::after(through.min(view.revision())));
         let (mut events, mut bytes) = (Vec::new(), 0);
+        // The number of events before the current revision, and the bytes of those in it.
+        let (mut earlier_events, mut revision_bytes) = (0, 0);
         for row in view.snapshot.range(&row_key::change(start), &row_key::change(end)) {
             let (key, row) = row?;
             let position = row_key::decode_position(&key)?;
-            if position.step == 0 && bytes > bytes_max {
-                end = position;
-                break;
+            if position.step == 0 {
+                if bytes > bytes_max {
+                    end = position;
+                    break;
+                }
+                (earlier_events, revision_bytes) = (events.len(), 0);
             }
-            bytes += CHANGE_BYTES + row.len();
+            let row_bytes = CHANGE_BYTES + row.len();
+            bytes += row_bytes;
             if let Some(event) = self.event(view, position.revision, Change::decode(row)?)? {
-                bytes += event.previous.as_ref().map_or(0, |previous| previous.value.len());
+                let previous_bytes = event.previous.as_ref().map_or(0, |previous| previous.value.len());
+                bytes += previous_bytes;
+                revision_bytes += row_bytes + previous_bytes;
                 events.push(event);
+            }
+            if bytes > give_up_bytes {
+                return Ok(None);
+            }
+            if revision_bytes > REVISION_BYTES_MAX {
+                if earlier_events == 0 {
+                    return Ok(Some(Page::Compacted(position.revision + 1)));
+                }
+                events.truncate(earlier_events);
+                end = Position::start_of(position.revision);
+                break;
             }
         }
         self.next = self.next.max(end.revision);
-        Ok(Page::Events(events))
+        Ok(Some(Page::Events(events)))
     }
 
     fn event<E: Engine>(

@@ -10,9 +10,10 @@ use super::page::{Draft, WatchPage};
 use super::position::{self, Position, Sent};
 use crate::engine::Engine;
 use crate::error::StateError;
+use crate::key_range::KeyRange;
 use crate::map_name::MapName;
 use crate::reader::Reader;
-use crate::request::{KeyRange, Scan, Watch, WatchFrom};
+use crate::request::{Scan, Watch, WatchFrom};
 
 /// The state of one watch. It can continue on another state machine of the same log, for example after a snapshot was
 /// installed.

@@ -7,17 +7,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use raftmap_raft::LogIndex;
-use raftmap_state::KeyRange;
-use raftmap_state::versioned::{Keys, Page, Watcher};
+use raftmap_state::versioned::{Keys, Page, View, Watcher};
+use raftmap_state::{DiskEngine, KeyRange, StateError};
 use tokio::sync::Notify;
 
 use crate::api::Failure;
-use crate::node::Node;
 use crate::node::interests::{Interests, Signal};
 
 /// If more than this many bytes of changes are new at once, all watchers are woken and read for themselves. They do so
 /// on other threads, whereas the task shares its thread with clients.
-const READ_BYTES_MAX: usize = 16 << 20;
+const READ_BYTES_MAX: usize = 4 << 20;
 
 /// The watchers of a node's versioned map.
 #[derive(Default)]
@@ -60,18 +59,18 @@ impl Feed {
         }
     }
 
-    /// Registers a watcher. Needs a tokio runtime.
-    pub(super) fn register(self: &Arc<Self>, keys: &Keys, node: &Node) -> Result<Interest, Failure> {
+    /// Registers a watcher, when the map has at least this revision. Also returns whether the caller must start the task.
+    pub(super) fn register(&self, keys: &Keys, revision: i64) -> (Interest, bool) {
         let mut state = self.state();
-        if !self.is_running.swap(true, Ordering::SeqCst) {
-            tokio::spawn(Arc::clone(self).run(node.clone()));
-        }
         if state.interests.is_empty() {
-            state.matched = node.versioned_revision()?;
+            state.matched = state.matched.max(revision);
         }
         let (range, signal) = (keys.to_range(), Arc::default());
         let number = state.interests.add(std::slice::from_ref(&range), &signal);
-        Ok(Interest { range, number, signal, since: state.matched })
+        (
+            Interest { range, number, signal, since: state.matched },
+            !self.is_running.swap(true, Ordering::SeqCst),
+        )
     }
 
     pub(super) fn unregister(&self, interest: &Interest) {
@@ -82,42 +81,45 @@ impl Feed {
         }
     }
 
-    async fn run(self: Arc<Self>, node: Node) {
-        loop {
-            // A failure stops the node, and the watchers find out by themselves.
-            let _failed = self.catch_up(&node);
-            {
-                let state = self.state();
-                if state.interests.is_empty() {
-                    return self.is_running.store(false, Ordering::SeqCst);
-                }
+    /// Waits until entries were applied. `false`: there are no watchers, and the task must end.
+    pub(super) async fn next_changes(&self) -> bool {
+        {
+            let state = self.state();
+            if state.interests.is_empty() {
+                self.is_running.store(false, Ordering::SeqCst);
+                return false;
             }
-            self.wake.notified().await;
         }
+        self.wake.notified().await;
+        true
     }
 
-    /// Wakes all watchers whose keys have changed, and returns the revision up to which it has compared changes.
-    pub(super) fn catch_up(&self, node: &Node) -> Result<i64, Failure> {
+    /// Wakes all watchers whose keys have changed, and returns the revision up to which it has compared changes. `check`
+    /// judges the read from the view.
+    pub(super) fn catch_up(
+        &self,
+        view: &View<DiskEngine>,
+        check: impl FnOnce(Result<Option<Page>, StateError>) -> Result<Option<Page>, Failure>,
+    ) -> Result<i64, Failure> {
         let mut state = self.state();
         let State { interests, matched } = &mut *state;
-        let view = node.versioned_view()?;
-        if view.revision() > *matched && !interests.is_empty() {
-            let mut all = Watcher::new(Keys::Range(KeyRange::default()), *matched + 1);
-            let page = all.read(&view, view.revision(), READ_BYTES_MAX);
-            if let Page::Events(events) = page.map_err(|error| node.state_failed(error))? {
-                for event in events {
-                    interests.changed(as_index(event.current.mod_revision), &event.current.key);
-                }
-            }
-            if all.next <= view.revision() {
-                interests.all_changed(as_index(all.next));
+        let mut all = Watcher::new(Keys::Range(KeyRange::default()), *matched + 1);
+        let is_needed = view.revision() > *matched && !interests.is_empty();
+        let page = check(if is_needed {
+            all.read_if_small(view, view.revision(), READ_BYTES_MAX)
+        } else {
+            Ok(None)
+        });
+        // After a failure, each watcher reads, and fails in the same way.
+        let page = page.inspect_err(|_| interests.all_changed(as_index(*matched + 1)));
+        *matched = view.revision().max(*matched);
+        if let Some(Page::Events(events)) = page? {
+            for event in events {
+                interests.changed(as_index(event.current.mod_revision), &event.current.key);
             }
         }
-        *matched = view.revision().max(*matched);
-        if let Err(failure) = view.check(Ok(())) {
-            // Each watcher reads, and fails in the same way.
-            interests.all_changed(as_index(*matched));
-            return Err(failure);
+        if all.next <= view.revision() {
+            interests.all_changed(as_index(all.next));
         }
         Ok(*matched)
     }

@@ -1,37 +1,22 @@
 //! Access to the [versioned map](raftmap_state::versioned), for the port that etcd's clients use. It checks no rights.
 
 mod feed;
+mod shared;
 mod watch;
 mod writes;
 
 use std::ops::Deref;
 use std::sync::Arc;
-use std::time::Duration;
 
-use raftmap_client::SessionSlot;
 use raftmap_state::versioned::View;
 use raftmap_state::{DiskEngine, StateError};
 
 pub(super) use self::feed::Feed;
+pub(super) use self::shared::Versioned;
 pub use self::watch::VersionedWatch;
 use super::Node;
 use crate::api::{Call, Code, Consistency, Failure, ReadOptions};
 use crate::runtime::StateHandle;
-
-/// The state that all users of a node's versioned map share.
-pub(super) struct Versioned {
-    /// See [`super::NodeConfig::etcd_history`]; 0: no limit.
-    history_seconds: u64,
-    session: SessionSlot<Failure>,
-    pub(super) feed: Arc<Feed>,
-}
-
-impl Versioned {
-    pub(super) fn new(history: Option<Duration>) -> Self {
-        let history_seconds = history.map_or(0, |history| history.as_secs().max(1));
-        Self { history_seconds, session: SessionSlot::default(), feed: Arc::default() }
-    }
-}
 
 /// The versioned map of a node at one moment. Reads can wait for the disk: see [`Node::read_rows`]. Drop it soon,
 /// because it keeps deleted data on disk.

@@ -31,7 +31,11 @@ impl Node {
     /// Fails if the keys are invalid, or the engine has failed.
     pub fn watch_versioned(&self, watcher: Watcher) -> Result<VersionedWatch, Failure> {
         self.shared.limits.check_keys(&watcher.keys)?;
-        let interest = self.shared.versioned.feed.register(&watcher.keys, self)?;
+        let (interest, needs_task) =
+            self.shared.versioned.feed.register(&watcher.keys, self.versioned_revision()?);
+        if needs_task {
+            tokio::spawn(self.clone().run_feed());
+        }
         Ok(VersionedWatch { node: self.clone(), watcher, interest, available: i64::MAX })
     }
 
@@ -40,7 +44,18 @@ impl Node {
     /// # Errors
     /// Fails if this server's state cannot be read.
     pub fn latest_watched_revision(&self) -> Result<i64, Failure> {
-        self.shared.versioned.feed.catch_up(self)
+        let view = self.versioned_view()?;
+        self.shared.versioned.feed.catch_up(&view, |read| view.check(read))
+    }
+
+    async fn run_feed(self) {
+        loop {
+            // A failure stops the node, and the watchers find out by themselves.
+            let _failed = self.latest_watched_revision();
+            if !self.shared.versioned.feed.next_changes().await {
+                return;
+            }
+        }
     }
 }
 
@@ -73,9 +88,19 @@ impl VersionedWatch {
             return view.check(Ok(Page::Events(Vec::new())));
         }
         let revisions = usize::try_from(through - self.watcher.next).unwrap_or(usize::MAX);
-        let mut watcher = self.watcher.clone();
-        let read = move || (view.check(watcher.read(&view, through, PAGE_BYTES)), watcher);
-        let (page, watcher) = self.node.read_rows(revisions, Instant::now() + READ_TIMEOUT, read).await?;
+        let (deadline, mut watcher, first_view) =
+            (Instant::now() + READ_TIMEOUT, self.watcher.clone(), view.clone());
+        let read =
+            move || (first_view.check(watcher.read_if_small(&first_view, through, PAGE_BYTES)), watcher);
+        let (page, mut watcher) = self.node.read_rows(revisions, deadline, read).await?;
+        let (page, watcher) = match page.transpose() {
+            Some(page) => (page, watcher),
+            // A large revision must not block the thread of other clients.
+            None => {
+                let read = move || (view.check(watcher.read(&view, through, PAGE_BYTES)), watcher);
+                self.node.read_rows(usize::MAX, deadline, read).await?
+            }
+        };
         self.watcher = watcher;
         page
     }

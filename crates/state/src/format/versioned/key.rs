@@ -6,7 +6,7 @@ use crate::format::DecodeError;
 use crate::format::table::{
     CHANGES, CURRENT, DELETIONS, LEASED_KEYS, LEASES, NAMES, big_endian, check_end, key,
 };
-use crate::request::KeyRange;
+use crate::key_range::KeyRange;
 use crate::versioned::Position;
 
 pub(crate) fn current(client_key: &[u8]) -> Bytes {

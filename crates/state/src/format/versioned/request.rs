@@ -4,7 +4,7 @@ use bytes::{BufMut, BytesMut};
 
 use super::put_signed;
 use crate::format::{DecodeError, Decoder, put_bytes, put_list, put_varint};
-use crate::request::KeyRange;
+use crate::key_range::KeyRange;
 use crate::versioned::{
     Compare, Import, KeyValue, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
 };

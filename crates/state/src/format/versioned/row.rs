@@ -125,31 +125,43 @@ impl Deletion {
 }
 
 impl LeaseRow {
-    pub(crate) const BYTES_MAX: usize = 2 * VARINT_BYTES_MAX;
+    pub(crate) const BYTES_MAX: usize = 2 * VARINT_BYTES_MAX + 1;
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         put_varint(out, self.ttl_seconds);
         put_varint(out, self.deadline_ms);
+        out.put_u8(self.is_extended.into());
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         const WHAT: &str = "lease";
         let mut decoder = Decoder::new(bytes);
-        let lease = Self { ttl_seconds: decoder.varint(WHAT)?, deadline_ms: decoder.varint(WHAT)? };
+        let lease = Self {
+            ttl_seconds: decoder.varint(WHAT)?,
+            deadline_ms: decoder.varint(WHAT)?,
+            is_extended: decoder.bool(WHAT)?,
+        };
         decoder.end(WHAT)?;
         Ok(lease)
     }
 }
 
 impl Counters {
-    pub(crate) const BYTES_MAX: usize = 8 * VARINT_BYTES_MAX + Position::BYTES_MAX;
+    pub(crate) const BYTES_MAX: usize = 10 * VARINT_BYTES_MAX + Position::BYTES_MAX;
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         for revision in [self.revision, self.compacted, self.kept_from, self.next_kept_from] {
             put_signed(out, revision);
         }
         put_position(out, self.removed_to);
-        for number in [self.grace_ends_ms, self.oldest_ms, self.history_seconds, self.imported] {
+        for number in [
+            self.grace_ends_ms,
+            self.oldest_ms,
+            self.history_seconds,
+            self.imported,
+            self.resumed_ms,
+            self.spared_until_ms,
+        ] {
             put_varint(out, number);
         }
     }
@@ -167,6 +179,8 @@ impl Counters {
             oldest_ms: decoder.varint(WHAT)?,
             history_seconds: decoder.varint(WHAT)?,
             imported: decoder.varint(WHAT)?,
+            resumed_ms: decoder.varint(WHAT)?,
+            spared_until_ms: decoder.varint(WHAT)?,
         };
         decoder.end(WHAT)?;
         let Self { revision, compacted, kept_from, next_kept_from, .. } = counters;

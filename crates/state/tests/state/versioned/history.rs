@@ -1,6 +1,8 @@
 //! Long histories, and their removal.
 
-use raftmap_state::versioned::{GRACE_MS, Operation, Page, Position, Rejection, Request, Watcher};
+use raftmap_state::versioned::{
+    GRACE_MS, Operation, Page, Position, REVISION_BYTES_MAX, Rejection, Request, Watcher,
+};
 use raftmap_state::{Engine, StateError};
 
 use super::{CHANGES, Store, all, delete, keeping, key_value, nth_key, put, txn};
@@ -91,4 +93,23 @@ fn rows_stay_bounded_under_constant_rewriting() {
     assert!(counts.iter().all(|count| *count < 26 * KEYS * 4 / 3), "{counts:?}");
     store.finish_work();
     assert!(store.rows().len() < 4 * KEYS);
+}
+
+#[test]
+fn a_watcher_skips_a_revision_that_is_too_large_as_if_it_were_compacted() {
+    let mut store = Store::new();
+    let value = "v".repeat(REVISION_BYTES_MAX / 32);
+    for nth in 0..33 {
+        store.change([put(&format!("large/{nth}"), &value)]);
+    }
+    let small = store.change([put("small", "1")]);
+    let large = store.change([Operation::Delete(all())]);
+    let read = |watcher: &mut Watcher| watcher.read(&store.view(), i64::MAX, usize::MAX).unwrap();
+    let count = |page| if let Page::Events(events) = page { events.len() } else { panic!("{page:?}") };
+
+    let mut watcher = Watcher { previous: true, ..Watcher::new(all(), small) };
+    assert_eq!(watcher.read_if_small(&store.view(), i64::MAX, 1000).unwrap(), None);
+    assert_eq!((count(read(&mut watcher)), watcher.next), (1, large));
+    assert_eq!(read(&mut watcher), Page::Compacted(large + 1));
+    assert_eq!(count(read(&mut Watcher::new(all(), large))), 34, "without previous values, it is small");
 }

@@ -80,21 +80,43 @@ fn an_entry_ends_a_limited_number_of_leases() {
     assert_eq!(store.rows(), []);
 }
 
+/// Starts a new term, whose first command has this time.
+fn elect_at(store: &mut Store, time_ms: u64) {
+    store.server.append(Payload::Noop);
+    store.advance_to(time_ms);
+}
+
 #[test]
-fn clients_have_a_second_to_renew_after_an_election() {
+fn after_an_outage_each_lease_has_its_time_to_live_once() {
     let mut store = Store::new();
     store.advance_to(1_000);
     store.run(grant(1, 5)).unwrap();
     store.run(grant(2, 5)).unwrap();
-    store.server.append(Payload::Noop);
-    store.advance_to(60_000);
-    assert_eq!(store.server.machine.next_deadline_ms(), Some(61_000));
-    store.advance_to(60_999);
+    elect_at(&mut store, 60_000);
+    store.advance_to(61_000);
+    assert_eq!(store.server.machine.next_deadline_ms(), Some(65_000));
+    store.advance_to(64_999);
     assert_eq!(store.run(Request::Renew(2)), Ok(Outcome::Lease { ttl_seconds: 5 }));
     assert_eq!(store.view().leases().unwrap(), [1, 2]);
-    store.advance_to(61_000);
-    assert_eq!(store.view().leases().unwrap(), [2]);
-    assert_eq!(store.server.machine.next_deadline_ms(), Some(65_999));
+
+    elect_at(&mut store, 120_000);
+    store.advance_to(121_000);
+    assert_eq!(store.view().leases().unwrap(), [2], "lease 1 had its extension");
+    store.advance_to(125_000);
+    assert_eq!(store.view().leases().unwrap(), [0; 0]);
+}
+
+#[test]
+fn a_short_interruption_extends_leases_by_no_more_than_its_length() {
+    let mut store = Store::new();
+    store.run(grant(1, 11)).unwrap();
+    store.run(grant(2, 20)).unwrap();
+    store.advance_to(9_000);
+    elect_at(&mut store, 12_000);
+    for (time_ms, leases) in [(14_999, &[1, 2][..]), (15_000, &[2]), (20_000, &[])] {
+        store.advance_to(time_ms);
+        assert_eq!(store.view().leases().unwrap(), leases, "at {time_ms}");
+    }
 }
 
 #[test]

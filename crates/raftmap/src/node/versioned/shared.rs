@@ -1,0 +1,23 @@
+//! The state that all users of a node's versioned map share.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftmap_client::SessionSlot;
+
+use super::feed::Feed;
+use crate::api::Failure;
+
+pub(in crate::node) struct Versioned {
+    /// See [`crate::node::NodeConfig::etcd_history`]; 0: no limit.
+    pub(super) history_seconds: u64,
+    pub(super) session: SessionSlot<Failure>,
+    pub(in crate::node) feed: Arc<Feed>,
+}
+
+impl Versioned {
+    pub(in crate::node) fn new(history: Option<Duration>) -> Self {
+        let history_seconds = history.map_or(0, |history| history.as_secs().max(1));
+        Self { history_seconds, session: SessionSlot::default(), feed: Arc::default() }
+    }
+}

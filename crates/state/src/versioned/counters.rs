@@ -1,0 +1,115 @@
+//! The revision of the versioned map, and the limits of its history.
+
+use super::answer::Rejection;
+use super::version::Position;
+
+/// How long the rows of compacted revisions stay at least, in milliseconds of log time. A constant of the format.
+pub const GRACE_MS: u64 = 10_000;
+
+/// How far the revision jumps if a map continues another one, after a restore or an import. The other one may have
+/// gone on meanwhile, and no client may mistake a revision of it for one of this map.
+pub const REVISION_GAP: i64 = 1_000_000_000;
+
+/// The row of the counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Counters {
+    pub(crate) revision: i64,
+    /// New reads and watches must not start below this revision.
+    pub(crate) compacted: i64,
+    /// All changes from this revision on are stored, and the versions that they replaced.
+    pub(crate) kept_from: i64,
+    /// What `kept_from` becomes at `grace_ends_ms`.
+    pub(crate) next_kept_from: i64,
+    pub(crate) grace_ends_ms: u64,
+    /// The changes before this position are removed, except for versions that are still needed.
+    pub(crate) removed_to: Position,
+    /// The log time of the first revision after `compacted`, if there is one.
+    pub(crate) oldest_ms: u64,
+    /// See [`super::Write::history_seconds`].
+    pub(crate) history_seconds: u64,
+    /// The number of keys that were ever imported.
+    pub(crate) imported: u64,
+    /// The log time of the first command of the last term that began with leases.
+    pub(crate) resumed_ms: u64,
+    /// The log time up to which leases can be extended because of an interruption.
+    pub(crate) spared_until_ms: u64,
+}
+
+impl Default for Counters {
+    /// A map that was never used.
+    fn default() -> Self {
+        Self {
+            revision: 1,
+            compacted: 0,
+            kept_from: 0,
+            next_kept_from: 0,
+            grace_ends_ms: 0,
+            removed_to: Position::default(),
+            oldest_ms: 0,
+            history_seconds: 0,
+            imported: 0,
+            resumed_ms: 0,
+            spared_until_ms: 0,
+        }
+    }
+}
+
+impl Counters {
+    /// The first revision with changes that is above the compacted one. Revision 1 has no changes.
+    pub(super) fn oldest(&self) -> i64 {
+        self.compacted.max(1) + 1
+    }
+
+    pub(super) fn add_revision(&mut self, log_time_ms: u64) {
+        self.revision += 1;
+        if self.revision == self.oldest() {
+            self.oldest_ms = log_time_ms;
+        }
+    }
+
+    /// Jumps to a higher revision, and discards all history at once.
+    pub(crate) fn restart_at(&mut self, revision: i64) {
+        *self =
+            Self { revision, compacted: revision, kept_from: revision, next_kept_from: revision, ..*self };
+    }
+
+    pub(super) fn check_readable(&self, revision: i64) -> Result<(), Rejection> {
+        match revision {
+            _ if revision > self.revision => Err(Rejection::FutureRevision),
+            _ if revision < self.compacted => Err(Rejection::Compacted),
+            _ => Ok(()),
+        }
+    }
+
+    /// When a change of this log time has been kept long enough. Rounding up to whole seconds means at most one
+    /// compaction in each.
+    pub(super) fn ages_at_ms(&self, log_time_ms: u64) -> u64 {
+        (log_time_ms / 1000 + 1).saturating_add(self.history_seconds).saturating_mul(1000)
+    }
+
+    pub(super) fn compacts_at_ms(&self) -> Option<u64> {
+        (self.history_seconds > 0 && self.oldest() <= self.revision).then(|| self.ages_at_ms(self.oldest_ms))
+    }
+
+    pub(super) fn has_rows_to_remove(&self) -> bool {
+        self.removed_to.revision < self.kept_from
+    }
+
+    /// The log time from which there is history to trim; `None`: there is none.
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        let removal = self.has_rows_to_remove().then_some(0);
+        let grace = (self.kept_from < self.next_kept_from).then_some(self.grace_ends_ms);
+        [removal, grace, self.compacts_at_ms()].into_iter().flatten().min()
+    }
+
+    /// Ends the grace time if it is over, and starts the next one if more was compacted.
+    pub(super) fn advance_grace(&mut self, log_time_ms: u64) {
+        if self.grace_ends_ms <= log_time_ms {
+            self.kept_from = self.next_kept_from;
+        }
+        if self.kept_from == self.next_kept_from && self.kept_from < self.compacted {
+            (self.next_kept_from, self.grace_ends_ms) =
+                (self.compacted, log_time_ms.saturating_add(GRACE_MS));
+        }
+    }
+}
