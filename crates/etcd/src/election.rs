@@ -14,6 +14,7 @@ use raftmap_etcd_proto::v3electionpb::{
 
 use crate::call::{Call, MANY_KEYS};
 use crate::error::{Error, Status};
+use crate::lease;
 use crate::queue::{Queue, run_if, was_created};
 use crate::wire::key_value;
 
@@ -38,6 +39,7 @@ pub(crate) async fn proclaim(call: &Call, request: ProclaimRequest) -> Result<Pr
 /// Changes the value of a leader, and returns the revision.
 async fn publish(call: &Call, leader: &LeaderKey, value: Bytes) -> Result<i64, Error> {
     call.check(|rights| rights.check_write_keys(&Keys::One(leader.key.clone())))?;
+    lease::check_owner(call, leader.lease).await?;
     let put = Operation::Put(Put { key: leader.key.clone(), value: Some(value), lease: Some(leader.lease) });
     match run_if(call, was_created(&leader.key, leader.rev), put).await? {
         (revision, true) => Ok(revision),

@@ -13,7 +13,7 @@ use raftmap_etcd_proto::etcdserverpb::{
 };
 
 use crate::call::{Call, MANY_KEYS};
-use crate::error::Error;
+use crate::error::{self, Error};
 use crate::wire::Requests;
 
 /// Shorter times to live are raised to this, as etcd does. A lease must outlast an election.
@@ -30,6 +30,16 @@ fn check_any(rights: &MapRights, to_write: bool) -> Result<(), Failure> {
     Err(Failure::not_applied(Code::Denied, "this user has no such permission in the map etcd"))
 }
 
+/// Checks that the caller may write all keys of a lease; 0: none. This is needed to add a key, too, because a foreign key
+/// would keep the lease's owner from revoking it.
+pub(crate) async fn check_owner(call: &Call, id: i64) -> Result<(), Error> {
+    if id == 0 || call.check(MapRights::check_drop).is_ok() {
+        return Ok(());
+    }
+    let keys = call.read(&call.view(false).await?, MANY_KEYS, move |view| view.leased_keys(id)).await?;
+    call.check(|rights| keys.into_iter().try_for_each(|key| rights.check_write_keys(&Keys::One(key))))
+}
+
 pub(crate) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Error> {
     call.check(|rights| check_any(rights, true))?;
     let id = if request.id == 0 { fastrand::i64(1..) } else { request.id };
@@ -38,16 +48,12 @@ pub(crate) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<Lea
     Ok(LeaseGrantResponse { header: call.shared.header(revision).into(), id, ttl })
 }
 
-/// Needs the right to write all keys of the lease.
 pub(crate) async fn revoke(
     call: &Call,
     LeaseRevokeRequest { id }: LeaseRevokeRequest,
 ) -> Result<LeaseRevokeResponse, Error> {
     call.check(|rights| check_any(rights, true))?;
-    if call.check(MapRights::check_drop).is_err() {
-        let keys = call.read(&call.view(false).await?, MANY_KEYS, move |view| view.leased_keys(id)).await?;
-        call.check(|rights| keys.into_iter().try_for_each(|key| rights.check_write_keys(&Keys::One(key))))?;
-    }
+    check_owner(call, id).await?;
     let (revision, _) = call.write(Request::Revoke(id)).await?;
     Ok(LeaseRevokeResponse { header: call.shared.header(revision).into() })
 }
@@ -59,9 +65,15 @@ pub(crate) fn keep_alive(
 ) -> impl Stream<Item = Result<LeaseKeepAliveResponse, Error>> + Send {
     let renew = move |request: Result<LeaseKeepAliveRequest, Error>| {
         let call = Arc::clone(&call);
-        async move { renew(&call, request?.id).await }
+        // This stream is not polled while its client reads nothing, and a write that never ends would block the session
+        // that all writes of this server share.
+        tokio::spawn(async move { renew(&call, request?.id).await })
     };
-    requests.into_stream().map(renew).buffered(RENEWALS_MAX)
+    requests
+        .into_stream()
+        .map(renew)
+        .buffered(RENEWALS_MAX)
+        .map(|renewed| renewed.unwrap_or(Err(error::STOPPED)))
 }
 
 async fn renew(call: &Call, id: i64) -> Result<LeaseKeepAliveResponse, Error> {

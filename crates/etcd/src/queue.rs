@@ -13,7 +13,7 @@ use raftmap::state::{KeyRange, StateError};
 use raftmap_etcd_proto::etcdserverpb::LeaseGrantRequest;
 
 use crate::call::{Call, MANY_KEYS};
-use crate::error::{Error, Status};
+use crate::error::{self, Error, Status};
 use crate::lease;
 
 /// The time to live of the lease for a client that names none, as in etcd.
@@ -30,21 +30,35 @@ pub(crate) struct Turn {
     pub(crate) revision: i64,
 }
 
-/// Deletes a key on drop. Without that, a client that has stopped waiting would block the others.
+/// Deletes the key that a call has created, on drop. Without that, a client that has stopped waiting would block the
+/// others.
 struct Waiting {
     call: Arc<Call>,
-    key: Option<Bytes>,
+    key: Bytes,
+    /// The revision that created the key. `None`: it stays, because an earlier call may hold the lock with it, or this
+    /// one does.
+    created: Option<i64>,
+}
+
+impl Waiting {
+    /// Creates the key unless it exists.
+    async fn start(call: Arc<Call>, put: Put) -> Result<Self, Error> {
+        let key = put.key.clone();
+        let (revision, is_new) = run_if(&call, was_created(&key, 0), Operation::Put(put)).await?;
+        Ok(Self { call, key, created: is_new.then_some(revision) })
+    }
 }
 
 impl Drop for Waiting {
     fn drop(&mut self) {
-        let (Some(key), Ok(runtime)) = (self.key.take(), tokio::runtime::Handle::try_current()) else {
+        let (Some(revision), Ok(runtime)) = (self.created, tokio::runtime::Handle::try_current()) else {
             return;
         };
-        let call = Arc::clone(&self.call);
+        let (call, key) = (Arc::clone(&self.call), self.key.clone());
         // If this fails, the key ends with its lease.
-        runtime
-            .spawn(async move { call.write(Request::Txn(Txn::of(Operation::Delete(Keys::One(key))))).await });
+        runtime.spawn(async move {
+            run_if(&call, was_created(&key, revision), Operation::Delete(Keys::One(key))).await
+        });
     }
 }
 
@@ -105,17 +119,16 @@ impl Queue {
         let key =
             Bytes::from([&self.0.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
         call.check(|rights| rights.check_write_keys(&Keys::One(key.clone())))?;
-        let mut waiting = Waiting { call: Arc::clone(call), key: Some(key.clone()) };
-        let put = Operation::Put(Put { key: key.clone(), value: Some(value), lease: Some(lease) });
-        if let (_, false) = run_if(call, was_created(&key, 0), put).await? {
-            // An earlier call may hold the lock with this key. It must not lose it if this one fails.
-            waiting.key = None;
-        }
+        lease::check_owner(call, lease).await?;
+        let put = Put { key: key.clone(), value: Some(value), lease: Some(lease) };
+        // In a task, so that the key is also deleted if the client leaves during the put.
+        let mut waiting =
+            tokio::spawn(Waiting::start(Arc::clone(call), put)).await.unwrap_or(Err(error::STOPPED))?;
         let turn = tokio::select! {
             turn = self.wait_for_turn(call, &key) => turn?,
             error = call.interrupted() => return Err(error),
         };
-        waiting.key = None;
+        waiting.created = None;
         turn.ok_or(Error::new(Status::Unknown, expired))
     }
 

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use futures::{StreamExt, stream};
 use http::request::Parts;
 use http::{HeaderMap, Request, Response, header};
 use hyper::body::Incoming;
 use raftmap::api::{Code, Failure};
 use raftmap::front::{EtcdCall, HeldMemory, HttpCall, HttpService};
+use raftmap_etcd_proto::etcdserverpb::LeaseKeepAliveRequest;
 
 use crate::call::Call;
 use crate::error::{self, Error};
@@ -133,7 +135,7 @@ async fn run_other(method: Method, input: &mut Input, request: &Parts) -> Result
         Method::Watch => Reply::stream(call, watch::serve(Arc::clone(call), input.messages())),
         Method::LeaseGrant => format.reply(&lease::grant(call, input.message().await?).await?),
         Method::LeaseRevoke => format.reply(&lease::revoke(call, input.message().await?).await?),
-        Method::LeaseKeepAlive => Reply::stream(call, lease::keep_alive(Arc::clone(call), input.messages())),
+        Method::LeaseKeepAlive => keep_alive(call, input.messages()).await?,
         Method::LeaseTimeToLive => format.reply(&lease::time_to_live(call, input.message().await?).await?),
         Method::LeaseLeases => format.reply(&lease::list(call, input.message().await?).await?),
         Method::Lock => format.reply(&lock::lock(call, input.message().await?).await?),
@@ -153,4 +155,17 @@ async fn run_other(method: Method, input: &mut Input, request: &Parts) -> Result
         Method::Authenticate => format.reply(&auth::authenticate(call, input.message().await?)?),
         Method::HealthCheck => format.reply(&health::check(call, &input.message().await?)?),
     })
+}
+
+/// In JSON, the first renewal decides the HTTP status. Patroni takes a 200 without a time to live for a lost lease.
+async fn keep_alive(call: &Arc<Call>, requests: Requests<LeaseKeepAliveRequest>) -> Result<Reply, Error> {
+    let mut renewals = lease::keep_alive(Arc::clone(call), requests).boxed().fuse();
+    let first = match call.format {
+        Format::Grpc => None,
+        Format::Json => tokio::select! {
+            first = renewals.next() => first.transpose()?,
+            error = call.interrupted() => return Err(error),
+        },
+    };
+    Ok(Reply::stream(call, stream::iter(first.map(Ok)).chain(renewals)))
 }

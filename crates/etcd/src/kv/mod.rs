@@ -5,6 +5,8 @@ mod operation;
 mod reply;
 mod request;
 
+use std::collections::BTreeSet;
+
 use raftmap::ReadAndWrite;
 use raftmap::api::{Code, Consistency, Failure, ReadOptions};
 use raftmap::node::VersionedView;
@@ -17,15 +19,19 @@ use self::reply::ReplyBuilder;
 pub(crate) use self::request::keys_of;
 use crate::call::Call;
 use crate::error::Error;
+use crate::lease;
 use crate::wire::{Document, Reply};
 
 /// Runs an operation, and encodes its response.
 pub(crate) async fn run(call: &Call, operation: Operation) -> Result<Reply, Error> {
     operation.check_limits(call.shared.node.limits())?;
+    duplicates::check(&operation)?;
     call.check(|rights| operation.check_rights(rights))?;
-    let document =
-        if operation.is_read_only() { read(call, operation).await? } else { write(call, operation).await? };
-    document.into_reply(call).await
+    if operation.is_read_only() {
+        read(call, operation).await?.into_reply(call).await
+    } else {
+        write(call, operation).await
+    }
 }
 
 /// Runs an operation that changes nothing. It needs no log entry.
@@ -45,13 +51,20 @@ async fn read(call: &Call, operation: Operation) -> Result<Document, Error> {
 }
 
 /// Applies an operation, and then reads what its response includes.
-async fn write(call: &Call, operation: Operation) -> Result<Document, Error> {
+async fn write(call: &Call, operation: Operation) -> Result<Reply, Error> {
+    let mut leases = BTreeSet::new();
+    operation.add_leases(&mut leases);
+    for lease in leases {
+        Box::pin(lease::check_owner(call, lease)).await?;
+    }
     let answer = call.shared.write(Request::Txn(operation.to_txn()), call.node_call()).await?;
     let Outcome::Txn(outcome) = answer.result? else { unreachable!("a transaction has another result") };
     let (format, header) = (call.format, call.shared.header(answer.revision));
     let keys = operation.keys_read_by(&outcome);
     if keys == 0 {
-        return ReplyBuilder::new(format, None).build(&operation, &outcome, header).expect("nothing is read");
+        let document =
+            ReplyBuilder::new(format, None).build(&operation, &outcome, header).expect("nothing is read");
+        return document?.into_reply(call).await;
     }
     let read = async {
         let options = ReadOptions { consistency: Consistency::Stale, min_revision: answer.index };
@@ -63,7 +76,9 @@ async fn write(call: &Call, operation: Operation) -> Result<Document, Error> {
         let read = move |view: &VersionedView| {
             ReplyBuilder::new(format, Some(view)).build(&operation, &outcome, header)
         };
-        call.read(&view, keys, read).await?
+        let document = call.read(&view, keys, read).await??;
+        drop(view);
+        document.into_reply(call).await
     };
     // Any other error would tell the client that nothing was applied.
     Box::pin(read).await.map_err(|error: Error| {
@@ -77,6 +92,13 @@ async fn write(call: &Call, operation: Operation) -> Result<Document, Error> {
 /// nothing has to wait until their space is free.
 pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<CompactionResponse, Error> {
     call.check(MapRights::check_drop)?;
+    if request.revision == 0 {
+        // etcd accepts this until its first compaction.
+        let view = call.view(false).await?;
+        if view.compacted() == 0 {
+            return Ok(CompactionResponse { header: call.shared.header(view.revision()).into() });
+        }
+    }
     let (revision, _) = call.write(Request::Compact(request.revision)).await?;
     Ok(CompactionResponse { header: call.shared.header(revision).into() })
 }

@@ -1,5 +1,7 @@
 //! Operations on keys: what the versioned map must do for them, and what their responses include.
 
+use std::collections::BTreeSet;
+
 use raftmap::api::Failure;
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::versioned::{self, Compare, Keys, Put, Query, TxnOutcome};
@@ -7,6 +9,19 @@ use raftmap::users::MapRights;
 
 use crate::call::MANY_KEYS;
 use crate::error::{self, Error};
+
+/// Each range can have all keys, and the comparisons of a write delay all other writes. So a request can only have as
+/// many as etcd allows by default: 128 comparisons, and 128 operations in each branch.
+const RANGE_COMPARES_MAX: usize = 128;
+const RANGE_READS_MAX: usize = 256;
+
+/// The numbers of comparisons and operations in a request.
+#[derive(Default)]
+struct Parts {
+    all: usize,
+    range_compares: usize,
+    range_reads: usize,
+}
 
 /// A request, or a part of a transaction.
 #[derive(Debug)]
@@ -77,25 +92,44 @@ impl Operation {
 
     /// Checks the limits that the node does not check for a write: those of reads.
     pub(super) fn check_limits(&self, limits: &RequestLimits) -> Result<(), Error> {
-        if self.count_parts(limits)? > limits.operations_max {
-            Err(error::TOO_MANY_OPERATIONS)
-        } else {
-            Ok(())
+        let mut parts = Parts::default();
+        self.count_parts(limits, &mut parts)?;
+        if parts.all > limits.operations_max
+            || parts.range_compares > RANGE_COMPARES_MAX
+            || parts.range_reads > RANGE_READS_MAX
+        {
+            return Err(error::TOO_MANY_OPERATIONS);
         }
+        Ok(())
     }
 
-    /// Checks the keys that are read, and returns the number of comparisons and operations within this one.
-    fn count_parts(&self, limits: &RequestLimits) -> Result<usize, Error> {
+    /// Checks the keys that are read, and counts the comparisons and operations within this one.
+    fn count_parts(&self, limits: &RequestLimits, parts: &mut Parts) -> Result<(), Error> {
         match self {
-            Self::Range(range) => limits.check_keys(&range.query.keys)?,
+            Self::Range(range) => {
+                limits.check_keys(&range.query.keys)?;
+                parts.range_reads += usize::from(matches!(range.query.keys, Keys::Range(_)));
+            }
             Self::Put { .. } | Self::Delete { .. } => {}
             Self::Txn(txn) => {
-                txn.compares.iter().try_for_each(|compare| limits.check_keys(&compare.keys))?;
-                let add = |count, part: &Self| Ok(count + 1 + part.count_parts(limits)?);
-                return txn.operations().try_fold(txn.compares.len(), add);
+                for compare in &txn.compares {
+                    limits.check_keys(&compare.keys)?;
+                    parts.range_compares += usize::from(matches!(compare.keys, Keys::Range(_)));
+                }
+                parts.all += txn.compares.len() + txn.operations().count();
+                txn.operations().try_for_each(|operation| operation.count_parts(limits, parts))?;
             }
         }
-        Ok(0)
+        Ok(())
+    }
+
+    /// Adds the leases to which it may attach keys.
+    pub(super) fn add_leases(&self, leases: &mut BTreeSet<i64>) {
+        match self {
+            Self::Put { put, .. } => leases.extend(put.lease.filter(|lease| *lease != 0)),
+            Self::Range(_) | Self::Delete { .. } => {}
+            Self::Txn(txn) => txn.operations().for_each(|operation| operation.add_leases(leases)),
+        }
     }
 
     /// Checks that a user may run the operation, whichever branches are taken.

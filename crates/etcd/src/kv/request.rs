@@ -12,7 +12,6 @@ use raftmap_etcd_proto::etcdserverpb::{
     self as pb, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest,
 };
 
-use super::duplicates;
 use super::operation::{Operation, Range, Txn};
 use crate::error::{self, Error};
 use crate::wire::known;
@@ -75,9 +74,7 @@ impl Operation {
     }
 
     pub(crate) fn txn(request: TxnRequest) -> Result<Self, Error> {
-        let txn = txn(request)?;
-        duplicates::check(&txn)?;
-        Ok(Self::Txn(txn))
+        txn(request).map(Self::Txn)
     }
 }
 

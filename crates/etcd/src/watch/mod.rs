@@ -1,7 +1,7 @@
 //! Many watches on one stream.
 //!
 //! A watch has no queue: it is a revision, and reads its next changes when the client has room for them. So a slow
-//! client costs no memory, and loses nothing unless its changes are compacted.
+//! client costs little memory, and loses nothing unless its changes are compacted.
 
 mod events;
 mod start;
@@ -215,7 +215,11 @@ impl Watches {
     fn notify_idle_watches(&mut self) -> Result<(), Error> {
         let mut unfinished = Vec::new();
         for (id, (_, watch)) in &mut self.by_id {
-            if std::mem::replace(&mut watch.is_idle, true) && watch.notifies_progress {
+            // One that is behind would keep all others waiting until it has caught up.
+            if std::mem::replace(&mut watch.is_idle, true)
+                && watch.notifies_progress
+                && !watch.changes.is_behind()
+            {
                 unfinished.push(*id);
             }
         }

@@ -1,30 +1,68 @@
 //! The body of a response: one message, or a stream of them.
 
+use std::fmt::Write;
 use std::io;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
-use futures::stream::{self, BoxStream};
+use futures::stream::BoxStream;
 use futures::{Stream, StreamExt};
-use http::{HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use hyper::body::{Body, Frame, SizeHint};
-use raftmap::api::{Code, Failure};
-use raftmap::front::{EtcdCall, HeldMemory};
+use raftmap::front::HeldMemory;
+use serde_json::json;
 
-use super::{Format, Message, grpc_status, json_stream_error};
-use crate::call::Call;
+use super::format::{Format, Message};
 use crate::error::Error;
 
 /// Maximum size of the pieces that a connection receives. HTTP/2 buffers a whole piece as soon as the client's window
 /// has room for one byte. With small pieces, nearly all of what a slow client does not read stays here, where it is
 /// counted.
-const PIECE_BYTES_MAX: usize = 64 << 10;
+pub(super) const PIECE_BYTES_MAX: usize = 64 << 10;
 
-/// The most memory that is counted for one message of a stream. A revision can be larger than all memory for streams,
-/// and must still be sent.
-const COUNTED_BYTES_MAX: usize = 16 << 20;
+impl Format {
+    /// The response with this one message.
+    pub(crate) fn reply(self, message: &impl Message) -> Reply {
+        Reply::whole(self.encode(message))
+    }
+
+    /// The response for a call that has failed before its first message.
+    pub(crate) fn error_response(self, error: &Error) -> Response<ReplyBody> {
+        match self {
+            Self::Grpc => {
+                let mut response = ReplyBody::whole(StatusCode::OK, self.content_type(), Bytes::new());
+                response.headers_mut().extend(grpc_status(Some(error)));
+                response
+            }
+            Self::Json => {
+                // Written by hand, because a test of etcd expects this order of the fields.
+                let (text, code) = (json!(error.message), error.status as u8);
+                let body = format!(r#"{{"error":{text},"code":{code},"message":{text}}}"#);
+                ReplyBody::whole(error.status.in_http(), self.content_type(), body.into())
+            }
+        }
+    }
+}
+
+/// The headers that end a gRPC call.
+fn grpc_status(error: Option<&Error>) -> HeaderMap {
+    let mut headers = HeaderMap::with_capacity(2);
+    let Some(error) = error else {
+        headers.insert("grpc-status", HeaderValue::from_static("0"));
+        return headers;
+    };
+    let mut message = String::new();
+    for byte in error.message.bytes() {
+        match byte {
+            b' '..=b'~' if byte != b'%' => message.push(byte.into()),
+            _ => write!(message, "%{byte:02X}").expect("a string takes any text"),
+        }
+    }
+    headers.insert("grpc-status", u16::from(error.status as u8).into());
+    headers.insert("grpc-message", message.try_into().expect("the text is printable"));
+    headers
+}
 
 /// The encoded response to a call.
 pub(crate) struct Reply {
@@ -39,43 +77,12 @@ impl Reply {
         Self { bytes: bytes.len(), first: bytes, rest: None }
     }
 
-    /// One message whose pieces are produced while they are sent.
+    /// A response whose pieces are produced while they are sent.
     pub(super) fn in_pieces(
         pieces: impl Stream<Item = Result<Bytes, Error>> + Send + 'static,
         held_bytes: usize,
     ) -> Self {
         Self { first: Bytes::new(), rest: Some(pieces.boxed()), bytes: held_bytes }
-    }
-
-    /// A stream of messages. The next one is produced when the client has room for it. The stream ends after an error,
-    /// and when the call is [interrupted](Call::interrupted).
-    pub(crate) fn stream<M: Message>(
-        call: &Arc<Call>,
-        messages: impl Stream<Item = Result<M, Error>> + Send + 'static,
-    ) -> Self {
-        let state =
-            (Arc::clone(call), messages.boxed(), Box::pin(call.interrupted()), call.http.stream_memory());
-        let pieces = stream::unfold(Some(state), |state| async {
-            let (call, mut messages, mut interrupted, memory) = state?;
-            let next = tokio::select! {
-                biased;
-                error = &mut interrupted => Some(Err(error)),
-                next = next_message(&call, &mut messages, &memory) => next.transpose(),
-            };
-            match next? {
-                Ok(bytes) => Some((Ok(bytes), Some((call, messages, interrupted, memory)))),
-                Err(error) => {
-                    if let Some(failure) = &error.failure {
-                        call.http.record(EtcdCall::Wait, "etcd stream", Some(failure));
-                    }
-                    Some((
-                        if call.format == Format::Json { Ok(json_stream_error(&error)) } else { Err(error) },
-                        None,
-                    ))
-                }
-            }
-        });
-        Self::in_pieces(pieces, 0)
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -89,22 +96,6 @@ impl Reply {
             ReplyBody { unsent: first, rest, needs_status: format == Format::Grpc, _memory: Some(memory) };
         with_content_type(body, format.content_type())
     }
-}
-
-async fn next_message<M: Message>(
-    call: &Call,
-    messages: &mut BoxStream<'static, Result<M, Error>>,
-    memory: &HeldMemory,
-) -> Result<Option<Bytes>, Error> {
-    // The previous message was sent.
-    memory.hold(0)?;
-    let Some(message) = messages.next().await.transpose()? else { return Ok(None) };
-    let bytes = call.format.encode_in_stream(&message);
-    drop(message);
-    let held = memory.hold_within(bytes.len().min(COUNTED_BYTES_MAX), call.shared.stall_timeout).await;
-    // Clients resume their watches after a timeout, but not after "too many requests".
-    held.map_err(|failure| Failure { code: Code::Deadline, ..failure })?;
-    Ok(Some(bytes))
 }
 
 /// The body of a response while it is being sent.

@@ -14,8 +14,9 @@ use raftmap::state::DiskEngine;
 use raftmap::state::versioned::Selection;
 use tokio::sync::mpsc;
 
+use super::body::Reply;
+use super::format::{Field, Format, Message, PREFIX_BYTES, put_prefix};
 use super::rows::{FirstPass, LongRows, put_message, put_tag};
-use super::{Field, Format, Message, PREFIX_BYTES, Reply, put_prefix};
 use crate::call::Call;
 use crate::error::{self, Error};
 

@@ -11,7 +11,7 @@ use raftmap::front::HeldMemory;
 use raftmap::state::validate::KEY_BYTES_CEILING;
 use serde::de::IgnoredAny;
 
-use super::{Format, Message, PREFIX_BYTES};
+use super::format::{Format, Message, PREFIX_BYTES};
 use crate::call::Call;
 use crate::error::{self, Error};
 

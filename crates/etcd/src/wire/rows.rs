@@ -5,7 +5,7 @@ use raftmap::node::VersionedView;
 use raftmap::state::versioned::{KeyValue, Rows, Selection};
 use raftmap::state::{DiskEngine, StateError};
 
-use super::{Field, Format, Message, key_value, put_json};
+use super::format::{Field, Format, Message, key_value, put_json};
 use crate::error::{self, Error};
 
 /// About how many bytes the second pass reads at once.

@@ -120,4 +120,9 @@ async fn members_and_health_follow_the_cluster() {
     assert!(until("the health check to fail", unhealthy).await.1.contains(r#""health":"false""#));
     assert_eq!(etcd.http("GET /health?serializable=true", "", "").await.0, 200);
     assert!(lists_all().await.is_some(), "clients are to try the others again");
+    assert_eq!(
+        post(&etcd, "/v3/lease/keepalive", r#"{"ID": 7}"#).await.0,
+        503,
+        "200 would mean a lost lease"
+    );
 }

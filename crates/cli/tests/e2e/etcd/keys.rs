@@ -168,3 +168,23 @@ async fn long_responses_are_complete_and_take_little_memory() {
     assert_eq!((status, page["kvs"].as_array().unwrap().len()), (200, 20));
     assert_eq!((&page["more"], &page["count"]), (&true.into(), &"640".into()));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_transaction_has_only_as_many_ranges_as_in_etcd() {
+    const TOO_MANY: &str = "etcdserver: too many operations in txn request";
+    let (_world, etcd) = one_server(&[]).await;
+    let compare = Compare { key: bytes("k/"), range_end: end_of("k/"), ..Compare::default() };
+    let with = |compares, reads| TxnRequest {
+        compare: vec![compare.clone(); compares],
+        ..txn(vec![Request::RequestRange(prefix("k/")); reads])
+    };
+    assert_eq!(etcd.kv().txn(with(128, 256)).await.unwrap().into_owned().responses.len(), 256);
+    assert_eq!(error_of(etcd.kv().txn(with(129, 0)).await), TOO_MANY);
+    assert_eq!(error_of(etcd.kv().txn(with(0, 257)).await), TOO_MANY);
+
+    let puts = txn((0..400).map(|nth| Request::RequestPut(put(&format!("k/{nth}"), ""))));
+    let delete = DeleteRangeRequest { key: bytes("k/"), range_end: end_of("k/"), prev_kv: false };
+    let deletes = txn(vec![Request::RequestDeleteRange(delete); 400]);
+    assert_eq!(error_of(etcd.all([puts, deletes].map(Request::RequestTxn)).await), TOO_MANY);
+    etcd.compact(0).await;
+}

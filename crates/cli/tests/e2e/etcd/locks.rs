@@ -99,3 +99,17 @@ async fn observers_see_each_leader_and_each_of_its_values() {
     assert_eq!(etcd.elections().leader(name).await.unwrap().into_owned().kv.key, second.key);
     assert_eq!(error_of(etcd.elections().proclaim(proclaim).await), "election: not leader");
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_failed_campaign_does_not_end_the_leadership_of_its_lease() {
+    let (_world, etcd) = one_server(&[]).await;
+    let campaign = CampaignRequest { name: bytes("e"), lease: etcd.grant(600).await, value: bytes("ann") };
+    etcd.elections().campaign(campaign.clone()).await.unwrap();
+    let too_large = CampaignRequest { value: vec![0; (4 << 20) - 1].into(), ..campaign };
+    assert_eq!(error_of(etcd.elections().campaign(too_large).await), "etcdserver: request is too large");
+    // A deletion would start in the background, before these writes.
+    for _ in 0..3 {
+        etcd.put("other", "1").await;
+    }
+    assert_eq!(etcd.range(prefix("e/")).await.count, 1);
+}

@@ -6,6 +6,7 @@ mod gateway;
 mod keys;
 mod locks;
 mod rights;
+mod stalls;
 mod watches;
 
 const ARGUMENTS: [&str; 2] = ["--etcd-listen", "127.0.0.1:0"];

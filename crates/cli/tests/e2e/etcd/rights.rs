@@ -85,8 +85,10 @@ async fn a_user_reaches_only_the_prefixes_of_its_roles_for_etcd() {
         error_of(shop.leases().lease_revoke(LeaseRevokeRequest { id }).await),
         error_of(shop.leases().lease_time_to_live(LeaseTimeToLiveRequest { id, keys: true }).await),
         error_of(shop.locks().lock(LockRequest { name: bytes("prices"), lease: id }).await),
+        error_of(shop.locks().lock(LockRequest { name: bytes("shop/lock"), lease: id }).await),
+        error_of(shop.kv().put(PutRequest { lease: id, ..put("shop/1", "1") }).await),
     ];
-    assert_eq!(errors, [DENIED; 9]);
+    assert_eq!(errors, [DENIED; 11]);
     shop.kv().delete_range(delete("shop/")).await.unwrap();
     let token = format!("authorization: {}\r\n", tokens[0].secret_text());
     assert_eq!(anonymous.http("POST /v3/kv/range", &token, r#"{"key": "c2hvcC8x"}"#).await.0, 200);

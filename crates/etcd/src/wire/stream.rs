@@ -1,0 +1,108 @@
+//! Sends a stream of messages, and limits the memory that clients hold by not reading them.
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use futures::{Stream, StreamExt, stream};
+use raftmap::api::{Code, Failure};
+use raftmap::front::EtcdCall;
+use serde_json::json;
+use tokio::sync::mpsc::{self, Permit, Sender};
+
+use super::body::{PIECE_BYTES_MAX, Reply};
+use super::format::{Format, Message};
+use crate::call::Call;
+use crate::error::{self, Error};
+
+/// Messages up to this size are not counted. So lease renewals and small events never wait for other clients.
+const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
+
+/// The most memory that is counted for one message. A revision can be larger than all memory for streams, and must still
+/// be sent.
+const COUNTED_BYTES_MAX: usize = 16 << 20;
+
+impl Reply {
+    /// A stream of messages. The next one is produced when the client has room for it. The stream ends after an error,
+    /// and when the call is [interrupted](Call::interrupted).
+    pub(crate) fn stream<M: Message>(
+        call: &Arc<Call>,
+        messages: impl Stream<Item = Result<M, Error>> + Send + 'static,
+    ) -> Self {
+        let (call, format, (sender, pieces)) = (Arc::clone(call), call.format, mpsc::channel(1));
+        // A task, because the body is not polled while the client reads nothing.
+        let producer = tokio::spawn(async move {
+            let ended = tokio::select! {
+                biased;
+                () = sender.closed() => Ok(()),
+                error = call.interrupted() => Err(error),
+                ended = send_all(&call, messages, &sender) => ended,
+            };
+            ended.map_err(|error| end_with(&call, error))
+        });
+        let pieces = stream::unfold(Some((pieces, producer)), move |state| async move {
+            let (mut pieces, producer) = state?;
+            if let Some(piece) = pieces.recv().await {
+                return Some((Ok(piece), Some((pieces, producer))));
+            }
+            let error = producer.await.unwrap_or(Err(error::STOPPED)).err()?;
+            Some((if format == Format::Json { Ok(json_error(&error)) } else { Err(error) }, None))
+        });
+        Self::in_pieces(pieces, 0)
+    }
+}
+
+async fn send_all<M: Message>(
+    call: &Call,
+    messages: impl Stream<Item = Result<M, Error>>,
+    sender: &Sender<Bytes>,
+) -> Result<(), Error> {
+    let (mut messages, memory) = (pin!(messages), call.http.stream_memory());
+    while let Ok(mut room) = sender.reserve().await {
+        let Some(message) = messages.next().await.transpose()? else { break };
+        let bytes = call.format.encode_in_stream(&message);
+        drop(message);
+        if bytes.len() <= UNCOUNTED_BYTES_MAX {
+            room.send(bytes);
+            continue;
+        }
+        memory.hold_within(bytes.len().min(COUNTED_BYTES_MAX), call.shared.stall_timeout).await?;
+        // A client of the gateway may take each piece for a whole message.
+        let piece_bytes = if call.format == Format::Json { bytes.len() } else { PIECE_BYTES_MAX };
+        for piece in bytes.chunks(piece_bytes) {
+            // A slice would keep the whole message in memory after the stream has ended.
+            room.send(Bytes::copy_from_slice(piece));
+            room = room_in_time(call, sender).await?;
+        }
+        memory.hold(0)?;
+    }
+    Ok(())
+}
+
+/// Waits until the connection has taken the last piece.
+async fn room_in_time<'a>(call: &Call, sender: &'a Sender<Bytes>) -> Result<Permit<'a, Bytes>, Failure> {
+    let room = tokio::time::timeout(call.shared.stall_timeout, sender.reserve()).await;
+    room.ok()
+        .and_then(Result::ok)
+        .ok_or_else(|| Failure::unknown(Code::Deadline, "the client does not read its stream"))
+}
+
+/// Records why a stream ends, and returns the error for its client.
+fn end_with(call: &Call, error: Error) -> Error {
+    let Some(failure) = &error.failure else { return error };
+    call.http.record(EtcdCall::Wait, "etcd stream", Some(failure));
+    // Clients resume their watches after a timeout, but not after "too many requests".
+    if failure.code == Code::Overloaded { error::TIMED_OUT } else { error }
+}
+
+/// The last line of a JSON stream that fails.
+fn json_error(error: &Error) -> Bytes {
+    let status = error.status.in_http();
+    let error = json!({
+        "grpc_code": error.status as u8,
+        "http_code": status.as_u16(),
+        "message": error.message,
+        "http_status": status.canonical_reason(),
+    });
+    format!("{}\n", json!({ "error": error })).into()
+}
