@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, VecDeque};
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
 use raftmap_state::versioned::{Answer, GRACE_MS, Outcome, Position, Rejection};
 use raftmap_state::{
-    Answer as AnyAnswer, Body, Command, Engine, MemoryEngine, Refusal, SessionId, Snapshot, StateMachine,
-    TimeOffset, Write, WriteRequest,
+    Answer as AnyAnswer, Body, Command, Engine, LEVEL_OF_RENEWALS, MemoryEngine, Refusal, SessionId,
+    Snapshot, StateMachine, TimeOffset, Write, WriteRequest,
 };
 
 use super::model::{Lease, Model};
@@ -52,6 +52,8 @@ pub(crate) struct Ledger {
     term: Term,
     /// The log time of the first command of the term.
     term_start_ms: Option<u64>,
+    /// Whether the term began at a feature level that pauses expiry.
+    has_pause: bool,
     /// The last log time at which leases could expire.
     unpaused_ms: u64,
     /// When the last term with leases started, and the log time up to which interruptions extend leases.
@@ -74,6 +76,7 @@ impl Ledger {
             recent_compactions: VecDeque::new(),
             term: Term(0),
             term_start_ms: None,
+            has_pause: false,
             unpaused_ms: 0,
             spared_ms: (0, 0),
             offset: TimeOffset(0),
@@ -86,10 +89,10 @@ impl Ledger {
 
     /// Applies the next committed entry.
     pub(crate) fn commit(&mut self, entry: &Entry) -> Checked {
-        let result = self.machine.apply(std::slice::from_ref(entry))?.remove(0).result;
         if std::mem::replace(&mut self.term, entry.term) != entry.term {
-            self.term_start_ms = None;
+            (self.term_start_ms, self.has_pause) = (None, self.machine.level() >= LEVEL_OF_RENEWALS);
         }
+        let result = self.machine.apply(std::slice::from_ref(entry))?.remove(0).result;
         if let Payload::Command(bytes) = &entry.payload {
             let decoded = Command::decode(bytes.clone()).map_err(|error| Violation(error.to_string()))?;
             self.command(entry.index, decoded.command, &result)?;
@@ -153,8 +156,8 @@ impl Ledger {
 
     /// Extends or ends all overdue leases. Clients have too few keys to reach the limit of one entry.
     fn expire_leases(&mut self) {
-        let is_paused =
-            self.term_start_ms.is_none_or(|start_ms| self.model.log_time_ms < start_ms + EXPIRY_PAUSE_MS);
+        let is_paused = self.has_pause
+            && self.term_start_ms.is_none_or(|start_ms| self.model.log_time_ms < start_ms + EXPIRY_PAUSE_MS);
         if !is_paused {
             self.unpaused_ms = self.model.log_time_ms;
         } else if let Some(start_ms) = self.term_start_ms.filter(|_| !self.model.leases.is_empty()) {
