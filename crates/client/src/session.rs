@@ -213,7 +213,7 @@ mod tests {
         Ok(OpenSessionResponse { session_id: 7, max_in_flight: 3, ..OpenSessionResponse::default() })
     }
 
-    async fn assert_full(slot: &SessionSlot) {
+    async fn assert_full(slot: &SessionSlot<Failed>) {
         let waiting = tokio::time::timeout(Duration::from_secs(5), slot.sequence(opened));
         assert!(waiting.await.is_err(), "a sequence number beyond the limit was issued");
     }
