@@ -348,7 +348,9 @@ impl World {
             }
             last_indexes.push((raft.applied, raft.last.index, raft.durable));
         }
-        if let Some(id) = members.iter().find(|id| self.servers[id].has_corrupted_row()) {
+        if let Some(id) =
+            members.iter().find(|id| self.servers[id].has_corrupted_row() && self.can_scan(**id))
+        {
             return Some(format!("no scan has found the corrupted row of server {id}"));
         }
         let states: Vec<_> = self.states(&members).collect();
@@ -382,6 +384,9 @@ impl World {
         let mut digests = Vec::new();
         for server in self.servers.values().filter(|server| members.contains(&server.id)) {
             let Some(running) = &server.running else { continue };
+            if server.has_corrupted_row() && !self.can_scan(server.id) {
+                continue;
+            }
             let failed = |error: &dyn std::fmt::Display| {
                 Violation(format!("cannot read the state of server {}: {error}", server.id))
             };

@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
 use raftmap_replica::{Event, PeerBatch, PeerMessage, StateDigest, StateHealth};
-use raftmap_state::{Body, Command, Engine, Snapshot, Write, WriteRequest};
+use raftmap_state::{Body, Command, Engine, LEVEL_OF_SCANS, Snapshot, Write, WriteRequest};
 
 use crate::events::SimEvent;
 use crate::oracle::{Checked, broken};
@@ -77,6 +77,15 @@ impl World {
     /// Whether a scan has reported the corrupted row to the others, even if the row was overwritten later.
     pub(crate) fn has_scanned_corruption(&self, id: NodeId) -> bool {
         self.servers[&id].corrupted_row.as_ref().is_some_and(|corrupted_row| corrupted_row.scanned)
+    }
+
+    /// Whether a server's feature level has scans. It cannot rise while a member has exited for good, and then nothing
+    /// finds a corrupted row.
+    pub(crate) fn can_scan(&self, id: NodeId) -> bool {
+        self.servers[&id]
+            .running
+            .as_ref()
+            .is_some_and(|running| running.worker.view().level >= LEVEL_OF_SCANS)
     }
 
     /// Runs the scan that the state machine has requested. Sometimes skips it, like a server whose previous scan is
