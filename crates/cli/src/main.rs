@@ -41,6 +41,7 @@ mod del;
 mod demo;
 mod dev;
 mod encoding;
+mod etcd;
 mod exit;
 mod explain;
 mod export;

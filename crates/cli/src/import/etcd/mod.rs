@@ -3,11 +3,8 @@
 //! The keys are first copied to temporary files, at one revision. So nothing is written if the source fails, and a slow
 //! cluster does not give the source more time to compact that revision.
 
-mod access;
-mod connection;
 mod copy;
 mod parts;
-mod source;
 mod target;
 
 use std::io;
@@ -17,14 +14,14 @@ use connectrpc::ConnectError;
 use raftmap_client::Client;
 use serde_json::json;
 
-use self::access::Access;
 use self::copy::KeyCopy;
 use self::parts::Parts;
-use self::source::{Cursor, Leases, Snapshot, Source};
 use self::target::Target;
 use super::features;
 use super::progress::progress_bar;
 use crate::connect::ConnectArgs;
+use crate::etcd::access::Access;
+use crate::etcd::source::{self, Cursor, Leases, Snapshot, Source};
 use crate::exit::Failure;
 use crate::output::{self, counted};
 
@@ -42,7 +39,7 @@ pub(super) fn run(address: &str, connect: &ConnectArgs, as_json: bool) -> Result
     connect.refuse_map().map_err(|_| {
         Failure::Usage("--from-etcd always imports into the map etcd: remove --map".to_owned())
     })?;
-    let access = Access::from_environment(address)?;
+    let access = Access::from_environment("--from-etcd", address)?;
     let unreadable =
         |error| Failure::Failed(format!("{}\nNothing was written.", source::explain(&access, &error)));
     let began = Instant::now();

@@ -24,15 +24,15 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 /// A larger response fails with [`ErrorCode::ResourceExhausted`]. The list of a million leases fits.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
 
-/// The clients of the services that an import needs.
-pub(super) struct Connection {
-    pub(super) kv: KvClient<Transport>,
-    pub(super) lease: LeaseClient<Transport>,
+/// The clients of the services that imports and exports need.
+pub(crate) struct Connection {
+    pub(crate) kv: KvClient<Transport>,
+    pub(crate) lease: LeaseClient<Transport>,
 }
 
 impl Connection {
     /// Connects and logs in. If the server cannot be reached, the code is [`ErrorCode::Unavailable`].
-    pub(super) async fn open(access: &Access) -> Result<Self, ConnectError> {
+    pub(crate) async fn open(access: &Access) -> Result<Self, ConnectError> {
         let transport = tokio::time::timeout(CONNECT_TIMEOUT, Transport::connect(access))
             .await
             .map_err(|_| {
@@ -69,7 +69,7 @@ async fn log_in(auth: AuthClient<Transport>, user: &User) -> Result<Option<Heade
 
 /// An HTTP/2 connection. It sends no pings, because etcd closes connections with frequent ones.
 #[derive(Clone)]
-pub(super) struct Transport(SendRequest<ClientBody>);
+pub(crate) struct Transport(SendRequest<ClientBody>);
 
 impl Transport {
     async fn connect(Access { address, tls, .. }: &Access) -> Result<Self, Box<dyn Error + Send + Sync>> {

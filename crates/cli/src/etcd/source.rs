@@ -30,23 +30,23 @@ const ATTEMPTS: u32 = 6;
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 
 /// The granted time to live of each lease, in seconds.
-pub(super) type Leases = BTreeMap<i64, u64>;
+pub(crate) type Leases = BTreeMap<i64, u64>;
 
 /// A running etcd.
-pub(super) struct Source<'a> {
+pub(crate) struct Source<'a> {
     access: &'a Access,
     connection: Connection,
 }
 
 /// The state of the source at one revision.
 #[derive(Clone, Copy)]
-pub(super) struct Snapshot {
-    pub(super) revision: i64,
-    pub(super) keys: u64,
+pub(crate) struct Snapshot {
+    pub(crate) revision: i64,
+    pub(crate) keys: u64,
 }
 
 /// The position of a read of all keys.
-pub(super) struct Cursor {
+pub(crate) struct Cursor {
     revision: i64,
     /// `None` after the last page.
     start: Option<Bytes>,
@@ -54,25 +54,25 @@ pub(super) struct Cursor {
 }
 
 impl Cursor {
-    pub(super) fn new(revision: i64) -> Self {
+    pub(crate) fn new(revision: i64) -> Self {
         Self { revision, start: Some(ALL_KEYS), limit: 1 }
     }
 }
 
 impl<'a> Source<'a> {
     /// Connects, and returns the current state. There are no retries, so that a wrong setting fails at once.
-    pub(super) async fn open(access: &'a Access) -> Result<(Self, Snapshot), ConnectError> {
+    pub(crate) async fn open(access: &'a Access) -> Result<(Self, Snapshot), ConnectError> {
         let connection = Connection::open(access).await?;
         let snapshot = snapshot(&connection).await?;
         Ok((Self { access, connection }, snapshot))
     }
 
-    pub(super) async fn revision(&mut self) -> Result<i64, ConnectError> {
+    pub(crate) async fn revision(&mut self) -> Result<i64, ConnectError> {
         Ok(self.call(snapshot).await?.revision)
     }
 
     /// The next keys, in order; `None` after the last.
-    pub(super) async fn page(&mut self, cursor: &mut Cursor) -> Result<Option<Vec<KeyValue>>, ConnectError> {
+    pub(crate) async fn page(&mut self, cursor: &mut Cursor) -> Result<Option<Vec<KeyValue>>, ConnectError> {
         let Some(start) = cursor.start.clone() else { return Ok(None) };
         let page = loop {
             let request = RangeRequest {
@@ -97,7 +97,7 @@ impl<'a> Source<'a> {
     }
 
     /// All leases that have not expired. `used` are those of keys, which a lagging member may not list yet.
-    pub(super) async fn leases(&mut self, used: &BTreeSet<i64>) -> Result<Leases, ConnectError> {
+    pub(crate) async fn leases(&mut self, used: &BTreeSet<i64>) -> Result<Leases, ConnectError> {
         let listed = self.call(async |etcd| etcd.lease.lease_leases(LeaseLeasesRequest {}).await).await?;
         let listed: BTreeSet<i64> = listed.into_owned().leases.iter().map(|lease| lease.id).collect();
         let ids: Vec<i64> = listed.union(used).copied().collect();
@@ -160,7 +160,7 @@ fn is_temporary(error: &ConnectError) -> bool {
 }
 
 /// Why the source could not be read, and the next step.
-pub(super) fn explain(access: &Access, error: &ConnectError) -> String {
+pub(crate) fn explain(access: &Access, error: &ConnectError) -> String {
     let text = with_causes(error);
     let reason = text.strip_prefix(&format!("{}: ", error.code.as_str())).unwrap_or(&text);
     let has = |parts: &[&str]| parts.iter().any(|part| reason.contains(part));

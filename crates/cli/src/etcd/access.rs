@@ -20,35 +20,34 @@ const PASSWORD: &str = "ETCDCTL_PASSWORD";
 const DEFAULT_PORT: u16 = 2379;
 
 /// How to connect to an etcd server.
-pub(super) struct Access {
-    pub(super) address: Address,
-    pub(super) tls: Option<Arc<ClientConfig>>,
-    pub(super) user: Option<User>,
+pub(crate) struct Access {
+    pub(crate) address: Address,
+    pub(crate) tls: Option<Arc<ClientConfig>>,
+    pub(crate) user: Option<User>,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Address {
+pub(crate) struct Address {
     /// Without the brackets of an IPv6 address.
-    pub(super) host: String,
-    pub(super) port: u16,
+    pub(crate) host: String,
+    pub(crate) port: u16,
     /// The base of all calls. Its scheme says whether to use TLS.
-    pub(super) uri: Uri,
+    pub(crate) uri: Uri,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct User {
-    pub(super) name: String,
-    pub(super) password: String,
+pub(crate) struct User {
+    pub(crate) name: String,
+    pub(crate) password: String,
 }
 
 impl Access {
-    pub(super) fn from_environment(address: &str) -> Result<Self, Failure> {
+    /// `flag` is the name of the flag that gave `address`.
+    pub(crate) fn from_environment(flag: &str, address: &str) -> Result<Self, Failure> {
         let has_certificates = variable(CA).is_some() || variable(CERTIFICATE).is_some();
         // The address may contain a password, so the message does not repeat it.
         let address = Address::parse(address, has_certificates).map_err(|reason| {
-            Failure::Usage(format!(
-                "--from-etcd needs one HOST:PORT, or an http:// or https:// URL: {reason}"
-            ))
+            Failure::Usage(format!("{flag} needs one HOST:PORT, or an http:// or https:// URL: {reason}"))
         })?;
         let tls = (address.uri.scheme_str() == Some("https")).then(tls_config).transpose()?;
         let user = variable(USER).map(|user| User::parse(&user, variable(PASSWORD))).transpose()?;
