@@ -234,15 +234,20 @@ impl ConnectArgs {
     }
 }
 
-/// If a credential option is on the command line, the environment variables of the options listed with it are ignored,
+/// The IDs of all options in [`ConnectArgs`].
+pub(crate) const CLUSTER_OPTIONS: [&str; 10] =
+    ["endpoints", "certs", "name", "ca", "cert", "tls_key", "token_file", "insecure", "map", "timeout_ms"];
+
+/// If one of these options is on the command line, the environment variables of the options listed with it are ignored,
 /// like its own variable.
-const OVERRIDES: [(&str, &[&str]); 6] = [
+const OVERRIDES: [(&str, &[&str]); 7] = [
     ("certs", &["ca", "cert", "tls_key", "insecure"]),
     ("name", &["cert", "tls_key", "insecure"]),
     ("ca", &["insecure"]),
     ("cert", &["insecure"]),
     ("tls_key", &["insecure"]),
     ("token_file", &["insecure"]),
+    ("for_etcd", &CLUSTER_OPTIONS),
 ];
 
 /// Removes the environment variables that the command line overrides. For example, `--as NAME` selects that certificate

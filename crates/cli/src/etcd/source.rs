@@ -167,10 +167,10 @@ pub(crate) fn explain(access: &Access, error: &ConnectError) -> String {
     let next_step = match error.code {
         ErrorCode::OutOfRange if has(&["compacted"]) => {
             "etcd was compacted during the copy. Stop its writers and whatever compacts it (the Kubernetes API server, \
-             --auto-compaction-retention), and run the import again."
+             --auto-compaction-retention), and run the command again."
         }
         _ if has(&["ProtocolVersion", "ServerTlsVersionIsDisabledByOurConfig"]) => {
-            "raftmap needs TLS 1.3. Upgrade etcd or remove its --tls-max-version, or import from an http:// \
+            "raftmap needs TLS 1.3. Upgrade etcd or remove its --tls-max-version, or use an http:// \
              address that you add to its --listen-client-urls on the loopback interface."
         }
         _ if has(&["invalid peer certificate"]) => {

@@ -8,6 +8,7 @@ mod cron;
 mod demo;
 mod etcd;
 mod etcd_client;
+mod etcd_export;
 mod export;
 mod features;
 mod formats;

@@ -1,5 +1,7 @@
 //! `raftmap export`.
 
+mod etcd;
+
 use std::io::{IsTerminal, stderr};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
@@ -11,7 +13,7 @@ use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
 use serde_json::{Map, Value, json};
 
-use super::connect::ConnectArgs;
+use super::connect::{CLUSTER_OPTIONS, ConnectArgs};
 use super::encoding::Encoding;
 use super::exit::{self, Failure};
 use super::import::lines::Format;
@@ -27,7 +29,10 @@ Examples:
   Only keys that start with user:, compressed:
     raftmap export user: | gzip > users.jsonl.gz
   A range of keys, for a spreadsheet:
-    raftmap export --start price:a --end price:n --out prices.csv";
+    raftmap export --start price:a --end price:n --out prices.csv
+  The map etcd, for a move to etcd:
+    raftmap export --for-etcd 127.0.0.1:2379 --out snapshot.db
+    etcdutl snapshot restore snapshot.db --data-dir /var/lib/etcd";
 
 /// Export the entries of a key range, all at one revision, for `raftmap import`
 ///
@@ -42,11 +47,26 @@ Examples:
 /// A file is written as FILE.partial, readable only by its owner, and renamed when it is complete and synced to disk. If the server
 /// fails, the export starts again with another one. On standard output this is not possible: the output is complete only if the exit
 /// code is 0.
+///
+/// --for-etcd writes the file that `etcdctl snapshot save` would. Keys keep their revisions, versions and leases; earlier values, users and
+/// roles are not exported. The keys are first copied to a temporary file (in $TMPDIR). Stop the writers first: standard error says if
+/// changes are missing.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Export {
     #[command(flatten)]
     range: RangeArgs,
+
+    /// Export the map etcd as a snapshot that etcd can restore, from this etcd port of a server: HOST:PORT, or an http:// or https:// URL;
+    /// TLS and the user are set as for etcdctl, in ETCDCTL_CACERT, ETCDCTL_CERT, ETCDCTL_KEY, ETCDCTL_USER and ETCDCTL_PASSWORD
+    #[arg(
+        long,
+        value_name = "ADDRESS",
+        requires = "out",
+        conflicts_with_all = ["prefix", "start", "end", "format", "hex", "base64"],
+        conflicts_with_all = CLUSTER_OPTIONS
+    )]
+    for_etcd: Option<String>,
 
     /// Write to this file instead of standard output
     #[arg(long, value_name = "FILE")]
@@ -107,6 +127,9 @@ impl<E: Into<Failure>> From<E> for Stop {
 
 impl Export {
     pub(crate) fn run(mut self) -> Result<(), Failure> {
+        if let (Some(address), Some(out)) = (&self.for_etcd, &self.out) {
+            return etcd::run(address, out, self.force, self.json);
+        }
         self.out = self.out.filter(|path| path.as_os_str() != "-");
         let format = self.format.or(self.out.as_deref().map(OutputFormat::of_path));
         let format = format.unwrap_or(OutputFormat::Jsonl);

@@ -1,0 +1,108 @@
+//! `raftmap export --for-etcd`.
+//!
+//! Only the etcd port has the versions and leases of keys, so the export is one of its clients.
+
+mod bolt;
+mod keys;
+mod snapshot;
+
+use std::path::Path;
+use std::time::Instant;
+
+use raftmap_state::versioned::REVISION_GAP;
+use serde_json::json;
+
+use self::keys::Unsorted;
+use super::progress_bar;
+use crate::backup;
+use crate::connect::block_on;
+use crate::etcd::access::Access;
+use crate::etcd::source::{self, Cursor, Leases, Source};
+use crate::exit::Failure;
+use crate::output::counted;
+use crate::sink::Sink;
+
+/// The default of etcd's `--quota-backend-bytes`. With a larger database, etcd refuses writes.
+const DEFAULT_QUOTA_BYTES: u64 = 2 << 30;
+
+/// The map at one revision.
+struct MapCopy {
+    revision: i64,
+    keys: Unsorted,
+    leases: Leases,
+    /// Whether the map had changed when the copy was complete.
+    has_changed: bool,
+}
+
+/// Writes the keys and leases of the etcd port at `address` as a snapshot of etcd.
+pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Result<(), Failure> {
+    let access = Access::from_environment("--for-etcd", address)?;
+    let began = Instant::now();
+    let mut sink = Sink::create(Some(out), force)?;
+    let MapCopy { revision, mut keys, leases, has_changed } = block_on(copy(&access))?;
+    let expired = keys.remove_expired(&leases);
+    // Clients may see later revisions of the map before they move. etcd must treat those as compacted, too.
+    let etcd_revision = revision.saturating_add(REVISION_GAP);
+    let keys = keys.sort(etcd_revision)?;
+    let bytes = snapshot::write(&keys, &leases, etcd_revision, &mut sink)?;
+    let is_file = sink.is_file();
+    sink.finish()?;
+
+    if has_changed {
+        note!(
+            "raftmap: the map has changed during the export: changes after revision {revision} are missing\nTo move to \
+             etcd, stop the writers first, and run the export again, unless only leases have expired."
+        );
+    }
+    if bytes > DEFAULT_QUOTA_BYTES / 2 {
+        note!(
+            "raftmap: the snapshot needs more than half of etcd's default quota: start etcd with \
+             --quota-backend-bytes {} or more",
+            (2 * bytes).next_multiple_of(1 << 30)
+        );
+    }
+    let (keys, leases, seconds) = (keys.keys(), leases.len() as u64, began.elapsed().as_secs_f64());
+    let text = if as_json {
+        let summary = json!({
+            "file": out.to_string_lossy(),
+            "revision": revision,
+            "etcd_revision": etcd_revision,
+            "keys": keys,
+            "expired": expired,
+            "leases": leases,
+            "changed": has_changed,
+            "bytes": bytes,
+            "seconds": seconds,
+        });
+        summary.to_string()
+    } else {
+        let (path, keys, leases) = (out.display(), counted(keys, "key"), counted(leases, "lease"));
+        let left_out = match expired {
+            0 => String::new(),
+            _ => format!("; {} left out (lease expired)", counted(expired, "key")),
+        };
+        format!(
+            "{path}: revision {revision}, {keys}, {leases}, {bytes} bytes, in {seconds:.2} s; etcd will start at \
+             revision {etcd_revision}{left_out}"
+        )
+    };
+    backup::report(is_file, &text)
+}
+
+async fn copy(access: &Access) -> Result<MapCopy, Failure> {
+    let unreadable = |error| Failure::Failed(source::explain(access, &error));
+    let (mut source, snapshot) = Source::open(access).await.map_err(|error| {
+        let explained = source::explain(access, &error);
+        Failure::Failed(format!("{explained}\n--for-etcd needs the address in a server's --etcd-listen."))
+    })?;
+    let (mut keys, mut cursor) = (Unsorted::new()?, Cursor::new(snapshot.revision));
+    let bar = progress_bar();
+    while let Some(page) = source.page(&mut cursor).await.map_err(unreadable)? {
+        page.iter().try_for_each(|entry| keys.add(entry))?;
+        bar.inc(page.len() as u64);
+    }
+    bar.finish_and_clear();
+    let leases = source.leases(&keys.leases()).await.map_err(unreadable)?;
+    let has_changed = source.revision().await.map_err(unreadable)? != snapshot.revision;
+    Ok(MapCopy { revision: snapshot.revision, keys, leases, has_changed })
+}
