@@ -117,6 +117,8 @@ pub(crate) struct Clock {
     peer_clocks: BTreeMap<NodeId, Reading>,
     /// `None` after a start, until another server sends it.
     log_time: Option<LogTime>,
+    /// The server from which log time was first learned, if it was not the leader, and when by the monotonic clock.
+    source: Option<(NodeId, u64)>,
     /// The first tick, by the monotonic clock.
     started_ms: Option<u64>,
     /// When log time was last slewed, by the monotonic clock.
@@ -133,6 +135,7 @@ impl Clock {
             status: ClockStatus { skew_max_ms, ..ClockStatus::default() },
             peer_clocks: BTreeMap::new(),
             log_time: None,
+            source: None,
             started_ms: None,
             slewed_ms: 0,
             wrong_since_ms: None,
@@ -161,10 +164,20 @@ impl Clock {
         }
     }
 
-    /// Updates log time from a message of another server, while there is no leader or this server does not know log
-    /// time. The latest time wins: earlier messages may have been late, and the next leader continues the time that
-    /// its voters know.
-    pub(crate) fn update_from_peer(&mut self, log_time_ms: u64, now: Now) {
+    /// Whether this server does not know log time, or has just learned it from `peer`. That first message may have
+    /// waited during a pause of this process, with newer ones behind it.
+    pub(crate) fn is_learning_from(&self, peer: NodeId, now: Now) -> bool {
+        let is_recent = |(source, since_ms)| source == peer && now.monotonic_ms < since_ms + WINDOW_MS;
+        self.log_time.is_none() || self.source.is_some_and(is_recent)
+    }
+
+    /// Updates log time from a message of another server, while there is no leader or this server
+    /// [is learning](Self::is_learning_from). The latest time wins: earlier messages may have been late, and the next
+    /// leader continues the time that its voters know.
+    pub(crate) fn update_from_peer(&mut self, peer: NodeId, log_time_ms: u64, now: Now) {
+        if self.log_time.is_none() {
+            self.source = Some((peer, now.monotonic_ms));
+        }
         if self.log_time_ms(now).is_none_or(|known_ms| known_ms < log_time_ms) {
             self.log_time = Some(LogTime::new(log_time_ms, now));
         }
@@ -412,10 +425,10 @@ mod tests {
         clock.tick(NO_OFFSET, &others(), start);
         clock.record_peer_clock(NodeId(2), 50 * HOUR_MS, start);
         assert_eq!(clock.resume(HOUR_MS, NO_OFFSET, &others(), start), None, "server 3 may know it");
-        clock.update_from_peer(2 * HOUR_MS, at(50 * HOUR_MS, 100));
-        clock.update_from_peer(2 * HOUR_MS - 1_000, at(50 * HOUR_MS, 110));
+        clock.update_from_peer(NodeId(3), 2 * HOUR_MS, at(50 * HOUR_MS, 100));
+        clock.update_from_peer(NodeId(3), 2 * HOUR_MS - 1_000, at(50 * HOUR_MS, 110));
         assert_eq!(clock.log_time_ms(at(50 * HOUR_MS, 200)), Some(2 * HOUR_MS + 100));
-        clock.update_from_peer(2 * HOUR_MS + 1_000, at(50 * HOUR_MS, 200));
+        clock.update_from_peer(NodeId(3), 2 * HOUR_MS + 1_000, at(50 * HOUR_MS, 200));
         assert_eq!(
             clock.log_time_ms(at(50 * HOUR_MS, 200)),
             Some(2 * HOUR_MS + 1_000),

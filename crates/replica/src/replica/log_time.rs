@@ -29,8 +29,8 @@ impl Replica {
             0 if leader == Some(from) && is_old_version() => self.clock.forget(),
             0 => {}
             _ if leader == Some(from) => self.clock.update_from_leader(log_time_ms, now),
-            _ if leader.is_none() || self.clock.log_time_ms(now).is_none() => {
-                self.clock.update_from_peer(log_time_ms, now);
+            _ if leader.is_none() || self.clock.is_learning_from(from, now) => {
+                self.clock.update_from_peer(from, log_time_ms, now);
             }
             _ => {}
         }

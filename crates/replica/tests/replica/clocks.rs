@@ -1,7 +1,7 @@
 //! Wrong wall clocks: keys expire after the right time, and clients see real time again once the clocks are right.
 
 use raftmap_raft::NodeId;
-use raftmap_replica::{Event, Notice};
+use raftmap_replica::{Event, Notice, PeerBatch};
 use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record};
 
 use crate::common::{Cluster, Completion, put_with_ttl};
@@ -127,6 +127,32 @@ fn a_server_that_kept_running_knows_log_time_after_a_restart_of_the_others() {
         cluster.pass(60_000);
         assert!(get(&mut cluster, "long").is_none());
     }
+}
+
+#[test]
+fn a_leader_that_learns_log_time_from_a_late_message_takes_the_next_ones_too() {
+    let mut cluster = cluster([0; 3]);
+    put(&mut cluster, "long", 60_000);
+    (1..=3).for_each(|id| cluster.restart_with(id, LEVEL));
+    // Without the third clock, the leader waits for a server that knows log time.
+    cluster.isolate(3);
+    let leader = cluster.elect();
+    let time_ms = |cluster: &Cluster| cluster.nodes[&leader].replica.cluster_time_ms(cluster.now);
+    assert_eq!(time_ms(&cluster), None);
+    let tell = |cluster: &mut Cluster, from, log_time_ms| {
+        let batch = PeerBatch { clock_ms: cluster.now.wall_ms, log_time_ms, ..PeerBatch::default() };
+        cluster.event(leader, Event::Peer { from: NodeId(from), batch });
+    };
+    let (follower, now_ms) = (3 - leader, cluster.now.wall_ms + 10_000);
+    tell(&mut cluster, follower, now_ms - 1_500);
+    tell(&mut cluster, follower, now_ms);
+    assert_eq!(time_ms(&cluster), Some(now_ms));
+
+    tell(&mut cluster, 3, now_ms + 60_000);
+    assert_eq!(time_ms(&cluster), Some(now_ms), "another server sets the time");
+    cluster.now.monotonic_ms += 10_000;
+    tell(&mut cluster, follower, now_ms + 60_000);
+    assert_eq!(time_ms(&cluster), Some(now_ms + 10_000), "a follower sets the time for ever");
 }
 
 #[test]
