@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use raftmap::api::Failure;
+use raftmap::api::{Failure, FailureOutcome, by_deadline};
 use raftmap::front::HttpCall;
 use raftmap::node::VersionedView;
 use raftmap::state::StateError;
 use raftmap::state::versioned::{Outcome, Request};
 use raftmap::users::MapRights;
+use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::{self, Error};
 use crate::shared::Shared;
@@ -23,7 +24,7 @@ pub(crate) struct Call {
     pub(crate) format: Format,
     /// Whether the client wants an error instead of waiting while there is no leader.
     pub(crate) requires_leader: bool,
-    /// Whether it is a stream or waits for other clients, so that each step has its own deadline.
+    /// Whether it is a stream or waits for something, so that each step has its own deadline.
     pub(crate) is_long: bool,
 }
 
@@ -56,6 +57,13 @@ impl Call {
         let view = view.clone();
         let read = move || view.check(read(&view));
         Ok(self.shared.node.read_rows(keys, self.node_call().deadline, read).await??)
+    }
+
+    /// Waits until a long response may hold its snapshot while it is sent.
+    pub(crate) async fn long_response(&self) -> Result<OwnedSemaphorePermit, Error> {
+        let permit = async { Ok(Arc::clone(&self.shared.long_responses).acquire_owned().await) };
+        let permit = by_deadline(self.node_call().deadline, FailureOutcome::NotApplied, permit).await?;
+        Ok(permit.expect("the semaphore is never closed"))
     }
 
     /// Applies a request. Returns the revision after it, and what it did.

@@ -11,9 +11,10 @@ use crate::error::{Error, Status};
 use crate::shared::Shared;
 use crate::wire::ReplyBody;
 
-/// The version of etcd whose API this port serves. Clients choose paths and features by it.
-pub(crate) const ETCD_VERSION: &str = "3.5.16";
-const ETCD_CLUSTER_VERSION: &str = "3.5.0";
+/// The version of etcd whose API this port serves. Clients choose paths and features by it, and kubeadm refuses old
+/// ones.
+pub(crate) const ETCD_VERSION: &str = "3.7.0";
+const ETCD_CLUSTER_VERSION: &str = "3.7.0";
 
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";

@@ -11,7 +11,7 @@
 //! | `wire` | gRPC and JSON: messages, streams, and responses of any length |
 //! | `call`, `shared` | one request, and the state that all of them share |
 //! | `error` | etcd's errors, and how raftmap's failures map to them |
-//! | `kv` | ranges, puts, deletes, transactions and compaction |
+//! | `kv`, `counts` | ranges, puts, deletes, transactions and compaction; the counts in the pages of a list |
 //! | `watch` | many watches on one stream |
 //! | `lease` | leases |
 //! | `queue`, `lock`, `election` | locks and elections, which wait in a queue of keys |
@@ -20,6 +20,7 @@
 mod auth;
 mod call;
 mod cluster;
+mod counts;
 mod election;
 mod error;
 mod health;

@@ -11,6 +11,7 @@ const SHOWN_CHARS_MAX: usize = 80;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Method {
     Range,
+    RangeStream,
     Put,
     DeleteRange,
     Txn,
@@ -50,7 +51,11 @@ const fn route(method: Method, grpc_path: &'static str, gateway_path: &'static s
     Route { method, grpc_path, gateway_path: Some(gateway_path), kind }
 }
 
-const ROUTES: [Route; 25] = {
+const fn grpc_route(method: Method, grpc_path: &'static str, kind: EtcdCall) -> Route {
+    Route { method, grpc_path, gateway_path: None, kind }
+}
+
+const ROUTES: [Route; 26] = {
     use EtcdCall::{Read, Wait, Write};
     [
         route(Method::Range, "/etcdserverpb.KV/Range", "kv/range", Read),
@@ -77,12 +82,8 @@ const ROUTES: [Route; 25] = {
         route(Method::Defragment, "/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Read),
         route(Method::AuthStatus, "/etcdserverpb.Auth/AuthStatus", "auth/status", Read),
         route(Method::Authenticate, "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Read),
-        Route {
-            method: Method::HealthCheck,
-            grpc_path: "/grpc.health.v1.Health/Check",
-            gateway_path: None,
-            kind: Read,
-        },
+        grpc_route(Method::RangeStream, "/etcdserverpb.KV/RangeStream", Read),
+        grpc_route(Method::HealthCheck, "/grpc.health.v1.Health/Check", Read),
     ]
 };
 
@@ -109,6 +110,11 @@ const REPLACED: [(&str, &str, &str); 6] = [
 ];
 
 impl Route {
+    /// Whether a call can rightly take longer than a request may.
+    pub(crate) fn is_long(&self) -> bool {
+        self.kind == EtcdCall::Wait || matches!(self.method, Method::RangeStream | Method::Compact)
+    }
+
     /// Finds the method at `path`.
     pub(crate) fn of(format: Format, path: &str) -> Result<&'static Self, Error> {
         let in_gateway = gateway_path(path).filter(|_| format == Format::Json);

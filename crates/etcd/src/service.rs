@@ -89,7 +89,7 @@ fn admit(call: &mut Call, request: &Parts) -> Result<&'static Route, Error> {
     if call.requires_leader && !call.shared.is_ready() {
         return Err(error::NO_LEADER);
     }
-    call.is_long = route.kind == EtcdCall::Wait;
+    call.is_long = route.is_long();
     Ok(route)
 }
 
@@ -131,6 +131,7 @@ async fn run_other(method: Method, input: &mut Input, request: &Parts) -> Result
     let format = call.format;
     Ok(match method {
         Method::Range | Method::Put | Method::DeleteRange | Method::Txn => unreachable!("`run` has run it"),
+        Method::RangeStream => kv::range_stream(call, input.message().await?).await?,
         Method::Compact => format.reply(&kv::compact(call, input.message().await?).await?),
         Method::Watch => Reply::stream(call, watch::serve(Arc::clone(call), input.messages())),
         Method::LeaseGrant => format.reply(&lease::grant(call, input.message().await?).await?),

@@ -15,6 +15,7 @@ use raftmap_raft::LogIndex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::counts::Counts;
 use crate::error::Error;
 
 pub(crate) struct Shared {
@@ -29,6 +30,7 @@ pub(crate) struct Shared {
     /// How long a client may read nothing of a long response, and how long a stream waits for memory.
     pub(crate) stall_timeout: Duration,
     pub(crate) watches: Arc<Semaphore>,
+    pub(crate) counts: Arc<Counts>,
     /// The URLs of the servers that were ever connected. Clients should not forget a server that restarts.
     pub(crate) urls: Mutex<BTreeMap<NodeId, String>>,
     /// The log index of the latest write through this port. A follower responds to a write before it has applied it,
@@ -47,6 +49,7 @@ impl Shared {
             long_responses: permits(config.scans_max),
             stall_timeout: config.scan_stall_timeout,
             watches: permits(config.map_watches_max),
+            counts: Arc::default(),
             urls: Mutex::default(),
             last_write: AtomicU64::new(0),
         }

@@ -93,9 +93,11 @@ impl<E: Engine> BatchCost<'_, E> {
             && match &write.request {
                 Request::Txn(txn) => self.add_versioned_txn(txn),
                 Request::Renew(_) => self.add_bytes(0),
-                Request::Compact(_) | Request::Grant { .. } | Request::Revoke(_) | Request::Import(_) => {
-                    false
-                }
+                Request::Compact(_)
+                | Request::Purge(_)
+                | Request::Grant { .. }
+                | Request::Revoke(_)
+                | Request::Import(_) => false,
             }
     }
 

@@ -1,20 +1,23 @@
 //! Ranges, puts, deletes, transactions and compaction. Each call on keys runs as a transaction.
 
+mod compact;
 mod duplicates;
 mod operation;
+mod range_stream;
 mod reply;
 mod request;
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use raftmap::ReadAndWrite;
 use raftmap::api::{Code, Consistency, Failure, ReadOptions};
 use raftmap::node::VersionedView;
 use raftmap::state::versioned::{self, Outcome, Position, Request, TxnOutcome};
-use raftmap::users::MapRights;
-use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
 
+pub(crate) use self::compact::compact;
 pub(crate) use self::operation::Operation;
+pub(crate) use self::range_stream::range_stream;
 use self::reply::ReplyBuilder;
 pub(crate) use self::request::keys_of;
 use crate::call::Call;
@@ -40,12 +43,13 @@ async fn read(call: &Call, operation: Operation) -> Result<Document, Error> {
     // The rights may have changed while the request waited.
     call.check(|rights| operation.check_rights(rights))?;
     let (format, header, keys) = (call.format, call.shared.header(view.revision()), operation.keys_read());
+    let counts = Arc::clone(&call.shared.counts);
     let read = move |view: &VersionedView| {
         let outcome = match &operation {
             Operation::Txn(_) => view.decide(&operation.to_txn())?,
             _ => TxnOutcome { revision_before: view.revision(), ..TxnOutcome::default() },
         };
-        ReplyBuilder::new(format, Some(view)).build(&operation, &outcome, header)
+        ReplyBuilder::new(format, Some((view, &counts))).build(&operation, &outcome, header)
     };
     call.read(&view, keys, read).await?
 }
@@ -73,8 +77,9 @@ async fn write(call: &Call, operation: Operation) -> Result<Reply, Error> {
         if !view.keeps(Position::after(outcome.revision_before)) {
             return Err(versioned::Rejection::Compacted.into());
         }
+        let counts = Arc::clone(&call.shared.counts);
         let read = move |view: &VersionedView| {
-            ReplyBuilder::new(format, Some(view)).build(&operation, &outcome, header)
+            ReplyBuilder::new(format, Some((view, &counts))).build(&operation, &outcome, header)
         };
         let document = call.read(&view, keys, read).await??;
         drop(view);
@@ -86,19 +91,4 @@ async fn write(call: &Call, operation: Operation) -> Result<Reply, Error> {
         Failure::unknown(Code::Deadline, format!("the write was applied, but its response is lost: {cause}"))
             .into()
     })
-}
-
-/// Needs the right to write all keys. `physical` makes no difference: no read sees compacted revisions afterwards, and
-/// nothing has to wait until their space is free.
-pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<CompactionResponse, Error> {
-    call.check(MapRights::check_drop)?;
-    if request.revision == 0 {
-        // etcd accepts this until its first compaction.
-        let view = call.view(false).await?;
-        if view.compacted() == 0 {
-            return Ok(CompactionResponse { header: call.shared.header(view.revision()).into() });
-        }
-    }
-    let (revision, _) = call.write(Request::Compact(request.revision)).await?;
-    Ok(CompactionResponse { header: call.shared.header(revision).into() })
 }

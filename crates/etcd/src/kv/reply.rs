@@ -7,6 +7,7 @@ use raftmap::state::versioned::{Keys, Position, Query, Rejection, TxnOutcome};
 use raftmap_etcd_proto::etcdserverpb::ResponseHeader;
 
 use super::operation::{Operation, Range, Txn};
+use crate::counts::Counts;
 use crate::error::Error;
 use crate::wire::{Document, Field, Format, RowsWriter};
 
@@ -49,7 +50,7 @@ impl From<Rejection> for Stop {
 pub(super) struct ReplyBuilder<'a> {
     format: Format,
     /// `None` if the response includes no keys.
-    view: Option<&'a VersionedView>,
+    source: Option<(&'a VersionedView, &'a Counts)>,
     branches: std::slice::Iter<'a, bool>,
     deleted: std::slice::Iter<'a, u64>,
     /// The position after the parts so far.
@@ -60,9 +61,9 @@ pub(super) struct ReplyBuilder<'a> {
 }
 
 impl<'a> ReplyBuilder<'a> {
-    pub(super) fn new(format: Format, view: Option<&'a VersionedView>) -> Self {
+    pub(super) fn new(format: Format, source: Option<(&'a VersionedView, &'a Counts)>) -> Self {
         let (branches, deleted) = Default::default();
-        Self { format, view, branches, deleted, at: Position::default(), is_applied: false, held_bytes: 0 }
+        Self { format, source, branches, deleted, at: Position::default(), is_applied: false, held_bytes: 0 }
     }
 
     /// The outer error stops the node.
@@ -82,7 +83,11 @@ impl<'a> ReplyBuilder<'a> {
     }
 
     fn view(&self) -> &'a VersionedView {
-        self.view.expect("a response with keys has a view")
+        self.source().0
+    }
+
+    fn source(&self) -> (&'a VersionedView, &'a Counts) {
+        self.source.expect("a response with keys has a view")
     }
 
     /// `header` is `None` for the parts of a transaction.
@@ -149,26 +154,27 @@ impl<'a> ReplyBuilder<'a> {
             }
             Some(revision) => self.view().position_of(revision)?,
         };
+        let ((view, counts), keys) = (self.source(), &range.query.keys);
         let (count, more) = match range.count_only {
-            true => (self.view().count(&range.query.keys, at)?, false),
+            true => (Some(view.count(keys, at)?), false),
             false => {
                 let writer = RowsWriter::list(self.format, KVS).keys_only(range.keys_only);
                 self.rows(response, writer, range.query.clone(), at)?
             }
         };
         response.flag(MORE, more);
-        response.number(COUNT, count);
+        response.number(COUNT, count.map_or_else(|| counts.of_page(view, keys, at), Ok)?);
         Ok(())
     }
 
-    /// Adds the selected keys. Returns the count of the range, and whether the limit has excluded keys.
+    /// Adds the selected keys. Returns the count of the range if it was read whole, and whether the limit has excluded keys.
     fn rows(
         &mut self,
         response: &mut Document,
         writer: RowsWriter,
         query: Query,
         at: Position,
-    ) -> Result<(u64, bool), Stop> {
+    ) -> Result<(Option<u64>, bool), Stop> {
         let (view, mut first_pass) =
             (self.view(), writer.measure(HELD_BYTES_MAX.saturating_sub(self.held_bytes)));
         let selection = view.select(query, at, |row| first_pass.add(row))?.ok_or_else(|| {

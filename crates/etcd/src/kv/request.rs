@@ -28,11 +28,12 @@ pub(crate) fn keys_of(key: Bytes, range_end: Bytes) -> Result<Keys, Error> {
 
 /// The revisions between two bounds, of which 0 means none.
 fn revisions(min: i64, max: i64) -> RangeInclusive<i64> {
-    min..=if max == 0 { i64::MAX } else { max }
+    let or = |bound, none| if bound == 0 { none } else { bound };
+    or(min, i64::MIN)..=or(max, i64::MAX)
 }
 
-impl Operation {
-    pub(crate) fn range(request: RangeRequest) -> Result<Self, Error> {
+impl Range {
+    pub(super) fn new(request: RangeRequest) -> Result<Self, Error> {
         let query = Query {
             keys: keys_of(request.key, request.range_end)?,
             mod_revisions: revisions(request.min_mod_revision, request.max_mod_revision),
@@ -47,13 +48,19 @@ impl Operation {
             descending: known("sort_order", request.sort_order)? == SortOrder::DESCEND,
             limit: usize::try_from(request.limit).ok().filter(|limit| *limit > 0).unwrap_or(usize::MAX),
         };
-        Ok(Self::Range(Range {
+        Ok(Self {
             query,
             revision: Some(request.revision).filter(|revision| *revision > 0),
             is_serializable: request.serializable,
             keys_only: request.keys_only,
             count_only: request.count_only,
-        }))
+        })
+    }
+}
+
+impl Operation {
+    pub(crate) fn range(request: RangeRequest) -> Result<Self, Error> {
+        Range::new(request).map(Self::Range)
     }
 
     pub(crate) fn put(request: PutRequest) -> Result<Self, Error> {

@@ -8,7 +8,7 @@ use std::io::Write;
 use buffa::encoding::encode_varint;
 use bytes::Bytes;
 use futures::stream;
-use raftmap::api::{Code, Failure, FailureOutcome, by_deadline};
+use raftmap::api::{Code, Failure};
 use raftmap::node::VersionedView;
 use raftmap::state::DiskEngine;
 use raftmap::state::versioned::Selection;
@@ -174,8 +174,7 @@ impl Document {
 
     /// A task produces the pieces, so that it can release the snapshot if the client stops reading.
     async fn into_long_reply(self, call: &Call) -> Result<Reply, Error> {
-        let permit = async { Ok(call.shared.long_responses.clone().acquire_owned().await) };
-        let permit = by_deadline(call.http.deadline(), FailureOutcome::NotApplied, permit).await?;
+        let permit = call.long_response().await?;
         let (held_bytes, stall_timeout) = (self.held_bytes(), call.shared.stall_timeout);
         let (sender, pieces) = mpsc::channel(1);
         let producer = tokio::spawn(async move {

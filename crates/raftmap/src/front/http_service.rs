@@ -187,7 +187,7 @@ impl HttpCall {
     }
 
     /// When the caller stops waiting, but no later than the longest timeout that the port allows.
-    pub fn deadline(&self) -> Instant {
+    fn deadline(&self) -> Instant {
         self.arrival.deadline
     }
 

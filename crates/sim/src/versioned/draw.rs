@@ -33,6 +33,7 @@ impl Draw<'_> {
             0..5 => Request::Grant { lease: self.lease(), ttl_seconds: self.rng.u64(1..=4) },
             5..8 => Request::Renew(self.lease()),
             8 => Request::Revoke(self.lease()),
+            9 if self.rng.u32(..4) == 0 => Request::Purge(self.revision()),
             9 => Request::Compact(self.revision()),
             10..20 => Request::Txn(Txn::of(Operation::Put(self.put()))),
             _ => Request::Txn(self.txn(0)),

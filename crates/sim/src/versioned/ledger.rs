@@ -182,16 +182,16 @@ impl Ledger {
     }
 
     fn next_state(&mut self) -> State {
-        let Model { compacted, log_time_ms, .. } = self.model;
+        let Model { compacted, purged, log_time_ms, .. } = self.model;
         let before = self.states.last().expect("index 0 has a state");
         if compacted != before.compacted {
             self.recent_compactions.push_back((log_time_ms, compacted));
         }
-        let mut kept_from = before.kept_from;
+        let mut kept_from = before.kept_from.max(purged);
         while let Some(&(time_ms, revision)) = self.recent_compactions.front()
             && time_ms + GRACE_MS <= log_time_ms
         {
-            kept_from = revision;
+            kept_from = kept_from.max(revision);
             self.recent_compactions.pop_front();
         }
         let (revision, leases) = (self.model.revision(), self.model.leases.clone());

@@ -30,6 +30,8 @@ pub(super) struct Model {
     pub(super) changes: Vec<Change>,
     pub(super) leases: BTreeMap<i64, Lease>,
     pub(super) compacted: i64,
+    /// The history before this revision has no grace time.
+    pub(super) purged: i64,
     pub(super) log_time_ms: u64,
     history_seconds: u64,
 }
@@ -81,6 +83,10 @@ impl Model {
             Request::Compact(revision) if revision > self.revision() => Err(Rejection::FutureRevision),
             Request::Compact(revision) => {
                 self.compacted = revision;
+                Ok(Outcome::Done)
+            }
+            Request::Purge(revision) => {
+                self.purged = self.purged.max(revision.min(self.compacted));
                 Ok(Outcome::Done)
             }
             Request::Grant { lease, .. } if self.leases.contains_key(&lease) => Err(Rejection::LeaseExists),

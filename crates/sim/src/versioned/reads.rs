@@ -68,7 +68,8 @@ impl Ledger {
         let Some(selection) = view.select(query.clone(), at, |found| visited.push(found))? else {
             return broken!("versioned map: a few keys are too large to sort");
         };
-        expect_equal((&query, at), &(&visited, selection.count, selection.more), &(&expected, count, more))?;
+        let counted = selection.count.map_or_else(|| view.count(&query.keys, at), Ok)?;
+        expect_equal((&query, at), &(&visited, counted, selection.more), &(&expected, count, more))?;
         let again: Vec<_> = selection.rows()?.collect::<Result<_, _>>()?;
         expect_equal(("the second pass of", &query, at), &again, &expected)
     }

@@ -30,6 +30,14 @@ impl<E: Engine> Step<'_, '_, E> {
         Ok(Ok(Outcome::Done))
     }
 
+    pub(super) fn purge(&mut self, revision: i64) -> Outcome {
+        let counters = &mut self.counters;
+        counters.kept_from = counters.kept_from.max(revision.min(counters.compacted));
+        counters.next_kept_from = counters.next_kept_from.max(counters.kept_from);
+        counters.advance_grace(self.log_time_ms);
+        Outcome::Done
+    }
+
     fn compact_to(&mut self, revision: i64) -> Result<(), StateError> {
         self.counters.compacted = revision;
         if revision < self.counters.revision {

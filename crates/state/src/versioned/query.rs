@@ -49,8 +49,9 @@ pub enum SortBy {
 
 /// The result of a query. It holds no values, but can read them again.
 pub struct Selection<E: Engine> {
-    /// The number of existing keys among [`Query::keys`], regardless of filters and limit.
-    pub count: u64,
+    /// The number of existing keys among [`Query::keys`], regardless of filters and limit. `None` if the limit has
+    /// ended the read early: then [`View::count`] finds it faster.
+    pub count: Option<u64>,
     /// Whether the limit has excluded keys.
     pub more: bool,
     view: View<E>,
@@ -97,7 +98,8 @@ impl<E: Engine> View<E> {
         at: Position,
         mut visit: impl FnMut(KeyValue),
     ) -> Result<Option<Selection<E>>, StateError> {
-        let mut selection = Selection { count: 0, more: false, view: self.clone(), query, at, sorted: None };
+        let mut selection =
+            Selection { count: None, more: false, view: self.clone(), query, at, sorted: None };
         if selection.query.sort_by != SortBy::Key {
             if !selection.sort()? {
                 return Ok(None);
@@ -105,21 +107,20 @@ impl<E: Engine> View<E> {
             selection.rows()?.try_for_each(|found| found.map(&mut visit))?;
             return Ok(Some(selection));
         }
-        let mut left = selection.query.limit;
+        let (mut count, mut left) = (0, selection.query.limit);
         for found in selection.versions()? {
             let (key, version) = found?;
-            selection.count += 1;
+            count += 1;
             if !selection.query.admits(&version) {
                 continue;
             }
             if left == 0 {
-                (selection.more, selection.count) = (true, self.count(&selection.query.keys, at)?);
-                break;
+                return Ok(Some(Selection { more: true, ..selection }));
             }
             left -= 1;
             visit(version.into_key_value(key));
         }
-        Ok(Some(selection))
+        Ok(Some(Selection { count: Some(count), ..selection }))
     }
 }
 
@@ -159,10 +160,10 @@ impl<E: Engine> Selection<E> {
             items.sort_by(|(a, _), (b, _)| if descending { b.cmp(a) } else { a.cmp(b) });
             items.truncate(limit);
         };
-        let (mut items, mut bytes, mut admitted) = (Vec::new(), 0, 0);
+        let (mut items, mut bytes, mut count, mut admitted) = (Vec::new(), 0, 0, 0);
         for found in self.versions()? {
             let (_, version) = found?;
-            self.count += 1;
+            count += 1;
             if !self.query.admits(&version) {
                 continue;
             }
@@ -179,7 +180,7 @@ impl<E: Engine> Selection<E> {
             }
         }
         keep_first(&mut items);
-        self.more = admitted > limit;
+        (self.count, self.more) = (Some(count), admitted > limit);
         self.sorted = Some(items.into_iter().map(|(_, written)| written).collect());
         Ok(true)
     }

@@ -30,6 +30,8 @@ pub enum Request {
     Txn(Txn),
     /// Discards the history before this revision.
     Compact(i64),
+    /// Ends the grace time of the compacted history before this revision, so that its rows are removed now.
+    Purge(i64),
     /// Creates a lease.
     Grant {
         /// The ID of the lease; not 0.
@@ -54,7 +56,8 @@ pub struct Import {
     pub revision: i64,
     /// Leases to create or renew: ID, and time to live in seconds.
     pub leases: Vec<(i64, u64)>,
-    /// The keys.
+    /// The keys. Each replaces an imported one with a lower `mod_revision`. With `version` and `create_revision` 0, it
+    /// only removes that one.
     pub keys: Vec<KeyValue>,
 }
 
@@ -264,7 +267,9 @@ impl Request {
         match self {
             Self::Txn(txn) => txn.may_put(),
             Self::Import(_) => true,
-            Self::Compact(_) | Self::Grant { .. } | Self::Renew(_) | Self::Revoke(_) => false,
+            Self::Compact(_) | Self::Purge(_) | Self::Grant { .. } | Self::Renew(_) | Self::Revoke(_) => {
+                false
+            }
         }
     }
 
@@ -276,7 +281,7 @@ impl Request {
                 let bytes = keys.iter().map(|found| found.key.len() + found.value.len()).sum::<usize>();
                 bytes + ITEM_BYTES * (leases.len() + keys.len())
             }
-            Self::Compact(_) | Self::Grant { .. } | Self::Renew(_) | Self::Revoke(_) => 0,
+            Self::Compact(_) | Self::Purge(_) | Self::Grant { .. } | Self::Renew(_) | Self::Revoke(_) => 0,
         }
     }
 }

@@ -19,7 +19,7 @@ impl RequestLimits {
             Request::Txn(txn) => total.txn(txn, 1),
             Request::Import(import) => total.import(import),
             Request::Grant { lease, ttl_seconds } => check_lease(*lease, *ttl_seconds),
-            Request::Compact(_) | Request::Renew(_) | Request::Revoke(_) => Ok(()),
+            Request::Compact(_) | Request::Purge(_) | Request::Renew(_) | Request::Revoke(_) => Ok(()),
         }
     }
 
@@ -113,8 +113,11 @@ impl Total<'_> {
             self.key(&imported.key)?;
             self.bytes(&imported.value)?;
             let is_in_order = (1..=imported.mod_revision).contains(&imported.create_revision);
-            if !is_in_order || imported.mod_revision >= *revision || imported.version < 1 {
-                let reason = "need 0 < create_revision <= mod_revision < revision, and a version above 0";
+            let is_deletion = imported.create_revision == 0 && imported.version == 0;
+            let is_valid = is_deletion || (is_in_order && imported.version > 0);
+            if !is_valid || imported.mod_revision >= *revision {
+                let reason = "need 0 < create_revision <= mod_revision < revision, and a version above 0; in a \
+                              deletion, create_revision and version are 0";
                 return Err(InvalidRequest::Number { field: "keys", reason });
             }
         }

@@ -75,6 +75,11 @@ impl<E: Engine> View<E> {
         self.counters.compacted
     }
 
+    /// Whether the rows that only served reads before this revision are removed.
+    pub fn has_removed(&self, revision: i64) -> bool {
+        self.counters.removed_to.revision >= revision
+    }
+
     /// The position at which reads see the current revision.
     pub fn end(&self) -> Position {
         Position::after(self.counters.revision)

@@ -111,7 +111,7 @@ async fn members_and_health_follow_the_cluster() {
     };
     until("the URLs of all members", lists_all).await;
     assert_eq!(post(&etcd, "/v3/maintenance/status", "{}").await.1["leader"], json!(leader.to_string()));
-    assert!(etcd.http("GET /version", "", "").await.1.contains(r#""etcdserver":"3.5."#));
+    assert!(etcd.http("GET /version", "", "").await.1.contains(r#""etcdserver":"3.7."#));
     assert_eq!(etcd.http("GET /health", "", "").await.0, 200);
 
     ids[1..].iter().for_each(|id| world.kill(*id).unwrap());

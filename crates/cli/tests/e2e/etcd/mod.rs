@@ -1,9 +1,11 @@
 //! The etcd port, by gRPC and by JSON. `clients/etcd` tests it with other people's clients.
 
+mod bench;
 mod client;
 mod failover;
 mod gateway;
 mod keys;
+mod lists;
 mod locks;
 mod rights;
 mod stalls;

@@ -11,6 +11,7 @@ use raftmap_etcd_proto::etcdserverpb::{
 use raftmap_etcd_proto::v3lockpb::LockRequest;
 
 use super::client::{bytes, end_of, error_of, one_server, prefix, put, txn, watch_prefix};
+use super::lists::stream;
 use crate::support::until;
 
 const DENIED: &str = "etcdserver: permission denied";
@@ -89,6 +90,7 @@ async fn a_user_reaches_only_the_prefixes_of_its_roles_for_etcd() {
         error_of(shop.kv().put(PutRequest { lease: id, ..put("shop/1", "1") }).await),
     ];
     assert_eq!(errors, [DENIED; 11]);
+    assert_eq!(error_of(stream(&shop, prefix("secrets/")).await), DENIED);
     shop.kv().delete_range(delete("shop/")).await.unwrap();
     let token = format!("authorization: {}\r\n", tokens[0].secret_text());
     assert_eq!(anonymous.http("POST /v3/kv/range", &token, r#"{"key": "c2hvcC8x"}"#).await.0, 200);

@@ -15,6 +15,7 @@ const GRANT: u8 = 3;
 const RENEW: u8 = 4;
 const REVOKE: u8 = 5;
 const IMPORT: u8 = 6;
+const PURGE: u8 = 7;
 
 const OPERATION_PUT: u8 = 1;
 const OPERATION_DELETE: u8 = 2;
@@ -40,6 +41,7 @@ pub(in crate::format) fn put_write(out: &mut BytesMut, write: &Write) {
             put_txn(out, txn);
         }
         Request::Compact(revision) => put_kind_and_number(out, COMPACT, *revision),
+        Request::Purge(revision) => put_kind_and_number(out, PURGE, *revision),
         Request::Grant { lease, ttl_seconds } => {
             put_kind_and_number(out, GRANT, *lease);
             put_varint(out, *ttl_seconds);
@@ -131,6 +133,7 @@ pub(in crate::format) fn decode_write(decoder: &mut Decoder) -> Result<Write, De
     let request = match decoder.u8("versioned request")? {
         TXN => Request::Txn(decode_txn(decoder, 1)?),
         COMPACT => Request::Compact(decoder.signed("revision")?),
+        PURGE => Request::Purge(decoder.signed("revision")?),
         GRANT => Request::Grant { lease: decoder.signed("lease")?, ttl_seconds: decoder.varint("lease")? },
         RENEW => Request::Renew(decoder.signed("lease")?),
         REVOKE => Request::Revoke(decoder.signed("lease")?),

@@ -35,6 +35,7 @@ fn one_of_each() -> Vec<(Request, &'static str)> {
         (txn([delete("a"), Operation::Delete(range("a", ""))]), "01 00 02 02 000161 02 01016100 00"),
         (Request::Txn(Txn { otherwise, ..Txn::default() }), "01 00 00 01 04 00 01 0305 00"),
         (Request::Compact(128), "02 8001"),
+        (Request::Purge(128), "07 8001"),
         (grant(-1, 60), "03 ffffffffffffffffff01 3c"),
         (Request::Renew(7), "04 07"),
         (Request::Revoke(7), "05 07"),
@@ -62,7 +63,7 @@ fn unknown_and_malformed_commands_are_errors() {
     let decode = |request: &str| Command::decode(unhex(&[HEAD, request].concat())).map(drop);
     assert_eq!(decode(&nested(NESTING_MAX)), Ok(()));
     for (request, error) in [
-        ("07", DecodeError::Unknown { what: "versioned request", value: 7 }),
+        ("08", DecodeError::Unknown { what: "versioned request", value: 8 }),
         ("01 01 000161 05", DecodeError::Unknown { what: "relation", value: 5 }),
         ("01 01 000161 01 06", DecodeError::Unknown { what: "operand", value: 6 }),
         ("01 00 01 05", DecodeError::Unknown { what: "operation", value: 5 }),

@@ -77,6 +77,24 @@ fn compacted_rows_stay_for_the_grace_time_and_then_go_in_parts() {
 }
 
 #[test]
+fn a_purge_ends_the_grace_time_of_compacted_revisions_only() {
+    let mut store = Store::new();
+    for value in ["2", "3", "4", "5", "6"] {
+        store.change([put("key", value)]);
+    }
+    store.run(Request::Compact(5)).unwrap();
+    let kept_from = |store: &Store| (1..).find(|first| store.view().keeps(Position::start_of(*first)));
+    assert!(!store.view().has_removed(3));
+    store.run(Request::Purge(3)).unwrap();
+    assert_eq!(kept_from(&store), Some(3));
+    store.run(Request::Purge(i64::MAX)).unwrap();
+    store.run(Request::Purge(i64::MIN)).unwrap();
+    assert_eq!(kept_from(&store), Some(5));
+    assert!(store.view().has_removed(5) && !store.view().has_removed(6));
+    assert_eq!(store.keys_at(5).len(), 1);
+}
+
+#[test]
 fn rows_stay_bounded_under_constant_rewriting() {
     const KEYS: usize = 100;
     let mut store = Store { history_seconds: 2, ..Store::new() };

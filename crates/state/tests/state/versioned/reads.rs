@@ -12,10 +12,13 @@ use crate::common::{self, ANSWER_BYTES_MAX, bytes, record, scan_map};
 /// The selected keys, the count, and whether there are more.
 fn select(store: &Store, query: Query, revision: i64) -> (Vec<KeyValue>, u64, bool) {
     let mut keys = Vec::new();
-    let selection = store.view().select(query, Position::after(revision), |found| keys.push(found));
+    let at = Position::after(revision);
+    let count = store.view().count(&query.keys, at).unwrap();
+    let selection = store.view().select(query, at, |found| keys.push(found));
     let selection = selection.unwrap().unwrap();
     assert_eq!(selection.rows().unwrap().map(Result::unwrap).collect::<Vec<_>>(), keys);
-    (keys, selection.count, selection.more)
+    assert!(selection.count == Some(count) || selection.count.is_none() && selection.more);
+    (keys, count, selection.more)
 }
 
 #[test]
