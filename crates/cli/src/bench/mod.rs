@@ -5,6 +5,7 @@ mod copies;
 mod embedded;
 mod gaps;
 mod keys;
+mod kubernetes;
 mod latencies;
 mod load;
 mod locks;
@@ -21,7 +22,7 @@ mod workers;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Subcommand};
 use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan};
 use raftmap_client::Client;
 use serde_json::json;
@@ -64,7 +65,10 @@ Examples:
   The disk and network latency of this machine:
     raftmap bench --machine
   The same load on etcd:
-    raftmap bench --store etcd --endpoints 127.0.0.1:2379 --connections 4";
+    raftmap bench --store etcd --endpoints 127.0.0.1:2379 --connections 4
+  The calls of a Kubernetes API server, on the etcd port of an empty cluster:
+    raftmap bench kubernetes --endpoints 127.0.0.1:2379 create
+    raftmap bench kubernetes --endpoints 127.0.0.1:2379 update --renewals 1000 --updates 500";
 
 /// Measure throughput and latency
 ///
@@ -72,7 +76,7 @@ Examples:
 /// is measured from the scheduled time. Puts are durable on a majority, gets are linearizable. The keys start with rbench/ and are not
 /// deleted afterwards. Exits with code 1 if a request failed.
 #[derive(Args)]
-#[command(after_help = exit::codes_and(EXAMPLES))]
+#[command(after_help = exit::codes_and(EXAMPLES), args_conflicts_with_subcommands = true)]
 pub(crate) struct Bench {
     /// Number of concurrent clients
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
@@ -178,6 +182,14 @@ pub(crate) struct Bench {
 
     #[command(flatten)]
     connect: ConnectArgs,
+
+    #[command(subcommand)]
+    workload: Option<Workload>,
+}
+
+#[derive(Subcommand)]
+enum Workload {
+    Kubernetes(kubernetes::Kubernetes),
 }
 
 /// The result of a measurement.
@@ -195,6 +207,9 @@ enum Measured {
 
 impl Bench {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        if let Some(Workload::Kubernetes(kubernetes)) = self.workload {
+            return kubernetes.run();
+        }
         let measured = block_on_half_of_the_cores(available_cores(), async {
             let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));
             let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
