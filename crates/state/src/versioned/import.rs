@@ -6,6 +6,7 @@ use super::step::{Applied, Step};
 use super::version::{KeyValue, Position, Version};
 use crate::engine::Engine;
 use crate::format::table;
+use crate::format::versioned::key as row_key;
 
 /// Marks the steps of imported versions. Several of them can have the same revision, and so can earlier changes of
 /// this map.
@@ -34,13 +35,29 @@ impl<E: Engine> Step<'_, '_, E> {
             if lease != 0 && granted.binary_search(&lease).is_err() && self.leases.get(lease).is_none() {
                 return Ok(Err(Rejection::LeaseNotFound));
             }
-            match self.current(&imported.key)?.map(|found| found.into_key_value(imported.key.clone())) {
-                None => self.add_imported(imported),
-                Some(found) if found == *imported => {}
+            match self.current(&imported.key)? {
+                None => {}
+                Some(old) if old.written.step >= IMPORTED && old.written.revision < imported.mod_revision => {
+                    self.erase_imported(&imported.key, &old);
+                }
+                Some(old) if old.clone().into_key_value(imported.key.clone()) == *imported => continue,
                 Some(_) => return Ok(Err(Rejection::InUse)),
+            }
+            if imported.version > 0 {
+                self.add_imported(imported);
             }
         }
         Ok(Ok(Outcome::Done))
+    }
+
+    /// Removes all rows of an imported key. It has no history, so no other row refers to them.
+    fn erase_imported(&mut self, key: &[u8], old: &Version) {
+        self.overlay.remove(row_key::current(key));
+        self.overlay.remove(row_key::name(key));
+        self.overlay.remove(row_key::change(old.written));
+        if old.lease != 0 {
+            self.overlay.remove(row_key::leased(old.lease, key));
+        }
     }
 
     fn add_imported(&mut self, imported: &KeyValue) {

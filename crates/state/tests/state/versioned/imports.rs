@@ -81,6 +81,33 @@ fn assert_rejected(store: &mut Store, request: Request, rejection: Rejection) {
 }
 
 #[test]
+fn later_parts_replace_and_delete_keys_without_leaving_rows() {
+    let mut store = Store::new();
+    import_all(&mut store);
+    let [_, _, c] = keys();
+    let (a, b) = (key_value("a", "again", [5, 6, 2, 7]), key_value("b", "", [0, 4, 0, 0]));
+    let changes = [a.clone(), b, key_value("absent", "", [0, 4, 0, 0])];
+    for _ in 0..2 {
+        store.run(part(&[], &changes)).unwrap();
+        assert_eq!(store.keys_at(REVISION), [a.clone(), c.clone()]);
+    }
+    assert_eq!(store.view().leased_keys(7).unwrap(), ["a", "c"]);
+    assert_eq!(store.rows().len(), 10, "the counters, the lease, and four rows of each key");
+    assert_rejected(&mut store, part(&[], &keys()[..1]), Rejection::InUse);
+    assert_rejected(&mut store, part(&[], &[key_value("a", "", [0, 6, 0, 0])]), Rejection::InUse);
+}
+
+#[test]
+fn an_import_does_not_replace_the_key_of_a_client() {
+    let mut store = Store::new();
+    while store.change([put("other", "")]) < 10 {}
+    store.change([put("a", "")]);
+    while store.change([put("other", "")]) < REVISION {}
+    store.run(Request::Compact(REVISION)).unwrap();
+    assert_rejected(&mut store, part(&[], &[key_value("a", "", [0, 50, 0, 0])]), Rejection::InUse);
+}
+
+#[test]
 fn a_map_in_use_rejects_an_import() {
     let mut store = Store::new();
     store.change([put("other", "")]);

@@ -66,6 +66,7 @@ fn each_limit_admits_its_maximum_and_no_more() {
         (import(9, [5, 5, 1, 0]), import(9, [6, 5, 1, 0]), "keys"),
         (import(9, [1, 5, 1, 0]), import(9, [0, 5, 1, 0]), "keys"),
         (import(9, [1, 5, 1, 0]), import(9, [1, 5, 0, 0]), "keys"),
+        (import(9, [0, 8, 0, 0]), import(9, [0, 9, 0, 0]), "keys"),
     ] {
         assert_eq!(refused_field(valid.clone()), None, "{valid:?}");
         assert_eq!(refused_field(invalid.clone()), Some(field), "{invalid:?}");
