@@ -10,7 +10,9 @@ use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use raftmap_client::{look_up, with_causes};
-use raftmap_etcd_proto::etcdserverpb::{AuthClient, AuthenticateRequest, KvClient, LeaseClient};
+use raftmap_etcd_proto::etcdserverpb::{
+    AuthClient, AuthenticateRequest, KvClient, LeaseClient, MaintenanceClient, WatchClient,
+};
 use rustls::pki_types::ServerName;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -28,6 +30,8 @@ const RESPONSE_BYTES_MAX: usize = 16 << 20;
 pub(crate) struct Connection {
     pub(crate) kv: KvClient<Transport>,
     pub(crate) lease: LeaseClient<Transport>,
+    pub(crate) watch: WatchClient<Transport>,
+    pub(crate) maintenance: MaintenanceClient<Transport>,
 }
 
 impl Connection {
@@ -50,6 +54,8 @@ impl Connection {
         }
         Ok(Self {
             kv: KvClient::new(transport.clone(), config.clone()),
+            watch: WatchClient::new(transport.clone(), config.clone()),
+            maintenance: MaintenanceClient::new(transport.clone(), config.clone()),
             lease: LeaseClient::new(transport, config),
         })
     }

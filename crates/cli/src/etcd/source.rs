@@ -14,7 +14,7 @@ use super::access::Access;
 use super::connection::Connection;
 
 /// As the start of a range, the first key. As its end, no end.
-const ALL_KEYS: Bytes = Bytes::from_static(&[0]);
+pub(crate) const ALL_KEYS: Bytes = Bytes::from_static(&[0]);
 
 /// The size that a page should have.
 const PAGE_BYTES: usize = 4 << 20;
@@ -47,9 +47,9 @@ pub(crate) struct Snapshot {
 
 /// The position of a read of all keys.
 pub(crate) struct Cursor {
-    revision: i64,
+    pub(crate) revision: i64,
     /// `None` after the last page.
-    start: Option<Bytes>,
+    pub(crate) start: Option<Bytes>,
     limit: usize,
 }
 
@@ -119,7 +119,7 @@ impl<'a> Source<'a> {
     }
 
     /// Makes a call. Repeats it on a new connection if the server was unavailable, or the token has expired.
-    async fn call<T>(
+    pub(crate) async fn call<T>(
         &mut self,
         call: impl AsyncFn(&Connection) -> Result<T, ConnectError>,
     ) -> Result<T, ConnectError> {

@@ -63,6 +63,8 @@ Examples:
     raftmap import --from-redis host:6379
   The keys and leases of a running etcd, with their revisions:
     raftmap import --from-etcd host:2379
+  The same without stopping its writers first:
+    raftmap import --from-etcd host:2379 --take-over
   After an interruption, run the same command to continue, or start over:
     raftmap import prices.tsv --restart";
 
@@ -89,7 +91,8 @@ Examples:
 ///
 /// --from-etcd first copies all keys to temporary files, and then writes them to the map etcd, which must be empty. Keys keep their
 /// revisions, versions and leases; earlier values, users and roles are not imported. Stop etcd's writers first: standard error says if
-/// changes are missing.
+/// changes are missing. With --take-over, the writers keep running: the import follows their changes, makes etcd read-only at the end, and
+/// checks that both sides agree. Then restart etcd's clients with raftmap as their endpoint.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Import {
@@ -110,6 +113,10 @@ pub(crate) struct Import {
         conflicts_with_all = ["file", "from_redis", "format", "empty_values", "progress", "restart", "in_flight"]
     )]
     from_etcd: Option<String>,
+
+    /// Import from etcd while it is being written, and leave it read-only; `etcdctl alarm disarm` makes it writable again
+    #[arg(long, requires = "from_etcd", conflicts_with_all = ["file", "from_redis"])]
+    take_over: bool,
 
     /// Format of the file [default: by its content; tsv if that could be anything]
     #[arg(long, value_name = "FORMAT")]
@@ -168,7 +175,7 @@ impl From<Failure> for Stop {
 impl Import {
     pub(crate) fn run(self) -> Result<(), Failure> {
         if let Some(address) = &self.from_etcd {
-            return etcd::run(address, &self.connect, self.json);
+            return etcd::run(address, self.take_over, &self.connect, self.json);
         }
         let sources = match &self.from_redis {
             Some(address) => {

@@ -16,7 +16,7 @@ use crate::support::{Ended, OneServer, run, wait_until};
 /// More than all responses before the first page of keys.
 const BEFORE_KEYS_BYTES: usize = 10_000;
 
-fn import(target: &OneServer, source: &str) -> Command {
+pub(crate) fn import(target: &OneServer, source: &str) -> Command {
     let mut command = target.command(["import", "--from-etcd", source]);
     for name in ["CACERT", "CERT", "KEY", "USER", "PASSWORD"] {
         command.env_remove(format!("ETCDCTL_{name}"));
@@ -54,7 +54,7 @@ fn import_with_interference(target: &OneServer, source: &EtcdClient, interfere: 
 }
 
 #[track_caller]
-fn assert_fields(result: &Value, expected: &Value) {
+pub(crate) fn assert_fields(result: &Value, expected: &Value) {
     for (name, value) in expected.as_object().unwrap() {
         assert_eq!(&result[name], value, "{name}: {result}");
     }

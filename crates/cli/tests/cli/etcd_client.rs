@@ -63,6 +63,11 @@ impl EtcdClient {
         self.runtime.block_on(self.kv.range(request)).unwrap().into_owned()
     }
 
+    pub(crate) fn delete(&self, key: impl Into<Bytes>) {
+        let request = DeleteRangeRequest { key: key.into(), ..DeleteRangeRequest::default() };
+        self.runtime.block_on(self.kv.delete_range(request)).unwrap();
+    }
+
     pub(crate) fn delete_all(&self) {
         let request = DeleteRangeRequest { key: ALL_KEYS, range_end: ALL_KEYS, prev_kv: false };
         self.runtime.block_on(self.kv.delete_range(request)).unwrap();

@@ -24,6 +24,13 @@ pub(super) struct Sizes {
     pub(super) entry_bytes_max: usize,
 }
 
+impl Sizes {
+    pub(super) fn add(&mut self, KeyValue { key, value, .. }: &KeyValue) {
+        self.key_bytes_max = self.key_bytes_max.max(key.len());
+        self.entry_bytes_max = self.entry_bytes_max.max(key.len() + value.len());
+    }
+}
+
 impl KeyCopy {
     pub(super) fn new() -> io::Result<Self> {
         Ok(Self {
@@ -35,9 +42,8 @@ impl KeyCopy {
     }
 
     pub(super) fn add(&mut self, entry: KeyValue) -> io::Result<()> {
+        self.sizes.add(&entry);
         let KeyValue { key, create_revision, mod_revision, version, value, lease } = entry;
-        self.sizes.key_bytes_max = self.sizes.key_bytes_max.max(key.len());
-        self.sizes.entry_bytes_max = self.sizes.entry_bytes_max.max(key.len() + value.len());
         let file = if lease == 0 {
             &mut self.unleased
         } else {

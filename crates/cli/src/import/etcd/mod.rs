@@ -5,6 +5,7 @@
 
 mod copy;
 mod parts;
+mod take_over;
 mod target;
 
 use std::io;
@@ -35,7 +36,12 @@ struct Imported {
 }
 
 /// Imports the keys and leases of the etcd at `address`.
-pub(super) fn run(address: &str, connect: &ConnectArgs, as_json: bool) -> Result<(), Failure> {
+pub(super) fn run(
+    address: &str,
+    takes_over: bool,
+    connect: &ConnectArgs,
+    as_json: bool,
+) -> Result<(), Failure> {
     connect.refuse_map().map_err(|_| {
         Failure::Usage("--from-etcd always imports into the map etcd: remove --map".to_owned())
     })?;
@@ -46,6 +52,9 @@ pub(super) fn run(address: &str, connect: &ConnectArgs, as_json: bool) -> Result
     connect.block_on(async {
         let client = connect.cluster_client().await?;
         features::check_versions(&client).await?;
+        if takes_over {
+            return take_over::run(&access, &client, as_json).await;
+        }
         let (mut source, snapshot) = Source::open(&access).await.map_err(unreadable)?;
         let copy = copy_keys(&mut source, snapshot, unreadable).await?;
         let leases = source.leases(&copy.leases).await.map_err(unreadable)?;

@@ -1,16 +1,22 @@
 //! Writes the parts of an import to the cluster.
 
+use std::time::{Duration, Instant};
+
 use raftmap_client::{Client, Code, Error};
 use raftmap_proto::v1::ImportEtcdRequest;
 use raftmap_state::versioned::{REVISION_GAP, Rejection};
 
 use super::copy::Sizes;
 use super::parts::Part;
-use crate::exit::Failure;
+use crate::exit::{Failure, is_unanswered};
 
 /// How many revisions to try, each [`REVISION_GAP`] above the last. A map that was emptied after an import of the same
 /// source is above the first.
 const GAPS_MAX: i64 = 32;
+
+/// How long to repeat a request that gets no response, and the pause between two attempts.
+const RETRY_TIME: Duration = Duration::from_secs(30);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 const EMPTY_THE_MAP: &str = "Stop the clients of raftmap's etcd port. Empty the map with \
                              `etcdctl del \"\" --prefix` on that port (not on the source), and run the import again.";
@@ -20,7 +26,7 @@ pub(super) struct Target<'a> {
     client: &'a Client,
     /// The revision that the map has from now on.
     pub(super) revision: i64,
-    sizes: Sizes,
+    pub(super) sizes: Sizes,
 }
 
 impl<'a> Target<'a> {
@@ -49,11 +55,11 @@ impl<'a> Target<'a> {
     }
 
     async fn send(&self, Part { leases, entries }: Part) -> Result<(), Error> {
-        let revision = self.revision;
-        self.client.import_etcd(ImportEtcdRequest { revision, leases, entries, ..Default::default() }).await
+        let request = ImportEtcdRequest { revision: self.revision, leases, entries, ..Default::default() };
+        with_retries(async || self.client.import_etcd(request.clone()).await).await
     }
 
-    fn failure(&self, error: Error) -> Failure {
+    pub(super) fn failure(&self, error: Error) -> Failure {
         let cause = error.cause();
         let too_large = |what: &str, bytes: usize, option: &str| {
             Failure::Usage(format!(
@@ -82,6 +88,24 @@ impl<'a> Target<'a> {
                 Failure::OutcomeUnknown(format!("{error}\nThe import is incomplete: run it again."))
             }
             () => error.into(),
+        }
+    }
+}
+
+/// Repeats a request until the cluster has recovered from the loss of a server.
+pub(super) async fn with_retries<T>(request: impl AsyncFn() -> Result<T, Error>) -> Result<T, Error> {
+    let is_temporary = |error: &Error| {
+        matches!(error, Error::OutcomeUnknown(_))
+            || is_unanswered(error.cause())
+            || error.cause().code == Some(Code::SCAN_LOST)
+    };
+    let began = Instant::now();
+    loop {
+        match request().await {
+            Err(error) if is_temporary(&error) && began.elapsed() < RETRY_TIME => {
+                tokio::time::sleep(RETRY_PAUSE).await;
+            }
+            result => return result,
         }
     }
 }
