@@ -1,0 +1,3 @@
+module raftmap/torture/kubernetes
+
+go 1.26.0
