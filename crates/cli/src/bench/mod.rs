@@ -22,7 +22,7 @@ mod workers;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::Args;
 use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan};
 use raftmap_client::Client;
 use serde_json::json;
@@ -32,6 +32,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use self::copies::CopyReport;
 use self::gaps::{GapReport, LeaderEvent};
 use self::keys::{Distribution, KEYS_MAX};
+use self::kubernetes::Kubernetes;
 use self::load::{Load, Mix};
 use self::locks::LockReport;
 use self::machine::MachineReport;
@@ -67,8 +68,8 @@ Examples:
   The same load on etcd:
     raftmap bench --store etcd --endpoints 127.0.0.1:2379 --connections 4
   The calls of a Kubernetes API server, on the etcd port of an empty cluster:
-    raftmap bench kubernetes --endpoints 127.0.0.1:2379 create
-    raftmap bench kubernetes --endpoints 127.0.0.1:2379 update --renewals 1000 --updates 500";
+    raftmap bench --kubernetes create --endpoints 127.0.0.1:2379
+    raftmap bench --kubernetes update --endpoints 127.0.0.1:2379 --renewals 1000 --updates 500";
 
 /// Measure throughput and latency
 ///
@@ -76,7 +77,7 @@ Examples:
 /// is measured from the scheduled time. Puts are durable on a majority, gets are linearizable. The keys start with rbench/ and are not
 /// deleted afterwards. Exits with code 1 if a request failed.
 #[derive(Args)]
-#[command(after_help = exit::codes_and(EXAMPLES), args_conflicts_with_subcommands = true)]
+#[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Bench {
     /// Number of concurrent clients
     #[arg(long, value_name = "COUNT", default_value_t = 64, value_parser = clap::value_parser!(u16).range(1..))]
@@ -181,15 +182,10 @@ pub(crate) struct Bench {
     json: bool,
 
     #[command(flatten)]
+    kubernetes: Kubernetes,
+
+    #[command(flatten)]
     connect: ConnectArgs,
-
-    #[command(subcommand)]
-    workload: Option<Workload>,
-}
-
-#[derive(Subcommand)]
-enum Workload {
-    Kubernetes(kubernetes::Kubernetes),
 }
 
 /// The result of a measurement.
@@ -207,8 +203,8 @@ enum Measured {
 
 impl Bench {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        if let Some(Workload::Kubernetes(kubernetes)) = self.workload {
-            return kubernetes.run();
+        if let Some(step) = self.kubernetes.step {
+            return step.run(&self);
         }
         let measured = block_on_half_of_the_cores(available_cores(), async {
             let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));

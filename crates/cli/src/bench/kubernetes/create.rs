@@ -3,59 +3,46 @@
 use std::cell::{Cell, RefCell};
 use std::time::Instant;
 
-use clap::Args;
 use futures::future::try_join_all;
 use serde_json::json;
 
 use super::grpc::Servers;
 use super::objects::{Objects, write};
 use super::usage::Usage;
-use super::{Cluster, Report, percentiles};
+use super::{Report, Setup, percentiles};
 use crate::bench::latencies::Calls;
 use crate::exit::Failure;
 
-#[derive(Args)]
-pub(super) struct Create {
-    #[command(flatten)]
-    objects: Objects,
-
-    /// Number of concurrent calls
-    #[arg(long, value_name = "COUNT", default_value_t = 256, value_parser = clap::value_parser!(u16).range(1..))]
-    clients: u16,
+pub(super) async fn measure(setup: &Setup) -> Result<Report, Failure> {
+    let servers = Servers::connect(&setup.endpoints).await?;
+    let (next, calls) = (Cell::new(0), RefCell::new(Calls::new()));
+    let (usage, began) = (Usage::start(&setup.pids), Instant::now());
+    try_join_all((0..setup.clients).map(|_| create_next(&setup.objects, &servers, &next, &calls))).await?;
+    let calls = calls.into_inner();
+    let (count, rate) = (calls.count(), calls.per_second(began.elapsed()));
+    let mut report = Report::default();
+    report.add(
+        format!("{count} creates, {rate:.0} per second, {}", percentiles(&calls)),
+        json!({ "creates": calls.json(began.elapsed()) }),
+    );
+    usage.finish(count, "create", &mut report);
+    Ok(report)
 }
 
-impl Create {
-    pub(super) async fn measure(&self, cluster: &Cluster) -> Result<Report, Failure> {
-        let servers = Servers::connect(&cluster.endpoints).await?;
-        let (next, calls) = (Cell::new(0), RefCell::new(Calls::new()));
-        let (usage, began) = (Usage::start(&cluster.pids), Instant::now());
-        try_join_all((0..self.clients).map(|_| self.create_next(&servers, &next, &calls))).await?;
-        let calls = calls.into_inner();
-        let (count, rate) = (calls.count(), calls.per_second(began.elapsed()));
-        let mut report = Report::default();
-        report.add(
-            format!("{count} creates, {rate:.0} per second, {}", percentiles(&calls)),
-            json!({ "creates": calls.json(began.elapsed()) }),
-        );
-        usage.finish(count, "create", &mut report);
-        Ok(report)
-    }
-
-    /// Creates one object after the other, until none is left.
-    async fn create_next(
-        &self,
-        servers: &Servers,
-        next: &Cell<usize>,
-        calls: &RefCell<Calls>,
-    ) -> Result<(), Failure> {
-        while next.get() < self.objects.count() {
-            let (object, sent) = (next.replace(next.get() + 1), Instant::now());
-            let key = self.objects.key(object);
-            if write(servers, key.clone(), self.objects.value(object), 0).await?.is_none() {
-                return Err(Failure::Failed(format!("{} exists: use an empty store", key.escape_ascii())));
-            }
-            calls.borrow_mut().record(sent.elapsed());
+/// Creates one object after the other, until none is left.
+async fn create_next(
+    objects: &Objects,
+    servers: &Servers,
+    next: &Cell<usize>,
+    calls: &RefCell<Calls>,
+) -> Result<(), Failure> {
+    while next.get() < objects.count() {
+        let (object, sent) = (next.replace(next.get() + 1), Instant::now());
+        let key = objects.key(object);
+        if write(servers, key.clone(), objects.value(object), 0).await?.is_none() {
+            return Err(Failure::Failed(format!("{} exists: use an empty store", key.escape_ascii())));
         }
-        Ok(())
+        calls.borrow_mut().record(sent.elapsed());
     }
+    Ok(())
 }

@@ -12,30 +12,30 @@ use serde_json::json;
 use super::grpc::{RANGE, Servers};
 use super::objects::{PODS, end_of, namespace};
 use super::usage::Usage;
-use super::{Cluster, Report, percentiles};
+use super::{Report, Setup, percentiles};
 use crate::bench::latencies::Calls;
 use crate::exit::Failure;
 
 #[derive(Args)]
 pub(super) struct List {
     /// Number of pods in a page
-    #[arg(long, value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(i64).range(1..))]
+    #[arg(long, requires = "kubernetes", value_name = "COUNT", default_value_t = 500, value_parser = clap::value_parser!(i64).range(1..))]
     limit: i64,
 
     /// Number of lists, one after the other
-    #[arg(long, value_name = "COUNT", default_value = "3")]
+    #[arg(long, requires = "kubernetes", value_name = "COUNT", default_value = "3")]
     lists: NonZeroUsize,
 
     /// List another namespace each time, instead of all pods
-    #[arg(long)]
+    #[arg(long, requires = "kubernetes")]
     by_namespace: bool,
 }
 
 impl List {
-    pub(super) async fn measure(&self, cluster: &Cluster) -> Result<Report, Failure> {
-        let servers = Servers::connect(&cluster.endpoints).await?;
+    pub(super) async fn measure(&self, setup: &Setup) -> Result<Report, Failure> {
+        let servers = Servers::connect(&setup.endpoints).await?;
         let (mut lists, mut pods) = (Calls::new(), 0);
-        let (usage, began) = (Usage::start(&cluster.pids), Instant::now());
+        let (usage, began) = (Usage::start(&setup.pids), Instant::now());
         for number in 0..self.lists.get() {
             let prefix = if self.by_namespace { namespace(number) } else { PODS.to_owned() };
             let sent = Instant::now();

@@ -1,4 +1,4 @@
-//! `raftmap bench kubernetes`: the calls of a Kubernetes API server, on etcd's API. Everything runs on one thread.
+//! `raftmap bench --kubernetes`: the calls of a Kubernetes API server, on etcd's API. Everything runs on one thread.
 
 mod create;
 mod grpc;
@@ -13,11 +13,15 @@ mod watches;
 
 use std::time::Duration;
 
-use clap::{Args, Subcommand};
+use clap::{Args, ValueEnum};
 use http::uri::Authority;
 use serde_json::{Map, Value};
 use tokio::task::LocalSet;
 
+use self::list::List;
+use self::objects::Objects;
+use self::update::Update;
+use super::Bench;
 use super::latencies::{Calls, ms};
 use crate::connect::block_on;
 use crate::exit::Failure;
@@ -26,59 +30,77 @@ use crate::output;
 /// How long to wait for a store that makes no progress.
 const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Measure the calls of a Kubernetes API server, on the etcd port or on etcd
-///
-/// Use an empty store, never that of a real cluster: the keys start with /registry/ and are not deleted afterwards.
 #[derive(Args)]
+#[command(next_help_heading = "Kubernetes")]
 pub(super) struct Kubernetes {
+    /// Make the calls of a Kubernetes API server, on the etcd ports or etcd servers at --endpoints in turn, without TLS; use an empty
+    /// store, because the keys start with /registry/
+    #[arg(id = "kubernetes", long = "kubernetes", value_name = "STEP", conflicts_with_all = [
+        "local", "fill", "store", "mix", "rate", "plot", "machine", "watchers", "lock", "keys", "value_bytes", "distribution",
+        "connections", "warm_up_seconds", "pipeline", "redis_write",
+    ])]
+    pub(super) step: Option<Step>,
+
     #[command(flatten)]
-    cluster: Cluster,
+    objects: Objects,
 
-    #[command(subcommand)]
-    step: Step,
-}
+    #[command(flatten)]
+    list: List,
 
-#[derive(Args)]
-struct Cluster {
-    /// Addresses of etcd's API, without TLS; calls go to each in turn
-    #[arg(long, value_name = "HOST:PORT,...", value_delimiter = ',', required = true)]
-    endpoints: Vec<Authority>,
+    #[command(flatten)]
+    update: Update,
 
     /// Process IDs of the servers, if they are on this machine, to report their CPU time and memory
-    #[arg(long, value_name = "PID,...", value_delimiter = ',')]
+    #[arg(long, requires = "kubernetes", value_name = "PID,...", value_delimiter = ',')]
     pids: Vec<u32>,
-
-    /// Print the result as JSON
-    #[arg(long)]
-    json: bool,
 }
 
-#[derive(Subcommand)]
-enum Step {
+#[derive(Clone, Copy, ValueEnum)]
+pub(super) enum Step {
     /// Create pods and node leases
-    Create(create::Create),
+    Create,
     /// List pods in pages
-    List(list::List),
-    /// Renew node leases and update pods, with a watch on each namespace and one on all leases
-    ///
-    /// The latency of a write counts from its scheduled time, that of an event from when its write was sent. Writes that are 10 s late
-    /// are skipped. Exits with code 1 if a write had a conflict, or if the watches did not receive exactly the changes, in order.
-    Update(update::Update),
+    List,
+    /// Renew node leases and update pods, with a watch on each namespace and one on all leases; exits with code 1 only after a
+    /// conflict, a wrong or missing event, or a stall
+    Update,
     /// Create 500 objects per second, and report the longest pause between acknowledgements
-    Pause(pause::Pause),
+    Pause,
 }
 
-impl Kubernetes {
-    pub(super) fn run(self) -> Result<(), Failure> {
+/// The options that the steps share.
+#[derive(Clone)]
+struct Setup {
+    endpoints: Vec<Authority>,
+    pids: Vec<u32>,
+    objects: Objects,
+    clients: u16,
+    duration: Duration,
+    progress: bool,
+}
+
+impl Step {
+    pub(super) fn run(self, bench: &Bench) -> Result<(), Failure> {
+        let options = &bench.kubernetes;
+        let parse =
+            |text: &String| text.parse().map_err(|_| Failure::Usage(format!("{text:?} is not host:port")));
+        let setup = Setup {
+            endpoints: bench.connect.endpoints()?.iter().map(parse).collect::<Result<_, _>>()?,
+            pids: options.pids.clone(),
+            objects: options.objects,
+            clients: bench.clients,
+            duration: Duration::from_secs(bench.seconds.into()),
+            progress: !bench.json,
+        };
         let report = block_on(LocalSet::new().run_until(async {
-            match &self.step {
-                Step::Create(create) => create.measure(&self.cluster).await,
-                Step::List(list) => list.measure(&self.cluster).await,
-                Step::Update(update) => update.measure(&self.cluster).await,
-                Step::Pause(pause) => pause.measure(&self.cluster).await,
+            match self {
+                Self::Create => create::measure(&setup).await,
+                Self::List => options.list.measure(&setup).await,
+                Self::Update => options.update.measure(&setup).await,
+                Self::Pause => pause::measure(&setup).await,
             }
         }))?;
-        if self.cluster.json {
+        if bench.json {
             output::json(&report.fields.into())?;
         } else {
             output::line(&report.lines.join("\n"))?;

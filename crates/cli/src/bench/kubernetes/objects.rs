@@ -20,20 +20,20 @@ const LEASE_BYTES: usize = 400;
 #[derive(Args, Clone, Copy)]
 pub(super) struct Objects {
     /// Number of pods
-    #[arg(long, value_name = "COUNT", default_value = "100000")]
+    #[arg(long, requires = "kubernetes", value_name = "COUNT", default_value = "100000")]
     pub(super) pods: NonZeroUsize,
 
     /// Number of nodes, each with a lease object of 400 bytes
-    #[arg(long, value_name = "COUNT", default_value = "10000")]
+    #[arg(long, requires = "kubernetes", value_name = "COUNT", default_value = "10000")]
     pub(super) nodes: NonZeroUsize,
 
     /// Number of namespaces, over which the pods are spread evenly
-    #[arg(long, value_name = "COUNT", default_value = "10000")]
+    #[arg(long, requires = "kubernetes", value_name = "COUNT", default_value = "10000")]
     pub(super) namespaces: NonZeroUsize,
 
     /// Size of a pod, in bytes; half of them are random
-    #[arg(long, value_name = "BYTES", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(..=1 << 20))]
-    value_bytes: u32,
+    #[arg(long, requires = "kubernetes", value_name = "BYTES", default_value_t = 1024, value_parser = clap::value_parser!(u32).range(..=1 << 20))]
+    pod_bytes: u32,
 }
 
 impl Objects {
@@ -63,7 +63,7 @@ impl Objects {
 
     /// A new value for an object.
     pub(super) fn value(&self, object: usize) -> Bytes {
-        half_random(if self.is_lease(object) { LEASE_BYTES } else { self.value_bytes as usize })
+        half_random(if self.is_lease(object) { LEASE_BYTES } else { self.pod_bytes as usize })
     }
 }
 

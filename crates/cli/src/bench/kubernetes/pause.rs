@@ -4,13 +4,12 @@ use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use clap::Args;
 use serde_json::json;
 use tokio::task::spawn_local;
 
 use super::grpc::Servers;
 use super::objects::{half_random, write};
-use super::{Cluster, Report, STALL_TIMEOUT};
+use super::{Report, STALL_TIMEOUT, Setup};
 use crate::bench::latencies::ms;
 use crate::exit::Failure;
 
@@ -18,42 +17,34 @@ use crate::exit::Failure;
 const INTERVAL: Duration = Duration::from_millis(2);
 const EVENT_BYTES: usize = 400;
 
-#[derive(Args)]
-pub(super) struct Pause {
-    /// Duration of the measurement, in seconds; it continues until a write succeeds
-    #[arg(long, value_name = "SECONDS", default_value_t = 10)]
-    seconds: u32,
-}
-
 struct Writes {
     last: Cell<Instant>,
     longest_pause: Cell<Duration>,
     failed: Cell<u64>,
 }
 
-impl Pause {
-    pub(super) async fn measure(&self, cluster: &Cluster) -> Result<Report, Failure> {
-        let servers = Rc::new(Servers::connect(&cluster.endpoints).await?);
-        let began = Instant::now();
-        let writes =
-            Rc::new(Writes { last: began.into(), longest_pause: Cell::default(), failed: Cell::default() });
-        let mut ticks = tokio::time::interval(INTERVAL);
-        while writes.last.get() <= began + Duration::from_secs(self.seconds.into()) {
-            if writes.last.get().elapsed() > STALL_TIMEOUT {
-                return Err(Failure::Failed(format!("no write succeeded for {STALL_TIMEOUT:?}")));
-            }
-            ticks.tick().await;
-            spawn_local(create_event(Rc::clone(&servers), Rc::clone(&writes)));
+/// Writes for the duration, and then until a write succeeds.
+pub(super) async fn measure(setup: &Setup) -> Result<Report, Failure> {
+    let servers = Rc::new(Servers::connect(&setup.endpoints).await?);
+    let began = Instant::now();
+    let writes =
+        Rc::new(Writes { last: began.into(), longest_pause: Cell::default(), failed: Cell::default() });
+    let mut ticks = tokio::time::interval(INTERVAL);
+    while writes.last.get() <= began + setup.duration {
+        if writes.last.get().elapsed() > STALL_TIMEOUT {
+            return Err(Failure::Failed(format!("no write succeeded for {STALL_TIMEOUT:?}")));
         }
-        let pause_us = u64::try_from(writes.longest_pause.get().as_micros()).unwrap_or(u64::MAX);
-        let failed = writes.failed.get();
-        let mut report = Report::default();
-        report.add(
-            format!("longest pause of writes: {} ms; failed writes: {failed}", ms(pause_us)),
-            json!({ "pause_us": pause_us, "failed": failed }),
-        );
-        Ok(report)
+        ticks.tick().await;
+        spawn_local(create_event(Rc::clone(&servers), Rc::clone(&writes)));
     }
+    let pause_us = u64::try_from(writes.longest_pause.get().as_micros()).unwrap_or(u64::MAX);
+    let failed = writes.failed.get();
+    let mut report = Report::default();
+    report.add(
+        format!("longest pause of writes: {} ms; failed writes: {failed}", ms(pause_us)),
+        json!({ "pause_us": pause_us, "failed": failed }),
+    );
+    Ok(report)
 }
 
 async fn create_event(servers: Rc<Servers>, writes: Rc<Writes>) {

@@ -20,7 +20,7 @@ use super::objects::{LEASES, Objects, PODS, write};
 use super::tally::Tally;
 use super::usage::Usage;
 use super::watches::{self, Records};
-use super::{Cluster, Report, STALL_TIMEOUT};
+use super::{Report, STALL_TIMEOUT, Setup};
 use crate::exit::Failure;
 use crate::output;
 
@@ -33,33 +33,23 @@ const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 #[derive(Args, Clone, Copy)]
 pub(super) struct Update {
-    #[command(flatten)]
-    objects: Objects,
-
     /// Lease renewals per second
-    #[arg(long, value_name = "PER_SECOND", default_value_t = 0)]
+    #[arg(long, requires = "kubernetes", value_name = "PER_SECOND", default_value_t = 0)]
     renewals: u32,
 
     /// Pod updates per second; if both rates are 0, pods are updated as fast as possible
-    #[arg(long, value_name = "PER_SECOND", default_value_t = 0)]
+    #[arg(long, requires = "kubernetes", value_name = "PER_SECOND", default_value_t = 0)]
     updates: u32,
 
-    /// Maximum number of concurrent calls
-    #[arg(long, value_name = "COUNT", default_value_t = 1000, value_parser = clap::value_parser!(u16).range(1..))]
-    clients: u16,
-
-    /// Duration of the measurement, in seconds
-    #[arg(long, value_name = "SECONDS", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
-    seconds: u32,
-
     /// Time between compactions, in seconds; the first is after half of it
-    #[arg(long, value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
+    #[arg(long, requires = "kubernetes", value_name = "SECONDS", default_value_t = 300, value_parser = clap::value_parser!(u32).range(1..))]
     compact_seconds: u32,
 }
 
 /// The state that all writers share.
 struct Run {
     options: Update,
+    setup: Setup,
     servers: Servers,
     began: Instant,
     /// The number of writes that writers have taken from the schedule.
@@ -72,17 +62,18 @@ struct Run {
 }
 
 impl Update {
-    pub(super) async fn measure(self, cluster: &Cluster) -> Result<Report, Failure> {
-        let servers = Servers::connect(&cluster.endpoints).await?;
-        let (revisions, revision) = self.read_revisions(&servers).await?;
+    pub(super) async fn measure(self, setup: &Setup) -> Result<Report, Failure> {
+        let servers = Servers::connect(&setup.endpoints).await?;
+        let (revisions, revision) = Self::read_revisions(&servers, &setup.objects).await?;
         let records = Rc::new(RefCell::new(Records { ledger: Ledger::default(), tally: Tally::new() }));
-        let watch_servers = Servers::connect(&cluster.endpoints).await?;
-        timeout(STALL_TIMEOUT, watches::start(&watch_servers, self.objects, revision, &records))
+        let watch_servers = Servers::connect(&setup.endpoints).await?;
+        timeout(STALL_TIMEOUT, watches::start(&watch_servers, setup.objects, revision, &records))
             .await
             .map_err(|_| Failure::Failed(format!("the watches did not start within {STALL_TIMEOUT:?}")))??;
-        let usage = Usage::start(&cluster.pids);
+        let usage = Usage::start(&setup.pids);
         let run = Rc::new(Run {
             options: self,
+            setup: setup.clone(),
             servers,
             began: Instant::now(),
             scheduled: Cell::new(0),
@@ -94,25 +85,25 @@ impl Update {
         let mut total = Tally::new();
         let took = tokio::select! {
             took = Rc::clone(&run).write_all() => took?,
-            Err(failure) = run.show_progress(&mut total), if !cluster.json => return Err(failure),
+            Err(failure) = run.show_progress(&mut total), if setup.progress => return Err(failure),
             never = run.compact() => match never {},
         };
         run.await_events().await;
         let mut records = run.records.borrow_mut();
         total.add(&records.tally);
-        let mut report = self.report(&total, took, mem::take(&mut records.ledger).close());
+        let mut report = self.report(&setup.objects, &total, took, mem::take(&mut records.ledger).close());
         usage.finish(total.writes().count(), "write", &mut report);
         Ok(report)
     }
 
     /// The revision of each object, and that of the store.
-    async fn read_revisions(&self, servers: &Servers) -> Result<(Vec<Cell<i64>>, i64), Failure> {
-        let (revisions, mut revision) = (vec![Cell::new(0); self.objects.count()], 0);
+    async fn read_revisions(servers: &Servers, objects: &Objects) -> Result<(Vec<Cell<i64>>, i64), Failure> {
+        let (revisions, mut revision) = (vec![Cell::new(0); objects.count()], 0);
         for prefix in [PODS, LEASES] {
             let request =
                 RangeRequest { limit: 10_000, keys_only: true, revision, ..RangeRequest::default() };
             revision = list(servers, prefix, request, |found| {
-                if let Some(object) = self.objects.with_key(&found.key) {
+                if let Some(object) = objects.with_key(&found.key) {
                     revisions[object].set(found.mod_revision);
                 }
             })
@@ -122,7 +113,7 @@ impl Update {
             None => Ok((revisions, revision)),
             Some(object) => Err(Failure::Failed(format!(
                 "{} does not exist: run `create` with the same numbers first",
-                self.objects.key(object).escape_ascii()
+                objects.key(object).escape_ascii()
             ))),
         }
     }
@@ -131,11 +122,7 @@ impl Update {
         u64::from(self.renewals) + u64::from(self.updates)
     }
 
-    fn duration(&self) -> Duration {
-        Duration::from_secs(self.seconds.into())
-    }
-
-    fn report(&self, total: &Tally, took: Duration, violations: Option<String>) -> Report {
+    fn report(&self, objects: &Objects, total: &Tally, took: Duration, violations: Option<String>) -> Report {
         let mut report = Report::default();
         report.add(format!("total of {:.0} s: {}", took.as_secs_f64(), total.text(took)), total.json(took));
         if let Some(error) = total.first_failure() {
@@ -152,7 +139,7 @@ impl Update {
             );
         }
         if violations.is_none() {
-            let watches = self.objects.namespaces.get() + 1;
+            let watches = objects.namespaces.get() + 1;
             let text = format!(
                 "no write had a conflict, and {watches} watches received exactly the changes, in order"
             );
@@ -167,10 +154,10 @@ impl Run {
     /// Runs the writers to the end. Returns how long they took.
     async fn write_all(self: Rc<Self>) -> Result<Duration, Failure> {
         let mut writers = JoinSet::new();
-        for _ in 0..self.options.clients {
+        for _ in 0..self.setup.clients {
             writers.spawn_local(Rc::clone(&self).write_when_due());
         }
-        timeout(self.options.duration() + LATENESS_MAX + STALL_TIMEOUT, writers.join_all())
+        timeout(self.setup.duration + LATENESS_MAX + STALL_TIMEOUT, writers.join_all())
             .await
             .map_err(|_| Failure::Failed(format!("a write had no response for {STALL_TIMEOUT:?}")))?;
         Ok(self.began.elapsed())
@@ -198,12 +185,12 @@ impl Run {
         } else {
             (Duration::from_micros(number * 1_000_000 / rate), number % rate * renewals % rate < renewals)
         };
-        (after < self.options.duration()).then(|| (self.began + after, is_renewal))
+        (after < self.setup.duration).then(|| (self.began + after, is_renewal))
     }
 
     /// An object that is not being written: the next node's lease, or a random pod. `None` if the write is too late.
     async fn idle_object(&self, due: Instant, is_renewal: bool) -> Option<usize> {
-        let Objects { pods, nodes, .. } = self.options.objects;
+        let Objects { pods, nodes, .. } = self.setup.objects;
         while due.elapsed() < LATENESS_MAX {
             let object = if is_renewal {
                 pods.get() + self.next_node.replace((self.next_node.get() + 1) % nodes)
@@ -219,7 +206,7 @@ impl Run {
     }
 
     async fn write(&self, object: usize, due: Instant) {
-        let objects = &self.options.objects;
+        let objects = &self.setup.objects;
         let (value, previous_revision) = (objects.value(object), self.revisions[object].take());
         let change = Change { object, previous_revision, value_hash: xxh3_64(&value) };
         let sent = Instant::now();

@@ -1,4 +1,4 @@
-//! `raftmap bench kubernetes` on the etcd port.
+//! `raftmap bench --kubernetes` on the etcd port.
 
 use std::process::Output;
 
@@ -15,7 +15,7 @@ async fn bench(world: &World, step: &str) -> Output {
     let endpoints: Vec<_> = world.ids().into_iter().map(|id| address_of(world, id)).collect();
     let mut command = Command::new(env!("CARGO_BIN_EXE_raftmap"));
     command
-        .args(["bench", "kubernetes", "--json", "--endpoints", &endpoints.join(",")])
+        .args(["bench", "--json", "--endpoints", &endpoints.join(","), "--kubernetes"])
         .args(step.split(' '));
     soon(step, command.kill_on_drop(true).output()).await.unwrap()
 }
@@ -32,7 +32,7 @@ async fn the_kubernetes_load_counts_its_writes_and_detects_those_of_others() {
     assert_eq!(report(&world, &format!("create {OBJECTS}")).await["creates"]["count"], 150);
     assert_eq!(report(&world, "list --limit 50").await["pods"], 120);
     assert_eq!(report(&world, "list --by-namespace").await["pods"], 10);
-    assert_eq!(report(&world, "pause --seconds 0").await["failed"], 0);
+    assert_eq!(report(&world, "pause --seconds 1").await["failed"], 0);
 
     let update = format!("update {OBJECTS} --renewals 60 --updates 30 --seconds 1");
     let updated = report(&world, &update).await;
