@@ -55,10 +55,15 @@ func newClient(name, url string, c *credentials, stats *stats) *client {
 
 // call sends a request, and decodes the response into result unless that is nil.
 func (c *client) call(ctx context.Context, method, path string, body fields, result any) (err error) {
-	start := time.Now()
-	defer func() { c.stats.request(method, path, time.Since(start), err) }()
 	ctx, cancel := context.WithTimeout(ctx, requestTimeout)
 	defer cancel()
+	start := time.Now()
+	defer func() {
+		// A request that the end of the run cancels has not failed.
+		if !errors.Is(ctx.Err(), context.Canceled) {
+			c.stats.request(method, path, time.Since(start), err)
+		}
+	}()
 	response, err := c.open(ctx, method, path, body)
 	if err != nil {
 		return err

@@ -37,10 +37,11 @@ func (s *supervisor) start(name, program string, arguments ...string) (*process,
 	defer log.Close()
 	command := exec.Command(program, arguments...)
 	command.Stdout, command.Stderr = log, log
-	// The environment could name a proxy or another cluster.
-	command.Env = []string{}
-	// Ctrl-C must reach only this program, and the kernel must kill the child if this program crashes.
-	command.SysProcAttr = &syscall.SysProcAttr{Setpgid: true, Pdeathsig: syscall.SIGKILL}
+	// An inherited environment could name a proxy or another cluster. GOGC trades memory for processor time.
+	command.Env = []string{"GOGC=400"}
+	// In its own session, the child does not get Ctrl-C, and Linux schedules it like a separate service. The kernel
+	// kills it if this program crashes.
+	command.SysProcAttr = &syscall.SysProcAttr{Setsid: true, Pdeathsig: syscall.SIGKILL}
 	if err := command.Start(); err != nil {
 		return nil, err
 	}

@@ -1,8 +1,6 @@
 package main
 
 import (
-	"context"
-	"errors"
 	"fmt"
 	"maps"
 	"regexp"
@@ -68,7 +66,7 @@ func (s *stats) request(method, path string, duration time.Duration, err error) 
 }
 
 func (s *stats) countError(method string, err error) {
-	if err == nil || errors.Is(err, context.Canceled) {
+	if err == nil {
 		return
 	}
 	s.mutex.Lock()

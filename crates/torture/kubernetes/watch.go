@@ -39,10 +39,10 @@ func (c *client) follow(ctx context.Context, path string, onList func(objectList
 				last = o.Metadata.ResourceVersion
 				onEvent(kind, o)
 			})
-			c.stats.countError("WATCH", err)
 			if !sleep(ctx, tick) {
 				return nil
 			}
+			c.stats.countError("WATCH", err)
 		}
 		c.stats.count(relists)
 	}
