@@ -1,9 +1,9 @@
 //! `export --for-etcd`. The tests that restore a snapshot need `etcd` and `etcdctl`, and since etcd 3.6 `etcdutl`.
 
-use std::fs;
+use std::fs::{self, Permissions};
 use std::io::{self, Read};
 use std::net::{TcpListener, TcpStream};
-use std::os::unix::fs::MetadataExt;
+use std::os::unix::fs::{MetadataExt, PermissionsExt};
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::thread;
@@ -132,6 +132,7 @@ fn etcd_restores_keys_with_their_revisions_versions_and_leases() {
     let expected = source.all();
     let revision = expected.header.revision + REVISION_GAP;
 
+    fs::set_permissions(server.file("snapshot.db.partial", ""), Permissions::from_mode(0o644)).unwrap();
     let ended = run(export(&server, &source.address).arg("--json"));
     assert_eq!(ended.err, "");
     let summary = ended.json();

@@ -38,7 +38,7 @@ struct MapCopy {
 pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Result<(), Failure> {
     let access = Access::from_environment("--for-etcd", address)?;
     let began = Instant::now();
-    let mut sink = Sink::create(Some(out), force)?;
+    let mut sink = Sink::create(Some(out), force)?.owner_only()?;
     let MapCopy { revision, mut keys, leases, has_changed } = block_on(copy(&access))?;
     let expired = keys.remove_expired(&leases);
     // Clients may see later revisions of the map before they move. etcd must treat those as compacted, too.
@@ -50,8 +50,8 @@ pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Resu
 
     if has_changed {
         note!(
-            "raftmap: the map has changed during the export: changes after revision {revision} are missing\nTo move to \
-             etcd, stop the writers first, and run the export again, unless only leases have expired."
+            "raftmap: the map has changed during the export: changes after revision {revision} are missing\nUnless only \
+             leases have expired, stop the writers and run the export again before you move to etcd."
         );
     }
     if bytes > DEFAULT_QUOTA_BYTES / 2 {
