@@ -133,7 +133,7 @@ async fn run_other(method: Method, input: &mut Input, request: &Parts) -> Result
         Method::Range | Method::Put | Method::DeleteRange | Method::Txn => unreachable!("`run` has run it"),
         Method::RangeStream => kv::range_stream(call, input.message().await?).await?,
         Method::Compact => format.reply(&kv::compact(call, input.message().await?).await?),
-        Method::Watch => Reply::stream(call, watch::serve(Arc::clone(call), input.messages())),
+        Method::Watch => Reply::encoded_stream(call, watch::serve(Arc::clone(call), input.messages())),
         Method::LeaseGrant => format.reply(&lease::grant(call, input.message().await?).await?),
         Method::LeaseRevoke => format.reply(&lease::revoke(call, input.message().await?).await?),
         Method::LeaseKeepAlive => keep_alive(call, input.messages()).await?,

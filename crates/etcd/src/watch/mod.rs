@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use futures::future::BoxFuture;
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, Stream, StreamExt};
@@ -21,7 +22,7 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 use self::start::{Refusal, Watch};
 use crate::call::Call;
 use crate::error::Error;
-use crate::wire::Requests;
+use crate::wire::{Format, Requests};
 
 /// The ID in a response that is for no watch, or for all of them.
 const NO_WATCH: i64 = -1;
@@ -29,11 +30,14 @@ const NO_WATCH: i64 = -1;
 /// How often a watch without events receives its revision, if it has asked for that.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(5);
 
+/// The responses of several watches are sent together up to this size, which saves a frame and a system call for each.
+const TOGETHER_BYTES: usize = 8 << 10;
+
 /// Serves a stream. It continues when the client has sent its last request.
 pub(crate) fn serve(
     call: Arc<Call>,
     requests: Requests<WatchRequest>,
-) -> impl Stream<Item = Result<WatchResponse, Error>> + Send {
+) -> impl Stream<Item = Result<Bytes, Error>> + Send {
     let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let watches = Watches {
@@ -47,7 +51,7 @@ pub(crate) fn serve(
         progress: None,
         responses: VecDeque::new(),
     };
-    stream::unfold(watches, |mut watches| async { Some((watches.next().await, watches)) })
+    stream::unfold(watches, |mut watches| async { Some((watches.next_messages().await, watches)) })
 }
 
 /// The watches of one stream.
@@ -76,6 +80,30 @@ struct Progress {
 }
 
 impl Watches {
+    /// Encodes the next response, and those that can follow without waiting for a change.
+    async fn next_messages(&mut self) -> Result<Bytes, Error> {
+        let format = self.call.format;
+        let mut messages = vec![format.encode_in_stream(&self.next().await?)];
+        let mut bytes = messages[0].len();
+        // A client of the gateway may take each piece for one message.
+        while format == Format::Grpc && bytes < TOGETHER_BYTES {
+            if let Some(response) = self.responses.pop_front() {
+                let message = format.encode_in_stream(&response);
+                bytes += message.len();
+                messages.push(message);
+            } else if self.progress.is_none()
+                && let Some(Some(due)) = self.due.next().now_or_never()
+            {
+                // Also for a read without events, so that the messages do not wait for many of those.
+                bytes += TOGETHER_BYTES / 64;
+                self.read_due(due).await?;
+            } else {
+                break;
+            }
+        }
+        Ok(if messages.len() == 1 { messages.remove(0) } else { messages.concat().into() })
+    }
+
     async fn next(&mut self) -> Result<WatchResponse, Error> {
         loop {
             if let Some(response) = self.responses.pop_front() {
@@ -93,12 +121,7 @@ impl Watches {
                     Some(request) => self.handle(request).await?,
                     None => self.requests = None,
                 },
-                Some((id, number)) = self.due.next() => {
-                    if self.by_id.get(&id).is_some_and(|(current, _)| *current == number) {
-                        self.read(id, i64::MAX).await?;
-                        self.schedule(id);
-                    }
-                }
+                Some(due) = self.due.next() => self.read_due(due).await?,
                 _ = self.ticks.tick() => self.notify_idle_watches()?,
             }
         }
@@ -177,6 +200,14 @@ impl Watches {
             watch_id,
             ..WatchResponse::default()
         }
+    }
+
+    async fn read_due(&mut self, (id, number): (i64, u64)) -> Result<(), Error> {
+        if self.by_id.get(&id).is_some_and(|(current, _)| *current == number) {
+            self.read(id, i64::MAX).await?;
+            self.schedule(id);
+        }
+        Ok(())
     }
 
     /// Adds the future of a watch to `due`.

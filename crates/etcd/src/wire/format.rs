@@ -84,7 +84,7 @@ impl Format {
     }
 
     /// Encodes a message of a stream. In JSON, each is a line.
-    pub(super) fn encode_in_stream(self, message: &impl Message) -> Bytes {
+    pub(crate) fn encode_in_stream(self, message: &impl Message) -> Bytes {
         match self {
             Self::Grpc => framed(message),
             Self::Json => to_json(b"{\"result\":", message, b"}\n"),

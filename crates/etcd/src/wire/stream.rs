@@ -4,7 +4,7 @@ use std::pin::pin;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, stream};
+use futures::{Stream, StreamExt, TryStreamExt, stream};
 use raftmap::api::{Code, Failure};
 use raftmap::front::EtcdCall;
 use serde_json::json;
@@ -29,6 +29,15 @@ impl Reply {
         call: &Arc<Call>,
         messages: impl Stream<Item = Result<M, Error>> + Send + 'static,
     ) -> Self {
+        let format = call.format;
+        Self::encoded_stream(call, messages.map_ok(move |message| format.encode_in_stream(&message)))
+    }
+
+    /// Like [`Self::stream`], for items that are encoded already: one message, or in gRPC several.
+    pub(crate) fn encoded_stream(
+        call: &Arc<Call>,
+        messages: impl Stream<Item = Result<Bytes, Error>> + Send + 'static,
+    ) -> Self {
         let (call, format, (sender, pieces)) = (Arc::clone(call), call.format, mpsc::channel(1));
         // A task, because the body is not polled while the client reads nothing.
         let producer = tokio::spawn(async move {
@@ -52,16 +61,14 @@ impl Reply {
     }
 }
 
-async fn send_all<M: Message>(
+async fn send_all(
     call: &Call,
-    messages: impl Stream<Item = Result<M, Error>>,
+    messages: impl Stream<Item = Result<Bytes, Error>>,
     sender: &Sender<Bytes>,
 ) -> Result<(), Error> {
     let (mut messages, memory) = (pin!(messages), call.http.stream_memory());
     while let Ok(mut room) = sender.reserve().await {
-        let Some(message) = messages.next().await.transpose()? else { break };
-        let bytes = call.format.encode_in_stream(&message);
-        drop(message);
+        let Some(bytes) = messages.next().await.transpose()? else { break };
         if bytes.len() <= UNCOUNTED_BYTES_MAX {
             room.send(bytes);
             continue;

@@ -26,11 +26,6 @@ impl Signal {
         self.raised.notify_one();
     }
 
-    /// Wakes the watcher without a change.
-    pub(super) fn wake(&self) {
-        self.raised.notify_one();
-    }
-
     /// Takes the first entry since the last call that changed a watched key.
     pub(super) fn take(&self) -> Option<LogIndex> {
         Some(self.first.swap(0, Ordering::AcqRel)).filter(|first| *first > 0).map(LogIndex)
@@ -47,16 +42,16 @@ impl Signal {
 }
 
 /// The watchers of the same range, by number.
-type Watchers = HashMap<u64, Arc<Signal>>;
+type Watchers<S> = HashMap<u64, Arc<S>>;
 
 /// All watchers, by range. Most watch a single key or a prefix, which are found without a search.
 #[derive(Debug, Default)]
-pub(super) struct Interests {
-    keys: HashMap<Bytes, Watchers>,
-    prefixes: HashMap<Bytes, Watchers>,
+pub(super) struct Interests<S = Signal> {
+    keys: HashMap<Bytes, Watchers<S>>,
+    prefixes: HashMap<Bytes, Watchers<S>>,
     /// The number of prefixes of each length.
     prefix_bytes: BTreeMap<usize, usize>,
-    others: HashMap<KeyRange, Watchers>,
+    others: HashMap<KeyRange, Watchers<S>>,
     next_number: u64,
 }
 
@@ -83,7 +78,7 @@ fn shape(range: &KeyRange) -> Shape<'_> {
 }
 
 /// Removes a watcher. Returns whether it was the last one of `key`.
-fn remove_watcher<K, Q>(all: &mut HashMap<K, Watchers>, key: &Q, number: u64) -> bool
+fn remove_watcher<K, Q, S>(all: &mut HashMap<K, Watchers<S>>, key: &Q, number: u64) -> bool
 where
     K: Borrow<Q> + Hash + Eq,
     Q: Hash + Eq + ?Sized,
@@ -93,9 +88,9 @@ where
     watchers.is_empty() && all.remove(key).is_some()
 }
 
-impl Interests {
+impl<S> Interests<S> {
     /// Adds a watcher, and returns the number with which to [remove](Self::remove) it.
-    pub(super) fn add(&mut self, ranges: &[KeyRange], signal: &Arc<Signal>) -> u64 {
+    pub(super) fn add(&mut self, ranges: &[KeyRange], signal: &Arc<S>) -> u64 {
         let number = self.next_number;
         self.next_number += 1;
         for range in ranges {
@@ -139,20 +134,29 @@ impl Interests {
         self.keys.is_empty() && self.prefixes.is_empty() && self.others.is_empty()
     }
 
+    /// The signals of the watchers of `key`.
+    pub(super) fn of_key<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Arc<S>> {
+        let prefixes =
+            self.prefix_bytes.range(..=key.len()).filter_map(|(bytes, _)| self.prefixes.get(&key[..*bytes]));
+        let others =
+            self.others.iter().filter(|(range, _)| range.contains(key)).map(|(_, watchers)| watchers);
+        self.keys.get(key).into_iter().chain(prefixes).chain(others).flat_map(HashMap::values)
+    }
+
+    pub(super) fn all(&self) -> impl Iterator<Item = &Arc<S>> {
+        self.keys.values().chain(self.prefixes.values()).chain(self.others.values()).flat_map(HashMap::values)
+    }
+}
+
+impl Interests {
     /// Raises the signals of all watchers of `key`, which the entry at `index` changed.
     pub(super) fn changed(&self, index: LogIndex, key: &Bytes) {
-        let raise = |watchers: &Watchers| watchers.values().for_each(|signal| signal.raise(index));
-        self.keys.get(key).into_iter().for_each(raise);
-        for bytes in self.prefix_bytes.range(..=key.len()).map(|(bytes, _)| *bytes) {
-            self.prefixes.get(&key[..bytes]).into_iter().for_each(raise);
-        }
-        self.others.iter().filter(|(range, _)| range.contains(key)).for_each(|(_, watchers)| raise(watchers));
+        self.of_key(key).for_each(|signal| signal.raise(index));
     }
 
     /// Raises all signals, because the changes from `index` on are unknown.
     pub(super) fn all_changed(&self, index: LogIndex) {
-        let all = self.keys.values().chain(self.prefixes.values()).chain(self.others.values());
-        all.flat_map(HashMap::values).for_each(|signal| signal.raise(index));
+        self.all().for_each(|signal| signal.raise(index));
     }
 }
 
@@ -175,7 +179,7 @@ mod tests {
             range(b"b", b""),
             range(b"\xff", b""),
         ];
-        let mut interests = Interests::default();
+        let mut interests: Interests = Interests::default();
         let watchers = ranges.clone().map(|range| {
             let signal = Arc::new(Signal::default());
             let number = interests.add(std::slice::from_ref(&range), &signal);

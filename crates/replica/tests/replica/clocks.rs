@@ -152,7 +152,7 @@ fn a_leader_that_learns_log_time_from_a_late_message_takes_the_next_ones_too() {
     assert_eq!(time_ms(&cluster), Some(now_ms), "another server sets the time");
     cluster.now.monotonic_ms += 10_000;
     tell(&mut cluster, follower, now_ms + 60_000);
-    assert_eq!(time_ms(&cluster), Some(now_ms + 10_000), "a follower sets the time for ever");
+    assert_eq!(time_ms(&cluster), Some(now_ms + 10_000), "a follower still sets the time");
 }
 
 #[test]

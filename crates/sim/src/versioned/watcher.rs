@@ -2,7 +2,7 @@
 
 use fastrand::Rng;
 use raftmap_raft::NodeId;
-use raftmap_state::versioned::Watcher;
+use raftmap_state::versioned::{Marks, Watcher};
 
 use super::draw::Draw;
 use super::ledger::State;
@@ -16,11 +16,13 @@ pub(crate) struct Watch {
     pub(super) rng: Rng,
     pub(super) server: NodeId,
     pub(super) watcher: Option<Watcher>,
+    /// If the watcher reads only marked changes: the marks, and the revision up to which changes are compared.
+    pub(super) marked: Option<(Marks, i64)>,
 }
 
 impl Watch {
     pub(crate) fn new(rng: Rng) -> Self {
-        Self { rng, server: NodeId(1), watcher: None }
+        Self { rng, server: NodeId(1), watcher: None, marked: None }
     }
 
     pub(super) fn start(&mut self, state: &State, usage: Versioned) -> Watcher {

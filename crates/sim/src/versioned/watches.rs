@@ -2,7 +2,7 @@
 
 use raftmap_raft::NodeId;
 use raftmap_state::MemoryEngine;
-use raftmap_state::versioned::{Event, Page, Position, View, Watcher};
+use raftmap_state::versioned::{Event, Marks, Page, Position, Span, View, Watcher};
 
 use super::expect_equal;
 use super::ledger::Ledger;
@@ -35,12 +35,25 @@ impl World {
         let view = running.state.open_versioned_view()?;
         let mut watcher = match watch.watcher.take().filter(|_| watch.rng.u32(..20) > 0) {
             Some(watcher) => watcher,
-            None => watch.start(ledger.state_at(view.index()), ledger.usage),
+            None => {
+                watch.marked = watch.rng.bool().then(|| (Marks::new(view.revision()), view.revision()));
+                watch.start(ledger.state_at(view.index()), ledger.usage)
+            }
         };
         let through = if watch.rng.u32(..4) == 0 { watcher.next + watch.rng.i64(-2..8) } else { i64::MAX };
         let bytes_max = [0, 1_000, 20_000][watch.rng.usize(..3)];
-        let before = watcher.clone();
-        let page = watcher.read(&view, through, bytes_max)?;
+        let mut span = Span::all(through);
+        if let Some((marks, compared)) = &mut watch.marked {
+            mark_changes(&view, &watcher, marks, compared, [0, 1_000, 20_000][watch.rng.usize(..3)])?;
+            let (before, through) = (watcher.clone(), through.min(*compared).min(view.revision()));
+            span = marks.skip(&mut watcher, through);
+            if watcher.next > before.next {
+                ledger.check_events(&before, watcher.next, through, &[])?;
+            }
+            ledger.counts.add("watches that read only marked changes", span.only.is_some());
+        }
+        let (before, through) = (watcher.clone(), span.through);
+        let page = watcher.read(&view, &span, bytes_max)?;
         let numbers = [nth as u64, watch.server.0, watcher.next.cast_unsigned()];
         self.trace.hash_event(self.now, "watch versioned", &numbers);
         match page {
@@ -53,6 +66,26 @@ impl World {
             }
         }
     }
+}
+
+/// Does for one watcher what a server does for all.
+fn mark_changes(
+    view: &View<MemoryEngine>,
+    watcher: &Watcher,
+    marks: &mut Marks,
+    compared: &mut i64,
+    bytes_max: usize,
+) -> Checked {
+    let done = view.compare_changes(*compared, bytes_max, |position, key| {
+        if includes(&watcher.keys, key) {
+            marks.add(position);
+        }
+    })?;
+    if !done.left_out.is_empty() {
+        marks.add_revisions(done.left_out);
+    }
+    *compared = done.through;
+    Ok(())
 }
 
 impl Ledger {

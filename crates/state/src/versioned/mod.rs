@@ -29,6 +29,7 @@ mod history;
 mod import;
 mod lease_table;
 mod leases;
+mod marks;
 mod query;
 mod request;
 mod step;
@@ -45,6 +46,7 @@ pub(crate) use current::{current_row, current_rows};
 pub use lease_table::LEASES_MAX;
 pub(crate) use lease_table::LeaseRow;
 pub use leases::TTL_SECONDS_MAX;
+pub use marks::{Compared, Marks, Span};
 pub use query::{Query, Selection, SortBy};
 pub use request::{
     Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,

@@ -1,5 +1,8 @@
 //! Reads the changes of the versioned map in order. A watcher is only a revision, so it can continue on any server.
 
+use bytes::Bytes;
+
+use super::marks::Span;
 use super::request::Keys;
 use super::version::{Change, KeyValue, Position};
 use super::view::View;
@@ -8,7 +11,7 @@ use crate::error::StateError;
 use crate::format::versioned::key as row_key;
 
 /// The cost of reading a change besides its key and values, in bytes.
-const CHANGE_BYTES: usize = 64;
+pub(super) const CHANGE_BYTES: usize = 64;
 
 /// The most bytes of events that a watcher gets for one revision. They are all in memory at once.
 pub const REVISION_BYTES_MAX: usize = 64 << 20;
@@ -59,7 +62,7 @@ impl Watcher {
         Self { keys, next, puts: true, deletions: true, previous: false }
     }
 
-    /// Reads the next revisions, at most up to `through`. Stops after the revision in which it has read `bytes_max`,
+    /// Reads the next revisions, at most to the end of `span`. Stops after the revision in which it has read `bytes_max`,
     /// including changes of other keys.
     ///
     /// # Errors
@@ -67,10 +70,10 @@ impl Watcher {
     pub fn read<E: Engine>(
         &mut self,
         view: &View<E>,
-        through: i64,
+        span: &Span,
         bytes_max: usize,
     ) -> Result<Page, StateError> {
-        Ok(self.read_page(view, through, bytes_max, usize::MAX)?.expect("there is no limit to give up at"))
+        Ok(self.read_page(view, span, bytes_max, usize::MAX)?.expect("there is no limit to give up at"))
     }
 
     /// Like [`Self::read`], but gives up and returns `None` if it would read more than twice `bytes_max`.
@@ -80,30 +83,31 @@ impl Watcher {
     pub fn read_if_small<E: Engine>(
         &mut self,
         view: &View<E>,
-        through: i64,
+        span: &Span,
         bytes_max: usize,
     ) -> Result<Option<Page>, StateError> {
-        self.read_page(view, through, bytes_max, bytes_max.saturating_mul(2))
+        self.read_page(view, span, bytes_max, bytes_max.saturating_mul(2))
     }
 
     fn read_page<E: Engine>(
         &mut self,
         view: &View<E>,
-        through: i64,
+        span: &Span,
         bytes_max: usize,
         give_up_bytes: usize,
     ) -> Result<Option<Page>, StateError> {
         if self.next < view.counters.kept_from {
             return Ok(Some(Page::Compacted(view.compacted())));
         }
-        let (start, mut end) = (Position::start_of(self.next), Position::after(through.min(view.revision())));
+        let (start, mut end) =
+            (Position::start_of(self.next), Position::after(span.through.min(view.revision())));
         let (mut events, mut bytes) = (Vec::new(), 0);
         // The number of events before the current revision, and the bytes of those in it.
         let (mut earlier_events, mut revision_bytes) = (0, 0);
-        for row in view.snapshot.range(&row_key::change(start), &row_key::change(end)) {
-            let (key, row) = row?;
-            let position = row_key::decode_position(&key)?;
-            if position.step == 0 {
+        let mut revision = 0;
+        for row in view.change_rows(start, end, span.only.as_deref()) {
+            let (position, row) = row?;
+            if std::mem::replace(&mut revision, position.revision) != position.revision {
                 if bytes > bytes_max {
                     end = position;
                     break;
@@ -151,5 +155,30 @@ impl Watcher {
             None => KeyValue { key, mod_revision: revision, ..KeyValue::default() },
         };
         Ok(Some(Event { current, previous: previous.map(|(key, version)| version.into_key_value(key)) }))
+    }
+}
+
+type ChangeRows<'a> = Box<dyn Iterator<Item = Result<(Position, Bytes), StateError>> + 'a>;
+
+impl<E: Engine> View<E> {
+    /// The rows of the changes from `start` to before `end`: all of them, or `only` some.
+    fn change_rows<'a>(
+        &'a self,
+        start: Position,
+        end: Position,
+        only: Option<&'a [Position]>,
+    ) -> ChangeRows<'a> {
+        let Some(positions) = only else {
+            return Box::new(self.snapshot.range(&row_key::change(start), &row_key::change(end)).map(
+                |row| {
+                    let (key, row) = row?;
+                    Ok((row_key::decode_position(&key)?, row))
+                },
+            ));
+        };
+        Box::new(positions.iter().filter(move |at| (start..end).contains(at)).map(|at| {
+            let row = self.snapshot.get(&row_key::change(*at))?;
+            Ok((*at, row.ok_or(StateError::Inconsistent("a marked change is missing"))?))
+        }))
     }
 }

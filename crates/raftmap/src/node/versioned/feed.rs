@@ -1,22 +1,19 @@
 //! Wakes the watchers of the versioned map whose keys have changed.
 //!
-//! One task reads each new change once, and raises the signals of the watchers that it concerns. The others skip these
-//! revisions without reading them. Signals carry revisions of the versioned map, in the place of log indexes.
+//! One task reads each new change once, and [marks](Marks) it for the watchers that it concerns. They read nothing else.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raftmap_raft::LogIndex;
-use raftmap_state::versioned::{Keys, Page, View, Watcher};
+use raftmap_state::versioned::{Compared, Keys, Marks, Span, View, Watcher};
 use raftmap_state::{DiskEngine, KeyRange, StateError};
 use tokio::sync::Notify;
 
 use crate::api::Failure;
-use crate::node::interests::{Interests, Signal};
+use crate::node::interests::Interests;
 
-/// If more than this many bytes of changes are new at once, all watchers are woken and read for themselves. They do so
-/// on other threads, whereas the task shares its thread with clients.
-const READ_BYTES_MAX: usize = 4 << 20;
+/// About how many bytes of changes the task reads at once. It shares its thread with clients.
+const READ_BYTES: usize = 2 << 20;
 
 /// The watchers of a node's versioned map.
 #[derive(Default)]
@@ -29,8 +26,8 @@ pub(in crate::node) struct Feed {
 
 #[derive(Default)]
 struct State {
-    interests: Interests,
-    /// Watchers were woken for all changes up to this revision.
+    interests: Interests<Signal>,
+    /// All changes up to this revision are marked.
     matched: i64,
 }
 
@@ -39,12 +36,23 @@ pub(super) struct Interest {
     range: KeyRange,
     number: u64,
     pub(super) signal: Arc<Signal>,
-    /// The signal is raised for all changes after this revision.
-    since: i64,
 }
 
-fn as_index(revision: i64) -> LogIndex {
-    LogIndex(revision.cast_unsigned())
+#[derive(Default)]
+pub(super) struct Signal {
+    marks: Mutex<Marks>,
+    pub(super) raised: Notify,
+}
+
+impl Signal {
+    pub(super) fn marks(&self) -> MutexGuard<'_, Marks> {
+        self.marks.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn raise(&self, mark: impl FnOnce(&mut Marks)) {
+        mark(&mut self.marks());
+        self.raised.notify_one();
+    }
 }
 
 impl Feed {
@@ -65,12 +73,10 @@ impl Feed {
         if state.interests.is_empty() {
             state.matched = state.matched.max(revision);
         }
-        let (range, signal) = (keys.to_range(), Arc::default());
+        let signal = Signal { marks: Marks::new(state.matched).into(), raised: Notify::new() };
+        let (range, signal) = (keys.to_range(), Arc::new(signal));
         let number = state.interests.add(std::slice::from_ref(&range), &signal);
-        (
-            Interest { range, number, signal, since: state.matched },
-            !self.is_running.swap(true, Ordering::SeqCst),
-        )
+        (Interest { range, number, signal }, !self.is_running.swap(true, Ordering::SeqCst))
     }
 
     pub(super) fn unregister(&self, interest: &Interest) {
@@ -94,44 +100,39 @@ impl Feed {
         true
     }
 
-    /// Wakes all watchers whose keys have changed, and returns the revision up to which it has compared changes. `check`
-    /// judges the read from the view.
+    /// Marks the next changes, and returns the revision up to which all are marked. `check` judges the read from the view.
     pub(super) fn catch_up(
         &self,
         view: &View<DiskEngine>,
-        check: impl FnOnce(Result<Option<Page>, StateError>) -> Result<Option<Page>, Failure>,
+        check: impl FnOnce(Result<Compared, StateError>) -> Result<Compared, Failure>,
     ) -> Result<i64, Failure> {
         let mut state = self.state();
         let State { interests, matched } = &mut *state;
-        let mut all = Watcher::new(Keys::Range(KeyRange::default()), *matched + 1);
-        let is_needed = view.revision() > *matched && !interests.is_empty();
-        let page = check(if is_needed {
-            all.read_if_small(view, view.revision(), READ_BYTES_MAX)
-        } else {
-            Ok(None)
+        let unread =
+            Compared { through: view.revision().max(*matched), left_out: *matched + 1..view.revision() + 1 };
+        let compared = check(match interests.is_empty() {
+            true => Ok(unread.clone()),
+            false => view.compare_changes(*matched, READ_BYTES, |position, key| {
+                interests.of_key(key).for_each(|signal| signal.raise(|marks| marks.add(position)));
+            }),
         });
         // After a failure, each watcher reads, and fails in the same way.
-        let page = page.inspect_err(|_| interests.all_changed(as_index(*matched + 1)));
-        *matched = view.revision().max(*matched);
-        if let Some(Page::Events(events)) = page? {
-            for event in events {
-                interests.changed(as_index(event.current.mod_revision), &event.current.key);
-            }
+        let Compared { through, left_out } = compared.as_ref().unwrap_or(&unread);
+        if !left_out.is_empty() {
+            interests.all().for_each(|signal| signal.raise(|marks| marks.add_revisions(left_out.clone())));
         }
-        if all.next <= view.revision() {
-            interests.all_changed(as_index(all.next));
+        *matched = *through;
+        if *matched < view.revision() {
+            self.wake.notify_one();
         }
-        Ok(*matched)
+        compared.map(|_| *matched)
     }
 
-    /// Moves a watcher past the revisions that do not concern it. Returns the revision up to which it may read.
-    pub(super) fn skip(&self, interest: &mut Interest, watcher: &mut Watcher) -> i64 {
-        // Locked, so that the signal is not raised for a revision above `matched`.
-        let state = self.state();
-        let first_changed = interest.signal.take().map_or(state.matched + 1, |first| first.0.cast_signed());
-        if watcher.next > std::mem::replace(&mut interest.since, state.matched) {
-            watcher.next = watcher.next.max(first_changed);
-        }
-        state.matched
+    /// Moves a watcher past the revisions that do not concern it. Returns what it reads next, at most up to `through`,
+    /// and the revision up to which it could read.
+    pub(super) fn skip(&self, interest: &Interest, watcher: &mut Watcher, through: i64) -> (Span, i64) {
+        // Locked, so that a watcher that is woken finds the revision of its mark.
+        let matched = self.state().matched;
+        (interest.signal.marks().skip(watcher, through.min(matched)), matched)
     }
 }

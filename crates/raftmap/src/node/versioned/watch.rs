@@ -55,6 +55,8 @@ impl Node {
             if !self.shared.versioned.feed.next_changes().await {
                 return;
             }
+            // The watchers send their events before more are marked.
+            tokio::task::yield_now().await;
         }
     }
 }
@@ -73,7 +75,7 @@ impl VersionedWatch {
     /// Completes when a watched key may have changed since the last read, or when the watch is dropped.
     pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
         let signal = Arc::clone(&self.interest.signal);
-        async move { signal.raised().await }
+        async move { signal.raised.notified().await }
     }
 
     /// Reads the next events, which may be none, at most up to revision `through`. Dropping the future loses none.
@@ -81,26 +83,27 @@ impl VersionedWatch {
     /// # Errors
     /// Fails if this server's state cannot be read.
     pub async fn read(&mut self, through: i64) -> Result<Page, Failure> {
-        self.available = self.node.shared.versioned.feed.skip(&mut self.interest, &mut self.watcher);
-        let through = through.min(self.available);
+        let span;
+        (span, self.available) =
+            self.node.shared.versioned.feed.skip(&self.interest, &mut self.watcher, through);
         let view = self.node.versioned_view()?;
-        if self.watcher.next > through {
+        if self.watcher.next > span.through {
             return view.check(Ok(Page::Events(Vec::new())));
         }
-        let revisions = usize::try_from(through - self.watcher.next).unwrap_or(usize::MAX);
-        let (deadline, mut watcher, first_view) =
-            (Instant::now() + READ_TIMEOUT, self.watcher.clone(), view.clone());
-        let read =
-            move || (first_view.check(watcher.read_if_small(&first_view, through, PAGE_BYTES)), watcher);
-        let (page, mut watcher) = self.node.read_rows(revisions, deadline, read).await?;
+        let revisions = || usize::try_from(span.through - self.watcher.next).unwrap_or(usize::MAX);
+        let changes = span.only.as_ref().map_or_else(revisions, Vec::len);
+        let (deadline, mut watcher) = (Instant::now() + READ_TIMEOUT, self.watcher.clone());
+        let read = move || (view.check(watcher.read_if_small(&view, &span, PAGE_BYTES)), watcher, view, span);
+        let (page, mut watcher, view, span) = self.node.read_rows(changes, deadline, read).await?;
         let (page, watcher) = match page.transpose() {
             Some(page) => (page, watcher),
             // A large revision must not block the thread of other clients.
             None => {
-                let read = move || (view.check(watcher.read(&view, through, PAGE_BYTES)), watcher);
+                let read = move || (view.check(watcher.read(&view, &span, PAGE_BYTES)), watcher);
                 self.node.read_rows(usize::MAX, deadline, read).await?
             }
         };
+        self.interest.signal.marks().remove_read(&watcher);
         self.watcher = watcher;
         page
     }
@@ -109,6 +112,6 @@ impl VersionedWatch {
 impl Drop for VersionedWatch {
     fn drop(&mut self) {
         self.node.shared.versioned.feed.unregister(&self.interest);
-        self.interest.signal.wake();
+        self.interest.signal.raised.notify_one();
     }
 }

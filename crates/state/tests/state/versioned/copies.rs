@@ -1,7 +1,7 @@
 //! Batches, restarts, snapshots and restores: all copies of the map agree.
 
 use raftmap_raft::Payload;
-use raftmap_state::versioned::{Import, Operation, Page, REVISION_GAP, Rejection, Request, Watcher};
+use raftmap_state::versioned::{Import, Operation, Page, REVISION_GAP, Rejection, Request, Span, Watcher};
 use raftmap_state::{DiskEngine, DiskOptions, Engine, MemoryEngine, MemoryIngest, OfNewCluster};
 
 use super::{Store, all, delete, grant, keeping, key_value, leased, nth_key, put, range, read_all, txn};
@@ -103,7 +103,7 @@ fn a_new_cluster_keeps_the_keys_and_leases_after_a_gap() {
     let (view, restored) = (new.view(), revision + 3 * REVISION_GAP);
     assert_eq!((view.revision(), view.position_of(revision)), (restored, Err(Rejection::Compacted)));
     let mut watcher = Watcher::new(all(), revision + 1);
-    assert_eq!(watcher.read(&view, i64::MAX, usize::MAX).unwrap(), Page::Compacted(restored));
+    assert_eq!(watcher.read(&view, &Span::all(i64::MAX), usize::MAX).unwrap(), Page::Compacted(restored));
     assert_eq!(new.change([put("c", "1")]), restored + 1);
     assert_eq!(new.keys_at(restored), old.keys_at(revision));
 

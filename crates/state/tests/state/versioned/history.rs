@@ -1,7 +1,7 @@
 //! Long histories, and their removal.
 
 use raftmap_state::versioned::{
-    GRACE_MS, Operation, Page, Position, REVISION_BYTES_MAX, Rejection, Request, Watcher,
+    GRACE_MS, Operation, Page, Position, REVISION_BYTES_MAX, Rejection, Request, Span, Watcher,
 };
 use raftmap_state::{Engine, StateError};
 
@@ -66,8 +66,9 @@ fn compacted_rows_stay_for_the_grace_time_and_then_go_in_parts() {
     assert_eq!(store.view().position_of(3), Err(Rejection::Compacted));
     store.advance_to(GRACE_MS - 1);
     assert_eq!(store.keys_at(2).len(), 2_000);
-    let read =
-        |store: &Store, next| Watcher::new(all(), next).read(&store.view(), i64::MAX, usize::MAX).unwrap();
+    let read = |store: &Store, next| {
+        Watcher::new(all(), next).read(&store.view(), &Span::all(i64::MAX), usize::MAX).unwrap()
+    };
     assert!(matches!(read(&store, 2), Page::Events(events) if events.len() == 4_001));
 
     assert_eq!(store.finish_work(), 4, "an entry visits 1,024 changes");
@@ -122,11 +123,11 @@ fn a_watcher_skips_a_revision_that_is_too_large_as_if_it_were_compacted() {
     }
     let small = store.change([put("small", "1")]);
     let large = store.change([Operation::Delete(all())]);
-    let read = |watcher: &mut Watcher| watcher.read(&store.view(), i64::MAX, usize::MAX).unwrap();
+    let read = |watcher: &mut Watcher| watcher.read(&store.view(), &Span::all(i64::MAX), usize::MAX).unwrap();
     let count = |page| if let Page::Events(events) = page { events.len() } else { panic!("{page:?}") };
 
     let mut watcher = Watcher { previous: true, ..Watcher::new(all(), small) };
-    assert_eq!(watcher.read_if_small(&store.view(), i64::MAX, 1000).unwrap(), None);
+    assert_eq!(watcher.read_if_small(&store.view(), &Span::all(i64::MAX), 1000).unwrap(), None);
     assert_eq!((count(read(&mut watcher)), watcher.next), (1, large));
     assert_eq!(read(&mut watcher), Page::Compacted(large + 1));
     assert_eq!(count(read(&mut Watcher::new(all(), large))), 34, "without previous values, it is small");

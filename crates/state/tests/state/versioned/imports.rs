@@ -1,7 +1,7 @@
 //! Imports of another store's keys.
 
 use raftmap_state::versioned::{
-    Event, Import, KeyValue, Operation, Outcome, Page, Rejection, Request, Watcher,
+    Event, Import, KeyValue, Operation, Outcome, Page, Rejection, Request, Span, Watcher,
 };
 
 use super::{Store, all, delete, key_value, names, put};
@@ -40,10 +40,13 @@ fn parts_keep_their_revisions_and_leases_and_can_be_repeated() {
     assert_eq!(view.count(&all(), view.end()).unwrap(), 3);
     assert_eq!(view.position_of(REVISION - 1), Err(Rejection::Compacted));
     assert_eq!(
-        Watcher::new(all(), REVISION - 1).read(&view, i64::MAX, 0).unwrap(),
+        Watcher::new(all(), REVISION - 1).read(&view, &Span::all(i64::MAX), 0).unwrap(),
         Page::Compacted(REVISION)
     );
-    assert_eq!(Watcher::new(all(), REVISION).read(&view, i64::MAX, 0).unwrap(), Page::Events(vec![]));
+    assert_eq!(
+        Watcher::new(all(), REVISION).read(&view, &Span::all(i64::MAX), 0).unwrap(),
+        Page::Events(vec![])
+    );
     store.advance_to(60_000);
     assert_eq!(names(&store.keys_at(REVISION + 1)), ["a"]);
 }
@@ -65,7 +68,7 @@ fn imported_keys_have_a_history_from_then_on() {
         Event { current: key_value("b", "", [0, REVISION + 1, 0, 0]), previous: Some(b) },
     ];
     let mut watcher = Watcher { previous: true, ..Watcher::new(all(), REVISION) };
-    assert_eq!(watcher.read(&store.view(), i64::MAX, usize::MAX).unwrap(), Page::Events(events));
+    assert_eq!(watcher.read(&store.view(), &Span::all(i64::MAX), usize::MAX).unwrap(), Page::Events(events));
 
     store.change([Operation::Delete(all())]);
     let revision = store.change([put("last", "")]);
