@@ -12,12 +12,6 @@ use raftmap_state::{Answer, MapName, SessionId, SessionTag, Write, WriteRequest}
 use crate::api::{Call, Code, Failure, FailureOutcome, ReadAndWrite, by_deadline};
 use crate::node::{Node, POLL_INTERVAL};
 
-/// Whether the request failed because the leader changed. Requests wait for the next leader by themselves, so
-/// [`Code::NoLeader`] can also mean that this takes long.
-fn is_failover(failure: &Failure) -> bool {
-    matches!(failure.code, Code::LeadershipLost | Code::NoLeader)
-}
-
 impl Node {
     /// Applies a request to the versioned map, at most once.
     ///
@@ -49,8 +43,13 @@ impl Node {
 
     /// Whether another attempt can succeed. Pauses before it, in case the former leader still counts as such here.
     async fn may_retry(&self, failure: &Failure, call: &Call) -> bool {
-        let is_ready = *self.shared.ready.borrow();
-        let may_retry = is_failover(failure) && is_ready && Instant::now() + POLL_INTERVAL < call.deadline;
+        let is_failover = match failure.code {
+            Code::LeadershipLost => true,
+            // Requests wait for the next leader by themselves, so this can also mean that none is in sight.
+            Code::NoLeader => *self.shared.ready.borrow(),
+            _ => false,
+        };
+        let may_retry = is_failover && Instant::now() + POLL_INTERVAL < call.deadline;
         if may_retry {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
