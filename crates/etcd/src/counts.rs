@@ -10,6 +10,7 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use raftmap::state::versioned::{Keys, Position, View};
 use raftmap::state::{Engine, KeyRange, StateError};
+use raftmap_raft::LogIndex;
 
 /// How many lists can be in progress at one server before they are counted anew.
 const LISTS_MAX: usize = 256;
@@ -20,8 +21,16 @@ pub(crate) struct Counts(Mutex<VecDeque<Counted>>);
 
 struct Counted {
     range: KeyRange,
-    at: Position,
+    moment: Moment,
     count: u64,
+}
+
+/// Counts of the same moment can be compared.
+#[derive(Clone, Copy, PartialEq, Eq)]
+struct Moment {
+    at: Position,
+    /// Only while the current revision is the compacted one. Then an import can change keys without a new revision.
+    index: Option<LogIndex>,
 }
 
 impl Counts {
@@ -32,11 +41,9 @@ impl Counts {
         keys: &Keys,
         at: Position,
     ) -> Result<u64, StateError> {
-        // An import adds keys without a new revision, at the compacted one.
-        let (Keys::Range(range), true) = (keys, at > Position::after(view.compacted())) else {
-            return view.count(keys, at);
-        };
-        let count = match self.take_earlier_page(range, at) {
+        let Keys::Range(range) = keys else { return view.count(keys, at) };
+        let moment = Moment { at, index: (view.revision() == view.compacted()).then(|| view.index()) };
+        let count = match self.take_earlier_page(range, moment) {
             Some(earlier) if earlier.range.start == range.start => earlier.count,
             Some(earlier) => {
                 let between = KeyRange { start: earlier.range.start, end: range.start.clone() };
@@ -48,15 +55,16 @@ impl Counts {
         let (start, end) = (Bytes::copy_from_slice(&range.start), Bytes::copy_from_slice(&range.end));
         let mut lists = self.lists();
         lists.truncate(LISTS_MAX - 1);
-        lists.push_front(Counted { range: KeyRange { start, end }, at, count });
+        lists.push_front(Counted { range: KeyRange { start, end }, moment, count });
         Ok(count)
     }
 
     /// Removes and returns the closest page that begins at or before `range`.
-    fn take_earlier_page(&self, range: &KeyRange, at: Position) -> Option<Counted> {
+    fn take_earlier_page(&self, range: &KeyRange, moment: Moment) -> Option<Counted> {
         let mut lists = self.lists();
-        let is_earlier =
-            |page: &Counted| page.at == at && page.range.end == range.end && page.range.start <= range.start;
+        let is_earlier = |page: &Counted| {
+            page.moment == moment && page.range.end == range.end && page.range.start <= range.start
+        };
         let earlier = lists.iter().enumerate().filter(|(_, page)| is_earlier(page));
         let (closest, _) = earlier.max_by_key(|(_, page)| &page.range.start)?;
         lists.remove(closest)
