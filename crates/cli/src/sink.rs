@@ -15,11 +15,6 @@ impl Sink {
         Ok(Self(path.map_or_else(OutFile::stdout, |path| OutFile::create(path, force))?))
     }
 
-    /// Lets only the owner read a file, even if its partial file existed with other permissions.
-    pub(crate) fn owner_only(self) -> Result<Self, Failure> {
-        Ok(Self(self.0.with_mode(0o600)?))
-    }
-
     pub(crate) fn is_file(&self) -> bool {
         self.0.is_whole()
     }

@@ -185,6 +185,7 @@ impl Partial {
         if !force && path.try_exists().map_err(failed("check", path))? {
             return Err(OutFileError::Exists(path.to_owned()));
         }
+        let is_left_over = partial.exists();
         // Backups contain the whole map, so only the owner can read the file.
         let opened = OpenOptions::new().write(true).create(true).truncate(false).mode(0o600).open(&partial);
         let file = opened.map_err(failed("create", &partial))?;
@@ -197,6 +198,9 @@ impl Partial {
             // Another process renamed or deleted the file after it was opened here and before it was locked. It may be
             // a complete file by now.
             return Err(OutFileError::InUse(partial));
+        }
+        if is_left_over {
+            file.set_permissions(Permissions::from_mode(0o600)).map_err(failed("protect", &partial))?;
         }
         file.set_len(0).map_err(failed("write", &partial))?;
         Ok(Self { path: path.to_owned(), partial, force, file: BufWriter::new(file), placed: false })

@@ -38,7 +38,7 @@ struct MapCopy {
 pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Result<(), Failure> {
     let access = Access::from_environment("--for-etcd", address)?;
     let began = Instant::now();
-    let mut sink = Sink::create(Some(out), force)?.owner_only()?;
+    let mut sink = Sink::create(Some(out), force)?;
     let MapCopy { revision, mut keys, leases, has_changed } = block_on(copy(&access))?;
     let expired = keys.remove_expired(&leases);
     // Clients may see later revisions of the map before they move. etcd must treat those as compacted, too.
