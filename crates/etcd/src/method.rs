@@ -91,7 +91,11 @@ const ROUTES: [Route; 26] = {
 const REPLACED: [(&str, &str, &str); 6] = [
     ("/etcdserverpb.Auth/", "auth/", "users and roles are in the file of `raftmap serve --users`"),
     ("/etcdserverpb.Cluster/", "cluster/", "use `raftmap member`"),
-    ("/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", "use `raftmap backup`"),
+    (
+        "/etcdserverpb.Maintenance/Snapshot",
+        "maintenance/snapshot",
+        "use `raftmap backup`, or `raftmap export --for-etcd` for a file that etcd can restore",
+    ),
     (
         "/etcdserverpb.Maintenance/Hash",
         "maintenance/hash",
