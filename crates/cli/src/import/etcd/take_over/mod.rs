@@ -142,6 +142,12 @@ impl<'a> TakeOver<'a> {
         let before = self.read_only;
         // This comes first, because printing can block.
         let cleared = self.make_writable().await;
+        if let ReadOnly::ByEarlierRun = before {
+            note!(
+                "raftmap: an earlier take-over has made etcd read-only. If it finished and clients use raftmap, do not \
+                 empty the map, and ignore the following."
+            );
+        }
         let code = failure.print();
         match (cleared, before) {
             (Err(error), _) => note!(
@@ -156,10 +162,9 @@ impl<'a> TakeOver<'a> {
                 "The take-over is incomplete. etcd is writable again, after {:.2} s. Keep its clients there.",
                 since.elapsed().as_secs_f64()
             ),
-            (Ok(()), ReadOnly::ByEarlierRun) => note!(
-                "An earlier take-over has made etcd read-only, and it still is. If that one finished and clients use \
-                 raftmap, do nothing: do not empty the map. To return to etcd instead, run {UNDO} on it."
-            ),
+            (Ok(()), ReadOnly::ByEarlierRun) => {
+                note!("etcd is still read-only. To return to it, run {UNDO} on it.")
+            }
         }
         Failure::Reported(code)
     }
