@@ -1,5 +1,7 @@
 //! Changes the keys of the versioned map, within one log entry.
 
+use std::cell::Cell;
+
 use bytes::Bytes;
 
 use super::answer::{Rejection, TxnOutcome};
@@ -35,10 +37,16 @@ impl<E: Engine> Step<'_, '_, E> {
     pub(super) fn txn(&mut self, txn: &Txn) -> Applied<TxnOutcome> {
         let mut outcome = TxnOutcome { revision_before: self.counters.revision, ..TxnOutcome::default() };
         let mut operations = Vec::new();
-        txn.choose(&|compare| self.holds(compare), &mut outcome.branches, &mut |next| operations.push(next))?;
+        let compared = Cell::new(None);
+        txn.choose(&|compare| self.holds(compare, &compared), &mut outcome.branches, &mut |next| {
+            operations.push(next)
+        })?;
         for operation in operations {
             let result = match operation {
-                Operation::Put(put) => self.put(put)?,
+                Operation::Put(put) => match compared.take() {
+                    Some((key, old)) if key == put.key && self.changes == 0 => self.put(put, old),
+                    _ => self.put(put, self.current(&put.key)?),
+                },
                 Operation::Delete(keys) => {
                     outcome.deleted.push(self.delete(keys)?);
                     Ok(())
@@ -53,11 +61,17 @@ impl<E: Engine> Step<'_, '_, E> {
         Ok(Ok(outcome))
     }
 
-    fn holds(&self, compare: &Compare) -> Result<bool, StateError> {
+    /// Leaves a single key in `compared`, with its version. Most transactions then put that key, and need no second read.
+    fn holds(
+        &self,
+        compare: &Compare,
+        compared: &Cell<Option<(Bytes, Option<Version>)>>,
+    ) -> Result<bool, StateError> {
         let range = match &compare.keys {
             Keys::One(key) => {
-                let found = self.current(key)?.map(|version| version.into_key_value(key.clone()));
-                return compare.holds(found.map(Ok));
+                let found = self.current(key)?;
+                compared.set(Some((key.clone(), found.clone())));
+                return compare.holds(found.map(|version| Ok(version.into_key_value(key.clone()))));
             }
             Keys::Range(range) => range,
         };
@@ -85,18 +99,17 @@ impl<E: Engine> Step<'_, '_, E> {
         Ok(self.overlay.get(&row_key::current(key))?.map(Version::decode).transpose()?)
     }
 
-    fn put(&mut self, Put { key, value, lease }: &Put) -> Applied<()> {
-        let old = self.current(key)?;
+    fn put(&mut self, Put { key, value, lease }: &Put, old: Option<Version>) -> Result<(), Rejection> {
         let value = value.clone().or_else(|| Some(old.as_ref()?.value.clone()));
         let (Some(value), Some(lease)) = (value, lease.or_else(|| Some(old.as_ref()?.lease))) else {
-            return Ok(Err(Rejection::KeyNotFound));
+            return Err(Rejection::KeyNotFound);
         };
         if lease != 0 && self.leases.get(lease).is_none() {
-            return Ok(Err(Rejection::LeaseNotFound));
+            return Err(Rejection::LeaseNotFound);
         }
         let version = Version::next(old.as_ref(), self.next_position(), value, lease);
         self.set(key, old.as_ref(), version);
-        Ok(Ok(()))
+        Ok(())
     }
 
     /// Writes all rows of a new version.
