@@ -408,6 +408,7 @@ pub(super) fn import_etcd(request: v1::ImportEtcdRequest) -> Import {
     };
     Import {
         revision: request.revision,
+        part: request.part,
         leases: request.leases.iter().map(|lease| (lease.id, lease.ttl_seconds)).collect(),
         keys: request.entries.into_iter().map(key_value).collect(),
     }

@@ -33,6 +33,8 @@ pub(crate) struct Counters {
     pub(crate) resumed_ms: u64,
     /// The log time up to which leases can be extended because of an interruption.
     pub(crate) spared_until_ms: u64,
+    /// See [`super::Import::part`].
+    pub(crate) import_part: u64,
 }
 
 impl Default for Counters {
@@ -50,6 +52,7 @@ impl Default for Counters {
             imported: 0,
             resumed_ms: 0,
             spared_until_ms: 0,
+            import_part: 0,
         }
     }
 }

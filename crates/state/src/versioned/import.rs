@@ -13,7 +13,7 @@ use crate::format::versioned::key as row_key;
 const IMPORTED: u64 = 1 << 63;
 
 impl<E: Engine> Step<'_, '_, E> {
-    pub(super) fn import(&mut self, Import { revision, leases, keys }: &Import) -> Applied<Outcome> {
+    pub(super) fn import(&mut self, Import { revision, part, leases, keys }: &Import) -> Applied<Outcome> {
         let continues = self.counters.revision == *revision && self.counters.compacted == *revision;
         let (start, end) = table::NAMES_SPAN;
         if !continues {
@@ -21,7 +21,10 @@ impl<E: Engine> Step<'_, '_, E> {
                 return Ok(Err(Rejection::InUse));
             }
             self.counters.restart_at(*revision);
+        } else if (1..self.counters.import_part).contains(part) {
+            return Ok(Err(Rejection::InUse));
         }
+        self.counters.import_part = *part;
         if let Err(rejection) = self.check_room_for_leases(leases.len()) {
             return Ok(Err(rejection));
         }

@@ -54,6 +54,9 @@ pub struct Import {
     /// The new revision of the map: the same in all parts, and above the revisions of all keys. Earlier revisions count
     /// as compacted.
     pub revision: i64,
+    /// The number of this part; 0 begins anew. A part with a lower number than the last is a late copy, which could bring
+    /// back a deleted key, and is rejected.
+    pub part: u64,
     /// Leases to create or renew: ID, and time to live in seconds.
     pub leases: Vec<(i64, u64)>,
     /// The keys. Each replaces an imported one with a lower `mod_revision`. With `version` and `create_revision` 0, it

@@ -103,7 +103,7 @@ impl Total<'_> {
         })
     }
 
-    fn import(&mut self, Import { revision, leases, keys }: &Import) -> Result<(), InvalidRequest> {
+    fn import(&mut self, Import { revision, leases, keys, .. }: &Import) -> Result<(), InvalidRequest> {
         if !(2..=REVISION_MAX).contains(revision) {
             return Err(InvalidRequest::Number { field: "revision", reason: "must be from 2 to 2^62" });
         }

@@ -1,5 +1,6 @@
 //! Writes the parts of an import to the cluster.
 
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use raftmap_client::{Client, Code, Error};
@@ -27,6 +28,8 @@ pub(super) struct Target<'a> {
     /// The revision that the map has from now on.
     pub(super) revision: i64,
     pub(super) sizes: Sizes,
+    /// The number of parts so far. They are sent one after the other.
+    parts: AtomicU64,
 }
 
 impl<'a> Target<'a> {
@@ -37,8 +40,8 @@ impl<'a> Target<'a> {
         sizes: Sizes,
     ) -> Result<Self, Failure> {
         for gaps in 1..=GAPS_MAX {
-            let target =
-                Self { client, revision: source_revision.saturating_add(gaps * REVISION_GAP), sizes };
+            let revision = source_revision.saturating_add(gaps * REVISION_GAP);
+            let target = Self { client, revision, sizes, parts: AtomicU64::new(0) };
             match target.send(Part::default()).await {
                 Ok(()) => return Ok(target),
                 Err(error) if is_in_use(&error) => {}
@@ -55,7 +58,8 @@ impl<'a> Target<'a> {
     }
 
     async fn send(&self, Part { leases, entries }: Part) -> Result<(), Error> {
-        let request = ImportEtcdRequest { revision: self.revision, leases, entries, ..Default::default() };
+        let (revision, part) = (self.revision, self.parts.fetch_add(1, Ordering::Relaxed));
+        let request = ImportEtcdRequest { revision, part, leases, entries, ..Default::default() };
         with_retries(async || self.client.import_etcd(request.clone()).await).await
     }
 

@@ -48,8 +48,9 @@ pub(in crate::format) fn put_write(out: &mut BytesMut, write: &Write) {
         }
         Request::Renew(lease) => put_kind_and_number(out, RENEW, *lease),
         Request::Revoke(lease) => put_kind_and_number(out, REVOKE, *lease),
-        Request::Import(Import { revision, leases, keys }) => {
+        Request::Import(Import { revision, part, leases, keys }) => {
             put_kind_and_number(out, IMPORT, *revision);
+            put_varint(out, *part);
             put_list(out, leases, |out, (id, ttl_seconds)| {
                 put_signed(out, *id);
                 put_varint(out, *ttl_seconds);
@@ -139,6 +140,7 @@ pub(in crate::format) fn decode_write(decoder: &mut Decoder) -> Result<Write, De
         REVOKE => Request::Revoke(decoder.signed("lease")?),
         IMPORT => Request::Import(Import {
             revision: decoder.signed("revision")?,
+            part: decoder.varint("part")?,
             leases: decoder
                 .list("leases", |decoder| Ok((decoder.signed("lease")?, decoder.varint("lease")?)))?,
             keys: decoder.list("imported keys", decode_key_value)?,

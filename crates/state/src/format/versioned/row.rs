@@ -147,7 +147,7 @@ impl LeaseRow {
 }
 
 impl Counters {
-    pub(crate) const BYTES_MAX: usize = 10 * VARINT_BYTES_MAX + Position::BYTES_MAX;
+    pub(crate) const BYTES_MAX: usize = 11 * VARINT_BYTES_MAX + Position::BYTES_MAX;
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         for revision in [self.revision, self.compacted, self.kept_from, self.next_kept_from] {
@@ -161,6 +161,7 @@ impl Counters {
             self.imported,
             self.resumed_ms,
             self.spared_until_ms,
+            self.import_part,
         ] {
             put_varint(out, number);
         }
@@ -181,6 +182,7 @@ impl Counters {
             imported: decoder.varint(WHAT)?,
             resumed_ms: decoder.varint(WHAT)?,
             spared_until_ms: decoder.varint(WHAT)?,
+            import_part: decoder.varint(WHAT)?,
         };
         decoder.end(WHAT)?;
         let Self { revision, compacted, kept_from, next_kept_from, .. } = counters;

@@ -11,7 +11,8 @@ use crate::snapshots::{chunks_of, install};
 /// A minute of all kinds of requests, with expiries, compactions, removals and new terms.
 fn an_eventful_server() -> Server<MemoryEngine> {
     let mut server = Store::new().server;
-    let import = Import { revision: 10, leases: vec![(1, 2)], keys: vec![key_value("i", "", [2, 3, 2, 1])] };
+    let import =
+        Import { revision: 10, part: 0, leases: vec![(1, 2)], keys: vec![key_value("i", "", [2, 3, 2, 1])] };
     server.append_command(&at(0, write(keeping(3, Request::Import(import)))));
     for step in 0..300_u16 {
         let (key, lease) = (nth_key(usize::from(step % 7)), i64::from(step % 4 + 1));

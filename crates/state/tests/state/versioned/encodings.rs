@@ -25,7 +25,8 @@ fn one_of_each() -> Vec<(Request, &'static str)> {
     ];
     let keep = Operation::Put(Put { key: bytes("a"), value: None, lease: None });
     let otherwise = vec![Operation::Txn(Txn::of(Operation::CheckRevision(5)))];
-    let import = Import { revision: 9, leases: vec![(7, 60)], keys: vec![key_value("a", "v", [2, 3, 4, 7])] };
+    let import =
+        Import { revision: 9, part: 5, leases: vec![(7, 60)], keys: vec![key_value("a", "v", [2, 3, 4, 7])] };
     vec![
         (
             Request::Txn(Txn { compares, ..Txn::default() }),
@@ -39,7 +40,7 @@ fn one_of_each() -> Vec<(Request, &'static str)> {
         (grant(-1, 60), "03 ffffffffffffffffff01 3c"),
         (Request::Renew(7), "04 07"),
         (Request::Revoke(7), "05 07"),
-        (Request::Import(import), "06 09 01 07 3c 01 0161 0176 02 03 04 07"),
+        (Request::Import(import), "06 09 05 01 07 3c 01 0161 0176 02 03 04 07"),
     ]
 }
 
@@ -107,7 +108,7 @@ fn rows_have_fixed_bytes() {
     store.change([delete("b"), leased("a", "w", 7)]);
     store.run(Request::Compact(2)).unwrap();
     let expected = [
-        ("14", "03 02 00 02 0000 f44e 64 3c 00 00 00"),
+        ("14", "03 02 00 02 0000 f44e 64 3c 00 00 00 00"),
         ("15 61", "0200 0301 02 07 0200 0000 77"),
         ("16 61", "0200"),
         ("17 0000000000000007", "01 cc08 00"),

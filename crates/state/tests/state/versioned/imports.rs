@@ -18,7 +18,7 @@ fn keys() -> [KeyValue; 3] {
 }
 
 fn part(leases: &[(i64, u64)], keys: &[KeyValue]) -> Request {
-    Request::Import(Import { revision: REVISION, leases: leases.to_vec(), keys: keys.to_vec() })
+    Request::Import(Import { revision: REVISION, part: 0, leases: leases.to_vec(), keys: keys.to_vec() })
 }
 
 fn import_all(store: &mut Store) {
@@ -26,6 +26,22 @@ fn import_all(store: &mut Store) {
         let answer = store.answer(request);
         assert_eq!((answer.revision, answer.result), (REVISION, Ok(Outcome::Done)));
     }
+}
+
+#[test]
+fn a_late_copy_of_a_part_does_not_bring_back_a_deleted_key() {
+    let mut store = Store::new();
+    let numbered =
+        |part, key| Request::Import(Import { revision: REVISION, part, leases: vec![], keys: vec![key] });
+    let (put, deletion) = (key_value("a", "1", [2, 3, 2, 0]), key_value("a", "", [0, 4, 0, 0]));
+    for request in [numbered(1, put.clone()), numbered(2, deletion.clone()), numbered(2, deletion)] {
+        store.run(request).unwrap();
+    }
+    assert_eq!(store.run(numbered(1, put.clone())), Err(Rejection::InUse));
+    assert_eq!(store.keys_at(REVISION), []);
+    store.run(part(&[], &[])).unwrap();
+    store.run(numbered(1, put.clone())).unwrap();
+    assert_eq!(store.keys_at(REVISION), [put], "a later run counts anew");
 }
 
 #[test]

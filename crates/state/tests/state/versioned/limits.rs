@@ -32,7 +32,7 @@ fn nested(depth: usize) -> Request {
 }
 
 fn import(revision: i64, numbers: [i64; 4]) -> Request {
-    Request::Import(Import { revision, leases: vec![], keys: vec![key_value("a", "", numbers)] })
+    Request::Import(Import { revision, part: 0, leases: vec![], keys: vec![key_value("a", "", numbers)] })
 }
 
 #[test]
@@ -46,7 +46,8 @@ fn each_limit_admits_its_maximum_and_no_more() {
     };
     let two_values = |len| txn([put("a", &"v".repeat(9)), put("b", &"v".repeat(len))]);
     let delete_from = |start| txn([Operation::Delete(range(start, ""))]);
-    let import_lease = |id| Request::Import(Import { revision: 2, leases: vec![(id, 1)], keys: vec![] });
+    let import_lease =
+        |id| Request::Import(Import { revision: 2, part: 0, leases: vec![(id, 1)], keys: vec![] });
     for (valid, invalid, field) in [
         (txn([put("a", "")]), txn([put("", "")]), "key"),
         (txn([put("abcd", "")]), txn([put("abcde", "")]), "key"),
