@@ -36,12 +36,11 @@ pub(crate) async fn range_stream(call: &Arc<Call>, request: RangeRequest) -> Res
     let at = range.revision.map_or(Ok(view.end()), |revision| view.position_of(revision))?;
     let (first, rest) =
         Reader { call: Arc::clone(call), view, range, at, unread: None, sent: 0 }.next().await?;
-    if rest.is_none() {
-        return Ok(call.format.reply(&first));
-    }
-    let rest = stream::try_unfold((rest, call.long_response().await?), |(rest, permit)| async {
-        let Some(reader) = rest else { return Ok(None) };
-        reader.next().await.map(|(message, rest)| Some((message, (rest, permit))))
+    let Some(reader) = rest else { return Ok(call.format.reply(&first)) };
+    // The permit ends with the reader, because a small last message can wait for its client without a time limit.
+    let rest = stream::try_unfold(Some((reader, call.long_response().await?)), |state| async {
+        let Some((reader, permit)) = state else { return Ok(None) };
+        reader.next().await.map(|(message, rest)| Some((message, rest.map(|reader| (reader, permit)))))
     });
     Ok(Reply::stream(call, stream::iter([Ok(first)]).chain(rest)))
 }

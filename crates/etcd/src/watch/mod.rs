@@ -122,7 +122,7 @@ impl Watches {
                     None => self.requests = None,
                 },
                 Some(due) = self.due.next() => self.read_due(due).await?,
-                _ = self.ticks.tick() => self.notify_idle_watches()?,
+                _ = self.ticks.tick() => self.notify_idle_watches().await?,
             }
         }
     }
@@ -134,7 +134,7 @@ impl Watches {
                 self.cancel(request.watch_id, WatchResponse::default())?
             }
             Some(RequestUnion::ProgressRequest(_)) => {
-                let revision = self.call.shared.node.latest_watched_revision()?;
+                let revision = self.call.shared.node.latest_watched_revision().await?;
                 // As in etcd, there is no response while a watch starts in the future.
                 if self.by_id.values().all(|(_, watch)| watch.start_revision <= revision + 1) {
                     let unfinished = self.by_id.keys().copied().collect();
@@ -243,7 +243,7 @@ impl Watches {
     }
 
     /// Starts the progress notifications for the watches that want them and had no events since the last tick.
-    fn notify_idle_watches(&mut self) -> Result<(), Error> {
+    async fn notify_idle_watches(&mut self) -> Result<(), Error> {
         let mut unfinished = Vec::new();
         for (id, (_, watch)) in &mut self.by_id {
             // One that is behind would keep all others waiting until it has caught up.
@@ -255,7 +255,7 @@ impl Watches {
             }
         }
         if !unfinished.is_empty() {
-            let revision = self.call.shared.node.latest_watched_revision()?;
+            let revision = self.call.shared.node.latest_watched_revision().await?;
             unfinished.retain(|id| self.by_id[id].1.start_revision <= revision + 1);
             self.progress = Some(Progress { revision, unfinished, is_for_all: false });
         }

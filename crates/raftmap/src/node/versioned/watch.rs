@@ -39,19 +39,33 @@ impl Node {
         Ok(VersionedWatch { node: self.clone(), watcher, interest, available: i64::MAX })
     }
 
-    /// The latest revision that watches can read. From now on, [`VersionedWatch::read`] reads at least that far.
+    /// Waits until watches can read the current revision, and returns it or a later one. From then on,
+    /// [`VersionedWatch::read`] reads at least that far.
     ///
     /// # Errors
     /// Fails if this server's state cannot be read.
-    pub fn latest_watched_revision(&self) -> Result<i64, Failure> {
+    pub async fn latest_watched_revision(&self) -> Result<i64, Failure> {
+        let current = self.versioned_revision()?;
+        loop {
+            let (marked, is_complete) = self.mark_changes()?;
+            if is_complete || marked >= current {
+                return Ok(marked);
+            }
+            tokio::task::yield_now().await;
+        }
+    }
+
+    /// Returns the revision up to which changes are marked for the watches, and whether there is no later one.
+    fn mark_changes(&self) -> Result<(i64, bool), Failure> {
         let view = self.versioned_view()?;
-        self.shared.versioned.feed.catch_up(&view, |read| view.check(read))
+        let marked = self.shared.versioned.feed.catch_up(&view, |read| view.check(read))?;
+        Ok((marked, marked >= view.revision()))
     }
 
     async fn run_feed(self) {
         loop {
             // A failure stops the node, and the watchers find out by themselves.
-            let _failed = self.latest_watched_revision();
+            let _failed = self.mark_changes();
             if !self.shared.versioned.feed.next_changes().await {
                 return;
             }
