@@ -11,15 +11,6 @@ func checkNodeReady(node object) error {
 	return fmt.Errorf("node not ready: %s has the conditions %+v", node.Metadata.Name, node.Status.Conditions)
 }
 
-// checkLeadership compares a component's lease with the one from its election.
-func checkLeadership(elected, current object) error {
-	if current.Spec.HolderIdentity != elected.Spec.HolderIdentity || current.Spec.LeaseTransitions != elected.Spec.LeaseTransitions {
-		return fmt.Errorf("leadership lost: the lease of %s went from %q to %q, with %d transitions",
-			elected.Metadata.Name, elected.Spec.HolderIdentity, current.Spec.HolderIdentity, current.Spec.LeaseTransitions)
-	}
-	return nil
-}
-
 func checkRolledOut(deployment object) error {
 	want, s := deployment.Spec.Replicas, deployment.Status
 	if s.ObservedGeneration < deployment.Metadata.Generation || s.Replicas != want || s.UpdatedReplicas != want || s.AvailableReplicas != want {

@@ -26,17 +26,6 @@ func TestNodeReady(t *testing.T) {
 	}
 }
 
-func TestLeadership(t *testing.T) {
-	elected := parse(t, `{"spec": {"holderIdentity": "a"}}`)
-	for spec, want := range map[string]string{
-		`{"holderIdentity": "a"}`:                        "",
-		`{"holderIdentity": ""}`:                         "leadership lost",
-		`{"holderIdentity": "a", "leaseTransitions": 2}`: "leadership lost",
-	} {
-		expect(t, checkLeadership(elected, parse(t, `{"spec": `+spec+`}`)), want)
-	}
-}
-
 func TestRolledOut(t *testing.T) {
 	for status, want := range map[string]string{
 		`{"observedGeneration": 2, "replicas": 3, "updatedReplicas": 3, "availableReplicas": 3}`: "",

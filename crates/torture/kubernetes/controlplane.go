@@ -48,6 +48,8 @@ func (r *run) startAPIServer(number int, c *credentials) error {
 		"--service-account-key-file="+c.keyFile,
 		"--service-account-signing-key-file="+c.keyFile,
 		"--token-auth-file="+c.tokenFile,
+		// The third one passes its watches and the pages of its lists on to raftmap.
+		"--watch-cache="+strconv.FormatBool(number != 2),
 		"--authorization-mode=Node,RBAC")
 	if err != nil {
 		return err
@@ -56,7 +58,7 @@ func (r *run) startAPIServer(number int, c *credentials) error {
 	return retry(r.ctx, "start "+name, func() error { return api.call(r.ctx, http.MethodGet, "/readyz", nil, nil) })
 }
 
-// startComponent waits until the program is the leader, and checks from then on that it stays the leader.
+// startComponent waits until the program is the leader. If it loses its lease, it exits, which fails the run.
 func (r *run) startComponent(program string, api *client, c *credentials, arguments ...string) error {
 	kubeconfig := filepath.Join(r.supervisor.dir, program+".yaml")
 	if err := c.writeKubeconfig(kubeconfig, api.url); err != nil {
@@ -66,18 +68,7 @@ func (r *run) startComponent(program string, api *client, c *credentials, argume
 	if _, err := r.supervisor.start(program, program, arguments...); err != nil {
 		return err
 	}
-	var elected object
-	err := retry(r.ctx, "elect "+program, func() error {
-		return api.call(r.ctx, http.MethodGet, leaderLeases+"/"+program, nil, &elected)
+	return retry(r.ctx, "elect "+program, func() error {
+		return api.call(r.ctx, http.MethodGet, leaderLeases+"/"+program, nil, nil)
 	})
-	if err != nil {
-		return err
-	}
-	r.observe(api, leaderLeases, func(lease object) error {
-		if lease.Metadata.Name != program {
-			return nil
-		}
-		return checkLeadership(elected, lease)
-	})
-	return nil
 }

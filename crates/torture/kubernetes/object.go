@@ -22,8 +22,6 @@ type object struct {
 	}
 	Spec struct {
 		// Lease
-		HolderIdentity   string
-		LeaseTransitions int
 		// Pod
 		NodeName string
 		// Deployment
