@@ -180,10 +180,11 @@ impl Run {
     fn next_write(&self) -> Option<(Instant, bool)> {
         let (rate, renewals) = (self.options.rate(), u64::from(self.options.renewals));
         let number = self.scheduled.replace(self.scheduled.get() + 1);
-        let (after, is_renewal) = if rate == 0 {
-            (self.began.elapsed(), false)
-        } else {
-            (Duration::from_micros(number * 1_000_000 / rate), number % rate * renewals % rate < renewals)
+        let (after, is_renewal) = match rate {
+            0 => (self.began.elapsed(), false),
+            _ => {
+                (Duration::from_micros(number * 1_000_000 / rate), number % rate * renewals % rate < renewals)
+            }
         };
         (after < self.setup.duration).then(|| (self.began + after, is_renewal))
     }
