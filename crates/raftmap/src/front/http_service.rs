@@ -30,7 +30,7 @@ pub trait HttpService: Send + Sync + 'static {
     /// The body of a response.
     type Body: Body<Data = Bytes, Error = io::Error> + Send + 'static;
 
-    /// Handles a request. Its timeout was removed from the headers: see [`HttpCall::deadline`].
+    /// Handles a request. Its timeout was removed from the headers: it is the deadline of [`HttpCall::node_call`].
     fn handle(
         self: Arc<Self>,
         call: HttpCall,
