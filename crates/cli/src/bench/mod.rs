@@ -204,7 +204,8 @@ enum Measured {
 impl Bench {
     pub(crate) fn run(self) -> Result<(), Failure> {
         if let Some(step) = self.kubernetes.step {
-            return step.run(&self);
+            let duration = Duration::from_secs(self.seconds.into());
+            return step.run(&self.kubernetes, &self.connect, self.clients, duration, self.json);
         }
         let measured = block_on_half_of_the_cores(available_cores(), async {
             let failed = |error| Failure::Failed(format!("cannot handle signals: {error}"));

@@ -1,18 +1,18 @@
 //! `raftmap export`.
 
 mod etcd;
+mod progress;
 
-use std::io::{IsTerminal, stderr};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::{Args, ValueEnum};
 use data_encoding::BASE64;
-use indicatif::{ProgressBar, ProgressStyle};
 use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
 use serde_json::{Map, Value, json};
 
+use self::progress::progress_bar;
 use super::connect::{CLUSTER_OPTIONS, ConnectArgs};
 use super::encoding::Encoding;
 use super::exit::{self, Failure};
@@ -223,15 +223,6 @@ async fn export_range(
     }
     bar.finish_and_clear();
     Ok(written)
-}
-
-/// A progress bar without a total, because the number of keys is unknown. Hidden if standard error is not a terminal.
-fn progress_bar() -> ProgressBar {
-    if !stderr().is_terminal() {
-        return ProgressBar::hidden();
-    }
-    let style = ProgressStyle::with_template("{spinner} {human_pos} keys, {per_sec}");
-    ProgressBar::no_length().with_style(style.expect("the template is well-formed"))
 }
 
 /// The format of the output.

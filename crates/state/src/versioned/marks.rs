@@ -10,7 +10,7 @@ use bytes::Bytes;
 
 use super::version::{Change, Position};
 use super::view::View;
-use super::watcher::{CHANGE_BYTES, Watcher};
+use super::watcher::{CHANGE_BYTES, Span, Watcher};
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::format::versioned::key as row_key;
@@ -27,15 +27,6 @@ pub struct Marks {
     positions: Vec<Position>,
 }
 
-/// What a watcher reads next.
-#[derive(Clone, Debug)]
-pub struct Span {
-    /// The last revision.
-    pub through: i64,
-    /// The only changes to read; `None`: all.
-    pub only: Option<Vec<Position>>,
-}
-
 /// The result of [`View::compare_changes`].
 #[derive(Clone, Debug)]
 pub struct Compared {
@@ -43,13 +34,6 @@ pub struct Compared {
     pub through: i64,
     /// Revisions that were left out, which must be [marked](Marks::add_revisions) for all watchers.
     pub left_out: Range<i64>,
-}
-
-impl Span {
-    /// All changes up to this revision.
-    pub fn all(through: i64) -> Self {
-        Self { through, only: None }
-    }
 }
 
 impl Marks {

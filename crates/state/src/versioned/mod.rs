@@ -46,7 +46,7 @@ pub(crate) use current::{current_row, current_rows};
 pub use lease_table::LEASES_MAX;
 pub(crate) use lease_table::LeaseRow;
 pub use leases::TTL_SECONDS_MAX;
-pub use marks::{Compared, Marks, Span};
+pub use marks::{Compared, Marks};
 pub use query::{Query, Selection, SortBy};
 pub use request::{
     Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
@@ -54,4 +54,4 @@ pub use request::{
 pub(crate) use version::{Change, Deletion, Version};
 pub use version::{KeyValue, Position};
 pub use view::{Lease, Rows, View};
-pub use watcher::{Event, Page, REVISION_BYTES_MAX, Watcher};
+pub use watcher::{Event, Page, REVISION_BYTES_MAX, Span, Watcher};

@@ -2,7 +2,6 @@
 
 use bytes::Bytes;
 
-use super::marks::Span;
 use super::request::Keys;
 use super::version::{Change, KeyValue, Position};
 use super::view::View;
@@ -29,6 +28,22 @@ pub struct Watcher {
     pub deletions: bool,
     /// Whether events include the previous values.
     pub previous: bool,
+}
+
+/// What a watcher reads next.
+#[derive(Clone, Debug)]
+pub struct Span {
+    /// The last revision.
+    pub through: i64,
+    /// The only changes to read; `None`: all.
+    pub only: Option<Vec<Position>>,
+}
+
+impl Span {
+    /// All changes up to this revision.
+    pub fn all(through: i64) -> Self {
+        Self { through, only: None }
+    }
 }
 
 /// A change of a key.

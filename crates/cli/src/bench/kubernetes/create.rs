@@ -8,8 +8,9 @@ use serde_json::json;
 
 use super::grpc::Servers;
 use super::objects::{Objects, write};
+use super::report::{Report, percentiles};
+use super::setup::Setup;
 use super::usage::Usage;
-use super::{Report, Setup, percentiles};
 use crate::bench::latencies::Calls;
 use crate::exit::Failure;
 

@@ -11,8 +11,9 @@ use serde_json::json;
 
 use super::grpc::{RANGE, Servers};
 use super::objects::{PODS, end_of, namespace};
+use super::report::{Report, percentiles};
+use super::setup::Setup;
 use super::usage::Usage;
-use super::{Report, Setup, percentiles};
 use crate::bench::latencies::Calls;
 use crate::exit::Failure;
 

@@ -6,6 +6,8 @@ mod ledger;
 mod list;
 mod objects;
 mod pause;
+mod report;
+mod setup;
 mod tally;
 mod update;
 mod usage;
@@ -14,21 +16,15 @@ mod watches;
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
-use http::uri::Authority;
-use serde_json::{Map, Value};
 use tokio::task::LocalSet;
 
 use self::list::List;
 use self::objects::Objects;
+use self::setup::Setup;
 use self::update::Update;
-use super::Bench;
-use super::latencies::{Calls, ms};
-use crate::connect::block_on;
+use crate::connect::{ConnectArgs, block_on};
 use crate::exit::Failure;
 use crate::output;
-
-/// How long to wait for a store that makes no progress.
-const STALL_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Args)]
 #[command(next_help_heading = "Kubernetes")]
@@ -68,29 +64,24 @@ pub(super) enum Step {
     Pause,
 }
 
-/// The options that the steps share.
-#[derive(Clone)]
-struct Setup {
-    endpoints: Vec<Authority>,
-    pids: Vec<u32>,
-    objects: Objects,
-    clients: u16,
-    duration: Duration,
-    progress: bool,
-}
-
 impl Step {
-    pub(super) fn run(self, bench: &Bench) -> Result<(), Failure> {
-        let options = &bench.kubernetes;
+    pub(super) fn run(
+        self,
+        options: &Kubernetes,
+        connect: &ConnectArgs,
+        clients: u16,
+        duration: Duration,
+        as_json: bool,
+    ) -> Result<(), Failure> {
         let parse =
             |text: &String| text.parse().map_err(|_| Failure::Usage(format!("{text:?} is not host:port")));
         let setup = Setup {
-            endpoints: bench.connect.endpoints()?.iter().map(parse).collect::<Result<_, _>>()?,
+            endpoints: connect.endpoints()?.iter().map(parse).collect::<Result<_, _>>()?,
             pids: options.pids.clone(),
             objects: options.objects,
-            clients: bench.clients,
-            duration: Duration::from_secs(bench.seconds.into()),
-            progress: !bench.json,
+            clients,
+            duration,
+            progress: !as_json,
         };
         let report = block_on(LocalSet::new().run_until(async {
             match self {
@@ -100,34 +91,11 @@ impl Step {
                 Self::Pause => pause::measure(&setup).await,
             }
         }))?;
-        if bench.json {
+        if as_json {
             output::json(&report.fields.into())?;
         } else {
             output::line(&report.lines.join("\n"))?;
         }
         report.failure.map_or(Ok(()), |failure| Err(Failure::Failed(failure)))
     }
-}
-
-/// The result of a step, as text and as JSON.
-#[derive(Default)]
-struct Report {
-    lines: Vec<String>,
-    fields: Map<String, Value>,
-    failure: Option<String>,
-}
-
-impl Report {
-    /// Adds a line, and the fields of a JSON object with the same facts.
-    fn add(&mut self, line: String, object: Value) {
-        self.lines.push(line);
-        if let Value::Object(fields) = object {
-            self.fields.extend(fields);
-        }
-    }
-}
-
-fn percentiles(calls: &Calls) -> String {
-    let [p50, p99, max] = [50.0, 99.0, 100.0].map(|percentile| ms(calls.latency_us(percentile)));
-    format!("p50 {p50}, p99 {p99}, max {max} ms")
 }

@@ -9,7 +9,8 @@ use tokio::task::spawn_local;
 
 use super::grpc::Servers;
 use super::objects::{half_random, write};
-use super::{Report, STALL_TIMEOUT, Setup};
+use super::report::Report;
+use super::setup::{STALL_TIMEOUT, Setup};
 use crate::bench::latencies::ms;
 use crate::exit::Failure;
 

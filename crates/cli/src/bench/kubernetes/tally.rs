@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use super::percentiles;
+use super::report::percentiles;
 use crate::bench::latencies::Calls;
 
 pub(super) struct Tally {

@@ -17,10 +17,11 @@ use super::grpc::{COMPACT, Servers};
 use super::ledger::{Change, Ledger};
 use super::list::list;
 use super::objects::{LEASES, Objects, PODS, write};
+use super::report::Report;
+use super::setup::{STALL_TIMEOUT, Setup};
 use super::tally::Tally;
 use super::usage::Usage;
 use super::watches::{self, Records};
-use super::{Report, STALL_TIMEOUT, Setup};
 use crate::exit::Failure;
 use crate::output;
 

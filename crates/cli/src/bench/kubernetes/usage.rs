@@ -8,7 +8,7 @@ use std::time::Duration;
 use serde_json::json;
 use tokio::task::{JoinHandle, spawn_local};
 
-use super::Report;
+use super::report::Report;
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(20);
 /// The unit of times in `/proc`.

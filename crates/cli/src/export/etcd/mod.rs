@@ -13,7 +13,7 @@ use raftmap_state::versioned::REVISION_GAP;
 use serde_json::json;
 
 use self::keys::Unsorted;
-use super::progress_bar;
+use super::progress::progress_bar;
 use crate::backup;
 use crate::connect::block_on;
 use crate::etcd::access::Access;
