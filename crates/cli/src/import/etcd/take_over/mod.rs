@@ -43,7 +43,7 @@ const READ_ONLY_TIMEOUT: Duration = Duration::from_secs(30);
 
 const UNDO: &str = "`etcdctl alarm disarm`";
 
-/// Who has made etcd read-only.
+/// Whether etcd is read-only, and which run raised the alarm.
 #[derive(Clone, Copy)]
 enum ReadOnly {
     No,
