@@ -12,9 +12,12 @@
 //! - An error during an iteration is reported when the row is taken from its guard.
 //! - A merge does not remove the tables that it replaced; the next merge does. Without writes there is none, so
 //!   [`Tables::remove_replaced`] does it.
+//! - The file of a replaced table is deleted with its last handle. lsm-tree drops its own handles under the lock that
+//!   readers take.
 //! - lsm-tree stores a checksum of each table file, but never verifies it, and names the files by ascending numbers. Both
 //!   are undocumented. [`Tables::files`] and [`WriteBehind`] rely on them, and nothing else relies on internals.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
@@ -67,7 +70,17 @@ pub(super) struct Tables {
     free_before_bytes: Arc<AtomicU64>,
     /// Whether tables are merged a few at a time, because the remaining rows did not fit on the disk beside them.
     merges_in_parts: Arc<AtomicBool>,
+    /// Only the thread that merges uses them.
+    replaced: Arc<Mutex<Vec<ReplacedTables>>>,
     _lock: Arc<DirectoryLock>,
+}
+
+/// Keeps the files that a merge has replaced, so that no reader has to wait while they are deleted. That takes about a
+/// second for each GiB.
+struct ReplacedTables {
+    /// Views from this sequence number on do not read them.
+    unused_from: u64,
+    _handles: Box<dyn Any + Send>,
 }
 
 /// The sequence numbers at which tables are being read, with the number of readers.
@@ -98,6 +111,7 @@ impl Tables {
             needs: Arc::default(),
             free_before_bytes: Arc::default(),
             merges_in_parts: Arc::default(),
+            replaced: Arc::default(),
             _lock: Arc::new(lock),
         };
         *locked(&tables.needs) = tables.stats().needs();
@@ -203,7 +217,7 @@ impl Tables {
             self.divide(table_bytes)?;
         }
         self.free_before_bytes.store(self.free_bytes()?, Ordering::Relaxed);
-        let before = self.tree.current_version().id();
+        let before = self.tree.current_version();
         let watermark = self.open_views.watermark(&self.visible);
         let leveled = Leveled::default();
         let merged = match merge {
@@ -225,10 +239,13 @@ impl Tables {
             }
         };
         merged.map_err(|error| EngineError::new("merge tables", error))?;
+        let has_merged = self.tree.current_version().id() != before.id();
+        let replaced = ReplacedTables { unused_from: self.visible.get(), _handles: Box::new(before) };
+        locked(&self.replaced).extend(has_merged.then_some(replaced));
         self.remove_replaced()?;
         *locked(&self.needs) = self.stats().needs();
         self.free_before_bytes.store(0, Ordering::Relaxed);
-        Ok(self.tree.current_version().id() != before)
+        Ok(has_merged)
     }
 
     /// Makes the next merge of the first level start a new table wherever a table of the last level ends. lsm-tree
@@ -260,9 +277,11 @@ impl Tables {
 
     /// Removes tables that merges replaced, except those that are still being read.
     fn remove_replaced(&self) -> Result<(), EngineError> {
-        let mut versions = self.tree.get_version_history_lock();
-        let removed = versions.maintenance(&self.path, self.open_views.oldest(&self.visible));
-        removed.map_err(|error| EngineError::new("remove merged tables", error))
+        let oldest = self.open_views.oldest(&self.visible);
+        let removed = self.tree.get_version_history_lock().maintenance(&self.path, oldest);
+        removed.map_err(|error| EngineError::new("remove merged tables", error))?;
+        locked(&self.replaced).retain(|tables| tables.unused_from > oldest);
+        Ok(())
     }
 }
 
@@ -420,4 +439,30 @@ fn divider(table: &Extent, number: u32) -> Vec<u8> {
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn replaced_tables_are_not_deleted_under_the_lock_of_readers() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = Tables::open(directory.path(), DiskOptions::default(), Arc::default()).unwrap();
+        for value in [b"1", b"2"] {
+            let mut rows = tables.ingest().unwrap();
+            rows.add(b"key", Some(value)).unwrap();
+            rows.finish().unwrap();
+        }
+        let files = || std::fs::read_dir(tables.path.join("tables")).unwrap().count();
+        let view = tables.view();
+        assert!(tables.merge(Merge::All).unwrap());
+        assert_eq!(files(), 3, "the view needs the two replaced tables");
+        drop(view);
+        // As at the end of the next merge.
+        tables.tree.get_version_history_lock().maintenance(&tables.path, tables.visible.get()).unwrap();
+        assert_eq!(files(), 3);
+        tables.remove_replaced().unwrap();
+        assert_eq!(files(), 1);
+    }
 }
