@@ -25,7 +25,8 @@ pub struct Config {
     /// The maximum size of uncommitted entries. Beyond it, proposals fail as overloaded.
     pub max_uncommitted_bytes: usize,
     pub max_command_bytes: usize,
-    /// The maximum size of the entries that are passed to the state machine at once.
+    /// The maximum size of the entries that are passed to the state machine at once. Their clients all wait for the last
+    /// one. With large batches, the threads that answer and those that apply would work in turn instead of in parallel.
     pub max_apply_bytes: usize,
     /// Batches commits on followers to save messages and wake-ups. Under load, a follower may leave this many
     /// committed entries unapplied for up to two ticks. It receives the commit index with the next append, or after a
@@ -59,7 +60,7 @@ impl Config {
             max_inflight_bytes: 16 * MIB,
             max_uncommitted_bytes: 64 * MIB,
             max_command_bytes: 5 * MIB,
-            max_apply_bytes: 4 * MIB,
+            max_apply_bytes: MIB / 4,
             max_follower_lag: 32,
             cache_bytes: 8 * MIB,
             max_reads: 65_536,
