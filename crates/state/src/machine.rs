@@ -203,14 +203,16 @@ impl<E: Engine> StateMachine<E> {
     /// Creates a handle for reads from any thread.
     pub fn reader(&self) -> Reader<E> {
         let (gaps, changes) = (Arc::clone(&self.gaps), Arc::clone(&self.changes));
-        Reader::new(self.engine.clone(), self.applied.group, gaps, changes)
+        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, self.versioned.replaced())
     }
 
     /// Keeps about `bytes_max` bytes of recent changes in memory for [`crate::Watcher`]. Without them, a watcher
-    /// receives all records again after each change.
+    /// receives all records again after each change. An eighth as much is kept for watchers of the versioned map, which
+    /// otherwise read previous values from the engine.
     pub fn keep_changes(&mut self, bytes_max: usize) {
         self.changes.keep(bytes_max);
         self.keeps_changes = bytes_max > 0;
+        self.versioned.keep_replaced(bytes_max / 8);
     }
 
     /// Like [`Self::apply`], but only if that is certain to be quick and needs no disk access. Otherwise returns `None`
@@ -353,7 +355,7 @@ impl<E: Engine> StateMachine<E> {
         };
         self.deadlines.remove_expired(overlay, self.applied.expiry)?;
         self.remove_dropped_rows(overlay)?;
-        self.versioned.do_due_work(overlay, self.applied.log_time_ms, self.applied.expiry)?;
+        self.versioned.do_due_work(overlay, position.index, self.applied.log_time_ms, self.applied.expiry)?;
         self.sessions.remove_expired(overlay, self.applied.expiry);
 
         if self.keeps_changes {

@@ -22,7 +22,7 @@ use crate::map_name::MapName;
 use crate::request::{Condition, Get, Scan};
 use crate::scan::{ElementsReader, ScanCursor, decode_row, live_rows};
 use crate::snapshot::SnapshotReader;
-use crate::versioned::{self, current_row, current_rows};
+use crate::versioned::{self, Replaced, current_row, current_rows};
 use crate::watch::{ChangeLog, ChangedKeys};
 use crate::whole_hash::{self, Joined, WHOLE_HASH_BYTES_MAX};
 
@@ -36,6 +36,7 @@ pub struct Reader<E> {
     group: GroupId,
     gaps: Arc<Gaps>,
     changes: Arc<ChangeLog>,
+    replaced: Arc<Replaced>,
     hash_bytes_max: usize,
 }
 
@@ -122,8 +123,14 @@ impl<E: Engine> MapView<E> {
 }
 
 impl<E: Engine> Reader<E> {
-    pub(crate) fn new(engine: E, group: GroupId, gaps: Arc<Gaps>, changes: Arc<ChangeLog>) -> Self {
-        Self { engine, group, gaps, changes, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
+    pub(crate) fn new(
+        engine: E,
+        group: GroupId,
+        gaps: Arc<Gaps>,
+        changes: Arc<ChangeLog>,
+        replaced: Arc<Replaced>,
+    ) -> Self {
+        Self { engine, group, gaps, changes, replaced, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
     }
 
     /// Returns a hash as one value only up to this size, so that a client can put it again. The limit is never above
@@ -194,7 +201,7 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn open_versioned_view(&self) -> Result<versioned::View<E>, StateError> {
         let (snapshot, applied) = self.view()?;
-        versioned::View::new(snapshot, &applied)
+        versioned::View::new(snapshot, &applied, Arc::clone(&self.replaced))
     }
 
     /// Starts a scan of the default map. All pages have the same revision, because the cursor holds a snapshot. Do not

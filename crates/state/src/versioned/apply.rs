@@ -1,11 +1,14 @@
 //! Applies requests to the versioned map, and does the work that is due at each entry.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::answer::{Answer, Outcome};
 use super::counters::Counters;
 use super::lease_table::{LeaseRow, Leases};
+use super::replaced::{Pending, Replaced};
 use super::request::{Request, Write};
 use super::step::Step;
 use crate::engine::{Engine, Snapshot};
@@ -19,17 +22,32 @@ use crate::overlay::Overlay;
 pub(crate) struct VersionedMap {
     counters: Counters,
     leases: Leases,
+    replaced: Arc<Replaced>,
 }
 
 /// What a request changes in memory; see [`VersionedMap::keep`].
 pub(crate) struct Update {
     counters: Counters,
     leases: Vec<(i64, Option<LeaseRow>)>,
+    replaced: Pending,
 }
 
 impl VersionedMap {
     pub(crate) fn load(snapshot: &impl Snapshot) -> Result<Self, StateError> {
-        Ok(Self { counters: Counters::read(snapshot)?, leases: Leases::load(snapshot)? })
+        Ok(Self {
+            counters: Counters::read(snapshot)?,
+            leases: Leases::load(snapshot)?,
+            replaced: Arc::default(),
+        })
+    }
+
+    /// Keeps up to `bytes_max` bytes of the versions that were replaced last.
+    pub(crate) fn keep_replaced(&self, bytes_max: usize) {
+        self.replaced.set_limit(bytes_max);
+    }
+
+    pub(crate) fn replaced(&self) -> Arc<Replaced> {
+        Arc::clone(&self.replaced)
     }
 
     pub(crate) fn history_seconds(&self) -> u64 {
@@ -70,8 +88,9 @@ impl VersionedMap {
         Ok((Answer { index, revision: update.counters.revision, result }, Some(update)))
     }
 
-    pub(crate) fn keep(&mut self, Update { counters, leases }: Update) {
+    pub(crate) fn keep(&mut self, Update { counters, leases, replaced }: Update) {
         self.counters = counters;
+        self.replaced.add(replaced);
         for (id, lease) in leases {
             self.leases.set(id, lease);
         }
@@ -82,6 +101,7 @@ impl VersionedMap {
     pub(crate) fn do_due_work<E: Engine>(
         &mut self,
         overlay: &mut Overlay<'_, E>,
+        index: LogIndex,
         log_time_ms: u64,
         expiry: ExpiryTime,
     ) -> Result<(), StateError> {
@@ -101,7 +121,7 @@ impl VersionedMap {
         }
         if self.counters.due_ms().is_some_and(|due_ms| due_ms <= log_time_ms) {
             let mut step = self.step(overlay, log_time_ms);
-            step.trim_history()?;
+            step.trim_history(index)?;
             self.keep(self.finish(step));
         }
         Ok(())
@@ -112,18 +132,19 @@ impl VersionedMap {
         overlay: &'a mut Overlay<'o, E>,
         log_time_ms: u64,
     ) -> Step<'a, 'o, E> {
-        let Self { counters, leases } = self;
-        Step { overlay, leases, log_time_ms, counters: *counters, changed_leases: Vec::new(), changes: 0 }
+        let Self { counters, leases, replaced } = self;
+        let (counters, replaced) = (*counters, replaced.pending());
+        Step { overlay, leases, log_time_ms, counters, changed_leases: Vec::new(), replaced, changes: 0 }
     }
 
     fn finish<E: Engine>(&self, mut step: Step<'_, '_, E>) -> Update {
         step.end_revision();
-        let Step { overlay, counters, changed_leases, .. } = step;
+        let Step { overlay, counters, changed_leases, replaced, .. } = step;
         if counters != self.counters {
             let row = overlay.encode(Counters::BYTES_MAX, |out| counters.put(out));
             overlay.set(Bytes::from_static(&table::COUNTERS_KEY), row);
         }
-        Update { counters, leases: changed_leases }
+        Update { counters, leases: changed_leases, replaced }
     }
 }
 

@@ -1,8 +1,10 @@
 //! Compacts the history of the versioned map, and removes its rows.
 //!
-//! A compaction takes effect for new reads and watches at once. Its rows are removed [`GRACE_MS`](super::GRACE_MS) later, a few with
-//! each entry. Until then, servers can still read what they need for the responses to transactions that ran before the
+//! A compaction takes effect for new reads and watches at once. Its rows are removed [`GRACE_MS`](super::GRACE_MS) later, a part at a
+//! time. Until then, servers can still read what they need for the responses to transactions that ran before the
 //! compaction, and running watches can catch up.
+
+use raftmap_raft::LogIndex;
 
 use super::answer::{Outcome, Rejection};
 use super::step::{Applied, Step};
@@ -11,12 +13,22 @@ use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::versioned::key as row_key;
 
-/// How many compacted changes an entry removes, unless it has changed more rows than that itself. Few, because a client
-/// may wait for the entry.
-const REMOVED_PER_ENTRY: usize = 32;
+/// The fewest compacted changes that are removed at once. Finding the first of them costs as much as dozens more.
+const REMOVED_MIN: usize = 128;
 
-/// The same for an entry that changes nothing else, such as those that an idle leader proposes for this purpose.
+/// How many are removed by an entry that changes nothing else, such as those that an idle leader proposes for this
+/// purpose.
 const REMOVED_PER_EMPTY_ENTRY: usize = 1024;
+
+/// How many compacted changes the entry at `index` removes, if it has changed this many rows. On average, they are as
+/// many as these rows. That is faster than the history grows, and adds little to the work for each write.
+fn removed_max(index: LogIndex, rows: usize) -> usize {
+    match rows {
+        0 => REMOVED_PER_EMPTY_ENTRY,
+        _ if index.0 % (REMOVED_MIN as u64) < rows as u64 => rows.max(REMOVED_MIN),
+        _ => 0,
+    }
+}
 
 impl<E: Engine> Step<'_, '_, E> {
     pub(super) fn compact(&mut self, revision: i64) -> Applied<Outcome> {
@@ -54,16 +66,13 @@ impl<E: Engine> Step<'_, '_, E> {
     }
 
     /// Compacts the revisions that were kept long enough, and removes some rows of compacted ones.
-    pub(super) fn trim_history(&mut self) -> Result<(), StateError> {
-        let removed_max = match self.overlay.entry_changes() {
-            0 => REMOVED_PER_EMPTY_ENTRY,
-            changes => changes.max(REMOVED_PER_ENTRY),
-        };
+    pub(super) fn trim_history(&mut self, index: LogIndex) -> Result<(), StateError> {
+        let removed_max = removed_max(index, self.overlay.entry_changes());
         if self.counters.compacts_at_ms().is_some_and(|due_ms| due_ms <= self.log_time_ms) {
             self.compact_to(self.last_aged_revision()?)?;
         }
         self.counters.advance_grace(self.log_time_ms);
-        if self.counters.has_rows_to_remove() {
+        if removed_max > 0 && self.counters.has_rows_to_remove() {
             self.remove_changes(removed_max)?;
         }
         Ok(())

@@ -31,6 +31,7 @@ mod lease_table;
 mod leases;
 mod marks;
 mod query;
+mod replaced;
 mod request;
 mod step;
 mod validate;
@@ -48,6 +49,7 @@ pub(crate) use lease_table::LeaseRow;
 pub use leases::TTL_SECONDS_MAX;
 pub use marks::{Compared, Marks};
 pub use query::{Query, Selection, SortBy};
+pub(crate) use replaced::Replaced;
 pub use request::{
     Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
 };

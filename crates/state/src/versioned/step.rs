@@ -7,6 +7,7 @@ use bytes::Bytes;
 use super::answer::{Rejection, TxnOutcome};
 use super::counters::Counters;
 use super::lease_table::{LeaseRow, Leases};
+use super::replaced::Pending;
 use super::request::{Compare, Keys, Operation, Put, Txn};
 use super::version::{Change, Deletion, Position, Version};
 use crate::engine::{Engine, Row};
@@ -29,6 +30,7 @@ pub(super) struct Step<'a, 'o, E: Engine> {
     pub(super) counters: Counters,
     /// The leases that were set or removed.
     pub(super) changed_leases: Vec<(i64, Option<LeaseRow>)>,
+    pub(super) replaced: Pending,
     /// The number of changes in the next revision so far.
     pub(super) changes: u64,
 }
@@ -121,7 +123,7 @@ impl<E: Engine> Step<'_, '_, E> {
         self.move_to_lease(key, old.map_or(0, |old| old.lease), version.lease);
         let row = self.overlay.encode(version.bytes_max(), |out| version.put(out));
         self.overlay.set(row_key::current(key), row);
-        self.record(version.written, key, version.previous, Some(version));
+        self.record(version.written, key, old, Some(version));
     }
 
     /// Deletes keys, and returns their number.
@@ -151,13 +153,17 @@ impl<E: Engine> Step<'_, '_, E> {
         self.overlay.remove(row_key::current(key));
         self.overlay.remove(row_key::name(key));
         self.move_to_lease(key, old.lease, 0);
-        self.record(position, key, Some(old.written), None);
+        self.record(position, key, Some(old), None);
         let deletion = Deletion { created: old.created, written: old.written, key: key.clone() };
         let row = self.overlay.encode(deletion.bytes_max(), |out| deletion.put(out));
         self.overlay.set(row_key::deletion(position), row);
     }
 
-    fn record(&mut self, at: Position, key: &Bytes, previous: Option<Position>, version: Option<Version>) {
+    fn record(&mut self, at: Position, key: &Bytes, old: Option<&Version>, version: Option<Version>) {
+        if let Some(old) = old {
+            self.replaced.add(at, old);
+        }
+        let previous = old.map(|old| old.written);
         let change = Change { log_time_ms: self.log_time_ms, key: key.clone(), previous, version };
         let row = self.overlay.encode(change.bytes_max(), |out| change.put(out));
         self.overlay.set(row_key::change(at), row);

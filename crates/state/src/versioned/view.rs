@@ -8,6 +8,7 @@ use raftmap_raft::LogIndex;
 use super::answer::{Rejection, TxnOutcome};
 use super::counters::Counters;
 use super::lease_table::LeaseRow;
+use super::replaced::Replaced;
 use super::request::{Compare, Keys, Txn};
 use super::version::{Change, Deletion, KeyValue, Position, Version};
 use crate::engine::{Engine, EngineError, Row, Snapshot};
@@ -30,6 +31,7 @@ pub(super) type Versions = Box<dyn Iterator<Item = Result<(Bytes, Version), Stat
 pub struct View<E: Engine> {
     pub(super) snapshot: Arc<E::Snapshot>,
     pub(super) counters: Counters,
+    pub(super) replaced: Arc<Replaced>,
     index: LogIndex,
     offset: TimeOffset,
 }
@@ -45,16 +47,21 @@ pub struct Lease {
 
 impl<E: Engine> Clone for View<E> {
     fn clone(&self) -> Self {
-        Self { snapshot: Arc::clone(&self.snapshot), ..*self }
+        Self { snapshot: Arc::clone(&self.snapshot), replaced: Arc::clone(&self.replaced), ..*self }
     }
 }
 
 impl<E: Engine> View<E> {
-    pub(crate) fn new(snapshot: E::Snapshot, applied: &Applied) -> Result<Self, StateError> {
+    pub(crate) fn new(
+        snapshot: E::Snapshot,
+        applied: &Applied,
+        replaced: Arc<Replaced>,
+    ) -> Result<Self, StateError> {
         let counters = Counters::read(&snapshot)?;
         Ok(Self {
             snapshot: Arc::new(snapshot),
             counters,
+            replaced,
             index: applied.position.index,
             offset: applied.offset,
         })

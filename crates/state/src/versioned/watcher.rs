@@ -3,7 +3,7 @@
 use bytes::Bytes;
 
 use super::request::Keys;
-use super::version::{Change, KeyValue, Position};
+use super::version::{Change, KeyValue, Position, Version};
 use super::view::View;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
@@ -131,7 +131,7 @@ impl Watcher {
             }
             let row_bytes = CHANGE_BYTES + row.len();
             bytes += row_bytes;
-            if let Some(event) = self.event(view, position.revision, Change::decode(row)?)? {
+            if let Some(event) = self.event(view, position, Change::decode(row)?)? {
                 let previous_bytes = event.previous.as_ref().map_or(0, |previous| previous.value.len());
                 bytes += previous_bytes;
                 revision_bytes += row_bytes + previous_bytes;
@@ -156,7 +156,7 @@ impl Watcher {
     fn event<E: Engine>(
         &self,
         view: &View<E>,
-        revision: i64,
+        at: Position,
         change: Change,
     ) -> Result<Option<Event>, StateError> {
         let Change { key, previous, version, .. } = change;
@@ -164,18 +164,26 @@ impl Watcher {
         if !is_wanted || !self.keys.contains(&key) {
             return Ok(None);
         }
-        let previous = previous.filter(|_| self.previous).map(|written| view.load(written)).transpose()?;
+        let previous = match previous.filter(|_| self.previous) {
+            Some(written) => Some(view.replaced_by(at, written)?.into_key_value(key.clone())),
+            None => None,
+        };
         let current = match version {
             Some(version) => version.into_key_value(key),
-            None => KeyValue { key, mod_revision: revision, ..KeyValue::default() },
+            None => KeyValue { key, mod_revision: at.revision, ..KeyValue::default() },
         };
-        Ok(Some(Event { current, previous: previous.map(|(key, version)| version.into_key_value(key)) }))
+        Ok(Some(Event { current, previous }))
     }
 }
 
 type ChangeRows<'a> = Box<dyn Iterator<Item = Result<(Position, Bytes), StateError>> + 'a>;
 
 impl<E: Engine> View<E> {
+    /// The version that was `written` before this change of its key.
+    fn replaced_by(&self, change: Position, written: Position) -> Result<Version, StateError> {
+        self.replaced.by(change).map_or_else(|| Ok(self.load(written)?.1), Ok)
+    }
+
     /// The rows of the changes from `start` to before `end`: all of them, or `only` some.
     fn change_rows<'a>(
         &'a self,

@@ -5,7 +5,7 @@ use raftmap_state::versioned::{
 };
 use raftmap_state::{Engine, StateError};
 
-use super::{CHANGES, Store, all, delete, keeping, key_value, nth_key, put, txn};
+use super::{CHANGES, Store, all, delete, keeping, key_value, leased, nth_key, put, txn};
 use crate::common::{at, bytes, write};
 
 /// A key that is set in each revision, to the number of that revision.
@@ -131,4 +131,43 @@ fn a_watcher_skips_a_revision_that_is_too_large_as_if_it_were_compacted() {
     assert_eq!((count(read(&mut watcher)), watcher.next), (1, large));
     assert_eq!(read(&mut watcher), Page::Compacted(large + 1));
     assert_eq!(count(read(&mut Watcher::new(all(), large))), 34, "without previous values, it is small");
+}
+
+#[test]
+fn small_writes_share_the_removal_and_outpace_the_history() {
+    const WRITES: usize = 2_000;
+    let mut store = Store::new();
+    let revision = (0..WRITES).map(|_| store.change([put("key", "old")])).last().unwrap();
+    store.run(Request::Compact(revision)).unwrap();
+    store.run(Request::Purge(revision)).unwrap();
+    let mut rows = vec![store.rows().len()];
+    while !store.view().has_removed(revision) {
+        store.change([put("other", "new")]);
+        rows.push(store.rows().len());
+    }
+    let per_write = rows.windows(2).map(|pair| pair[0].saturating_sub(pair[1])).collect::<Vec<_>>();
+    assert!(per_write.iter().all(|removed| *removed <= 128), "{per_write:?}");
+    // Each write changes three rows.
+    assert!((WRITES / 4..WRITES / 2).contains(&per_write.len()), "{per_write:?}");
+}
+
+#[test]
+fn watchers_get_the_latest_previous_values_from_memory() {
+    let mut store = Store::new();
+    store.server.machine.keep_changes(1 << 20);
+    let created = store.change([put("a", "1"), put("b", "2"), put("c", "3")]);
+    // The next request uses the positions of its changes again.
+    assert!(store.run(txn([put("c", "4"), put("a", "4"), put("b", "4"), leased("d", "5", 7)])).is_err());
+    let changed = store.change([put("e", "6"), put("b", "7"), delete("c")]);
+    let is_creation = |key: &[u8]| key.starts_with(&[&[CHANGES][..], &created.to_be_bytes()].concat());
+    let creations = store.rows().into_iter().filter(|(key, _)| is_creation(key)).map(|(key, _)| (key, None));
+    store.engine.commit(creations.collect()).unwrap();
+
+    let mut watcher = Watcher { previous: true, ..Watcher::new(all(), changed) };
+    let Ok(Page::Events(events)) = watcher.read(&store.view(), &Span::all(changed), usize::MAX) else {
+        panic!("the watcher has read the removed rows");
+    };
+    let previous: Vec<_> = events.into_iter().map(|event| event.previous).collect();
+    let first = |key, value| Some(key_value(key, value, [created, created, 1, 0]));
+    assert_eq!(previous, [None, first("b", "2"), first("c", "3")]);
 }
