@@ -26,7 +26,7 @@ pub(in crate::node) struct Feed {
 
 #[derive(Default)]
 struct State {
-    interests: Interests<Signal>,
+    interests: Interests<Mailbox>,
     /// All changes up to this revision are marked.
     matched: i64,
 }
@@ -35,16 +35,17 @@ struct State {
 pub(super) struct Interest {
     range: KeyRange,
     number: u64,
-    pub(super) signal: Arc<Signal>,
+    pub(super) mailbox: Arc<Mailbox>,
 }
 
+/// Where the task leaves the marks for one watcher, and wakes it.
 #[derive(Default)]
-pub(super) struct Signal {
+pub(super) struct Mailbox {
     marks: Mutex<Marks>,
     pub(super) raised: Notify,
 }
 
-impl Signal {
+impl Mailbox {
     pub(super) fn marks(&self) -> MutexGuard<'_, Marks> {
         self.marks.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -73,10 +74,10 @@ impl Feed {
         if state.interests.is_empty() {
             state.matched = state.matched.max(revision);
         }
-        let signal = Signal { marks: Marks::new(state.matched).into(), raised: Notify::new() };
-        let (range, signal) = (keys.to_range(), Arc::new(signal));
-        let number = state.interests.add(std::slice::from_ref(&range), &signal);
-        (Interest { range, number, signal }, !self.is_running.swap(true, Ordering::SeqCst))
+        let mailbox = Mailbox { marks: Marks::new(state.matched).into(), raised: Notify::new() };
+        let (range, mailbox) = (keys.to_range(), Arc::new(mailbox));
+        let number = state.interests.add(std::slice::from_ref(&range), &mailbox);
+        (Interest { range, number, mailbox }, !self.is_running.swap(true, Ordering::SeqCst))
     }
 
     pub(super) fn unregister(&self, interest: &Interest) {
@@ -113,13 +114,13 @@ impl Feed {
         let compared = check(match interests.is_empty() {
             true => Ok(unread.clone()),
             false => view.compare_changes(*matched, READ_BYTES, |position, key| {
-                interests.of_key(key).for_each(|signal| signal.raise(|marks| marks.add(position)));
+                interests.of_key(key).for_each(|mailbox| mailbox.raise(|marks| marks.add(position)));
             }),
         });
         // After a failure, each watcher reads, and fails in the same way.
         let Compared { through, left_out } = compared.as_ref().unwrap_or(&unread);
         if !left_out.is_empty() {
-            interests.all().for_each(|signal| signal.raise(|marks| marks.add_revisions(left_out.clone())));
+            interests.all().for_each(|mailbox| mailbox.raise(|marks| marks.add_revisions(left_out.clone())));
         }
         *matched = *through;
         if *matched < view.revision() {
@@ -133,6 +134,6 @@ impl Feed {
     pub(super) fn skip(&self, interest: &Interest, watcher: &mut Watcher, through: i64) -> (Span, i64) {
         // Locked, so that a watcher that is woken finds the revision of its mark.
         let matched = self.state().matched;
-        (interest.signal.marks().skip(watcher, through.min(matched)), matched)
+        (interest.mailbox.marks().skip(watcher, through.min(matched)), matched)
     }
 }

@@ -88,8 +88,8 @@ impl VersionedWatch {
 
     /// Completes when a watched key may have changed since the last read, or when the watch is dropped.
     pub fn changed(&self) -> impl Future<Output = ()> + Send + use<> {
-        let signal = Arc::clone(&self.interest.signal);
-        async move { signal.raised.notified().await }
+        let mailbox = Arc::clone(&self.interest.mailbox);
+        async move { mailbox.raised.notified().await }
     }
 
     /// Reads the next events, which may be none, at most up to revision `through`. Dropping the future loses none.
@@ -117,7 +117,7 @@ impl VersionedWatch {
                 self.node.read_rows(usize::MAX, deadline, read).await?
             }
         };
-        self.interest.signal.marks().remove_read(&watcher);
+        self.interest.mailbox.marks().remove_read(&watcher);
         self.watcher = watcher;
         page
     }
@@ -126,6 +126,6 @@ impl VersionedWatch {
 impl Drop for VersionedWatch {
     fn drop(&mut self) {
         self.node.shared.versioned.feed.unregister(&self.interest);
-        self.interest.signal.raised.notify_one();
+        self.interest.mailbox.raised.notify_one();
     }
 }
