@@ -43,6 +43,8 @@ use raftmap::node::EtcdListen;
 use raftmap::{Node, ReadAndWrite};
 use tokio::net::TcpListener;
 
+#[doc(hidden)]
+pub use self::kv::fuzz_request;
 use self::service::Service;
 use self::shared::Shared;
 

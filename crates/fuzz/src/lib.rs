@@ -5,6 +5,7 @@
 //! initial inputs, and every input that has ever failed. The tests replay them.
 
 mod backup;
+mod etcd;
 mod log;
 mod rows;
 mod snapshot;
@@ -15,6 +16,7 @@ use raftmap_raft::Payload;
 use raftmap_state::{Command, decode_result, encode_result};
 
 pub use backup::backup;
+pub use etcd::etcd_requests;
 pub use log::data_directory;
 pub use rows::state_rows;
 pub use snapshot::snapshot;
@@ -23,7 +25,7 @@ pub use snapshot::snapshot;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 14] = [
+pub const TARGETS: [Target; 15] = [
     ("command", command),
     ("answer", response),
     ("payload", payload),
@@ -34,6 +36,7 @@ pub const TARGETS: [Target; 14] = [
     ("snapshot", snapshot),
     ("backup", backup),
     ("history", history),
+    ("etcd_requests", etcd_requests),
     ("redis_requests", raftmap_redis::fuzz::requests),
     ("lua_json", raftmap_redis::fuzz::json),
     ("lua_message_pack", raftmap_redis::fuzz::message_pack),

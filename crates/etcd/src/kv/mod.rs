@@ -2,6 +2,7 @@
 
 mod compact;
 mod duplicates;
+mod fuzz;
 mod operation;
 mod range_stream;
 mod reply;
@@ -16,6 +17,7 @@ use raftmap::node::VersionedView;
 use raftmap::state::versioned::{self, Outcome, Position, Request, TxnOutcome};
 
 pub(crate) use self::compact::compact;
+pub use self::fuzz::fuzz_request;
 pub(crate) use self::operation::Operation;
 pub(crate) use self::range_stream::range_stream;
 use self::reply::ReplyBuilder;
