@@ -19,6 +19,8 @@ pub(super) struct Ledger {
     events: HashMap<i64, (Change, Instant)>,
     /// Changes whose call failed. Each may have one event.
     uncertain: HashSet<Change>,
+    /// The hash of the value in the last event of each object.
+    values: HashMap<usize, u64>,
     violations: u64,
     first_violation: Option<String>,
 }
@@ -46,6 +48,13 @@ impl Ledger {
         };
         self.compare(revision, change, event);
         Some(arrived - sent)
+    }
+
+    /// Checks that the previous value in an event is the value in the object's last event, if there was one.
+    pub(super) fn check_previous(&mut self, revision: i64, event: Change, previous_hash: u64) {
+        if self.values.insert(event.object, event.value_hash).is_some_and(|last| last != previous_hash) {
+            self.violation(format!("the event of revision {revision} has a wrong previous value"));
+        }
     }
 
     pub(super) fn failed(&mut self, change: Change) {
@@ -108,6 +117,16 @@ mod tests {
         assert!(verdict(&[(5, A)], &[]).ends_with("no watch received the revision 5"));
         assert!(verdict(&[(5, A)], &[(5, A), (5, A)]).ends_with("no write caused the event of revision 5"));
         assert!(verdict(&[(5, A)], &[(5, B)]).contains("but its event has"));
+    }
+
+    #[test]
+    fn an_event_has_the_value_of_the_one_before() {
+        let mut ledger = Ledger::default();
+        ledger.check_previous(5, A, 0);
+        ledger.check_previous(6, B, A.value_hash);
+        ledger.check_previous(7, A, A.value_hash);
+        let verdict = ledger.close().unwrap_or_default();
+        assert_eq!(verdict, "violations: 1; the first: the event of revision 7 has a wrong previous value");
     }
 
     #[test]

@@ -132,7 +132,8 @@ impl Update {
         if self.rate() > 0 {
             let (offered, writes) = (f64::from(self.renewals) + f64::from(self.updates), total.writes());
             let achieved = writes.per_second(took);
-            let reached = achieved >= offered * REACHED_SHARE && total.skipped + writes.failed == 0;
+            let faults = total.skipped + writes.failed + total.compactions.failed;
+            let reached = achieved >= offered * REACHED_SHARE && faults == 0 && violations.is_none();
             let verdict = if reached { "reached" } else { "NOT reached" };
             report.add(
                 format!("the rate was {verdict}: {achieved:.0} of {offered} writes per second"),

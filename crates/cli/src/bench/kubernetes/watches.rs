@@ -133,6 +133,7 @@ impl Stream {
                 previous_revision: event.prev_kv.mod_revision,
                 value_hash: xxh3_64(&event.kv.value),
             };
+            ledger.check_previous(revision, change, xxh3_64(&event.prev_kv.value));
             if let Some(delay) = ledger.observed(revision, change, arrived) {
                 tally.events.record(delay);
             }
