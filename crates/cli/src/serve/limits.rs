@@ -35,7 +35,7 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 65_536)]
     pub(super) requests_max: usize,
 
-    /// Memory for the latest changes, in MiB (1 to 1048576), with which interrupted watches continue; etcd clients use an eighth more
+    /// Memory for the latest changes, in MiB (1 to 1048576), with which interrupted watches continue; the map etcd takes an eighth more
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(super) watch_mib: u64,
 

@@ -13,9 +13,6 @@ use crate::error::Error;
 /// because `etcdctl` only waits for 5 s.
 const PHYSICAL_GRACE: Duration = Duration::from_secs(1);
 
-/// How often a physical compaction checks whether its rows are removed.
-const POLL_INTERVAL: Duration = Duration::from_millis(20);
-
 /// Needs the right to write all keys.
 pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<CompactionResponse, Error> {
     call.check(MapRights::check_drop)?;
@@ -40,10 +37,9 @@ pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<C
 /// Returns when this server has removed the rows of the compacted revisions.
 async fn remove_before(call: &Call, revision: i64) -> Result<(), Error> {
     tokio::time::sleep(PHYSICAL_GRACE).await;
-    call.write(Request::Purge(revision)).await?;
-    // Linearizable, so that the wait fails if the cluster stops working.
+    // Each purge removes a part. Other writes remove only a few rows, and a busy leader proposes nothing for this purpose.
     while !call.view(false).await?.has_removed(revision) {
-        tokio::time::sleep(POLL_INTERVAL).await;
+        call.write(Request::Purge(revision)).await?;
     }
     Ok(())
 }

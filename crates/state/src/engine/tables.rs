@@ -70,7 +70,7 @@ pub(super) struct Tables {
     free_before_bytes: Arc<AtomicU64>,
     /// Whether tables are merged a few at a time, because the remaining rows did not fit on the disk beside them.
     merges_in_parts: Arc<AtomicBool>,
-    /// Only the thread that merges uses them.
+    /// What earlier merges have replaced, while views may read it. Only the thread that merges locks this.
     replaced: Arc<Mutex<Vec<ReplacedTables>>>,
     _lock: Arc<DirectoryLock>,
 }
@@ -80,6 +80,7 @@ pub(super) struct Tables {
 struct ReplacedTables {
     /// Views from this sequence number on do not read them.
     unused_from: u64,
+    /// Of all tables before the merge.
     _handles: Box<dyn Any + Send>,
 }
 

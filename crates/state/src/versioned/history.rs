@@ -13,19 +13,21 @@ use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::versioned::key as row_key;
 
-/// The fewest compacted changes that are removed at once. Finding the first of them costs as much as dozens more.
-const REMOVED_MIN: usize = 128;
+/// Small entries take turns, and remove this many compacted changes each. Finding the first of them costs as much as
+/// dozens more. A constant of the format.
+const REMOVED_PER_TURN: usize = 128;
 
-/// How many are removed by an entry that changes nothing else, such as those that an idle leader proposes for this
-/// purpose.
-const REMOVED_PER_EMPTY_ENTRY: usize = 1024;
+/// How many are removed by an entry that exists for this purpose: a purge, or one that changes nothing else, as an idle
+/// leader proposes them. A constant of the format.
+const REMOVED_ON_PURPOSE: usize = 1024;
 
 /// How many compacted changes the entry at `index` removes, if it has changed this many rows. On average, they are as
-/// many as these rows. That is faster than the history grows, and adds little to the work for each write.
+/// many as these rows. That is faster than the history grows, and adds little to the work for each write. The index
+/// decides whose turn it is, so that all servers agree.
 fn removed_max(index: LogIndex, rows: usize) -> usize {
     match rows {
-        0 => REMOVED_PER_EMPTY_ENTRY,
-        _ if index.0 % (REMOVED_MIN as u64) < rows as u64 => rows.max(REMOVED_MIN),
+        0 => REMOVED_ON_PURPOSE,
+        _ if index.0 % (REMOVED_PER_TURN as u64) < rows as u64 => rows.max(REMOVED_PER_TURN),
         _ => 0,
     }
 }
@@ -42,12 +44,13 @@ impl<E: Engine> Step<'_, '_, E> {
         Ok(Ok(Outcome::Done))
     }
 
-    pub(super) fn purge(&mut self, revision: i64) -> Outcome {
+    pub(super) fn purge(&mut self, revision: i64) -> Result<Outcome, StateError> {
         let counters = &mut self.counters;
         counters.kept_from = counters.kept_from.max(revision.min(counters.compacted));
         counters.next_kept_from = counters.next_kept_from.max(counters.kept_from);
         counters.advance_grace(self.log_time_ms);
-        Outcome::Done
+        self.remove_changes(REMOVED_ON_PURPOSE)?;
+        Ok(Outcome::Done)
     }
 
     fn compact_to(&mut self, revision: i64) -> Result<(), StateError> {
@@ -72,10 +75,7 @@ impl<E: Engine> Step<'_, '_, E> {
             self.compact_to(self.last_aged_revision()?)?;
         }
         self.counters.advance_grace(self.log_time_ms);
-        if removed_max > 0 && self.counters.has_rows_to_remove() {
-            self.remove_changes(removed_max)?;
-        }
-        Ok(())
+        self.remove_changes(removed_max)
     }
 
     /// Searches for the last revision that was kept long enough. It can still be read after its compaction.
@@ -95,6 +95,9 @@ impl<E: Engine> Step<'_, '_, E> {
     /// Visits up to `max` changes before the kept revisions, and removes the versions that they replaced. The row of a
     /// put stays until its own successor is visited, because the key may still have that version.
     fn remove_changes(&mut self, max: usize) -> Result<(), StateError> {
+        if max == 0 || !self.counters.has_rows_to_remove() {
+            return Ok(());
+        }
         let end = Position::start_of(self.counters.kept_from);
         let start = row_key::change(self.counters.removed_to);
         let mut rows = self.overlay.first_rows(&start, &row_key::change(end), max + 1)?;

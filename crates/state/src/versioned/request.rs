@@ -30,7 +30,7 @@ pub enum Request {
     Txn(Txn),
     /// Discards the history before this revision.
     Compact(i64),
-    /// Ends the grace time of the compacted history before this revision, so that its rows are removed now.
+    /// Ends the grace time of the compacted history before this revision, and removes a part of its rows.
     Purge(i64),
     /// Creates a lease.
     Grant {

@@ -135,12 +135,14 @@ fn a_watcher_skips_a_revision_that_is_too_large_as_if_it_were_compacted() {
 
 #[test]
 fn small_writes_share_the_removal_and_outpace_the_history() {
-    const WRITES: usize = 2_000;
+    const WRITES: usize = 4_000;
     let mut store = Store::new();
     let revision = (0..WRITES).map(|_| store.change([put("key", "old")])).last().unwrap();
     store.run(Request::Compact(revision)).unwrap();
     store.run(Request::Purge(revision)).unwrap();
-    let mut rows = vec![store.rows().len()];
+    let left = store.rows().len();
+    assert!((1_000..WRITES - 1_000).contains(&left), "a purge removes a large part at once: {left}");
+    let mut rows = vec![left];
     while !store.view().has_removed(revision) {
         store.change([put("other", "new")]);
         rows.push(store.rows().len());
@@ -148,7 +150,7 @@ fn small_writes_share_the_removal_and_outpace_the_history() {
     let per_write = rows.windows(2).map(|pair| pair[0].saturating_sub(pair[1])).collect::<Vec<_>>();
     assert!(per_write.iter().all(|removed| *removed <= 128), "{per_write:?}");
     // Each write changes three rows.
-    assert!((WRITES / 4..WRITES / 2).contains(&per_write.len()), "{per_write:?}");
+    assert!((left / 4..left / 2).contains(&per_write.len()), "{per_write:?}");
 }
 
 #[test]
