@@ -29,7 +29,7 @@ const SETTINGS: [(&str, &str); 7] = [
     ("appendonly", "yes"),
     ("databases", "16"),
     ("maxmemory-policy", "noeviction"),
-    ("notify-keyspace-events", ""),
+    ("notify-keyspace-events", "g$xKE"),
     ("save", ""),
     ("timeout", "0"),
 ];
@@ -135,7 +135,7 @@ fn config(words: &[Bytes], maxmemory: u64) -> Outcome {
             Ok(Reply::Map(requested.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect()))
         }
         [reset] if is(reset, "RESETSTAT") => Ok(OK),
-        // Accepted without effect: all subscribers get keyspace notifications.
+        // Libraries set this at their start, and fail if it is refused. The notifications that exist are always on.
         [set, name, _] if is(set, "SET") && is(name, "notify-keyspace-events") => Ok(OK),
         // Setting a parameter to its current value succeeds.
         [set, pairs @ ..]
