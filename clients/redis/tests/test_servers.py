@@ -143,6 +143,31 @@ def test_scripts_have_the_results_of_redis(shared: Redis, script: str, result: o
     assert shared.eval(script, 0) == result
 
 
+@pytest.mark.parametrize(
+    "commands",
+    [
+        "local all = {} for i = 1, 100 do all[i] = text end redis.call('exists', unpack(all))",
+        "for i = 1, 100 do redis.call('hset', 'hash', i, text) end",
+        "for i = 1, 100 do redis.call('publish', 'channel', text) end",
+        "for i = 1, 100 do redis.call('setrange', i, #text, 'x') end",
+    ],
+)
+def test_the_memory_for_the_commands_of_a_script_is_limited(shared: Redis, commands: str) -> None:
+    with pytest.raises(ResponseError, match="exceed 64 MiB"):
+        shared.eval(f"local text = ('x'):rep(1000000) {commands}", 0)
+
+
+def test_what_a_script_replaces_does_not_count_for_its_memory(shared: Redis) -> None:
+    commands = "redis.call('set', 'large', text) redis.call('copy', 'large', i) redis.call('del', i)"
+    shared.eval(f"local text = ('x'):rep(1000000) for i = 1, 100 do {commands} end", 0)
+    assert shared.getdel("large") == "x" * 1_000_000
+
+
+def test_the_notifications_that_are_on_are_reported(shared: Redis) -> None:
+    assert shared.config_set("notify-keyspace-events", "Egx")
+    assert shared.config_get("notify-keyspace-events") == {"notify-keyspace-events": "g$xKE"}
+
+
 @pytest.mark.parametrize("reason", ["NotOwner of this lock", "NOT_FREE the lock is taken"])
 def test_errors_of_scripts_are_unchanged(shared: Redis, reason: str) -> None:
     with pytest.raises(RedisError, match=f"^{reason}$"):

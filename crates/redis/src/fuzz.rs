@@ -4,7 +4,7 @@ use bytes::BytesMut;
 
 use crate::reply::{Reply, Version};
 use crate::request::{Request, Requests};
-use crate::script::run_with_input;
+use crate::script::round_trip;
 
 /// The requests in some bytes that arrive in parts of this size, and whether an error follows them.
 fn parse(bytes: &[u8], part_bytes: usize) -> (Vec<Request>, bool) {
@@ -35,18 +35,15 @@ pub fn requests(bytes: &[u8]) {
 
 /// Input of `cjson.decode`.
 pub fn json(bytes: &[u8]) {
-    run_with_input("return pcall(cjson.encode, cjson.decode(...))", bytes);
+    round_trip("json", bytes);
 }
 
 /// Input of `cmsgpack.unpack`.
 pub fn message_pack(bytes: &[u8]) {
-    run_with_input("return cmsgpack.unpack_limit(..., 3), cmsgpack.pack(cmsgpack.unpack(...))", bytes);
+    round_trip("message_pack", bytes);
 }
 
 /// A format of `struct`, a line feed, and the data to unpack.
 pub fn structs(bytes: &[u8]) {
-    let script = r"local format, data = string.match(..., '^([^\n]*)\n?(.*)$')
-        pcall(struct.size, format)
-        return struct.pack(format, struct.unpack(format, data))";
-    run_with_input(script, bytes);
+    round_trip("struct", bytes);
 }

@@ -43,7 +43,7 @@ pub(crate) fn general(number: f64, digits: usize) -> String {
         .to_owned();
     }
     if number == 0.0 {
-        return "0".to_owned();
+        return number.to_string();
     }
     let scientific = format!("{number:.*e}", digits - 1);
     let (mantissa, exponent) = scientific.split_once('e').unwrap_or((&scientific, "0"));

@@ -411,8 +411,12 @@ async fn scripts_are_atomic_and_limited() {
     let alone = format!("EVAL \"redis.call('SET', 'n', 0) {endless}\" 0");
     let in_coroutine =
         format!("EVAL \"while true do pcall(coroutine.wrap(function() {endless} end)) end\" 0");
-    let mut other = Redis::connect(&world, leader).await.unwrap();
-    for reply in <[_; 2]>::from(tokio::join!(client.ask(&alone), other.ask(&in_coroutine))) {
+    let in_handler = "EVAL \"local function loop() while true do end end xpcall(loop, loop)\" 0";
+    let mut second = Redis::connect(&world, leader).await.unwrap();
+    let mut third = Redis::connect(&world, leader).await.unwrap();
+    for reply in
+        <[_; 3]>::from(tokio::join!(client.ask(&alone), second.ask(&in_coroutine), third.ask(in_handler)))
+    {
         let reply = reply.unwrap();
         assert!(reply.starts_with("-ERR the script ran for more than 5 s"), "{reply}");
     }

@@ -131,6 +131,14 @@ impl Collection {
         self.kind
     }
 
+    /// About the memory for its elements; of a large one, for those that have changed.
+    pub(crate) fn held_bytes(&self) -> usize {
+        match &self.form {
+            Form::Small(small) => small.bytes + small.elements.len() * size_of::<(Bytes, Bytes)>(),
+            Form::Large(large) => large.rows.held_bytes(),
+        }
+    }
+
     /// Whether its elements are rows that belong to its key.
     pub(crate) fn has_stored_rows(&self) -> bool {
         matches!(&self.form, Form::Large(large) if large.rows.is_stored())

@@ -32,6 +32,14 @@ impl Rows {
         self.is_stored
     }
 
+    /// About the memory for the changes.
+    pub(super) fn held_bytes(&self) -> usize {
+        let bytes = |(name, change): (&Bytes, &Change)| {
+            size_of::<(Bytes, Change)>() + name.len() + change.value.as_ref().map_or(0, Bytes::len)
+        };
+        self.changes.iter().map(bytes).sum()
+    }
+
     pub(super) fn get(&self, name: &[u8]) -> Option<Bytes> {
         match self.changes.get(name) {
             Some(change) => change.value.clone(),

@@ -131,13 +131,13 @@ impl Draft {
     /// Replaces the key `to` by a copy of `key`, if that exists.
     pub(crate) fn copy(&mut self, key: &Bytes, to: &Bytes) -> Result<(), Refusal> {
         let Some(expires) = self.expires(key) else { return Ok(()) };
-        let content = match self.kind(key).flatten() {
-            None => Content::Value(self.string(key)?.unwrap_or_default(), None),
-            Some(kind) => {
-                self.load(key, &[kind])?;
-                Content::Collection(Box::new(self.build(kind, self.loaded(key).iter())?))
-            }
+        let Some(kind) = self.kind(key).flatten() else {
+            let value = self.string(key)?.unwrap_or_default();
+            self.put(to, value, expires);
+            return Ok(());
         };
+        self.load(key, &[kind])?;
+        let content = Content::Collection(Box::new(self.build(kind, self.loaded(key).iter())?));
         self.slot(to).replace(Some(Current { content, expires }));
         Ok(())
     }

@@ -36,6 +36,8 @@ pub(crate) struct Draft {
     pub(crate) read_bytes: usize,
     /// The size of the changes that [`Self::reserve`] has counted.
     pub(crate) written_bytes: Cell<usize>,
+    /// The size of all strings that commands have set, including those that were replaced since. Scripts reset it.
+    pub(crate) string_bytes: usize,
     /// A key that was read although its expiry time has passed.
     pub(crate) overdue: Option<Bytes>,
     /// Whether hashes that are one value stay so, however large they are. Rows take more space in a transaction.
@@ -55,6 +57,7 @@ impl Draft {
             messages,
             read_bytes: 0,
             written_bytes,
+            string_bytes: 0,
             overdue: None,
             keeps_hashes_whole: false,
         }
@@ -96,6 +99,20 @@ impl Draft {
     /// The number of keys that commands have used.
     pub(crate) fn len(&self) -> usize {
         self.slots.len()
+    }
+
+    /// About the memory for the keys that commands have used, and for their changes. This visits all of them.
+    pub(crate) fn held_bytes(&self) -> usize {
+        let slots = self.slots.iter().map(|(key, slot)| size_of::<Bytes>() + key.len() + slot.held_bytes());
+        let operations = self.operations.iter().map(|operation| match operation {
+            Operation::Elements(entry) => entry.changes.bytes().len(),
+            _ => 0,
+        });
+        let messages = self
+            .messages
+            .iter()
+            .map(|message| size_of_val(message) + message.key.len() + message.value.len());
+        slots.chain(operations).chain(messages).sum()
     }
 
     /// Whether commands have deleted a key.
@@ -200,13 +217,20 @@ impl Draft {
 
     /// Sets a key, or deletes it if its expiry time has passed.
     pub(crate) fn set(&mut self, key: &Bytes, value: Bytes, expires: Expires) {
-        let is_live = self.remaining_ms(expires) != Some(0);
-        self.slot(key).replace(is_live.then_some(Current { content: Content::Value(value, None), expires }));
+        if self.remaining_ms(expires) == Some(0) {
+            return self.slot(key).replace(None);
+        }
+        self.put(key, value, expires);
     }
 
     /// Sets a key, which keeps its expiry time.
     pub(crate) fn replace(&mut self, key: &Bytes, value: Bytes) {
         let expires = self.expires(key).unwrap_or(Expires::Never);
+        self.put(key, value, expires);
+    }
+
+    fn put(&mut self, key: &Bytes, value: Bytes, expires: Expires) {
+        self.string_bytes += value.len();
         self.slot(key).replace(Some(Current { content: Content::Value(value, None), expires }));
     }
 

@@ -105,6 +105,16 @@ impl Slot {
         self.before.revision > LogIndex(0)
     }
 
+    /// About the memory for the slot and its changes. Stored values are not counted, because reads have their own limit.
+    pub(super) fn held_bytes(&self) -> usize {
+        let changed = self.now.as_ref().filter(|_| self.is_changed);
+        let content_bytes = changed.map_or(0, |current| match &current.content {
+            Content::Value(value, _) => value.len(),
+            Content::Collection(collection) => collection.held_bytes(),
+        });
+        size_of::<Self>() + content_bytes
+    }
+
     /// Sets or deletes the key.
     pub(super) fn replace(&mut self, now: Option<Current>) {
         (self.now, self.is_replaced, self.is_changed, self.is_content_changed) = (now, true, true, true);

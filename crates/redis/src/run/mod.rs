@@ -239,7 +239,7 @@ impl<'a> Run<'a> {
         let _permit = self.shared.runner.script_threads.acquire().await.expect("it is never closed");
         let (sender, executed) = oneshot::channel();
         let (shared, runtime) = (Arc::clone(self.shared), Handle::current());
-        tokio::task::spawn_blocking(move || {
+        script::spawn(move || {
             // The client may have disconnected.
             drop(sender.send(execute(&units, draft, Some(Interpreter::new(shared, runtime)))));
             script::prepare();

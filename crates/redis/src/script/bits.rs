@@ -4,10 +4,10 @@ use mlua::{Lua, Table, Variadic};
 
 use super::tables::table;
 
-/// The lowest 32 bits of a number.
+/// The lowest 32 bits of a number, which is rounded first.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "truncation is intended")]
 fn bits(number: f64) -> u32 {
-    (number.rem_euclid(4_294_967_296.0)) as u32
+    number.round_ties_even().rem_euclid(4_294_967_296.0) as u32
 }
 
 fn signed(bits: u32) -> f64 {

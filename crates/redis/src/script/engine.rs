@@ -6,24 +6,24 @@ use std::time::Instant;
 
 use bytes::Bytes;
 use mlua::debug::Debug;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, StdLib, Value, VmState};
+use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use tokio::runtime::Handle;
 
 use super::call::Call;
 use super::header::Header;
 use super::tables::sequence;
 use super::values::to_reply;
-use super::{bits, hash, host, json, pack, structs};
+use super::{MEMORY_BYTES_MAX, bits, hash, host, json, pack, structs};
 use crate::draft::Draft;
 use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::shared::Shared;
 
-/// The maximum memory of a script.
-const MEMORY_BYTES_MAX: usize = 64 << 20;
 /// How many instructions run between two checks of the time.
 const CHECK_INTERVAL: u32 = 10_000;
+/// The error that ends a script whose time is used up.
+const TIMED_OUT: &str = "the script has timed out";
 
 /// The maximum number of engines that an interpreter keeps, and the memory that each may use between runs.
 const KEPT_MAX: usize = 8;
@@ -92,7 +92,7 @@ pub(crate) fn prepare() {
 /// it, also in other coroutines.
 fn raise_timeout(lua: &Lua, _: &Debug<'_>) -> mlua::Result<VmState> {
     lua.set_global_hook(HookTriggers::new().every_nth_instruction(1), raise_timeout)?;
-    Err(mlua::Error::runtime("the script has timed out"))
+    Err(mlua::Error::runtime(TIMED_OUT))
 }
 
 fn failed(call: &Call, message: &str) -> Reply {
@@ -100,7 +100,7 @@ fn failed(call: &Call, message: &str) -> Reply {
     Reply::Error(format!("ERR {first} script: {}", hash(&call.source)).into())
 }
 
-fn compile(lua: &Lua, code: &[u8]) -> Result<Function, Refusal> {
+pub(super) fn compile(lua: &Lua, code: &[u8]) -> Result<Function, Refusal> {
     let script = lua.load(code).set_name("@user_script").set_mode(mlua::chunk::ChunkMode::Text);
     script.into_function().map_err(|error| {
         let error = error.to_string();
@@ -115,11 +115,24 @@ pub(crate) fn check(source: &Bytes) -> Result<(), Refusal> {
     compile(&Lua::new_with(StdLib::NONE, LuaOptions::default()).map_err(no_engine)?, &code).map(drop)
 }
 
-/// Runs code that uses no keys with one argument, for fuzzing. Errors of Lua are ignored; panics of libraries are not.
-pub(crate) fn run_with_input(code: &str, input: &[u8]) {
-    let lua = engine().expect("there is memory for an engine");
-    let script = compile(&lua, code.as_bytes()).expect("the code is valid");
-    let _refused = lua.create_string(input).and_then(|input| script.call::<()>(input));
+/// Runs one of the checks in `round_trips.lua`, for fuzzing.
+///
+/// # Panics
+/// If the check fails.
+pub(crate) fn round_trip(check: &str, input: &[u8]) {
+    fn load() -> mlua::Result<(Table, Lua)> {
+        let lua = engine()?;
+        Ok((lua.load(include_str!("round_trips.lua")).eval()?, lua))
+    }
+    thread_local! {
+        /// Creating an engine takes much longer than a check.
+        static CHECKS: (Table, Lua) = load().expect("the checks are valid code");
+    }
+    CHECKS.with(|(checks, lua)| {
+        let run = || checks.raw_get::<Function>(check)?.call(lua.create_string(input)?);
+        let (before, after): (Option<LuaString>, Option<LuaString>) = run().expect("the check passes");
+        assert_eq!(before, after, "values round-trip through their encoding");
+    });
 }
 
 fn no_engine(error: mlua::Error) -> Refusal {
@@ -140,7 +153,7 @@ fn evaluate(Loaded { lua, script, .. }: &Loaded, call: &Call) -> mlua::Result<Re
         return to_reply(&value, 0, &mut 0);
     }
     Ok(match &value {
-        Value::Table(table) => match table.raw_get::<mlua::LuaString>("err") {
+        Value::Table(table) => match table.raw_get::<LuaString>("err") {
             Ok(error) => Reply::Error(error.to_string_lossy().into()),
             Err(_) => failed(call, "the script failed"),
         },
@@ -149,15 +162,18 @@ fn evaluate(Loaded { lua, script, .. }: &Loaded, call: &Call) -> mlua::Result<Re
     })
 }
 
-fn engine() -> mlua::Result<Lua> {
-    let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, LuaOptions::default())?;
+pub(super) fn engine() -> mlua::Result<Lua> {
+    // After a panic, the draft may be half changed, so the script must not go on.
+    let options = LuaOptions::default().catch_rust_panics(false);
+    let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
     lua.set_memory_limit(MEMORY_BYTES_MAX)?;
     let globals = lua.globals();
     let redis = lua.create_table()?;
     redis.raw_set("raw", lua.create_function(host::run_command)?)?;
     redis.raw_set("protocol", lua.create_function(host::set_protocol)?)?;
+    redis.raw_set("timed_out", TIMED_OUT)?;
     redis.raw_set("may_run", lua.create_function(host::may_run)?)?;
-    redis.raw_set("sha1hex", lua.create_function(|_, text: mlua::LuaString| Ok(hash(&text.as_bytes())))?)?;
+    redis.raw_set("sha1hex", lua.create_function(|_, text: LuaString| Ok(hash(&text.as_bytes())))?)?;
     globals.raw_set("redis", redis)?;
     globals.raw_set("cjson", json::library(&lua)?)?;
     globals.raw_set("cmsgpack", pack::library(&lua)?)?;

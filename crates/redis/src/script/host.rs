@@ -8,6 +8,7 @@ use bytes::Bytes;
 use mlua::{Lua, MultiValue, Value};
 use tokio::runtime::Handle;
 
+use super::MEMORY_BYTES_MAX;
 use super::call::Call;
 use super::values::from_reply;
 use crate::command::{self, Command, ConnectionCommand, Run};
@@ -25,6 +26,11 @@ use crate::source::database_of;
 /// The maximum run time of a script.
 const TIME_MAX: Duration = Duration::from_secs(5);
 const TIMED_OUT: Refusal = Refusal::new("ERR the script ran for more than 5 s: nothing of it was written");
+const TOO_LARGE: Refusal = Refusal::new("ERR the script's changes exceed 64 MiB: nothing of it was written");
+/// The drafts are measured whenever they may have grown by this much.
+const MEASURE_STEP_BYTES: usize = 16 << 20;
+/// About what a draft needs for a key or an element, besides its bytes.
+const WORD_BYTES: usize = 128;
 /// The maximum number of keys that a script gets at once.
 const SCRIPT_KEYS_MAX: usize = 1 << 20;
 /// How often `RANDOMKEY` looks for a key that the script has not deleted.
@@ -46,6 +52,8 @@ struct Running {
     /// An error that ends the run, whatever the script returns.
     error: Option<MapError>,
     began: Instant,
+    /// By how much the drafts may have grown since they were last measured.
+    unmeasured_bytes: usize,
 }
 
 thread_local! {
@@ -70,6 +78,7 @@ pub(super) fn with_script(
         version: Version::Two,
         error: None,
         began: Instant::now(),
+        unmeasured_bytes: 0,
     }));
     let reply = run();
     let Some(mut running) = RUNNING.take() else { unreachable!("nothing else takes it") };
@@ -86,18 +95,9 @@ pub(super) fn is_timed_out() -> bool {
 
 /// `redis.call`, which returns errors as values.
 pub(super) fn run_command(lua: &Lua, arguments: MultiValue) -> mlua::Result<Value> {
-    let words = arguments.iter().map(word).collect::<Option<Vec<Bytes>>>();
-    let outcome = match words {
-        Some(words) if !words.is_empty() => {
-            RUNNING.with_borrow_mut(|running| running.as_mut().map(|running| running.run(&words)))
-        }
-        Some(_) => {
-            Some(Err(Refusal("ERR Please specify at least one argument for this redis.call() call".into())))
-        }
-        None => {
-            let reason = "ERR Lua redis lib command arguments must be strings or integers";
-            Some(Err(Refusal(reason.into())))
-        }
+    let outcome = match words(&arguments) {
+        Ok(words) => RUNNING.with_borrow_mut(|running| running.as_mut().map(|running| running.run(&words))),
+        Err(refusal) => Some(Err(refusal)),
     };
     let reply = outcome.unwrap_or(Ok(Reply::Null)).unwrap_or_else(|refusal| Reply::Error(refusal.0));
     let version = RUNNING.with_borrow(|running| running.as_ref().map_or(Version::Two, |it| it.version));
@@ -111,15 +111,27 @@ pub(super) fn set_protocol(_: &Lua, version: f64) -> mlua::Result<()> {
     Ok(())
 }
 
-/// `redis.acl_check_cmd`: whether the user may run a command.
-pub(super) fn may_run(_: &Lua, arguments: MultiValue) -> mlua::Result<bool> {
-    let words = arguments.iter().map(word).collect::<Option<Vec<Bytes>>>().unwrap_or_default();
-    let command = if words.is_empty() { None } else { command::find(&words).ok() };
-    let invalid = || mlua::Error::runtime("ERR Invalid command passed to redis.acl_check_cmd()");
-    let command = command.ok_or_else(invalid)?;
+/// `redis.acl_check_cmd`: whether the user may run a command. `None`: it is not a valid command.
+pub(super) fn may_run(_: &Lua, arguments: MultiValue) -> mlua::Result<Option<bool>> {
+    let Ok(words) = words(&arguments) else { return Ok(None) };
+    let Ok(command) = command::find(&words) else { return Ok(None) };
     Ok(RUNNING.with_borrow(|running| {
-        running.as_ref().is_some_and(|running| running.check_rights(command, &words[1..]).is_ok())
+        Some(running.as_ref().is_some_and(|running| running.check_rights(command, &words[1..]).is_ok()))
     }))
+}
+
+/// Copies a command and its arguments out of the engine.
+fn words(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
+    if arguments.is_empty() {
+        return Err(Refusal::new("ERR Please specify at least one argument for this redis.call() call"));
+    }
+    // The same long string can be passed thousands of times.
+    let strings = arguments.iter().filter_map(Value::as_string);
+    if strings.map(|text| text.as_bytes().len()).sum::<usize>() > MEMORY_BYTES_MAX {
+        return Err(Refusal::new("ERR the arguments of a command exceed 64 MiB"));
+    }
+    let words = arguments.iter().map(word).collect::<Option<Vec<Bytes>>>();
+    words.ok_or(Refusal::new("ERR Lua redis lib command arguments must be strings or integers"))
 }
 
 fn word(value: &Value) -> Option<Bytes> {
@@ -141,6 +153,22 @@ impl Running {
         Err(TIMED_OUT)
     }
 
+    /// Counts a command. The script fails as a whole once its drafts hold far more than a transaction can write.
+    fn check_size(&mut self, words: &[Bytes]) -> Result<(), Refusal> {
+        // Strings can be longer than the arguments from which they result.
+        self.unmeasured_bytes += std::mem::take(&mut self.draft.string_bytes);
+        self.unmeasured_bytes += words.iter().map(|word| WORD_BYTES + word.len()).sum::<usize>();
+        if self.unmeasured_bytes < MEASURE_STEP_BYTES {
+            return Ok(());
+        }
+        if self.others.iter().chain([&self.draft]).map(Draft::held_bytes).sum::<usize>() <= MEMORY_BYTES_MAX {
+            self.unmeasured_bytes = 0;
+            return Ok(());
+        }
+        self.error = Some(MapError::Invalid(TOO_LARGE));
+        Err(TOO_LARGE)
+    }
+
     fn run(&mut self, request: &Vec<Bytes>) -> Result<Reply, Refusal> {
         // A command on a large collection takes long, but counts as few instructions.
         self.check_time()?;
@@ -153,6 +181,7 @@ impl Running {
         if command.writes && !self.call.writes {
             return Err(Refusal("ERR Write commands are not allowed from read-only scripts.".into()));
         }
+        self.check_size(words)?;
         if command.grows && !self.call.allows_oom {
             self.shared.server.check_memory()?;
         }

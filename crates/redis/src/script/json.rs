@@ -1,13 +1,13 @@
 //! The `cjson` library.
 
-use std::borrow::Cow;
 use std::cell::RefCell;
 use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
 
+use super::json_decode::decode;
 use super::json_settings::{InvalidNumbers, JsonSettings, functions};
-use super::tables::{sequence, table};
+use super::tables::table;
 use crate::number::general;
 
 /// The maximum size of encoded data, in bytes.
@@ -25,9 +25,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     })?;
     let of_decode = Rc::clone(&settings);
     let decode = lua.create_function(move |lua, text: mlua::LuaString| {
-        let failed = |error| mlua::Error::runtime(format!("cannot decode JSON: {error}"));
-        let value: serde_json::Value = serde_json::from_str(&as_text(&text.as_bytes())).map_err(failed)?;
-        to_lua(lua, value, &of_decode.borrow(), 1)
+        decode(lua, &text.as_bytes(), &of_decode.borrow())
     })?;
     let library = table(lua, [("encode", encode), ("decode", decode)])?;
     for (name, function) in functions(lua, &settings)? {
@@ -93,18 +91,8 @@ impl Writer<'_> {
     fn length(&self, table: &Table) -> mlua::Result<Option<usize>> {
         let (mut last, mut count) = (0, 0);
         for pair in table.pairs::<Value, Value>() {
-            let index = match pair?.0 {
-                Value::Integer(index) => usize::try_from(index).unwrap_or(0),
-                #[expect(
-                    clippy::cast_possible_truncation,
-                    clippy::cast_sign_loss,
-                    reason = "the range is checked"
-                )]
-                Value::Number(index) if index.fract() == 0.0 && (1.0..1e15).contains(&index) => {
-                    index as usize
-                }
-                _ => 0,
-            };
+            // As in Redis, a table with larger keys, such as times in milliseconds, is an object.
+            let index = pair?.0.as_i32().and_then(|index| usize::try_from(index).ok()).unwrap_or(0);
             if index == 0 {
                 return Ok(None);
             }
@@ -169,60 +157,4 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) {
         }
     }
     out.push(b'"');
-}
-
-/// Invalid bytes are mapped to private-use characters from here on while the JSON is parsed.
-const INVALID_BYTES_FROM: u32 = 0x10_FE00;
-
-/// Converts to text. Invalid bytes are mapped to private-use characters, and can be restored.
-fn as_text(bytes: &[u8]) -> Cow<'_, str> {
-    if let Ok(text) = std::str::from_utf8(bytes) {
-        return Cow::Borrowed(text);
-    }
-    let mut text = String::with_capacity(bytes.len());
-    for chunk in bytes.utf8_chunks() {
-        text.push_str(chunk.valid());
-        text.extend(
-            chunk.invalid().iter().filter_map(|byte| char::from_u32(INVALID_BYTES_FROM + u32::from(*byte))),
-        );
-    }
-    Cow::Owned(text)
-}
-
-fn as_bytes(text: &str) -> Vec<u8> {
-    let mut bytes = Vec::with_capacity(text.len());
-    for char in text.chars() {
-        match u32::from(char).checked_sub(INVALID_BYTES_FROM).and_then(|byte| u8::try_from(byte).ok()) {
-            Some(byte) => bytes.push(byte),
-            None => bytes.extend(char.encode_utf8(&mut [0; 4]).bytes()),
-        }
-    }
-    bytes
-}
-
-fn to_lua(lua: &Lua, value: serde_json::Value, settings: &JsonSettings, depth: usize) -> mlua::Result<Value> {
-    if depth > settings.decode_depth_max && (value.is_array() || value.is_object()) {
-        return Err(mlua::Error::runtime(format!("Found too many nested data structures ({depth})")));
-    }
-    let inner = |value| to_lua(lua, value, settings, depth + 1);
-    Ok(match value {
-        serde_json::Value::Null => Value::NULL,
-        serde_json::Value::Bool(is_true) => Value::Boolean(is_true),
-        serde_json::Value::Number(number) => Value::Number(number.as_f64().unwrap_or(f64::NAN)),
-        serde_json::Value::String(text) => Value::String(lua.create_string(as_bytes(&text))?),
-        serde_json::Value::Array(all) => {
-            let list = sequence(lua, all.into_iter().map(inner))?;
-            if settings.marks_lists {
-                list.set_metatable(Some(settings.list_mark.clone()))?;
-            }
-            Value::Table(list)
-        }
-        serde_json::Value::Object(all) => {
-            let table = lua.create_table()?;
-            for (key, value) in all {
-                table.raw_set(lua.create_string(as_bytes(&key))?, inner(value)?)?;
-            }
-            Value::Table(table)
-        }
-    })
 }

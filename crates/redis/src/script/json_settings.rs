@@ -5,8 +5,8 @@ use std::rc::Rc;
 
 use mlua::{Function, Lua, MultiValue, Table, Value};
 
-/// The parser does not accept a greater nesting depth.
-const DECODE_DEPTH_MAX: usize = 127;
+/// The default and the upper limit of the nesting depth.
+const DEPTH_MAX: usize = 1000;
 
 /// The upper limit of `sparse_ratio` and `sparse_from`.
 const SPARSE_MAX: usize = 1 << 30;
@@ -30,6 +30,8 @@ pub(super) struct JsonSettings {
     /// The number of significant digits.
     pub(super) digits: usize,
     pub(super) invalid_numbers: InvalidNumbers,
+    /// Whether numbers such as `NaN`, `+1`, `01` and `0x1F` are decoded.
+    pub(super) decodes_invalid_numbers: bool,
     /// Has no effect. Scripts can only set it and read it back.
     keeps_buffer: bool,
     /// Whether decoded lists get `list_mark` as their metatable, so that empty ones are encoded as lists again.
@@ -43,10 +45,11 @@ impl JsonSettings {
             converts_sparse: false,
             sparse_ratio: 2,
             sparse_from: 10,
-            encode_depth_max: 1000,
-            decode_depth_max: DECODE_DEPTH_MAX,
+            encode_depth_max: DEPTH_MAX,
+            decode_depth_max: DEPTH_MAX,
             digits: 14,
             invalid_numbers: InvalidNumbers::Refuse,
+            decodes_invalid_numbers: true,
             keeps_buffer: true,
             marks_lists: false,
             list_mark: lua.create_table()?,
@@ -101,16 +104,6 @@ fn invalid_numbers(setting: &mut InvalidNumbers, argument: Option<&Value>) -> ml
     })
 }
 
-/// The parser rejects NaN and infinity, so the setting can only be off.
-fn decode_invalid_numbers(argument: Option<&Value>) -> mlua::Result<Value> {
-    let mut is_on = false;
-    switch(&mut is_on, argument)?;
-    if is_on {
-        return Err(mlua::Error::runtime("invalid numbers cannot be decoded by this server"));
-    }
-    Ok(Value::Boolean(false))
-}
-
 type Setter = fn(&mut JsonSettings, &[Value]) -> mlua::Result<Vec<Value>>;
 
 /// The functions that change settings. Each returns the current values.
@@ -123,10 +116,10 @@ const SETTERS: [(&str, Setter); 8] = [
         ])
     }),
     ("encode_max_depth", |settings, arguments| {
-        Ok(vec![number(&mut settings.encode_depth_max, arguments.first(), 1, 1000)?])
+        Ok(vec![number(&mut settings.encode_depth_max, arguments.first(), 1, DEPTH_MAX)?])
     }),
     ("decode_max_depth", |settings, arguments| {
-        Ok(vec![number(&mut settings.decode_depth_max, arguments.first(), 1, DECODE_DEPTH_MAX)?])
+        Ok(vec![number(&mut settings.decode_depth_max, arguments.first(), 1, DEPTH_MAX)?])
     }),
     ("encode_number_precision", |settings, arguments| {
         Ok(vec![number(&mut settings.digits, arguments.first(), 1, 17)?])
@@ -137,7 +130,9 @@ const SETTERS: [(&str, Setter); 8] = [
     ("encode_invalid_numbers", |settings, arguments| {
         Ok(vec![invalid_numbers(&mut settings.invalid_numbers, arguments.first())?])
     }),
-    ("decode_invalid_numbers", |_, arguments| Ok(vec![decode_invalid_numbers(arguments.first())?])),
+    ("decode_invalid_numbers", |settings, arguments| {
+        Ok(vec![switch(&mut settings.decodes_invalid_numbers, arguments.first())?])
+    }),
     ("decode_array_with_array_mt", |settings, arguments| {
         Ok(vec![switch(&mut settings.marks_lists, arguments.first())?])
     }),

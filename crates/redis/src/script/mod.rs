@@ -6,10 +6,14 @@ mod engine;
 mod header;
 mod host;
 mod json;
+mod json_decode;
 mod json_settings;
 mod pack;
 mod structs;
 mod tables;
+#[cfg(test)]
+mod tests;
+mod threads;
 mod values;
 
 use std::collections::VecDeque;
@@ -20,11 +24,15 @@ use bytes::Bytes;
 use raftmap::users::Rights;
 
 pub(crate) use self::call::Call as ScriptCall;
-pub(crate) use self::engine::{Interpreter, check, prepare, run_with_input};
+pub(crate) use self::engine::{Interpreter, check, prepare, round_trip};
 use self::header::Header;
+pub(crate) use self::threads::spawn;
 use crate::command::{ConnectionCommand, wrong_number};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::request::integer;
+
+/// The maximum memory of a script's engine. Its changes, and the arguments of a command, have the same limit.
+const MEMORY_BYTES_MAX: usize = 64 << 20;
 
 /// The maximum number of cached scripts, the maximum size of each, and of all together. Clients send a script again if
 /// it is no longer cached.

@@ -5,8 +5,10 @@ use mlua::{Lua, MultiValue, Table, Value, Variadic};
 use super::json::BYTES_MAX;
 use super::tables::table;
 
-/// The maximum nesting depth. Deeper values are encoded as nil, as in Redis.
-const DEPTH_MAX: usize = 16;
+/// Tables that are nested more deeply are encoded as nil, as in Redis.
+const ENCODE_DEPTH_MAX: usize = 16;
+/// Input that is nested more deeply is refused.
+const DECODE_DEPTH_MAX: usize = 1000;
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let pack = lua.create_function(|lua, values: Variadic<Value>| {
@@ -93,20 +95,17 @@ fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
         Value::Number(number) if number.fract() == 0.0 && number.abs() < 9e18 => {
             put_integer(out, *number as i64)
         }
-        Value::Number(number) => {
-            out.push(0xcb);
-            out.extend(number.to_be_bytes());
-        }
+        Value::Number(number) => put_float(out, *number),
         Value::String(text) => {
             put_length(out, text.as_bytes().len(), (0xa0, 32), [Some(0xd9), Some(0xda), Some(0xdb)])?;
             out.extend(&text.as_bytes()[..]);
         }
-        Value::Table(table) if depth < DEPTH_MAX => {
-            let length = table.raw_len();
+        Value::Table(table) if depth < ENCODE_DEPTH_MAX => {
             let pairs = table.pairs::<Value, Value>().count();
-            if pairs == length {
-                put_length(out, length, (0x90, 16), [None, Some(0xdc), Some(0xdd)])?;
-                return (1..=length).try_for_each(|index| encode(out, &table.raw_get(index)?, depth + 1));
+            // Lua's own length does not tell whether a table has gaps.
+            if (1..=pairs).all(|index| table.raw_get::<Value>(index).is_ok_and(|value| !value.is_nil())) {
+                put_length(out, pairs, (0x90, 16), [None, Some(0xdc), Some(0xdd)])?;
+                return (1..=pairs).try_for_each(|index| encode(out, &table.raw_get(index)?, depth + 1));
             }
             put_length(out, pairs, (0x80, 16), [None, Some(0xde), Some(0xdf)])?;
             for pair in table.pairs::<Value, Value>() {
@@ -118,6 +117,19 @@ fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
         _ => out.push(0xc0),
     }
     Ok(())
+}
+
+/// Writes four bytes if that loses nothing, and eight otherwise.
+fn put_float(out: &mut Vec<u8>, number: f64) {
+    #[expect(clippy::cast_possible_truncation, reason = "it is compared below")]
+    let short = number as f32;
+    if !number.is_nan() && f64::from(short).to_bits() == number.to_bits() {
+        out.push(0xca);
+        out.extend(short.to_be_bytes());
+    } else {
+        out.push(0xcb);
+        out.extend(number.to_be_bytes());
+    }
 }
 
 fn put_integer(out: &mut Vec<u8>, number: i64) {
@@ -164,7 +176,7 @@ fn length(rest: &mut &[u8], count: usize) -> mlua::Result<usize> {
 
 #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
 fn decode(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
-    if depth > DEPTH_MAX {
+    if depth > DECODE_DEPTH_MAX {
         return Err(mlua::Error::runtime("the input is nested too deeply"));
     }
     let kind = bytes(rest, 1)?[0];

@@ -1,7 +1,10 @@
 -- Runs in each new engine, and removes what scripts must not use. Redis has a modified Lua for the same purpose.
-local raw, protocol, may_run = redis.raw, redis.protocol, redis.may_run
-local protected, compile, byte, find = pcall, loadstring, string.byte, string.find
-redis.raw, redis.protocol, redis.may_run = nil, nil, nil
+local raw, protocol, may_run, timed_out = redis.raw, redis.protocol, redis.may_run, redis.timed_out
+local protected, handled, resume, compile = pcall, xpcall, coroutine.resume, loadstring
+local byte, find, match, gmatch, gsub = string.byte, string.find, string.match, string.gmatch, string.gsub
+-- Scripts can replace global functions, but must not change what the checks below do.
+local error, select, tostring, type, null = error, select, tostring, type, cjson.null
+redis.raw, redis.protocol, redis.may_run, redis.timed_out = nil, nil, nil, nil
 function redis.pcall(...) return raw(...) end
 function redis.call(...)
     local reply = raw(...)
@@ -19,21 +22,59 @@ function redis.status_reply(text, ...)
     if type(text) ~= 'string' or select('#', ...) > 0 then return {err = 'ERR wrong number or type of arguments'} end
     return {ok = text}
 end
+-- The libraries that are written in Rust raise objects. Scripts expect text, and no lines of this file in it.
+local function is_object(reason) return type(reason) == 'userdata' and reason ~= null end
+local function as_text(reason)
+    if type(reason) == 'string' then return (gsub(reason, '^prelude:%d+: ', '')) end
+    if not is_object(reason) then return reason end
+    return (gsub(match(tostring(reason), '^[^\n]*'), '^runtime error: ', ''))
+end
 -- An error of a command is a table, and becomes text when it is caught.
 local function caught(is_done, ...)
     if is_done then return true, ... end
     local reason = ...
     local text = type(reason) == 'table' and rawget(reason, 'err')
-    return false, type(text) == 'string' and text or reason
+    return false, type(text) == 'string' and text or as_text(reason)
 end
 function pcall(...) return caught(protected(...)) end
+function xpcall(run, handler)
+    return handled(run, function(reason)
+        local text = as_text(reason)
+        -- Lua would run the handler of this error without any checks of the time.
+        if is_object(reason) and text == timed_out then return text end
+        return handler(text)
+    end)
+end
+local function resumed(is_done, ...)
+    if is_done then return true, ... end
+    return false, as_text((...))
+end
+function coroutine.resume(...) return resumed(resume(...)) end
+-- Matching a pattern recurses once for each repetition in it, and Lua 5.1 does not limit that.
+local REPETITIONS_MAX = 50000
+local function checked(pattern)
+    local is_long = type(pattern) == 'string' and #pattern > REPETITIONS_MAX
+    if is_long and select(2, gsub(pattern, '[?*+-]', '')) > REPETITIONS_MAX then error('pattern too complex') end
+    return pattern
+end
+function string.find(text, pattern, from, is_plain)
+    return find(text, is_plain and pattern or checked(pattern), from, is_plain)
+end
+function string.match(text, pattern, from) return match(text, checked(pattern), from) end
+function string.gmatch(text, pattern) return gmatch(text, checked(pattern)) end
+function string.gsub(text, pattern, replacement, count) return gsub(text, checked(pattern), replacement, count) end
+string.gfind = string.gmatch
 function redis.replicate_commands() return true end
 function redis.set_repl() end
 function redis.setresp(version)
     if version ~= 2 and version ~= 3 then error('RESP version must be 2 or 3.', 2) end
     protocol(version)
 end
-function redis.acl_check_cmd(...) return may_run(...) end
+function redis.acl_check_cmd(...)
+    local is_allowed = may_run(...)
+    if is_allowed == nil then error({err = 'ERR Invalid command passed to redis.acl_check_cmd()'}) end
+    return is_allowed
+end
 redis.REDIS_VERSION, redis.REDIS_VERSION_NUM = '7.2.0', 0x00070200
 function redis.log() end
 redis.LOG_DEBUG, redis.LOG_VERBOSE, redis.LOG_NOTICE, redis.LOG_WARNING = 0, 1, 2, 3
@@ -59,4 +100,14 @@ setmetatable(_G, {
         error("Attempt to modify a readonly table", 2)
     end,
 })
-return function(script) return protected(script) end
+-- An error of a library or of this file gets the line of the script that led to it.
+local function with_line(reason)
+    local text = as_text(reason)
+    if type(text) ~= 'string' or text == reason then return reason end
+    for level = 3, 12 do
+        local _, place = protected(error, '', level)
+        if find(place, '^user_script:') then return place .. text end
+    end
+    return text
+end
+return function(script) return handled(script, with_line) end

@@ -2,10 +2,8 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
+use super::MEMORY_BYTES_MAX;
 use super::tables::table;
-
-/// The largest `n` in the format option `cn`, a string of `n` bytes.
-const SIZE_MAX: usize = 1 << 20;
 
 /// One element of a format.
 enum Part {
@@ -38,7 +36,10 @@ impl<'a> Format<'a> {
         let digits = self.rest.iter().take_while(|byte| byte.is_ascii_digit()).count();
         let (number, rest) = self.rest.split_at(digits);
         self.rest = rest;
-        std::str::from_utf8(number).ok()?.parse().ok()
+        // A number that overflows becomes the largest one, which every option refuses.
+        (digits > 0).then(|| {
+            std::str::from_utf8(number).ok().and_then(|text| text.parse().ok()).unwrap_or(usize::MAX)
+        })
     }
 
     /// The next element and its alignment.
@@ -65,14 +66,14 @@ impl<'a> Format<'a> {
                 b'l' | b'L' | b'T' => integer(8, *option == b'l'),
                 b'i' | b'I' => match self.number().unwrap_or(4) {
                     bytes @ 1..=8 => integer(bytes, *option == b'i'),
-                    bytes => return refused(format!("integral size {bytes} is larger than limit of 8")),
+                    bytes => return refused(format!("integral size {bytes} is not between 1 and 8")),
                 },
                 b'f' => Part::Float,
                 b'd' | b'n' => Part::Double,
                 b'x' => Part::Padding,
                 b's' => Part::ZeroEnded,
                 b'c' => match self.number().unwrap_or(1) {
-                    bytes if bytes <= SIZE_MAX => Part::Text(bytes),
+                    bytes if bytes <= MEMORY_BYTES_MAX => Part::Text(bytes),
                     _ => return refused("integer overflow in option".to_owned()),
                 },
                 other => return refused(format!("invalid format option '{}'", other.escape_ascii())),
@@ -83,11 +84,27 @@ impl<'a> Format<'a> {
                 Part::Double => 8,
                 _ => 1,
             };
-            let align = if size.is_power_of_two() { size.min(self.align_max) } else { 1 };
-            return Ok(Some((part, align)));
+            return Ok(Some((part, size.min(self.align_max))));
         }
         Ok(None)
     }
+}
+
+/// The offset after the padding for an alignment. For 3, 5, 6 or 7 bytes, it is no multiple of the alignment, but it is
+/// where Redis puts the value.
+fn aligned(offset: usize, align: usize) -> usize {
+    let mask = align - 1;
+    offset + ((align - (offset & mask)) & mask)
+}
+
+/// The bits of an integer. Signed and unsigned options accept the same numbers.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the fraction is dropped, as in C"
+)]
+fn integer_bits(number: f64) -> u64 {
+    if number < 0.0 { (number as i64).cast_unsigned() } else { number as u64 }
 }
 
 fn too_short() -> mlua::Error {
@@ -110,7 +127,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         let (format, mut size) = (format.as_bytes(), 0_usize);
         let mut format = Format::new(&format);
         while let Some((part, align)) = format.next()? {
-            size = size.next_multiple_of(align)
+            size = aligned(size, align)
                 + match part {
                     Part::Integer { bytes, .. } => bytes,
                     Part::Float => 4,
@@ -128,7 +145,11 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
 fn packed(lua: &Lua, format: &[u8], mut values: impl Iterator<Item = Value>) -> mlua::Result<Vec<u8>> {
     let (mut format, mut out) = (Format::new(format), Vec::new());
     while let Some((part, align)) = format.next()? {
-        out.resize(out.len().next_multiple_of(align), 0);
+        // The same long string can be passed thousands of times.
+        if out.len() > MEMORY_BYTES_MAX {
+            return Err(mlua::Error::runtime("too much to be packed"));
+        }
+        out.resize(aligned(out.len(), align), 0);
         if let Part::Padding = part {
             out.push(0);
             continue;
@@ -137,8 +158,7 @@ fn packed(lua: &Lua, format: &[u8], mut values: impl Iterator<Item = Value>) -> 
         let number =
             || lua.coerce_number(value.clone())?.ok_or_else(|| mlua::Error::runtime("number expected"));
         let mut bytes = match part {
-            #[expect(clippy::cast_possible_truncation, reason = "as many bytes as the format says")]
-            Part::Integer { bytes, .. } => (number()? as i64).to_le_bytes()[..bytes].to_vec(),
+            Part::Integer { bytes, .. } => integer_bits(number()?).to_le_bytes()[..bytes].to_vec(),
             #[expect(clippy::cast_possible_truncation, reason = "as the format says")]
             Part::Float => (number()? as f32).to_le_bytes().to_vec(),
             Part::Double => number()?.to_le_bytes().to_vec(),
@@ -171,7 +191,7 @@ fn packed(lua: &Lua, format: &[u8], mut values: impl Iterator<Item = Value>) -> 
 fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<MultiValue> {
     let (mut format, mut offset, mut values) = (Format::new(format), from, Vec::new());
     while let Some((part, align)) = format.next()? {
-        offset = offset.next_multiple_of(align);
+        offset = aligned(offset, align);
         let rest = data.get(offset..).ok_or_else(too_short)?;
         let ordered = |count: usize| {
             let mut bytes = rest.get(..count).ok_or_else(too_short)?.to_vec();
@@ -191,6 +211,7 @@ fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<
             }
             Part::Float => (Value::Number(f32::from_bits(u32::try_from(ordered(4)?).unwrap_or(0)).into()), 4),
             Part::Double => (Value::Number(f64::from_bits(ordered(8)?)), 8),
+            Part::Padding if rest.is_empty() => return Err(too_short()),
             Part::Padding => {
                 offset += 1;
                 continue;
@@ -201,8 +222,8 @@ fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<
                     clippy::cast_sign_loss,
                     reason = "it is compared below"
                 )]
-                let length = match values.pop() {
-                    Some(Value::Number(length)) if length >= 0.0 => length as usize,
+                let length = match lua.coerce_number(values.pop().unwrap_or_default())? {
+                    Some(length) if length >= 0.0 => length as usize,
                     _ => return Err(mlua::Error::runtime("format 'c0' needs a previous size")),
                 };
                 (Value::String(lua.create_string(rest.get(..length).ok_or_else(too_short)?)?), length)

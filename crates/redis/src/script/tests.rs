@@ -1,0 +1,185 @@
+//! Tests of the Lua libraries. Unless a test says otherwise, the expected results are those of Redis.
+
+use std::sync::mpsc;
+
+use mlua::{Function, LuaString};
+
+use super::engine::{compile, engine};
+use super::spawn;
+
+/// Runs a script that uses no commands. Returns its text or its error, with escapes for bytes that are not printable.
+fn run(code: &str) -> Result<String, String> {
+    let (sender, result) = mpsc::channel();
+    let code = code.to_owned();
+    spawn(move || {
+        let lua = engine().unwrap();
+        let run: Function = lua.named_registry_value("run").unwrap();
+        let script = compile(&lua, code.as_bytes()).unwrap();
+        let (is_done, text): (bool, LuaString) = run.call(script).unwrap();
+        let text = text.as_bytes().escape_ascii().to_string().replace("\\\"", "\"").replace("\\'", "'");
+        sender.send(if is_done { Ok(text) } else { Err(text) }).unwrap();
+    });
+    result.recv().unwrap()
+}
+
+fn assert_values(cases: &[(&str, &str)]) {
+    for (expression, expected) in cases {
+        assert_eq!(run(&format!("return {expression}")).as_deref(), Ok(*expected), "{expression}");
+    }
+}
+
+fn assert_errors(cases: &[(&str, &str)]) {
+    for (code, expected) in cases {
+        let result = run(code);
+        assert!(result.as_ref().is_err_and(|error| error.contains(expected)), "{code}: {result:?}");
+    }
+}
+
+#[test]
+fn json_strings_keep_their_bytes() {
+    assert_values(&[
+        (r#"cjson.decode('"\244\143\184\129\255"')"#, r"\xf4\x8f\xb8\x81\xff"),
+        (r#"cjson.decode([["\udbff\ude41\u00e4\u0000"]])"#, r"\xf4\x8f\xb9\x81\xc3\xa4\x00"),
+        (r#"cjson.decode([["\b\f\n\r\t\/\\\""]])"#, r#"\x08\x0c\n\r\t/\\""#),
+        (r#"cjson.decode('"a\nb"')"#, r"a\nb"),
+    ]);
+}
+
+#[test]
+fn json_numbers_are_exact() {
+    assert_values(&[
+        ("('%.17g'):format(cjson.decode('51.248178375505404'))", "51.248178375505404"),
+        (
+            "table.concat(cjson.decode('[1e400, -Infinity, NaN, +1, 01, 0x1F, 1., -.5]'), ' ')",
+            "inf -inf nan 1 1 31 1 -0.5",
+        ),
+        ("cjson.encode(cjson.decode('-0.0'))", "-0"),
+    ]);
+    for number in ["NaN", "-inf", "+1", "01", "0x1F"] {
+        let code = format!("cjson.decode_invalid_numbers(false) cjson.decode('{number}')");
+        assert_errors(&[(&code, "expected a value at character 1")]);
+    }
+}
+
+#[test]
+fn json_tables_round_trip() {
+    assert_values(&[
+        (
+            r#"cjson.encode(cjson.decode('{"name":"a","id":1,"tags":[],"zeta":2,"b":3,"price":1.5}'))"#,
+            r#"{"zeta":2,"name":"a","tags":{},"id":1,"price":1.5,"b":3}"#,
+        ),
+        (
+            r#"cjson.encode(cjson.decode(' [ {"a" : [null, true]} , false ]\r\n'))"#,
+            r#"[{"a":[null,true]},false]"#,
+        ),
+        ("#cjson.encode(cjson.decode(('['):rep(1000) .. (']'):rep(1000)))", "2000"),
+        ("cjson.encode({[1700000000000] = 1})", r#"{"1700000000000":1}"#),
+    ]);
+}
+
+/// The messages are not those of Redis.
+#[test]
+fn invalid_json_is_refused_with_its_position() {
+    assert_errors(&[
+        ("cjson.decode('')", "expected a value at character 1"),
+        ("cjson.decode('[1,]')", "expected a value at character 4"),
+        ("cjson.decode('[.5]')", "expected a value at character 2"),
+        ("cjson.decode('[1 2]')", "expected a comma or the end of the list at character 4"),
+        ("cjson.decode('[1] x')", "expected the end at character 5"),
+        ("cjson.decode('{1:2}')", "expected a key at character 2"),
+        (r#"cjson.decode('{"a" 2}')"#, "expected a colon at character 6"),
+        (r#"cjson.decode('{"a":2]')"#, "expected a comma or the end of the object at character 7"),
+        (r#"cjson.decode('"a\0"')"#, "expected the end of the string at character 3"),
+        (r#"cjson.decode([["a\ud800\u0041"]])"#, "expected a valid escape at character 3"),
+        ("cjson.decode(('['):rep(1001))", "Found too many nested data structures (1001)"),
+    ]);
+}
+
+#[test]
+fn message_pack_loses_nothing() {
+    assert_values(&[
+        ("cmsgpack.pack({1, nil, 3, x = 4})", r"\x83\x01\x01\x03\x03\xa1x\x04"),
+        ("cmsgpack.pack({1, 2})", r"\x92\x01\x02"),
+        ("cmsgpack.pack(1.5, 0.1)", r"\xca?\xc0\x00\x00\xcb?\xb9\x99\x99\x99\x99\x99\x9a"),
+        (r"#cmsgpack.unpack(('\145'):rep(1000) .. '\1')", "1"),
+    ]);
+}
+
+#[test]
+fn structs_have_the_layout_of_redis() {
+    assert_values(&[
+        ("struct.pack('>Lh', 2^63 + 2^20, -2)", r"\x80\x00\x00\x00\x00\x10\x00\x00\xff\xfe"),
+        ("struct.pack('>!8bi3', 1, 2)", r"\x01\x00\x00\x00\x00\x02"),
+        ("struct.size('!8bi6') .. ' ' .. struct.size('!4bd')", "12 12"),
+        ("(struct.unpack('c1c0', '2ab'))", "ab"),
+    ]);
+    assert_errors(&[
+        ("struct.unpack('x', '')", "data string too short"),
+        ("struct.size('c99999999999999999999999')", "overflow"),
+    ]);
+}
+
+#[test]
+fn bit_operations_round_their_arguments() {
+    assert_values(&[(
+        "table.concat({bit.tobit(1.5), bit.tobit(2.5), bit.tobit(-1.5), bit.tobit(0.7)}, ' ')",
+        "2 2 -2 1",
+    )]);
+}
+
+#[test]
+fn scripts_catch_errors_of_libraries_as_text() {
+    assert_values(&[("select(2, pcall(string.match, 'a', '(a'))", "unfinished capture")]);
+    let expected = "bad: cannot decode JSON: expected a value at character 1";
+    assert_values(&[
+        ("'bad: ' .. select(2, pcall(cjson.decode, 'x'))", expected),
+        (
+            "select(2, xpcall(function() cjson.decode('x') end, function(e) return 'bad: ' .. e end))",
+            expected,
+        ),
+        (
+            "'bad: ' .. select(2, coroutine.resume(coroutine.create(function() cjson.decode('x') end)))",
+            expected,
+        ),
+    ]);
+}
+
+#[test]
+fn errors_name_the_line_of_the_script() {
+    assert_errors(&[
+        ("\ncjson.decode('x')", "user_script:2: cannot decode JSON"),
+        ("\n\nstring.find(nil, 'x')", "user_script:3: bad argument #1 to 'find'"),
+    ]);
+}
+
+/// A stack overflow ends the whole process.
+#[test]
+fn no_script_overflows_the_stack() {
+    let nested = |innermost: &str| {
+        run(&format!(
+            "local function nest(n)
+                if n == 0 then return {innermost} end
+                return (('a'):gsub('a', function() return nest(n - 1) end))
+            end
+            return nest(190)"
+        ))
+    };
+    let circle = "(function() local t = {} t.a = t return select(2, pcall(cjson.encode, t)) end)()";
+    assert_eq!(nested(circle).unwrap(), "Cannot serialise a table: excessive depth (1001)");
+    assert_eq!(nested(r"#cmsgpack.unpack(('\129\1'):rep(1000) .. '\1')").unwrap(), "1");
+    assert_eq!(nested("#('a'):rep(50000):match(('a?'):rep(50000))").unwrap(), "50000");
+    for function in ["find", "match", "gmatch", "gfind", "gsub"] {
+        let code = format!("type = tostring string.{function}(('a'):rep(1e6), ('a?'):rep(1e6), 1)");
+        assert_errors(&[(&code, "user_script:1: pattern too complex")]);
+    }
+    assert_values(&[("(('-'):rep(1e6):find(('-'):rep(1e6), 1, true))", "1")]);
+}
+
+/// Without the limit, the server would allocate gigabytes before the engine refuses the result.
+#[test]
+fn a_struct_is_limited_while_it_is_packed() {
+    let code = "local text, all = ('a'):rep(2^20), {}
+        for i = 1, 200 do all[i] = text end
+        struct.pack(('c0'):rep(200), unpack(all))";
+    assert_errors(&[(code, "too much to be packed")]);
+}
