@@ -52,11 +52,14 @@ function checks.struct(input)
     if not is_valid then return end
     assert(not has_size or size + 1 == values[values.count], 'the size is not what was read')
     local is_packed, packed = pcall(struct.pack, format, unpack(values, 1, values.count - 1))
-    -- `c0` removes its length from the results. The largest signed integers are rounded to one that is out of range.
-    local before = describe(values, 1)
-    if format:find('c0+%f[%D]') or before:find('9.2233720368547758e+18', 1, true) then return end
+    -- `c0` removes its length from the results.
+    if format:find('c0+%f[%D]') then return end
+    -- Lua's numbers round the largest integers of 7 and 8 bytes to ones that are out of range.
+    for _, value in ipairs(values) do
+        if value == 2^55 or value == 2^56 or value == 2^63 then return end
+    end
     assert(is_packed, packed)
-    return before, describe(all(struct.unpack(format, packed)), 1)
+    return describe(values, 1), describe(all(struct.unpack(format, packed)), 1)
 end
 
 return checks
