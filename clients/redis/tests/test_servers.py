@@ -135,6 +135,9 @@ def test_arguments_that_redis_refuses_are_refused(shared: Redis, command: tuple[
         ("redis.call('del', 'n') return redis.call('dbsize')", 1),
         ("redis.call('set', 'new', 1) return redis.call('scan', 0, 'match', 'ne*')", ["0", ["new"]]),
         ("redis.call('del', 'new') return redis.call('randomkey')", "keep"),
+        ("return redis.call('ping', 'hello')", "hello"),
+        ("local all = {} for i = 1, 7999 do all[i] = 'keep' end return redis.call('exists', unpack(all))", 7999),
+        ("return select(2, pcall(redis.call, 'get', nil)):sub(1, 7)", "ERR Lua"),
         ("redis.setresp(3) return type(redis.call('get', 'none'))", "nil"),
     ],
 )
@@ -161,6 +164,15 @@ def test_what_a_script_replaces_does_not_count_for_its_memory(shared: Redis) -> 
     commands = "redis.call('set', 'large', text) redis.call('copy', 'large', i) redis.call('del', i)"
     shared.eval(f"local text = ('x'):rep(1000000) for i = 1, 100 do {commands} end", 0)
     assert shared.getdel("large") == "x" * 1_000_000
+
+
+def test_statistics_can_be_reset(shared: Redis) -> None:
+    with pytest.raises(ResponseError):
+        shared.execute_command("INCRBY", "keep", "many")
+    assert "cmdstat_incrby" in shared.info("commandstats")
+    assert shared.config_resetstat()
+    assert "cmdstat_incrby" not in shared.info("commandstats")
+    assert shared.info("stats")["total_error_replies"] == 0
 
 
 def test_the_notifications_that_are_on_are_reported(shared: Redis) -> None:

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 
-use crate::command::{COMMANDS, Command, Outcome, is};
+use crate::command::{COMMANDS, Command, Outcome, is, wrong_number};
 use crate::glob::matches;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
@@ -134,7 +134,6 @@ fn config(words: &[Bytes], maxmemory: u64) -> Outcome {
             let requested = all.filter(|(name, _)| is_requested(name));
             Ok(Reply::Map(requested.map(|(name, value)| (Reply::text(name), Reply::text(value))).collect()))
         }
-        [reset] if is(reset, "RESETSTAT") => Ok(OK),
         // Libraries set this at their start, and fail if it is refused. The notifications that exist are always on.
         [set, name, _] if is(set, "SET") && is(name, "notify-keyspace-events") => Ok(OK),
         // Setting a parameter to its current value succeeds.
@@ -172,6 +171,14 @@ fn describe(command: &Command) -> Reply {
     let mut words = vec![Reply::text(command.name), Reply::Integer(command.arity), Reply::Array(vec![flag])];
     words.extend(command.keys.positions().map(Reply::Integer));
     Reply::Array(words)
+}
+
+pub(crate) fn ping(words: &[Bytes]) -> Outcome {
+    match words {
+        [] => Ok(Reply::Status("PONG".into())),
+        [message] => Ok(Reply::Bulk(message.clone())),
+        _ => Err(wrong_number("ping")),
+    }
 }
 
 /// The current time in seconds and microseconds.

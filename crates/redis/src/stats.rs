@@ -83,7 +83,14 @@ impl Stats {
         }
     }
 
-    /// The number of commands since the start.
+    /// `CONFIG RESETSTAT`.
+    pub(crate) fn reset(&self) {
+        let counts = self.commands.values().flat_map(|stats| [&stats.calls, &stats.failed, &stats.time_us]);
+        counts.for_each(|count| count.store(0, Ordering::Relaxed));
+        self.errors().clear();
+    }
+
+    /// The number of commands since the start or the last reset.
     pub(crate) fn total(&self) -> u64 {
         self.commands.values().map(|stats| stats.calls.load(Ordering::Relaxed)).sum()
     }

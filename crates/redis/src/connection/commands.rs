@@ -6,7 +6,7 @@ use bytes::Bytes;
 use raftmap::users::Rights;
 
 use super::Connection;
-use crate::command::{self, ConnectionCommand, Outcome, is};
+use crate::command::{ConnectionCommand, Outcome, is};
 use crate::map::MapError;
 use crate::pubsub::Topic;
 use crate::refusal::{NO_PERMISSION, Refusal, SYNTAX};
@@ -30,11 +30,7 @@ impl Connection<'_> {
                 let message = words.into_iter().next().unwrap_or_default();
                 Ok(Reply::Array(vec![Reply::text("pong"), Reply::Bulk(message)]))
             }
-            ConnectionCommand::Ping => match &words[..] {
-                [] => Ok(Reply::Status("PONG".into())),
-                [message] => Ok(Reply::Bulk(message.clone())),
-                _ => Err(command::wrong_number("ping")),
-            },
+            ConnectionCommand::Ping => server::ping(&words),
             ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
             ConnectionCommand::Select => match database_of(&words[0]) {
                 Ok(database) => {
@@ -54,9 +50,16 @@ impl Connection<'_> {
                 self.cluster(&words)
             }
             ConnectionCommand::Command => server::command(&words),
-            // This setting applies to all clients, so it requires permission to write all keys.
-            ConnectionCommand::Config if is(&words[0], "SET") && !rights.write().cover(b"", b"") => {
+            // These apply to all clients, so they require permission to write all keys.
+            ConnectionCommand::Config
+                if (is(&words[0], "SET") || is(&words[0], "RESETSTAT"))
+                    && !rights.write().cover(b"", b"") =>
+            {
                 Err(NO_PERMISSION)
+            }
+            ConnectionCommand::Config if words.len() == 1 && is(&words[0], "RESETSTAT") => {
+                self.shared.stats.reset();
+                Ok(OK)
             }
             ConnectionCommand::Config => self.shared.server.config(&words),
             ConnectionCommand::Info => Ok(info::info(self.shared, &self.route, &words).await),

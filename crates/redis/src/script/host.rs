@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use mlua::{Lua, MultiValue, Value};
+use mlua::{Lua, Table, Value};
 use tokio::runtime::Handle;
 
 use super::MEMORY_BYTES_MAX;
@@ -93,8 +93,11 @@ pub(super) fn is_timed_out() -> bool {
     RUNNING.with_borrow_mut(|running| running.as_mut().is_some_and(|running| running.check_time().is_err()))
 }
 
+/// The number of words in a command, and a list of them. Lua passes up to 8,000 arguments, but `mlua` takes fewer.
+type Arguments = (usize, Table);
+
 /// `redis.call`, which returns errors as values.
-pub(super) fn run_command(lua: &Lua, arguments: MultiValue) -> mlua::Result<Value> {
+pub(super) fn run_command(lua: &Lua, arguments: Arguments) -> mlua::Result<Value> {
     let outcome = match words(&arguments) {
         Ok(words) => RUNNING.with_borrow_mut(|running| running.as_mut().map(|running| running.run(&words))),
         Err(refusal) => Some(Err(refusal)),
@@ -112,7 +115,7 @@ pub(super) fn set_protocol(_: &Lua, version: f64) -> mlua::Result<()> {
 }
 
 /// `redis.acl_check_cmd`: whether the user may run a command. `None`: it is not a valid command.
-pub(super) fn may_run(_: &Lua, arguments: MultiValue) -> mlua::Result<Option<bool>> {
+pub(super) fn may_run(_: &Lua, arguments: Arguments) -> mlua::Result<Option<bool>> {
     let Ok(words) = words(&arguments) else { return Ok(None) };
     let Ok(command) = command::find(&words) else { return Ok(None) };
     Ok(RUNNING.with_borrow(|running| {
@@ -121,17 +124,23 @@ pub(super) fn may_run(_: &Lua, arguments: MultiValue) -> mlua::Result<Option<boo
 }
 
 /// Copies a command and its arguments out of the engine.
-fn words(arguments: &MultiValue) -> Result<Vec<Bytes>, Refusal> {
-    if arguments.is_empty() {
+fn words((count, list): &Arguments) -> Result<Vec<Bytes>, Refusal> {
+    if *count == 0 {
         return Err(Refusal::new("ERR Please specify at least one argument for this redis.call() call"));
     }
-    // The same long string can be passed thousands of times.
-    let strings = arguments.iter().filter_map(Value::as_string);
-    if strings.map(|text| text.as_bytes().len()).sum::<usize>() > MEMORY_BYTES_MAX {
-        return Err(Refusal::new("ERR the arguments of a command exceed 64 MiB"));
+    let (mut words, mut bytes) = (Vec::with_capacity(*count), 0);
+    for index in 1..=*count {
+        let word = list.raw_get(index).ok().as_ref().and_then(word);
+        let word =
+            word.ok_or(Refusal::new("ERR Lua redis lib command arguments must be strings or integers"))?;
+        // The same long string can be passed thousands of times.
+        bytes += word.len();
+        if bytes > MEMORY_BYTES_MAX {
+            return Err(Refusal::new("ERR the arguments of a command exceed 64 MiB"));
+        }
+        words.push(word);
     }
-    let words = arguments.iter().map(word).collect::<Option<Vec<Bytes>>>();
-    words.ok_or(Refusal::new("ERR Lua redis lib command arguments must be strings or integers"))
+    Ok(words)
 }
 
 fn word(value: &Value) -> Option<Bytes> {
@@ -190,7 +199,7 @@ impl Running {
             Run::Connection(connection_command) => connection_command,
         };
         match connection_command {
-            ConnectionCommand::Ping => Ok(Reply::Status("PONG".into())),
+            ConnectionCommand::Ping => server::ping(words),
             ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
             ConnectionCommand::Time => Ok(server::time()),
             ConnectionCommand::Select => {

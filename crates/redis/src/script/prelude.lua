@@ -5,9 +5,9 @@ local byte, find, match, gmatch, gsub = string.byte, string.find, string.match, 
 -- Scripts can replace global functions, but must not change what the checks below do.
 local error, select, tostring, type, null = error, select, tostring, type, cjson.null
 redis.raw, redis.protocol, redis.may_run, redis.timed_out = nil, nil, nil, nil
-function redis.pcall(...) return raw(...) end
+function redis.pcall(...) return raw(select('#', ...), {...}) end
 function redis.call(...)
-    local reply = raw(...)
+    local reply = raw(select('#', ...), {...})
     if type(reply) == 'table' and reply.err then error(reply, 0) end
     return reply
 end
@@ -71,7 +71,7 @@ function redis.setresp(version)
     protocol(version)
 end
 function redis.acl_check_cmd(...)
-    local is_allowed = may_run(...)
+    local is_allowed = may_run(select('#', ...), {...})
     if is_allowed == nil then error({err = 'ERR Invalid command passed to redis.acl_check_cmd()'}) end
     return is_allowed
 end
