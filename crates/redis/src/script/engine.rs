@@ -1,10 +1,11 @@
 //! Creates Lua engines, and runs scripts in them.
 
 use std::cell::RefCell;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Instant;
 
 use bytes::Bytes;
+use mlua::chunk::ChunkMode;
 use mlua::debug::Debug;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
 use tokio::runtime::Handle;
@@ -101,7 +102,7 @@ fn failed(call: &Call, message: &str) -> Reply {
 }
 
 pub(super) fn compile(lua: &Lua, code: &[u8]) -> Result<Function, Refusal> {
-    let script = lua.load(code).set_name("@user_script").set_mode(mlua::chunk::ChunkMode::Text);
+    let script = lua.load(code).set_name("@user_script").set_mode(ChunkMode::Text);
     script.into_function().map_err(|error| {
         let error = error.to_string();
         let first = error.lines().next().unwrap_or_default().trim_start_matches("syntax error: ");
@@ -162,6 +163,17 @@ fn evaluate(Loaded { lua, script, .. }: &Loaded, call: &Call) -> mlua::Result<Re
     })
 }
 
+/// The bytecode of `prelude.lua`. Compiling it for each engine would take longer than most scripts run.
+fn prelude(lua: &Lua) -> mlua::Result<&'static [u8]> {
+    static BYTECODE: OnceLock<Vec<u8>> = OnceLock::new();
+    if let Some(bytecode) = BYTECODE.get() {
+        return Ok(bytecode);
+    }
+    let compiled = lua.load(include_str!("prelude.lua")).set_name("=prelude").into_function()?;
+    // Errors need its line numbers and the names of its variables.
+    Ok(BYTECODE.get_or_init(|| compiled.dump(false)))
+}
+
 pub(super) fn engine() -> mlua::Result<Lua> {
     // After a panic, the draft may be half changed, so the script must not go on.
     let options = LuaOptions::default().catch_rust_panics(false);
@@ -183,7 +195,7 @@ pub(super) fn engine() -> mlua::Result<Lua> {
     let began = Instant::now();
     os.raw_set("clock", lua.create_function(move |_, ()| Ok(began.elapsed().as_secs_f64()))?)?;
     globals.raw_set("os", os)?;
-    let run: Function = lua.load(include_str!("prelude.lua")).set_name("=prelude").eval()?;
+    let run: Function = lua.load(prelude(&lua)?).set_mode(ChunkMode::Binary).call(())?;
     lua.set_named_registry_value("run", run)?;
     Ok(lua)
 }
