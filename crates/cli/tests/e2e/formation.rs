@@ -53,8 +53,9 @@ async fn servers_with_wiped_disks_never_form_a_majority() {
         world.spawn(id, |_| {}).unwrap();
     }
     for (id, mark) in marks {
-        let line = world.wait_for_log(id, mark, "does not vote until all initial members").await;
-        assert!(line.contains(&format!("server {last} is missing")) || line.contains("missing"), "{line}");
+        // If only one server is missing, the two empty ones are connected to each other.
+        let line = world.wait_for_log(id, mark, &format!("server {last} is missing")).await;
+        assert!(line.contains("does not vote until all initial members"), "{line}");
     }
     assert_not_missing(&client, "k").await;
     world.start(last).await.unwrap();
