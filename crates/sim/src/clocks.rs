@@ -4,6 +4,7 @@ use raftmap_raft::NodeId;
 
 use crate::oracle::Checked;
 use crate::server::START_WALL_MS;
+use crate::times::ahead_ms;
 use crate::world::World;
 
 /// The maximum error of cluster time: the allowed skew, plus a margin for the time until it is detected.
@@ -12,6 +13,14 @@ const CLUSTER_TIME_ERROR_MAX_MS: i64 = 7_000;
 const DRIFT_MAX_PPM: u32 = 10_000;
 
 impl World {
+    /// Records the log time in a message that a server sends or receives; 0 means that the message has none.
+    pub(crate) fn record_log_time(&mut self, id: NodeId, log_time_ms: u64) {
+        let known = (log_time_ms != 0).then(|| ahead_ms(log_time_ms, self.now));
+        if let Some(running) = &mut self.server(id).running {
+            running.known_ahead_ms = running.known_ahead_ms.max(known);
+        }
+    }
+
     /// Checks that log time has run like real time, as long as any server knew it.
     pub(crate) fn check_times(&self) -> Checked {
         let drift_ms = self.now.0 / 1000 * u64::from(self.plan.environment.drift_ppm + 1_000) / 1_000_000;

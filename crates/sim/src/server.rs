@@ -87,6 +87,8 @@ pub(crate) struct Running {
     pub(crate) serves: Serves,
     /// Whether the state was wrong at any time since it was opened, so that its change log is unreliable.
     pub(crate) had_wrong_state: bool,
+    /// How far the latest log time that it has sent or received was ahead of simulated time.
+    pub(crate) known_ahead_ms: Option<i64>,
     /// Events that the server has not handled yet.
     pub(crate) inbox: Vec<Event>,
     /// Whether a wake-up is scheduled.
@@ -225,6 +227,7 @@ impl Server {
             state: worker.machine().reader(),
             serves: Serves::default(),
             had_wrong_state: false,
+            known_ahead_ms: None,
             worker,
             log,
             inbox: Vec::new(),

@@ -11,22 +11,29 @@ use crate::time::Time;
 
 /// How early a key may expire, not counting clock drift.
 const EARLY_MAX_MS: i64 = 1_000;
-/// How late a key may expire, not counting clock drift.
+/// How late a key may expire, not counting clock drift. A restarted leader that has only received late messages cannot
+/// know better, so it is compared with the latest time in these.
 const LATE_MAX_MS: i64 = 5_000;
+
+/// How far a log time is ahead of simulated time.
+pub(crate) fn ahead_ms(log_time_ms: u64, now: Time) -> i64 {
+    log_time_ms.cast_signed() - (now.0 / 1000).cast_signed()
+}
 
 #[derive(Default)]
 pub(crate) struct Times {
-    /// The time at which each entry was proposed. Never iterated over, so that runs are deterministic.
-    proposed: HashMap<(LogIndex, Term), Time>,
+    /// The time at which each entry was proposed, and its [`Stamp::known_ahead_ms`]. Never iterated over, so that runs
+    /// are deterministic.
+    proposed: HashMap<(LogIndex, Term), (Time, Option<i64>)>,
     /// The terms in which a leader restored log time from wall clocks, in order.
     resumed: Vec<Term>,
 }
 
 impl Times {
     /// Records when each entry is first appended to any log.
-    pub(crate) fn appended(&mut self, write: &Write, now: Time) {
+    pub(crate) fn appended(&mut self, write: &Write, now: Time, known_ahead_ms: Option<i64>) {
         for entry in &write.entries {
-            self.proposed.entry((entry.index, entry.term)).or_insert(now);
+            self.proposed.entry((entry.index, entry.term)).or_insert((now, known_ahead_ms));
         }
     }
 
@@ -37,9 +44,9 @@ impl Times {
     pub(crate) fn stamp_of(&self, entry: &Entry) -> Option<Stamp> {
         let Payload::Command(bytes) = &entry.payload else { return None };
         let time_ms = Command::decode(bytes.clone()).ok()?.command.stamped_time_ms?;
-        let proposed = self.proposed.get(&(entry.index, entry.term))?;
-        let ahead_ms = time_ms.cast_signed() - (proposed.0 / 1000).cast_signed();
-        Some(Stamp { term: entry.term, index: entry.index, time_ms, ahead_ms })
+        let (proposed, known_ahead_ms) = *self.proposed.get(&(entry.index, entry.term))?;
+        let ahead_ms = ahead_ms(time_ms, proposed);
+        Some(Stamp { term: entry.term, index: entry.index, time_ms, ahead_ms, known_ahead_ms })
     }
 
     /// Checks that the stamps of the committed entries advance like real time, with this tolerance for clock drift.
@@ -50,7 +57,7 @@ impl Times {
         // `span` holds the lowest and the highest `ahead_ms` since log time was last allowed to jump.
         let (mut span, mut term): (Option<(i64, i64)>, _) = (None, Term(0));
         let mut reached_ms = 0;
-        for Stamp { term: entry_term, index, time_ms, ahead_ms } in stamps {
+        for Stamp { term: entry_term, index, time_ms, ahead_ms, known_ahead_ms } in stamps {
             if entry_term > term && unsure_from.is_some_and(|from| entry_term >= *from) {
                 // Until it has applied the restored time, a new leader may stamp an earlier one. That has no effect,
                 // because log time never goes back.
@@ -60,12 +67,16 @@ impl Times {
                 span = None;
             }
             (term, reached_ms) = (entry_term, reached_ms.max(time_ms));
+            // A restarted leader may have learned log time from a late message. The state machine then keeps the time
+            // of the previous entry.
+            let ahead_ms = ahead_ms + (reached_ms - time_ms).cast_signed();
             let (lowest, highest) = span.unwrap_or((ahead_ms, ahead_ms));
             if ahead_ms - lowest > EARLY_MAX_MS + drift_ms {
                 return broken!("keys expire {} ms too early at {index}", ahead_ms - lowest);
             }
-            if highest - ahead_ms > LATE_MAX_MS + drift_ms {
-                return broken!("keys live {} ms too long at {index}", highest - ahead_ms);
+            let late_ms = highest.min(known_ahead_ms.unwrap_or(highest)) - ahead_ms;
+            if late_ms > LATE_MAX_MS + drift_ms {
+                return broken!("keys live {late_ms} ms too long at {index}");
             }
             span = Some((lowest.min(ahead_ms), highest.max(ahead_ms)));
         }
@@ -80,6 +91,8 @@ pub(crate) struct Stamp {
     time_ms: u64,
     /// `time_ms` minus the simulated time at which the entry was proposed. Constant if log time is exact.
     pub(crate) ahead_ms: i64,
+    /// The highest `ahead_ms` of the messages that the leader has sent or received since its start.
+    known_ahead_ms: Option<i64>,
 }
 
 #[cfg(test)]
@@ -88,14 +101,19 @@ mod tests {
 
     const DAY_MS: u64 = 86_400_000;
 
-    /// Checks one entry per second, each with its term and the error of its stamp.
+    /// Checks one entry every ten seconds, each with its term and the error of its stamp.
     fn check(resumed: &[u64], entries: &[(u64, u64)]) -> Checked {
+        check_knowing(None, resumed, entries)
+    }
+
+    fn check_knowing(known_ahead_ms: Option<i64>, resumed: &[u64], entries: &[(u64, u64)]) -> Checked {
         let times = Times { resumed: resumed.iter().copied().map(Term).collect(), ..Times::default() };
         let stamps = entries.iter().zip(1..).map(|((term, ahead_ms), index)| Stamp {
             term: Term(*term),
             index: LogIndex(index),
-            time_ms: index * 1_000 + ahead_ms,
+            time_ms: index * 10_000 + ahead_ms,
             ahead_ms: ahead_ms.cast_signed(),
+            known_ahead_ms,
         });
         times.check(stamps, 0)
     }
@@ -105,6 +123,27 @@ mod tests {
         assert!(check(&[1], &[(1, 0), (2, 500), (2, 500)]).is_ok());
         assert!(check(&[1], &[(1, 0), (2, DAY_MS)]).unwrap_err().0.contains("too early at 2"));
         assert!(check(&[1], &[(1, DAY_MS), (2, 0)]).unwrap_err().0.contains("too long at 2"));
+    }
+
+    #[test]
+    fn a_leader_may_only_be_as_late_as_its_messages() {
+        let late = [(1, 8_000), (2, 0)];
+        assert!(check_knowing(Some(0), &[1], &late).is_ok());
+        assert!(check_knowing(Some(7_000), &[1], &late).unwrap_err().0.contains("7000 ms too long at 2"));
+    }
+
+    #[test]
+    fn a_stamp_before_the_previous_one_has_no_effect() {
+        let stamp = |index, time_ms, ahead_ms| Stamp {
+            term: Term(index),
+            index: LogIndex(index),
+            time_ms,
+            ahead_ms,
+            known_ahead_ms: None,
+        };
+        // All three entries are proposed at the same moment.
+        let stamps = [stamp(1, 20_000, 0), stamp(2, 12_000, -8_000), stamp(3, 20_000, 0)];
+        assert!(Times::default().check(stamps.into_iter(), 0).is_ok());
     }
 
     #[test]
