@@ -379,6 +379,17 @@ mod tests {
     }
 
     #[test]
+    fn an_old_version_that_is_added_does_not_hold_back_the_first_level() {
+        let (mut peers, view) = (Peers::new(member(1), OWN_LEVEL), view());
+        peers.connect(member(2), OWN_LEVEL, &view).expect("it is a member");
+        peers.connect(member(4), 2, &view).expect("it supports the applied level");
+        let membership = Membership::of_voters([1, 2, 4].map(NodeId));
+        let next_level =
+            |founding_level| peers.level_to_raise(&membership, &view, view.applied_term, founding_level);
+        assert_eq!([next_level(2), next_level(OWN_LEVEL)], [None, Some(OWN_LEVEL)]);
+    }
+
+    #[test]
     fn members_are_recorded_at_first_contact() {
         let mut peers = Peers::new(member(1), OWN_LEVEL);
         let membership = Membership::of_voters([1, 2, 4].map(NodeId));

@@ -78,7 +78,8 @@ impl World {
         Ok(())
     }
 
-    /// Checks that a leader raises the level only if all members before this entry support it.
+    /// Checks that a leader raises the level only if all members before this entry support it. A new cluster starts at
+    /// the level of its initial members, even if another server has been added by then.
     fn check_raise(&self, id: NodeId, raise: &Entry, write: &Write) -> Checked {
         let Some(running) = &self.servers[&id].running else { return Ok(()) };
         let later = write.entries.iter().filter(|entry| entry.index > raise.index);
@@ -87,7 +88,10 @@ impl World {
         if running.replica.leader() != Some(id) || members_change_later {
             return Ok(());
         }
-        let members = running.replica.status().membership.all();
+        let mut members = running.replica.status().membership.all();
+        if let Some(founders) = self.founders.as_ref().filter(|founders| founders.level == level_of(raise)) {
+            members.retain(|member| founders.incarnations.contains_key(member));
+        }
         match members.into_iter().find(|member| self.servers[member].level < level_of(raise)) {
             Some(member) => {
                 broken!("server {id} raises the level, but server {member}, a member, does not understand it")

@@ -41,9 +41,10 @@ impl World {
     /// Handles a disk that has recorded that the cluster has formed, or that the server has joined it.
     pub(crate) fn formation_stored(&mut self, id: NodeId, founders: Option<FormationRecord>) -> Checked {
         let Some(running) = &self.server(id).running else { return Ok(()) };
-        if let Err(error) = running.log.formation().store(founders.map(Formation::Formed).as_ref()) {
+        if let Err(error) = running.log.formation().store(founders.clone().map(Formation::Formed).as_ref()) {
             return self.disk_failed(id, &error.to_string());
         }
+        self.founders = founders.or(self.founders.take());
         self.joined.insert(id);
         self.deliver(id, Event::FormationStored);
         Ok(())

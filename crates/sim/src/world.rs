@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use fastrand::Rng;
+use raftmap_log::FormationRecord;
 use raftmap_raft::{Ctx, Entry, LogIndex, NodeId};
 use raftmap_state::LEVEL_FIRST;
 
@@ -97,6 +98,8 @@ pub(crate) struct World {
     pub(crate) misapplied: BTreeSet<LogIndex>,
     /// The highest feature level in any log.
     pub(crate) level_proposed: u8,
+    /// The initial members and their feature level, once a server has stored them.
+    pub(crate) founders: Option<FormationRecord>,
 }
 
 impl World {
@@ -138,6 +141,7 @@ impl World {
             joined: BTreeSet::new(),
             misapplied: BTreeSet::new(),
             level_proposed: LEVEL_FIRST,
+            founders: None,
         }
     }
 
