@@ -1,4 +1,4 @@
-# Three servers on one machine, for development. For the commands, see deploy/README.md.
+# Three servers on one machine, for development. For the commands, see docs/deploy.md.
 # The cluster tolerates the loss of one container or volume, but not of the machine.
 name: raftmap
 
@@ -46,7 +46,7 @@ services:
     <<: [*image, *confined]
     user: "0:0"
     environment:
-      # To replace a server that lost its volume, change its ID: see deploy/README.md.
+      # To replace a server that lost its volume, change its ID: see docs/deploy.md.
       RAFTMAP_IDS: ${RAFTMAP_IDS:-1 2 3}
     # To give each server ownership of its files.
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]

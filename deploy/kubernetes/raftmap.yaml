@@ -1,4 +1,4 @@
-# Three servers in the namespace raftmap. Before you apply this file, create the Secret raftmap-certs: see deploy/README.md.
+# Three servers in the namespace raftmap. Before you apply this file, create the Secret raftmap-certs: see docs/deploy.md.
 apiVersion: v1
 kind: Namespace
 metadata:
@@ -148,7 +148,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: init
-          image: &image raftmap:0.1.0
+          image: &image raftmap:0.2.0
           command: [sh, /init/init.sh]
           env:
             - {name: DATA, value: /data/node}
@@ -202,7 +202,7 @@ spec:
             timeoutSeconds: 3
             failureThreshold: 2
           # No CPU limit: a throttled leader looks like a failed one. Memory: 386 MiB with ten million keys (docs/performance.md), and up
-          # to 256 MiB more during an attack (SECURITY.md).
+          # to 256 MiB more during an attack (docs/security.md).
           resources:
             requests: {cpu: "1", memory: 512Mi}
             limits: {memory: 1Gi}

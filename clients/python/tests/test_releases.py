@@ -11,7 +11,7 @@ import pytest
 from servers import PATIENCE, Servers
 
 #: They are a part of the repository, not of the package.
-PROGRAMS = sorted(Path(__file__).parents[3].glob("releases/*/programs/uses_the_client.py"))
+PROGRAMS = sorted(Path(__file__).parents[3].glob("tests/releases/*/programs/uses_the_client.py"))
 
 
 @pytest.mark.parametrize("program", PROGRAMS, ids=lambda path: path.parts[-3])

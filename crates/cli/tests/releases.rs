@@ -1,4 +1,4 @@
-//! Data and interfaces of earlier releases must continue to work. Each folder of `releases/` contains a sample of a
+//! Data and interfaces of earlier releases must continue to work. Each folder of `tests/releases/` contains a sample of a
 //! release's data, its flags, metrics and messages, and programs that use its libraries.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
@@ -11,7 +11,7 @@ use protox::prost_reflect::{DescriptorPool, FieldDescriptor, MessageDescriptor};
 use raftmap::observe::metrics::METRICS;
 use tempfile::TempDir;
 
-/// A folder of `releases/`, named by its commit.
+/// A folder of `tests/releases/`, named by its commit.
 #[derive(Clone, Copy, Debug)]
 struct Release(&'static str);
 
@@ -19,7 +19,7 @@ const RELEASES: [Release; 2] = [Release("511b0f4"), Release("71410b1")];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../releases").join(self.0).join(name)
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases").join(self.0).join(name)
     }
 
     /// The lines of a file of the release.
@@ -46,7 +46,7 @@ impl Release {
 
 #[test]
 fn no_release_is_left_out() {
-    let folders = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../releases")).unwrap();
+    let folders = fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases")).unwrap();
     let folders = folders.map(Result::unwrap).filter(|entry| entry.path().is_dir());
     let folders: BTreeSet<String> = folders.map(|entry| entry.file_name().into_string().unwrap()).collect();
     assert_eq!(folders, RELEASES.iter().map(|release| release.0.to_owned()).collect());

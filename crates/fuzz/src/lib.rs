@@ -1,7 +1,7 @@
 //! Checks every decoder with arbitrary input: it must not panic or use unlimited memory, and what it decodes must
 //! encode to something that decodes to the same value.
 //!
-//! `fuzz/run TARGET` searches for failing inputs, guided by coverage (libFuzzer). `corpus/TARGET` holds up to a hundred
+//! `crates/fuzz/libfuzzer/run TARGET` searches for failing inputs, guided by coverage (libFuzzer). `corpus/TARGET` holds up to a hundred
 //! initial inputs, and every input that has ever failed. The tests replay them.
 
 mod backup;

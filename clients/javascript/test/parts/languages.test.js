@@ -17,7 +17,7 @@ test("the calls have the same names as in Python", () => {
 
 test("the page of each language has the same topics in the same order", () => {
   const topics = ["First program", "Errors", "Retries", "Watches", "Locks and elections"];
-  for (const page of ["docs/clients.md", "clients/python/README.md", "clients/javascript/README.md"]) {
+  for (const page of ["docs/clients.md", "docs/python.md", "docs/javascript.md"]) {
     const headings = [...read(page).matchAll(/^#+ (.*)/gm)].map(([, heading]) => heading);
     assert.deepEqual(headings.filter((heading) => topics.includes(heading)), topics, page);
   }

@@ -2,16 +2,28 @@
 
 use std::fs;
 
-use crate::page::{Page, anchor, everything, heading, names, pages, target_of};
-use crate::{docs, root};
+use crate::docs;
+use crate::page::{Page, anchor, everything, heading, names, target_of};
+
+/// Pages outside of the book that link to it.
+const OTHER_PAGES: [&str; 8] = [
+    "../ARCHITECTURE.md",
+    "../CHANGELOG.md",
+    "../CONTRIBUTING.md",
+    "../SECURITY.md",
+    "../clients/javascript/README.md",
+    "../clients/python/README.md",
+    "../clients/redis/README.md",
+    "../examples/README.md",
+];
 
 #[test]
 fn every_link_leads_to_a_file_and_a_heading() {
     let book = names();
     let mut wrong = Vec::new();
-    for page in everything().iter().filter(|page| page.includes().is_none()) {
+    for page in everything().into_iter().chain(OTHER_PAGES.map(Page::read)) {
         for (line, target) in links(&page.text) {
-            if let Err(reason) = check(&book, page, &target) {
+            if let Err(reason) = check(&book, &page, &target) {
                 wrong.push(format!("{}: {target}: {reason}", page.place(line)));
             }
         }
@@ -36,30 +48,6 @@ fn every_page_is_in_the_book() {
     }
 }
 
-/// The links of an included file are relative to its own folder. In the book they are relative to the page that
-/// includes it, so `book.toml` redirects them.
-#[test]
-fn links_of_included_files_are_redirected() {
-    let book = fs::read_to_string(root().join("book.toml")).unwrap();
-    let names = names();
-    for page in pages() {
-        let Some(file) = page.includes() else { continue };
-        for (_, target) in links(&Page::read(&file).text) {
-            let path = target.split('#').next().unwrap();
-            if path.is_empty() {
-                continue;
-            }
-            let name = target_of(&page.name, path);
-            let redirect = format!("\"/{}\" = ", name.replace(".md", ".html"));
-            assert!(
-                names.contains(&name) || book.contains(&redirect),
-                "docs/{} includes a link to {target}: redirect /{name} in book.toml",
-                page.name
-            );
-        }
-    }
-}
-
 fn check(book: &[String], page: &Page, target: &str) -> Result<(), &'static str> {
     let (path, fragment) = target.split_once('#').unwrap_or((target, ""));
     let name = match path {
@@ -75,8 +63,7 @@ fn check(book: &[String], page: &Page, target: &str) -> Result<(), &'static str>
     if fragment.is_empty() {
         return Ok(());
     }
-    let other = Page::read(&name);
-    let text = other.includes().map_or(other.text, |file| Page::read(&file).text);
+    let text = Page::read(&name).text;
     let mut titles = text.lines().filter_map(heading).map(|(_, title)| anchor(title));
     titles.any(|title| title == fragment).then_some(()).ok_or("the page has no such heading")
 }

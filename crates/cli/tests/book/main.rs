@@ -51,8 +51,8 @@ mod settings;
 
 use std::path::PathBuf;
 
-/// Pages whose commands need containers or several machines, or build and test the repository.
-const SKIPPED_PAGES: [&str; 3] = ["deploy/README.md", "deploy/kubernetes-control-plane.md", "testing.md"];
+/// Pages whose commands need containers or several machines, install a package, or build and test the repository.
+const SKIPPED_PAGES: [&str; 5] = ["deploy.md", "javascript.md", "kubernetes.md", "python.md", "testing.md"];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
 const NORUN_BLOCKS: usize = 5;

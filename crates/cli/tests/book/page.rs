@@ -39,10 +39,9 @@ pub(crate) fn pages() -> Vec<Page> {
     names().iter().map(|name| Page::read(name)).collect()
 }
 
-/// The pages in `SUMMARY.md`, the files that they include, and the `README.md` of the repository.
+/// The pages in `SUMMARY.md`, and the `README.md` of the repository.
 pub(crate) fn everything() -> Vec<Page> {
-    let other = pages().iter().filter_map(Page::includes).collect::<Vec<_>>();
-    let names = names().into_iter().chain(other).chain(["../README.md".to_owned()]);
+    let names = names().into_iter().chain(["../README.md".to_owned()]);
     names.map(|name| Page::read(&name)).collect()
 }
 
@@ -64,12 +63,6 @@ impl Page {
             Some((target_of(name, page), anchor.to_owned()))
         });
         Self { name: name.to_owned(), blocks: blocks(&text), text, begins_with }
-    }
-
-    /// The path of the file that the page includes as a whole.
-    pub(crate) fn includes(&self) -> Option<String> {
-        let path = self.text.split_once("{{#include ")?.1.split_once("}}")?.0;
-        Some(target_of(&self.name, path))
     }
 
     /// The file and line, for messages.

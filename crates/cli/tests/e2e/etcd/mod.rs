@@ -1,4 +1,4 @@
-//! The etcd port, by gRPC and by JSON. `clients/etcd` tests it with other people's clients.
+//! The etcd port, by gRPC and by JSON. `tests/clients/etcd` tests it with other people's clients.
 
 mod bench;
 mod client;

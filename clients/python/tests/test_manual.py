@@ -1,0 +1,30 @@
+"""The examples of the manual run."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import Any
+
+import pytest
+from servers import Servers
+
+PAGE = Path(__file__).parents[3] / "docs/python.md"
+
+
+def test_the_examples_run(
+    servers: Servers, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
+) -> None:
+    monkeypatch.setenv("RAFTMAP_ENDPOINTS", ",".join(servers.endpoints))
+    monkeypatch.setenv("RAFTMAP_CERTS", str(servers.certs))
+    monkeypatch.setenv("RAFTMAP_AS", "app")
+    examples = re.findall(r"```python\n(.*?)```", PAGE.read_text(), re.DOTALL)
+    names: dict[str, Any] = {}
+    for example in examples:
+        exec(example, names)
+    names["client"].close()
+    # What they print is in their comments.
+    expected = re.findall(r"print\(.*\)  # (.*)", "\n".join(examples))
+    assert expected
+    printed = iter(capsys.readouterr().out.splitlines())
+    assert [line for line in expected if line in printed] == expected

@@ -1,0 +1,27 @@
+<!-- Pins the libraries of the Java counters. tests/clients/redis/test compiles them with javac. -->
+<project>
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>raftmap</groupId>
+  <artifactId>redis-counters</artifactId>
+  <version>0</version>
+  <dependencies>
+    <dependency>
+      <groupId>redis.clients</groupId>
+      <artifactId>jedis</artifactId>
+      <version>8.0.2</version>
+    </dependency>
+    <dependency>
+      <groupId>io.lettuce</groupId>
+      <artifactId>lettuce-core</artifactId>
+      <version>7.9.0.RELEASE</version>
+    </dependency>
+  </dependencies>
+  <build>
+    <plugins>
+      <plugin>
+        <artifactId>maven-dependency-plugin</artifactId>
+        <version>3.11.0</version>
+      </plugin>
+    </plugins>
+  </build>
+</project>

@@ -1,0 +1,166 @@
+// What applications do with Redis, by the JavaScript libraries that they do it with, while the leader is killed.
+
+import assert from "node:assert/strict";
+import { once } from "node:events";
+import { readFileSync } from "node:fs";
+import { dirname, join } from "node:path";
+import { test } from "node:test";
+import { RedisStore } from "connect-redis";
+import express from "express";
+import session from "express-session";
+import { Redis } from "ioredis";
+import { RateLimiterRedis, RateLimiterRes } from "rate-limiter-flexible";
+import { createClient, createSentinel } from "redis";
+import Redlock from "redlock";
+import { Cluster, freePorts, until } from "../../../../clients/javascript/test/servers.js";
+
+/** @typedef {import("node:test").TestContext} TestContext */
+
+const host = "127.0.0.1";
+/** Clients tell of each broken connection, and connect again. node-redis ends the process if nobody listens. */
+const ignore = () => {};
+
+/**
+ * Servers that listen for Redis clients at `port`, or each at a free one.
+ * @param {TestContext} context
+ */
+const start = (context, { size = 3, port = 0 } = {}) =>
+  Cluster.start(context, { size, insecure: true, flags: () => ["--redis-listen", `${host}:${port}`] });
+
+/** The leader, and where the servers listen for Redis clients, the leader first. @param {Cluster} cluster */
+async function find(cluster) {
+  const leader = await cluster.leader();
+  const addresses = [leader, ...cluster.ids.filter((id) => id !== leader)].map((id) => {
+    const { redis } = JSON.parse(readFileSync(join(dirname(cluster.certs), `ready-${id}`), "utf8"));
+    return { host, port: Number(redis.split(":")[1]) };
+  });
+  return { leader, addresses };
+}
+
+/** Several at a time, so that some are in the middle of a request when a server dies. @param {() => Promise<void>} work */
+const together = (work) => Promise.all(Array.from({ length: 5 }, work));
+
+/**
+ * Writes to a server that is killed and restarted, and reads all of it.
+ * @param {TestContext} context
+ * @param {(port: number) => { set(key: string, value: string): Promise<unknown>, get(key: string): Promise<unknown> }} connect
+ */
+async function restart(context, connect) {
+  const [port] = await freePorts(1);
+  const cluster = await start(context, { size: 1, port });
+  const client = connect(port);
+  const keys = Array.from({ length: 200 }, (_, at) => `${at}`);
+  const left = keys.values(); // each takes the next one
+  await together(async () => {
+    for (const key of left) {
+      await until("it is written", () => client.set(key, key));
+      if (key !== "100") continue;
+      await cluster.kill(1);
+      await cluster.revive(1);
+    }
+  });
+  const found = await Promise.all(keys.map((key) => client.get(key)));
+  assert.deepEqual(keys.filter((key, at) => found[at] !== key), []);
+}
+
+test("ioredis returns to a server that is restarted", (context) =>
+  restart(context, (port) => {
+    const client = new Redis(port).on("error", ignore);
+    context.after(() => client.disconnect());
+    return client;
+  }));
+
+test("node-redis returns to a server that is restarted", (context) =>
+  restart(context, (port) => {
+    const client = createClient({ url: `redis://${host}:${port}` }).on("error", ignore);
+    context.after(() => client.destroy());
+    client.connect();
+    return client;
+  }));
+
+test("Express keeps its sessions", async (context) => {
+  const cluster = await start(context);
+  const { addresses } = await find(cluster);
+  const client = createSentinel({ name: "mymaster", sentinelRootNodes: addresses }).on("error", ignore);
+  context.after(() => client.destroy());
+  await client.connect();
+
+  const app = express();
+  app.use(session({ store: new RedisStore({ client }), secret: "of a test", resave: false, saveUninitialized: false }));
+  app.get("/", (request, response, next) => {
+    const kept = /** @type {{ visits?: number }} */ (request.session);
+    kept.visits = (kept.visits ?? 0) + 1;
+    // Without this, it would answer even if the session could not be saved.
+    request.session.save((error) => (error ? next(error) : response.json(kept.visits)));
+  });
+  const server = app.listen(0, host);
+  context.after(() => server.close());
+  await once(server, "listening");
+  const { port } = /** @type {import("node:net").AddressInfo} */ (server.address());
+
+  let cookie = "";
+  let visits = 0;
+  const visit = async () => {
+    for (let count = 0; count < 10; count += 1) {
+      const response = await until("the page is there", async () => {
+        const answer = await fetch(`http://${host}:${port}`, { headers: { cookie } });
+        assert.ok(answer.ok);
+        return answer;
+      });
+      cookie ||= response.headers.getSetCookie()[0].split(";")[0];
+      const seen = Number(await response.text());
+      assert.ok(seen > visits, `visit ${seen} after ${visits}`);
+      visits = seen;
+    }
+  };
+  await visit();
+  // The second time, a majority needs the server that was restarted.
+  for (let kills = 0; kills < 2; kills += 1) {
+    const leader = await cluster.leader();
+    await cluster.kill(leader);
+    await visit();
+    await cluster.revive(leader);
+  }
+});
+
+test("a lock of Redlock excludes", async (context) => {
+  const cluster = await start(context);
+  const { leader, addresses } = await find(cluster);
+  const keys = ["lock"];
+  const clients = addresses.slice(1).map(({ port }) => new Redis(port).on("error", ignore));
+  context.after(() => clients.forEach((client) => client.disconnect()));
+  const owners = clients.map((client) => new Redlock([client], { retryCount: 1000, retryDelay: 10, retryJitter: 10 }));
+  // What the lock guards is read and written in two steps: with two owners, a sum would be lost.
+  const add = (/** @type {number} */ at) => owners[at].using(keys, 30_000, async () => {
+    const sum = Number(await clients[at].get("sum")) + 1;
+    await clients[at].set("sum", sum);
+    if (sum === 30) await cluster.kill(leader);
+  });
+  await Promise.all(clients.map((_, at) => together(async () => {
+    for (let count = 0; count < 10; count += 1) await add(at);
+  })));
+  assert.equal(await clients[0].get("sum"), "100");
+});
+
+test("rate limiters of two servers grant each point once", async (context) => {
+  const cluster = await start(context);
+  const { leader, addresses } = await find(cluster);
+  const limiters = addresses.slice(1).map(({ port }) => {
+    const storeClient = new Redis(port).on("error", ignore);
+    context.after(() => storeClient.disconnect());
+    return new RateLimiterRedis({ storeClient, points: 200, duration: 3600 });
+  });
+  let granted = 0;
+  await Promise.all(limiters.map((limiter) => together(async () => {
+    try {
+      for (;;) {
+        await limiter.consume("user");
+        granted += 1;
+        if (granted === 100) await cluster.kill(leader);
+      }
+    } catch (refusal) {
+      if (!(refusal instanceof RateLimiterRes)) throw refusal;
+    }
+  })));
+  assert.equal(granted, 200);
+});
