@@ -9,14 +9,13 @@ use raftmap::node::{Node, NodeId, RedisServer};
 use tokio::sync::watch;
 use tokio::time::{Instant, sleep, timeout_at};
 
+use crate::primary_names::PrimaryNames;
 use crate::pubsub::Broker;
 use crate::refusal::Refusal;
 
 /// How long a server must be unable to serve requests before its clients are disconnected. A slightly slow election
 /// should not disconnect them.
 const CUT_OFF_AFTER: Duration = Duration::from_secs(3);
-/// The name under which Sentinel clients look up the primary.
-pub(crate) const PRIMARY_NAME: &str = "mymaster";
 /// How long requests to a server that has just started wait until it is ready.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often to poll for the primary. A leader change is signalled at once, but the Redis port of a newly connected
@@ -40,6 +39,7 @@ pub(crate) struct Cluster {
     cut_off: watch::Sender<bool>,
     /// The last primary that clients on other machines can reach.
     last: Mutex<Option<RedisServer>>,
+    pub(crate) primary_names: PrimaryNames,
 }
 
 impl Cluster {
@@ -50,6 +50,7 @@ impl Cluster {
             began: Instant::now(),
             cut_off: watch::Sender::new(false),
             last: Mutex::default(),
+            primary_names: PrimaryNames::default(),
         }
     }
 
@@ -129,10 +130,10 @@ impl Cluster {
             if let Some(Primary::At(now)) = self.primary() {
                 let before = self.last.lock().unwrap_or_else(PoisonError::into_inner).replace(now.clone());
                 if let Some(before) = before.filter(|before| *before != now) {
-                    broker.announce_primary(&format!(
-                        "{PRIMARY_NAME} {} {} {} {}",
-                        before.host, before.port, now.host, now.port
-                    ));
+                    let switch = format!("{} {} {} {}", before.host, before.port, now.host, now.port);
+                    for name in self.primary_names.all() {
+                        broker.announce_primary(&format!("{name} {switch}"));
+                    }
                 }
             }
             if self.is_ready() {

@@ -46,6 +46,7 @@ mod info;
 mod key_count;
 mod map;
 mod number;
+mod primary_names;
 mod pubsub;
 mod refusal;
 mod reply;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use bytes::Bytes;
 use raftmap::node::RedisServer;
 
-use crate::cluster::{Cluster, PRIMARY_NAME, Primary};
+use crate::cluster::{Cluster, Primary};
 use crate::command::{Outcome, is};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
@@ -42,21 +42,23 @@ pub(crate) fn sentinel(words: &[Bytes], shared: &Shared, route: &ClientRoute) ->
         let own = cluster.own_id();
         cluster.servers().into_iter().filter(move |server| server.id != own)
     };
-    let has_name = |name: &Bytes| is(name, PRIMARY_NAME);
-    let no_such_name = || Err(Refusal("ERR No such master with that name".into()));
     match words {
         [_, name] if is_one_of(&["GET-MASTER-ADDR-BY-NAME"]) => {
-            Ok(primary.filter(|_| has_name(name)).map_or(Reply::NullArray, |(host, port)| {
+            cluster.primary_names.remember(name);
+            Ok(primary.map_or(Reply::NullArray, |(host, port)| {
                 Reply::Array(vec![Reply::text(host), Reply::text(port.to_string())])
             }))
         }
         [_] if is_one_of(&["MASTERS"]) => {
-            Ok(Reply::Array(primary.map(|address| master(&address, cluster)).into_iter().collect()))
+            let Some(address) = primary else { return Ok(Reply::Array(Vec::new())) };
+            let names = cluster.primary_names.all().into_iter();
+            Ok(Reply::Array(names.map(|name| master(name, &address, cluster)).collect()))
         }
         [_, name] if is_one_of(&["MASTER", "SENTINELS", "REPLICAS", "SLAVES", "CKQUORUM"]) => {
-            let Some(address) = primary.filter(|_| has_name(name)) else { return no_such_name() };
+            cluster.primary_names.remember(name);
+            let address = primary.ok_or(Refusal("ERR No such master with that name".into()))?;
             if is_one_of(&["MASTER"]) {
-                return Ok(master(&address, cluster));
+                return Ok(master(String::from_utf8_lossy(name).into_owned(), &address, cluster));
             }
             if is_one_of(&["CKQUORUM"]) {
                 let usable = cluster.servers().len().max(1);
@@ -94,10 +96,10 @@ fn fields(pairs: impl IntoIterator<Item = (&'static str, String)>) -> Reply {
     Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::text(name), Reply::text(value))).collect())
 }
 
-fn master((host, port): &(String, u16), cluster: &Cluster) -> Reply {
+fn master(name: String, (host, port): &(String, u16), cluster: &Cluster) -> Reply {
     let others = cluster.servers().len().saturating_sub(1);
     fields([
-        ("name", PRIMARY_NAME.to_owned()),
+        ("name", name),
         ("ip", host.clone()),
         ("port", port.to_string()),
         ("flags", "master".to_owned()),
@@ -124,20 +126,24 @@ pub(crate) fn info_lines(cluster: &Cluster, route: &ClientRoute) -> Vec<String> 
     let Some(primary) = cluster.primary() else { return vec!["sentinel_masters:0".to_owned()] };
     let ((host, port), servers) = (address_of(primary, route), cluster.servers().len().max(1));
     let others = servers - 1;
-    vec![
-        "sentinel_masters:1".to_owned(),
-        "sentinel_tilt:0".to_owned(),
+    let names = cluster.primary_names.all();
+    let masters = names.iter().enumerate().map(|(index, name)| {
         format!(
-            "master0:name={PRIMARY_NAME},status=ok,address={host}:{port},slaves={others},sentinels={servers}"
-        ),
-    ]
+            "master{index}:name={name},status=ok,address={host}:{port},slaves={others},sentinels={servers}"
+        )
+    });
+    [format!("sentinel_masters:{}", names.len()), "sentinel_tilt:0".to_owned()]
+        .into_iter()
+        .chain(masters)
+        .collect()
 }
 
 /// `ROLE`. A ready server reports `master`, because it accepts writes even as a follower. Any other server reports a
 /// replica that has lost its primary.
 pub(crate) fn role(shared: &Shared) -> Reply {
     if shared.is_sentinel() {
-        return Reply::Array(vec![Reply::text("sentinel"), Reply::Array(vec![Reply::text(PRIMARY_NAME)])]);
+        let names = shared.cluster.primary_names.all().into_iter().map(Reply::text).collect();
+        return Reply::Array(vec![Reply::text("sentinel"), Reply::Array(names)]);
     }
     let cluster = &shared.cluster;
     let revision = i64::try_from(cluster.revision()).unwrap_or(i64::MAX);

@@ -14,8 +14,8 @@ from redis.exceptions import ConnectionError as Disconnected
 from servers import PATIENCE, Servers, until
 
 
-def primary(redis: Redis) -> tuple[str, int] | None:
-    found: Any = redis.execute_command("SENTINEL GET-MASTER-ADDR-BY-NAME", "mymaster")
+def primary(redis: Redis, name: str = "mymaster") -> tuple[str, int] | None:
+    found: Any = redis.execute_command("SENTINEL GET-MASTER-ADDR-BY-NAME", name)
     return found and (str(found[0]), int(found[1]))
 
 
@@ -27,6 +27,7 @@ def test_a_server_that_is_cut_off_sends_its_clients_to_the_others(servers: Serve
         until("the same primary everywhere", lambda id=id: primary(clients[id]) == address(servers, leader))
         assert clients[id].info()["role"] == "master", "each takes writes"
     clients[leader].set("a", 1)
+    assert primary(clients[others[0]], "shop") == address(servers, leader)
     listener = clients[others[0]].pubsub(ignore_subscribe_messages=True)
     listener.subscribe("+switch-master")
     listener.get_message(timeout=PATIENCE)
@@ -44,11 +45,12 @@ def test_a_server_that_is_cut_off_sends_its_clients_to_the_others(servers: Serve
     servers.kill(leader)
     for id in others:
         servers.signal(id, signal.SIGCONT)
-    message = None
-    while message is None:
-        message = listener.get_message(timeout=PATIENCE)
+    switches: list[str] = []
+    while len(switches) < 2:
+        if message := listener.get_message(timeout=PATIENCE):
+            switches.append(message["data"])
     old, new = address(servers, leader), address(servers, servers.leader())
-    assert message["data"] == f"mymaster {old[0]} {old[1]} {new[0]} {new[1]}"
+    assert switches == [f"{name} {old[0]} {old[1]} {new[0]} {new[1]}" for name in ("mymaster", "shop")]
     assert clients[others[0]].get("a") == clients[others[1]].get("a") == "1"
 
 
