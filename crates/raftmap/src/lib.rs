@@ -1,22 +1,30 @@
 //! A replicated map: the server that the `raftmap` program runs, and the library that embeds it.
+//!
+//! What these pages show is stable. Hidden items serve the other crates of raftmap: see `docs/compatibility.md`.
 
 pub mod access;
 pub mod api;
 pub mod backup;
 mod data_dir;
 pub mod front;
+mod listen;
 pub mod local_cluster;
 pub mod node;
 pub mod observe;
 mod out_file;
+#[doc(hidden)]
 pub mod peers;
 mod random;
 mod reach;
 mod runtime;
+#[doc(hidden)]
 pub mod survey;
+#[doc(hidden)]
 pub mod text;
 
-pub use access::{renewed, tls, users};
+#[doc(hidden)]
+pub use access::renewed;
+pub use access::{tls, users};
 pub use api::ReadAndWrite;
 pub use backup::stopped;
 pub use node::{Node, NodeConfig};

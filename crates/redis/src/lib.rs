@@ -2,8 +2,8 @@
 //! sets, expiry, transactions and scripts. A failover loses no acknowledged write.
 //!
 //! Commands run on this server, on a snapshot of its state. Their changes become one transaction of the map, with the
-//! condition that the keys they have read are still the same. If they are not, the commands run again. The map itself
-//! knows nothing of Redis.
+//! condition that the keys they have read are still the same. If they are not, the commands run again. Applying an entry
+//! needs no knowledge of Redis. Outside of this crate, only reads of a large hash as one value decode its formats.
 //!
 //! | term | meaning |
 //! |---|---|
@@ -26,7 +26,7 @@
 //! | `server`, `info`, `stats`, `key_count` | commands about the server, and what it has counted |
 //! | `clients` | the connected clients |
 //! | `cluster` | whether this server can serve requests, and which server is the primary |
-//! | `sentinel`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
+//! | `sentinel`, `primary_names`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
 //! | `number`, `decimal`, `glob` | floating-point numbers, decimal sums, patterns |
 //!
 //! This is not a cache: nothing is evicted, and each write is synced on a majority. Lists and streams are not supported.
@@ -66,13 +66,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap::front::{ConnectionAcceptor, Io};
+use raftmap::front::{ConnectionAcceptor, Io, OpenPort};
 use raftmap::node::Node;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use tracing::{debug, warn};
+use tracing::debug;
 
 use self::clients::Clients;
 use self::cluster::Cluster;
@@ -91,10 +90,6 @@ use self::shared::{Purpose, Shared};
 pub use self::source::{DATABASES, map_of_database};
 use self::stats::Stats;
 
-/// The pause after accepting a connection failed, for example because too many files are open. Further attempts would
-/// fail at once.
-const PAUSE_AFTER_FAILURE: Duration = Duration::from_millis(100);
-
 /// The interval in which the rate of commands is measured.
 const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -103,9 +98,7 @@ const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
 /// The port for Redis clients. Dropping it stops accepting connections, and closes the existing ones.
 pub struct RedisPort {
-    address: SocketAddr,
-    stop: CancellationToken,
-    connections: TaskTracker,
+    port: OpenPort,
     drain_timeout: Duration,
 }
 
@@ -140,7 +133,7 @@ impl RedisPort {
     ) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let drain_timeout = acceptor.drain_timeout();
-        let (stop, connections) = (CancellationToken::new(), TaskTracker::new());
+        let stop = CancellationToken::new();
         let shared = Arc::new(Shared {
             purpose,
             databases: Databases::new(node, acceptor.request_timeout()),
@@ -156,43 +149,31 @@ impl RedisPort {
             acceptor: acceptor.reject_with(TOO_MANY_CLIENTS),
             stop: stop.clone(),
         });
-        let subscriptions = Arc::clone(&shared);
-        connections.spawn(async move {
-            let client = &subscriptions.databases.default_map().client;
-            tokio::select! {
-                () = subscriptions.broker.run(client), if purpose == Purpose::Data => {}
-                () = subscriptions.stop.cancelled() => {}
-            }
+        let served = Arc::clone(&shared);
+        let port = OpenPort::open(listener, stop, move |socket, address| {
+            serve(Arc::clone(&served), socket, address)
+        })?;
+        if purpose == Purpose::Data {
+            let shared = Arc::clone(&shared);
+            port.run_while_open(
+                async move { shared.broker.run(&shared.databases.default_map().client).await },
+            );
+        }
+        port.run_while_open(async move {
+            tokio::join!(shared.cluster.follow(&shared.broker), sample(&shared.stats));
         });
-        let followed = Arc::clone(&shared);
-        connections.spawn(async move {
-            tokio::select! {
-                () = followed.cluster.follow(&followed.broker) => {}
-                () = sample(&followed.stats) => {}
-                () = followed.stop.cancelled() => {}
-            }
-        });
-        connections.spawn(accept(shared, listener, connections.clone()));
-        Ok(Self { address, stop, connections, drain_timeout })
+        Ok(Self { port, drain_timeout })
     }
 
     /// Returns the address on which the port listens.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.port.address()
     }
 
     /// Stops accepting connections. Returns when all running commands have completed, or after the drain timeout.
     pub async fn close(self) {
-        self.stop.cancel();
-        self.connections.close();
         // The timeout also covers clients that do not read their replies.
-        let _timed_out = timeout(self.drain_timeout, self.connections.wait()).await;
-    }
-}
-
-impl Drop for RedisPort {
-    fn drop(&mut self) {
-        self.stop.cancel();
+        let _timed_out = timeout(self.drain_timeout, self.port.close()).await;
     }
 }
 
@@ -204,30 +185,11 @@ async fn sample(stats: &Stats) {
     }
 }
 
-async fn accept(shared: Arc<Shared>, listener: TcpListener, connections: TaskTracker) {
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = shared.stop.cancelled() => return,
-        };
-        match accepted {
-            Ok((socket, address)) => {
-                // A dual-stack socket reports IPv4 addresses as ::ffff:10.0.0.1, which would all count as one network.
-                let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-                connections.spawn(serve(Arc::clone(&shared), socket, address));
-            }
-            Err(error) => {
-                warn!(%error, "cannot accept a Redis connection");
-                sleep(PAUSE_AFTER_FAILURE).await;
-            }
-        }
-    }
-}
-
 async fn serve(shared: Arc<Shared>, socket: TcpStream, address: SocketAddr) {
     let served = async {
         let local_address = socket.local_addr()?;
-        let (io, accepted) = shared.acceptor.receive(socket, address).await?;
+        let received = shared.stop.run_until_cancelled(shared.acceptor.receive(socket, address)).await;
+        let Some((io, accepted)) = received.transpose()? else { return Ok(()) };
         let server_name = match &io {
             Io::Left(_) => None,
             Io::Right(tls) => tls.get_ref().1.server_name(),

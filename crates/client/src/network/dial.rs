@@ -1,15 +1,12 @@
 //! Opens connections: TCP, TLS 1.3, HTTP/2, and the generated clients on top.
 
 use std::io;
-use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use connectrpc::Protocol;
 use connectrpc::client::{BoxFuture, ClientBody, ClientConfig, ClientTransport};
-use futures::StreamExt;
-use futures::stream::FuturesUnordered;
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
 use hyper::rt::{Read, Write};
@@ -17,19 +14,17 @@ use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use raftmap_proto::v1::{ClusterClient, MapClient};
 use tokio::io::BufReader;
-use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_rustls::TlsConnector;
 
 use super::endpoint::Endpoint;
 use super::security::Secured;
+use super::tcp::connect_to_any;
 use crate::error::with_causes;
 use crate::lookup::look_up;
 
 /// For the DNS lookup, TCP, TLS and HTTP/2 together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long to wait for one address of a host before the next one is tried in parallel (RFC 8305, section 5).
-const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// How often a connection in use is checked, and how long the check may take. This detects servers that are paused or
 /// cut off.
 const PING_INTERVAL: Duration = Duration::from_secs(2);
@@ -135,11 +130,10 @@ async fn connect(
     endpoint: &Endpoint,
     tls: Option<&Arc<rustls::ClientConfig>>,
 ) -> Result<Transport, DialError> {
-    let failed = |e: io::Error| DialError::Tcp(e.to_string());
     let (host, port) = endpoint.address();
     let addresses = look_up(host, port).await.map_err(DialError::Tcp)?;
-    let tcp = connect_to_any(addresses).await.map_err(failed)?;
-    tcp.set_nodelay(true).map_err(failed)?;
+    let tcp = connect_to_any(addresses).await.map_err(DialError::Tcp)?;
+    tcp.set_nodelay(true).map_err(|error| DialError::Tcp(error.to_string()))?;
     let Some(tls) = tls else {
         return handshake(TokioIo::new(tcp)).await;
     };
@@ -176,31 +170,6 @@ async fn handshake<T: Read + Write + Unpin + Send + 'static>(io: T) -> Result<Tr
     Ok(Transport { requests, _alive: Arc::new(alive) })
 }
 
-/// Connects to the first of these addresses that accepts. Unreachable ones do not use up the time: all addresses are
-/// tried within half of the timeout.
-async fn connect_to_any(addresses: Vec<SocketAddr>) -> io::Result<TcpStream> {
-    let each = CONNECT_TIMEOUT / 2 / u32::try_from(addresses.len().max(1)).unwrap_or(u32::MAX);
-    let attempt_delay = ATTEMPT_DELAY.min(each);
-    let mut addresses = addresses.into_iter();
-    let mut attempts = FuturesUnordered::new();
-    let mut failed = io::Error::new(io::ErrorKind::NotFound, "the name has no address");
-    loop {
-        let next = addresses.next();
-        let are_all_started = next.is_none();
-        attempts.extend(next.map(TcpStream::connect));
-        if attempts.is_empty() {
-            return Err(failed);
-        }
-        tokio::select! {
-            Some(connected) = attempts.next() => match connected {
-                Ok(connected) => return Ok(connected),
-                Err(error) => failed = error,
-            },
-            () = tokio::time::sleep(attempt_delay), if !are_all_started => {}
-        }
-    }
-}
-
 fn handshake_failed(error: io::Error) -> DialError {
     match error.get_ref().and_then(|inner| inner.downcast_ref()) {
         Some(rustls::Error::InvalidCertificate(_)) => DialError::Certificate(error.to_string()),
@@ -208,43 +177,5 @@ fn handshake_failed(error: io::Error) -> DialError {
             DialError::Tls(format!("the server does not speak TLS on this port ({error})"))
         }
         _ => DialError::Tls(error.to_string()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use tokio::net::{TcpListener, TcpSocket};
-
-    use super::*;
-
-    /// A port that does not respond, as if behind a firewall: its accept queue is full while the returned connections
-    /// are held.
-    async fn silent_port() -> (TcpListener, Vec<TcpStream>) {
-        let socket = TcpSocket::new_v4().unwrap();
-        socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
-        let listener = socket.listen(0).unwrap();
-        let address = listener.local_addr().unwrap();
-        let mut held = Vec::new();
-        while let Ok(connected) =
-            tokio::time::timeout(Duration::from_millis(500), TcpStream::connect(address)).await
-        {
-            held.push(connected.unwrap());
-        }
-        (listener, held)
-    }
-
-    #[tokio::test]
-    async fn all_addresses_are_tried_even_if_the_first_ones_do_not_respond() {
-        let (silent, _held) = silent_port().await;
-        let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let works = TcpListener::bind("127.0.0.1:0").await.unwrap();
-        let (silent, works) = (silent.local_addr().unwrap(), works.local_addr().unwrap());
-        let mut addresses = vec![silent; 20];
-        addresses.extend([refusing, works]);
-        let connected = tokio::time::timeout(Duration::from_secs(60), connect_to_any(addresses)).await;
-        assert_eq!(connected.unwrap().unwrap().peer_addr().unwrap(), works);
-        let error = connect_to_any(vec![refusing; 2]).await.unwrap_err();
-        assert_eq!(error.kind(), io::ErrorKind::ConnectionRefused);
-        assert_eq!(connect_to_any(Vec::new()).await.unwrap_err().kind(), io::ErrorKind::NotFound);
     }
 }

@@ -7,7 +7,7 @@
 //! | `pending` | the calls of that stream, until their callers have the responses |
 //! | `size` | the size of a request, for the limits of messages and of writes in flight |
 //! | `connection` | the connection to one server, opened and reopened as needed |
-//! | `dial` | TCP, TLS 1.3, HTTP/2 |
+//! | `dial`, `tcp` | TCP, TLS 1.3, HTTP/2 |
 //! | `runtime` | where the client's tasks run |
 //! | `http` | HTTP requests that a program builds itself |
 //! | `status` | what to do after a call that ended with an error status |
@@ -24,6 +24,7 @@ mod runtime;
 mod security;
 mod size;
 mod status;
+mod tcp;
 
 pub use cluster::SCANS_MAX;
 pub(crate) use cluster::{Cluster, Config, READS_MAX, Refresher, Target};
@@ -32,3 +33,4 @@ pub use http::HttpConnection;
 pub(crate) use link::Link;
 pub use security::{Identity, Security, Tls};
 pub(crate) use size::request_bytes;
+pub use tcp::connect_to_any;

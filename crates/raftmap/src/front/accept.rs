@@ -1,328 +1,213 @@
-//! Accepts HTTP connections and performs their TLS handshakes.
+//! Admits the connections of all ports for clients: checks the limits, performs the TLS handshake and identifies the
+//! caller. The protocol of the port then serves the connection, or tells it which limit it exceeds.
 
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use bytes::Bytes;
-use http::{HeaderMap, Request, Response};
-use hyper::body::{Body, Incoming};
 use socket2::{SockRef, TcpKeepalive};
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Notify;
-use tokio::time::{sleep, timeout};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::time::{error::Elapsed, timeout};
 use tokio_rustls::TlsAcceptor;
-use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
-use tracing::{debug, info, warn};
+use tokio_rustls::server::TlsStream;
+use tokio_util::either::Either;
+use tracing::{debug, info};
 
 use super::access::{Admission, Caller};
-use super::body;
 use super::config::{ClientPortConfig, Security};
-use super::connection::{self, CloseRequest, Version};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
 use super::meters::{GaugeGuard, Meters};
-use crate::api::{Code, Failure};
-use crate::tls::renewal::{ServerTls, Trust};
-
-/// Pause after a failed `accept`. The process may be out of file descriptors: each further attempt would fail at once,
-/// too.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+use crate::tls::renewal::Trust;
 
 /// Idle time after which the kernel probes whether the other end still exists (RFC 9293, section 3.8.4).
 const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Interval of further probes. The kernel closes the connection after nine of them.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a connection without the required certificate is served. A browser reconnects automatically.
-const NO_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection waits if the limit for handshakes is reached. A pool that opens hundreds of connections at
+/// once gets them all, but connections behind stalled handshakes do not pile up.
+const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
 
-/// Size of reads from a socket. TLS alone would read 4 KiB at a time.
-const SOCKET_READ_BYTES: usize = 16 << 10;
-
-/// Maximum number of connections beyond the limits that get an OVERLOADED response. Further ones are closed without
+/// Maximum number of connections beyond the limits that get a response with the reason. Further ones are closed without
 /// one.
 const REJECTED_MAX: usize = 32;
+/// Time limit for the handshake of such a connection, and for its response.
+pub(super) const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Time limit for such a connection.
-const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// A plaintext connection, or a TLS connection over `S` after its handshake.
+pub(super) type Stream<S> = Either<TcpStream, TlsStream<S>>;
 
-/// Time after which a rejected client may retry.
-const RETRY_AFTER: Duration = Duration::from_secs(1);
-
-/// Sends small responses at once, since the layers above batch what is ready. Enables keepalive probes, which detect a
-/// lost client even where the server sends nothing, as on a watch over HTTP/1.1.
-pub(super) fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
-    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
-    socket.set_nodelay(true)?;
-    SockRef::from(socket).set_tcp_keepalive(&keepalive)
+/// What a port does with a new connection.
+pub(super) enum Verdict {
+    Serve(Admitted),
+    /// Respond with the limit, within [`REJECT_TIMEOUT`], and close it.
+    Reject(LimitReached),
 }
 
-/// Responds to the requests of all connections.
-pub(super) trait Handler: Send + Sync + 'static {
-    type Body: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static;
-    type Rejection: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static;
-
-    fn handle(
-        self: Arc<Self>,
-        caller: Caller,
-        request: Request<Incoming>,
-    ) -> impl Future<Output = Response<Self::Body>> + Send + 'static;
-
-    /// The response to a request with these headers on a connection that exceeds a limit.
-    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Rejection>;
+/// The client of a connection within the limits.
+pub(super) struct Admitted {
+    pub(super) caller: Caller,
+    pub(super) trust: Trust,
+    /// The permit of the handshake, if the client lacks the required certificate. Holding it counts the connection
+    /// against that limit, which is lower than the one for connections.
+    pub(super) without_certificate: Option<ConnectionPermit>,
 }
 
-/// Accepts connections. All of them share this state.
-pub(super) struct HttpAcceptor<H> {
+/// Counts a connection in the limits and metrics until it is dropped.
+pub(super) struct Counted {
+    _permit: ConnectionPermit,
+    _gauge: Option<GaugeGuard>,
+}
+
+/// Admits the connections of one port. The limits apply to that port alone.
+pub(super) struct Acceptor {
     security: Security,
     admission: Admission,
-    config: Arc<ClientPortConfig>,
+    handshake_timeout: Duration,
     meters: Arc<Meters>,
-    stop: CancellationToken,
-    handler: Arc<H>,
     connections: Arc<ConnectionLimit>,
     handshakes: Arc<ConnectionLimit>,
+    /// The connections that wait for a permit of `handshakes`.
+    waiting: Arc<ConnectionLimit>,
     rejected: Arc<ConnectionLimit>,
+    refused_total: AtomicU64,
 }
 
-impl<H: Handler> HttpAcceptor<H> {
+impl Acceptor {
     pub(super) fn new(
         security: Security,
         admission: Admission,
-        config: Arc<ClientPortConfig>,
+        config: &ClientPortConfig,
         meters: Arc<Meters>,
-        stop: CancellationToken,
-        handler: Arc<H>,
     ) -> Self {
         let per_address = config.connections_per_address_max;
-        let connections = ConnectionLimit::new(config.connections_max, per_address);
         // One address can hold at most half of the handshake permits, so that the others remain for other clients.
-        let handshakes =
-            ConnectionLimit::new(config.handshakes_max, per_address.min(config.handshakes_max.div_ceil(2)));
-        let rejected = ConnectionLimit::new(REJECTED_MAX, REJECTED_MAX / 2);
-        Self { security, admission, config, meters, stop, handler, connections, handshakes, rejected }
-    }
-
-    /// Accepts connections until the port is closed. Each is served by a task of `tracker`.
-    pub(super) async fn accept(self: Arc<Self>, listener: TcpListener, tracker: TaskTracker) {
-        loop {
-            let accepted = tokio::select! {
-                accepted = listener.accept() => accepted,
-                () = self.stop.cancelled() => return,
-            };
-            match accepted {
-                Ok((socket, address)) => {
-                    // A dual-stack socket reports IPv4 addresses as ::ffff:10.0.0.1.
-                    let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-                    tracker.spawn(Arc::clone(&self).serve_socket(socket, address));
-                }
-                Err(error) => {
-                    if let Some(repeats) = self.meters.repeats.log(None, &error.to_string(), Instant::now()) {
-                        warn!(%error, repeats = repeats.field(), "cannot accept a connection");
-                    }
-                    sleep(ACCEPT_RETRY_DELAY).await;
-                }
-            }
+        let handshakes_per_address = per_address.min(config.handshakes_max.div_ceil(2));
+        // With those that wait, one address still has at most half of all connections in the handshake.
+        let waiting_max = (config.connections_max / 2).saturating_sub(handshakes_per_address);
+        Self {
+            security,
+            admission,
+            handshake_timeout: config.handshake_timeout,
+            meters,
+            connections: ConnectionLimit::new(config.connections_max, per_address),
+            handshakes: ConnectionLimit::new(config.handshakes_max, handshakes_per_address),
+            waiting: ConnectionLimit::new(waiting_max, waiting_max),
+            rejected: ConnectionLimit::new(REJECTED_MAX, REJECTED_MAX / 2),
+            refused_total: AtomicU64::new(0),
         }
     }
 
-    async fn serve_socket(self: Arc<Self>, socket: TcpStream, address: SocketAddr) {
-        match self.acquire(&self.connections, address, "connections") {
-            Ok(_permit) => {
-                let _counted = GaugeGuard::new(&self.meters.connections);
-                self.serve_or_reject(socket, address, None).await;
-            }
-            Err(limit_reached) => {
-                let Ok(_permit) = self.rejected.take(address.ip()) else { return };
-                // The connection is closed in either case.
-                let _timed_out =
-                    timeout(REJECT_TIMEOUT, self.serve_or_reject(socket, address, Some(limit_reached))).await;
-            }
-        }
+    /// The number of connections that exceeded a limit, since the start.
+    pub(super) fn refused_total(&self) -> u64 {
+        self.refused_total.load(Ordering::Relaxed)
     }
 
-    /// Serves a connection until it is closed. If `limit_reached` is set, it only responds with that reason.
-    async fn serve_or_reject(
+    /// Admits a connection from `address`. TLS reads and writes what `under_tls` makes of the socket.
+    ///
+    /// # Errors
+    /// Fails if the handshake fails, or if there is no room even to tell the client the limit. Both are logged.
+    pub(super) async fn admit<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: TcpStream,
         address: SocketAddr,
-        limit_reached: Option<LimitReached>,
-    ) {
-        if let Err(error) = set_socket_options(&socket) {
-            debug!(%address, %error, "the connection failed");
-            return;
-        }
-        match (&self.security, limit_reached) {
-            (Security::Plaintext, None) => {
-                let caller = Caller::new(address, &self.admission, None);
-                self.serve(socket, Version::FromFirstBytes, caller, Trust::without_certificate()).await;
-            }
-            (Security::Plaintext, Some(limit_reached)) => {
-                self.reject(socket, Version::FromFirstBytes, limit_reached).await
-            }
-            (Security::Tls(tls), limit_reached) => self.serve_tls(socket, address, tls, limit_reached).await,
-        }
-    }
-
-    async fn serve_tls(
-        &self,
-        socket: TcpStream,
-        address: SocketAddr,
-        security: &ServerTls,
-        limit_reached: Option<LimitReached>,
-    ) {
-        let Ok(permit) = self.acquire(&self.handshakes, address, "handshakes") else { return };
-        let (settings, changes) = security.for_new_connection();
-        let requires_certificate = settings.requires_certificate;
-        let acceptor = TlsAcceptor::from(settings.config);
-        let socket = BufReader::with_capacity(SOCKET_READ_BYTES, socket);
-        let handshake = timeout(self.config.handshake_timeout, acceptor.accept(socket));
-        let stream = tokio::select! {
-            handshake = handshake => match handshake {
-                Ok(Ok(stream)) => stream,
-                Ok(Err(error)) => {
-                    self.meters.handshakes_refused.increment(1);
-                    // A connection closed before any byte is a port check, not an error.
-                    if matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
-                        debug!(%address, reason = %error, "TLS handshake failed");
-                    } else {
-                        self.log(address, "TLS handshake failed", &error.to_string());
-                    }
-                    return;
-                }
-                Err(_) => {
-                    self.meters.handshakes_refused.increment(1);
-                    let reason = format!("not finished after {:?}", self.config.handshake_timeout);
-                    self.log(address, "TLS handshake timed out", &reason);
-                    return;
-                }
-            },
-            () = self.stop.cancelled() => return,
+        under_tls: impl FnOnce(TcpStream) -> S,
+    ) -> io::Result<(Stream<S>, Verdict, Counted)> {
+        let (counted, exceeded) = self.count(address)?;
+        set_socket_options(&socket)?;
+        let Security::Tls(tls) = &self.security else {
+            let (caller, trust) = (Caller::new(address, &self.admission, None), Trust::without_certificate());
+            let admitted = Admitted { caller, trust, without_certificate: None };
+            return Ok((
+                Either::Left(socket),
+                exceeded.map_or(Verdict::Serve(admitted), Verdict::Reject),
+                counted,
+            ));
         };
-        let (_, tls) = stream.get_ref();
-        let version = Version::of_alpn(tls.alpn_protocol());
-        if let Some(limit_reached) = limit_reached {
-            drop(permit);
-            return self.reject(stream, version, limit_reached).await;
+
+        let permit = self.handshake_permit(address).await;
+        let permit = permit.map_err(|limit| self.refuse(address, "handshakes", limit))?;
+        let (settings, changes) = tls.for_new_connection();
+        let limit = exceeded.map_or(self.handshake_timeout, |_| self.handshake_timeout.min(REJECT_TIMEOUT));
+        let handshake = timeout(limit, TlsAcceptor::from(settings.config).accept(under_tls(socket))).await;
+        let stream = self.report_handshake(address, limit, handshake)?;
+        if let Some(limit) = exceeded {
+            return Ok((Either::Right(stream), Verdict::Reject(limit), counted));
         }
-        if requires_certificate && tls.peer_certificates().is_none() {
+
+        let chain = stream.get_ref().1.peer_certificates();
+        let without_certificate = (settings.requires_certificate && chain.is_none()).then_some(permit);
+        let caller = if without_certificate.is_some() {
             self.meters.handshakes_refused.increment(1);
-            let caller = Caller::without_certificate(address);
-            // The connection keeps its handshake permit, because the limit for handshakes is lower than that for
-            // connections.
-            return self.serve_without_certificate(stream, version, caller).await;
-        }
-        drop(permit);
-        let caller = Caller::new(address, &self.admission, tls.peer_certificates());
-        if let Some(reason) = caller.refusal() {
-            let what = "client certificate rejected: all requests on this connection fail";
-            self.log(address, what, &reason.to_string());
-        }
-        let trust = changes.trust(tls.peer_certificates());
-        self.serve(stream, version, caller, trust).await;
-    }
-
-    /// Serves a client without the required certificate for a short time: it can open the console, which explains what
-    /// is missing.
-    async fn serve_without_certificate<I>(&self, io: I, version: Version, caller: Caller)
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let close_request = async {
-            sleep(NO_CERTIFICATE_TIMEOUT).await;
-            let reason = "it presented no certificate".to_owned();
-            CloseRequest { reason, drain_timeout: self.config.handshake_timeout }
-        };
-        self.serve_until(io, version, caller, close_request).await;
-    }
-
-    async fn serve<I>(&self, io: I, version: Version, caller: Caller, mut trust: Trust)
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let close_request = async {
-            let reason = trust.lost().await;
-            caller.distrust();
-            info!(reason, "closing a connection");
-            CloseRequest { reason, drain_timeout: self.config.drain_timeout }
-        };
-        self.serve_until(io, version, caller.clone(), close_request).await;
-    }
-
-    async fn serve_until<I>(
-        &self,
-        io: I,
-        version: Version,
-        caller: Caller,
-        close_request: impl Future<Output = CloseRequest>,
-    ) where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        debug!(%caller, ?version, "connected");
-        let handle = {
-            let (handler, caller) = (Arc::clone(&self.handler), caller.clone());
-            move |request: Request<Incoming>| {
-                // Boxed, because the future is moved several times before it runs.
-                Box::pin(Arc::clone(&handler).handle(caller.clone(), request))
+            Caller::without_certificate(address)
+        } else {
+            let caller = Caller::new(address, &self.admission, chain);
+            if let Some(reason) = caller.refusal() {
+                let what = "client certificate rejected: all requests on this connection fail";
+                self.log(address, what, &reason.to_string());
             }
+            caller
         };
-        match connection::serve(io, version, &self.config, &self.stop, close_request, handle).await {
-            Ok(()) => debug!(%caller, "disconnected"),
-            Err(error) => debug!(%caller, %error, "disconnected"),
-        }
+        let admitted = Admitted { caller, trust: changes.trust(chain), without_certificate };
+        Ok((Either::Right(stream), Verdict::Serve(admitted), counted))
     }
 
-    /// Responds to the first request with the limit that was reached, and closes the connection. A client that only
-    /// finds its connection closed would look for the cause elsewhere.
-    async fn reject<I>(&self, io: I, version: Version, limit_reached: LimitReached)
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let reason = format!("this server has too many connections: {limit_reached}");
-        let failure = Failure::not_applied(Code::Overloaded, reason.clone())
-            .over_limit(limit_reached.limit() as u64)
-            .retry_after(RETRY_AFTER);
-        let responded = Arc::new(Notify::new());
-        let handle = {
-            let (responded, handler) = (Arc::clone(&responded), Arc::clone(&self.handler));
-            move |request: Request<Incoming>| {
-                responded.notify_one();
-                let response = handler.reject(request.headers(), &failure);
-                async move {
-                    let (parts, mut body) = request.into_parts();
-                    body::discard(&mut body, &parts.headers, Instant::now() + REJECT_TIMEOUT / 2).await;
-                    response
-                }
+    /// Counts a connection as one that is served, or else as one that is told the limit it exceeds.
+    fn count(&self, address: SocketAddr) -> io::Result<(Counted, Option<LimitReached>)> {
+        match self.connections.take(address.ip()) {
+            Ok(permit) => {
+                let gauge = GaugeGuard::new(&self.meters.connections);
+                Ok((Counted { _permit: permit, _gauge: Some(gauge) }, None))
             }
-        };
-        let close_request = async {
-            responded.notified().await;
-            CloseRequest { reason, drain_timeout: REJECT_TIMEOUT }
-        };
-        if let Err(error) =
-            connection::serve(io, version, &self.config, &self.stop, close_request, handle).await
-        {
-            debug!(%error, "a connection that was turned away failed");
+            Err(limit) => {
+                let refused = self.refuse(address, "connections", limit);
+                let permit = self.rejected.take(address.ip()).map_err(|_| refused)?;
+                Ok((Counted { _permit: permit, _gauge: None }, Some(limit)))
+            }
         }
     }
 
-    fn acquire(
+    async fn handshake_permit(&self, address: SocketAddr) -> Result<ConnectionPermit, LimitReached> {
+        let limit = match self.handshakes.take(address.ip()) {
+            Ok(permit) => return Ok(permit),
+            Err(limit) => limit,
+        };
+        let _waiting = self.waiting.take(address.ip()).map_err(|_| limit)?;
+        self.handshakes.take_within(address.ip(), HANDSHAKE_WAIT_MAX).await
+    }
+
+    /// Counts and logs a handshake that failed or took longer than `limit`.
+    fn report_handshake<T>(
         &self,
-        connection_limit: &Arc<ConnectionLimit>,
         address: SocketAddr,
-        what: &'static str,
-    ) -> Result<ConnectionPermit, LimitReached> {
-        connection_limit.take(address.ip()).inspect_err(|limit_reached| {
-            self.meters.connections_refused.increment(1);
-            self.log(
-                address,
-                "connection refused: the limit is reached",
-                &format!("{what}: {limit_reached}"),
-            );
-        })
+        limit: Duration,
+        handshake: Result<io::Result<T>, Elapsed>,
+    ) -> io::Result<T> {
+        let (what, error) = match handshake {
+            Ok(Ok(stream)) => return Ok(stream),
+            Ok(Err(error)) => ("TLS handshake failed", error),
+            Err(_) => {
+                let reason = format!("not finished after {limit:?}");
+                ("TLS handshake timed out", io::Error::new(ErrorKind::TimedOut, reason))
+            }
+        };
+        self.meters.handshakes_refused.increment(1);
+        // A connection closed before any byte is a port check, not an error.
+        if !matches!(error.kind(), ErrorKind::UnexpectedEof | ErrorKind::ConnectionReset) {
+            self.log(address, what, &error.to_string());
+        }
+        Err(error)
+    }
+
+    /// Counts and logs a connection that exceeds the limit for `what`.
+    fn refuse(&self, address: SocketAddr, what: &'static str, limit: LimitReached) -> io::Error {
+        self.meters.connections_refused.increment(1);
+        self.refused_total.fetch_add(1, Ordering::Relaxed);
+        self.log(address, "connection refused: the limit is reached", &format!("{what}: {limit}"));
+        io::Error::other(limit)
     }
 
     /// Logs a connection event at level `info`, or at `debug` if the same happened recently to others from this
@@ -333,4 +218,12 @@ impl<H: Handler> HttpAcceptor<H> {
             None => debug!(%address, reason, "{what}"),
         }
     }
+}
+
+/// Sends small responses at once, since the layers above batch what is ready. Enables keepalive probes, which detect a
+/// lost client even where the server sends nothing, as on a watch over HTTP/1.1.
+fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
+    let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
+    socket.set_nodelay(true)?;
+    SockRef::from(socket).set_tcp_keepalive(&keepalive)
 }

@@ -14,8 +14,7 @@ pub struct ClientPortConfig {
     /// Maximum number of connections, and of unfinished handshakes, from one IPv4 address or one /64 network of IPv6.
     pub connections_per_address_max: usize,
     /// Maximum number of unfinished handshakes. It should be lower than [`Self::connections_max`], so that peers which
-    /// never finish theirs do not block clients. It does not apply to the Redis port, where a handshake counts as a
-    /// connection until it is complete or [`Self::handshake_timeout`] is over.
+    /// never finish theirs do not block clients. Further connections wait up to 2 s for their turn.
     pub handshakes_max: usize,
     /// Time limit for the TLS handshake.
     pub handshake_timeout: Duration,

@@ -4,12 +4,17 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr};
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout_at};
 
 /// A limit on the number of connections of one kind.
 pub(super) struct ConnectionLimit {
     limit: usize,
     limit_each: usize,
     counts: Mutex<Counts>,
+    released: Notify,
 }
 
 #[derive(Default)]
@@ -47,7 +52,7 @@ impl LimitReached {
 impl ConnectionLimit {
     /// Allows `limit` connections in total, and `limit_each` per address.
     pub(super) fn new(limit: usize, limit_each: usize) -> Arc<Self> {
-        Arc::new(Self { limit, limit_each, counts: Mutex::default() })
+        Arc::new(Self { limit, limit_each, counts: Mutex::default(), released: Notify::new() })
     }
 
     /// Counts a connection from `address`, unless a limit is reached.
@@ -65,6 +70,22 @@ impl ConnectionLimit {
         counts.total += 1;
         Ok(ConnectionPermit { limit: Arc::clone(self), address })
     }
+
+    /// Like [`Self::take`], but waits up to `timeout` for other connections to end.
+    pub(super) async fn take_within(
+        self: &Arc<Self>,
+        address: IpAddr,
+        timeout: Duration,
+    ) -> Result<ConnectionPermit, LimitReached> {
+        let deadline = Instant::now() + timeout;
+        loop {
+            let released = self.released.notified();
+            let taken = self.take(address);
+            if taken.is_ok() || timeout_at(deadline, released).await.is_err() {
+                return taken;
+            }
+        }
+    }
 }
 
 impl Drop for ConnectionPermit {
@@ -77,6 +98,9 @@ impl Drop for ConnectionPermit {
                 count.remove();
             }
         }
+        drop(counts);
+        // All of them, because the first may be at the limit for its address.
+        self.limit.released.notify_waiters();
     }
 }
 
@@ -111,6 +135,19 @@ mod tests {
         assert!(take(&limit, "10.0.0.1").is_ok());
         drop((second, third));
         assert!(limit.counts.lock().unwrap().by_address.is_empty());
+    }
+
+    #[tokio::test]
+    async fn a_connection_can_wait_for_another_to_end() {
+        let (limit, address) = (ConnectionLimit::new(1, 1), "10.0.0.1".parse().unwrap());
+        let first = limit.take(address).unwrap();
+        assert_eq!(
+            limit.take_within(address, Duration::from_millis(1)).await.err(),
+            Some(LimitReached::All(1))
+        );
+        let (second, ()) =
+            tokio::join!(biased; limit.take_within(address, Duration::from_secs(60)), async { drop(first) });
+        assert!(second.is_ok());
     }
 
     #[test]

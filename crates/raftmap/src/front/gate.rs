@@ -20,12 +20,12 @@ use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
 use tower_service::Service;
 
-use super::accept::Handler;
 use super::access::Caller;
 use super::budget::{Budget, Reservation};
 use super::client_text::excerpt;
 use super::config::ClientPortConfig;
 use super::encoded::{EncodedSizes, SizeLimit};
+use super::http_server::Handler;
 use super::meters::Meters;
 use super::response_body::{Content, GRPC_STATUS, ResponseBody};
 use super::unary::UnaryCall;

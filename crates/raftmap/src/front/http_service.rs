@@ -12,17 +12,18 @@ use hyper::body::{Body, Incoming};
 use raftmap_state::validate::RequestLimits;
 use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use super::accept::{Handler, HttpAcceptor};
+use super::accept::Acceptor;
 use super::access::{Admission, Caller};
 use super::arrival::Arrival;
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
 use super::encoded::EncodedSizes;
+use super::http_server::{Handler, HttpServer};
 use super::meters::{GaugeGuard, Kind, Meters};
 use super::{body, timeouts, watch};
 use crate::api::{Call, Failure, FailureOutcome, by_deadline};
+use crate::listen::OpenPort;
 use crate::users::Rights;
 
 /// A protocol over HTTP/2 and HTTP/1.1.
@@ -42,11 +43,7 @@ pub trait HttpService: Send + Sync + 'static {
 }
 
 /// An open port of an [`HttpService`].
-pub struct HttpPort {
-    address: SocketAddr,
-    stop: CancellationToken,
-    connections: TaskTracker,
-}
+pub struct HttpPort(OpenPort);
 
 impl HttpPort {
     /// Serves `service` on `listener` until `stop` is cancelled, or the port is closed or dropped, which cancels it.
@@ -62,7 +59,6 @@ impl HttpPort {
         service: Arc<S>,
         stop: CancellationToken,
     ) -> io::Result<Self> {
-        let address = listener.local_addr()?;
         let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
         let port = Arc::new(Port {
             config: Arc::clone(&config),
@@ -72,30 +68,19 @@ impl HttpPort {
             stream_budget: Budget::new(watch::BYTES_MAX),
         });
         let handler = Arc::new(ServiceHandler { service, port });
-        let acceptor =
-            Arc::new(HttpAcceptor::new(security, admission, config, meters, stop.clone(), handler));
-        let connections = TaskTracker::new();
-        connections.spawn(acceptor.accept(listener, connections.clone()));
-        Ok(Self { address, stop, connections })
+        let acceptor = Acceptor::new(security, admission, &config, meters);
+        HttpServer { acceptor, config, stop, handler }.open(listener).map(Self)
     }
 
     /// The address that it listens on.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.0.address()
     }
 
     /// Accepts no further connections, gives running requests the drain timeout to finish, and returns once all
     /// connections are closed.
     pub async fn close(self) {
-        self.stop.cancel();
-        self.connections.close();
-        self.connections.wait().await;
-    }
-}
-
-impl Drop for HttpPort {
-    fn drop(&mut self) {
-        self.stop.cancel();
+        self.0.close().await;
     }
 }
 

@@ -6,10 +6,11 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `accept`, `connection_limit` | accept connections, limit them in total and per address, and set a deadline for the handshake |
+//! | `accept`, `connection_limit` | admit the connections of all ports for clients: limits in total and per address, and the TLS handshake |
+//! | `http_server` | serves the admitted connections of an HTTP port, and tells the others the limit |
 //! | `connection` | serves HTTP on one connection, and closes it when it is idle or the server stops |
 //! | `cork` | combines the writes of a connection |
-//! | `other_protocols`, `http_service` | accept connections for other protocols: over TCP, and over HTTP |
+//! | `other_protocols`, `http_service` | offer the same admission, rights and limits to other protocols: over TCP, and over HTTP |
 //! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
 //! | `authorize` | restricts a caller to the keys that it may read and write |
 //! | `gate` | reads a request's body within limits and deadline, and passes it to `unary` or `connectrpc` |
@@ -51,6 +52,7 @@ mod earlier_names;
 mod encoded;
 mod encodings;
 mod gate;
+mod http_server;
 mod http_service;
 pub(crate) mod local;
 mod meters;
@@ -76,27 +78,33 @@ use raftmap_proto::v1;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use tokio_util::task::TaskTracker;
 
-use self::accept::HttpAcceptor;
+use self::accept::Acceptor;
 use self::authorize::ProtectedNode;
 use self::budget::Budget;
 use self::calls::Calls;
 use self::console::{History, Overview};
 use self::encoded::EncodedSizes;
 use self::gate::Gate;
+use self::http_server::HttpServer;
 use self::meters::Meters;
 use self::service::Service;
 use crate::api::ReadAndWrite;
 
 pub use self::access::Admission;
 pub use self::config::{ClientPortConfig, PipelineLimits, Security};
+#[doc(hidden)]
 pub use self::console::{is_of_this_machine, respond as console_page};
 #[doc(hidden)]
 pub use self::convert::fuzz_request;
 pub use self::earlier_names::*;
+#[doc(hidden)]
 pub use self::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpService};
-pub use self::other_protocols::{AcceptedConnection, ConnectionAcceptor, Io, RunningRequest};
+pub use self::other_protocols::ConnectionAcceptor;
+#[doc(hidden)]
+pub use self::other_protocols::{AcceptedConnection, Io, RunningRequest};
+#[doc(hidden)]
+pub use crate::listen::OpenPort;
 
 /// The size that was once reserved in `Pipeline` messages besides requests and responses.
 #[deprecated(note = "messages need no extra room")]
@@ -104,11 +112,7 @@ pub const PIPELINE_ENVELOPE_BYTES: usize = 1 << 10;
 
 /// The open client port of a node. When it is dropped, it accepts no further connections and closes the existing ones
 /// as [`Self::close`] does.
-pub struct ClientPort {
-    address: SocketAddr,
-    stop: CancellationToken,
-    connections: TaskTracker,
-}
+pub struct ClientPort(OpenPort);
 
 impl ClientPort {
     /// Serves `node` on `listener`. It needs a tokio runtime. Install the metrics recorder first.
@@ -122,9 +126,7 @@ impl ClientPort {
         config: ClientPortConfig,
         node: Arc<N>,
     ) -> io::Result<Self> {
-        let address = listener.local_addr()?;
         let stop = CancellationToken::new();
-        let connections = TaskTracker::new();
         let config = Arc::new(config);
         let meters = Arc::new(Meters::new(config.audit.clone()));
         let sizes = EncodedSizes::new(node.limits());
@@ -146,28 +148,18 @@ impl ClientPort {
         let served = Chain(v1::MapServer::new(calls), Chain(cluster, Chain(console, standard)));
         let budget = Budget::new(config.held_bytes_max);
         let gate = Gate::new(served, sizes, Arc::clone(&config), Arc::clone(&meters), budget);
-        let acceptor =
-            Arc::new(HttpAcceptor::new(security, admission, config, meters, stop.clone(), Arc::new(gate)));
-        connections.spawn(acceptor.accept(listener, connections.clone()));
-        Ok(Self { address, stop, connections })
+        let acceptor = Acceptor::new(security, admission, &config, meters);
+        HttpServer { acceptor, config, stop, handler: Arc::new(gate) }.open(listener).map(Self)
     }
 
     /// The address that it listens on.
     pub fn address(&self) -> SocketAddr {
-        self.address
+        self.0.address()
     }
 
     /// Accepts no further connections, gives running requests the drain timeout to finish, and returns once all
     /// connections are closed.
     pub async fn close(self) {
-        self.stop.cancel();
-        self.connections.close();
-        self.connections.wait().await;
-    }
-}
-
-impl Drop for ClientPort {
-    fn drop(&mut self) {
-        self.stop.cancel();
+        self.0.close().await;
     }
 }

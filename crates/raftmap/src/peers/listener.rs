@@ -2,10 +2,9 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
 
 use tokio::net::{TcpListener, TcpStream};
-use tokio::time::{sleep, timeout};
+use tokio::time::timeout;
 use tracing::{debug, warn};
 
 use super::connection::{Call, Connection};
@@ -19,35 +18,15 @@ use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::snapshots;
 use super::stream_end::CLOSE_TIMEOUT;
-use crate::observe::logs::Repeats;
+use crate::listen;
 use crate::tls::renewal::Trust;
-
-/// Pause after a failed `accept`. The process may be out of file descriptors: each further attempt would fail at once,
-/// too.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Accepts connections until the server stops.
 pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, listener: TcpListener) {
-    let failures = Repeats::default();
-    loop {
-        let accepted = tokio::select! {
-            accepted = listener.accept() => accepted,
-            () = net.stop.cancelled() => return,
-        };
-        match accepted {
-            Ok((socket, address)) => {
-                // A dual-stack socket reports IPv4 addresses as ::ffff:10.0.0.1.
-                let address = SocketAddr::new(address.ip().to_canonical(), address.port());
-                net.tasks.spawn(serve_connection(Arc::clone(&net), Arc::clone(&sink), socket, address));
-            }
-            Err(error) => {
-                if let Some(repeats) = failures.log(None, &error.to_string(), Instant::now()) {
-                    warn!(%error, repeats = repeats.field(), "cannot accept a connection");
-                }
-                sleep(ACCEPT_RETRY_DELAY).await;
-            }
-        }
-    }
+    listen::accept(listener, &net.stop, |socket, address| {
+        net.tasks.spawn(serve_connection(Arc::clone(&net), Arc::clone(&sink), socket, address));
+    })
+    .await;
 }
 
 async fn serve_connection<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, socket: TcpStream, address: SocketAddr) {

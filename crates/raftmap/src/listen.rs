@@ -1,0 +1,88 @@
+//! The loop that accepts the connections of a port, and the tasks that serve them.
+
+use std::io;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant};
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::time::sleep;
+use tokio_util::sync::CancellationToken;
+use tokio_util::task::TaskTracker;
+use tracing::warn;
+
+use crate::observe::logs::Repeats;
+
+/// Pause after a failed `accept`. The process may be out of file descriptors: each further attempt would fail at once,
+/// too.
+const RETRY_DELAY: Duration = Duration::from_millis(100);
+
+/// Passes each connection to `accepted`, with the address of its other end, until `stop` is cancelled.
+pub(crate) async fn accept(
+    listener: TcpListener,
+    stop: &CancellationToken,
+    mut accepted: impl FnMut(TcpStream, SocketAddr),
+) {
+    let failures = Repeats::default();
+    while let Some(result) = stop.run_until_cancelled(listener.accept()).await {
+        match result {
+            // A dual-stack socket reports IPv4 addresses as ::ffff:10.0.0.1.
+            Ok((socket, from)) => accepted(socket, SocketAddr::new(from.ip().to_canonical(), from.port())),
+            Err(error) => {
+                if let Some(repeats) = failures.log(None, &error.to_string(), Instant::now()) {
+                    let port = listener.local_addr().ok().map(|address| address.port());
+                    warn!(%error, port, repeats = repeats.field(), "cannot accept a connection");
+                }
+                sleep(RETRY_DELAY).await;
+            }
+        }
+    }
+}
+
+/// A port that serves each connection in a task. Dropping it stops them, without waiting.
+pub struct OpenPort {
+    address: SocketAddr,
+    stop: CancellationToken,
+    tasks: TaskTracker,
+}
+
+impl OpenPort {
+    /// Calls `serve` for each connection until `stop` is cancelled. Needs a tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if the listener's address cannot be determined.
+    pub fn open<F: Future<Output = ()> + Send + 'static>(
+        listener: TcpListener,
+        stop: CancellationToken,
+        serve: impl Fn(TcpStream, SocketAddr) -> F + Send + 'static,
+    ) -> io::Result<Self> {
+        let port = Self { address: listener.local_addr()?, stop: stop.clone(), tasks: TaskTracker::new() };
+        let tasks = port.tasks.clone();
+        port.tasks.spawn(async move {
+            accept(listener, &stop, move |socket, from| drop(tasks.spawn(serve(socket, from)))).await;
+        });
+        Ok(port)
+    }
+
+    /// The address that it listens on.
+    pub fn address(&self) -> SocketAddr {
+        self.address
+    }
+
+    /// Runs `task` until the port is closed.
+    pub fn run_while_open(&self, task: impl Future<Output = ()> + Send + 'static) {
+        self.tasks.spawn(self.stop.clone().run_until_cancelled_owned(task));
+    }
+
+    /// Accepts no further connections, tells the open ones to stop, and waits for them.
+    pub async fn close(self) {
+        self.stop.cancel();
+        self.tasks.close();
+        self.tasks.wait().await;
+    }
+}
+
+impl Drop for OpenPort {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
+}
