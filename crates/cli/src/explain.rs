@@ -4,15 +4,27 @@ use raftmap::survey::{Away, ClusterView};
 use raftmap_client::MemberStatus;
 use raftmap_proto::v1::member_status::State;
 
+/// What a cluster that [`is_forming`] waits for.
+pub(crate) const FORMATION: &str =
+    "a new cluster needs all its initial members to run and be connected once, and then a majority is enough";
+
+/// Whether only new servers responded, and one of them is an initial member. A server that joins is new, too.
+pub(crate) fn is_forming(view: &ClusterView) -> bool {
+    let has_voter = view.members.iter().any(|member| member.votes && member.own.is_some());
+    has_voter && own_statuses(view).all(|own| own.is_new)
+}
+
 /// The state of each server, one per line. It explains why a request got no response.
 pub(crate) fn explain(view: &ClusterView) -> String {
     let mut lines = vec![match view.leader {
         Some(leader) => format!("Server {leader} now leads in term {}:", view.term),
         None if own_statuses(view).next().is_none() => "No server answered:".to_owned(),
+        None if is_forming(view) => format!("There is no leader; {FORMATION}:"),
         None => "There is no leader; a majority of these servers must run and be connected:".to_owned(),
     }];
     for member in &view.members {
         let state = match &member.own {
+            Some(own) if own.is_new => "responds, is new and does not vote yet".to_owned(),
             Some(own) => format!("responds, {} in term {}", role(own), own.term),
             None => member.silence.clone().unwrap_or_else(|| "was not asked".to_owned()),
         };

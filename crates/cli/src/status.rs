@@ -10,7 +10,7 @@ use raftmap_state::LEVEL_FIRST;
 use serde::Serialize;
 
 use super::exit::{self, Failure};
-use super::explain::{own_statuses, role, uptime};
+use super::explain::{self, own_statuses, role, uptime};
 use super::output::{self, aligned};
 use super::request::{Connection, Request};
 
@@ -60,6 +60,9 @@ impl Request for Status {
             None if view.members.is_empty() => {
                 let refusal = view.silent.iter().find_map(|(_, reason)| exit::refusal(reason));
                 Err(refusal.unwrap_or_else(|| Failure::Failed("no server answered".to_owned())))
+            }
+            None if explain::is_forming(&view) => {
+                Err(Failure::Failed(format!("no leader: {}", explain::FORMATION)))
             }
             None => {
                 let (voters, responding) = view.voters();

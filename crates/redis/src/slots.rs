@@ -23,7 +23,7 @@ struct Member {
 
 fn members(cluster: &Cluster, route: &ClientRoute) -> Result<Vec<Member>, Refusal> {
     let Some(primary) = cluster.primary() else {
-        return Err(Refusal("CLUSTERDOWN this server has no connection to a majority".into()));
+        return Err(Refusal("CLUSTERDOWN this server cannot serve requests: PING returns the reason".into()));
     };
     let own_id = cluster.own_id();
     let member = |server: RedisServer| Member { id: node_id(server.id), is_own: server.id == own_id, server };

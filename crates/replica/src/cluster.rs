@@ -32,12 +32,12 @@ impl<'a> Cluster<'a> {
         self.leader.filter(|id| self.is_reachable(*id))
     }
 
-    /// The reason to report while there is no leader.
-    pub(crate) fn no_leader(&self) -> Reason {
+    /// The reason to report while there is no leader. A cluster that `is_forming` needs all voters, which are new.
+    pub(crate) fn no_leader(&self, is_forming: bool) -> Reason {
         let voters = &self.membership.voters;
-        let votes = |id: &&NodeId| self.is_reachable(**id) && !self.peers.is_new(**id);
-        let connected = voters.iter().filter(votes).count();
-        let needed = voters.len() / 2 + 1;
+        let counts = |id: &&NodeId| self.is_reachable(**id) && (is_forming || !self.peers.is_new(**id));
+        let connected = voters.iter().filter(counts).count();
+        let needed = if is_forming { voters.len() } else { voters.len() / 2 + 1 };
         if connected < needed {
             Reason::NoQuorum { connected, voters: voters.len(), needed }
         } else {

@@ -21,13 +21,13 @@ pub enum Reason {
     #[error("there is no leader; an election is probably in progress")]
     NoLeader,
     /// There is no leader, and too few servers are connected to elect one.
-    #[error("no majority: {connected} of {voters} servers are connected, {needed} are needed")]
+    #[error("{}: {connected} of {voters} servers are connected, {needed} are needed", lacking(*needed, *voters))]
     NoQuorum {
         /// The number of connected voters, including this server.
         connected: usize,
         /// The number of voters.
         voters: usize,
-        /// The size of a majority.
+        /// The size of a majority; in a new cluster, the number of initial members.
         needed: usize,
     },
     /// The leader changed during the request.
@@ -102,6 +102,11 @@ pub enum Reason {
     /// The state machine refused the command.
     #[error(transparent)]
     Refused(Refusal),
+}
+
+/// The rule by which `needed` of the `voters` must be connected.
+fn lacking(needed: usize, voters: usize) -> &'static str {
+    if needed > voters / 2 + 1 { "a new cluster needs all its initial members once" } else { "no majority" }
 }
 
 impl Reason {

@@ -240,9 +240,16 @@ impl Replica {
             return Some(Unready::Fails(reason));
         }
         if !self.leader_watch.is_expected() {
-            return Some(Unready::Fails(self.cluster().no_leader()));
+            return Some(Unready::Fails(self.no_leader()));
         }
         self.is_below_founding_level().then(|| Unready::Forming(self.founding_level()))
+    }
+
+    fn no_leader(&self) -> Reason {
+        let wait = self.formation.formation_wait(&self.peers);
+        // A server that joins a cluster is new, too, but no voter.
+        let is_initial_member = self.raft.membership().voters.contains(&self.raft.id());
+        self.cluster().no_leader(is_initial_member && wait.is_some_and(|wait| wait.joined.is_empty()))
     }
 
     pub fn id(&self) -> NodeId {
@@ -319,7 +326,7 @@ impl Replica {
         }
         let has_leader = self.cluster().reachable_leader().is_some();
         if self.leader_watch.tick(now, has_leader, self.formation.is_new()) {
-            self.fail_queued(&Failure::not_applied(self.cluster().no_leader(), None));
+            self.fail_queued(&Failure::not_applied(self.no_leader(), None));
             self.fail_waits_at_leader();
         }
         let notices = self.state.tick(Cluster::of(&self.raft, &self.peers));

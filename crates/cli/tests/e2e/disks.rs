@@ -168,7 +168,7 @@ async fn a_damaged_server_does_not_vote_until_it_has_recovered() {
     let absent_mark = world.log_mark(absent);
     world.start(absent).await.unwrap();
     let line = world.wait_for_log(absent, absent_mark, &format!("connected peer={damaged} ")).await;
-    assert!(line.contains("damaged=false"), "{line}");
+    assert!(line.contains("may_vote=true"), "{line}");
 }
 
 /// An older copy of a data directory lacks acknowledged entries, and the server does not know. The leader detects it

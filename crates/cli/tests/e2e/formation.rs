@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use raftmap_client::Client;
 use raftmap_raft::NodeId;
+use tokio::process::Command;
 
 use crate::support::load::must_put;
 use crate::support::{World, until};
@@ -78,6 +79,25 @@ async fn a_new_cluster_needs_all_initial_members_once() {
             world.status_when(id, "waiting for one server", |status| status.problem.contains(&missing)).await;
         assert!(status.is_new && !status.damaged && status.term == 0, "{status:?}");
     }
+    let rule = "a new cluster needs all its initial members";
+    for line in ["get k", "put k v", "status"] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_raftmap"));
+        command.env("RAFTMAP_ENDPOINTS", world.endpoints().join(",")).env("RAFTMAP_CERTS", world.certs_dir());
+        command.args(line.split(' ')).args(["--timeout-ms", "1000"]);
+        let error = until(line, async || {
+            let error = String::from_utf8(command.output().await.unwrap().stderr).unwrap();
+            error.contains(rule).then_some(error)
+        });
+        let error = error.await;
+        assert!(!error.contains("a majority must") && !error.contains("no majority"), "{line}: {error}");
+    }
+    // Programs get the reason from the server.
+    let client = world.client_among(&[first, second]).await;
+    until("the server to name the rule", async || {
+        let error = client.put("k", "v").timeout(2 * SHORT).await.unwrap_err().to_string();
+        error.contains(&format!("{rule} once: 2 of 3 servers are connected")).then_some(())
+    })
+    .await;
     world.start(last).await.unwrap();
     let leader = world.leader().await.unwrap();
     let client = world.client().await.unwrap();

@@ -190,7 +190,8 @@ pub(super) async fn run_session(
         peer.close();
         return false;
     }
-    info!(peer = %peer.id, %address, version = info.version, level, damaged, "connected");
+    // New servers report themselves as damaged, too.
+    info!(peer = %peer.id, %address, version = info.version, level, may_vote = !damaged, "connected");
 
     let session = Session { net, sink, peer, outbox: &outbox };
     let ended = session.run(&mut reader, &mut writer, &replaced, &mut trust).await;

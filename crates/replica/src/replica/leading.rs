@@ -18,7 +18,7 @@ enum LeaderTask {
 impl Replica {
     pub(super) fn add_member(&mut self, now: Now, ctx: Ctx, member_address: MemberAddress) {
         if !self.raft.is_leader() {
-            return self.refuse(ctx, self.cluster().no_leader());
+            return self.refuse(ctx, self.no_leader());
         }
         match members::add(member_address, self.raft.membership(), &self.view) {
             Err(reason) => self.refuse(ctx, reason),
@@ -42,7 +42,7 @@ impl Replica {
 
     pub(super) fn remove_member(&mut self, ctx: Ctx, id: NodeId) {
         if !self.raft.is_leader() {
-            return self.refuse(ctx, self.cluster().no_leader());
+            return self.refuse(ctx, self.no_leader());
         }
         match members::remove(id, self.raft.membership(), &self.view) {
             Err(reason) => self.refuse(ctx, reason),

@@ -101,7 +101,7 @@ impl Replica {
 
     fn check_forwarded(&self, from: NodeId, command: Bytes) -> Result<Command, Reason> {
         if !self.raft.is_leader() || !self.raft.membership().all().contains(&from) {
-            return Err(self.cluster().no_leader());
+            return Err(self.no_leader());
         }
         let level = Command::level_at_least(&command);
         let decoded = Command::decode(command).map_err(|_| Reason::Unsupported)?;
@@ -256,9 +256,7 @@ impl Replica {
             return self.queue.push_read(ctx, min_revision);
         }
         let reason = match reason {
-            FailReason::NotLeader { .. } | FailReason::TransferringLeadership { .. } => {
-                self.cluster().no_leader()
-            }
+            FailReason::NotLeader { .. } | FailReason::TransferringLeadership { .. } => self.no_leader(),
             FailReason::LeadershipLost => Reason::LeadershipLost,
             FailReason::Members(refusal) => Reason::Members(refusal),
             FailReason::Overloaded => {

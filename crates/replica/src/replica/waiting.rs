@@ -69,7 +69,7 @@ impl Replica {
                 self.waits.unassign(ctx);
                 self.requests.set_stage(ctx, Stage::Waiting);
             }
-            _ => self.refuse(ctx, self.cluster().no_leader()),
+            _ => self.refuse(ctx, self.no_leader()),
         }
     }
 
@@ -221,7 +221,7 @@ impl Replica {
     pub(super) fn fail_waits_at_leader(&mut self) {
         for ctx in self.waits.all() {
             if self.waits.is_at_leader(ctx) {
-                self.respond(ctx, Err(Failure::unknown(self.cluster().no_leader(), None)));
+                self.respond(ctx, Err(Failure::unknown(self.no_leader(), None)));
             }
         }
     }

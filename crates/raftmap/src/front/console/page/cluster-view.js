@@ -91,6 +91,7 @@ function drawHeadline() {
   }
   const parts = [];
   if (phase === 'silent') parts.push('This is its last known state.');
+  else if (view.isForming) parts.push('A new cluster needs all its initial members to run and be connected once.');
   else if (view.leader === null) {
     const voters = counted(view.voters, 'voter', 'voters');
     parts.push(`An election takes about a second if ${view.majority} of ${voters} are running and connected.`);

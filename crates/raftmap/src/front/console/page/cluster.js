@@ -44,6 +44,7 @@ export function viewOf(statuses, { term = '0', members: known = [] }) {
     commit: number((ownWords.get(leader) ?? ownWords.get(by))?.commitIndex),
     voters,
     majority: Math.floor(voters / 2) + 1,
+    isForming: own?.role === 'voter' && [...ownWords.values()].every((word) => word?.isNew),
   };
 }
 

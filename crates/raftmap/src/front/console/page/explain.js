@@ -13,7 +13,7 @@ const TEXTS = {
   TOO_LARGE: ['The request or its response is too large.', 'Use a smaller one.'],
   OVERLOADED: ['The server is overloaded.', AGAIN],
   NO_LEADER: ['There is no leader at the moment.', 'An election takes about a second if a majority of the servers is running. Then try again.'],
-  NO_QUORUM: ['The server cannot reach a majority.', 'The cluster view shows which servers are offline. Try again when they are back.'],
+  NO_QUORUM: ['The server cannot reach enough other servers.', 'The cluster view shows which servers are offline. Try again when they are back.'],
   DEADLINE: ['The request timed out.', AGAIN],
   LEADERSHIP_LOST: ['The leader changed during the request.', AGAIN],
   DISK_FULL: ['The disk of the leader is nearly full.', 'Free disk space there. Reads and deletes still work.'],
