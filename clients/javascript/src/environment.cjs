@@ -28,6 +28,11 @@ function readFile(path, folder) {
   }
 }
 
+/** The text of a file. PowerShell writes UTF-16, with a byte-order mark. @param {Buffer} bytes */
+function decoded(bytes) {
+  return new TextDecoder(bytes[0] === 0xff && bytes[1] === 0xfe ? "utf-16le" : "utf-8").decode(bytes);
+}
+
 /** The clients that a folder has keys of. @param {string} folder */
 function namesIn(folder) {
   try {
@@ -62,7 +67,7 @@ function readVariables(variables) {
   if (!/^\d+$/.test(timeout)) throw new Error(`RAFTMAP_TIMEOUT_MS must be a whole number, not "${timeout}"`);
   if (!endpoints.trim()) throw new Error("no servers given: set RAFTMAP_ENDPOINTS to host1:port,host2:port,...");
 
-  const text = tokenFile === undefined ? tokenText : readFile(tokenFile).toString();
+  const text = tokenFile === undefined ? tokenText : decoded(readFile(tokenFile));
   const token = text === undefined ? {} : { token: readToken(text) };
   const settings = { endpoints, options: { timeoutMs: Number(timeout), ...token, ...(map ? { map } : {}) } };
   if (readBoolean("RAFTMAP_INSECURE", insecure)) return settings;

@@ -61,12 +61,14 @@ test("the variables of the command line work here", async () => {
   const RAFTMAP_ENDPOINTS = ` ${secure.addresses[0]}, `;
   const RAFTMAP_CA = inFolder("ca.pem");
   writeFileSync(inFolder("till.token"), `\uFEFF${token}\r\n`);
+  writeFileSync(inFolder("utf-16.token"), `\ufeff${token}\r\n`, "utf16le");
   for (const variables of [
     secure.environment,
     { RAFTMAP_ENDPOINTS, RAFTMAP_CERTS: secure.certs },
     { RAFTMAP_ENDPOINTS, RAFTMAP_CA, RAFTMAP_CERT: inFolder("app.pem"), RAFTMAP_KEY: inFolder("app.key"), RAFTMAP_INSECURE: "no" },
     { RAFTMAP_ENDPOINTS, RAFTMAP_CERTS: secure.certs, RAFTMAP_TOKEN: token },
     { RAFTMAP_ENDPOINTS, RAFTMAP_CA, RAFTMAP_TOKEN_FILE: inFolder("till.token") },
+    { RAFTMAP_ENDPOINTS, RAFTMAP_CA, RAFTMAP_TOKEN_FILE: inFolder("utf-16.token") },
     insecure.environment,
   ]) {
     assert.ok(await withVariables(variables, (client) => client.put("orders/1", "tea")), JSON.stringify(variables));

@@ -79,8 +79,11 @@ def test_a_token_replaces_the_certificate(
     monkeypatch.setenv("RAFTMAP_ENDPOINTS", servers.address(1))
     monkeypatch.setenv("RAFTMAP_CERTS", str(servers.certs))
     monkeypatch.setenv("RAFTMAP_TOKEN_FILE", str(token))
-    with Client.from_environment() as client:
-        assert client.get("orders/1").text == "tea"
+    text = token.read_text()
+    for encoding in ("utf-8", "utf-8-sig", "utf-16"):
+        token.write_text(text, encoding, newline="\r\n")
+        with Client.from_environment() as client:
+            assert client.get("orders/1").text == "tea"
     monkeypatch.setenv("RAFTMAP_AS", "app")
     with pytest.raises(ConfigurationError, match="RAFTMAP_AS"):
         Client.from_environment()

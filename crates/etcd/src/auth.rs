@@ -30,16 +30,18 @@ pub(crate) fn identify(call: &mut HttpCall, headers: &HeaderMap) -> Result<(), E
 }
 
 pub(crate) fn authenticate(call: &Call, request: AuthenticateRequest) -> Result<AuthenticateResponse, Error> {
-    let AuthenticateRequest { name, password: token } = request;
+    let AuthenticateRequest { name, password } = request;
     if !call.http.has_users_file() {
         call.http.rights().map_err(Error::explained)?;
         return Err(error::NO_AUTHENTICATION);
     }
     let failed = |failure| error::AUTHENTICATION_FAILED.because_of(failure);
-    call.http.check_token(&token).map_err(failed)?;
-    if token.parse::<Token>().is_ok_and(|token| token.name() != name) {
+    call.http.check_token(&password).map_err(failed)?;
+    let Some(token) = password.parse::<Token>().ok().filter(|token| token.name() == name) else {
         return Err(failed(Failure::not_applied(Code::Unauthenticated, "the token belongs to another user")));
-    }
+    };
+    // Without the password's line end, which a header cannot contain.
+    let token = token.secret_text().to_owned();
     Ok(AuthenticateResponse { header: call.shared.current_header()?.into(), token })
 }
 

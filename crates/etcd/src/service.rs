@@ -34,10 +34,13 @@ impl HttpService for Service {
             .into_iter()
             .any(|name| parts.headers.get(name).is_some_and(|value| value == "true"));
         let mut call = Call { shared: Arc::clone(&self.0), http, format, requires_leader, is_long: false };
-        let route = match admit(&mut call, &parts) {
+        let found = Route::of(format, parts.uri.path());
+        let (kind, name) =
+            found.as_ref().map_or((EtcdCall::Read, "etcd"), |route| (route.kind, &route.grpc_path[1..]));
+        let route = match admit(&mut call, &parts, found) {
             Ok(route) => route,
             Err(error) => {
-                call.http.record(EtcdCall::Read, "etcd", error.failure.as_deref());
+                call.http.record(kind, name, error.failure.as_deref());
                 Box::pin(call.http.discard(&mut body, &parts.headers)).await;
                 return format.error_response(&error);
             }
@@ -47,7 +50,7 @@ impl HttpService for Service {
         let reply =
             reply.and_then(|reply| Ok(input.memory.hold(reply.bytes()).map(|()| reply).map_err(unsent)?));
         let failure = reply.as_ref().err().and_then(|error| error.failure.as_deref());
-        input.call.http.record(route.kind, &route.grpc_path[1..], failure);
+        input.call.http.record(kind, name, failure);
         match reply {
             Ok(reply) => reply.into_response(format, input.memory),
             Err(error) => {
@@ -70,12 +73,16 @@ fn unsent(failure: Failure) -> Failure {
 }
 
 /// Checks the head of a request, and returns its route.
-fn admit(call: &mut Call, request: &Parts) -> Result<&'static Route, Error> {
+fn admit(
+    call: &mut Call,
+    request: &Parts,
+    route: Result<&'static Route, Error>,
+) -> Result<&'static Route, Error> {
     // Any web page can make a browser post text to a port on its machine, or with its client certificate.
     if request.headers.contains_key(header::ORIGIN) || request.headers.contains_key("sec-fetch-site") {
         return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers").into());
     }
-    let route = Route::of(call.format, request.uri.path())?;
+    let route = route?;
     if request.method != http::Method::POST {
         return Err(Error::unsupported(format!("{} needs the HTTP method POST", request.uri.path())));
     }

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import os
 import re
 import ssl
@@ -91,6 +92,13 @@ def in_folder(folder: str | os.PathLike[str], file_name: str) -> Path:
     names = sorted(name for name in keys if name != "ca" and not name.startswith("node-"))
     hint = f" (the folder has certificates for: {', '.join(names)})" if names else ""
     raise FileNotFoundError(2, f"No such file or directory{hint}", str(path))
+
+
+def read_token(path: Path) -> str:
+    """The text of a token file. Editors and shells of Windows add a byte-order mark, or write UTF-16."""
+    content = path.read_bytes()
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    return content.decode("utf-16" if is_utf16 else "utf-8-sig", errors="replace")
 
 
 def bearer(token: str) -> str:

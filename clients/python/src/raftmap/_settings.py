@@ -111,7 +111,7 @@ class Configured:
         certs, name, ca = _variable("CERTS"), _variable("AS"), _variable("CA")
         certificate, key, token = _variable("CERT"), _variable("KEY"), _variable("TOKEN")
         if token_file := _variable("TOKEN_FILE"):
-            token = Path(token_file).read_text()
+            token = _security.read_token(Path(token_file))
         if timeout is None:
             timeout = _milliseconds("TIMEOUT_MS", 10_000) / 1000
         if _is_true("INSECURE"):

@@ -5,7 +5,7 @@ use std::process::Stdio;
 
 use raftmap::local_cluster::free_loopback_addresses;
 
-use crate::support::{OneServer, SERVER, wait_exit};
+use crate::support::{OneServer, SERVER, wait_exit, wait_until};
 
 /// The server is a member already. If the command fails while it waits for the server to vote, it must not report that
 /// nothing was applied.
@@ -26,4 +26,15 @@ fn an_added_server_is_not_reported_as_rejected_when_the_cluster_is_lost() {
     assert_eq!(wait_exit(&mut add).code(), Some(3), "{messages:?}");
     assert!(messages.last().unwrap().contains("see `raftmap member list`"), "{messages:?}");
     assert!(!messages.iter().any(|line| line.contains("not applied")), "{messages:?}");
+}
+
+#[test]
+fn a_refused_call_has_the_same_name_in_the_log_as_a_failed_one() {
+    let one = OneServer::start();
+    one.run("member remove 1").failure(1);
+    one.run("member remove 1 --as operator").failure(2);
+    wait_until("both are logged", || one.cluster.log_text(SERVER).matches("call=").count() >= 2);
+    let log = one.cluster.log_text(SERVER);
+    let calls: Vec<_> = log.split_whitespace().filter(|word| word.starts_with("call=")).collect();
+    assert!(calls.iter().all(|call| *call == "call=\"RemoveMember\""), "{log}");
 }

@@ -243,6 +243,10 @@ async fn beyond_loopback_clients_need_tls_and_a_token_with_permissions() {
         assert_eq!(anonymous.map_err(code), Err(Some("NOAUTH".to_owned())));
         assert!(connect_tls(port, "till:guessed@", &ca).is_err());
 
+        let mut with_line_end = connect_tls(port, "", &ca).unwrap();
+        redis::cmd("AUTH").arg(format!("{secret}\n")).exec(&mut with_line_end).unwrap();
+        redis::cmd("GET").arg("orders/1").exec(&mut with_line_end).unwrap();
+
         let mut till = connect_tls(port, &format!("till:{secret}@"), &ca).unwrap();
         redis::cmd("SET").arg("orders/1").arg("tea").exec(&mut till).unwrap();
         let none: Option<String> = redis::cmd("GET").arg("prices/tea").query(&mut till).unwrap();
@@ -420,7 +424,7 @@ async fn scripts_are_atomic_and_limited() {
         let reply = reply.unwrap();
         assert!(reply.starts_with("-ERR the script ran for more than 5 s"), "{reply}");
     }
-    let endless_reply = "EVAL \"local t = {1} for i = 1, 40 do t = {t, t} end return t\" 0";
+    let endless_reply = "EVAL \"local t = {('x'):rep(9999)} for i = 1, 40 do t = {t, t} end return t\" 0";
     let reply = client.ask(endless_reply).await.unwrap();
     assert!(reply.starts_with("-ERR the reply is limited to"), "{reply}");
     let many =
@@ -437,4 +441,52 @@ async fn scripts_are_atomic_and_limited() {
         "xxx",
         "a script's changes to the libraries do not persist"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn sentinel_clients_find_the_primary_and_its_successor_under_any_name() {
+    let mut world = World::start_with(&ARGUMENTS).await;
+    let leader = world.leader().await.unwrap();
+    let follower = world.others(&[leader])[0];
+    let address_of = |world: &World, id| Redis::address_of(world, id).unwrap().replace(':', " ");
+    let old = address_of(&world, leader);
+    let mut sentinel = Redis::connect(&world, follower).await.unwrap();
+    until("the leader as the primary", async || {
+        sentinel.0.get_mut().write_all(b"SENTINEL GET-MASTER-ADDR-BY-NAME shop\r\n").await.unwrap();
+        (sentinel.message().await.join(" ") == old).then_some(())
+    })
+    .await;
+    sentinel.0.get_mut().write_all(b"SENTINEL MASTER till\r\nSUBSCRIBE +switch-master\r\n").await.unwrap();
+    assert_eq!(sentinel.message().await[..2], ["name", "till"]);
+    assert_eq!(sentinel.message().await[0], "subscribe");
+
+    world.stop(leader).await.unwrap();
+    for name in ["mymaster", "shop", "till"] {
+        let switch = sentinel.message().await.pop().unwrap();
+        assert!(switch.starts_with(&format!("{name} {old} 127.0.0.1 ")), "{switch}");
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn stalled_handshakes_are_limited() {
+    // One address may have 128 handshakes at once.
+    const CLIENTS: usize = 300;
+    let mut world = World::create_with(1, |plan| {
+        plan.serve_arguments.extend(["--client-auth", "none", "--redis-listen", "0.0.0.0:0"].map(Into::into));
+    })
+    .await;
+    world.start_all().await.unwrap();
+    let id = world.ids()[0];
+    let port: u16 = Redis::address_of(&world, id).unwrap().rsplit(':').next().unwrap().parse().unwrap();
+    let mut stalled = Vec::new();
+    for _ in 0..CLIENTS {
+        stalled.push(TcpStream::connect(("127.0.0.1", port)).await.unwrap());
+    }
+    world.wait_for_log(id, 0, "handshakes: the limit of 128 connections from one address").await;
+
+    let ca = fs::read(world.certs_dir().join("ca.pem")).unwrap();
+    drop(stalled);
+    let served =
+        tokio::task::spawn_blocking(move || redis::cmd("PING").exec(&mut connect_tls(port, "", &ca)?));
+    soon("the client", served).await.unwrap().unwrap();
 }

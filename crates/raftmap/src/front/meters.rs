@@ -191,11 +191,10 @@ impl Meters {
     /// Counts and logs a request that was refused before its call started.
     pub(super) fn refused(&self, path: &str, caller: &Caller, failure: &Failure) {
         self.requests_refused.increment(1);
-        self.log_failure(&excerpt(path), caller, "", failure);
+        let call = call_at(path);
+        self.log_failure(&call.map_or_else(|| excerpt(path), str::to_owned), caller, "", failure);
         if is_refusal(failure) {
-            let call = path.rsplit('/').next().unwrap_or(path);
-            let known = Kind::ALL.iter().any(|kind| kind.name() == call);
-            self.audit_refusal(if known { call } else { "" }, caller, "", failure);
+            self.audit_refusal(call.unwrap_or_default(), caller, "", failure);
         }
     }
 
@@ -237,6 +236,12 @@ impl Meters {
         let failure = Some((failure.code.name(), failure.reason.as_str()));
         self.audit.refused(Record { caller: &caller.to_string(), call, request_id, about: "", failure });
     }
+}
+
+/// The name of the call of raftmap's API at `path`.
+fn call_at(path: &str) -> Option<&'static str> {
+    let (_service, method) = path.strip_prefix("/raftmap.v1.")?.split_once('/')?;
+    Kind::ALL.map(Kind::name).into_iter().chain(["Pipeline"]).find(|name| *name == method)
 }
 
 fn failures(kind: Kind, code: Code) -> Counter {

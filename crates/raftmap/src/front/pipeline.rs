@@ -263,7 +263,7 @@ impl<N: ReadAndWrite> StreamTask<N> {
         };
         let Some(request) = tagged.request else {
             let failure = Failure::from(InvalidRequest::Unset { field: "requests.request" });
-            self.calls.meters.refused("Pipeline", &self.caller, &failure);
+            self.calls.meters.refused("/raftmap.v1.Map/Pipeline", &self.caller, &failure);
             return refused(failure);
         };
         if self.stopping {

@@ -46,25 +46,29 @@ async fn a_user_reaches_only_the_prefixes_of_its_roles_for_etcd() {
     let folder = tempfile::tempdir().unwrap();
     let users = folder.path().join("users.toml");
     fs::write(&users, users_file(ROLES, &tokens)).unwrap();
-    let (_world, anonymous) = one_server(&["--users", users.to_str().unwrap()]).await;
+    let (world, anonymous) = one_server(&["--users", users.to_str().unwrap()]).await;
 
     assert_eq!(error_of(anonymous.kv().range(prefix("shop/")).await), "etcdserver: user name is empty");
     assert_eq!(
         error_of(anonymous.with_header("token", "guessed").kv().put(put("a", "")).await),
         "etcdserver: invalid auth token"
     );
+    let line = world.wait_for_log(world.ids()[0], 0, "call=\"EtcdWrite\"").await;
+    assert!(line.contains("UNAUTHENTICATED"), "a refused put is a write, too: {line}");
+    let with_line_end = format!("{}\r\n", tokens[0].secret_text());
     let auth = anonymous.service(AuthClient::new);
     let log_in = |name: &str, password: &str| {
         auth.authenticate(AuthenticateRequest { name: name.into(), password: password.into() })
     };
-    for (name, password) in [("shop", "guessed"), ("root", tokens[0].secret_text())] {
+    for (name, password) in [("shop", "guessed"), ("root", tokens[0].secret_text()), ("root", &with_line_end)]
+    {
         assert_eq!(
             error_of(log_in(name, password).await),
             "etcdserver: authentication failed, invalid user ID or password"
         );
     }
-    let shop = anonymous
-        .with_header("token", &log_in("shop", tokens[0].secret_text()).await.unwrap().into_owned().token);
+    let shop =
+        anonymous.with_header("token", &log_in("shop", &with_line_end).await.unwrap().into_owned().token);
     let [root, other] = [1, 2].map(|nth| anonymous.with_header("token", tokens[nth].secret_text()));
     assert_eq!(error_of(other.kv().range(prefix("shop/")).await), DENIED);
 

@@ -110,10 +110,12 @@ pub enum NewTokenError {
     Token(#[from] TokenError),
 }
 
+/// Ignores white space around the token, such as the line end of the file or secret that it was read from.
 impl FromStr for Token {
     type Err = TokenError;
 
     fn from_str(text: &str) -> Result<Self, TokenError> {
+        let text = text.trim_start_matches('\u{feff}').trim();
         let mut parts = text.split(SEPARATOR);
         let (Some(SCHEME), Some(name), Some(secret), None) =
             (parts.next(), parts.next(), parts.next(), parts.next())
