@@ -25,7 +25,7 @@ Examples:
     set -o pipefail
     raftmap backup --as admin --out - | gzip > new.gz && mv new.gz shop.backup.gz";
 
-/// Back up the whole map to a file, while the cluster is running
+/// Back up all maps to a file, while the cluster is running
 ///
 /// The backup has everything that was acknowledged before the command started, at one revision, with expiry times and sessions. If the
 /// server fails, the backup starts again with another one. The file is written as FILE.partial, and renamed when it is complete and

@@ -99,6 +99,9 @@ impl Request for Cas {
                 printed.map_err(Failure::after_a_write)
             }
             Swap::Refused { current } => {
+                if current.is_none() {
+                    to.note_if_named_map_is_empty().await?;
+                }
                 if self.json {
                     let current = self.encoding.entry_or_null(current.as_ref());
                     output::json(&json!({ "swapped": false, "current": current }))?;

@@ -92,6 +92,11 @@ impl ConnectArgs {
         }
     }
 
+    /// Whether the command line names the map.
+    pub(crate) fn names_map(&self) -> bool {
+        self.map.is_some()
+    }
+
     /// Connects to a map of the cluster.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let map = self.map()?;

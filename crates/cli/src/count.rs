@@ -49,6 +49,9 @@ impl Request for Count {
         while let Some(page) = pages.next_page().await.map_err(Failure::of_read)? {
             (keys, revision) = (keys + page.entries.len(), page.revision);
         }
+        if keys == 0 {
+            to.note_if_map_is_empty().await?;
+        }
         match self.json {
             true => output::json(&json!({ "keys": keys, "revision": revision })),
             false => output::line(&keys.to_string()),

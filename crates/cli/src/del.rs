@@ -58,6 +58,9 @@ impl Request for Del {
                 return Err(Failure::Usage(message.to_owned()));
             }
             let (deleted, revision) = delete_all(to.client().await?, prefix).await?;
+            if deleted == 0 {
+                to.note_if_named_map_is_empty().await?;
+            }
             let printed = match self.json {
                 true => output::json(&json!({ "revision": revision, "deleted": deleted })),
                 false => {
@@ -70,6 +73,9 @@ impl Request for Del {
         let keys = keys?;
         let requested = keys.len();
         let deleted = to.client().await?.delete_many(keys).await?;
+        if deleted.deleted == 0 {
+            to.note_if_named_map_is_empty().await?;
+        }
         let printed = match self.json {
             true => output::json(&json!({ "revision": deleted.revision, "deleted": deleted.deleted })),
             false => output::line(&format!(

@@ -60,6 +60,9 @@ impl Request for Extend {
         let extended = txn.otherwise(Operation::get(key)).await?;
         let entry = extended.results.into_iter().next().and_then(|result| result.entry);
         if !extended.succeeded {
+            if entry.is_none() {
+                to.note_if_named_map_is_empty().await?;
+            }
             if self.json {
                 let current = self.encoding.entry_or_null(entry.as_ref());
                 output::json(&json!({ "extended": false, "current": current }))?;

@@ -61,6 +61,7 @@ impl Request for Get {
         let get = to.client().await?.get(key.clone()).min_revision(self.freshness.min_revision);
         let get = if self.freshness.stale { get.stale() } else { get };
         let Some(entry) = get.await.map_err(Failure::of_read)? else {
+            to.note_if_named_map_is_empty().await?;
             return Err(Failure::NotAsExpected(format!("no such key: {}", self.encoding.show(&key))));
         };
         if self.json {

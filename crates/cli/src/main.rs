@@ -52,6 +52,7 @@ mod init;
 mod live;
 mod lock;
 mod map;
+mod map_notes;
 mod member;
 mod output;
 mod processes;

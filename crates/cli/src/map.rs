@@ -4,6 +4,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::exit::{self, Failure};
+use super::map_notes;
 use super::output;
 use super::request::{Connection, Once, Request};
 
@@ -95,7 +96,11 @@ impl Request for DropMap {
                 "the name is empty: to remove the default map, use --default".to_owned(),
             ));
         }
-        let cleared = to.cluster_client().await?.map(&name).clear().await?;
+        let client = to.cluster_client().await?;
+        let cleared = client.map(&name).clear().await?;
+        if !cleared.had_keys {
+            map_notes::note_if_empty(client, &name).await;
+        }
         let printed = match cleared.had_keys {
             _ if self.json => {
                 output::json(&json!({ "revision": cleared.revision, "had_keys": cleared.had_keys }))

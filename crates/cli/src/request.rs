@@ -10,6 +10,7 @@ use tokio::sync::OnceCell;
 
 use super::connect::ConnectArgs;
 use super::exit::Failure;
+use super::map_notes;
 
 /// After waiting this long, a command prints a notice.
 const SILENT_WAIT_MAX: Duration = Duration::from_secs(1);
@@ -89,6 +90,17 @@ impl Connection {
     /// The client. The first call waits until a server has responded.
     pub(crate) async fn client(&self) -> Result<&Client, Failure> {
         self.client.get_or_try_init(|| self.options.client()).await
+    }
+
+    /// After an empty result: says so if the whole map is empty, since its name may be misspelt.
+    pub(crate) async fn note_if_map_is_empty(&self) -> Result<(), Failure> {
+        map_notes::note_if_empty(self.client().await?, &self.options.map()?).await;
+        Ok(())
+    }
+
+    /// The same after a missing key. Those are common, so only a map with a name is worth the additional request.
+    pub(crate) async fn note_if_named_map_is_empty(&self) -> Result<(), Failure> {
+        if self.options.map()?.is_empty() { Ok(()) } else { self.note_if_map_is_empty().await }
     }
 
     /// The client, for a request that concerns the whole cluster.

@@ -129,8 +129,13 @@ impl Request for Scan {
         let range = self.range.range(self.encoding)?;
         let mut pages = self.open(to.client().await?, &range).await?;
         let mut out = BufWriter::new(io::stdout().lock());
+        let mut is_empty = true;
         while let Some(page) = pages.next_page().await.map_err(Failure::of_read)? {
+            is_empty &= page.entries.is_empty();
             self.write(&mut out, &page).map_err(output::failure)?;
+        }
+        if is_empty {
+            to.note_if_map_is_empty().await?;
         }
         out.flush().map_err(output::failure)
     }

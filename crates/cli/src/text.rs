@@ -46,6 +46,11 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
     text::decode(&read_file(path)?).map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))
 }
 
+/// Whether a password ends in a line break, as one from a file often does. Other stores compare it with that.
+pub(crate) fn has_line_end(password: &str) -> bool {
+    password.ends_with(['\r', '\n'])
+}
+
 /// Splits a list. Parts can be separated by commas, semicolons or white space, and can be in quotes.
 pub(crate) fn listed(list: &str) -> impl Iterator<Item = &str> {
     let is_separator = |character: char| {

@@ -99,6 +99,7 @@ impl Request for Watch {
             watch = watch.messages();
         }
         let mut watching = watch.await.map_err(Failure::of_read)?;
+        to.note_if_named_map_is_empty().await?;
         let (mut lines_left, mut is_start) = (self.limit.unwrap_or(u64::MAX), after == 0);
         let mut last_failure = None;
         let mut closed = pin!(output::closed());

@@ -12,6 +12,7 @@ use raftmap_etcd_proto::mvccpb::KeyValue;
 
 use super::access::Access;
 use super::connection::Connection;
+use crate::text::has_line_end;
 
 /// As the start of a range, the first key. As its end, no end.
 pub(crate) const ALL_KEYS: Bytes = Bytes::from_static(&[0]);
@@ -178,6 +179,11 @@ pub(crate) fn explain(access: &Access, error: &ConnectError) -> String {
         }
         _ if has(&["received fatal alert"]) => {
             "Set ETCDCTL_CERT and ETCDCTL_KEY to a client certificate that etcd accepts."
+        }
+        ErrorCode::InvalidArgument
+            if access.user.as_ref().is_some_and(|user| has_line_end(&user.password)) =>
+        {
+            "The password in ETCDCTL_PASSWORD or ETCDCTL_USER ends in a line break: remove it, unless it is a part of it."
         }
         ErrorCode::Unauthenticated | ErrorCode::PermissionDenied | ErrorCode::InvalidArgument => {
             "Set ETCDCTL_USER and ETCDCTL_PASSWORD to a user that may read all keys, such as root."

@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum};
 use data_encoding::BASE64;
 use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
+use raftmap_state::MapName;
 use serde_json::{Map, Value, json};
 
 use self::progress::progress_bar;
@@ -17,15 +18,18 @@ use super::connect::{CLUSTER_OPTIONS, ConnectArgs};
 use super::encoding::Encoding;
 use super::exit::{self, Failure};
 use super::import::lines::Format;
+use super::map_notes;
 use super::output;
 use super::scan::{Range, RangeArgs};
 use super::sink::Sink;
 
 const EXAMPLES: &str = "\
 Examples:
-  Export all entries, and import them into this or another cluster:
+  Export the default map, and import it into this or another cluster:
     raftmap export --out map.jsonl
     raftmap import map.jsonl
+  Another map, such as database 1 of Redis clients:
+    raftmap export --map redis-1 --out sessions.jsonl
   Only keys that start with user:, compressed:
     raftmap export user: | gzip > users.jsonl.gz
   A range of keys, for a spreadsheet:
@@ -34,7 +38,9 @@ Examples:
     raftmap export --for-etcd 127.0.0.1:2379 --out snapshot.db
     etcdutl snapshot restore snapshot.db --data-dir /var/lib/etcd";
 
-/// Export the entries of a key range, all at one revision, for `raftmap import`
+/// Export the entries of one map, all at one revision, for `raftmap import`
+///
+/// Standard error names the other maps that have keys. `raftmap backup` saves all maps.
 ///
 /// JSON lines have `key` or `key_base64`, `value` or `value_base64`, and `expires_at_ms` (Unix time) if the entry expires. Revisions are
 /// not exported; use `raftmap backup` to keep them. Tab-separated lines cannot contain expiry times, line breaks, or tabs in keys; CSV
@@ -141,12 +147,12 @@ impl Export {
         let mut lines = Lines { format, encoding: self.encoding, has_expiry: false };
         let began = Instant::now();
         let mut sink = Sink::create(self.out.as_deref(), self.force)?;
-        let written = self.connect.block_on(async {
+        let (written, maps) = self.connect.block_on(async {
             let client = self.connect.client().await?;
             let mut attempt = 1;
             loop {
                 match export_range(&client, &range, lines, &mut sink).await {
-                    Ok(written) => return Ok(written),
+                    Ok(written) => return Ok((written, map_notes::maps_with_keys(&client).await)),
                     Err(Stop::Failed(failure)) => return Err(failure),
                     Err(Stop::Unsupported(Unsupported::Expiry)) if sink.restart()? => {
                         lines.has_expiry = true;
@@ -174,18 +180,60 @@ impl Export {
         })?;
         let is_file = sink.is_file();
         sink.finish()?;
-        self.report(&written, began.elapsed().as_secs_f64(), is_file)
+        let map = self.connect.map()?;
+        let others =
+            maps.as_ref().map(|maps| maps.iter().filter(|name| **name != map).cloned().collect::<Vec<_>>());
+        let empty = maps.and_then(|maps| map_notes::of_empty(&map, &maps)).filter(|_| written.keys == 0);
+        if let Some(note) = empty.or_else(|| self.left_out(&map, others.as_deref())) {
+            note!("raftmap: {note}");
+        }
+        if MapName::new(&map).is_ok_and(|map| map.is_versioned()) && written.keys > 0 {
+            note!(
+                "raftmap: the export has no leases: once imported, keys that have one never expire. --for-etcd keeps \
+                 leases and revisions."
+            );
+        }
+        self.report(&written, (&map, others), began.elapsed().as_secs_f64(), is_file)
     }
 
-    fn report(&self, written: &Written, seconds: f64, is_file: bool) -> Result<(), Failure> {
+    /// The note on the `others` beside the exported `map`, unless the command line has chosen that one.
+    fn left_out(&self, map: &str, others: Option<&[String]>) -> Option<String> {
+        let others = match others {
+            _ if self.connect.names_map() => return None,
+            Some([]) => return None,
+            Some(others) => format!("Other maps have keys, too: {}", map_notes::listed(others)),
+            None => "The cluster did not say whether it has other maps".to_owned(),
+        };
+        Some(format!(
+            "only {} was exported. {others}\nExport each with --map NAME, or save all with `raftmap backup`.",
+            map_notes::described(map)
+        ))
+    }
+
+    fn report(
+        &self,
+        written: &Written,
+        (map, other_maps): (&str, Option<Vec<String>>),
+        seconds: f64,
+        is_file: bool,
+    ) -> Result<(), Failure> {
         let Written { revision, keys, bytes } = written;
         let text = if self.json {
-            json!({ "file": self.out, "revision": revision, "keys": keys, "bytes": bytes, "seconds": seconds })
-                .to_string()
+            let summary = json!({
+                "file": self.out,
+                "map": map,
+                "other_maps": other_maps,
+                "revision": revision,
+                "keys": keys,
+                "bytes": bytes,
+                "seconds": seconds,
+            });
+            summary.to_string()
         } else {
             let path = self.out.as_ref().map_or_else(String::new, |path| format!("{}: ", path.display()));
             let keys = output::counted(*keys, "key");
-            format!("{path}revision {revision}, {keys}, {bytes} bytes, in {seconds:.2} s")
+            let of_map = if map.is_empty() { String::new() } else { format!(" of the map {map}") };
+            format!("{path}revision {revision}, {keys}{of_map}, {bytes} bytes, in {seconds:.2} s")
         };
         super::backup::report(is_file, &text)
     }

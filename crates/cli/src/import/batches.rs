@@ -196,6 +196,10 @@ fn failure(error: &Error, line: &Line) -> Failure {
         _ if error.maybe_applied() => Failure::OutcomeUnknown(format!(
             "{message}\nRun the import again: writing a line twice does no harm."
         )),
+        Failure::Unanswered { maybe_applied, .. } => Failure::Unanswered {
+            message: format!("{message}\nRun the import again once the cluster responds."),
+            maybe_applied,
+        },
         _ => Failure::Failed(format!("{message}\nRun the import again once this is repaired.")),
     }
 }

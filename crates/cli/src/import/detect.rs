@@ -68,16 +68,11 @@ pub(super) fn is_on_several_lines(head: &[u8]) -> bool {
 /// With the reason why the file cannot be imported.
 pub(super) fn detect_format(path: &Path, head: &[u8]) -> Result<InputFormat, &'static str> {
     let text = text::strip_bom(head);
-    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii).filter(|line| !line.is_empty());
-    let Some(first) = lines.clone().next() else { return Ok(InputFormat::Tsv) };
+    let mut lines = text.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let Some(first) = lines.find(|line| !line.is_empty()) else { return Ok(InputFormat::Tsv) };
     let has_tab = first.contains(&b'\t');
     let extension = path.extension().unwrap_or_default().to_ascii_lowercase();
-    let file_name = path.file_name().unwrap_or_default().to_string_lossy();
     let is_csv = extension == "csv";
-    let mut is_env = || {
-        let is_named = extension == "env" || file_name == ".env" || file_name.starts_with(".env.");
-        is_named || lines.find(|line| !line.starts_with(b"#")).is_some_and(dotenv::is_assignment)
-    };
     Ok(match () {
         () if is_array(head) => match json::names(text).iter().any(|name| is_of_consul(name)) {
             true => InputFormat::Consul,
@@ -90,13 +85,45 @@ pub(super) fn detect_format(path: &Path, head: &[u8]) -> Result<InputFormat, &'s
         () if lines::is_json_entry(first) => InputFormat::Jsonl,
         () if first.starts_with(b"{") && !has_tab => of_object(&json::names(text), &extension),
         () if Table::find(head).is_ok() && (!has_tab || is_csv) => InputFormat::Csv,
+        () if !is_csv && is_env(path, text)? => InputFormat::Env,
         () if has_tab && Format::of_path(path) == Format::Tsv => InputFormat::Tsv,
         () if is_csv => InputFormat::Csv,
-        () if !has_tab && is_env() => InputFormat::Env,
         () => match Format::of_path(path) {
             Format::Jsonl => InputFormat::Jsonl,
             Format::Tsv => InputFormat::Tsv,
         },
+    })
+}
+
+/// Whether a file has variables, by its name or by its first line that is no comment.
+///
+/// # Errors
+/// If it can also be a table, whose second column would be comments.
+pub(super) fn is_env(path: &Path, text: &[u8]) -> Result<bool, &'static str> {
+    let name = path.file_name().unwrap_or_default().to_string_lossy().to_lowercase();
+    let name = name.strip_suffix(".gz").unwrap_or(&name);
+    let mut lines: Vec<_> =
+        text.split(|byte| *byte == b'\n').filter(|line| !line.trim_ascii().is_empty()).collect();
+    let first =
+        lines.iter().copied().find(|line| !line.trim_ascii_start().starts_with(b"#")).unwrap_or_default();
+    if lines.len() > 1 && !text.ends_with(b"\n") {
+        // It may be cut off before its tab.
+        lines.pop();
+    }
+    let is_table = !lines.is_empty() && lines.iter().all(|line| line.trim_ascii_start().contains(&b'\t'));
+    let after_tab =
+        first.trim_ascii_start().splitn(2, |byte| *byte == b'\t').nth(1).map(<[u8]>::trim_ascii_start);
+    let is_variable = dotenv::is_assignment(first);
+    Ok(match after_tab {
+        // `raftmap export` writes tab-separated lines to a file of this name, too.
+        _ if name.ends_with(".env") || name.starts_with(".env.") => is_variable || !is_table,
+        _ if !is_variable => false,
+        _ if name.ends_with(".tsv") => !text.contains(&b'\t'),
+        Some([b'#', b' ', ..]) | None => true,
+        Some([b'#', ..]) if is_table => {
+            return Err("does a # after a tab start a comment? Use --format env if so, or else --format tsv");
+        }
+        Some(_) => !is_table,
     })
 }
 
@@ -153,6 +180,13 @@ mod tests {
             ("a", "# colors\n\nexport COLOR='blue'\n", InputFormat::Env),
             (".env", "not an assignment\n", InputFormat::Env),
             ("a", "a b=c\n", InputFormat::Tsv),
+            ("APP.ENV", "PORT=80\t#public\n", InputFormat::Env),
+            ("-", "#\tsettings\n\tPORT=80\t# public\n", InputFormat::Env),
+            ("a.tsv", "PORT=80\t# public\n", InputFormat::Tsv),
+            ("a", "# settings\nPORT=80\t#public\n", InputFormat::Env),
+            ("a", "PORT=80\t\nHOST=db\n", InputFormat::Env),
+            ("a", "YQ==\t\n", InputFormat::Tsv),
+            ("exported.env", "PORT\t80\n", InputFormat::Tsv),
             (
                 "a",
                 "{\"db\":0,\"key\":\"a\",\"ttl\":-1,\"type\":\"string\",\"value\":\"1\"}",
@@ -163,6 +197,8 @@ mod tests {
         }
         let error = detect_format(Path::new("a"), b"[\"a\", \"b\"]").unwrap_err();
         assert!(error.contains("keys without values"), "{error}");
+        let error = detect_format(Path::new("-"), b"color=x\t#fff\n").unwrap_err();
+        assert!(error.contains("--format env"), "{error}");
     }
 
     #[test]

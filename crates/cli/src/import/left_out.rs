@@ -8,6 +8,10 @@ use crate::output::counted;
 
 const TOO_LARGE: &str = "whose value is too large";
 
+/// The note for a source with `HEXPIRE`.
+pub(super) const FIELDS_DO_NOT_EXPIRE: &str =
+    "some fields of hashes have an expiry time in Redis: here they do not expire";
+
 /// The keys that the map cannot store, by reason: their number and one example.
 #[derive(Default)]
 pub(super) struct LeftOut(BTreeMap<String, (u64, String)>);
@@ -48,5 +52,26 @@ impl LeftOut {
         self.0.iter().map(|(why, (count, example))| {
             format!("left out {} {why}, such as {example}", counted(*count, "key"))
         })
+    }
+}
+
+/// Selects the first database of a file that has keys. A file is imported into one map.
+#[derive(Default)]
+pub(super) struct FirstDatabase(Option<u32>);
+
+impl FirstDatabase {
+    /// Whether a key of `database` is imported. If not, records the key as left out.
+    pub(super) fn accepts(&mut self, database: u32, key: &[u8], left_out: &mut LeftOut) -> bool {
+        if self.0.is_none() && database > 0 {
+            note!(
+                "raftmap: importing database {database}, the first with keys; Redis clients find it under that number \
+                 only with --map redis-{database}"
+            );
+        }
+        let is_first = *self.0.get_or_insert(database) == database;
+        if !is_first {
+            left_out.add(&format!("of database {database}"), key);
+        }
+        is_first
     }
 }

@@ -32,6 +32,7 @@ use std::time::Instant;
 use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
 use raftmap_client::Client;
+use raftmap_state::MapName;
 use serde_json::json;
 
 use self::batches::{Batches, InFlight, bytes_of, write_batch};
@@ -177,6 +178,10 @@ impl Import {
         if let Some(address) = &self.from_etcd {
             return etcd::run(address, self.take_over, &self.connect, self.json);
         }
+        if MapName::new(&self.connect.map()?).is_ok_and(|map| map.is_versioned()) {
+            let message = "only etcd clients and --from-etcd write to the map etcd: choose another --map";
+            return Err(Failure::Usage(format!("{message}\nNothing was written.")));
+        }
         let sources = match &self.from_redis {
             Some(address) => {
                 let features =
@@ -213,7 +218,7 @@ impl Import {
         let content = content.digest();
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
-        let counts = block_on_all_cores(async {
+        let counts = block_on_all_cores(self.connect.with_explanation(async {
             let client = self.connect.client().await?;
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
@@ -232,7 +237,7 @@ impl Import {
                 save_progress(progress, &written).map_err(Failure::after_a_write)?;
             }
             written.map_err(|stop| self.failure(stop))
-        })?;
+        }))?;
         if let Some(map) = map {
             note!("raftmap: wrote {} to the map {map}", counted(counts.done - counts.expired, "key"));
         }
@@ -341,8 +346,10 @@ impl Import {
     fn report(&self, counts: &Counts, seconds: f64) -> Result<(), Failure> {
         let Counts { lines, keys, left_out, skipped, done, expired } = *counts;
         let written = done - expired;
+        let map = self.connect.map()?;
         if self.json {
             return output::json(&json!({
+                "map": map,
                 "lines": lines,
                 "keys": keys,
                 "written": written,
@@ -353,7 +360,8 @@ impl Import {
             }));
         }
         let (written, all) = (counted(written, "key"), counted(lines, "line"));
-        let mut text = format!("imported {written} from {all} in {seconds:.2} s");
+        let into = if map.is_empty() { String::new() } else { format!(" into the map {map}") };
+        let mut text = format!("imported {written} from {all}{into} in {seconds:.2} s");
         for (count, what, why) in [
             (lines - keys, "line", "overridden by later lines"),
             (skipped, "key", "skipped (already imported)"),

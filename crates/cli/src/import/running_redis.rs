@@ -12,6 +12,7 @@ use redis::{Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, Redi
 use super::features::Features;
 use super::left_out::LeftOut;
 use super::redis_value::RedisValue;
+use crate::text::has_line_end;
 
 /// The environment variable that `redis-cli` uses.
 const PASSWORD: &str = "REDISCLI_AUTH";
@@ -31,14 +32,15 @@ const NEEDS_UPGRADE: &str = "(upgrade all servers of the cluster first)";
 pub(super) enum ReadError {
     #[error("{0}")]
     Redis(#[from] RedisError),
+    #[error("{0}\nThe password ends in a line break: remove it, unless it is a part of it.")]
+    PasswordWithLineEnd(RedisError),
     #[error("cannot write a temporary file: {0}")]
     Write(#[from] io::Error),
 }
 
 /// Parses the address of a server: `HOST:PORT` or a URL.
 pub(super) fn address_of(text: &str) -> RedisResult<ConnectionInfo> {
-    let url = if text.contains("://") { text.to_owned() } else { format!("redis://{text}") };
-    let info = url.into_connection_info()?;
+    let info = url_of(text).into_connection_info()?;
     let settings = info.redis_settings().clone();
     Ok(match std::env::var(PASSWORD) {
         Ok(password) if settings.password().is_none() => {
@@ -48,9 +50,14 @@ pub(super) fn address_of(text: &str) -> RedisResult<ConnectionInfo> {
     })
 }
 
+fn url_of(address: &str) -> String {
+    if address.contains("://") { address.to_owned() } else { format!("redis://{address}") }
+}
+
 /// Whether an address names a database.
 pub(super) fn names_database(text: &str) -> bool {
-    let (address, query) = text.split_once('?').unwrap_or((text, ""));
+    let url = url_of(text);
+    let (address, query) = url.split_once('?').unwrap_or((&url, ""));
     let path = address
         .strip_prefix("redis://")
         .or(address.strip_prefix("rediss://"))
@@ -65,7 +72,13 @@ pub(super) fn connect(address: ConnectionInfo) -> Result<Connection, ReadError> 
         look_up_within(host, *port, REQUEST_TIMEOUT)
             .map_err(|reason| RedisError::from(io::Error::other(reason)))?;
     }
-    let redis = redis::Client::open(address)?.get_connection_with_timeout(REQUEST_TIMEOUT)?;
+    let is_suspect = address.redis_settings().password().is_some_and(has_line_end);
+    let redis = match redis::Client::open(address)?.get_connection_with_timeout(REQUEST_TIMEOUT) {
+        Err(error) if is_suspect && error.kind() == redis::ErrorKind::AuthenticationFailed => {
+            return Err(ReadError::PasswordWithLineEnd(error));
+        }
+        connected => connected?,
+    };
     redis.set_read_timeout(Some(REQUEST_TIMEOUT))?;
     Ok(redis)
 }
@@ -83,11 +96,21 @@ impl RunningRedis {
         Self { redis, features, left_out: LeftOut::default() }
     }
 
+    /// Whether the server says that fields of its hashes have expiry times.
+    pub(super) fn has_expiring_fields(&mut self) -> bool {
+        let info = redis::cmd("INFO").arg("keyspace").query::<String>(&mut self.redis);
+        info.is_ok_and(|info| counts_expiring_fields(&info))
+    }
+
     /// Selects the next database after `last` that has keys, and returns its number.
     pub(super) fn select_next(&mut self, last: usize) -> Result<Option<usize>, ReadError> {
         for database in last + 1..DATABASES_MAX {
             match redis::cmd("SELECT").arg(database).exec(&mut self.redis) {
-                // The server has no more databases, or the user may not select any.
+                Err(error) if error.code() == Some("NOPERM") => {
+                    note!("raftmap: this user of Redis may not use SELECT, so only database 0 is imported");
+                    break;
+                }
+                // The server has no more databases.
                 Err(error) if error.code().is_some() => break,
                 selected => selected?,
             }
@@ -219,6 +242,10 @@ impl RunningRedis {
     }
 }
 
+fn counts_expiring_fields(keyspace: &str) -> bool {
+    keyspace.split("subexpiry=").skip(1).any(|count| !count.starts_with('0'))
+}
+
 fn value_of(value: Value, kind: &str) -> Result<RedisValue, redis::ParsingError> {
     match kind {
         "hash" => redis::from_redis_value(value).map(RedisValue::Hash),
@@ -233,9 +260,20 @@ mod tests {
     use super::*;
 
     #[test]
+    fn the_keyspace_tells_of_fields_that_expire() {
+        let without = "# Keyspace\r\ndb0:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\n";
+        assert!(!counts_expiring_fields(without));
+        assert!(counts_expiring_fields(&format!("{without}db1:keys=1,expires=0,avg_ttl=0,subexpiry=10\r\n")));
+    }
+
+    #[test]
     fn a_url_can_name_a_database() {
-        for address in ["redis://host/0", "rediss://ann:secret@host:6380/3", "unix:///run/redis?user=a&db=2"]
-        {
+        for address in [
+            "redis://host/0",
+            "host:6379/3",
+            "rediss://ann:secret@host:6380/3",
+            "unix:///run/redis?user=a&db=2",
+        ] {
             assert!(names_database(address), "{address}");
         }
         for address in ["host:6379", "redis://host:6379", "redis://host:6379/", "unix:///run/7"] {

@@ -13,12 +13,12 @@ use flate2::read::MultiGzDecoder;
 use raftmap::text::{self, Utf16};
 use raftmap_redis::map_of_database;
 
-use super::detect::{detect_format, is_array, is_on_several_lines, unusable};
+use super::detect::{detect_format, is_array, is_env, is_on_several_lines, unusable};
 use super::features::Features;
 use super::foreign::csv::Table;
 use super::foreign::{Conversion, rdb};
 use super::input_format::InputFormat;
-use super::left_out::LeftOut;
+use super::left_out::{FIELDS_DO_NOT_EXPIRE, LeftOut};
 use super::lines::Format;
 use super::progress::progress_bar;
 use super::running_redis::{self, ReadError, RunningRedis};
@@ -61,13 +61,22 @@ impl Source {
         } else if let Some(what) = unusable(&head).filter(|_| format.is_none()) {
             return Err(refused(&format!("it is {what}"), ':'));
         } else {
-            (file, head) = as_utf8_lines(path, file, head).map_err(failed)?;
+            (file, head) = as_utf8_lines(path, format, file, head).map_err(failed)?;
         }
         let mut input = match format {
             Some(format) => format,
             None if is_rdb => InputFormat::Rdb,
             None => detect_format(path, &head).map_err(|reason| refused(&reason, ':'))?,
         };
+        if input == InputFormat::Env
+            && format.is_none()
+            && path.extension().is_some_and(|it| it == "properties")
+        {
+            note!(
+                "raftmap: reading {} as a .env file: quotes are removed, backslashes stay, and a # after a space starts a comment",
+                path.display()
+            );
+        }
         if input == InputFormat::Tsv && format.is_none() {
             input = tabs::meaning(&head, BufReader::new(&file)).map_err(|error| refused(&error, ','))?;
             file.rewind().map_err(failed)?;
@@ -127,6 +136,9 @@ impl Source {
         let connection = running_redis::connect(info).map_err(unreadable)?;
         let mut redis = RunningRedis::new(connection, features()?);
         let mut copy_all = || {
+            if redis.has_expiring_fields() {
+                note!("raftmap: {FIELDS_DO_NOT_EXPIRE}");
+            }
             let (mut sources, mut next) = (Vec::new(), Some(0));
             while let Some(database) = next {
                 let mut copy = BufWriter::new(temporary()?);
@@ -136,10 +148,11 @@ impl Source {
                 } else {
                     redis.select_next(database)?
                 };
-                if let Some(other) = next.take_if(|_| !all_databases) {
+                while let Some(other) = next.take_if(|_| !all_databases) {
                     note!(
                         "raftmap: database {other} has keys, too; without --map and RAFTMAP_MAP, all databases are imported"
                     );
+                    next = redis.select_next(other)?;
                 }
                 let source = Self::of_copy(copy, &std::mem::take(&mut redis.left_out))?;
                 sources.push(Self { map: (database > 0).then(|| map_of_database(database)), ..source });
@@ -182,7 +195,12 @@ fn open_uncompressed(path: &Path) -> io::Result<File> {
 
 /// Returns a text file in UTF-8 whose lines have line feeds, with its first bytes. This is the file itself if possible,
 /// otherwise a temporary copy.
-fn as_utf8_lines(path: &Path, mut file: File, mut head: Vec<u8>) -> io::Result<(File, Vec<u8>)> {
+fn as_utf8_lines(
+    path: &Path,
+    format: Option<InputFormat>,
+    mut file: File,
+    mut head: Vec<u8>,
+) -> io::Result<(File, Vec<u8>)> {
     if let Some(order) = Utf16::of(&head) {
         let mut copy = BufWriter::new(temporary()?);
         order.decode(BufReader::new(file), &mut copy)?;
@@ -191,7 +209,7 @@ fn as_utf8_lines(path: &Path, mut file: File, mut head: Vec<u8>) -> io::Result<(
         head = head_of(&mut file)?;
         file.rewind()?;
     }
-    if ends_lines_in_cr(&head) && !has_line_feeds(&mut file)? {
+    if ends_lines_in_cr(path, format, &head) && !has_line_feeds(&mut file)? {
         note!("raftmap: {} has no line feeds: carriage returns end its lines", path.display());
         file = with_line_feeds(&file)?;
         head.iter_mut().filter(|byte| **byte == b'\r').for_each(|byte| *byte = b'\n');
@@ -199,14 +217,18 @@ fn as_utf8_lines(path: &Path, mut file: File, mut head: Vec<u8>) -> io::Result<(
     Ok((file, head))
 }
 
-/// Whether all lines end in CR alone. This is so if there is no LF, and either a CSV header or nothing but entries.
+/// Whether all lines end in CR alone. This is so if there is no LF, and a CSV header, variables, or nothing but entries.
 /// Otherwise the CR may belong to a value.
-fn ends_lines_in_cr(head: &[u8]) -> bool {
+fn ends_lines_in_cr(path: &Path, format: Option<InputFormat>, head: &[u8]) -> bool {
     if head.contains(&b'\n') || !head.contains(&b'\r') {
         return false;
     }
     let as_lines: Vec<u8> = head.iter().map(|byte| if *byte == b'\r' { b'\n' } else { *byte }).collect();
-    if Table::find(&as_lines).is_ok() {
+    let has_variables = format.map_or_else(
+        || is_env(path, text::strip_bom(&as_lines)) == Ok(true),
+        |format| format == InputFormat::Env,
+    );
+    if has_variables || Table::find(&as_lines).is_ok() {
         return true;
     }
     let mut lines: Vec<&[u8]> = text::strip_bom(head).split(|byte| *byte == b'\r').collect();
@@ -270,11 +292,12 @@ mod tests {
             "\u{feff}tea\t12\r",
             "{\"key\":\"a\"}\r\r{\"key\":\"b\"}",
             "sep=;\rkey;value\r",
+            "# settings\rA=1\r",
         ] {
-            assert!(ends_lines_in_cr(text.as_bytes()), "{text:?}");
+            assert!(ends_lines_in_cr(Path::new("a"), None, text.as_bytes()), "{text:?}");
         }
         for text in ["", "tea\t12", "tea\t12\r\n", "tea\t1\r2", "tea\t12\rmilk\t15\n"] {
-            assert!(!ends_lines_in_cr(text.as_bytes()), "{text:?}");
+            assert!(!ends_lines_in_cr(Path::new("a"), None, text.as_bytes()), "{text:?}");
         }
     }
 }

@@ -224,7 +224,7 @@ impl Checked {
                     .to_owned(),
             ),
             (Some(_), None, Some(_)) => notes.push(
-                "no users file is in use (--users): every client certificate can read and write the whole map"
+                "no users file is in use (--users): every client certificate can read and write all maps"
                     .to_owned(),
             ),
             (Some(_), Some(_), _) => {}

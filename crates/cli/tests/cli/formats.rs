@@ -114,3 +114,54 @@ fn a_csv_file_has_a_column_for_expiry_times_if_a_key_expires() {
         "key_base64,value_base64\ncHJpY2UvdGVh,MTI=\n"
     );
 }
+
+#[test]
+fn comments_of_env_files_are_no_values_whatever_the_line_ends() {
+    let one = OneServer::start();
+    let lines = ["#\tsettings", "PORT=80\t# public", "PASSWORD= # set in production", "export\tCOLOR=#fff"];
+    for (nth, end) in ["\n", "\r\n", "\r"].into_iter().enumerate() {
+        for (name, skipped) in [("app.env", 0), ("app.env", 1), ("settings", 0), ("settings", 1)] {
+            let map = format!("--map={name}-{nth}-{skipped}");
+            run(one.command(["import", &map]).arg(one.file(name, lines[skipped..].join(end) + end))).text();
+            assert_eq!(
+                one.run(&format!("scan {map}")).text(),
+                "COLOR\t#fff\nPASSWORD\t\nPORT\t80\n",
+                "{map}"
+            );
+        }
+    }
+    let error = run(one.command(["import"]).arg(one.file("mixed.env", "A=1\n# next\rB=2\n"))).failure(2);
+    assert!(error.contains("line 2: a carriage return"), "{error}");
+}
+
+#[test]
+fn what_an_import_does_not_keep_is_reported() {
+    let one = OneServer::start();
+    let dumped = |db| format!(r#"{{"db":{db},"key":"k","ttl":-1,"type":"string","value":"{db}"}}"#) + "\n";
+    for (name, content, note) in [
+        ("consul.json", r#"[{"key":"k","flags":42,"value":"Yg=="}]"#.to_owned(), "have flags in Consul"),
+        (
+            "consul.json",
+            r#"[{"Key":"k","Flags":0,"Session":"a","Value":"Yg=="}]"#.to_owned(),
+            "held by a session",
+        ),
+        (
+            "etcd.json",
+            r#"{"header":{},"kvs":[{"key":"aw==","value":"Yg=="}],"more":true}"#.to_owned(),
+            "more keys",
+        ),
+        ("app.properties", "k=x #fff\n".to_owned(), "a # after a space starts a comment"),
+        ("dump.json", dumped(3), "only with --map redis-3"),
+        ("dump.json", dumped(0) + &dumped(1), "left out 1 key of database 1"),
+    ] {
+        let imported = run(one.command(["import"]).arg(one.file(name, content)));
+        assert!(imported.code == Some(0) && imported.err.contains(note), "{note}: {imported:?}");
+    }
+    assert_eq!(one.run("get k").text(), "0", "database 1 did not replace the key");
+    let lines = run_with(&mut one.command(["import", "-", "--format", "etcd"]), b"k\nblue\n");
+    assert!(lines.err.contains("has no leases"), "{lines:?}");
+    let twice = run(one.command(["import"]).arg(one.file("a.csv", "key,value,value\nk,1,2\n"))).failure(2);
+    assert!(twice.contains("\"value\" twice"), "{twice}");
+    let null = run_with(&mut one.command(["import", "-", "--format", "redis"]), b"\"k\",NULL\n").failure(2);
+    assert!(null.contains("NULL"), "{null}");
+}

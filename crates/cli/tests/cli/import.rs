@@ -461,3 +461,19 @@ fn a_hash_of_up_to_1_mib_is_imported_as_one_value() {
     assert_eq!(redis_reply(&one, "hset h new 1"), "1\n");
     assert!(!redis_reply(&one, "hscan h 0 count 1").starts_with("0\n"));
 }
+
+#[test]
+fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
+    let one = OneServer::start();
+    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    redis.run("SET a 1\nSELECT 1\nSET b 1\nSELECT 2\nSET c 1\nACL SETUSER app on >secret ~* +@all -select\n");
+    let import = |query: &str| {
+        one.command(["import", "--from-redis", &format!("unix://{}{query}", redis.1.display())])
+    };
+    let note = run(import("").args(["--map", "one"])).err;
+    assert!(note.contains("database 1 has keys") && note.contains("database 2 has keys"), "{note}");
+    let note = run(import("?user=app").env("REDISCLI_AUTH", "secret")).err;
+    assert!(note.contains("may not use SELECT"), "{note}");
+    let error = run(import("?user=app").env("REDISCLI_AUTH", "secret\n")).failure(1);
+    assert!(error.contains("ends in a line break"), "{error}");
+}

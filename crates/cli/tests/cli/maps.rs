@@ -1,5 +1,6 @@
 //! `--map`, `RAFTMAP_MAP` and `raftmap map`.
 
+use crate::etcd_client::server_with_etcd_port;
 use crate::support::{OneServer, run, run_with};
 
 #[test]
@@ -57,4 +58,59 @@ fn commands_for_the_whole_cluster_refuse_a_map() {
     run_with(&mut one.command(["shell", "--map", "carts"]), b"status\nmembers\n").text();
     let refused = one.run("put a 1 --map=\u{1}").failure(2);
     assert!(refused.contains("map"), "{refused}");
+}
+
+#[test]
+fn an_export_names_the_maps_and_leases_that_it_leaves_out() {
+    let (one, etcd) = server_with_etcd_port(&[]);
+    one.run("put greeting hello").text();
+    assert!(!one.run("export").err.contains("raftmap:"), "nothing is left out");
+    one.run("put session:7 ann --map redis-1").text();
+    etcd.grant(7, 600);
+    etcd.put("/service/leader", "db1", 7);
+
+    let note = one.run("export").err;
+    assert!(
+        note.contains("only the default map was exported. Other maps have keys, too: etcd, redis-1"),
+        "{note}"
+    );
+    let note = run(one.command(["export"]).env("RAFTMAP_MAP", "redis-1")).err;
+    assert!(note.contains("only the map redis-1") && note.contains("1 key of the map redis-1"), "{note}");
+    assert!(!one.run("export --map redis-1").err.contains("raftmap:"), "the map was chosen");
+    let file = one.folder.path().join("etcd.jsonl");
+    let exported = run(one.command(["export", "--map", "etcd", "--json", "--out"]).arg(&file));
+    assert!(exported.err.contains("has no leases") && exported.err.contains("--for-etcd"), "{exported:?}");
+    assert_eq!(exported.json()["other_maps"], serde_json::json!(["", "redis-1"]));
+
+    let refused = run(one.command(["import", "--map", "etcd"]).arg(&file)).failure(2);
+    assert!(refused.contains("--from-etcd") && refused.contains("Nothing was written"), "{refused}");
+    let summary = run(one.command(["import"]).arg(&file).env("RAFTMAP_MAP", "copy")).text();
+    assert!(summary.contains("into the map copy"), "{summary}");
+}
+
+#[test]
+fn an_empty_result_from_a_misspelt_map_names_the_maps_with_keys() {
+    let one = OneServer::start();
+    one.run("put ann apples --map carts").text();
+    for line in [
+        "get bob",
+        "scan b",
+        "count b",
+        "export b",
+        "del bob",
+        "del --prefix b",
+        "cas bob 1 --present",
+        "extend bob --ttl-ms 9",
+    ] {
+        let (misspelt, right) =
+            (one.run(&format!("{line} --map cart")), one.run(&format!("{line} --map carts")));
+        assert!(
+            misspelt.err.contains("the map cart has no keys; there are keys in carts"),
+            "{line}: {misspelt:?}"
+        );
+        assert!(!right.err.contains("has no keys"), "{line}: {right:?}");
+        assert_eq!(misspelt.code, right.code, "{line}");
+    }
+    assert!(one.run("map drop cart").err.contains("there are keys in carts"));
+    assert!(one.run("count").err.contains("the default map has no keys; there are keys in carts"));
 }

@@ -156,7 +156,7 @@ fn insecure_servers_warn_and_answer_insecure_clients() {
 fn a_server_warns_of_open_access_and_readable_keys() {
     let mut one = OneServer::start();
     let log = one.cluster.log_text(SERVER);
-    assert!(log.contains("every client certificate can read and write the whole map"), "{log}");
+    assert!(log.contains("every client certificate can read and write all maps"), "{log}");
     assert!(!log.contains("chmod"), "{log}");
 
     one.cluster.kill(SERVER).unwrap();

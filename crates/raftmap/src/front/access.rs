@@ -1,7 +1,7 @@
 //! Authenticates callers and decides which calls they may make.
 //!
 //! A connection is authenticated by its certificate; a request can carry a token instead. Either one determines the
-//! rights ([`crate::users`]). Without a users file, a certificate of the cluster gives access to the whole map.
+//! rights ([`crate::users`]). Without a users file, a certificate of the cluster gives access to all maps.
 
 use std::fmt;
 use std::net::SocketAddr;

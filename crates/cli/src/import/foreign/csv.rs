@@ -191,6 +191,10 @@ fn header(number: u64, line: &[u8]) -> Result<(u8, Vec<String>), ForeignError> {
     if let Some(other) = columns.iter().find(|name| !name.is_empty() && !COLUMNS.contains(&name.as_str())) {
         return Err(ForeignError::Header(number, format!("it has {other:?}")));
     }
+    let is_repeated = |(index, name): &(usize, &String)| !name.is_empty() && columns[..*index].contains(name);
+    if let Some((_, name)) = columns.iter().enumerate().find(is_repeated) {
+        return Err(ForeignError::Header(number, format!("it has {name:?} twice")));
+    }
     let has = |what: &str| columns.iter().any(|name| name.starts_with(what));
     if has("key") && has("value") {
         return Ok((separator, columns));

@@ -9,20 +9,32 @@ use super::error::{ForeignError, NOT_UTF8};
 use super::output::NumberedLines;
 use crate::text::read_line;
 
+/// What separates the words of a shell.
+const BLANKS: [char; 2] = [' ', '\t'];
+
 /// Whether a line assigns a value to a name.
 pub(in crate::import) fn is_assignment(line: &[u8]) -> bool {
     std::str::from_utf8(line).is_ok_and(|line| assignment(line).is_some())
 }
 
+/// A value without quotes, up to its comment. As in a shell, a `#` starts one only after a blank.
+fn without_comment(text: &str) -> &str {
+    let comment = text.match_indices('#').find(|(at, _)| text[..*at].ends_with(BLANKS));
+    text[..comment.map_or(text.len(), |(at, _)| at)].trim()
+}
+
 /// The name and the text after the equals sign.
 fn assignment(line: &str) -> Option<(&str, &str)> {
     let line = line.trim_start();
-    let line = line.strip_prefix("export ").unwrap_or(line);
+    let line = line
+        .strip_prefix("export")
+        .filter(|rest| rest.starts_with(BLANKS) && !rest.trim_start().starts_with('='))
+        .unwrap_or(line);
     let (name, value) = line.split_once('=')?;
     let name = name.trim();
     let is_name = |letter: char| letter.is_alphanumeric() || matches!(letter, '_' | '.' | '-');
     let is_valid = !name.starts_with(|letter: char| letter.is_ascii_digit() || letter == '-');
-    (!name.is_empty() && is_valid && name.chars().all(is_name)).then_some((name, value.trim()))
+    (!name.is_empty() && is_valid && name.chars().all(is_name)).then_some((name, value))
 }
 
 pub(super) fn convert(
@@ -37,20 +49,23 @@ pub(super) fn convert(
         Ok(Some((number, line.map_err(|_| ForeignError::Line(number, NOT_UTF8.to_owned()))?)))
     };
     while let Some((number, line)) = next()? {
+        let invalid = |reason: &str| ForeignError::Line(number, reason.to_owned());
+        // It would end a comment or a value for some programs, and not for others.
+        if line.trim().contains('\r') {
+            return Err(invalid(
+                "a carriage return inside the line: save the file with one kind of line end",
+            ));
+        }
         if line.trim().is_empty() || line.trim_start().starts_with('#') {
             continue;
         }
-        let invalid = |reason: &str| ForeignError::Line(number, reason.to_owned());
         let (name, value) =
             assignment(&line).ok_or_else(|| invalid("not an assignment such as NAME=value"))?;
-        let quote = value.chars().next().filter(|letter| matches!(letter, '"' | '\'' | '`'));
+        let quote = value.trim_start().chars().next().filter(|letter| matches!(letter, '"' | '\'' | '`'));
         let value = match quote {
-            None => {
-                let value = value.split_once(" #").map_or(value, |(value, _comment)| value.trim_end());
-                unescaped(value, false)
-            }
+            None => unescaped(without_comment(value), false),
             Some(quote) => {
-                let mut quoted = value[1..].to_owned();
+                let mut quoted = value.trim_start()[1..].to_owned();
                 let end = loop {
                     if let Some(end) = closing(&quoted, quote) {
                         break end;

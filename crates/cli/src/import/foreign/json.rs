@@ -60,7 +60,7 @@ pub(super) fn of_etcd(
     of_array(input, output, |mut entry| {
         if entry.get("lease").is_some_and(|lease| lease != 0) && !std::mem::replace(&mut is_noted, true) {
             note!(
-                "raftmap: some keys have a lease in etcd, whose end is not in its output: here they do not expire"
+                "raftmap: some keys have a lease in etcd, whose end is not in its output: here they do not expire; --from-etcd keeps leases"
             );
         }
         let mut take = |name| entry.remove(name).unwrap_or_else(|| "".into());
@@ -73,9 +73,20 @@ pub(super) fn of_consul(
     input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
+    let (mut has_session, mut has_flags) = (false, false);
     of_array(input, output, |entry| {
         let mut entry: Map<_, _> =
             entry.into_iter().map(|(name, value)| (name.to_lowercase(), value)).collect();
+        if entry.get("session").is_some_and(|id| id.as_str().is_some_and(|id| !id.is_empty()))
+            && !std::mem::replace(&mut has_session, true)
+        {
+            note!(
+                "raftmap: some keys are held by a session in Consul: here they are ordinary keys, and do not expire"
+            );
+        }
+        if entry.get("flags").is_some_and(|flags| flags != 0) && !std::mem::replace(&mut has_flags, true) {
+            note!("raftmap: some keys have flags in Consul, which are not imported");
+        }
         let key = entry.remove("key").ok_or("an entry has no key")?;
         let value = entry.remove("value").filter(|value| !value.is_null()).unwrap_or_else(|| "".into());
         Ok(json!({ "key": key, "value_base64": value }))
@@ -147,6 +158,11 @@ where
         while let Some(name) = fields.next_key::<String>()? {
             match rest.take_if(|_| name == "kvs") {
                 Some(entries) => fields.next_value_seed(entries)?,
+                None if name == "more" => {
+                    if fields.next_value::<Value>()? == true {
+                        note!("raftmap: etcd has more keys than this output: get them without --limit");
+                    }
+                }
                 None => drop(fields.next_value::<IgnoredAny>()?),
             }
         }

@@ -72,6 +72,9 @@ fn of_etcd_lines(
     mut input: impl BufRead,
     output: &mut NumberedLines<impl Write>,
 ) -> Result<(), ForeignError> {
+    note!(
+        "raftmap: this output of etcd has no leases: keys that have one do not expire here; --from-etcd keeps leases"
+    );
     let mut number = 1;
     while let Some(key) = read_line(&mut input)? {
         let Some(value) = read_line(&mut input)? else {

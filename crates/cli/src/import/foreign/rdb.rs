@@ -2,17 +2,21 @@
 
 use std::cell::{Cell, RefCell};
 use std::io::{BufRead, Read, Write};
+use std::ops::RangeInclusive;
 
 use crc::{CRC_64_REDIS, Crc, Table};
 use rdb::{Filter, RdbDecoder, RdbValue, Type};
 
 use super::error::ForeignError;
 use super::output::NumberedLines;
-use crate::import::left_out::LeftOut;
+use crate::import::left_out::{FIELDS_DO_NOT_EXPIRE, FirstDatabase, LeftOut};
 use crate::import::redis_value::RedisValue;
 
 const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 const CHECKSUM_BYTES: usize = 8;
+
+/// The encodings of hashes whose fields have expiry times.
+const EXPIRING_FIELDS: RangeInclusive<u8> = 22..=25;
 
 /// Whether a file is a dump of Redis.
 pub(in crate::import) fn is_dump(head: &[u8]) -> bool {
@@ -54,7 +58,8 @@ pub(in crate::import) fn check(mut file: impl BufRead) -> Result<(), ForeignErro
 /// keys is imported.
 struct Selection<'a> {
     database: Cell<u32>,
-    first_database: Cell<Option<u32>>,
+    first_database: RefCell<FirstDatabase>,
+    has_expiring_fields: Cell<bool>,
     encoding: Cell<u8>,
     left_out: RefCell<&'a mut LeftOut>,
 }
@@ -71,13 +76,12 @@ impl Filter for &Selection<'_> {
     }
 
     fn matches_key(&self, key: &[u8]) -> bool {
-        let database = self.database.get();
-        let first = self.first_database.get().unwrap_or(database);
-        self.first_database.set(Some(first));
         let mut left_out = self.left_out.borrow_mut();
-        if database != first {
-            left_out.add(&format!("of database {database}"), key);
+        if !self.first_database.borrow_mut().accepts(self.database.get(), key, &mut left_out) {
             return false;
+        }
+        if EXPIRING_FIELDS.contains(&self.encoding.get()) && !self.has_expiring_fields.replace(true) {
+            note!("raftmap: {FIELDS_DO_NOT_EXPIRE}");
         }
         let kind = match Type::from_encoding(self.encoding.get()) {
             Ok(Type::String) => "string",
@@ -102,7 +106,8 @@ pub(super) fn convert(
     let unreadable = |error| ForeignError::Unusable(format!("cannot read the dump of Redis: {error}"));
     let selection = Selection {
         database: Cell::default(),
-        first_database: Cell::default(),
+        first_database: RefCell::default(),
+        has_expiring_fields: Cell::default(),
         encoding: Cell::default(),
         left_out: RefCell::new(left_out),
     };

@@ -7,7 +7,7 @@ use serde_json::Value;
 
 use super::error::ForeignError;
 use super::output::{NumberedLines, entry};
-use crate::import::left_out::LeftOut;
+use crate::import::left_out::{FirstDatabase, LeftOut};
 use crate::import::redis_value::RedisValue;
 use crate::text::read_line;
 
@@ -23,7 +23,8 @@ pub(super) fn convert_csv(
         if line.starts_with(b"ERROR,") {
             return Err(invalid("an error of Redis"));
         }
-        let fields = redis_fields(&line).ok_or_else(|| invalid("not a line of `redis-cli --csv`"))?;
+        let fields = redis_fields(&line)
+            .ok_or_else(|| invalid("not a line of `redis-cli --csv`, or a value is NULL"))?;
         if fields.len() % 2 != 0 {
             return Err(invalid("it must have a value after each key, as HGETALL returns"));
         }
@@ -68,6 +69,10 @@ pub(super) fn redis_fields(line: &[u8]) -> Option<Vec<Vec<u8>>> {
             }
         } else {
             let end = rest.iter().position(|byte| *byte == b',').unwrap_or(rest.len());
+            // A missing value, which is not the text NULL.
+            if &rest[..end] == b"NULL" {
+                return None;
+            }
             field.extend_from_slice(&rest[..end]);
             rest = &rest[end..];
         }
@@ -82,6 +87,8 @@ pub(super) fn redis_fields(line: &[u8]) -> Option<Vec<Vec<u8>>> {
 /// A key in the output of redis-dump.
 #[derive(Deserialize)]
 struct Dumped {
+    #[serde(default)]
+    db: u32,
     key: String,
     /// The time to live in seconds; negative if the key does not expire.
     ttl: i64,
@@ -97,7 +104,7 @@ pub(super) fn convert_dump(
     written_at_ms: u64,
     left_out: &mut LeftOut,
 ) -> Result<(), ForeignError> {
-    let mut number = 0;
+    let (mut number, mut first_database) = (0, FirstDatabase::default());
     while let Some(line) = read_line(&mut input)? {
         number += 1;
         if line.trim_ascii().is_empty() {
@@ -107,7 +114,7 @@ pub(super) fn convert_dump(
         let dumped: Dumped = serde_json::from_slice(&line)
             .map_err(|error| invalid(format!("not a line of redis-dump: {error}")))?;
         let key = dumped.key.as_bytes();
-        if !left_out.accepts(key, &dumped.kind) {
+        if !first_database.accepts(dumped.db, key, left_out) || !left_out.accepts(key, &dumped.kind) {
             continue;
         }
         let not_a_value = || invalid(format!("{} is not the value of a {}", dumped.value, dumped.kind));

@@ -183,6 +183,9 @@ fn env_files_are_parsed_like_in_shells_and_dotenv_libraries() {
         (9, "EMPTY", ""),
     ];
     assert_eq!(read(InputFormat::Env, text), entries(&expected));
+    let text = "A= # none\nB=a#b\t#c\nC= \"x  \nz\"\nexport =1\n";
+    let expected = [(1, "A", ""), (2, "B", "a#b"), (3, "C", "x  \nz"), (5, "export", "1")];
+    assert_eq!(read(InputFormat::Env, text), entries(&expected));
     for (text, reason) in [
         ("A=1\nB\n", "line 2: not an assignment"),
         ("A=\"1\n2\n", "line 1: a quote is not closed"),
