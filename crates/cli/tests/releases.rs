@@ -4,10 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::time::{Duration, Instant};
 
 use protox::prost_reflect::{DescriptorPool, FieldDescriptor, MessageDescriptor};
+use raftmap::local_cluster::free_loopback_addresses;
 use raftmap::observe::metrics::METRICS;
 use tempfile::TempDir;
 
@@ -15,7 +18,7 @@ use tempfile::TempDir;
 #[derive(Clone, Copy, Debug)]
 struct Release(&'static str);
 
-const RELEASES: [Release; 2] = [Release("511b0f4"), Release("71410b1")];
+const RELEASES: [Release; 3] = [Release("511b0f4"), Release("71410b1"), Release("cc7ec4e6")];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -162,6 +165,8 @@ fn renumbered_fields(then: &MessageDescriptor, now: &MessageDescriptor) -> Vec<S
 struct Sample {
     folder: TempDir,
     servers: Vec<Child>,
+    /// The Redis port and the etcd port of the last server.
+    ports: Vec<SocketAddr>,
 }
 
 impl Drop for Sample {
@@ -177,7 +182,7 @@ impl Sample {
     fn unpack(release: Release) -> Self {
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
         run(Command::new("tar").arg("-xJf").arg(release.path("data.tar.xz")).arg("-C").arg(folder.path()));
-        Self { folder, servers: Vec::new() }
+        Self { folder, servers: Vec::new(), ports: Vec::new() }
     }
 
     fn path(&self) -> &Path {
@@ -186,41 +191,64 @@ impl Sample {
 
     fn serve(&mut self, arguments: &[&str]) {
         let log = fs::File::create(self.path().join(format!("log-{}", self.servers.len()))).unwrap();
-        let server =
-            raftmap(self.path()).arg("serve").args(arguments).stdin(Stdio::null()).stderr(log).spawn();
-        self.servers.push(server.unwrap());
+        self.ports = free_loopback_addresses(2).unwrap();
+        let mut serve = raftmap(self.path());
+        serve.arg("serve").args(arguments).args(["--etcd-history-minutes", "0"]);
+        serve.args([
+            "--redis-listen",
+            &self.ports[0].to_string(),
+            "--etcd-listen",
+            &self.ports[1].to_string(),
+        ]);
+        self.servers.push(serve.stdin(Stdio::null()).stderr(log).spawn().unwrap());
     }
 
-    /// The data of the servers at `endpoints`, as exported lines.
-    fn export(&self, endpoints: &str, certs: &str) -> BTreeSet<String> {
-        let out = self.path().join("now.jsonl");
-        let _first_time = fs::remove_file(&out);
-        run(raftmap(self.path())
-            .args([
-                "export",
-                "--endpoints",
-                endpoints,
-                "--certs",
-                certs,
-                "--as",
-                "app",
-                "--timeout-ms",
-                "60000",
-            ])
-            .arg("--out")
-            .arg(&out));
-        fs::read_to_string(out).unwrap().lines().map(str::to_owned).collect()
-    }
-
-    /// Checks that the servers have the data of the release's export.
+    /// Checks that the servers at `endpoints` have the maps that the release exported.
     fn check(&self, endpoints: &str, certs: &str) {
-        let text = fs::read_to_string(self.path().join("export.jsonl")).unwrap();
-        let then: BTreeSet<String> = text.lines().map(str::to_owned).collect();
-        let now = self.export(endpoints, certs);
-        assert_eq!(now.len(), then.len());
-        assert!(now == then, "the map differs: {:?}", now.symmetric_difference(&then).next());
+        for (map, file) in [("", "export.jsonl"), ("carts", "carts.jsonl")] {
+            if !map.is_empty() && !self.has_other_maps() {
+                continue;
+            }
+            let then = fs::read_to_string(self.path().join(file)).unwrap();
+            let mut export = raftmap(self.path());
+            export.args(["export", "--map", map, "--endpoints", endpoints, "--certs", certs, "--as", "app"]);
+            let now = run(export.args(["--timeout-ms", "60000"]));
+            let (then, now): (BTreeSet<_>, BTreeSet<_>) = (then.lines().collect(), now.lines().collect());
+            assert!(now == then, "{file} differs: {:?}", now.symmetric_difference(&then).next());
+        }
+    }
+
+    fn has_other_maps(&self) -> bool {
+        self.path().join(OTHER_MAPS).exists()
+    }
+
+    /// Checks what Redis and etcd clients have stored, with these options of `other_maps.py`.
+    fn check_other_maps(&self, options: &[&str]) {
+        if !self.has_other_maps() {
+            return;
+        }
+        if ["python3", "redis-cli"].iter().any(|tool| Command::new(tool).arg("--version").output().is_err()) {
+            return println!("SKIPPED: the data of Redis and etcd clients needs python3 and redis-cli");
+        }
+        let [redis, etcd] = [0, 1].map(|nth| self.ports[nth].port().to_string());
+        let is_ready =
+            || Command::new("redis-cli").args(["-p", &redis, "PING"]).output().unwrap().stdout == b"PONG\n";
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while !is_ready() {
+            assert!(Instant::now() < deadline, "the last server is not ready");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/releases/other_maps.py");
+        run(Command::new("python3")
+            .arg(script)
+            .arg(self.path().join(OTHER_MAPS))
+            .args([redis, etcd])
+            .args(options));
     }
 }
+
+/// What a sample has besides the default map; missing for releases that had no other maps.
+const OTHER_MAPS: &str = "other-maps.json";
 
 /// The client addresses in the data directories of the sample.
 const ENDPOINTS: &str = "127.0.0.1:41700,127.0.0.1:43700,127.0.0.1:44700";
@@ -236,6 +264,7 @@ fn data_directories_of_releases_open_and_their_programs_work() {
             sample.serve(&["--data", &format!("data-{id}"), "--certs", "certs"]);
         }
         sample.check(ENDPOINTS, "certs");
+        sample.check_other_maps(&[]);
         let printed =
             run(Command::new(release.program("client")).arg(ENDPOINTS).arg(sample.path().join("certs")));
         assert!(!printed.is_empty(), "{release:?}: the program did not finish");
@@ -246,7 +275,7 @@ fn data_directories_of_releases_open_and_their_programs_work() {
 fn a_backup_is_restored_completely() {
     for release in RELEASES {
         let mut sample = Sample::unpack(release);
-        let [peer, client] = raftmap::local_cluster::free_loopback_addresses(2).unwrap().try_into().unwrap();
+        let [peer, client] = free_loopback_addresses(2).unwrap().try_into().unwrap();
         run(raftmap(sample.path()).args([
             "certs",
             "--cluster",
@@ -264,12 +293,15 @@ fn a_backup_is_restored_completely() {
             .arg(format!("1={peer},{client}")));
         sample.serve(&["--data", "restored", "--certs", "again"]);
         sample.check(&client.to_string(), "again");
+        sample.check_other_maps(&["--restored"]);
     }
 }
 
 #[test]
 fn programs_that_embed_nodes_run() {
-    for (release, read) in RELEASES.into_iter().zip(["reads Some(\"paid\")", "reads \"paid\""]) {
+    for (release, read) in
+        RELEASES.into_iter().zip(["reads Some(\"paid\")", "reads \"paid\"", "reads \"paid\""])
+    {
         let printed = run(&mut Command::new(release.program("embedded")));
         assert_eq!(printed.matches(read).count(), 3, "{release:?}: {printed}");
     }

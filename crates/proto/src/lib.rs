@@ -1,6 +1,6 @@
 //! The messages and services of raftmap, generated at build time from the files in `proto/`, which document them.
 //!
-//! [`v1`] is the API for clients and operators (`map.proto`, `cluster.proto`). [`peer`] is the protocol between servers
+//! [`v1`] is the API for clients and operators (`map.proto`, `cluster.proto`). `peer` is the protocol between servers
 //! (`peer.proto`). [`health`] and [`reflection`] are the standard gRPC services. `bytes` fields are [`bytes::Bytes`],
 //! so decoding from a `Bytes` does not copy them. The generated service traits and clients use [`connectrpc`], which
 //! serves gRPC and Connect, protobuf and JSON, from one implementation. The clients need the feature `client`.
@@ -14,5 +14,6 @@ mod generated {
 
 pub use generated::grpc::health::v1 as health;
 pub use generated::grpc::reflection::v1 as reflection;
+#[doc(hidden)]
 pub use generated::raftmap::peer::v1 as peer;
 pub use generated::raftmap::v1;

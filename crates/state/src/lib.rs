@@ -57,6 +57,7 @@ mod space;
 mod time_offset;
 mod trace;
 pub mod validate;
+#[doc(hidden)]
 pub mod versioned;
 mod watch;
 mod whole_hash;
@@ -65,30 +66,37 @@ pub use answer::{
     Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Refusal, ScanAnswer,
     SessionOpened, TxnAnswer,
 };
+#[doc(hidden)]
 pub use applied_state::AppliedState;
 pub use code::Code;
-pub use command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
+#[doc(hidden)]
+pub use command::{Body, Command, NewSession, SessionLimits, Write};
+pub use command::{Member, MemberAddress};
 pub use digest::{ContentDigest, Digest};
 #[expect(deprecated, reason = "programs use these names")]
 pub use earlier_names::{FailureCode, Introduction, LEVEL_OF_DRAWN_SESSIONS};
+#[doc(hidden)]
 pub use element_view::{ElementView, Elements, ElementsId};
+#[doc(hidden)]
 pub use engine::{
-    Damage, DiskEngine, DiskIngest, DiskOptions, DiskSnapshot, Engine, EngineError, FileCheck,
-    FreshDiskEngine, Ingest, MemoryEngine, MemoryIngest, MemorySnapshot, Row, RowChange, Snapshot, shadow,
+    Damage, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest, MemoryEngine,
+    MemoryIngest, MemorySnapshot, Row, RowChange, Snapshot, shadow,
 };
+pub use engine::{DiskOptions, EngineError};
 pub use error::StateError;
 pub use expiry_time::ExpiryTime;
-pub use format::{
-    DecodeError, DecodedCommand, ELEMENT_NAME_BYTES_MAX, ElementChanges, RequestBytes, decode_result,
-    encode_result,
-};
+pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX, ElementChanges};
+#[doc(hidden)]
+pub use format::{DecodedCommand, RequestBytes, decode_result, encode_result};
 pub use key_range::KeyRange;
 pub use level::{
     LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
     LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
 };
+#[doc(hidden)]
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
+#[doc(hidden)]
 pub use reader::{MapView, ReadError, Reader};
 pub use record::Record;
 pub use request::{
@@ -97,12 +105,17 @@ pub use request::{
     WriteRequest,
 };
 pub use scan::ScanCursor;
+#[doc(hidden)]
 pub use snapshot::{
     CHUNK_BYTES_MAX, CHUNK_HEAD_BYTES, Discarded, OfNewCluster, SnapshotChunks, SnapshotError,
     SnapshotHeader, SnapshotInstall, SnapshotReader, chunk_bytes,
 };
+#[doc(hidden)]
 pub use space::DiskSpace;
+#[doc(hidden)]
 pub use time_offset::TimeOffset;
 pub use trace::TraceContext;
-pub use watch::{Awaited, ChangeCause, ChangedKeys, MapChange, Moment, WatchPage, Watcher};
+#[doc(hidden)]
+pub use watch::{Awaited, ChangedKeys, Watcher};
+pub use watch::{ChangeCause, MapChange, Moment, WatchPage};
 pub use whole_hash::WHOLE_HASH_BYTES_MAX;

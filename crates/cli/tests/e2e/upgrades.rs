@@ -7,7 +7,7 @@ use std::process::Command;
 
 use raftmap_client::MemberStatus;
 use raftmap_raft::NodeId;
-use raftmap_state::LEVEL;
+use raftmap_state::{LEVEL, LEVEL_OF_ELEMENTS};
 
 use crate::redis::{ARGUMENTS, Redis};
 use crate::redis_databases::{ask, connect};
@@ -155,6 +155,9 @@ async fn an_import_from_redis_copies_what_released_servers_can_store() {
     let old = PathBuf::from(env::var_os(OLD_BINARY).expect(".ci/upgrade sets RAFTMAP_OLD_BINARY"));
     let mut target = World::create(|plan| plan.program = old).await;
     target.start_all().await.unwrap();
+    let has_level = |status: &MemberStatus| status.feature_level_understood > 0;
+    let level =
+        target.status_when(target.ids()[0], "with its level", has_level).await.feature_level_understood;
     let run = |world: &World, arguments: &[&str]| {
         let mut command = Command::new(NEW_BINARY);
         command.env("RAFTMAP_ENDPOINTS", world.endpoints().join(",")).env("RAFTMAP_CERTS", world.certs_dir());
@@ -162,8 +165,15 @@ async fn an_import_from_redis_copies_what_released_servers_can_store() {
         (output.status.code(), output.stdout, String::from_utf8(output.stderr).unwrap())
     };
     let (code, out, err) = run(&target, &["import", "--json", "--from-redis", &address]);
-    assert_eq!((code, err.matches("upgrade all servers").count()), (Some(0), 4), "{err}");
+    let left_out = if level < u32::from(LEVEL_OF_ELEMENTS) { 4 } else { 0 };
+    assert_eq!((code, err.matches("upgrade all servers").count()), (Some(0), left_out), "{err}");
     let counts: serde_json::Value = serde_json::from_slice(&out).unwrap();
+    if left_out == 0 {
+        return assert_eq!(
+            ["keys", "written", "left_out"].map(|name| counts[name].as_u64()),
+            [6, 6, 0].map(Some)
+        );
+    }
     assert_eq!(
         ["lines", "keys", "written", "left_out"].map(|name| counts[name].as_u64()),
         [2, 2, 2, 4].map(Some)

@@ -1,5 +1,6 @@
 //! Authentication and authorization: certificates, users, and the files that define them.
 
+#[doc(hidden)]
 pub mod renewed;
 pub mod tls;
 pub mod users;

@@ -24,6 +24,7 @@ pub use self::header::{BackupHeader, Origin, is_backup};
 pub use self::parts::BackupParts;
 pub use self::reader::{BackupReader, BackupSummary, read_file};
 pub use self::restore::{RestoreError, RestorePlan, restore, restore_in};
+#[doc(hidden)]
 pub use crate::out_file::{OutFile, OutFileError};
 
 /// Size of the chunks in a file, the same as between servers. A chunk with a single large row may exceed it.

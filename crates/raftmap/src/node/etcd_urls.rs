@@ -30,6 +30,7 @@ impl EtcdListen {
 
 impl Node {
     /// The URLs of the etcd ports of this server and those connected to it, if clients on other machines can use them.
+    #[doc(hidden)]
     pub fn etcd_urls(&self) -> Vec<(NodeId, String)> {
         let own = (self.shared.identity.node(), self.shared.etcd_url.clone());
         let peers = self.shared.peers.status().into_iter();

@@ -42,8 +42,11 @@ use self::watches::Watches;
 pub use self::check::SettingsError;
 pub use self::config::{NodeConfig, StartFailure};
 pub use self::etcd_urls::EtcdListen;
+#[doc(hidden)]
 pub use self::redis_servers::RedisServer;
+#[doc(hidden)]
 pub use self::state_view::StateView;
+#[doc(hidden)]
 pub use self::versioned::{VersionedView, VersionedWatch};
 pub use crate::VERSION;
 pub use crate::access::tls::identity::cluster_id;

@@ -16,6 +16,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the deadline passes, or the node stops.
+    #[doc(hidden)]
     pub async fn read_rows<T: Send + 'static>(
         &self,
         keys: usize,

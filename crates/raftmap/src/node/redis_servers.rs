@@ -29,6 +29,7 @@ impl Node {
 
     /// This server and those connected to it, if they have a Redis port that clients on other machines can use, sorted
     /// by ID. Empty if this server has none.
+    #[doc(hidden)]
     pub fn redis_servers(&self) -> Vec<RedisServer> {
         let own = self.shared.identity.node();
         let Some(own) = redis_server(own, &self.shared.redis_address) else { return Vec::new() };

@@ -38,6 +38,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails as a get does.
+    #[doc(hidden)]
     pub async fn open_state(&self, options: ReadOptions, call: Call) -> Result<StateView, Failure> {
         self.await_readable(options, call).await?;
         let state = self.shared.state.get();

@@ -8,4 +8,5 @@ mod stderr;
 pub mod traces;
 
 pub use self::metrics::memory_bytes;
+#[doc(hidden)]
 pub use self::stderr::write_last_line;

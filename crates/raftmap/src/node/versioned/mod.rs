@@ -56,6 +56,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails as a get does.
+    #[doc(hidden)]
     pub async fn open_versioned(&self, options: ReadOptions, call: Call) -> Result<VersionedView, Failure> {
         self.shared.meters.count_read();
         // A server that is ready needs nothing from its replica for a stale read.
@@ -73,6 +74,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the engine has failed. The node then stops.
+    #[doc(hidden)]
     pub fn versioned_revision(&self) -> Result<i64, Failure> {
         Ok(self.versioned_view()?.revision())
     }

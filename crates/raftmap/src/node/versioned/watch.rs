@@ -29,6 +29,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the keys are invalid, or the engine has failed.
+    #[doc(hidden)]
     pub fn watch_versioned(&self, watcher: Watcher) -> Result<VersionedWatch, Failure> {
         self.shared.limits.check_keys(&watcher.keys)?;
         let (interest, needs_task) =
@@ -44,6 +45,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if this server's state cannot be read.
+    #[doc(hidden)]
     pub async fn latest_watched_revision(&self) -> Result<i64, Failure> {
         let current = self.versioned_revision()?;
         loop {

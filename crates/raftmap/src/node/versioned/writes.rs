@@ -17,6 +17,7 @@ impl Node {
     ///
     /// # Errors
     /// Fails if the request exceeds a limit, or as a put does.
+    #[doc(hidden)]
     pub async fn write_versioned(&self, request: Request, call: Call) -> Result<versioned::Answer, Failure> {
         self.shared.limits.check_versioned(&request)?;
         let write = versioned::Write { request, history_seconds: self.shared.versioned.history_seconds };
