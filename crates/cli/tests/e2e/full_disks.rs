@@ -110,7 +110,8 @@ async fn put(client: &Client, prefix: &str, first: usize, value_bytes: usize) ->
 /// Incompressible data.
 fn random(bytes: usize) -> Vec<u8> {
     let mut value = vec![0; bytes];
-    fastrand::Rng::new().fill(&mut value);
+    // The kernel is many times faster at this than unoptimized code.
+    getrandom::fill(&mut value).unwrap();
     value
 }
 

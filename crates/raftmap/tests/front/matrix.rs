@@ -4,6 +4,7 @@
 use bytes::Bytes;
 use connectrpc::{ConnectError, Protocol};
 use data_encoding::HEXLOWER;
+use futures::{StreamExt, stream};
 use raftmap::tls::config::ClientAuth;
 use raftmap::users::Token;
 use raftmap_proto::health::HealthCheckRequest;
@@ -394,9 +395,13 @@ async fn each_caller_may_do_what_its_roles_allow_and_nothing_else() {
         let shown = tokens.iter().find(|shown| shown.name() == token);
         let clients = connect(&server, certificate, shown).await;
         let roles = roles_of(certificate, token);
-        for (name, call, needs) in calls() {
+        // Concurrent calls share syncs and system calls. No refusal depends on their order.
+        let asked = calls()
+            .into_iter()
+            .map(async |(name, call, needs)| (name, needs, soon(ask(&clients, call)).await));
+        let mut responses = stream::iter(asked).buffer_unordered(16);
+        while let Some((name, needs, response)) = responses.next().await {
             let expected = refusal(roles, needs);
-            let response = soon(ask(&clients, call)).await;
             let failed = response.as_ref().err().map(|Failed(code)| *code);
             let refused = failed.filter(|code| matches!(code, Code::DENIED | Code::UNAUTHENTICATED));
             let may_read = |key: &Bytes| roles.is_ok_and(|roles| allow_read(roles, key));

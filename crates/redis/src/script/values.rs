@@ -110,3 +110,21 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
         _ => reply,
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn tables_and_numbers_count_towards_the_limit_of_a_reply() {
+        let lua = Lua::new();
+        for leaf in ["{}", "1"] {
+            let tree: Value = lua
+                .load(format!("local t = {leaf} for i = 1, 12 do t = {{t, t}} end return t"))
+                .eval()
+                .unwrap();
+            assert!(to_reply(&tree, 0, &mut 0).is_ok());
+            assert!(to_reply(&tree, 0, &mut (REPLY_BYTES_MAX - 4096)).is_err(), "{leaf}");
+        }
+    }
+}

@@ -416,6 +416,9 @@ fn the_histories_reach_every_kind_of_result() {
     let mut runner = TestRunner::deterministic();
     let mut seen = std::collections::BTreeMap::<&str, usize>::new();
     for _ in 0..900 {
+        if ALL_KINDS.iter().all(|kind| seen.get(kind).is_some_and(|times| *times >= 5)) {
+            break;
+        }
         let mut builder = LogBuilder::default();
         for phase in history(8).new_tree(&mut runner).unwrap().current() {
             for step in &phase.steps {

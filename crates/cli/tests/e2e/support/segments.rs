@@ -1,4 +1,4 @@
-//! Reads and changes the blocks of a server's log, in the format of `docs/format.md`.
+//! Reads and changes the blocks of a server's log, in the format of `log/src/block.rs`.
 
 use std::fs::{self, File, OpenOptions};
 use std::os::unix::fs::FileExt;

@@ -26,7 +26,7 @@ pub(crate) const POLL: Duration = Duration::from_millis(20);
 const PRINTED_LINES: usize = 40;
 
 /// The maximum number of concurrent clusters. More of them would be too slow.
-static TURNS: Semaphore = Semaphore::const_new(2);
+static TURNS: Semaphore = Semaphore::const_new(3);
 
 /// The result of `future`, which must complete within [`TEST_TIMEOUT`].
 pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
