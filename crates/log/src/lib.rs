@@ -2,7 +2,7 @@
 //!
 //! A node may acknowledge only what survives a power failure, and must not lose anything that it acknowledged. This
 //! crate ensures that on top of a [`Disk`], and reports clearly when the disk lost or corrupted data. `docs/format.md`
-//! shows all formats in detail.
+//! describes the files, and the module of each structure shows its bytes.
 //!
 //! - [`Log::init`] creates a data directory, [`Log::open`] recovers it: see [`Recovered`] and [`Repair`].
 //! - [`Log::write`] makes several [`raftmap_raft::Write`]s durable with one write and one sync.
