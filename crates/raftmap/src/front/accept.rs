@@ -155,7 +155,7 @@ impl Acceptor {
         Ok((Either::Right(stream), Verdict::Serve(admitted), counted))
     }
 
-    /// Counts a connection as one that is served, or else as one that is told the limit it exceeds.
+    /// Counts a connection as served, or else as rejected, with the limit that it exceeds.
     fn count(&self, address: SocketAddr) -> io::Result<(Counted, Option<LimitReached>)> {
         match self.connections.take(address.ip()) {
             Ok(permit) => {
