@@ -286,6 +286,12 @@ impl Raft {
         self.core.commit()
     }
 
+    /// The last index on this node's disk.
+    #[doc(hidden)]
+    pub fn durable(&self) -> LogIndex {
+        self.core.durable()
+    }
+
     /// The last compacted entry, which only the state machine holds; all zero if nothing was compacted.
     pub fn base(&self) -> LogPosition {
         self.core.log.base()

@@ -22,9 +22,9 @@ pub struct ReplicaConfig {
     pub requests_max: usize,
     /// The maximum size of keys and values of queued writes. Beyond it, writes fail as overloaded.
     pub queued_bytes_max: usize,
-    /// The maximum number of uncommitted batches. Further commands wait for the next batch, so batches grow with the
-    /// load. With two large batches, one is on the network while the followers sync the other. One, or more than two,
-    /// were slower in `raftmap bench`.
+    /// The maximum number of uncommitted batches, without those that only wait for a distant server. Further commands
+    /// wait for the next batch, so batches grow with the load. With two large batches, one is on the network while the
+    /// followers sync the other. One, or more than two, were slower in `raftmap bench`.
     pub batches_max: usize,
     /// With at least this many concurrent requests, each waits up to 2 ms for others to share a batch. With 64
     /// clients of the Redis protocol, this gave about a quarter more `SET` per second.

@@ -42,7 +42,8 @@
 //! | `formation.rs` | when a new server may vote, and when a new cluster forms |
 //! | `members.rs` | which membership a request to add or remove a server leads to |
 //! | `limits.rs` | which requests are refused for lack of memory or disk space |
-//! | `requests.rs` | what is known about a request when it ends, and when the next batch is proposed |
+//! | `requests.rs` | what is known about a request when it ends |
+//! | `batches.rs` | when the next batch is proposed |
 //! | `gathering.rs` | how long requests wait for others to share a batch |
 //! | `waits.rs` | which waiting transactions are tried next |
 //! | `leader.rs` | how long requests wait for a leader |
@@ -54,6 +55,7 @@
 
 #![allow(missing_docs, reason = "internal crate: most names need no comment")]
 
+mod batches;
 mod clock;
 mod cluster;
 mod compaction;
@@ -74,6 +76,7 @@ mod members;
 mod outbox;
 mod peer;
 mod peers;
+mod recent;
 mod replica;
 mod requests;
 mod retention;

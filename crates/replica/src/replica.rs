@@ -13,6 +13,7 @@ use raftmap_raft::{
 };
 use raftmap_state::{Condition, MapName, Outcome};
 
+use crate::batches::Batches;
 use crate::clock::Clock;
 use crate::cluster::Cluster;
 use crate::compaction::{Compaction, LogSize};
@@ -31,7 +32,7 @@ use crate::limits::Limits;
 use crate::outbox::Outbox;
 use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
 use crate::peers::{Delivery, Peers, RefusalKind};
-use crate::requests::{Batches, Queue, Requests};
+use crate::requests::{Queue, Requests};
 use crate::retention::Retention;
 use crate::status::{ReplicaStatus, Unready};
 use crate::view::StateView;
@@ -110,7 +111,7 @@ impl Replica {
             queue: Queue::default(),
             waits: Waits::default(),
             leader_refused_waits: false,
-            batches: Batches::new(config.batches_max),
+            batches: Batches::new(&config),
             gathering_reads: Gathering::new(config.concurrent_requests_min),
             gathering_writes: Gathering::new(config.concurrent_requests_min),
             compaction: Compaction::new(config.compaction, log_size),
@@ -213,7 +214,7 @@ impl Replica {
     /// requests wait for others to share a batch, or for their conditions.
     pub fn wake_at_ms(&self) -> Option<u64> {
         let (reads, writes) = (self.gathering_reads.until_ms(), self.gathering_writes.until_ms());
-        reads.into_iter().chain(writes).chain(self.waits.next_end_ms()).min()
+        [reads, writes, self.batches.until_ms(), self.waits.next_end_ms()].into_iter().flatten().min()
     }
 
     /// The number of pending requests, without the transactions that wait for their conditions.
@@ -523,7 +524,10 @@ impl Replica {
 
     fn raft_event(&mut self, event: RaftEvent) {
         match &event {
-            RaftEvent::Following { leader, .. } => self.fail_forwards_except_to(*leader),
+            RaftEvent::Following { leader, .. } => {
+                self.fail_forwards_except_to(*leader);
+                self.batches.clear();
+            }
             RaftEvent::Repaired { .. } => {
                 self.check_state_matches_log();
                 if let Some(joined) = self.formation.take_joined() {

@@ -1,6 +1,5 @@
 //! Pending requests. [`Requests`] tracks the stage of each one; a request ends exactly once, when it is removed from
-//! there. The [`Queue`] holds those that wait to be proposed, forwarded or confirmed. [`Batches`] decides whether the
-//! leader may propose another batch.
+//! there. The [`Queue`] holds those that wait to be proposed, forwarded or confirmed.
 //!
 //! A follower forwards writes to the leader over the peer connection and not to the leader's client port. So the
 //! simulator covers the whole path, and the client port need not trust other servers to check the permissions of
@@ -19,8 +18,8 @@ use crate::failure::{Failure, Reason};
 /// The first ID of requests that do not come from clients of this server.
 const FIRST_OWN_ID: u64 = 1 << 63;
 
-/// While a batch is uncommitted, another one is proposed only if it has at least this many commands or bytes. A smaller
-/// one waits for more commands, since a batch costs the servers as much time as about 15 commands.
+/// While the servers work on a batch, another one is proposed only if it has at least this many commands or bytes. A
+/// smaller one waits for more commands, since a batch costs the servers as much time as about 15 commands.
 const OVERLAPPING_COMMANDS_MIN: usize = 64;
 const OVERLAPPING_BYTES_MIN: usize = 256 << 10;
 
@@ -357,7 +356,7 @@ impl Queue {
         self.reads.len()
     }
 
-    /// Whether the queue is large enough for a batch while another one is uncommitted.
+    /// Whether the queue is large enough for a batch while the servers work on another one.
     pub(crate) fn may_overlap(&self) -> bool {
         self.commands.len() >= OVERLAPPING_COMMANDS_MIN || self.command_bytes >= OVERLAPPING_BYTES_MIN
     }
@@ -372,37 +371,6 @@ impl Queue {
         let queue = std::mem::take(self);
         let reads = queue.reads.into_iter().map(|read| read.0);
         queue.commands.into_iter().map(|(ctx, _)| ctx).chain(reads).collect()
-    }
-}
-
-/// The leader's uncommitted batches of proposals. If there are too many, commands wait for the next batch, so that
-/// batches grow with the load.
-#[derive(Debug)]
-pub(crate) struct Batches {
-    max: usize,
-    /// The last index of each batch.
-    last: VecDeque<LogIndex>,
-}
-
-impl Batches {
-    pub(crate) fn new(max: usize) -> Self {
-        Self { max, last: VecDeque::new() }
-    }
-
-    /// Whether the queue may be proposed as another batch. `commit` is the commit index.
-    pub(crate) fn have_room(&mut self, commit: LogIndex, queue: &Queue) -> bool {
-        self.last.retain(|last| *last > commit);
-        self.last.is_empty() || (self.last.len() < self.max && queue.may_overlap())
-    }
-
-    pub(crate) fn proposed(&mut self, last: LogIndex) {
-        self.last.push_back(last);
-    }
-
-    /// Called when this server becomes leader. Batches of an earlier term may have been replaced, and would then
-    /// never be committed.
-    pub(crate) fn clear(&mut self) {
-        self.last.clear();
     }
 }
 

@@ -155,20 +155,22 @@ impl Replica {
         }
     }
 
-    /// Proposes the queued commands as one batch, unless too many batches are uncommitted.
+    /// Proposes the queued commands as one batch, unless they must wait for earlier batches.
     fn propose_batch(&mut self, now: Now) {
+        let (commands, now_ms) = (self.queue.commands(), now.monotonic_ms);
+        self.batches.advance(self.raft.durable(), self.raft.commit(), now_ms);
         // During a leadership transfer, and if this server's state is unusable, commands wait for the next leader.
-        let may_propose = self.batches.have_room(self.raft.commit(), &self.queue)
+        let may_propose = commands > 0
+            && self.batches.have_room(self.queue.may_overlap(), now_ms)
             && !self.is_raising_level()
             && self.raft.transfer_target().is_none()
             && self.health().is_usable();
-        let commands = self.queue.commands();
-        if !may_propose || commands == 0 || !self.knows_log_time(now) {
+        if !may_propose || !self.knows_log_time(now) {
             return self.gathering_writes.end();
         }
-        let in_flight = self.requests.proposed();
-        if !self.queue.may_overlap() && !self.gathering_writes.is_over(commands, in_flight, now.monotonic_ms)
-        {
+        // Clients that wait for the network will not send their next commands soon.
+        let in_flight = self.requests.proposed().saturating_sub(self.batches.commands_in_transit(now_ms));
+        if !self.queue.may_overlap() && !self.gathering_writes.is_over(commands, in_flight, now_ms) {
             return;
         }
         self.gathering_writes.end();
@@ -188,7 +190,8 @@ impl Replica {
         }
         let last = self.raft.last_index();
         if last > before {
-            self.batches.proposed(last);
+            let bytes = queued_bytes - self.queue.command_bytes();
+            self.batches.proposed(last, commands - self.queue.commands(), bytes, now_ms);
         }
     }
 
