@@ -31,7 +31,7 @@ pub struct Config {
     /// Batches commits on followers to save messages and wake-ups. Under load, a follower may leave this many
     /// committed entries unapplied for up to two ticks. It receives the commit index with the next append, or after a
     /// tick without appends, instead of in a message for each commit. Commits without load, and those that a
-    /// linearizable read needs, are sent and applied at once. 0 disables batching.
+    /// linearizable read or a watcher needs, are sent and applied at once. 0 disables batching.
     pub max_follower_lag: u64,
     /// The size of recent entries to keep in memory; older ones are read from disk. Entries that are not yet durable
     /// and applied stay in memory regardless.

@@ -33,6 +33,8 @@ pub(crate) struct Core {
     applied: LogIndex,
     /// Entries up to here are applied without delay. A follower may delay later ones to apply a larger batch.
     apply_now_to: LogIndex,
+    /// See [`crate::Input::Watched`].
+    pub(crate) is_watched: bool,
     /// Whether the state machine is applying entries, or entries are being read from disk for it.
     apply: ApplyStage,
     snapshots: Snapshots,
@@ -105,6 +107,7 @@ impl Core {
             denied_vote: false,
             proposals: VecDeque::new(),
             uncommitted_bytes: 0,
+            is_watched: false,
             outbox: Outbox::default(),
         }
     }
@@ -404,7 +407,8 @@ impl Core {
 
     /// Whether these entries are few enough to wait for more; see [`Config::max_follower_lag`].
     fn may_delay_apply(&self, from: LogIndex, to: LogIndex) -> bool {
-        self.apply_now_to <= self.applied
+        !self.is_watched
+            && self.apply_now_to <= self.applied
             && to.0 - self.applied.0 <= self.config.max_follower_lag
             && self.log.cached_size_bytes(from, to) < self.config.max_apply_bytes
     }

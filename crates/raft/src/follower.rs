@@ -25,6 +25,8 @@ pub(crate) struct Follower {
     repair: Option<Repair>,
     reads: Reads,
     load: Load,
+    /// Ticks until this node may renew its subscription to the commit index.
+    subscribe_in: u32,
 }
 
 /// Whether entries arrive steadily. If so, committed entries are applied at the next append, while this node waits
@@ -59,8 +61,8 @@ impl Follower {
     pub(crate) fn new(core: &mut Core, leader: Option<NodeId>) -> Self {
         core.outbox.event(Event::Following { term: core.term(), leader });
         // IDs start at a random number, so that a late reply to a request from before a restart or role change
-        // matches no new request (scenario 42).
-        let reads = Reads { next_id: core.random_u64(), ..Reads::default() };
+        // matches no new request (scenario 42). From the lower half, they never reach the ID of subscriptions.
+        let reads = Reads { next_id: core.random_u64() >> 1, ..Reads::default() };
         let timeout = core.random_timeout();
         Self {
             leader,
@@ -71,6 +73,7 @@ impl Follower {
             repair: None,
             reads,
             load: Load::Idle,
+            subscribe_in: 0,
         }
     }
 
@@ -103,6 +106,7 @@ impl Follower {
             self.load = Load::Idle;
             core.apply_without_delay(core.commit());
         }
+        self.subscribe_in = self.subscribe_in.saturating_sub(1);
         // Saturates, since a node that must not campaign may wait for a leader forever.
         self.elapsed = self.elapsed.saturating_add(1);
         if self.elapsed < self.timeout {
@@ -215,6 +219,11 @@ impl Follower {
         if core.is_state_lost() {
             core.request_snapshot(from, core.snapshot_needed());
         }
+        // The leader sends heartbeats anyway, so a subscription needs no wake-up of its own.
+        if core.is_watched && self.subscribe_in == 0 {
+            self.subscribe_in = core.config.heartbeat_ticks;
+            core.send(from, Free::ReadIndex(ReadIndex::SUBSCRIBE));
+        }
     }
 
     /// "Receiver implementation" of AppendEntries in figure 2 (section 5.3).
@@ -324,7 +333,7 @@ impl Reads {
             && !self.waiting.is_empty()
         {
             let (id, ctxs) = (self.next_id, std::mem::take(&mut self.waiting));
-            self.next_id = self.next_id.wrapping_add(1);
+            self.next_id += 1;
             self.in_flight = Some(ReadIndexRequest { id, ctxs, elapsed: 0 });
             core.send(leader, Free::ReadIndex(ReadIndex { id }));
         }

@@ -77,6 +77,10 @@ pub enum Input {
     /// The connection to this node closed, so its process may have exited. If it was the leader, an election starts
     /// early.
     PeerLost(NodeId),
+    /// Whether clients watch this node's state machine. If so, a follower subscribes to the leader's commit index, and
+    /// applies entries without delay.
+    #[doc(hidden)]
+    Watched(bool),
 }
 
 /// The state machine of another node, stored on this one under its own ID.

@@ -15,8 +15,8 @@ use crate::ids::{Ctx, LogIndex, NodeId, Term};
 use crate::io::{Action, Event, FailReason, FetchPurpose, Outcome, StepDownReason, TransferFailure};
 use crate::log_view::Cached;
 use crate::message::{
-    Append, AppendReply, AppendResult, Body, Heartbeat, HeartbeatReply, ReadIndexReply, SnapshotOffer,
-    VoteReply,
+    Append, AppendReply, AppendResult, Body, Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply,
+    SnapshotOffer, VoteReply,
 };
 use crate::outbox::Free;
 use crate::progress::{Progress, Window};
@@ -24,9 +24,12 @@ use crate::quorum;
 use crate::raft::Role;
 use crate::reads::{Reader, Reads};
 
-/// With at most this many commits per tick, the leader sends each new commit index in its own message, since watchers
-/// on followers wait for it. Under more load, the next append carries the index.
+/// With at most this many commits per tick, the leader sends each new commit index in its own message, which keeps
+/// stale reads fresh. Under more load, the next append carries the index, unless the follower has subscribed to it.
 const FEW_COMMITS: u32 = 2;
+
+/// A subscription lapses after this many heartbeat intervals. A follower renews it after one or two.
+const SUBSCRIPTION_HEARTBEATS: u32 = 4;
 
 /// Counts increases of the commit index.
 #[derive(Debug, Default)]
@@ -137,6 +140,9 @@ impl Leader {
         }
         self.tick_transfer(core);
         self.commits.tick();
+        for progress in self.progress.values_mut() {
+            progress.subscription_ticks = progress.subscription_ticks.saturating_sub(1);
+        }
         self.heartbeat_elapsed += 1;
         let is_late = self.reads.tick();
         if self.heartbeat_elapsed >= core.config.heartbeat_ticks {
@@ -312,6 +318,12 @@ impl Leader {
             }
             Body::AppendReply(reply) => self.append_reply(core, from, reply),
             Body::HeartbeatReply(reply) => self.heartbeat_reply(core, from, reply),
+            Body::ReadIndex(ReadIndex::SUBSCRIBE) => {
+                if let Some(progress) = self.progress.get_mut(&from) {
+                    progress.subscription_ticks =
+                        core.config.heartbeat_ticks.saturating_mul(SUBSCRIPTION_HEARTBEATS);
+                }
+            }
             Body::ReadIndex(read) => {
                 // If there is no room, the follower asks again.
                 self.reads.add(Reader::At { node: from, id: read.id }, core.config.max_reads);
@@ -472,15 +484,13 @@ impl Leader {
     }
 
     /// Sends the commit index in a heartbeat, unless an append is about to carry it or is likely to follow soon; see
-    /// [`Config::max_follower_lag`].
+    /// [`Config::max_follower_lag`]. Subscribers get it unless an append has just carried it.
     fn flush_commit(&mut self, core: &mut Core) {
         let commit = core.commit();
         let may_send = self.commits.are_few(commit) || core.config.max_follower_lag == 0;
-        if !may_send || commit < core.log.last_index() {
-            return;
-        }
+        let sends_to_all = may_send && commit >= core.log.last_index();
         for (to, progress) in &mut self.progress {
-            if progress.needs_commit(commit) {
+            if progress.awaits_commit(commit) || (sends_to_all && progress.needs_commit(commit)) {
                 send_heartbeat(core, *to, progress, self.round);
             }
         }

@@ -45,6 +45,8 @@ pub(crate) struct Progress {
     reply_sequence: u64,
     /// The last commit index that was sent to it.
     pub(crate) sent_commit: LogIndex,
+    /// Ticks until its subscription to the commit index lapses; 0 if it has none.
+    pub(crate) subscription_ticks: u32,
     /// How many other nodes should start an election before it; see [`crate::Heartbeat::rank`].
     pub(crate) rank: u32,
     damage: Option<Damage>,
@@ -98,6 +100,7 @@ impl Progress {
             acked_round: 0,
             reply_sequence: 0,
             sent_commit: LogIndex(0),
+            subscription_ticks: 0,
             rank: 0,
             damage: None,
         }
@@ -141,6 +144,16 @@ impl Progress {
     /// Whether it has the entry at `commit` but does not know that it is committed.
     pub(crate) fn needs_commit(&self, commit: LogIndex) -> bool {
         self.sent_commit < commit && self.matched >= commit
+    }
+
+    /// Whether it has watchers, and wants each commit index at once.
+    pub(crate) fn is_subscribed(&self) -> bool {
+        self.subscription_ticks > 0
+    }
+
+    /// Whether its watchers wait for `commit`. The entry need not be acknowledged: it arrives before the heartbeat.
+    pub(crate) fn awaits_commit(&self, commit: LogIndex) -> bool {
+        self.is_subscribed() && self.sent_commit < commit && self.next > commit
     }
 
     /// The last index known to match, whether the follower is damaged or not.

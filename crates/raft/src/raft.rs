@@ -136,6 +136,10 @@ impl Raft {
                 }
                 None
             }
+            Input::Watched(is_watched) => {
+                self.core.is_watched = is_watched;
+                None
+            }
         };
         self.become_role(next);
     }

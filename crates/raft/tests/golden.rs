@@ -133,6 +133,7 @@ scripts! {
     follower_applies_only_durable_entries,
     follower_commits_only_matching_entries,
     follower_requests_a_read_index,
+    follower_with_watchers_applies_at_once,
     followers_refuse_proposals_and_name_the_leader,
     half_of_an_even_cluster_does_not_commit,
     heartbeat_finds_an_unnoticed_loss,

@@ -214,6 +214,10 @@ impl History {
             let to = self.rng.u64(..=self.cluster.nodes[&id].applied.0);
             self.cluster.compact(id, LogIndex(to));
         }
+        if self.chance(10) {
+            let is_watched = self.rng.bool();
+            self.cluster.step(id, Input::Watched(is_watched));
+        }
         if self.chance(self.rates.request) {
             self.request();
         }

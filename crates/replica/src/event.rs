@@ -103,6 +103,9 @@ pub enum Event {
         /// The new leader. `None`: the connected voter with the most complete log.
         to: Option<NodeId>,
     },
+    /// Whether clients watch a map on this server. Sent after each change; there are none at the start.
+    #[doc(hidden)]
+    Watched(bool),
     /// The server is about to stop. New requests are refused, and pending ones continue.
     ShutDown,
 }

@@ -164,6 +164,7 @@ impl Replica {
                 self.update_log_limits(space);
             }
             Event::TransferLeadership { to } => self.transfer_leadership(to),
+            Event::Watched(is_watched) => self.raft.step(Input::Watched(is_watched)),
             Event::ShutDown => {
                 self.limits.shut_down();
                 self.shut_down_waits();

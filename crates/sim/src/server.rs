@@ -89,6 +89,8 @@ pub(crate) struct Running {
     pub(crate) had_wrong_state: bool,
     /// How far the latest log time that it has sent or received was ahead of simulated time.
     pub(crate) known_ahead_ms: Option<i64>,
+    /// Whether the server has watchers, as last reported to its replica.
+    pub(crate) is_watched: bool,
     /// Events that the server has not handled yet.
     pub(crate) inbox: Vec<Event>,
     /// Whether a wake-up is scheduled.
@@ -230,6 +232,7 @@ impl Server {
             known_ahead_ms: None,
             worker,
             log,
+            is_watched: false,
             inbox: Vec::new(),
             woken: false,
             ticks: Ticks::new(TICK.duration(), self.clock.local(now).duration()),

@@ -2,6 +2,7 @@
 
 use fastrand::Rng;
 use raftmap_raft::NodeId;
+use raftmap_replica::Event;
 
 use crate::events::SimEvent;
 use crate::oracle::{Checked, Violation, broken};
@@ -18,7 +19,20 @@ impl World {
         let mut rng = self.watchers_rng.fork();
         self.schedule(REQUEST_INTERVAL.draw(&mut rng), SimEvent::Watch(nth));
         let bytes_max = [1, rng.u64(300..3_000)][rng.usize(..2)];
-        self.request_changes(nth, bytes_max, &mut rng).map(drop)
+        let before = self.watchers[nth].server;
+        self.request_changes(nth, bytes_max, &mut rng)?;
+        self.report_watchers(before);
+        Ok(())
+    }
+
+    /// Tells a server if its first watcher has arrived, or its last one has left.
+    fn report_watchers(&mut self, id: NodeId) {
+        let is_watched = self.watchers.iter().any(|watcher| watcher.server == id && watcher.cursor.is_some());
+        if let Some(running) = &mut self.server(id).running
+            && std::mem::replace(&mut running.is_watched, is_watched) != is_watched
+        {
+            self.deliver(id, Event::Watched(is_watched));
+        }
     }
 
     /// Checks that every watcher can receive all changes at the end of a run.

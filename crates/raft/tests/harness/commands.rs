@@ -72,6 +72,8 @@ pub(crate) enum Command {
         #[arg(key)]
         learners: Option<String>,
     },
+    /// Tells a node whether it has watchers.
+    Watched(u64, bool),
     /// Starts a read.
     Read(u64),
     /// Delivers the messages that are in flight now: all of them, or those to or from a node.

@@ -88,6 +88,7 @@ pub(crate) fn name(body: &Body) -> &'static str {
         Body::AppendReply(_) => "append reply",
         Body::Heartbeat(_) => "heartbeat",
         Body::HeartbeatReply(_) => "heartbeat reply",
+        Body::ReadIndex(read) if read.id == u64::MAX => "subscribe",
         Body::ReadIndex(_) => "read index",
         Body::ReadIndexReply(_) => "read index reply",
         Body::TimeoutNow => "timeout now",

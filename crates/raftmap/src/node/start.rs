@@ -170,6 +170,7 @@ fn start_threads(
         log,
         state_jobs,
         state: shared.state.clone(),
+        observer: Observers::of(shared),
         formation,
         peers: Arc::clone(peers),
         addresses: Arc::clone(&shared.addresses),
@@ -231,7 +232,7 @@ fn start_state(
     dirs: StateDirs,
     current: StateId,
 ) -> Result<(StateQueue, JoinHandle<()>), NodeError> {
-    let Shared { inbox, failstop, watches, .. } = shared;
+    let Shared { inbox, failstop, .. } = shared;
     let keeper = StateKeeper {
         worker,
         slot: shared.state.clone(),
@@ -240,10 +241,7 @@ fn start_state(
         group: config.log.group,
         options: config.engine,
         watch_bytes: config.watch_bytes,
-        observer: Arc::new(Observers {
-            watches: Arc::clone(watches),
-            feed: Arc::clone(&shared.versioned.feed),
-        }),
+        observer: Observers::of(shared),
         inbox: inbox.clone(),
         scanner: IntegrityScanner {
             inbox: inbox.clone(),
@@ -263,6 +261,12 @@ struct Observers {
     feed: Arc<Feed>,
 }
 
+impl Observers {
+    fn of(shared: &Shared) -> Arc<Self> {
+        Arc::new(Self { watches: Arc::clone(&shared.watches), feed: Arc::clone(&shared.versioned.feed) })
+    }
+}
+
 impl StateObserver for Observers {
     fn applied(&self) {
         self.watches.applied();
@@ -272,5 +276,9 @@ impl StateObserver for Observers {
     fn replaced(&self) {
         self.watches.replaced();
         self.feed.applied();
+    }
+
+    fn has_watchers(&self) -> bool {
+        self.watches.has_watchers() || self.feed.has_watchers()
     }
 }

@@ -68,9 +68,13 @@ impl Watches {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(super) fn has_watchers(&self) -> bool {
+        self.watched.load(Ordering::Relaxed)
+    }
+
     /// Wakes the task after entries were applied.
     pub(crate) fn applied(&self) {
-        if self.watched.load(Ordering::Relaxed) {
+        if self.has_watchers() {
             self.applied.notify_one();
         }
     }

@@ -25,7 +25,7 @@ use super::notices::log_notice;
 use super::snapshots::SnapshotFetcher;
 use super::state::StateSlot;
 use super::traces::Traces;
-use super::workers::{FetchRequest, LogQueues, StateJob, StateQueue};
+use super::workers::{FetchRequest, LogQueues, StateJob, StateObserver, StateQueue};
 use crate::observe::memory_bytes;
 use crate::observe::traces::Tracer;
 use crate::peers::{PeerEvent, PeerInfo, Peers, Refusal, Transport};
@@ -43,6 +43,7 @@ pub(crate) struct DriverHandles {
     /// The queue of the state machine.
     pub(crate) state_jobs: StateQueue,
     pub(crate) state: StateSlot,
+    pub(crate) observer: Arc<dyn StateObserver>,
     pub(crate) formation: FormationKeeper,
     pub(crate) peers: Arc<Peers>,
     pub(crate) addresses: Arc<AddressBook>,
@@ -89,6 +90,8 @@ pub(crate) struct Driver {
     committed: Vec<Vec<Entry>>,
     /// Status requests are answered last, so that a status never shows what the driver has not carried out yet.
     status_requests: Vec<oneshot::Sender<ReplicaStatus>>,
+    /// Whether there are watchers, as last reported to the replica.
+    is_watched: bool,
     stopping: bool,
 }
 
@@ -108,6 +111,7 @@ impl Driver {
             traces,
             committed: Vec::new(),
             status_requests: Vec::new(),
+            is_watched: false,
             stopping: false,
         }
     }
@@ -128,6 +132,7 @@ impl Driver {
             for _ in 0..self.ticks.take_elapsed(self.began.elapsed()) {
                 self.tick();
             }
+            self.report_watchers();
             self.process(first);
             if self.ticks.is_due(self.began.elapsed()) {
                 self.tick();
@@ -137,8 +142,8 @@ impl Driver {
             if !self.committed.is_empty() {
                 // Lets the peer connections send first, if they share this thread.
                 tokio::task::yield_now().await;
-                if !self.replica.leads() {
-                    // Lets the log thread run first: the leader waits for this server's log, not for its state machine.
+                if !self.replica.leads() && !self.is_watched {
+                    // Lets the log thread run first: the leader waits for this server's log, and no one for its state.
                     std::thread::yield_now();
                 }
                 self.apply()?;
@@ -186,6 +191,14 @@ impl Driver {
         let now = self.now();
         self.replica.step(now, Event::Tick);
         self.handles.cluster_clock.set(self.replica.cluster_time_ms(now));
+    }
+
+    /// A new watcher need not wake the driver: it has nothing to wait for until the next entry arrives.
+    fn report_watchers(&mut self) {
+        let is_watched = self.handles.observer.has_watchers();
+        if std::mem::replace(&mut self.is_watched, is_watched) != is_watched {
+            self.replica.step(self.now(), Event::Watched(is_watched));
+        }
     }
 
     /// Processes `first` and all events that have arrived since.

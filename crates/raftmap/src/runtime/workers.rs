@@ -285,6 +285,9 @@ pub(crate) trait StateObserver: Send + Sync {
 
     /// A snapshot has replaced the state machine.
     fn replaced(&self);
+
+    /// Whether any client waits for changes.
+    fn has_watchers(&self) -> bool;
 }
 
 /// Owns the state machine: applies entries and installs snapshots. Its methods may block on the disk engine.

@@ -61,6 +61,10 @@ impl Feed {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    pub(in crate::node) fn has_watchers(&self) -> bool {
+        self.is_running.load(Ordering::Relaxed)
+    }
+
     /// Wakes the task after entries were applied, or a snapshot has replaced the state.
     pub(in crate::node) fn applied(&self) {
         if self.is_running.load(Ordering::SeqCst) {
