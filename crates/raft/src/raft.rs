@@ -14,6 +14,7 @@ use crate::leader::Leader;
 use crate::membership::Membership;
 use crate::message::{Body, HeartbeatReply, Message};
 use crate::outbox::Free;
+use crate::progress::Progress;
 use crate::status::{FollowerStatus, RoleName, Status};
 
 /// One member of a Raft group. [`Self::step`] takes an input, [`Self::take_actions`] returns what to do. Call `step`
@@ -267,6 +268,13 @@ impl Raft {
             Role::Leader(leader) => leader.check_change(&self.core, voters, learners),
             _ => Err(ChangeRefusal::Busy),
         }
+    }
+
+    /// At a leader: whether this follower has watchers; see [`Input::Watched`].
+    #[doc(hidden)]
+    pub fn is_subscriber(&self, id: NodeId) -> bool {
+        let Role::Leader(leader) = &self.role else { return false };
+        leader.progress().get(&id).is_some_and(Progress::is_subscribed)
     }
 
     /// At a leader: the learners that can become voters. Empty on other nodes.

@@ -31,6 +31,12 @@ pub struct ReplicaConfig {
     pub concurrent_requests_min: usize,
     /// The maximum size of keys and values in a batch.
     pub batch_bytes_max: usize,
+    /// The leader slows writes if it, or a follower with watchers, applies entries later than this, in milliseconds.
+    #[doc(hidden)]
+    pub apply_lag_ms: u64,
+    /// Writes are never slowed below this rate. Each counts as its keys and values, plus 1 KiB.
+    #[doc(hidden)]
+    pub paced_bytes_per_second_min: u64,
     /// How long requests wait for a leader before they fail, in milliseconds. An election takes less than a second.
     /// Waiting is safe, since the request has not been applied, and faster than a client's retry, which would come too
     /// early or too late.
@@ -60,6 +66,8 @@ impl ReplicaConfig {
             batches_max: 2,
             concurrent_requests_min: 16,
             batch_bytes_max: 4 << 20,
+            apply_lag_ms: 100,
+            paced_bytes_per_second_min: 2 << 20,
             leaderless_wait_ms: 2_000,
             clock_skew_max_ms: 5_000,
             scan_every_ms: Some(24 * 60 * 60 * 1_000),

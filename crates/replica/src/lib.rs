@@ -44,6 +44,7 @@
 //! | `limits.rs` | which requests are refused for lack of memory or disk space |
 //! | `requests.rs` | what is known about a request when it ends |
 //! | `batches.rs` | when the next batch is proposed |
+//! | `pacing.rs` | how fast writes are proposed while servers lag in applying them |
 //! | `gathering.rs` | how long requests wait for others to share a batch |
 //! | `waits.rs` | which waiting transactions are tried next |
 //! | `leader.rs` | how long requests wait for a leader |
@@ -74,6 +75,7 @@ mod levels;
 mod limits;
 mod members;
 mod outbox;
+mod pacing;
 mod peer;
 mod peers;
 mod recent;

@@ -30,6 +30,7 @@ use crate::integrity_scans::IntegrityScanSchedule;
 use crate::leader::LeaderWatch;
 use crate::limits::Limits;
 use crate::outbox::Outbox;
+use crate::pacing::Pacing;
 use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
 use crate::peers::{Delivery, Peers, RefusalKind};
 use crate::requests::{Queue, Requests};
@@ -64,6 +65,7 @@ pub struct Replica {
     /// Whether the leader refused a waiting transaction since the last tick.
     leader_refused_waits: bool,
     batches: Batches,
+    pacing: Pacing,
     gathering_reads: Gathering,
     gathering_writes: Gathering,
     compaction: Compaction,
@@ -112,6 +114,7 @@ impl Replica {
             waits: Waits::default(),
             leader_refused_waits: false,
             batches: Batches::new(&config),
+            pacing: Pacing::new(&config),
             gathering_reads: Gathering::new(config.concurrent_requests_min),
             gathering_writes: Gathering::new(config.concurrent_requests_min),
             compaction: Compaction::new(config.compaction, log_size),
@@ -176,7 +179,7 @@ impl Replica {
     pub fn take_effects(&mut self, now: Now) -> Vec<Effect> {
         self.process_queue(now);
         for action in self.raft.take_actions() {
-            self.act(action);
+            self.act(now, action);
         }
         if self.cluster().reachable_leader().is_some() {
             self.leader_watch.found();
@@ -294,6 +297,7 @@ impl Replica {
             state: self.health(),
             requests: self.active_requests(),
             waits: self.waits.len(),
+            slows_writes: self.pacing.is_limited(),
             log_time_ms: self.view.log_time_ms,
             clock: self.clock.status(),
             digest: self.view.digest,
@@ -352,6 +356,7 @@ impl Replica {
         }
         self.compare_clocks(now);
         if self.raft.is_leader() {
+            self.pacing.tick(self.view.applied, |id| self.raft.is_subscriber(id), now.monotonic_ms);
             self.run_next_task(now);
         }
     }
@@ -364,12 +369,18 @@ impl Replica {
         self.clock.record_peer_clock(from, batch.clock_ms, now);
         self.receive_log_time(now, from, batch.log_time_ms);
         self.retention.record_applied(from, batch.applied);
+        self.pacing.reported(from, batch.applied, now.monotonic_ms);
         let notices = self.state.receive_digests(from, &batch, Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
         for message in batch.messages {
             match message {
                 PeerMessage::Raft(message) => match message.validate() {
                     Ok(()) => {
+                        if let Body::HeartbeatReply(reply) = &message.body
+                            && message.term == self.raft.term()
+                        {
+                            self.pacing.heartbeat_answered(from, reply.round, now.monotonic_ms);
+                        }
                         let offer = match &message.body {
                             Body::SnapshotOffer(offer) => Some(offer.base),
                             _ => None,
@@ -483,14 +494,19 @@ impl Replica {
 
     // Actions of consensus.
 
-    fn act(&mut self, action: Action) {
+    fn act(&mut self, now: Now, action: Action) {
         match action {
             Action::Write(write) => {
                 self.compaction.wrote(&write);
                 self.outbox.effect(Effect::Write(write));
             }
             Action::Send { to, message } => match self.peers.delivery(to, &message) {
-                Delivery::Send => self.outbox.send(to, PeerMessage::Raft(message)),
+                Delivery::Send => {
+                    if let Body::Heartbeat(heartbeat) = &message.body {
+                        self.pacing.heartbeat_sent(to, heartbeat.round, now.monotonic_ms);
+                    }
+                    self.outbox.send(to, PeerMessage::Raft(message));
+                }
                 Delivery::Withhold => {}
                 Delivery::Refuse(objection) => self.refuse_peer(to, objection),
             },
@@ -527,7 +543,7 @@ impl Replica {
         match &event {
             RaftEvent::Following { leader, .. } => {
                 self.fail_forwards_except_to(*leader);
-                self.batches.clear();
+                self.forget_proposals();
             }
             RaftEvent::Repaired { .. } => {
                 self.check_state_matches_log();
@@ -541,11 +557,17 @@ impl Replica {
             }
             RaftEvent::Leading { .. } => {
                 self.fail_forwards_except_to(None);
-                self.batches.clear();
+                self.forget_proposals();
             }
             _ => {}
         }
         self.outbox.notice(Notice::Raft(event));
+    }
+
+    /// Called when the role of this server changes.
+    fn forget_proposals(&mut self) {
+        self.batches.clear();
+        self.pacing = Pacing::new(&self.config);
     }
 
     /// A damaged log may not match the state machine at the start. After a leader has repaired the log, it must.

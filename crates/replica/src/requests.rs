@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome};
-use raftmap_state::{Body, Command, Refusal, TraceContext};
+use raftmap_state::{Body, Command, Operation, Refusal, TraceContext, Write, WriteRequest, versioned};
 
 use crate::failure::{Failure, Reason};
 
@@ -324,7 +324,11 @@ impl Requests {
 #[derive(Debug, Default)]
 pub(crate) struct Queue {
     commands: VecDeque<(Ctx, Command)>,
+    /// Renewals that go before the other commands, because writes are slowed.
+    urgent: VecDeque<(Ctx, Command)>,
+    /// The size of the commands of both kinds.
     command_bytes: usize,
+    urgent_bytes: usize,
     reads: VecDeque<(Ctx, LogIndex)>,
 }
 
@@ -334,10 +338,26 @@ impl Queue {
         self.commands.push_back((ctx, Command { stamped_time_ms: None, trace, body }));
     }
 
+    pub(crate) fn push_urgent(&mut self, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
+        self.command_bytes += body.size_bytes();
+        self.urgent_bytes += body.size_bytes();
+        self.urgent.push_back((ctx, Command { stamped_time_ms: None, trace, body }));
+    }
+
     pub(crate) fn pop_command(&mut self) -> Option<(Ctx, Command)> {
-        let (ctx, command) = self.commands.pop_front()?;
+        let urgent = self.urgent.pop_front();
+        self.urgent_bytes -= urgent.as_ref().map_or(0, |(_, command)| command.body.size_bytes());
+        let (ctx, command) = urgent.or_else(|| self.commands.pop_front())?;
         self.command_bytes -= command.body.size_bytes();
         Some((ctx, command))
+    }
+
+    pub(crate) fn has_urgent(&self) -> bool {
+        !self.urgent.is_empty()
+    }
+
+    pub(crate) fn urgent_bytes(&self) -> usize {
+        self.urgent_bytes
     }
 
     pub(crate) fn push_read(&mut self, ctx: Ctx, min_revision: LogIndex) {
@@ -349,7 +369,7 @@ impl Queue {
     }
 
     pub(crate) fn commands(&self) -> usize {
-        self.commands.len()
+        self.urgent.len() + self.commands.len()
     }
 
     pub(crate) fn reads(&self) -> usize {
@@ -358,7 +378,7 @@ impl Queue {
 
     /// Whether the queue is large enough for a batch while the servers work on another one.
     pub(crate) fn may_overlap(&self) -> bool {
-        self.commands.len() >= OVERLAPPING_COMMANDS_MIN || self.command_bytes >= OVERLAPPING_BYTES_MIN
+        self.commands() >= OVERLAPPING_COMMANDS_MIN || self.command_bytes >= OVERLAPPING_BYTES_MIN
     }
 
     /// The size of the queued keys and values.
@@ -370,7 +390,20 @@ impl Queue {
     pub(crate) fn drain(&mut self) -> Vec<Ctx> {
         let queue = std::mem::take(self);
         let reads = queue.reads.into_iter().map(|read| read.0);
-        queue.commands.into_iter().map(|(ctx, _)| ctx).chain(reads).collect()
+        queue.urgent.into_iter().chain(queue.commands).map(|(ctx, _)| ctx).chain(reads).collect()
+    }
+}
+
+/// Whether a command only renews a lease or a lock, which would expire if the command waited for long.
+pub(crate) fn is_renewal(body: &Body) -> bool {
+    let Body::Write(Write { request, .. }) = body else { return false };
+    match request {
+        WriteRequest::Versioned(write) => matches!(write.request, versioned::Request::Renew(_)),
+        WriteRequest::Txn(txn) => {
+            matches!(txn.then[..], [Operation::Extend(_)])
+                && txn.otherwise.iter().all(|operation| matches!(operation, Operation::Get(_)))
+        }
+        _ => false,
     }
 }
 

@@ -34,6 +34,9 @@ pub struct ReplicaStatus {
     /// The number of transactions of this server's clients that wait for their conditions, here or at the leader. At
     /// a leader, includes those that other servers forwarded.
     pub waits: usize,
+    /// Whether this server is the leader, and slows writes because a server lags in applying them.
+    #[doc(hidden)]
+    pub slows_writes: bool,
     /// Log time, in milliseconds.
     pub log_time_ms: u64,
     /// How this server's clock and cluster time differ from the members' clocks.

@@ -359,6 +359,9 @@ fn replica_config(environment: &Environment, identity: &Identity, level: u8, see
         session_in_use_ms: (environment.session_idle_ms / 20).min(1_000),
         batches_max: environment.batches,
         concurrent_requests_min: [16, 2, 3, 5][(seed / 4 % 4) as usize],
+        // Clients write little, so only low limits slow them.
+        apply_lag_ms: [100, 20, 2][(seed / 16 % 3) as usize],
+        paced_bytes_per_second_min: [2 << 20, 50 << 10][(seed / 48 % 2) as usize],
         scan_every_ms: Some(environment.scan_ms),
         compaction: CompactionConfig {
             start_bytes: environment.log_bytes,

@@ -9,7 +9,7 @@ use crate::event::{Effect, Now, Request, RequestKind};
 use crate::failure::{Failure, Reason};
 use crate::levels::{body_at, level_of};
 use crate::peer::{Forward, ForwardReply, PeerMessage};
-use crate::requests::{Origin, Stage};
+use crate::requests::{Origin, Stage, is_renewal};
 
 impl Replica {
     /// Queues a client's request, or refuses it.
@@ -60,10 +60,13 @@ impl Replica {
     }
 
     pub(super) fn admit_command(&mut self, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
-        let queue = self.limits.check_queue(self.queue.command_bytes(), &body);
+        let is_urgent = self.pacing.is_limited() && is_renewal(&body);
+        let queued_bytes = if is_urgent { self.queue.urgent_bytes() } else { self.queue.command_bytes() };
+        let queue = self.limits.check_queue(queued_bytes, &body);
         // A follower forwards the command, so its own disk space does not matter.
         let space = if self.raft.is_leader() { self.limits.check_space(&body) } else { Ok(()) };
         match queue.and(space) {
+            Ok(()) if is_urgent => self.queue.push_urgent(ctx, body, trace),
             Ok(()) => self.queue.push_command(ctx, body, trace),
             Err(reason) => self.refuse(ctx, reason),
         }
@@ -155,12 +158,15 @@ impl Replica {
         }
     }
 
-    /// Proposes the queued commands as one batch, unless they must wait for earlier batches.
+    /// Proposes the queued commands as one batch, unless they must wait for earlier batches or lagging servers.
     fn propose_batch(&mut self, now: Now) {
         let (commands, now_ms) = (self.queue.commands(), now.monotonic_ms);
         self.batches.advance(self.raft.durable(), self.raft.commit(), now_ms);
+        // A slow sync of the leader delays applying at any rate of writes, so it does not count as lag.
+        self.pacing.committed(self.raft.commit().min(self.raft.durable()), now_ms);
         // During a leadership transfer, and if this server's state is unusable, commands wait for the next leader.
         let may_propose = commands > 0
+            && self.may_take_command()
             && self.batches.have_room(self.queue.may_overlap(), now_ms)
             && !self.is_raising_level()
             && self.raft.transfer_target().is_none()
@@ -177,6 +183,7 @@ impl Replica {
         let before = self.raft.last_index();
         let queued_bytes = self.queue.command_bytes();
         while queued_bytes - self.queue.command_bytes() < self.config.batch_bytes_max
+            && self.may_take_command()
             && let Some((ctx, Command { body, trace, .. })) = self.queue.pop_command()
         {
             if self.requests.get(ctx).is_none() {
@@ -195,7 +202,12 @@ impl Replica {
         }
     }
 
+    fn may_take_command(&self) -> bool {
+        self.pacing.has_credit() || self.queue.has_urgent()
+    }
+
     pub(super) fn propose(&mut self, now: Now, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
+        self.pacing.proposed(body.size_bytes(), !is_renewal(&body));
         let (stamped_time_ms, trace) = (self.clock.log_time_ms(now), self.supported_trace(trace));
         let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) }.encode();
         self.requests.set_stage(ctx, Stage::Proposed);

@@ -2,10 +2,11 @@
 
 use std::collections::VecDeque;
 
-use raftmap_raft::{Ctx, NodeId};
-use raftmap_replica::{Event, PeerBatch};
+use raftmap_raft::{Config, Ctx, NodeId};
+use raftmap_replica::{Event, PeerBatch, ReplicaConfig};
+use raftmap_state::{ExtendEntry, Operation, Txn, WriteRequest, versioned};
 
-use crate::common::{Cluster, Completion, TICK_MS};
+use crate::common::{Cluster, Completion, TICK_MS, change};
 
 /// A cluster with a leader, whose messages take time.
 struct Timed {
@@ -18,7 +19,11 @@ struct Timed {
 
 impl Timed {
     fn new(delay_ms: u64) -> Self {
-        let mut cluster = Cluster::new(3);
+        let mut cluster = Cluster::with(3, |config| {
+            // A slow state machine takes one entry at a time.
+            let raft = Config { max_apply_bytes: 1, ..config.raft.clone() };
+            ReplicaConfig { raft, paced_bytes_per_second_min: 100 << 10, ..config }
+        });
         let leader = cluster.elect();
         cluster.pass(200);
         Self { cluster, leader, delay_ms, sent: VecDeque::new() }
@@ -36,8 +41,9 @@ impl Timed {
             if now_ms.is_multiple_of(TICK_MS) {
                 cluster.event(id, Event::Tick);
             }
+            cluster.nodes.get_mut(&id).unwrap().finish_apply();
             // Disks and state machines take no time, but a turn each.
-            for _ in 0..3 {
+            for _ in 0..12 {
                 sent.extend(cluster.sent_by(id).into_iter().map(|message| (now_ms + *delay_ms, message)));
             }
         }
@@ -51,6 +57,23 @@ impl Timed {
             self.pass_one_ms();
         }
         writes
+    }
+
+    /// Limits a follower to one entry per millisecond, and returns its ID.
+    fn slow_follower(&mut self, has_watchers: bool) -> u64 {
+        let id = self.leader % 3 + 1;
+        self.cluster.nodes.get_mut(&id).unwrap().slow_state = true;
+        self.cluster.event(id, Event::Watched(has_watchers));
+        id
+    }
+
+    fn unapplied(&self, id: u64) -> u64 {
+        let status = self.cluster.nodes[&id].replica.status().raft;
+        status.commit.0 - status.applied.0
+    }
+
+    fn slows_writes(&self) -> bool {
+        self.cluster.nodes[&self.leader].replica.status().slows_writes
     }
 
     fn is_answered(&self, ctx: Ctx) -> bool {
@@ -69,4 +92,47 @@ fn a_write_takes_one_round_trip_between_distant_servers() {
             assert!(timed.is_answered(pending.pop_front().unwrap()));
         }
     }
+}
+
+#[test]
+fn a_slow_follower_slows_writes_only_if_it_has_watchers() {
+    for (has_watchers, expected) in [(true, 80..130), (false, 2_900..3_000)] {
+        let mut timed = Timed::new(1);
+        let follower = timed.slow_follower(has_watchers);
+        timed.write(2, 3_000);
+        assert_eq!(timed.slows_writes(), has_watchers);
+        assert!(expected.contains(&timed.unapplied(follower)), "{}", timed.unapplied(follower));
+    }
+}
+
+#[test]
+fn a_distant_follower_with_watchers_does_not_slow_writes() {
+    let mut timed = Timed::new(80);
+    timed.cluster.event(timed.leader % 3 + 1, Event::Watched(true));
+    // Until the short round trips of the election are forgotten.
+    timed.write(0, 10_000);
+    for _ in 0..100 {
+        timed.write(1, TICK_MS);
+        assert!(!timed.slows_writes());
+    }
+}
+
+#[test]
+fn renewals_and_reads_do_not_wait_for_slowed_writes() {
+    let mut timed = Timed::new(1);
+    timed.slow_follower(true);
+    let writes = timed.write(2, 1_000);
+    let extend = Operation::Extend(ExtendEntry { key: "k".into(), ttl_ms: None });
+    let lock = Txn { conditions: Vec::new(), then: vec![extend], otherwise: Vec::new() };
+    let lease = versioned::Write { request: versioned::Request::Renew(7), history_seconds: 0 };
+    let mut urgent = vec![timed.cluster.read(timed.leader, "k")];
+    for renewal in [WriteRequest::Txn(lock), WriteRequest::Versioned(Box::new(lease))] {
+        urgent.push(timed.cluster.request(timed.leader, 10_000, change(renewal)));
+    }
+    timed.write(0, 8);
+    assert!(urgent.iter().all(|ctx| timed.cluster.ended.contains_key(ctx)));
+    assert!(!timed.is_answered(writes[writes.len() - 100]));
+    timed.write(0, 2_000);
+    assert!(writes.iter().all(|write| timed.is_answered(*write)));
+    assert!(!timed.slows_writes());
 }

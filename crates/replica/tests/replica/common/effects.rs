@@ -25,7 +25,10 @@ impl Cluster {
                 Effect::Apply(mut entries) => {
                     server.misapply(&mut entries);
                     let applied = server.worker.apply(&entries).unwrap();
-                    server.events.push_back(applied);
+                    server.unreported = Some(applied);
+                    if !server.slow_state {
+                        server.finish_apply();
+                    }
                     let scan = server.worker.take_integrity_scan().filter(|_| server.scans);
                     server.events.extend(scan.map(|mut scan| {
                         let index = scan.at().index;

@@ -26,6 +26,9 @@ pub(crate) struct Server {
     /// Pending writes, if the disk is slow.
     pub(crate) unsynced: Vec<WriteId>,
     pub(crate) slow_disk: bool,
+    /// Whether the state machine reports its results only when the test asks for that.
+    pub(crate) slow_state: bool,
+    pub(super) unreported: Option<Event>,
     pub(crate) writes: usize,
     pub(crate) notices: Vec<Notice>,
     pub(crate) refused: Vec<(NodeId, String)>,
@@ -79,6 +82,8 @@ impl Server {
             log: Vec::new(),
             unsynced: Vec::new(),
             slow_disk: false,
+            slow_state: false,
+            unreported: None,
             writes: 0,
             notices: Vec::new(),
             refused: Vec::new(),
@@ -133,6 +138,11 @@ impl Server {
         self.replica = Replica::new(self.config.clone(), restored, LogSize::default(), view);
         self.events.clear();
         self.unsynced.clear();
+    }
+
+    /// Lets a slow state machine finish its current entries.
+    pub(crate) fn finish_apply(&mut self) {
+        self.events.extend(self.unreported.take());
     }
 
     /// Corrupts a row of the map: changes the last byte of the key's record.
