@@ -9,7 +9,8 @@
 //! ```
 //!
 //! The time in transit is the *distance*: the shortest recent commit time, less the shortest recent sync. A batch that
-//! takes much longer is queued at a follower.
+//! takes much longer is queued at a follower. If a quorum is near, no batch is in transit: under steady load, even the
+//! shortest commit time includes some queueing.
 
 use std::collections::VecDeque;
 
@@ -17,9 +18,6 @@ use raftmap_raft::LogIndex;
 
 use crate::config::ReplicaConfig;
 use crate::recent::RecentMin;
-
-/// A shorter distance counts as none: the clock counts whole milliseconds, and busy servers take one to reply.
-const DISTANCE_MIN_MS: u64 = 2;
 
 /// The leader's uncommitted batches of proposals.
 #[derive(Debug)]
@@ -29,6 +27,8 @@ pub(crate) struct Batches {
     window: usize,
     window_bytes: usize,
     uncommitted: VecDeque<Batch>,
+    /// Whether each quorum includes a distant server.
+    is_distant: bool,
     commit_time: RecentMin,
     sync_time: RecentMin,
     /// Set while commands wait only for the interval between batches.
@@ -51,10 +51,19 @@ impl Batches {
             window: config.raft.max_inflight_messages,
             window_bytes: config.raft.max_inflight_bytes,
             uncommitted: VecDeque::new(),
+            is_distant: false,
             commit_time: RecentMin::default(),
             sync_time: RecentMin::default(),
             until_ms: None,
         }
+    }
+
+    pub(crate) fn set_distant(&mut self, is_distant: bool) {
+        self.is_distant = is_distant;
+    }
+
+    pub(crate) fn is_distant(&self) -> bool {
+        self.is_distant
     }
 
     pub(crate) fn proposed(&mut self, last: LogIndex, commands: usize, bytes: usize, now_ms: u64) {
@@ -110,8 +119,9 @@ impl Batches {
         let distance_ms = self.distance_ms();
         // A quarter more allows for jitter.
         let is_on_time = move |synced_ms| now_ms <= synced_ms + distance_ms + distance_ms / 4;
-        let is_far = distance_ms >= DISTANCE_MIN_MS;
-        self.uncommitted.iter().filter(move |batch| is_far && batch.synced_ms.is_some_and(is_on_time))
+        self.uncommitted
+            .iter()
+            .filter(move |batch| self.is_distant && batch.synced_ms.is_some_and(is_on_time))
     }
 
     fn distance_ms(&self) -> u64 {
@@ -142,6 +152,7 @@ mod tests {
             Config { max_inflight_messages: 8, max_inflight_bytes: 1_000, ..Config::new(NodeId(1), 1) };
         let member = Member { node_id: NodeId(1), incarnation: 1, founding_hash: 1 };
         let mut batches = Batches::new(&ReplicaConfig::new(raft, member));
+        batches.set_distant(true);
         batches.proposed(COMMITTED, 1, 1, 0);
         batches.advance(COMMITTED, LogIndex(0), sync_ms);
         batches.advance(COMMITTED, COMMITTED, commit_ms);
@@ -164,17 +175,13 @@ mod tests {
     }
 
     #[test]
-    fn neither_slow_disks_nor_load_count_as_distance() {
-        let mut loaded = measured(0, 1);
-        propose_and_sync(&mut loaded, 2, 1, 10);
-        loaded.advance(LogIndex(2), LogIndex(2), 40);
-        for mut batches in [measured(20, 21), loaded] {
-            batches.proposed(LogIndex(3), 1, 1, 80);
-            batches.advance(LogIndex(3), COMMITTED, 100);
-            assert_eq!([false, true].map(|is_large| batches.have_room(is_large, 100)), [false, true]);
-            batches.proposed(LogIndex(4), 1, 1, 100);
-            assert!(!batches.have_room(true, 100));
-        }
+    fn with_a_near_quorum_only_a_large_batch_overlaps_another() {
+        let mut batches = measured(0, 20);
+        batches.set_distant(false);
+        propose_and_sync(&mut batches, 2, 1, 100);
+        assert_eq!([false, true].map(|is_large| batches.have_room(is_large, 100)), [false, true]);
+        propose_and_sync(&mut batches, 3, 1, 100);
+        assert!(!batches.have_room(true, 100));
     }
 
     #[test]

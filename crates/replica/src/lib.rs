@@ -45,6 +45,7 @@
 //! | `requests.rs` | what is known about a request when it ends |
 //! | `batches.rs` | when the next batch is proposed |
 //! | `pacing.rs` | how fast writes are proposed while servers lag in applying them |
+//! | `round_trips.rs` | how distant each follower is |
 //! | `gathering.rs` | how long requests wait for others to share a batch |
 //! | `waits.rs` | which waiting transactions are tried next |
 //! | `leader.rs` | how long requests wait for a leader |
@@ -82,6 +83,7 @@ mod recent;
 mod replica;
 mod requests;
 mod retention;
+mod round_trips;
 mod start;
 mod state_worker;
 mod status;

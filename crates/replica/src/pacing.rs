@@ -14,7 +14,6 @@ use std::collections::{BTreeMap, VecDeque};
 use raftmap_raft::{LogIndex, NodeId};
 
 use crate::config::ReplicaConfig;
-use crate::recent::RecentMin;
 
 /// The cost of a command besides its keys and values. Costs are in bytes, and rates in bytes per second.
 const COMMAND_BYTES: u64 = 1 << 10;
@@ -44,7 +43,7 @@ pub(crate) struct Pacing {
     free_rate: Rate,
     marks: VecDeque<Mark>,
     own: Server,
-    followers: BTreeMap<NodeId, Follower>,
+    followers: BTreeMap<NodeId, Server>,
     ticked_ms: u64,
     /// Set while writes are limited: the cost that may be proposed until the next tick.
     credit: Option<i64>,
@@ -69,16 +68,6 @@ struct Server {
     /// When that cost last grew.
     advanced_ms: u64,
     is_lagging: bool,
-}
-
-#[derive(Debug, Default)]
-struct Follower {
-    server: Server,
-    round_trip: RecentMin,
-    /// The latest round of heartbeats that was sent to it.
-    round: u64,
-    /// The round that is being timed, and when it was sent.
-    timed: Option<(u64, u64)>,
 }
 
 /// The moving average of how fast a total grows.
@@ -130,32 +119,15 @@ impl Pacing {
         }
     }
 
-    /// Heartbeats wait for no disk and no state machine, so they measure the round trip.
-    pub(crate) fn heartbeat_sent(&mut self, to: NodeId, round: u64, now_ms: u64) {
-        let follower = self.followers.entry(to).or_default();
-        // Several heartbeats can have the same round, and their replies look alike.
-        if std::mem::replace(&mut follower.round, round) < round {
-            follower.timed.get_or_insert((round, now_ms));
-        }
-    }
-
-    pub(crate) fn heartbeat_answered(&mut self, from: NodeId, round: u64, now_ms: u64) {
-        if let Some(follower) = self.followers.get_mut(&from)
-            && let Some((_, sent_ms)) = follower.timed.take_if(|timed| timed.0 <= round)
-        {
-            follower.round_trip.record(sent_ms, now_ms);
-        }
-    }
-
     /// Records what a follower has applied; 0 if it has no valid state.
     pub(crate) fn reported(&mut self, from: NodeId, applied: LogIndex, now_ms: u64) {
-        if let Some(Follower { server, .. }) = self.followers.get_mut(&from) {
-            (server.applied, server.reported_ms) = (applied, now_ms);
-        }
+        let server = self.followers.entry(from).or_default();
+        (server.applied, server.reported_ms) = (applied, now_ms);
     }
 
-    /// Sets the limit until the next tick. `applied` is the leader's own last applied index.
-    pub(crate) fn tick(&mut self, applied: LogIndex, has_watchers: impl Fn(NodeId) -> bool, now_ms: u64) {
+    /// Sets the limit until the next tick. `applied` is the leader's own last applied index. `watched` returns the round
+    /// trip to a follower, if it has watchers.
+    pub(crate) fn tick(&mut self, applied: LogIndex, watched: impl Fn(NodeId) -> Option<u64>, now_ms: u64) {
         let elapsed_ms = now_ms - std::mem::replace(&mut self.ticked_ms, now_ms);
         if elapsed_ms == 0 {
             return;
@@ -172,11 +144,10 @@ impl Pacing {
         (self.own.applied, self.own.reported_ms) = (applied, now_ms);
         self.own.measure(marks, elapsed_ms, now_ms);
         let own_limit = self.own.limit(Some(self.own.lag_ms(marks)), target_ms);
-        let follower_limits = self.followers.iter_mut().filter_map(|(id, follower)| {
-            let Follower { server, round_trip, .. } = follower;
+        let follower_limits = self.followers.iter_mut().filter_map(|(id, server)| {
             server.measure(marks, elapsed_ms, now_ms);
-            let counts = has_watchers(*id) && server.is_advancing(now_ms);
-            let lag_ms = round_trip.ms().filter(|_| counts).map(|ms| server.lag_ms(marks).saturating_sub(ms));
+            let round_trip_ms = watched(*id).filter(|_| server.is_advancing(now_ms));
+            let lag_ms = round_trip_ms.map(|ms| server.lag_ms(marks).saturating_sub(ms));
             server.limit(lag_ms, target_ms)
         });
         let floor = self.free_rate.per_second / SLOWDOWN_MAX;

@@ -35,6 +35,7 @@ use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
 use crate::peers::{Delivery, Peers, RefusalKind};
 use crate::requests::{Queue, Requests};
 use crate::retention::Retention;
+use crate::round_trips::RoundTrips;
 use crate::status::{ReplicaStatus, Unready};
 use crate::view::StateView;
 use crate::waits::Waits;
@@ -66,6 +67,7 @@ pub struct Replica {
     leader_refused_waits: bool,
     batches: Batches,
     pacing: Pacing,
+    round_trips: RoundTrips,
     gathering_reads: Gathering,
     gathering_writes: Gathering,
     compaction: Compaction,
@@ -115,6 +117,7 @@ impl Replica {
             leader_refused_waits: false,
             batches: Batches::new(&config),
             pacing: Pacing::new(&config),
+            round_trips: RoundTrips::default(),
             gathering_reads: Gathering::new(config.concurrent_requests_min),
             gathering_writes: Gathering::new(config.concurrent_requests_min),
             compaction: Compaction::new(config.compaction, log_size),
@@ -356,7 +359,7 @@ impl Replica {
         }
         self.compare_clocks(now);
         if self.raft.is_leader() {
-            self.pacing.tick(self.view.applied, |id| self.raft.is_subscriber(id), now.monotonic_ms);
+            self.adapt_to_followers(now);
             self.run_next_task(now);
         }
     }
@@ -379,7 +382,7 @@ impl Replica {
                         if let Body::HeartbeatReply(reply) = &message.body
                             && message.term == self.raft.term()
                         {
-                            self.pacing.heartbeat_answered(from, reply.round, now.monotonic_ms);
+                            self.round_trips.heartbeat_answered(from, reply.round, now.monotonic_ms);
                         }
                         let offer = match &message.body {
                             Body::SnapshotOffer(offer) => Some(offer.base),
@@ -503,7 +506,7 @@ impl Replica {
             Action::Send { to, message } => match self.peers.delivery(to, &message) {
                 Delivery::Send => {
                     if let Body::Heartbeat(heartbeat) = &message.body {
-                        self.pacing.heartbeat_sent(to, heartbeat.round, now.monotonic_ms);
+                        self.round_trips.heartbeat_sent(to, heartbeat.round, now.monotonic_ms);
                     }
                     self.outbox.send(to, PeerMessage::Raft(message));
                 }
@@ -543,7 +546,7 @@ impl Replica {
         match &event {
             RaftEvent::Following { leader, .. } => {
                 self.fail_forwards_except_to(*leader);
-                self.forget_proposals();
+                self.forget_leadership();
             }
             RaftEvent::Repaired { .. } => {
                 self.check_state_matches_log();
@@ -557,7 +560,7 @@ impl Replica {
             }
             RaftEvent::Leading { .. } => {
                 self.fail_forwards_except_to(None);
-                self.forget_proposals();
+                self.forget_leadership();
             }
             _ => {}
         }
@@ -565,9 +568,10 @@ impl Replica {
     }
 
     /// Called when the role of this server changes.
-    fn forget_proposals(&mut self) {
+    fn forget_leadership(&mut self) {
         self.batches.clear();
         self.pacing = Pacing::new(&self.config);
+        self.round_trips = RoundTrips::default();
     }
 
     /// A damaged log may not match the state machine at the start. After a leader has repaired the log, it must.

@@ -27,9 +27,7 @@ impl Model {
     /// The state after two seconds at full speed.
     fn new(round_trip_ms: usize) -> Self {
         let member = Member { node_id: NodeId(1), incarnation: 1, founding_hash: 1 };
-        let mut pacing = Pacing::new(&ReplicaConfig::new(Config::new(NodeId(1), 1), member));
-        pacing.heartbeat_sent(FOLLOWER, 1, 0);
-        pacing.heartbeat_answered(FOLLOWER, 1, round_trip_ms as u64);
+        let pacing = Pacing::new(&ReplicaConfig::new(Config::new(NodeId(1), 1), member));
         let (speeds, applied, commits) = ([2 * DEMAND; 2], [0; 2], vec![0; round_trip_ms]);
         let mut model = Self {
             pacing,
@@ -48,7 +46,8 @@ impl Model {
     fn pass_one_ms(&mut self) {
         self.now_ms += 1;
         if self.now_ms.is_multiple_of(10) {
-            self.pacing.tick(LogIndex(self.applied[0]), |_| self.has_watchers, self.now_ms);
+            let watched = self.has_watchers.then_some(self.round_trip_ms as u64);
+            self.pacing.tick(LogIndex(self.applied[0]), |_| watched, self.now_ms);
         }
         // Clients that had to wait do not send more afterwards.
         for _ in 0..DEMAND {

@@ -141,11 +141,12 @@ impl Replica {
     }
 
     /// Whether to confirm the queued reads now, or to wait for more that can share a round of heartbeats. A single
-    /// server needs no round.
+    /// server needs no round. With a distant quorum, reads gather during the previous round.
     fn may_confirm_reads(&mut self, now: Now) -> bool {
         let (waiting, in_flight) = (self.queue.reads(), self.requests.confirming());
         waiting == 0
             || self.raft.membership().is_quorum(|id| id == self.raft.id())
+            || self.batches.is_distant()
             || self.gathering_reads.is_over(waiting, in_flight, now.monotonic_ms)
     }
 
@@ -200,6 +201,15 @@ impl Replica {
             let bytes = queued_bytes - self.queue.command_bytes();
             self.batches.proposed(last, commands - self.queue.commands(), bytes, now_ms);
         }
+    }
+
+    /// Adapts batches to the distance of the followers, and the rate of writes to their lag. Called with each tick.
+    pub(super) fn adapt_to_followers(&mut self, now: Now) {
+        let (raft, round_trips) = (&self.raft, &self.round_trips);
+        let is_near = |id| id == raft.id() || round_trips.is_near(id, now.monotonic_ms);
+        self.batches.set_distant(!raft.membership().is_quorum(is_near));
+        let watched = |id| round_trips.ms(id).filter(|_| raft.is_subscriber(id));
+        self.pacing.tick(self.view.applied, watched, now.monotonic_ms);
     }
 
     fn may_take_command(&self) -> bool {

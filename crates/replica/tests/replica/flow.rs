@@ -26,7 +26,10 @@ impl Timed {
         });
         let leader = cluster.elect();
         cluster.pass(200);
-        Self { cluster, leader, delay_ms, sent: VecDeque::new() }
+        let mut timed = Self { cluster, leader, delay_ms, sent: VecDeque::new() };
+        // Until the short round trips of the election are forgotten.
+        timed.write(0, 10_500);
+        timed
     }
 
     fn pass_one_ms(&mut self) {
@@ -95,6 +98,23 @@ fn a_write_takes_one_round_trip_between_distant_servers() {
 }
 
 #[test]
+fn slow_commits_of_near_followers_do_not_make_batches_smaller() {
+    let mut timed = Timed::new(0);
+    let leader = timed.leader;
+    let followers = [leader % 3 + 1, (leader + 1) % 3 + 1];
+    followers.iter().for_each(|id| timed.cluster.nodes.get_mut(id).unwrap().slow_disk = true);
+    // Replies take no time at all, as on loopback.
+    timed.cluster.pass(400);
+    let before = timed.cluster.nodes[&leader].writes;
+    for _ in 0..20 {
+        timed.write(1, 10);
+        timed.cluster.sync(followers[0]);
+    }
+    let batches = timed.cluster.nodes[&leader].writes - before;
+    assert!(batches <= 21, "{batches}");
+}
+
+#[test]
 fn a_slow_follower_slows_writes_only_if_it_has_watchers() {
     for (has_watchers, expected) in [(true, 80..130), (false, 2_900..3_000)] {
         let mut timed = Timed::new(1);
@@ -109,8 +129,6 @@ fn a_slow_follower_slows_writes_only_if_it_has_watchers() {
 fn a_distant_follower_with_watchers_does_not_slow_writes() {
     let mut timed = Timed::new(80);
     timed.cluster.event(timed.leader % 3 + 1, Event::Watched(true));
-    // Until the short round trips of the election are forgotten.
-    timed.write(0, 10_000);
     for _ in 0..100 {
         timed.write(1, TICK_MS);
         assert!(!timed.slows_writes());
