@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use futures::FutureExt;
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use raftmap::observe::http::{Observation, Readiness};
-use raftmap::observe::metrics::{Kind, METRICS, Metric};
+use raftmap::observe::metrics::{Kind, METRICS, MORE_METRICS, Metric};
 use raftmap::observe::traces::{Exporter, Tracer};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
@@ -169,11 +169,12 @@ fn names(text: &str) -> BTreeSet<&str> {
 fn every_metric_is_described_documented_and_there_is_no_other() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
     let read = |path: &str| std::fs::read_to_string(root.join(path)).unwrap();
-    let all: BTreeSet<&str> = METRICS.iter().map(|metric| metric.name).collect();
-    assert_eq!(all.len(), METRICS.len());
+    let metrics = [&METRICS, MORE_METRICS].concat();
+    let all: BTreeSet<&str> = metrics.iter().map(|metric| metric.name).collect();
+    assert_eq!(all.len(), metrics.len());
 
     let docs = read("docs/monitoring.md");
-    for Metric { name, kind, labels, help } in METRICS {
+    for Metric { name, kind, labels, help } in metrics {
         assert_eq!(name.ends_with("_total"), kind == Kind::Counter, "{name}");
         let labels = if labels.is_empty() { String::new() } else { format!("{{{}}}", labels.join(", ")) };
         let row = format!("| `{name}{labels}` | {help} |");

@@ -9,7 +9,7 @@
 //! ```
 //!
 //! The time in transit is the *distance*: the shortest recent commit time, less the shortest recent sync. A batch that
-//! takes much longer is queued at a follower. If a quorum is near, no batch is in transit: under steady load, even the
+//! takes twice as long is queued at a follower. If a quorum is near, no batch is in transit: under steady load, even the
 //! shortest commit time includes some queueing.
 
 use std::collections::VecDeque;
@@ -117,8 +117,8 @@ impl Batches {
 
     fn in_transit(&self, now_ms: u64) -> impl Iterator<Item = &Batch> {
         let distance_ms = self.distance_ms();
-        // A quarter more allows for jitter.
-        let is_on_time = move |synced_ms| now_ms <= synced_ms + distance_ms + distance_ms / 4;
+        // The distance is a minimum. If jitter made a batch count as late, it would hold up all commands.
+        let is_on_time = move |synced_ms| now_ms <= synced_ms + 2 * distance_ms;
         self.uncommitted
             .iter()
             .filter(move |batch| self.is_distant && batch.synced_ms.is_some_and(is_on_time))
@@ -170,8 +170,8 @@ mod tests {
         batches.proposed(LogIndex(2), 3, 1, 100);
         assert!(!batches.have_room(false, 100));
         batches.advance(LogIndex(2), COMMITTED, 101);
-        assert_eq!([101, 126, 127].map(|now_ms| batches.have_room(false, now_ms)), [true, true, false]);
-        assert_eq!([126, 127].map(|now_ms| batches.commands_in_transit(now_ms)), [3, 0]);
+        assert_eq!([101, 141, 142].map(|now_ms| batches.have_room(false, now_ms)), [true, true, false]);
+        assert_eq!([141, 142].map(|now_ms| batches.commands_in_transit(now_ms)), [3, 0]);
     }
 
     #[test]

@@ -23,7 +23,8 @@ impl Plan {
         let upgrades = |planned: &Planned| {
             !planned.skipped && matches!(planned.fault, Fault::Upgrade { server } if server == id)
         };
-        if self.faults.iter().any(upgrades) { LEVEL_FIRST } else { LEVEL }
+        let old_level = self.environment.versioned.map_or(LEVEL_FIRST, |usage| usage.old_level);
+        if self.faults.iter().any(upgrades) { old_level } else { LEVEL }
     }
 }
 

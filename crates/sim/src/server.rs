@@ -18,7 +18,7 @@ use raftmap_state::{
     Damage, Engine, Member, MemoryEngine, Reader, Row, SessionLimits, Snapshot, StateMachine,
 };
 
-use crate::plan::{Environment, Plan};
+use crate::plan::{Environment, Plan, Versioned};
 use crate::time::Time;
 use crate::transfer::Transfer;
 
@@ -72,6 +72,7 @@ pub(crate) struct Server {
     pub(crate) silent_error: Option<DiskFault>,
     /// The disk operation that fails or has failed.
     pub(crate) error_armed: Option<u64>,
+    versioned: Option<Versioned>,
     /// Draws the seed of the replica at each start.
     replica_seeds: Rng,
 }
@@ -183,6 +184,7 @@ impl Server {
             disk_full: 0,
             silent_error: None,
             error_armed: None,
+            versioned: environment.versioned,
             replica_seeds: rng.fork(),
         }
     }
@@ -256,6 +258,7 @@ impl Server {
         let mut machine = StateMachine::open(engine.clone(), GroupId::DEFAULT).map_err(StartFailure::data)?;
         // The change log is often made too small on purpose, so that lagging watchers miss changes.
         machine.keep_changes([500, 3_000, 100_000][(self.incarnation % 3) as usize]);
+        self.versioned.iter().for_each(|usage| usage.configure(&mut machine));
         Ok(machine)
     }
 

@@ -47,7 +47,24 @@ impl World {
         }
         self.check_state(id)?;
         self.deliver(id, Event::Applied { outcomes, view });
+        self.clean(id)?;
         self.scan(id)
+    }
+
+    /// Sometimes runs the cleaner of the server's value files.
+    fn clean(&mut self, id: NodeId) -> Checked {
+        if self.rng.u32(..50) > 0 {
+            return Ok(());
+        }
+        let Some(engine) = self.servers[&id].engines.values().next() else { return Ok(()) };
+        let bytes_before = engine.value_file_bytes();
+        if let Err(error) = engine.clean() {
+            return broken!("the cleaner of server {id} fails: {error}: {}", error.source);
+        }
+        if engine.value_file_bytes() < bytes_before {
+            self.count_repair("passes of the cleaner that freed space");
+        }
+        Ok(())
     }
 
     /// Applies entries. With `one_by_one`, checks the state after each entry, to see whether a wrong state has become

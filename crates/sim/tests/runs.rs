@@ -34,6 +34,8 @@ fn many_seeds_keep_all_guarantees() {
         "reads within a revision",
         "expired leases with several keys",
         "compacted watches",
+        "entries during a bulk deletion",
+        "histories that began at feature level 9",
     ] {
         assert!(versioned.contains(case), "no run has {case}");
     }

@@ -14,7 +14,7 @@ use crate::maps::Maps;
 use crate::request::{Operation, PutEntry, WriteRequest};
 use crate::sessions::Sessions;
 use crate::time_offset::TimeOffset;
-use crate::versioned::{self, Keys, Request};
+use crate::versioned::{self, Compare, Keys, Operand, Request, Version};
 
 /// The limit for what a batch reads and writes in total, in bytes. Plain puts do not count.
 const BYTES_MAX: usize = 256 << 10;
@@ -102,10 +102,11 @@ impl<E: Engine> BatchCost<'_, E> {
     }
 
     fn add_versioned_txn(&mut self, txn: &versioned::Txn) -> bool {
-        txn.compares.iter().all(|compare| matches!(&compare.keys, Keys::One(key) if self.add_version(key)))
+        let compares_value = |compare: &Compare| matches!(compare.operand, Operand::Value(_));
+        txn.compares.iter().all(|compare| matches!(&compare.keys, Keys::One(key) if self.add_version(key, compares_value(compare))))
             && txn.operations().all(|operation| match operation {
-                versioned::Operation::Put(versioned::Put { key, .. })
-                | versioned::Operation::Delete(Keys::One(key)) => self.add_version(key),
+                versioned::Operation::Put(put) => self.add_version(&put.key, put.value.is_none()),
+                versioned::Operation::Delete(Keys::One(key)) => self.add_version(key, false),
                 versioned::Operation::Delete(Keys::Range(_)) => false,
                 versioned::Operation::CheckRevision(_) => true,
                 versioned::Operation::Txn(nested) => self.add_versioned_txn(nested),
@@ -113,10 +114,15 @@ impl<E: Engine> BatchCost<'_, E> {
     }
 
     /// Adds a read of a key's current version, and a write of the next one.
-    fn add_version(&mut self, key: &Bytes) -> bool {
+    fn add_version(&mut self, key: &Bytes, reads_value: bool) -> bool {
         let snapshot = self.snapshot.get_or_insert_with(|| self.engine.snapshot());
-        let bytes = snapshot.bytes_in_memory(&versioned_key::current(key));
-        bytes.is_some_and(|bytes| self.add_bytes(key.len() + bytes.max(self.largest_bytes)))
+        let row_key = versioned_key::current(key);
+        let Some(bytes) = snapshot.bytes_in_memory(&row_key) else { return false };
+        let is_filed = |row| Version::decode(row).is_ok_and(|version| version.value.address().is_some());
+        if reads_value && snapshot.get(&row_key).is_ok_and(|row| row.is_some_and(is_filed)) {
+            return false;
+        }
+        self.add_bytes(key.len() + bytes.max(self.largest_bytes))
     }
 
     fn add_put(&mut self, map: MapId, entry: &PutEntry, returns_previous: bool) -> bool {

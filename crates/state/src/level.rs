@@ -16,6 +16,7 @@
 //! | 7 | maps with names |
 //! | 8 | keys with elements; renaming a key |
 //! | 9 | the versioned map |
+//! | 10 | value files; history in tables of its own; deletions of many keys in steps |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -50,5 +51,8 @@ pub const LEVEL_OF_ELEMENTS: u8 = 8;
 /// The lowest level with the [versioned map](crate::versioned).
 pub const LEVEL_OF_VERSIONS: u8 = 9;
 
+/// The lowest level at which large values are stored once, in files of their own.
+pub const LEVEL_OF_VALUE_FILES: u8 = 10;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 9;
+pub const LEVEL: u8 = 10;

@@ -22,6 +22,7 @@
 //! Log time advances evenly and can differ from real time. Clients see and send cluster time, which a [`TimeOffset`]
 //! keeps at real time.
 
+mod address;
 mod answer;
 mod applied_state;
 mod batch_cost;
@@ -62,6 +63,8 @@ pub mod versioned;
 mod watch;
 mod whole_hash;
 
+#[doc(hidden)]
+pub use address::Address;
 pub use answer::{
     Answer, DeleteAnswer, DropMapAnswer, GetAnswer, OperationResult, Outcome, PutAnswer, Refusal, ScanAnswer,
     SessionOpened, TxnAnswer,
@@ -80,7 +83,7 @@ pub use element_view::{ElementView, Elements, ElementsId};
 #[doc(hidden)]
 pub use engine::{
     Damage, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest, MemoryEngine,
-    MemoryIngest, MemorySnapshot, Row, RowChange, Snapshot, shadow,
+    MemoryIngest, MemorySnapshot, Row, RowChange, Snapshot, Usage, shadow,
 };
 pub use engine::{DiskOptions, EngineError};
 pub use error::StateError;
@@ -89,6 +92,8 @@ pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX, ElementChanges};
 #[doc(hidden)]
 pub use format::{DecodedCommand, RequestBytes, decode_result, encode_result};
 pub use key_range::KeyRange;
+#[doc(hidden)]
+pub use level::LEVEL_OF_VALUE_FILES;
 pub use level::{
     LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
     LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,

@@ -83,6 +83,10 @@ impl<E: Engine> Persistence<E> {
 /// The distance between two milestones, in log entries; see [`StateMachine::milestone`].
 pub const MILESTONE_ENTRIES: u64 = 64;
 
+/// A commit ends after the entry with which its changes take this much memory, in bytes. Small entries can change many
+/// rows.
+const COMMIT_BYTES_MAX: usize = 8 << 20;
+
 /// The context in which a command is applied.
 struct Step<'a, 'o, E: Engine> {
     overlay: &'a mut Overlay<'o, E>,
@@ -116,7 +120,7 @@ impl<E: Engine> StateMachine<E> {
             sessions,
             deadlines,
             maps,
-            versioned: VersionedMap::load(&snapshot)?,
+            versioned: VersionedMap::load(&snapshot, applied.level)?,
             membership,
             milestone: None,
             scanned_ms,
@@ -187,7 +191,7 @@ impl<E: Engine> StateMachine<E> {
         }
         let expiry = self.applied.expiry;
         let of_keys = self.deadlines.earliest_ms().map(|deadline_ms| expiry.effective_ms(deadline_ms));
-        of_keys.into_iter().chain(self.versioned.due_ms(expiry)).min()
+        of_keys.into_iter().chain(self.versioned.due_ms(expiry, || self.engine.is_nearly_full())).min()
     }
 
     /// The log time of the last [`Body::Scan`], in milliseconds; `None` before the first.
@@ -203,16 +207,29 @@ impl<E: Engine> StateMachine<E> {
     /// Creates a handle for reads from any thread.
     pub fn reader(&self) -> Reader<E> {
         let (gaps, changes) = (Arc::clone(&self.gaps), Arc::clone(&self.changes));
-        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, self.versioned.replaced())
+        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, self.versioned.summaries())
     }
 
     /// Keeps about `bytes_max` bytes of recent changes in memory for [`crate::Watcher`]. Without them, a watcher
-    /// receives all records again after each change. An eighth as much is kept for watchers of the versioned map, which
-    /// otherwise read previous values from the engine.
+    /// receives all records again after each change. A quarter as much is kept for lagging watchers of the versioned
+    /// map, which otherwise each read the history.
     pub fn keep_changes(&mut self, bytes_max: usize) {
         self.changes.keep(bytes_max);
         self.keeps_changes = bytes_max > 0;
-        self.versioned.keep_replaced(bytes_max / 8);
+        self.versioned.keep_summaries(bytes_max / 4);
+    }
+
+    /// Makes deletions in the versioned map take smaller steps, so that tests reach them with few keys. This changes the
+    /// format: all servers must use the same value.
+    #[doc(hidden)]
+    pub fn set_step_bytes(&mut self, bytes: usize) {
+        self.versioned.step_bytes = bytes.max(1);
+    }
+
+    /// The number of leases in the versioned map.
+    #[doc(hidden)]
+    pub fn lease_count(&self) -> usize {
+        self.versioned.lease_count()
     }
 
     /// Like [`Self::apply`], but only if that is certain to be quick and needs no disk access. Otherwise returns `None`
@@ -222,7 +239,7 @@ impl<E: Engine> StateMachine<E> {
     /// See [`Self::apply`].
     pub fn apply_without_disk(&mut self, entries: &[Entry]) -> Option<Result<Vec<Outcome>, StateError>> {
         let reaches = |due_ms| due_ms <= self.applied.log_time_ms.max(latest_stamp_ms(entries));
-        let has_versioned_work = self.versioned.due_ms(self.applied.expiry).is_some_and(reaches);
+        let has_versioned_work = self.versioned.due_ms(self.applied.expiry, || false).is_some_and(reaches);
         if !self.engine.has_room() || self.maps.any_dropped() || has_versioned_work {
             return None;
         }
@@ -244,11 +261,11 @@ impl<E: Engine> StateMachine<E> {
         are_quick.then(|| self.apply_now(entries, snapshot))
     }
 
-    /// Applies the next entries after [`Self::applied`] in one atomic commit of the engine. The entries must be
-    /// committed, and durable on this server. Returns one outcome per entry.
+    /// Applies the next entries after [`Self::applied`] in one atomic commit of the engine, or in several if they
+    /// change very much. The entries must be committed, and durable on this server. Returns one outcome per entry.
     ///
     /// # Errors
-    /// After any error the node must stop. The engine has all of these entries or none, and the state machine applies
+    /// After any error the node must stop. The engine has no entry in part, and the state machine applies
     /// nothing more.
     pub fn apply(&mut self, entries: &[Entry]) -> Result<Vec<Outcome>, StateError> {
         if !self.stopped
@@ -269,9 +286,14 @@ impl<E: Engine> StateMachine<E> {
         if self.stopped {
             return Err(StateError::Stopped);
         }
-        let outcomes = self.apply_batch(entries, snapshot);
-        self.stopped = outcomes.is_err();
-        outcomes
+        let mut outcomes = Vec::with_capacity(entries.len());
+        let mut applied = self.apply_batch(entries, snapshot, &mut outcomes);
+        while applied.is_ok() && outcomes.len() < entries.len() {
+            let room = self.engine.wait_for_room().map_err(StateError::from);
+            applied = room.and_then(|()| self.apply_batch(&entries[outcomes.len()..], None, &mut outcomes));
+        }
+        self.stopped = applied.is_err();
+        applied.map(|()| outcomes)
     }
 
     /// Makes all applied entries durable and returns the last one's position. Blocks until the disk is done.
@@ -287,18 +309,19 @@ impl<E: Engine> StateMachine<E> {
         Persistence { engine: self.engine.clone(), position: self.applied.position }
     }
 
+    /// Applies the first entries in one commit, and adds their outcomes.
     fn apply_batch(
         &mut self,
         entries: &[Entry],
         snapshot: Option<E::Snapshot>,
-    ) -> Result<Vec<Outcome>, StateError> {
+        outcomes: &mut Vec<Outcome>,
+    ) -> Result<(), StateError> {
         if entries.is_empty() {
-            return Ok(Vec::new());
+            return Ok(());
         }
         let level_before = self.applied.level;
         let (engine, mut buffers) = (self.engine.clone(), std::mem::take(&mut self.buffers));
         let mut overlay = Overlay::new(&engine, snapshot, &mut buffers);
-        let mut outcomes = Vec::with_capacity(entries.len());
         let mut changes = Vec::with_capacity(if self.keeps_changes { entries.len() } else { 0 });
         let mut times_changed_at = None;
         for entry in entries {
@@ -308,6 +331,9 @@ impl<E: Engine> StateMachine<E> {
                 times_changed_at = Some(entry.index);
             }
             outcomes.push(Outcome { index: entry.index, result });
+            if overlay.bytes() >= COMMIT_BYTES_MAX {
+                break;
+            }
         }
         self.changes.add(changes);
         self.sessions.write(&mut overlay);
@@ -328,7 +354,7 @@ impl<E: Engine> StateMachine<E> {
             // durable, so that older versions refuse to open this state.
             self.engine.persist()?;
         }
-        Ok(outcomes)
+        Ok(())
     }
 
     fn apply_entry(
@@ -355,7 +381,14 @@ impl<E: Engine> StateMachine<E> {
         };
         self.deadlines.remove_expired(overlay, self.applied.expiry)?;
         self.remove_dropped_rows(overlay)?;
-        self.versioned.do_due_work(overlay, position.index, self.applied.log_time_ms, self.applied.expiry)?;
+        let is_idle = matches!(&entry.payload, Payload::Command(bytes) if Command::is_time(bytes));
+        self.versioned.do_due_work(
+            overlay,
+            position.index,
+            self.applied.log_time_ms,
+            self.applied.expiry,
+            is_idle,
+        )?;
         self.sessions.remove_expired(overlay, self.applied.expiry);
 
         if self.keeps_changes {
@@ -430,6 +463,7 @@ impl<E: Engine> StateMachine<E> {
             Body::IntroduceMember(member_address) => introduce_member(&mut step, &member_address),
             Body::RaiseLevel(level) => {
                 self.applied.level = self.applied.level.max(level);
+                self.versioned.raise_level(step.overlay, self.applied.level)?;
                 Ok(Ok(Answer::Done))
             }
             Body::Scan => {

@@ -1,7 +1,7 @@
 //! The changes of a batch, layered over the engine's state before the batch. Later entries see the effects of earlier
 //! ones, and all changes reach the engine in one atomic commit.
 
-use std::cell::OnceCell;
+use std::cell::{Cell, OnceCell};
 use std::collections::BTreeSet;
 use std::ops::Bound;
 
@@ -9,8 +9,10 @@ use bytes::{Bytes, BytesMut};
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 
+use crate::address::Address;
 use crate::digest::{DigestMark, EntryDigest};
 use crate::engine::{Engine, EngineError, Row, RowChange, Snapshot};
+use crate::format::layout;
 use crate::format::table::{self, Span};
 use crate::map_name::{MapId, MapName};
 use crate::maps::Maps;
@@ -18,6 +20,8 @@ use crate::watch::{ChangeKind, KeyChange};
 
 /// The initial size of the shared buffer for encoded rows, in bytes.
 const BUFFER_BYTES: usize = 32 << 10;
+/// The approximate memory of a changed row besides its key and value.
+const ROW_OVERHEAD_BYTES: usize = 192;
 
 /// The changes of a batch, layered over the engine's state before the batch.
 pub(crate) struct Overlay<'a, E: Engine> {
@@ -27,7 +31,12 @@ pub(crate) struct Overlay<'a, E: Engine> {
     buffers: &'a mut Buffers,
     /// In the order of their first change.
     rows: IndexMap<Bytes, ChangedRow, RandomState>,
-    /// The keys that can be read in order: those outside of maps or, after [`Self::order_maps`], all.
+    /// The new rows of history, in the order of their keys.
+    history: Vec<Row>,
+    /// About how much memory all changes so far take.
+    bytes: usize,
+    filed_bytes: Cell<usize>,
+    /// The keys that can be read in order: those outside of all maps or, after [`Self::order_maps`], all.
     in_order: BTreeSet<Bytes>,
     orders_maps: bool,
     /// The current entry's index in the batch.
@@ -71,6 +80,7 @@ struct Change {
 #[derive(Clone, Copy)]
 pub(crate) struct Mark {
     changes: usize,
+    history: usize,
     messages: usize,
     dropped_elements: usize,
     digest: DigestMark,
@@ -85,6 +95,9 @@ impl<'a, E: Engine> Overlay<'a, E> {
             below: below.map_or_else(OnceCell::new, OnceCell::from),
             rows: IndexMap::with_capacity_and_hasher(buffers.last_rows, RandomState::default()),
             buffers,
+            history: Vec::new(),
+            bytes: 0,
+            filed_bytes: Cell::new(0),
             in_order: BTreeSet::new(),
             orders_maps: false,
             entry: 0,
@@ -111,6 +124,11 @@ impl<'a, E: Engine> Overlay<'a, E> {
     }
 
     pub(crate) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        if layout::is_history(key)
+            && let Ok(nth) = self.history.binary_search_by(|(other, _)| other[..].cmp(key))
+        {
+            return Ok(Some(self.history[nth].1.clone()));
+        }
         match self.rows.get(key) {
             Some(row) => Ok(row.value.clone()),
             None => self.below().get(key),
@@ -120,6 +138,50 @@ impl<'a, E: Engine> Overlay<'a, E> {
     pub(crate) fn set(&mut self, key: Bytes, value: Bytes) {
         self.digest_row(|out| out.extend_from_slice(&key), |out| out.extend_from_slice(&value));
         self.change(key, Some(value), false);
+    }
+
+    /// Like [`Self::set`], for a row that differs between servers. The digest gets what `put_digested` writes.
+    pub(crate) fn set_digested_as(
+        &mut self,
+        key: Bytes,
+        value: Bytes,
+        put_digested: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.digest_row(|out| out.extend_from_slice(&key), put_digested);
+        self.change(key, Some(value), false);
+    }
+
+    /// Like [`Self::set_digested_as`], for the next row of history.
+    pub(crate) fn append_history(
+        &mut self,
+        key: Bytes,
+        value: Bytes,
+        put_digested: impl FnOnce(&mut Vec<u8>),
+    ) {
+        self.digest_row(|out| out.extend_from_slice(&key), put_digested);
+        self.bytes += ROW_OVERHEAD_BYTES + value.len();
+        self.history.push((key, value));
+    }
+
+    /// See [`Engine::file_value`]. After a rollback, the value is garbage.
+    pub(crate) fn file_value(&self, value: &[u8]) -> Option<Address> {
+        self.filed_bytes.set(self.filed_bytes.get() + value.len());
+        self.engine.file_value(value)
+    }
+
+    /// The size of the values that the batch has put in files.
+    pub(crate) fn filed_bytes(&self) -> usize {
+        self.filed_bytes.get()
+    }
+
+    pub(crate) fn read_value(&self, address: Address) -> Result<Bytes, EngineError> {
+        // A new snapshot, since the value may have been filed in this batch.
+        Ok(self.engine.snapshot().read_values(&[address])?.remove(0))
+    }
+
+    /// About how much memory the changes of the batch take.
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes + self.filed_bytes.get()
     }
 
     pub(crate) fn remove(&mut self, key: Bytes) {
@@ -136,12 +198,13 @@ impl<'a, E: Engine> Overlay<'a, E> {
     /// Allows reading ranges of maps, which few entries do.
     pub(crate) fn order_maps(&mut self) {
         if !std::mem::replace(&mut self.orders_maps, true) {
-            self.in_order.extend(self.rows.keys().filter(|key| table::is_of_map(key)).cloned());
+            self.in_order.extend(self.rows.keys().filter(|key| table::is_of_any_map(key)).cloned());
         }
     }
 
     fn change(&mut self, key: Bytes, value: Option<Bytes>, expired: bool) {
-        if self.orders_maps || !table::is_of_map(&key) {
+        self.bytes += ROW_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
+        if self.orders_maps || !table::is_of_any_map(&key) {
             self.in_order.insert(key.clone());
         }
         let (row_index, before) = self.rows.insert_full(key, ChangedRow { value, entry: self.entry });
@@ -200,6 +263,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
         let (changes, messages) = (self.changes.len(), self.messages.len());
         Mark {
             changes,
+            history: self.history.len(),
             messages,
             dropped_elements: self.dropped_elements.len(),
             digest: self.buffers.digest.mark(),
@@ -218,6 +282,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
                 self.in_order.remove(&key);
             }
         }
+        self.history.truncate(mark.history);
         self.messages.truncate(mark.messages);
         self.dropped_elements.truncate(mark.dropped_elements);
         self.dropped = None;
@@ -269,8 +334,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
         self.buffers.digest.rows()
     }
 
-    /// Returns at most `max` rows from `start` (inclusive) to `end` (exclusive). For rows of maps, call
-    /// [`Self::order_maps`] before.
+    /// Returns at most `max` rows of a [range](Self::range).
     pub(crate) fn first_rows(&self, start: &[u8], end: &[u8], max: usize) -> Result<Vec<Row>, EngineError> {
         self.first_rows_while(start, end, max, |_| true)
     }
@@ -283,31 +347,53 @@ impl<'a, E: Engine> Overlay<'a, E> {
         max: usize,
         wants_more: impl Fn(&Bytes) -> bool,
     ) -> Result<Vec<Row>, EngineError> {
-        let mut found: Vec<Row> = Vec::new();
-        let mut above = self.in_order(start, end).map(|key| (key, &self.rows[key])).peekable();
-        let mut below = self.below().range(start, end);
-        let mut next_below = below.next().transpose()?;
-        while found.len() < max && found.last().is_none_or(|(key, _)| wants_more(key)) {
-            let below_first = match (&next_below, above.peek()) {
-                (None, None) => break,
-                (Some((below, _)), Some((above, _))) => below < above,
-                (Some(_), None) => true,
-                (None, Some(_)) => false,
-            };
-            if below_first {
-                found.extend(next_below.take());
-                next_below = below.next().transpose()?;
-            } else if let Some((key, row)) = above.next() {
-                if next_below.as_ref().is_some_and(|(below, _)| below == key) {
-                    next_below = below.next().transpose()?;
-                }
-                found.extend(row.value.as_ref().map(|value| (key.clone(), value.clone())));
-            }
+        let (mut found, mut rows) = (Vec::<Row>::new(), self.range(start, end));
+        while found.len() < max
+            && found.last().is_none_or(|(key, _)| wants_more(key))
+            && let Some(row) = rows.next()
+        {
+            found.push(row?);
         }
         Ok(found)
     }
 
-    fn in_order(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = &Bytes> {
+    /// The rows from `start` (inclusive) to `end` (exclusive), except history. For rows of maps, call
+    /// [`Self::order_maps`] before.
+    pub(crate) fn range(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = Result<Row, EngineError>> + use<'_, 'a, E> {
+        let mut above = self.in_order(start, end).map(|key| (key, &self.rows[key].value)).peekable();
+        let below: Box<dyn Iterator<Item = Result<Row, EngineError>>> =
+            Box::new(self.below().range(start, end));
+        let mut below = below.peekable();
+        std::iter::from_fn(move || {
+            loop {
+                let next_above = above.peek().map(|(key, _)| *key);
+                let is_below = |(key, _): &Row| next_above.is_none_or(|above| key < above);
+                if let Some(row) = below.next_if(|row| row.as_ref().map_or(true, is_below)) {
+                    return Some(row);
+                }
+                let (key, value) = above.next()?;
+                below.next_if(|row| row.as_ref().is_ok_and(|(hidden, _)| hidden == key));
+                if let Some(value) = value {
+                    return Some(Ok((key.clone(), value.clone())));
+                }
+            }
+        })
+    }
+
+    /// The last key of a [range](Self::range).
+    pub(crate) fn last_key(&self, start: &[u8], end: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        let above = self.in_order(start, end).rfind(|key| self.rows[*key].value.is_some()).cloned();
+        let is_hidden = |row: &Result<Row, _>| row.as_ref().is_ok_and(|(key, _)| self.rows.contains_key(key));
+        let below = self.below().range(start, end).rfind(|row| !is_hidden(row)).transpose()?;
+        Ok(above.max(below.map(|(key, _)| key)))
+    }
+
+    fn in_order(&self, start: &[u8], end: &[u8]) -> impl DoubleEndedIterator<Item = &Bytes> + use<'_, E> {
+        assert!(self.orders_maps || !table::is_of_any_map(start), "the rows of maps are not in order");
         self.in_order.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end.max(start))))
     }
 
@@ -319,6 +405,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
     /// All changes, with one item per key.
     pub(crate) fn into_batch(self) -> Vec<RowChange> {
         self.buffers.last_rows = self.rows.len();
-        self.rows.into_iter().map(|(key, row)| (key, row.value)).collect()
+        let history = self.history.into_iter().map(|(key, row)| (key, Some(row)));
+        self.rows.into_iter().map(|(key, row)| (key, row.value)).chain(history).collect()
     }
 }

@@ -21,8 +21,8 @@ use crate::lookup::{live_row, map_id, read_key, read_membership};
 use crate::map_name::MapName;
 use crate::request::{Condition, Get, Scan};
 use crate::scan::{ElementsReader, ScanCursor, decode_row, live_rows};
-use crate::snapshot::SnapshotReader;
-use crate::versioned::{self, Replaced, current_row, current_rows};
+use crate::snapshot::{SnapshotReader, portable_rows};
+use crate::versioned::{self, Summaries};
 use crate::watch::{ChangeLog, ChangedKeys};
 use crate::whole_hash::{self, Joined, WHOLE_HASH_BYTES_MAX};
 
@@ -36,7 +36,7 @@ pub struct Reader<E> {
     group: GroupId,
     gaps: Arc<Gaps>,
     changes: Arc<ChangeLog>,
-    replaced: Arc<Replaced>,
+    summaries: Arc<Summaries>,
     hash_bytes_max: usize,
 }
 
@@ -56,7 +56,7 @@ pub enum ReadError {
 
 /// All maps at one revision.
 pub struct MapView<E: Engine> {
-    snapshot: E::Snapshot,
+    snapshot: Arc<E::Snapshot>,
     applied: Applied,
     hash_bytes_max: usize,
 }
@@ -75,16 +75,18 @@ impl<E: Engine> MapView<E> {
     /// # Errors
     /// If the response would exceed `answer_bytes_max`, or the engine fails.
     pub fn get_in(&self, map: &MapName, get: &Get, answer_bytes_max: u32) -> Result<GetAnswer, ReadError> {
-        let Self { snapshot, applied, hash_bytes_max } = self;
-        let (is_versioned, map) = (map.is_versioned(), map_id(snapshot, applied, map)?);
+        let (snapshot, Self { applied, hash_bytes_max, .. }) = (&*self.snapshot, self);
+        let open_versioned =
+            || versioned::View::<E>::new(Arc::clone(&self.snapshot), applied, Arc::default());
+        let (versioned, map) =
+            (map.is_versioned().then(open_versioned).transpose()?, map_id(snapshot, applied, map)?);
         let limit = u64::from(answer_bytes_max);
         let (mut bytes, mut discarded_bytes) = (ANSWER_BASE_BYTES, 0);
         let mut records = Vec::with_capacity(get.keys.len());
         for key in &get.keys {
-            let mut row = if is_versioned {
-                current_row(snapshot, key)?
-            } else {
-                live_row(snapshot, map, key, applied)?
+            let mut row = match &versioned {
+                Some(view) => view.current_row(key)?,
+                None => live_row(snapshot, map, key, applied)?,
             };
             if let Some(MapRow { elements: Some(id), value, .. }) = &mut row {
                 if discarded_bytes > limit {
@@ -111,9 +113,9 @@ impl<E: Engine> MapView<E> {
     /// # Errors
     /// If the engine fails; the node must stop.
     pub fn meets(&self, map: &MapName, conditions: &[Condition]) -> Result<bool, StateError> {
-        let map = map_id(&self.snapshot, &self.applied, map)?;
+        let map = map_id(&*self.snapshot, &self.applied, map)?;
         for Condition { key, expected } in conditions {
-            let record = read_key(&self.snapshot, map, key, &self.applied)?;
+            let record = read_key(&*self.snapshot, map, key, &self.applied)?;
             if !expected.is_met_by(record.as_ref()) {
                 return Ok(false);
             }
@@ -128,9 +130,9 @@ impl<E: Engine> Reader<E> {
         group: GroupId,
         gaps: Arc<Gaps>,
         changes: Arc<ChangeLog>,
-        replaced: Arc<Replaced>,
+        summaries: Arc<Summaries>,
     ) -> Self {
-        Self { engine, group, gaps, changes, replaced, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
+        Self { engine, group, gaps, changes, summaries, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
     }
 
     /// Returns a hash as one value only up to this size, so that a client can put it again. The limit is never above
@@ -184,7 +186,7 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn open_view(&self) -> Result<MapView<E>, StateError> {
         let (snapshot, applied) = self.view()?;
-        Ok(MapView { snapshot, applied, hash_bytes_max: self.hash_bytes_max })
+        Ok(MapView { snapshot: Arc::new(snapshot), applied, hash_bytes_max: self.hash_bytes_max })
     }
 
     /// Opens a view that can also read elements. Drop it soon: it keeps deleted data on disk.
@@ -201,7 +203,7 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn open_versioned_view(&self) -> Result<versioned::View<E>, StateError> {
         let (snapshot, applied) = self.view()?;
-        versioned::View::new(snapshot, &applied, Arc::clone(&self.replaced))
+        versioned::View::new(Arc::new(snapshot), &applied, Arc::clone(&self.summaries))
     }
 
     /// Starts a scan of the default map. All pages have the same revision, because the cursor holds a snapshot. Do not
@@ -234,8 +236,8 @@ impl<E: Engine> Reader<E> {
     fn start_scan(&self, map: &MapName, scan: &Scan, with_elements: bool) -> Result<ScanCursor, StateError> {
         let (snapshot, applied) = self.view()?;
         if map.is_versioned() {
-            let rows = current_rows(&snapshot, scan);
-            return ScanCursor::new(rows, scan, &applied, ElementsReader::new(snapshot, 0, false));
+            let view = versioned::View::<E>::new(Arc::new(snapshot), &applied, Arc::default())?;
+            return ScanCursor::new(view.current_rows(scan)?, scan, &applied, ElementsReader::none());
         }
         let mut id = map_id(&snapshot, &applied, map)?;
         loop {
@@ -352,7 +354,6 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn content_digest(&self) -> Result<ContentDigest, StateError> {
         let (snapshot, applied) = self.view()?;
-        let (start, end) = table::ALL_SPAN;
-        Ok(ContentDigest::new(applied.position, snapshot.range(&start, &end)))
+        Ok(ContentDigest::new(applied.position, portable_rows(&Arc::new(snapshot), &table::ALL_SPAN.0)))
     }
 }

@@ -36,6 +36,11 @@ pub(crate) struct ElementsReader {
 }
 
 impl ElementsReader {
+    /// For a map whose keys have no elements.
+    pub(crate) fn none() -> Self {
+        Self { read: Box::new(|_| Box::new(std::iter::empty())), hash_bytes_max: 0, adds_records: false }
+    }
+
     pub(crate) fn new(snapshot: impl Snapshot, hash_bytes_max: usize, adds_records: bool) -> Self {
         let read =
             move |id| -> Rows { Box::new(snapshot.range(&table::map_key(id, &[]), &table::map_end(id))) };

@@ -1,5 +1,8 @@
 //! Defines when a disk counts as nearly full. Refusing writes, freeing space and all reports use this definition.
 
+/// The limit of the part of the margin that grows with the files.
+const MARGIN_BYTES_MAX: u64 = 4 << 30;
+
 /// The free space on the disk of a server's data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -22,6 +25,14 @@ impl DiskSpace {
     pub fn is_low(&self) -> bool {
         self.free_bytes < self.required_bytes()
     }
+
+    /// How much is missing for a margin above the required space. If any, space is *short*: garbage and old history
+    /// are freed. That takes many seconds, and the margin is for the writes meanwhile. Large files suggest many.
+    #[doc(hidden)]
+    pub fn missing_bytes(&self, files_bytes: u64) -> u64 {
+        let margin_bytes = self.required_bytes().max((files_bytes / 8).min(MARGIN_BYTES_MAX));
+        self.required_bytes().saturating_add(margin_bytes).saturating_sub(self.free_bytes)
+    }
 }
 
 #[cfg(test)]
@@ -33,5 +44,12 @@ mod tests {
         let space = |free_bytes| DiskSpace { free_bytes, reserve_bytes: 100, upkeep_bytes: 30 };
         assert_eq!([129, 130].map(|free_bytes| space(free_bytes).is_low()), [true, false]);
         assert!(!DiskSpace { upkeep_bytes: u64::MAX, ..space(u64::MAX) }.is_low());
+    }
+
+    #[test]
+    fn the_margin_is_the_required_space_or_an_eighth_of_the_files() {
+        let space = DiskSpace { free_bytes: 250, reserve_bytes: 100, upkeep_bytes: 30 };
+        let missing = [0, 1600, u64::MAX].map(|files_bytes| space.missing_bytes(files_bytes));
+        assert_eq!(missing, [10, 80, MARGIN_BYTES_MAX - 120]);
     }
 }

@@ -35,13 +35,18 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 65_536)]
     pub(super) requests_max: usize,
 
-    /// Memory for the latest changes, in MiB (1 to 1048576), with which interrupted watches continue; the map etcd takes an eighth more
+    /// Memory for the latest changes, in MiB (1 to 1048576), with which interrupted watches continue; the map etcd takes a quarter more
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(super) watch_mib: u64,
 
     /// How long etcd clients can read and watch earlier revisions, in minutes; 0: until they compact them; use the same value on all servers
     #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = clap::value_parser!(u64).range(..=1 << 32))]
     pub(super) etcd_history_minutes: u64,
+
+    /// Reject puts when the disk is nearly full, instead of compacting the oldest history of etcd clients first; use it on all servers or none
+    #[arg(long)]
+    pub(super) etcd_keep_history: bool,
+
     /// Maximum number of client connections (at least 1); lower if the limit of open files requires it
     #[arg(long, value_name = "COUNT", default_value_t = 1024)]
     pub(super) connections_max: usize,

@@ -334,6 +334,9 @@ impl Server {
             })
         });
         let node = Node::start(config).await?;
+        if serve.limits.etcd_keep_history {
+            node.keep_etcd_history();
+        }
         let config = serve.client_port_config(connections_max, audit, traces.tracer.clone());
         let protocol_config = ClientPortConfig {
             connections_per_address_max: serve.limits.protocol_connections_per_address_max(connections_max),

@@ -8,8 +8,6 @@ use raftmap::local_cluster::OPERATOR;
 use raftmap::users::Token;
 use raftmap_client::{Client, Code, Error, Expected, Operation, SetupError, Swap, Tls};
 use serde_json::Value;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 use crate::support::{TEST_TIMEOUT, World, until};
 
@@ -234,7 +232,7 @@ async fn secrets_do_not_leak_and_the_audit_log_names_the_users() {
             let bytes = fs::read(format!("/proc/{pid}/{file_name}")).unwrap();
             shown.push(String::from_utf8_lossy(&bytes).into_owned());
         }
-        shown.push(metrics(&secured.world, id).await);
+        shown.push(secured.world.metrics(id).await);
     }
     until("all events to be in the audit log", async || {
         let lines = secured.audited();
@@ -263,14 +261,4 @@ async fn secrets_do_not_leak_and_the_audit_log_names_the_users() {
     let keys = fs::read_to_string(secured.world.certs_dir().join("node-1.key")).unwrap();
     let line = keys.lines().nth(1).unwrap();
     assert!(shown.iter().all(|text| !text.contains(line)), "a private key leaked");
-}
-
-async fn metrics(world: &World, id: raftmap_raft::NodeId) -> String {
-    let member = world.plan().members.iter().find(|member| member.id == id).unwrap();
-    let mut socket = TcpStream::connect(member.metrics_listen).await.unwrap();
-    socket.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
-    let mut text = String::new();
-    socket.read_to_string(&mut text).await.unwrap();
-    assert!(text.contains("raftmap_term"), "{text}");
-    text
 }

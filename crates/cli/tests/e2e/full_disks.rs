@@ -15,10 +15,10 @@ const ONLY: NodeId = NodeId(1);
 const SHORT: Duration = Duration::from_millis(300);
 
 /// A mounted file system, which is unmounted on drop.
-struct Disk(PathBuf);
+pub(crate) struct Disk(PathBuf);
 
 impl Disk {
-    fn mount(folder: &Path, mib: u64) -> Result<Self, String> {
+    pub(crate) fn mount(folder: &Path, mib: u64) -> Result<Self, String> {
         let size = format!("size={mib}m");
         let mut mount = Command::new("mount");
         let mount = mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(folder).output();

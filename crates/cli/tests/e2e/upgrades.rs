@@ -13,17 +13,20 @@ use crate::redis::{ARGUMENTS, Redis};
 use crate::redis_databases::{ask, connect};
 use crate::support::{Load, World, until};
 
-/// The path of the released program.
-const OLD_BINARY: &str = "RAFTMAP_OLD_BINARY";
 const NEW_BINARY: &str = env!("CARGO_BIN_EXE_raftmap");
 
 /// The log line after the feature level has risen.
-const LEVEL_RAISED: &str = "feature level raised";
+pub(crate) const LEVEL_RAISED: &str = "feature level raised";
 /// The message of an older version that does not support a state.
 const TOO_NEW: &str = "newer version";
 
+/// The path of the released program.
+pub(crate) fn old_binary() -> PathBuf {
+    env::var_os("RAFTMAP_OLD_BINARY").expect(".ci/upgrade sets it").into()
+}
+
 /// Replaces the program of a command by this version, and keeps the arguments.
-fn use_new_binary(command: &mut Command) {
+pub(crate) fn use_new_binary(command: &mut Command) {
     let arguments: Vec<_> = command.get_args().map(ToOwned::to_owned).collect();
     *command = Command::new(NEW_BINARY);
     command.args(arguments);
@@ -35,7 +38,7 @@ impl World {
         self.start(id).await.unwrap();
     }
 
-    async fn restart_new(&mut self, id: NodeId) {
+    pub(crate) async fn restart_new(&mut self, id: NodeId) {
         assert!(self.stop(id).await.unwrap().success(), "server {id}");
         self.start_new(id).await;
     }
@@ -53,7 +56,7 @@ impl World {
         assert!(!status.success() && log.contains(TOO_NEW), "server {id}: {status}\n{log}");
     }
 
-    async fn wait_for_level(&self, ids: &[NodeId], level: u32) {
+    pub(crate) async fn wait_for_level(&self, ids: &[NodeId], level: u32) {
         for id in ids {
             let what = format!("at feature level {level}");
             let fits = |status: &MemberStatus| status.feature_level == level;
@@ -72,8 +75,7 @@ impl World {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a released program: .ci/upgrade"]
 async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
-    let old = PathBuf::from(env::var_os(OLD_BINARY).expect(".ci/upgrade sets RAFTMAP_OLD_BINARY"));
-    let mut world = World::create(|plan| plan.program = old).await;
+    let mut world = World::create(|plan| plan.program = old_binary()).await;
     world.start_all().await.unwrap();
     let last = world.leader().await.unwrap();
     let [first, second]: [NodeId; 2] = world.others(&[last]).try_into().unwrap();
@@ -152,8 +154,7 @@ async fn an_import_from_redis_copies_what_released_servers_can_store() {
         ask::<redis::Value>(&mut redis, line);
     }
 
-    let old = PathBuf::from(env::var_os(OLD_BINARY).expect(".ci/upgrade sets RAFTMAP_OLD_BINARY"));
-    let mut target = World::create(|plan| plan.program = old).await;
+    let mut target = World::create(|plan| plan.program = old_binary()).await;
     target.start_all().await.unwrap();
     let has_level = |status: &MemberStatus| status.feature_level_understood > 0;
     let level =

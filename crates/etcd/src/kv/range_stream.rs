@@ -75,6 +75,9 @@ impl Reader {
         } else {
             let rows = match &mut self.unread {
                 Some(rows) => rows,
+                unread if *keys_only => {
+                    unread.insert(self.view.without_values().rows(keys, self.at)?.peekable())
+                }
                 unread => unread.insert(self.view.rows(keys, self.at)?.peekable()),
             };
             let mut bytes = 0;

@@ -177,7 +177,8 @@ impl<'a> ReplyBuilder<'a> {
     ) -> Result<(Option<u64>, bool), Stop> {
         let (view, mut first_pass) =
             (self.view(), writer.measure(HELD_BYTES_MAX.saturating_sub(self.held_bytes)));
-        let selection = view.select(query, at, |row| first_pass.add(row))?.ok_or_else(|| {
+        let source = if writer.keys_only { &view.without_values() } else { &**view };
+        let selection = source.select(query, at, |row| first_pass.add(row))?.ok_or_else(|| {
             Stop::Refused(Error::invalid(
                 "sorting this range needs more than 64 MiB: set a limit, or sort by key",
             ))

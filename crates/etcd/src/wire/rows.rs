@@ -34,7 +34,7 @@ pub(crate) struct RowsWriter {
     format: Format,
     pub(super) field: Field,
     pub(super) is_list: bool,
-    keys_only: bool,
+    pub(crate) keys_only: bool,
 }
 
 impl RowsWriter {

@@ -63,8 +63,8 @@ pub struct NodeConfig {
     pub scan_every: Option<Duration>,
     /// Rate at which this server reads rows in an integrity scan, in bytes per second.
     pub scan_bytes_per_second: u64,
-    /// Memory for the latest changes, with which watches resume after an interruption. The versioned map uses an
-    /// eighth more, for the previous values in its events.
+    /// Memory for the latest changes, with which watches resume after an interruption. The versioned map uses a
+    /// quarter more, for watches that lag.
     pub watch_bytes: usize,
     /// Maximum number of requests that are queued for the replica or in progress there.
     pub requests_max: usize,

@@ -100,6 +100,8 @@ impl Node {
         let meters = &self.shared.meters;
         let (writes_answered, reads_answered) = meters.answered();
         let space = status.space;
+        let is_full = space.is_some_and(|space| space.is_low());
+        let kept_history = || self.history_advice().filter(|_| is_full && self.keeps_history());
         let copy = *self.shared.peers.copying().borrow();
         v1::MemberStatus {
             elected_by: match raft.role {
@@ -107,7 +109,7 @@ impl Node {
                 _ => Vec::new(),
             },
             memory_bytes: memory_bytes().unwrap_or_default(),
-            disk_nearly_full: space.is_some_and(|space| space.is_low()),
+            disk_nearly_full: is_full,
             disk_free_bytes: space.map_or(0, |space| space.free_bytes),
             disk_required_bytes: space.map_or(0, |space| space.required_bytes()),
             log_write_p99_us: meters.log_write_p99_us().unwrap_or_default(),
@@ -127,7 +129,7 @@ impl Node {
             applied_index: raft.applied.0,
             damaged: raft.damaged && status.formation_wait.is_none(),
             is_new: status.formation_wait.is_some(),
-            problem: self.unready_reason_of(status).unwrap_or_default(),
+            problem: self.unready_reason_of(status).or_else(kept_history).unwrap_or_default(),
             state_lost: !status.state.is_usable(),
             quarantined: status.state == StateHealth::Quarantined,
             states_differ: status.state == StateHealth::StatesDiffer,

@@ -143,6 +143,22 @@ impl<S> Interests<S> {
         self.keys.get(key).into_iter().chain(prefixes).chain(others).flat_map(HashMap::values)
     }
 
+    /// The signals of the watchers of any key in a range. This looks at all ranges.
+    pub(super) fn within<'a>(&'a self, range: &'a KeyRange) -> impl Iterator<Item = &'a Arc<S>> {
+        let keys = self.keys.iter().filter(|(key, _)| range.contains(key));
+        let prefixes = self
+            .prefixes
+            .iter()
+            .filter(|(prefix, _)| range.contains(prefix) || range.start.starts_with(prefix));
+        let others = self
+            .others
+            .iter()
+            .filter(|(other, _)| range.contains(&other.start) || other.contains(&range.start));
+        let watchers =
+            keys.chain(prefixes).map(|(_, watchers)| watchers).chain(others.map(|(_, watchers)| watchers));
+        watchers.flat_map(HashMap::values)
+    }
+
     pub(super) fn all(&self) -> impl Iterator<Item = &Arc<S>> {
         self.keys.values().chain(self.prefixes.values()).chain(self.others.values()).flat_map(HashMap::values)
     }
@@ -199,6 +215,15 @@ mod tests {
                 );
             }
         }
+        let woken = |start, end| -> Vec<_> {
+            let deleted = range(start, end);
+            let is_woken = |signal| interests.within(&deleted).any(|woken| Arc::ptr_eq(woken, signal));
+            (0..watchers.len()).filter(|nth| is_woken(&watchers[*nth].1)).collect()
+        };
+        assert_eq!(woken(b"a/2", b"b"), [0, 1, 3]);
+        assert_eq!(woken(b"a", b"a/1"), [0, 1]);
+        assert_eq!(woken(b"a/1", b"b\xff"), [0, 1, 2, 3, 5]);
+        assert_eq!(woken(b"c", b""), [0, 5, 6]);
         for (range, _, number) in watchers {
             interests.remove(&[range], number);
         }

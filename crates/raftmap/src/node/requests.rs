@@ -317,7 +317,13 @@ impl Node {
     /// Converts a replica's failure to that for clients.
     pub(super) fn failure(&self, failure: ReplicaFailure) -> Failure {
         let leader = failure.leader.and_then(|leader| self.client_address(leader));
-        Failure { leader, ..failure.into() }
+        let mut failure = Failure { leader, ..failure.into() };
+        if failure.code == Code::DiskFull
+            && let Some(advice) = self.history_advice()
+        {
+            failure.reason = format!("{}; {advice}", failure.reason);
+        }
+        failure
     }
 
     /// Splits a checked write into the write for the replica and its call.

@@ -44,7 +44,9 @@ impl Node {
         let work = start_threads(&config, &shared, opened, events, Ready(ready), leader_sender)?;
         *shared.work.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
         task::spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
-        Ok(Self { shared: Arc::new(shared) })
+        let shared = Arc::new(shared);
+        task::spawn(super::versioned::run_upkeep(Arc::downgrade(&shared)));
+        Ok(Self { shared })
     }
 }
 
@@ -234,6 +236,7 @@ fn start_state(
 ) -> Result<(StateQueue, JoinHandle<()>), NodeError> {
     let Shared { inbox, failstop, .. } = shared;
     let keeper = StateKeeper {
+        lease_gauge: metrics::gauge!("raftmap_etcd_leases"),
         worker,
         slot: shared.state.clone(),
         dirs,

@@ -1,6 +1,6 @@
 //! Metrics in the Prometheus format.
 //!
-//! [`METRICS`] lists them all; docs/monitoring.md describes them and recommends alerts.
+//! [`METRICS`] and `MORE_METRICS` list them; docs/monitoring.md describes them and recommends alerts.
 
 use metrics::{SetRecorderError, Unit, describe_counter, describe_gauge, describe_histogram};
 use metrics_exporter_prometheus::{BuildError, PrometheusBuilder, PrometheusHandle, PrometheusRecorder};
@@ -33,7 +33,7 @@ pub enum Kind {
     Histogram,
 }
 
-/// All metrics.
+/// The metrics of the first releases. The length is part of the type, so later ones cannot be added.
 pub const METRICS: [Metric; 67] = [
     gauge("raftmap_front_connections", &[], "Client connections, including unfinished TLS handshakes"),
     counter(
@@ -152,6 +152,20 @@ pub const METRICS: [Metric; 67] = [
     counter("raftmap_log_rot_total", &[], "Log checks that found corrupted data"),
 ];
 
+/// The other metrics.
+#[doc(hidden)]
+pub const MORE_METRICS: &[Metric] = &[
+    gauge("raftmap_etcd_revision", &[], "Revision of the keys of etcd clients"),
+    gauge("raftmap_etcd_compacted_revision", &[], "Oldest revision that they can read"),
+    gauge("raftmap_etcd_keys", &[], "Their keys; falls gradually after a large delete"),
+    gauge("raftmap_etcd_leases", &[], "Their leases"),
+    gauge("raftmap_etcd_watches", &[], "Their watches on this server"),
+    gauge("raftmap_etcd_lagging_watches", &[], "Those watches that are more than a second behind"),
+    gauge("raftmap_etcd_history_bytes", &[], "Disk space of their history"),
+    gauge("raftmap_value_bytes", &[], "Disk space of the current large values of all maps"),
+    gauge("raftmap_garbage_bytes", &[], "Disk space of values and history that are yet to be freed"),
+];
+
 const fn counter(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Metric {
     Metric { name, kind: Kind::Counter, labels, help }
 }
@@ -196,7 +210,7 @@ pub fn memory_bytes() -> Option<u64> {
 }
 
 fn describe() {
-    for Metric { name, kind, labels, help } in METRICS {
+    for &Metric { name, kind, labels, help } in METRICS.iter().chain(MORE_METRICS) {
         match kind {
             Kind::Counter => {
                 describe_counter!(name, help);

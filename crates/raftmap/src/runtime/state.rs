@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 
 use raftmap_replica::Serves;
-use raftmap_state::{DiskEngine, DiskSpace, Reader, StateError};
+use raftmap_state::{DiskEngine, DiskSpace, Reader, StateError, Usage};
 
 /// The state machine for readers. Its files stay on disk as long as a reader holds this.
 pub(crate) struct StateHandle {
@@ -28,6 +28,11 @@ impl StateHandle {
     /// Whether other servers may copy the state. Clones of the result share its value.
     pub(crate) fn copyable(&self) -> Arc<AtomicBool> {
         Arc::clone(&self.copyable)
+    }
+
+    /// See [`DiskEngine::usage`].
+    pub(crate) fn usage(&self) -> Usage {
+        self.engine.usage()
     }
 
     /// Approximate size on disk.

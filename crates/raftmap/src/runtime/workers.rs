@@ -303,6 +303,7 @@ pub(crate) struct StateKeeper {
     pub(crate) inbox: Inbox,
     pub(crate) scanner: IntegrityScanner,
     pub(crate) failstop: Failstop,
+    pub(crate) lease_gauge: metrics::Gauge,
 }
 
 impl StateKeeper {
@@ -326,6 +327,7 @@ impl StateKeeper {
     fn report(&self, applied: Event, entries: usize, began: Instant) {
         self.inbox.event(applied);
         self.observer.applied();
+        self.lease_gauge.set(u32::try_from(self.worker.machine().lease_count()).unwrap_or(u32::MAX));
         metrics::histogram!("raftmap_apply_seconds").record(began.elapsed());
         metrics::counter!("raftmap_applied_entries_total").increment(entries as u64);
     }

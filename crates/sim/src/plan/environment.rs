@@ -1,7 +1,7 @@
 //! The normal conditions of a run, and the settings of the servers.
 
 use fastrand::Rng;
-use raftmap_state::MapName;
+use raftmap_state::{Engine, LEVEL_FIRST, LEVEL_OF_VERSIONS, MapName, StateMachine};
 
 use crate::time::Time;
 
@@ -89,6 +89,12 @@ pub struct Versioned {
     pub history_seconds: u64,
     /// Whether the run lasts until all compacted rows are removed.
     pub awaits_removal: bool,
+    /// The percentage of values that are about large enough for a value file.
+    pub large_values: u32,
+    /// A smaller step for deletions than the real one, so that a few keys are deleted in bulk.
+    pub step_bytes: Option<usize>,
+    /// The feature level of the servers that are upgraded later.
+    pub old_level: u8,
 }
 
 impl Versioned {
@@ -99,7 +105,17 @@ impl Versioned {
             keys: [1, 3, 6, 12][rng.usize(..4)],
             history_seconds: [0, 1, 3, 15][rng.usize(..4)],
             awaits_removal: rng.u32(..4) == 0,
+            large_values: [0, 30, 90][rng.usize(..3)],
+            step_bytes: [None, Some(1), Some(600), Some(1_500)][rng.usize(..4)],
+            old_level: if rng.u32(..4) == 0 { LEVEL_FIRST } else { LEVEL_OF_VERSIONS },
         })
+    }
+
+    /// Applies the settings that are part of the format.
+    pub(crate) fn configure(&self, machine: &mut StateMachine<impl Engine>) {
+        if let Some(bytes) = self.step_bytes {
+            machine.set_step_bytes(bytes);
+        }
     }
 }
 

@@ -128,6 +128,7 @@ impl Draw<'_> {
 
     /// Few values, so that some comparisons find equal ones.
     fn value(&mut self) -> Bytes {
-        Bytes::from(vec![self.rng.u8(b'0'..b'4'); self.rng.usize(..3)])
+        let sizes = if self.rng.u32(..100) < self.usage.large_values { [255, 256, 400] } else { [0, 1, 2] };
+        Bytes::from(vec![self.rng.u8(b'0'..b'4'); sizes[self.rng.usize(..3)]])
     }
 }

@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, VecDeque};
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
 use raftmap_state::versioned::{Answer, GRACE_MS, Outcome, Position, Rejection};
 use raftmap_state::{
-    Answer as AnyAnswer, Body, Command, Engine, LEVEL_OF_RENEWALS, MemoryEngine, Refusal, SessionId,
-    Snapshot, StateMachine, TimeOffset, Write, WriteRequest,
+    Answer as AnyAnswer, Body, Command, Engine, LEVEL_OF_RENEWALS, LEVEL_OF_VALUE_FILES, MemoryEngine,
+    Refusal, SessionId, Snapshot, StateMachine, TimeOffset, Write, WriteRequest,
 };
 
-use super::model::{Lease, Model};
+use super::model::{Change, Lease, Model};
 use super::{Counts, expect_equal};
 use crate::oracle::{Checked, Violation, broken};
 use crate::plan::Versioned;
@@ -20,9 +20,12 @@ use crate::plan::Versioned;
 /// No lease expires for this long after the first command of a term.
 const EXPIRY_PAUSE_MS: u64 = 1000;
 
-/// The first bytes of the row keys in the tables of deletions and of changes.
-const DELETIONS: u8 = 25;
-const CHANGES: u8 = 26;
+/// The first bytes of the row keys in some tables.
+const OLD_DELETIONS: u8 = 25;
+const OLD_CHANGES: u8 = 26;
+const DELETED: u8 = 27;
+const SWEEPS: u8 = 28;
+const HISTORY: u8 = 29;
 
 /// The expected state after an entry.
 #[derive(Clone, Debug, Default)]
@@ -41,6 +44,8 @@ pub(crate) struct Ledger {
     pub(crate) counts: Counts,
     engine: MemoryEngine,
     machine: StateMachine<MemoryEngine>,
+    /// The first revision after the rise to the level of value files.
+    first_new_revision: Option<i64>,
     /// By log index, from 0.
     states: Vec<State>,
     /// The writes that ran, without their retries.
@@ -64,11 +69,14 @@ pub(crate) struct Ledger {
 impl Ledger {
     pub(crate) fn new(usage: Versioned) -> Self {
         let engine = MemoryEngine::new();
+        let mut machine = StateMachine::open(engine.clone(), GroupId::DEFAULT).expect("the engine is empty");
+        usage.configure(&mut machine);
         Self {
             usage,
             model: Model::default(),
             counts: Counts::default(),
-            machine: StateMachine::open(engine.clone(), GroupId::DEFAULT).expect("the engine is empty"),
+            machine,
+            first_new_revision: None,
             engine,
             states: vec![State { revision: 1, ..State::default() }],
             writes: BTreeMap::new(),
@@ -97,6 +105,11 @@ impl Ledger {
             let decoded = Command::decode(bytes.clone()).map_err(|error| Violation(error.to_string()))?;
             self.command(entry.index, decoded.command, &result)?;
         }
+        if self.machine.level() >= LEVEL_OF_VALUE_FILES && self.first_new_revision.is_none() {
+            self.first_new_revision = Some(self.model.revision() + 1);
+            self.counts.add("histories that began at feature level 9", self.model.revision() > 1);
+        }
+        self.counts.add("entries during a bulk deletion", self.stored(SWEEPS) > 0);
         self.expire_leases();
         self.counts.add("compactions by age", self.model.compact_by_age());
         let state = self.next_state();
@@ -226,11 +239,33 @@ impl Ledger {
         }
         let start = Position::start_of(self.model.compacted);
         let kept = &self.model.changes[self.model.count_before(start)..];
-        let deletions = kept.iter().filter(|change| change.event.is_deletion()).count();
-        let expected = [deletions, kept.len() + self.model.map_at(start).count()];
-        let snapshot = self.engine.snapshot();
-        let found = [DELETIONS, CHANGES].map(|table| snapshot.range(&[table], &[table + 1]).count());
-        (found != expected).then(|| format!("{found:?} deletions and changes are stored, not {expected:?}"))
+        let first_new = self.first_new_revision.unwrap_or(i64::MAX);
+        let (old, new) = kept.split_at(kept.partition_point(|change| change.position.revision < first_new));
+        let deletions =
+            |changes: &[Change]| changes.iter().filter(|change| change.event.is_deletion()).count();
+        let old_versions = if start.revision < first_new { self.model.map_at(start).count() } else { 0 };
+        let expected = [deletions(old), old.len() + old_versions, deletions(new), 0];
+        if let Err(error) = self.engine.clean() {
+            return Some(format!("the cleaner fails: {error}"));
+        }
+        let found = [OLD_DELETIONS, OLD_CHANGES, DELETED, SWEEPS].map(|table| self.stored(table));
+        // A bulk deletion is one row for many changes.
+        let history = new.iter().filter(|change| !change.continues).count()..=new.len();
+        let keys = self.machine.reader().open_versioned_view().ok()?.key_count();
+        let expected_keys = self.model.map_at(Position::after(self.model.revision())).count() as u64;
+        if found != expected {
+            Some(format!("tables {OLD_DELETIONS} to {SWEEPS} have {found:?} rows, not {expected:?}"))
+        } else if !history.contains(&self.stored(HISTORY)) {
+            Some(format!("the history does not have {history:?} rows"))
+        } else {
+            keys.filter(|keys| *keys != expected_keys)
+                .map(|keys| format!("{keys} keys are counted, not {expected_keys}"))
+        }
+    }
+
+    /// The number of rows in a table.
+    fn stored(&self, table: u8) -> usize {
+        self.engine.snapshot().range(&[table], &[table + 1]).count()
     }
 
     /// Records that a run has ended without [`Self::unfinished_work`].

@@ -14,6 +14,8 @@ type Map = BTreeMap<Bytes, KeyValue>;
 pub(super) struct Change {
     pub(super) position: Position,
     pub(super) event: Event,
+    /// Whether the operation that made the change before this one also made this one.
+    pub(super) continues: bool,
     time_ms: u64,
     map_after: Map,
 }
@@ -112,7 +114,7 @@ impl Model {
                 Operation::Delete(keys) => {
                     let found = self.read(keys, Position::after(revision));
                     outcome.deleted.push(found.len() as u64);
-                    found.into_iter().for_each(|found| self.delete(found.key, revision));
+                    self.delete(found.into_iter().map(|found| found.key).collect(), revision);
                 }
                 Operation::CheckRevision(read) if *read >= revision => return Err(Rejection::FutureRevision),
                 Operation::CheckRevision(read) if *read < self.compacted => return Err(Rejection::Compacted),
@@ -174,15 +176,20 @@ impl Model {
         if lease != 0 && !self.leases.contains_key(&lease) {
             return Err(Rejection::LeaseNotFound);
         }
-        self.record(KeyValue { value, lease, mod_revision: revision, version: old.version + 1, ..old });
+        self.record(
+            KeyValue { value, lease, mod_revision: revision, version: old.version + 1, ..old },
+            false,
+        );
         Ok(())
     }
 
-    fn delete(&mut self, key: Bytes, revision: i64) {
-        self.record(KeyValue { key, mod_revision: revision, ..KeyValue::default() });
+    fn delete(&mut self, keys: Vec<Bytes>, revision: i64) {
+        for (nth, key) in keys.into_iter().enumerate() {
+            self.record(KeyValue { key, mod_revision: revision, ..KeyValue::default() }, nth > 0);
+        }
     }
 
-    fn record(&mut self, current: KeyValue) {
+    fn record(&mut self, current: KeyValue, continues: bool) {
         let mut map_after = self.changes.last().map(|change| change.map_after.clone()).unwrap_or_default();
         let previous = match current.version {
             0 => map_after.remove(&current.key),
@@ -191,7 +198,7 @@ impl Model {
         let revision = current.mod_revision;
         let step = (self.changes.len() - self.count_before(Position::start_of(revision))) as u64;
         let (position, event) = (Position { revision, step }, Event { current, previous });
-        self.changes.push(Change { position, event, time_ms: self.log_time_ms, map_after });
+        self.changes.push(Change { position, event, continues, time_ms: self.log_time_ms, map_after });
     }
 
     fn start_lease(&mut self, id: i64, ttl_seconds: u64) -> Outcome {
@@ -205,7 +212,7 @@ impl Model {
     pub(super) fn end_lease(&mut self, id: i64) {
         self.leases.remove(&id);
         let revision = self.revision();
-        self.leased_keys(id, revision).into_iter().for_each(|key| self.delete(key, revision + 1));
+        self.delete(self.leased_keys(id, revision), revision + 1);
     }
 
     /// The leases whose deadlines have passed, in the order in which they end.

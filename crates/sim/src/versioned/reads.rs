@@ -24,6 +24,11 @@ impl Ledger {
             1 => Position { revision: rng.i64(kept_from - 2..=kept_from + 2).max(0), step: rng.u64(..3) },
             _ => Position { revision: rng.i64(kept_from..=revision + 1), step: rng.u64(..3) },
         };
+        // The keys of a bulk deletion go all at once, so there is no position between them.
+        let within =
+            self.model.changes[self.model.count_before(at)..].iter().take_while(|change| change.continues);
+        let at =
+            Position { step: at.step + self.usage.step_bytes.map_or(0, |_| within.count() as u64), ..at };
         let readable = match at.revision {
             future if future > revision => Err(Rejection::FutureRevision),
             old if old < compacted => Err(Rejection::Compacted),

@@ -2,7 +2,7 @@
 
 use raftmap_raft::NodeId;
 use raftmap_state::MemoryEngine;
-use raftmap_state::versioned::{Event, Marks, Page, Position, Span, View, Watcher};
+use raftmap_state::versioned::{Changed, Event, Marks, Page, Position, Span, View, Watcher};
 
 use super::expect_equal;
 use super::ledger::Ledger;
@@ -76,8 +76,13 @@ fn mark_changes(
     compared: &mut i64,
     bytes_max: usize,
 ) -> Checked {
-    let done = view.compare_changes(*compared, bytes_max, |position, key| {
-        if includes(&watcher.keys, key) {
+    let watched = watcher.keys.to_range();
+    let done = view.compare(*compared, bytes_max, |position, changed| {
+        let concerns = match changed {
+            Changed::Key(key) => includes(&watcher.keys, key),
+            Changed::Within(range) => range.contains(&watched.start) || watched.contains(&range.start),
+        };
+        if concerns {
             marks.add(position);
         }
     })?;

@@ -1,19 +1,24 @@
-//! The engine's directory: locks it, and opens, creates, converts or copies the tree in it.
+//! The engine's directory: locks it, and opens, creates, converts or copies the trees in it.
 
 use std::fs::{self, File, TryLockError};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lsm_tree::config::PinningPolicy;
-use lsm_tree::{AbstractTree, AnyTree, Cache, Config, SequenceNumberCounter};
+use lsm_tree::config::{FilterPolicy, PinningPolicy};
+use lsm_tree::{AbstractTree, AnyTree, Cache, Config, DescriptorTable, SequenceNumberCounter};
 
 use super::error::EngineError;
+use super::history_tables::HistoryTables;
+use super::values::{Folder, RealFolder};
 use super::write_behind::MergeWriteBehind;
 
-/// The directory of the tree, and the one in which it is created.
+/// The directories of the trees, and the one in which a tree is created.
 const TREE: &str = "tree";
+const HISTORY: &str = "history";
 const NEW_TREE: &str = "new";
+/// The directories of the value files, by owner.
+const VALUES: [&str; 2] = ["map-values", "etcd-values"];
 /// This file is locked while the directory is open.
 const LOCK: &str = "lock";
 /// Every complete tree of lsm-tree has this file.
@@ -24,10 +29,14 @@ const EARLIER_TREE: &str = "keyspaces/1";
 const EARLIER_OTHER_FILES: [&str; 2] = ["keyspaces", "version"];
 const EARLIER_JOURNAL: &str = "jnl";
 
-/// The tree of a locked directory.
-pub(super) struct OpenTree {
+/// The content of a locked directory.
+pub(super) struct Opened {
     pub(super) tree: AnyTree,
-    /// The first sequence number that readers cannot see yet.
+    pub(super) history: HistoryTables,
+    /// Whether the tree of history did not exist.
+    pub(super) is_history_new: bool,
+    pub(super) value_folders: [Arc<dyn Folder>; 2],
+    /// The first sequence number that readers cannot see yet, in both trees.
     pub(super) visible: SequenceNumberCounter,
     /// The directory of the tree.
     pub(super) path: PathBuf,
@@ -44,8 +53,8 @@ impl Drop for DirectoryLock {
     }
 }
 
-/// Locks `directory`, and opens or creates the tree in it.
-pub(super) fn open(directory: &Path, cache_bytes: u64) -> Result<OpenTree, EngineError> {
+/// Locks `directory`, and opens or creates what is in it.
+pub(super) fn open(directory: &Path, cache_bytes: u64) -> Result<Opened, EngineError> {
     let failed = |doing| move |error: io::Error| EngineError::new(doing, error);
     fs::create_dir_all(directory).map_err(failed("create its directory"))?;
     let lock = File::create(directory.join(LOCK)).map_err(failed("lock its directory"))?;
@@ -57,41 +66,88 @@ pub(super) fn open(directory: &Path, cache_bytes: u64) -> Result<OpenTree, Engin
     if !path.try_exists().map_err(failed("open tables"))?
         && !convert_earlier(directory).map_err(failed("convert older tables"))?
     {
-        create_tree(directory)?;
+        create_tree(directory, &path)?;
     }
-    if !path.join(CURRENT).try_exists().map_err(failed("open tables"))? {
-        return Err(EngineError::new("open tables", lsm_tree::Error::Unrecoverable));
+    let history_path = directory.join(HISTORY);
+    let is_history_new = !history_path.try_exists().map_err(failed("open tables"))?;
+    if is_history_new {
+        create_tree(directory, &history_path)?;
     }
-    let (tree, visible) = open_tree(&path, cache_bytes)?;
-    Ok(OpenTree { tree, visible, path, lock: DirectoryLock(lock) })
+    let value_folders = value_folders(directory).map_err(failed("create its directory"))?;
+    let shared = Shared::new(cache_bytes);
+    let tree = shared.open(&path, for_rows)?;
+    let history = HistoryTables { tree: shared.open(&history_path, for_history)?, path: history_path };
+    let (visible, lock) = (shared.visible, DirectoryLock(lock));
+    Ok(Opened { tree, history, is_history_new, value_folders, visible, path, lock })
 }
 
-fn open_tree(path: &Path, cache_bytes: u64) -> Result<(AnyTree, SequenceNumberCounter), EngineError> {
-    let (next, visible) = (SequenceNumberCounter::default(), SequenceNumberCounter::default());
-    let config = Config::new(path, next.clone(), visible.clone());
-    let config = config.use_cache(Arc::new(Cache::with_capacity_bytes(cache_bytes)));
+fn value_folders(directory: &Path) -> io::Result<[Arc<dyn Folder>; 2]> {
+    for name in VALUES {
+        fs::create_dir_all(directory.join(name))?;
+    }
+    sync(directory)?;
+    Ok(VALUES.map(|name| -> Arc<dyn Folder> { Arc::new(RealFolder::new(directory.join(name))) }))
+}
+
+/// What the trees of an engine share. With the same sequence numbers, one view covers both.
+struct Shared {
+    cache: Arc<Cache>,
+    next: SequenceNumberCounter,
+    visible: SequenceNumberCounter,
+}
+
+impl Shared {
+    fn new(cache_bytes: u64) -> Self {
+        let (next, visible) = Default::default();
+        Self { cache: Arc::new(Cache::with_capacity_bytes(cache_bytes)), next, visible }
+    }
+
+    fn config(&self, path: &Path) -> Config {
+        Config::new(path, self.next.clone(), self.visible.clone()).use_cache(Arc::clone(&self.cache))
+    }
+
+    /// Opens a tree that must exist.
+    fn open(&self, path: &Path, configure: fn(Config, &Path) -> Config) -> Result<AnyTree, EngineError> {
+        if !path.join(CURRENT).try_exists().map_err(|error| EngineError::new("open tables", error))? {
+            return Err(EngineError::new("open tables", lsm_tree::Error::Unrecoverable));
+        }
+        let tree = configure(self.config(path), path)
+            .open()
+            .map_err(|error| EngineError::new("open tables", error))?;
+        let first_unused = tree.get_highest_seqno().map_or(0, |highest| highest + 1);
+        self.next.fetch_max(first_unused);
+        self.visible.fetch_max(first_unused);
+        Ok(tree)
+    }
+}
+
+fn for_rows(config: Config, path: &Path) -> Config {
     // The whole filter or index of a table has hundreds of KiB. A read would load all of it whenever the cache has
     // dropped it.
     let config = config.filter_block_partitioning_policy(PinningPolicy::all(true));
     // Dividers are written to the first levels, where a partitioned index would store one more copy of each.
     let config = config.index_block_partitioning_policy(PinningPolicy::new([false, false, true]));
-    let config = config.with_compaction_filter_factory(Some(Arc::new(MergeWriteBehind(path.to_owned()))));
-    let tree = config.open().map_err(|error| EngineError::new("open tables", error))?;
-    let first_unused = tree.get_highest_seqno().map_or(0, |highest| highest + 1);
-    next.fetch_max(first_unused);
-    visible.fetch_max(first_unused);
-    Ok((tree, visible))
+    config.with_compaction_filter_factory(Some(Arc::new(MergeWriteBehind(path.to_owned()))))
+}
+
+fn for_history(config: Config, _: &Path) -> Config {
+    /// How many tables stay open.
+    const OPEN_FILES_MAX: usize = 32;
+    // A read knows the table from its key, and finds its row there, so filters would save nothing.
+    let config = config.filter_policy(FilterPolicy::disabled());
+    let config = config.index_block_partitioning_policy(PinningPolicy::all(true));
+    config.use_descriptor_table(Some(Arc::new(DescriptorTable::new(OPEN_FILES_MAX))))
 }
 
 /// Creates a tree under a temporary name, so that a crash leaves no incomplete tree.
-fn create_tree(directory: &Path) -> Result<(), EngineError> {
-    let (new, path) = (directory.join(NEW_TREE), directory.join(TREE));
+fn create_tree(directory: &Path, path: &Path) -> Result<(), EngineError> {
+    let new = directory.join(NEW_TREE);
     let failed = |error: io::Error| EngineError::new("create tables", error);
     if new.try_exists().map_err(failed)? {
         fs::remove_dir_all(&new).map_err(failed)?;
     }
-    drop(open_tree(&new, 0)?);
-    rename(&new, &path).map_err(failed)?;
+    drop(Shared::new(0).config(&new).open().map_err(|error| EngineError::new("create tables", error))?);
+    rename(&new, path).map_err(failed)?;
     match directory.parent() {
         Some(parent) if parent.as_os_str().is_empty() => sync(Path::new(".")),
         Some(parent) => sync(parent),
@@ -129,7 +185,7 @@ fn sync(folder: &Path) -> io::Result<()> {
 }
 
 /// Directories whose files are written once and later only removed.
-const WRITTEN_ONCE: [&str; 2] = ["tables", "blobs"];
+const WRITTEN_ONCE: [&str; 4] = ["tables", "blobs", VALUES[0], VALUES[1]];
 
 /// Creates in `target` a database with the same content as the one in `original`, which can be changed independently.
 /// `target` must not exist. Files that are written once are linked, others are copied. `original` must not be open, and

@@ -6,23 +6,32 @@
 //! Rows are collected in *layers* of complete batches. Layers become tables in order, each in one atomic step, so the
 //! tables never have part of a batch, or a batch without its predecessors (scenario 47). After a crash, rows that were
 //! only in memory are applied again from the log.
+//!
+//! Large values are in [files of their own](super::values), and history is in [its own tree](super::history_tables).
+//! A [flush](super::flush) keeps the three consistent.
 
 use std::fs;
 use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 
+use super::cleaner::{Background, Cleanable, CleanerThread, FreeSpace, Signs, StoredRows, StoredView, Usage};
 use super::error::EngineError;
 use super::files::FileCheck;
+use super::flush::Flush;
 use super::flusher::Flusher;
 use super::merge::{Merged, Source};
 use super::options::DiskOptions;
 use super::recent::{Recent, View};
 use super::tables::{Ingestion, Tables, TablesView};
+use super::value_store::{ValueStore, ValuesView};
+use super::values::Values;
 use super::{Engine, Ingest, Row, RowChange, Snapshot};
+use crate::address::Address;
+use crate::format::layout::{self, Owner};
 use crate::space::DiskSpace;
 
 /// The minimum and maximum size of a layer. Each compaction of the log seals a layer, too. The maximum usually holds all
@@ -38,14 +47,26 @@ const ROOM_BYTES_MIN: u64 = 1 << 20;
 /// An engine on disk.
 #[derive(Clone)]
 pub struct DiskEngine {
-    tables: Tables,
+    cleaner: Arc<CleanerThread>,
+    core: Arc<Core>,
+}
+
+/// The engine without its cleaner, which uses it.
+struct Core {
+    flusher: Flusher,
+    tables: Arc<Tables>,
     recent: Arc<Recent>,
-    flusher: Arc<Flusher>,
-    /// Locked during a commit, so that a layer is sealed only between two commits. The value is the size at which the
-    /// newest layer is sealed, in bytes.
-    writer: Arc<Mutex<u64>>,
+    /// Locked during a commit, so that a layer is sealed only between two commits.
+    writer: Mutex<Writer>,
     /// The free space in the newest layer, in bytes.
-    room_bytes: Arc<AtomicU64>,
+    room_bytes: AtomicU64,
+}
+
+struct Writer {
+    /// The size at which the newest layer is sealed, in bytes.
+    layer_full_at: u64,
+    /// How much layers have grown since the last wait for room, in bytes.
+    added_bytes: u64,
 }
 
 impl DiskEngine {
@@ -56,15 +77,11 @@ impl DiskEngine {
     pub fn open(directory: &Path, options: DiskOptions) -> Result<Self, EngineError> {
         let recent = Arc::new(Recent::default());
         let tables = Tables::open(directory, options, Arc::clone(&recent))?;
-        let flusher = Flusher::start(Arc::clone(&recent), tables.clone())?;
+        let flusher = Flusher::start(Arc::clone(&recent), Arc::clone(&tables))?;
         let layer_full_at = layer_bytes(tables.disk_bytes());
-        Ok(Self {
-            tables,
-            recent,
-            flusher: Arc::new(flusher),
-            writer: Arc::new(Mutex::new(layer_full_at)),
-            room_bytes: Arc::new(AtomicU64::new(layer_full_at)),
-        })
+        let writer = Mutex::new(Writer { layer_full_at, added_bytes: 0 });
+        let core = Arc::new(Core { flusher, tables, recent, writer, room_bytes: layer_full_at.into() });
+        Ok(Self { cleaner: Arc::new(CleanerThread::start(Arc::clone(&core))?), core })
     }
 
     /// Creates an empty database in `directory`, which must not exist, to ingest rows into it. If an error or a crash
@@ -77,45 +94,143 @@ impl DiskEngine {
         Ok(FreshDiskEngine { engine: Self::open(directory, options)? })
     }
 
-    /// The size of the tables on disk, in bytes, without the rows that are only in memory.
+    /// The size of the tables and value files on disk, in bytes, without the rows that are only in memory.
     pub fn disk_bytes(&self) -> u64 {
-        self.tables.disk_bytes()
+        self.core.tables.disk_bytes() + self.core.tables.cleaned_bytes()
+    }
+
+    /// What the value files and the history held when the cleaner last looked. This does not block.
+    #[doc(hidden)]
+    pub fn usage(&self) -> Usage {
+        Usage { held_bytes: self.core.store().retired_bytes(), ..self.cleaner.usage() }
+    }
+
+    /// Stops freeing space. In a [shadow](super::shadow), that would only make copies.
+    #[doc(hidden)]
+    pub fn stop_cleaning(&self) {
+        self.cleaner.stop();
     }
 
     /// Creates a check of the files that hold the current rows.
     pub fn file_check(&self) -> FileCheck {
-        self.tables.files()
+        let had_values = self.core.store().marker().value_ends.map(|end| end > 0);
+        self.core.tables.files().with_values(&self.snapshot(), had_values)
     }
 
     /// Whether the engine and its background threads work. This does not block, and works on any thread, even while a
     /// commit hangs because of the reported error.
     ///
     /// # Errors
-    /// If a flush or a merge failed; the node must stop.
+    /// If a flush, a merge or the cleaner failed; the node must stop.
     pub fn check(&self) -> Result<(), EngineError> {
-        self.flusher.check()
+        self.core.flusher.check()
     }
 
     /// Reports the server's latest measurement of free disk space. While the disk is nearly full, the engine gives
     /// priority to freeing space.
     pub fn set_space(&self, space: DiskSpace) {
-        self.tables.set_space(space);
+        self.core.tables.set_space(space);
     }
 
-    /// How much the engine is about to write by itself, in bytes: rows that are only in memory, and the next merge.
-    /// This does not block.
+    /// How much the engine is about to write by itself, in bytes: rows that are only in memory, the next merge, and
+    /// the next file of the cleaner. This does not block.
     pub fn upkeep_bytes(&self) -> u64 {
-        self.tables.upkeep_bytes()
+        self.core.tables.upkeep_bytes()
+    }
+
+    fn versions(&self) -> &Values {
+        self.core.tables.values.of(Owner::Versions)
+    }
+}
+
+impl Core {
+    fn writer(&self) -> MutexGuard<'_, Writer> {
+        self.writer.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn wait_for_room(&self) -> Result<(), EngineError> {
+        let mut writer = self.writer();
+        let added_bytes = std::mem::take(&mut writer.added_bytes).min(writer.layer_full_at);
+        let filled = added_bytes as f64 / writer.layer_full_at as f64;
+        drop(writer);
+        self.flusher.wait_for_room(filled)
+    }
+
+    fn commit(&self, batch: &[RowChange]) -> Result<(), EngineError> {
+        self.flusher.check()?;
+        let mut writer = self.writer();
+        let room_bytes = writer.layer_full_at.saturating_sub(self.recent.commit(batch) as u64);
+        writer.added_bytes += self.room_bytes.swap(room_bytes, Ordering::AcqRel).saturating_sub(room_bytes);
+        drop(writer);
+        if room_bytes == 0 {
+            self.seal();
+        }
+        Ok(())
     }
 
     /// Seals the newest layer, to be written to tables.
     fn seal(&self) {
         // Reading the size may wait for the disk, so it is done before taking the lock that commits need.
         let next_full_at = layer_bytes(self.tables.disk_bytes());
-        let mut layer_full_at = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut writer = self.writer();
         self.flusher.seal();
-        *layer_full_at = next_full_at;
+        writer.layer_full_at = next_full_at;
         self.room_bytes.store(next_full_at, Ordering::Release);
+    }
+}
+
+impl Cleanable for Arc<Core> {
+    type View = DiskSnapshot;
+
+    fn store(&self) -> &ValueStore {
+        &self.tables.values
+    }
+
+    fn view(&self) -> DiskSnapshot {
+        // The value files come last, since a flush adds to them before its rows appear in the tables.
+        let (recent, (tables, values)) = self.recent.view(|| (self.tables.view(), self.tables.values.view()));
+        DiskSnapshot { recent, tables, values }
+    }
+
+    fn free_space(&self) -> Result<FreeSpace, EngineError> {
+        self.tables.space_for_cleaning()
+    }
+
+    fn remove_rows(&self, keys: Vec<Bytes>) -> Result<(), EngineError> {
+        self.wait_for_room()?;
+        self.commit(&keys.into_iter().map(|key| (key, None)).collect::<Vec<_>>())
+    }
+
+    fn persist(&self) -> Result<(), EngineError> {
+        self.seal();
+        self.flusher.wait_for_all()
+    }
+
+    fn history_bytes(&self, first_kept: &[u8]) -> (u64, u64) {
+        self.tables.history.bytes(first_kept)
+    }
+
+    fn drop_history(&self, first_kept: &[u8]) -> Result<(), EngineError> {
+        self.tables.history.drop_before(first_kept)
+    }
+
+    fn remove_retired(&self) -> Result<(), EngineError> {
+        self.tables.remove_dropped_history()?;
+        Owner::ALL.into_iter().try_for_each(|owner| self.store().of(owner).remove_retired())
+    }
+}
+
+impl Background for Arc<Core> {
+    fn signs(&self) -> Signs {
+        Signs {
+            commits: self.recent.commits(),
+            bytes: self.tables.cleaned_bytes(),
+            is_short: self.tables.is_short(),
+        }
+    }
+
+    fn fail(&self, error: EngineError) {
+        self.flusher.fail(error);
     }
 }
 
@@ -135,25 +250,26 @@ impl FreshDiskEngine {
     /// # Errors
     /// If the disk fails.
     pub fn ingest(&self) -> Result<DiskIngest<'_>, EngineError> {
-        Ok(DiskIngest { engine: &self.engine, rows: self.engine.tables.ingest()? })
+        Ok(DiskIngest { engine: &self.engine, flush: self.engine.core.tables.flush() })
     }
 }
 
 /// An ingestion into a [`FreshDiskEngine`].
 pub struct DiskIngest<'a> {
     engine: &'a DiskEngine,
-    rows: Ingestion<'a>,
+    flush: Flush<Ingestion<'a>>,
 }
 
 impl Ingest for DiskIngest<'_> {
     type Engine = DiskEngine;
 
     fn add(&mut self, key: Bytes, value: Bytes) -> Result<(), EngineError> {
-        self.rows.add(&key, Some(&value))
+        self.flush.add_portable(self.engine.core.store(), &key, value)
     }
 
     fn finish(self) -> Result<DiskEngine, EngineError> {
-        self.rows.finish()?;
+        self.flush.finish(self.engine.core.store())?;
+        Owner::ALL.into_iter().for_each(|owner| self.engine.core.store().of(owner).settle());
         Ok(self.engine.clone())
     }
 }
@@ -162,33 +278,37 @@ impl Engine for DiskEngine {
     type Snapshot = DiskSnapshot;
 
     fn snapshot(&self) -> DiskSnapshot {
-        let (recent, tables) = self.recent.view(|| self.tables.view());
-        DiskSnapshot { recent, tables }
+        self.core.view()
     }
 
     fn wait_for_room(&self) -> Result<(), EngineError> {
-        self.flusher.wait_for_room()
+        self.versions().write_if_full()?;
+        self.core.wait_for_room()
+    }
+
+    fn file_value(&self, value: &[u8]) -> Option<Address> {
+        Some(self.versions().append(value))
     }
 
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
-        self.flusher.check()?;
-        let layer_full_at = self.writer.lock().unwrap_or_else(PoisonError::into_inner);
-        let room_bytes = layer_full_at.saturating_sub(self.recent.commit(&batch) as u64);
-        self.room_bytes.store(room_bytes, Ordering::Release);
-        drop(layer_full_at);
-        if room_bytes == 0 {
-            self.seal();
-        }
+        self.core.commit(&batch)?;
+        self.versions().settle();
         Ok(())
     }
 
     fn has_room(&self) -> bool {
-        self.room_bytes.load(Ordering::Acquire) >= ROOM_BYTES_MIN && self.flusher.has_room()
+        let Core { room_bytes, flusher, .. } = &*self.core;
+        room_bytes.load(Ordering::Acquire) >= ROOM_BYTES_MIN
+            && flusher.has_room()
+            && self.versions().has_room()
+    }
+
+    fn is_nearly_full(&self) -> bool {
+        self.core.tables.is_nearly_full()
     }
 
     fn persist(&self) -> Result<(), EngineError> {
-        self.seal();
-        self.flusher.wait_for_all()
+        self.core.persist()
     }
 }
 
@@ -197,14 +317,42 @@ impl Engine for DiskEngine {
 pub struct DiskSnapshot {
     recent: View,
     tables: TablesView,
+    values: ValuesView,
+}
+
+impl DiskSnapshot {
+    fn stored_range(&self, start: &[u8], end: &[u8]) -> Merged {
+        let of_part = |part| {
+            let recent =
+                self.recent.ranges(part, start, end).map(|rows| -> Source { Box::new(rows.map(Ok)) });
+            let rows =
+                self.tables.range(part, start, end).map(|row| row.map(|(key, value)| (key, Some(value))));
+            recent.chain([Box::new(rows) as Source])
+        };
+        Merged::new(layout::parts_of(start, end).flat_map(of_part))
+    }
+}
+
+impl StoredView for DiskSnapshot {
+    fn stored(&self, start: &[u8], end: &[u8]) -> StoredRows {
+        Box::new(self.stored_range(start, end))
+    }
+
+    fn values(&self) -> &ValuesView {
+        &self.values
+    }
 }
 
 impl Snapshot for DiskSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
         match self.recent.get(key) {
             Some(value) => Ok(value),
-            None => self.tables.get(key),
+            None => self.tables.get(key)?.map(|row| self.values.resolve(key, row)).transpose(),
         }
+    }
+
+    fn read_values(&self, addresses: &[Address]) -> Result<Vec<Bytes>, EngineError> {
+        self.values.of(Owner::Versions).read_all(addresses)
     }
 
     fn bytes_in_memory(&self, key: &[u8]) -> Option<usize> {
@@ -219,13 +367,7 @@ impl Snapshot for DiskSnapshot {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        let recent = self.recent.ranges(start, end).map(|rows| -> Source { Box::new(rows.map(Ok)) });
-        // The tree panics if the end of a range is before its start.
-        let tables = (start < end).then(|| -> Source {
-            let rows = self.tables.range(start, end);
-            Box::new(rows.map(|row| row.map(|(key, value)| (key, Some(value)))))
-        });
-        Merged::new(recent.chain(tables))
+        self.values.resolve_all(self.stored_range(start, end))
     }
 }
 

@@ -63,7 +63,11 @@ pub(super) enum Cause {
 
 impl FileError {
     pub(super) fn of(path: &Path, cause: Cause) -> EngineError {
-        EngineError::new("verify its files", Self { path: path.to_owned(), cause })
+        Self::while_doing("verify its files", path, cause)
+    }
+
+    pub(super) fn while_doing(doing: &'static str, path: &Path, cause: Cause) -> EngineError {
+        EngineError::new(doing, Self { path: path.to_owned(), cause })
     }
 
     /// See [`EngineError::is_damage`].

@@ -9,7 +9,9 @@ use std::vec::IntoIter;
 use rustix::fs::{Advice, fadvise};
 use xxhash_rust::xxh3::Xxh3;
 
+use super::cleaner::{StoredView, references};
 use super::error::{Cause, EngineError, FileError};
+use crate::format::layout::{Owner, Use};
 
 /// The size of the read buffer.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -27,6 +29,8 @@ pub struct FileCheck {
     files: IntoIter<WrittenFile>,
     current: Option<Reading>,
     buffer: Vec<u8>,
+    /// The checks that follow, each with the number of bytes that it has read.
+    further: Box<dyn Iterator<Item = Result<u64, EngineError>> + Send>,
     _held: Box<dyn Any + Send>,
 }
 
@@ -39,7 +43,26 @@ struct Reading {
 impl FileCheck {
     /// Checks `files`. They must exist as long as `held` does.
     pub(super) fn new(files: Vec<WrittenFile>, held: impl Any + Send) -> Self {
-        Self { files: files.into_iter(), current: None, buffer: vec![0; BUFFER_BYTES], _held: Box::new(held) }
+        let (buffer, further) = (vec![0; BUFFER_BYTES], Box::new(std::iter::empty()));
+        Self { files: files.into_iter(), current: None, buffer, further, _held: Box::new(held) }
+    }
+
+    /// Also checks the value files of a view, and that none is missing. `had_values` tells which owners ever had any.
+    pub(super) fn with_values(self, view: &(impl StoredView + 'static), had_values: [bool; 2]) -> Self {
+        /// What the check of a row counts as, in bytes.
+        const ROW_BYTES: u64 = 128;
+        let values = view.values().clone();
+        let files: Vec<_> = Owner::ALL.iter().flat_map(|owner| values.of(*owner).to_vec()).collect();
+        let records = files.into_iter().flat_map(|file| file.verify());
+        let (references, failed) = match references(view, had_values) {
+            Ok(references) => (Some(references), None),
+            Err(error) => (None, Some(Err(error))),
+        };
+        let rows = references.into_iter().flatten().map(move |reference| match reference? {
+            (_, Use::Value { owner, address, .. }) => values.of(owner).find(address).map(|_| ROW_BYTES),
+            (_, Use::Nothing | Use::Obsolete) => Ok(ROW_BYTES),
+        });
+        Self { further: Box::new(records.chain(failed).chain(rows)), ..self }
     }
 
     /// Reads about `bytes_max` more bytes. Returns whether all files have been read.
@@ -50,8 +73,13 @@ impl FileCheck {
         let mut bytes = 0;
         while bytes < bytes_max {
             let Some(mut reading) = self.current.take() else {
-                let Some(written) = self.files.next() else { return Ok(true) };
-                self.current = Some(Reading::begin(written)?);
+                match self.files.next() {
+                    Some(written) => self.current = Some(Reading::begin(written)?),
+                    None => match self.further.next() {
+                        Some(read) => bytes += read?,
+                        None => return Ok(true),
+                    },
+                }
                 continue;
             };
             let read = reading.advance(&mut self.buffer)?;

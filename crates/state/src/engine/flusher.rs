@@ -11,11 +11,13 @@ use super::recent::{Layer, Recent};
 
 /// The maximum number of sealed layers that wait for the disk. Beyond it, commits wait.
 const SEALED_MAX: usize = 2;
-/// Beyond this many runs of tables, each layer is delayed, so that writes slow down to the pace of the merges. One merge
-/// can take a minute, and requests would time out if they had to wait for its end.
+/// Beyond this many runs of tables, writes slow down to the pace of the merges: filling a layer takes `DELAY_PER_RUN`
+/// longer for each further run, spread over its commits. One merge can take a minute, and requests would time out if
+/// they had to wait for its end.
 const RUNS_WITHOUT_DELAY: usize = 16;
 const DELAY_PER_RUN: Duration = Duration::from_millis(250);
-const DELAY_MAX: Duration = Duration::from_secs(3);
+/// The longest delay of one commit.
+const DELAY_MAX: Duration = Duration::from_millis(250);
 /// With this many runs, layers wait until some runs are merged.
 const RUNS_MAX: usize = 60;
 /// More runs than this mean that merging has stopped working, which is an error. See [`super::tables`] for what
@@ -39,6 +41,9 @@ const RETRY_DURATION_FACTOR: u32 = 20;
 pub(super) trait Store: Clone + Send + 'static {
     /// Adds the rows of a layer as a run of tables, atomically and durably.
     fn add(&self, layer: &Layer) -> Result<(), EngineError>;
+
+    /// Called when views no longer show the layer that was added last.
+    fn layer_dropped(&self) {}
 
     /// Merges some tables. Returns `false` if there was nothing to merge, or no space for the merge.
     fn merge_some(&self) -> Result<bool, EngineError>;
@@ -129,18 +134,28 @@ impl Flusher {
         self.shared.seal();
     }
 
-    /// Blocks while too many layers wait for the disk.
+    /// Blocks while too many layers wait for the disk, and for a moment if merges lag. `filled` is the fraction of a
+    /// layer that was committed since the last call.
     ///
     /// # Errors
     /// If a layer could not be written.
-    pub(super) fn wait_for_room(&self) -> Result<(), EngineError> {
-        self.shared.wait_for(Progress::has_room).check()
+    pub(super) fn wait_for_room(&self, filled: f64) -> Result<(), EngineError> {
+        let progress = self.shared.wait_for(Progress::has_room);
+        let (delay, checked) = (progress.delay(filled), progress.check());
+        drop(progress);
+        thread::sleep(delay);
+        checked
     }
 
     /// Whether [`Self::wait_for_room`] would return at once.
     pub(super) fn has_room(&self) -> bool {
         let progress = self.shared.progress();
-        progress.failed.is_none() && progress.has_room()
+        progress.failed.is_none() && progress.has_room() && progress.delay(1.0).is_zero()
+    }
+
+    /// Stops the threads because of an error elsewhere in the engine.
+    pub(super) fn fail(&self, error: EngineError) {
+        self.shared.change(|progress| progress.failed = progress.failed.take().or(Some(Arc::new(error))));
     }
 
     /// Blocks until all layers that are sealed now are in tables.
@@ -179,10 +194,10 @@ impl Progress {
         self.runs < RUNS_MAX || !self.may_need_merge
     }
 
-    /// How long the next layer waits for merges to catch up.
-    fn delay(&self) -> Duration {
+    /// How long to wait for merges to catch up, after this fraction of a layer was committed.
+    fn delay(&self, filled: f64) -> Duration {
         let excess = if self.may_need_merge { self.runs.saturating_sub(RUNS_WITHOUT_DELAY) } else { 0 };
-        DELAY_PER_RUN.saturating_mul(u32::try_from(excess).unwrap_or(u32::MAX)).min(DELAY_MAX)
+        DELAY_PER_RUN.saturating_mul(u32::try_from(excess).unwrap_or(u32::MAX)).mul_f64(filled).min(DELAY_MAX)
     }
 }
 
@@ -214,11 +229,6 @@ impl Shared {
             let ready =
                 |progress: &Progress| progress.sealed > progress.flushed && progress.has_room_for_a_run();
             let progress = self.wait_for(ready);
-            let delay = progress.delay();
-            let waited = self.changed.wait_timeout_while(progress, delay, |progress| {
-                progress.failed.is_none() && !progress.closing && !progress.delay().is_zero()
-            });
-            let (progress, _) = waited.unwrap_or_else(PoisonError::into_inner);
             if progress.closing || progress.failed.is_some() {
                 return Ok(());
             }
@@ -226,6 +236,7 @@ impl Shared {
             let layer = self.recent.oldest_sealed().expect("a sealed layer stays until it is flushed");
             store.add(&layer)?;
             self.recent.remove_oldest_sealed();
+            store.layer_dropped();
             let runs = store.runs();
             if runs > RUNS_ERROR {
                 return Err(EngineError::new(
@@ -429,7 +440,10 @@ mod tests {
             let waits = Arc::clone(&flusher);
             thread::spawn(move || sender.send(waits.wait_for_all().is_err()));
             assert_eq!(receiver.recv_timeout(TIMEOUT), Ok(true));
-            assert!(flusher.wait_for_room().is_err() && flusher.check().is_err(), "the error is permanent");
+            assert!(
+                flusher.wait_for_room(0.0).is_err() && flusher.check().is_err(),
+                "the error is permanent"
+            );
             assert!(recent.oldest_sealed().is_some(), "nothing is lost in memory");
         }
     }
@@ -442,11 +456,11 @@ mod tests {
         // Dropped before the flusher, whose threads wait for it.
         let proceed = proceed;
         flusher.seal();
-        flusher.wait_for_room().expect("there is room for one more");
+        flusher.wait_for_room(0.0).expect("there is room for one more");
         recent.commit(&[(Bytes::from_static(b"k"), None)]);
         flusher.seal();
         thread::scope(|scope| {
-            let waits = scope.spawn(|| flusher.wait_for_room());
+            let waits = scope.spawn(|| flusher.wait_for_room(0.0));
             proceed.send(()).expect("it writes");
             waits.join().expect("no panic").expect("one was written");
         });
@@ -516,20 +530,22 @@ mod tests {
     }
 
     #[test]
-    fn layers_are_delayed_during_a_long_merge_but_do_not_wait_for_its_end() {
-        let began = Instant::now();
-        let (_proceed, written) = seal_beside(RUNS_WITHOUT_DELAY + 2);
+    fn a_long_merge_slows_each_commit_a_little_and_stops_no_layer() {
+        let (_proceed, written) = seal_beside(RUNS_MAX - 1);
         written.recv_timeout(TIMEOUT).expect("no merge is needed");
-        assert!(began.elapsed() >= 2 * DELAY_PER_RUN);
-        let delay = |runs, may_need_merge| Progress { runs, may_need_merge, ..Progress::default() }.delay();
-        assert_eq!([16, 17, 59].map(|runs| delay(runs, true)), [Duration::ZERO, DELAY_PER_RUN, DELAY_MAX]);
-        assert_eq!(delay(59, false), Duration::ZERO, "waiting would not help");
+        let delay = |runs, may_need_merge, filled| {
+            Progress { runs, may_need_merge, ..Progress::default() }.delay(filled)
+        };
+        let delays = [16, 17, 56].map(|runs| delay(runs, true, 0.008));
+        assert_eq!(delays, [0, 2, 80].map(Duration::from_millis));
+        assert_eq!(delay(56, true, 0.5), DELAY_MAX);
+        assert_eq!(delay(56, false, 0.5), Duration::ZERO, "waiting would not help");
     }
 
     #[test]
     fn layers_wait_while_too_many_runs_are_not_merged() {
         let (proceed, written) = seal_beside(RUNS_MAX);
-        assert!(written.recv_timeout(DELAY_MAX + SHORT_TIME).is_err(), "the layer waits");
+        assert!(written.recv_timeout(SHORT_TIME).is_err(), "the layer waits");
         proceed.send(()).expect("it merges");
         written.recv_timeout(TIMEOUT).expect("there is room again");
     }

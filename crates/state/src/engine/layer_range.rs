@@ -9,6 +9,7 @@ use bytes::Bytes;
 
 use super::RowChange;
 use super::recent::{Layer, View};
+use crate::format::layout::Part;
 
 /// How many rows the first fetch copies. Each further one copies twice as many.
 const ROWS_FIRST: usize = 8;
@@ -18,6 +19,7 @@ const ROWS_MAX: usize = 256;
 /// The changed rows of a range, sorted by key. `None` as value: the row was removed.
 pub(super) struct LayerRange {
     layer: Arc<Layer>,
+    part: Part,
     /// Keeps the row versions that the range needs.
     view: View,
     front: VecDeque<RowChange>,
@@ -29,18 +31,21 @@ pub(super) struct LayerRange {
 
 impl View {
     /// The changed rows from `start` (inclusive) to `end` (exclusive): one iterator for each layer, newest first.
-    pub(super) fn ranges(&self, start: &[u8], end: &[u8]) -> impl Iterator<Item = LayerRange> {
-        self.layers.iter().map(move |layer| LayerRange::new(self.clone(), Arc::clone(layer), start, end))
+    pub(super) fn ranges(&self, part: Part, start: &[u8], end: &[u8]) -> impl Iterator<Item = LayerRange> {
+        self.layers
+            .iter()
+            .map(move |layer| LayerRange::new(self.clone(), Arc::clone(layer), part, start, end))
     }
 }
 
 impl LayerRange {
-    fn new(view: View, layer: Arc<Layer>, start: &[u8], end: &[u8]) -> Self {
+    fn new(view: View, layer: Arc<Layer>, part: Part, start: &[u8], end: &[u8]) -> Self {
         let bounds = || (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
         let unread =
             (start < end).then(bounds).map(|(start, end)| (Bound::Included(start), Bound::Excluded(end)));
         Self {
             layer,
+            part,
             view,
             front: VecDeque::new(),
             unread,
@@ -53,7 +58,7 @@ impl LayerRange {
     fn fetch(&mut self, from_back: bool) -> Vec<RowChange> {
         let Some((start, end)) = self.unread.take() else { return Vec::new() };
         let unread = (start.as_ref().map(|key| &key[..]), end.as_ref().map(|key| &key[..]));
-        let rows = self.layer.some_rows(unread, self.view.at(), self.rows_per_fetch, from_back);
+        let rows = self.layer.some_rows(self.part, unread, self.view.at(), self.rows_per_fetch, from_back);
         if let Some((last, _)) = rows.last().filter(|_| rows.len() == self.rows_per_fetch) {
             let last = Bound::Excluded(last.clone());
             self.unread = Some(if from_back { (start, last) } else { (last, end) });

@@ -2,29 +2,44 @@
 //!
 //! Batches need not be durable at once, since the log is. After a crash, the engine has the state after *some* batch,
 //! at or after the last [`Engine::persist`], and the log is applied again from there. A batch is never visible in part.
+//!
+//! The engines of this crate store large values outside of their tables, and treat the history of the versioned map
+//! apart. [`crate::format::layout`] tells them which rows that concerns.
 
+mod cleaner;
 mod directory;
 mod disk;
 mod error;
 mod files;
+mod flush;
 mod flusher;
+mod history_rows;
+mod history_tables;
 mod layer_range;
 mod memory;
+mod memory_range;
+mod memory_store;
 mod merge;
 mod options;
+mod read_ahead;
 mod recent;
 mod tables;
 mod upkeep;
+mod value_store;
+mod values;
 mod write_behind;
 
 use bytes::Bytes;
 
+pub use self::cleaner::Usage;
 pub use self::directory::shadow;
 pub use self::disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
 pub use self::error::EngineError;
 pub use self::files::FileCheck;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
 pub use self::options::DiskOptions;
+pub(crate) use self::read_ahead::ReadAhead;
+use crate::address::Address;
 
 /// A row that a batch sets (`Some`) or removes (`None`).
 pub type RowChange = (Bytes, Option<Bytes>);
@@ -56,9 +71,22 @@ pub trait Engine: Clone + Send + Sync + 'static {
     /// If the engine failed. It must not be used any more, and the node must stop.
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError>;
 
+    /// Stores a value of the versioned map outside of the rows, without a disk access. It stays as long as a row holds
+    /// its address, from the next commit on. `None`: this engine keeps all values in rows.
+    #[doc(hidden)]
+    fn file_value(&self, _value: &[u8]) -> Option<Address> {
+        None
+    }
+
     /// Whether a small commit would neither block nor access the disk at present.
     fn has_room(&self) -> bool {
         true
+    }
+
+    /// Whether the disk is nearly full. This differs between servers, so no row may depend on it.
+    #[doc(hidden)]
+    fn is_nearly_full(&self) -> bool {
+        false
     }
 
     /// Makes all earlier commits durable. This can block for long; other threads can commit meanwhile.
@@ -80,6 +108,15 @@ pub trait Snapshot: Send + Sync + 'static {
     /// access may be necessary.
     fn bytes_in_memory(&self, key: &[u8]) -> Option<usize> {
         self.get(key).ok().map(|row| row.map_or(0, |row| row.len()))
+    }
+
+    /// Reads values that [`Engine::file_value`] has stored before this snapshot was opened.
+    ///
+    /// # Errors
+    /// If the disk fails or the data is corrupted.
+    #[doc(hidden)]
+    fn read_values(&self, _addresses: &[Address]) -> Result<Vec<Bytes>, EngineError> {
+        Err(EngineError::new("read a value", "it has no value files"))
     }
 
     /// The rows from `start` (inclusive) to `end` (exclusive), in the order of their keys. Empty if `end` is not

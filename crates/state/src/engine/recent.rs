@@ -16,6 +16,8 @@ use indexmap::IndexMap;
 use indexmap::map::raw_entry_v1::RawEntryApiV1;
 
 use super::RowChange;
+use super::history_rows::{HistoryRow, HistoryRows};
+use crate::format::layout::{self, Part};
 
 /// The approximate memory of a row in addition to its key and value.
 const ROW_OVERHEAD_BYTES: usize = 176;
@@ -54,6 +56,7 @@ struct Rows {
     bytes: usize,
     /// The number of rows that are marked as removed.
     removed: usize,
+    history: HistoryRows,
 }
 
 /// The current version of a row, and earlier ones, newest first.
@@ -97,9 +100,13 @@ impl Recent {
         let since = state.committed + 1;
         let mut layer = state.newest.rows.write().unwrap_or_else(PoisonError::into_inner);
         for ((key, value), index) in batch.iter().zip(layer.indexes(batch)) {
-            layer.put(key, index, since, value.as_deref(), &state.open);
+            if layout::is_history(key) {
+                layer.history.push(key, value.as_deref().expect("history is dropped by whole tables"), since);
+            } else {
+                layer.put(key, index, since, value.as_deref(), &state.open);
+            }
         }
-        let bytes = layer.bytes;
+        let bytes = layer.bytes + layer.history.memory_bytes();
         drop(layer);
         state.committed = since;
         bytes
@@ -120,25 +127,35 @@ impl Recent {
     /// Seals the newest layer, unless it is empty. Must be called between two commits.
     pub(super) fn seal(&self) -> bool {
         let mut state = self.state();
-        let count = state.newest.read().by_key.len();
-        if count > 0 {
+        let (count, has_history) = {
+            let rows = state.newest.read();
+            (rows.by_key.len(), !rows.history.all().is_empty())
+        };
+        let has_rows = count > 0 || has_history;
+        if has_rows {
             // The next layer will probably have as many rows. Growing its hash table would delay commits.
             let by_key = IndexMap::with_capacity_and_hasher(count, RandomState::default());
             let next = Layer { rows: RwLock::new(Rows { by_key, ..Rows::default() }) };
             let sealed = std::mem::replace(&mut state.newest, Arc::new(next));
             state.sealed.push(sealed);
         }
-        count > 0
+        has_rows
     }
 
-    /// The size that the rows will have in tables, in bytes.
-    pub(super) fn bytes(&self) -> u64 {
+    /// The size that the rows will have on disk, in bytes: those that merges may copy, and the history.
+    pub(super) fn bytes(&self) -> (u64, u64) {
         let state = self.state();
-        let bytes = |layer: &Arc<Layer>| {
+        let add = |(rows_bytes, history_bytes), layer: &Arc<Layer>| {
             let rows = layer.read();
-            rows.bytes.saturating_sub(rows.by_key.len() * ROW_OVERHEAD_BYTES) as u64
+            let bytes = rows.bytes.saturating_sub(rows.by_key.len() * ROW_OVERHEAD_BYTES);
+            (rows_bytes + bytes as u64, history_bytes + rows.history.bytes as u64)
         };
-        std::iter::once(&state.newest).chain(&state.sealed).map(bytes).sum()
+        std::iter::once(&state.newest).chain(&state.sealed).fold((0, 0), add)
+    }
+
+    /// The number of commits so far.
+    pub(super) fn commits(&self) -> u64 {
+        self.state().committed
     }
 
     /// The number of removed rows in the newest layer.
@@ -162,25 +179,35 @@ impl Layer {
         self.rows.read().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Calls `each` with the current version of all rows, in order.
+    /// Calls `each` with the current version of all rows, in order, and then with the history.
     pub(super) fn try_for_each<E>(
         &self,
-        mut each: impl FnMut(&[u8], Option<&Bytes>) -> Result<(), E>,
+        mut each: impl FnMut(&[u8], Option<&[u8]>) -> Result<(), E>,
     ) -> Result<(), E> {
         let rows = self.read();
         let mut in_order = rows.in_order.iter().map(|(key, index)| (key, &rows.by_key[*index]));
-        in_order.try_for_each(|(key, versions)| each(key, versions.now.value.as_ref()))
+        in_order.try_for_each(|(key, versions)| each(key, versions.now.value.as_deref()))?;
+        rows.history.all().iter().try_for_each(|row| each(row.key(), Some(row.value())))
     }
 
     /// Copies up to `max` rows in this range, as they were at commit `at`, from the front or from the back.
     pub(super) fn some_rows(
         &self,
+        part: Part,
         between: (Bound<&[u8]>, Bound<&[u8]>),
         at: Sequence,
         max: usize,
         from_back: bool,
     ) -> Vec<RowChange> {
         let rows = self.read();
+        if part == Part::History {
+            let range = rows.history.range(between, at).iter();
+            let shared = |(key, value)| (key, Some(value));
+            return match from_back {
+                true => range.rev().take(max).map(HistoryRow::shared).map(shared).collect(),
+                false => range.take(max).map(HistoryRow::shared).map(shared).collect(),
+            };
+        }
         let range = rows.in_order.range::<[u8], _>(between);
         let range = range.map(|(key, index)| (&key[..], &rows.by_key[*index]));
         let seen = |(key, versions): (&[u8], &Versions)| {
@@ -277,6 +304,9 @@ impl Version {
 impl View {
     /// The row, or `Some(None)` if it was removed. `None`: the layers do not have it.
     pub(super) fn get(&self, key: &[u8]) -> Option<Option<Bytes>> {
+        if layout::is_history(key) {
+            return self.layers.iter().find_map(|layer| layer.read().history.get(key, self.at())).map(Some);
+        }
         self.layers.iter().find_map(|layer| {
             let rows = layer.read();
             Some(rows.by_key.get(key)?.at(self.open_view.at)?.value.clone())

@@ -1,4 +1,5 @@
-//! Tables on disk: one tree of lsm-tree, without its memtable and without a journal.
+//! Tables on disk: a tree of lsm-tree, without its memtable and without a journal. The [history](HistoryTables) has a
+//! second one.
 //!
 //! This module relies on the following behavior of lsm-tree 3.1.10:
 //! - An ingestion writes table files and syncs them and their directory. It then registers all of them in one step: a new
@@ -20,7 +21,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -30,14 +31,19 @@ use lsm_tree::{AbstractTree, AnyTree, Guard as _, SequenceNumberCounter, Slice};
 use rustix::fs::statvfs;
 
 use super::Row;
-use super::directory::{self, DirectoryLock, OpenTree};
+use super::cleaner::FreeSpace;
+use super::directory::{self, DirectoryLock, Opened};
 use super::error::EngineError;
 use super::files::{FileCheck, WrittenFile};
+use super::flush::{Flush, TableWriter};
 use super::flusher::{Freed, Store};
+use super::history_tables::HistoryTables;
 use super::options::DiskOptions;
 use super::recent::{Layer, Recent};
 use super::upkeep::{Extent, Merge, Needs, Room, TABLE_BYTES, TableStats};
+use super::value_store::{MARKER_KEY, Marker, ValueStore};
 use super::write_behind::WriteBehind;
+use crate::format::layout::{self, Owner, Part};
 use crate::space::DiskSpace;
 
 /// With this many runs, tables are merged even if the disk is nearly full: more runs would soon make the tree
@@ -50,29 +56,32 @@ const LEVEL_RATIO_MAX: f32 = 1e9;
 const DIVIDER_BYTES: usize = 60_000;
 /// The maximum size of a row in a table in addition to key and value.
 const ROW_OVERHEAD_BYTES: usize = 32;
+/// The size of a value file, in bytes.
+const VALUE_FILE_BYTES: u64 = 32 << 20;
 
-/// The tables. Clones share them.
-#[derive(Clone)]
+/// The tables, and the value files that their rows refer to.
 pub(super) struct Tables {
     tree: AnyTree,
+    pub(super) history: HistoryTables,
+    pub(super) values: ValueStore,
     /// The first sequence number that readers cannot see yet.
     visible: SequenceNumberCounter,
-    open_views: Arc<OpenViews>,
+    open_views: OpenViews,
     /// The directory of the tree.
-    path: Arc<Path>,
+    path: PathBuf,
     /// Rows that are not in tables yet.
     recent: Arc<Recent>,
     /// The server's last measurement of the disk.
-    space: Arc<Mutex<Option<DiskSpace>>>,
+    space: Mutex<Option<DiskSpace>>,
     /// The disk space that merges need, as of the last change of the tables.
-    needs: Arc<Mutex<Needs>>,
+    needs: Mutex<Needs>,
     /// The free disk space at the start of the current merge; 0: no merge is running.
-    free_before_bytes: Arc<AtomicU64>,
+    free_before_bytes: AtomicU64,
     /// Whether tables are merged a few at a time, because the remaining rows did not fit on the disk beside them.
-    merges_in_parts: Arc<AtomicBool>,
+    merges_in_parts: AtomicBool,
     /// What earlier merges have replaced, while views may read it. Only the thread that merges locks this.
-    replaced: Arc<Mutex<Vec<ReplacedTables>>>,
-    _lock: Arc<DirectoryLock>,
+    replaced: Mutex<Vec<ReplacedTables>>,
+    _lock: DirectoryLock,
 }
 
 /// Keeps the files that a merge has replaced, so that no reader has to wait while they are deleted. That takes about a
@@ -90,7 +99,7 @@ struct OpenViews(Mutex<BTreeMap<u64, usize>>);
 
 /// A view of the tables at one moment.
 pub(super) struct TablesView {
-    tables: Tables,
+    tables: Arc<Tables>,
     at: u64,
 }
 
@@ -100,52 +109,70 @@ impl Tables {
         directory: &Path,
         options: DiskOptions,
         recent: Arc<Recent>,
-    ) -> Result<Self, EngineError> {
-        let OpenTree { tree, visible, path, lock } = directory::open(directory, options.cache_bytes)?;
+    ) -> Result<Arc<Self>, EngineError> {
+        let Opened { tree, history, is_history_new, value_folders, visible, path, lock } =
+            directory::open(directory, options.cache_bytes)?;
+        let marker =
+            tree.get(MARKER_KEY, visible.get()).map_err(|error| EngineError::new("open tables", error))?;
+        let marker = Marker::decode(marker.map(Bytes::from_owner))?;
+        if is_history_new && !marker.last_history_key.is_empty() {
+            // The next start must not take the empty tree for the right one.
+            let _kept = std::fs::remove_dir_all(&history.path);
+            return Err(EngineError::new("open the tables of history", lsm_tree::Error::Unrecoverable));
+        }
+        history.drop_after(&marker.last_history_key)?;
         let tables = Self {
             tree,
+            history,
+            values: ValueStore::open(value_folders, marker, VALUE_FILE_BYTES)?,
             visible,
-            open_views: Arc::default(),
-            path: path.into(),
+            open_views: OpenViews::default(),
+            path,
             recent,
-            space: Arc::default(),
-            needs: Arc::default(),
-            free_before_bytes: Arc::default(),
-            merges_in_parts: Arc::default(),
-            replaced: Arc::default(),
-            _lock: Arc::new(lock),
+            space: Mutex::default(),
+            needs: Mutex::default(),
+            free_before_bytes: AtomicU64::default(),
+            merges_in_parts: AtomicBool::default(),
+            replaced: Mutex::default(),
+            _lock: lock,
         };
         *locked(&tables.needs) = tables.stats().needs();
-        Ok(tables)
+        Ok(Arc::new(tables))
     }
 
     /// Opens a view of the current tables.
-    pub(super) fn view(&self) -> TablesView {
+    pub(super) fn view(self: &Arc<Self>) -> TablesView {
         let mut open_views = self.open_views.lock();
         let at = self.visible.get();
         *open_views.entry(at).or_default() += 1;
         drop(open_views);
-        TablesView { tables: self.clone(), at }
+        TablesView { tables: Arc::clone(self), at }
     }
 
     /// Starts an ingestion.
-    pub(super) fn ingest(&self) -> Result<Ingestion<'_>, EngineError> {
-        let write_behind = WriteBehind::new(&self.path);
-        let rows = self.tree.ingestion().map_err(|error| EngineError::new("start adding rows", error))?;
-        Ok(Ingestion { rows, write_behind })
+    fn ingest(&self) -> Ingestion<'_> {
+        Ingestion { tree: &self.tree, path: &self.path, begun: None }
     }
 
-    /// The size on disk, in bytes.
+    pub(super) fn flush(&self) -> Flush<Ingestion<'_>> {
+        Flush::new(
+            self.ingest(),
+            Ingestion { tree: &self.history.tree, path: &self.history.path, begun: None },
+        )
+    }
+
+    /// The size on disk without history and value files, in bytes.
     pub(super) fn disk_bytes(&self) -> u64 {
         self.tree.disk_space()
     }
 
     /// Creates a check of the files that hold the current rows.
     pub(super) fn files(&self) -> FileCheck {
-        let version = self.tree.current_version();
+        let versions = [self.tree.current_version(), self.history.tree.current_version()];
         let file = |path: &Path, checksum| WrittenFile { path: path.to_owned(), checksum };
-        let files = version.iter_tables().map(|table| file(&table.path, table.checksum().into_u128()));
-        FileCheck::new(files.collect(), version)
+        let tables = versions.iter().flat_map(|version| version.iter_tables());
+        let files = tables.map(|table| file(&table.path, table.checksum().into_u128())).collect();
+        FileCheck::new(files, versions)
     }
 
     /// Stores the latest measurement of disk space.
@@ -160,7 +187,39 @@ impl Tables {
         // the same error from other operations.
         let merged_bytes = free_before_bytes.saturating_sub(self.free_bytes().unwrap_or(free_before_bytes));
         let needs = *locked(&self.needs);
-        needs.upkeep_bytes(self.recent.bytes(), merged_bytes)
+        // The cleaner copies up to half of a file before it frees anything.
+        let cleaner_bytes = self.values.bytes().min(VALUE_FILE_BYTES) / 2;
+        let (rows_bytes, other_bytes) = self.recent.bytes();
+        needs.upkeep_bytes(rows_bytes, merged_bytes) + other_bytes + cleaner_bytes
+    }
+
+    /// The size of the value files and of the history.
+    pub(super) fn cleaned_bytes(&self) -> u64 {
+        self.values.bytes() + self.history.bytes(&[]).0
+    }
+
+    /// See [`DiskSpace::missing_bytes`].
+    pub(super) fn is_short(&self) -> bool {
+        let space = *locked(&self.space);
+        space.is_some_and(|space| space.missing_bytes(self.cleaned_bytes()) > 0)
+    }
+
+    /// See [`DiskSpace::is_low`].
+    pub(super) fn is_nearly_full(&self) -> bool {
+        locked(&self.space).is_some_and(|space| space.is_low())
+    }
+
+    pub(super) fn space_for_cleaning(&self) -> Result<FreeSpace, EngineError> {
+        // The reserve is there for work that frees space. Copies free none while a view keeps their originals.
+        let room = Room { is_low: self.values.retired_bytes() == 0, ..self.room()? };
+        Ok(FreeSpace { bytes: room.merge_bytes_max(), is_short: self.is_short() })
+    }
+
+    /// Deletes the tables of history that were dropped, except those that are still being read.
+    pub(super) fn remove_dropped_history(&self) -> Result<(), EngineError> {
+        let oldest = self.open_views.oldest(&self.visible);
+        let removed = self.history.tree.get_version_history_lock().maintenance(&self.history.path, oldest);
+        removed.map_err(|error| EngineError::new("remove dropped history", error))
     }
 
     fn stats(&self) -> TableStats {
@@ -183,26 +242,26 @@ impl Tables {
     /// The free space on the disk, without quotas.
     fn free_bytes(&self) -> Result<u64, EngineError> {
         let failed = |error| EngineError::new("measure the free disk space", io::Error::from(error));
-        let disk = statvfs(&*self.path).map_err(failed)?;
+        let disk = statvfs(&self.path).map_err(failed)?;
         Ok(disk.f_bavail.saturating_mul(disk.f_frsize))
     }
 
     fn room(&self) -> Result<Room, EngineError> {
         let free_bytes = self.free_bytes()?;
-        let space = *locked(&self.space);
+        let (space, (rows_bytes, other_bytes)) = (*locked(&self.space), self.recent.bytes());
         Ok(Room {
             // A quota may leave less than the free space.
             free_bytes: space.map_or(free_bytes, |space| free_bytes.min(space.free_bytes)),
             reserve_bytes: space.map_or(0, |space| space.reserve_bytes),
-            unwritten_bytes: self.recent.bytes(),
+            unwritten_bytes: rows_bytes + other_bytes,
             is_low: space.is_some_and(|space| space.is_low()),
         })
     }
 
     /// Whether new tables with only the existing rows fit in `bytes`.
-    fn rows_fit(&self, bytes: u64) -> Result<bool, EngineError> {
+    fn rows_fit(self: &Arc<Self>, bytes: u64) -> Result<bool, EngineError> {
         let mut needed = 0;
-        for row in self.view().range(&[0], &[u8::MAX]) {
+        for row in self.view().range(Part::Rows, &[0], &[u8::MAX]) {
             let (key, value) = row?;
             needed += (key.len() + value.len() + ROW_OVERHEAD_BYTES) as u64;
             if needed > bytes {
@@ -257,7 +316,7 @@ impl Tables {
         let [first, .., above, last] = &stats.levels[..] else { return Ok(()) };
         let Some((_, all_but_last)) = last.split_last() else { return Ok(()) };
         let count = u32::try_from(table_bytes.div_ceil(DIVIDER_BYTES as u64)).unwrap_or(u32::MAX);
-        let mut rows = self.ingest()?;
+        let mut rows = self.ingest();
         for table in all_but_last {
             for number in 0..count {
                 rows.add(&divider(table, number), None)?;
@@ -269,7 +328,7 @@ impl Tables {
         let above_bytes: u64 = above.iter().map(|table| table.bytes).sum();
         let runs = above_bytes / table_bytes.max(1) + 1;
         for _ in first.len() as u64 + 1..runs {
-            let mut rows = self.ingest()?;
+            let mut rows = self.ingest();
             rows.add(&divider(&all_but_last[0], 0), None)?;
             rows.finish()?;
         }
@@ -286,14 +345,19 @@ impl Tables {
     }
 }
 
-impl Store for Tables {
+impl Store for Arc<Tables> {
     /// Adds the rows of a layer as tables, in one atomic step.
     fn add(&self, layer: &Layer) -> Result<(), EngineError> {
-        let mut rows = self.ingest()?;
-        layer.try_for_each(|key, value| rows.add(key, value.map(|value| &value[..])))?;
-        rows.finish()?;
+        let mut flush = self.flush();
+        layer.try_for_each(|key, value| flush.add(&self.values, key, value))?;
+        flush.finish(&self.values)?;
         *locked(&self.needs) = self.stats().needs();
         Ok(())
+    }
+
+    fn layer_dropped(&self) {
+        // Until now, the layer has hidden the rows with the addresses.
+        self.values.of(Owner::Maps).settle();
     }
 
     fn merge_some(&self) -> Result<bool, EngineError> {
@@ -369,18 +433,23 @@ impl TablesView {
         if self.is_empty() {
             return Ok(None);
         }
-        let value =
-            self.tables.tree.get(key, self.at).map_err(|error| EngineError::new("read a key", error))?;
+        let tree = if layout::is_history(key) { &self.tables.history.tree } else { &self.tables.tree };
+        let value = tree.get(key, self.at).map_err(|error| EngineError::new("read a key", error))?;
         Ok(value.map(Bytes::from_owner))
     }
 
     /// The rows from `start` (inclusive) to `end` (exclusive). `start` must be less than `end`.
     pub(super) fn range(
         &self,
+        part: Part,
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        self.tables.tree.range(start..end, self.at, None).map(|guard| {
+        let tree = match part {
+            Part::Rows => &self.tables.tree,
+            Part::History => &self.tables.history.tree,
+        };
+        tree.range(start..end, self.at, None).map(|guard| {
             let (key, value): (Slice, Slice) =
                 guard.into_inner().map_err(|error| EngineError::new("read a range", error))?;
             Ok((Bytes::copy_from_slice(&key), Bytes::from_owner(value)))
@@ -391,7 +460,7 @@ impl TablesView {
 impl Clone for TablesView {
     fn clone(&self) -> Self {
         *self.tables.open_views.lock().entry(self.at).or_default() += 1;
-        Self { tables: self.tables.clone(), at: self.at }
+        Self { tables: Arc::clone(&self.tables), at: self.at }
     }
 }
 
@@ -409,24 +478,32 @@ impl Drop for TablesView {
 
 /// An ingestion of rows, sorted by key.
 pub(super) struct Ingestion<'a> {
-    rows: lsm_tree::AnyIngestion<'a>,
-    write_behind: WriteBehind,
+    tree: &'a AnyTree,
+    path: &'a Path,
+    /// Begun with the first row, since that creates a file.
+    begun: Option<(lsm_tree::AnyIngestion<'a>, WriteBehind)>,
 }
 
-impl Ingestion<'_> {
-    /// Adds a row; `None` marks it as removed.
-    pub(super) fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError> {
-        self.write_behind.add(key.len() + value.map_or(0, <[u8]>::len));
-        let added = match value {
-            Some(value) => self.rows.write(key, value),
-            None => self.rows.write_tombstone(key),
+impl TableWriter for Ingestion<'_> {
+    fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError> {
+        let failed = |error| EngineError::new("add rows", error);
+        let (rows, write_behind) = match &mut self.begun {
+            Some(begun) => begun,
+            none => {
+                let write_behind = WriteBehind::new(self.path);
+                none.insert((self.tree.ingestion().map_err(failed)?, write_behind))
+            }
         };
-        added.map_err(|error| EngineError::new("add rows", error))
+        write_behind.add(key.len() + value.map_or(0, <[u8]>::len));
+        match value {
+            Some(value) => rows.write(key, value).map_err(failed),
+            None => rows.write_tombstone(key).map_err(failed),
+        }
     }
 
-    /// Makes the rows durable and visible in one step.
-    pub(super) fn finish(self) -> Result<(), EngineError> {
-        self.rows.finish().map_err(|error| EngineError::new("finish adding rows", error))
+    fn finish(self) -> Result<(), EngineError> {
+        let Some((rows, _)) = self.begun else { return Ok(()) };
+        rows.finish().map_err(|error| EngineError::new("finish adding rows", error))
     }
 }
 
@@ -451,7 +528,7 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let tables = Tables::open(directory.path(), DiskOptions::default(), Arc::default()).unwrap();
         for value in [b"1", b"2"] {
-            let mut rows = tables.ingest().unwrap();
+            let mut rows = tables.ingest();
             rows.add(b"key", Some(value)).unwrap();
             rows.finish().unwrap();
         }

@@ -152,6 +152,11 @@ impl Command {
         bytes.first_chunk() == Some(&[VERSION, SCAN])
     }
 
+    /// Whether the encoded command is a [`Body::Time`].
+    pub(crate) fn is_time(bytes: &[u8]) -> bool {
+        bytes.first_chunk() == Some(&[VERSION, TIME])
+    }
+
     /// Decodes a command.
     ///
     /// # Errors

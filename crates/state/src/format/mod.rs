@@ -8,6 +8,7 @@
 mod answer;
 mod command;
 mod elements;
+pub(crate) mod layout;
 mod operation;
 mod row;
 pub(crate) mod table;
@@ -238,6 +239,11 @@ impl Decoder {
     /// Decodes a byte string, as a slice of the input.
     pub(crate) fn bytes(&mut self, what: &'static str) -> Result<Bytes, DecodeError> {
         let len = self.varint(what)?;
+        self.take(len, what)
+    }
+
+    /// The next `len` bytes, as a slice of the input.
+    fn take(&mut self, len: u64, what: &'static str) -> Result<Bytes, DecodeError> {
         match usize::try_from(len) {
             Ok(len) if len <= self.bytes.len() - self.read => {
                 let start = self.read;

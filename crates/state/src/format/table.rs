@@ -12,7 +12,7 @@ use crate::map_name::{MapId, MapName};
 use crate::request::SessionId;
 
 const APPLIED: u8 = 1;
-const MAP: u8 = 2;
+pub(super) const MAP: u8 = 2;
 const DEADLINES: u8 = 3;
 const SESSIONS: u8 = 4;
 const ANSWERS: u8 = 5;
@@ -25,7 +25,7 @@ const SCANNED: u8 = 12;
 /// No row has this prefix. Digests use it to distinguish published messages from rows.
 const MESSAGES: u8 = 13;
 const MAPS: u8 = 14;
-const ROWS_OF_MAPS: u8 = 15;
+pub(super) const ROWS_OF_MAPS: u8 = 15;
 const DEADLINES_OF_MAPS: u8 = 16;
 const DROPPED_MAPS: u8 = 17;
 /// Like [`MESSAGES`], with the name of the map and a zero byte before the key.
@@ -40,6 +40,9 @@ pub(super) const LEASES: u8 = 23;
 pub(super) const LEASED_KEYS: u8 = 24;
 pub(super) const DELETIONS: u8 = 25;
 pub(super) const CHANGES: u8 = 26;
+pub(super) const DELETED: u8 = 27;
+pub(super) const SWEEPS: u8 = 28;
+pub(super) const HISTORY: u8 = 29;
 
 /// The table that a row belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -73,6 +76,9 @@ pub(crate) enum VersionedTable {
     LeasedKeys,
     Deletions,
     Changes,
+    Deleted,
+    Sweeps,
+    History,
 }
 
 /// The table of a row, from its key. Tables with a single row allow only one key.
@@ -102,6 +108,9 @@ pub(crate) fn of(row_key: &Bytes) -> Result<Table, DecodeError> {
         Some(&LEASED_KEYS) => Table::Versioned(VersionedTable::LeasedKeys),
         Some(&DELETIONS) => Table::Versioned(VersionedTable::Deletions),
         Some(&CHANGES) => Table::Versioned(VersionedTable::Changes),
+        Some(&DELETED) => Table::Versioned(VersionedTable::Deleted),
+        Some(&SWEEPS) => Table::Versioned(VersionedTable::Sweeps),
+        Some(&HISTORY) => Table::Versioned(VersionedTable::History),
         Some(&value) => return Err(DecodeError::Unknown { what: "table", value }),
     };
     if [APPLIED, MEMBERSHIP, SCANNED, ELEMENT_ID_COUNT, COUNTERS].contains(&row_key[0]) {
@@ -123,9 +132,11 @@ pub(crate) const LARGE_ANSWERS_SPAN: Span = ([LARGE_ANSWERS], [LARGE_ANSWERS + 1
 pub(crate) const MEMBERS_SPAN: Span = ([MEMBERS], [MEMBERS + 1]);
 pub(crate) const REMOVED_SPAN: Span = ([REMOVED], [REMOVED + 1]);
 pub(crate) const MEMBER_ADDRESSES_SPAN: Span = ([MEMBER_ADDRESSES], [MEMBER_ADDRESSES + 1]);
-pub(crate) const NAMES_SPAN: Span = ([NAMES], [NAMES + 1]);
 pub(crate) const LEASES_SPAN: Span = ([LEASES], [LEASES + 1]);
 pub(crate) const DELETIONS_SPAN: Span = ([DELETIONS], [DELETIONS + 1]);
+pub(crate) const CHANGES_SPAN: Span = ([CHANGES], [CHANGES + 1]);
+pub(crate) const SWEEPS_SPAN: Span = ([SWEEPS], [SWEEPS + 1]);
+pub(crate) const HISTORY_SPAN: Span = ([HISTORY], [HISTORY + 1]);
 pub(crate) const ALL_SPAN: Span = ([0], [u8::MAX]);
 
 /// The only row of [`super::Applied`].
@@ -188,6 +199,11 @@ pub(crate) fn map_end(map: MapId) -> Bytes {
 /// Whether the row belongs to a map.
 pub(crate) fn is_of_map(row_key: &[u8]) -> bool {
     matches!(row_key.first(), Some(&(MAP | ROWS_OF_MAPS)))
+}
+
+/// Whether the row belongs to a map or to the versioned map. Most changed rows do, and few entries read their ranges.
+pub(crate) fn is_of_any_map(row_key: &[u8]) -> bool {
+    is_of_map(row_key) || row_key.first() >= Some(&COUNTERS)
 }
 
 /// The map and the client's key, from [`map_key`]. `None`: the row belongs to no map.

@@ -71,6 +71,7 @@ impl<I: Ingest> Ingest for OfNewCluster<I> {
             Ok(
                 Table::Members | Table::Membership | Table::Removed | Table::MemberAddresses | Table::Scanned,
             ) => return Ok(()),
+            Ok(Table::Versioned(VersionedTable::Deleted | VersionedTable::History)) => return Ok(()),
             Ok(Table::Applied) => {
                 let applied = Applied::decode(value.clone());
                 applied.map_or(value, |applied| self.begin(applied).encode())

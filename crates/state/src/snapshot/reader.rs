@@ -1,13 +1,16 @@
 //! Streams a state machine, as it was at one moment.
 
+use std::sync::Arc;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::chunk::{self, CHUNK_BYTES_MAX, CHUNK_HEADER_BYTES, Kind};
 use super::error::SnapshotError;
 use super::header::SnapshotHeader;
+use super::portable::{PortableRows, portable_rows};
 use super::progress::Progress;
 use crate::digest::ContentDigest;
-use crate::engine::{EngineError, Row, Snapshot};
+use crate::engine::{Row, Snapshot};
 use crate::error::StateError;
 use crate::format::{Applied, put_bytes, table};
 use crate::lookup::read_membership;
@@ -15,7 +18,7 @@ use crate::lookup::read_membership;
 /// A state machine at one applied position. Its stream can be read several times, and from any chunk on. Writes
 /// continue meanwhile, but replaced rows stay on disk until this is dropped.
 pub struct SnapshotReader<S> {
-    view: S,
+    view: Arc<S>,
     header: SnapshotHeader,
     header_bytes: Bytes,
     header_chain: u128,
@@ -25,7 +28,7 @@ impl<S: Snapshot> SnapshotReader<S> {
     pub(crate) fn new(view: S, applied: Applied) -> Result<Self, StateError> {
         let header = SnapshotHeader::new(applied, read_membership(&view)?);
         let (header_bytes, header_chain) = header.encode();
-        Ok(Self { view, header, header_bytes, header_chain })
+        Ok(Self { view: Arc::new(view), header, header_bytes, header_chain })
     }
 
     /// The state that the snapshot contains.
@@ -58,11 +61,10 @@ impl<S: Snapshot> SnapshotReader<S> {
     }
 
     fn chunks_after(&self, progress: Progress, chunk_bytes: usize) -> SnapshotChunks {
-        let (_, end) = table::ALL_SPAN;
         // The next possible key is the same key with a zero byte appended.
         let start = [&progress.last_key[..], &[0]].concat();
         SnapshotChunks {
-            rows: Box::new(self.view.range(&start, &end)),
+            rows: portable_rows(&self.view, &start),
             next: None,
             content_bytes_max: chunk_bytes.min(CHUNK_BYTES_MAX).saturating_sub(CHUNK_HEADER_BYTES),
             progress,
@@ -72,8 +74,7 @@ impl<S: Snapshot> SnapshotReader<S> {
 
     /// Starts to hash all rows. The result is that of [`crate::Reader::content_digest`] at the same position.
     pub fn content_digest(&self) -> ContentDigest {
-        let (start, end) = table::ALL_SPAN;
-        ContentDigest::new(self.header.applied.position, self.view.range(&start, &end))
+        ContentDigest::new(self.header.applied.position, portable_rows(&self.view, &table::ALL_SPAN.0))
     }
 }
 
@@ -81,7 +82,7 @@ impl<S: Snapshot> SnapshotReader<S> {
 ///
 /// An error occurs if the engine fails or a row is larger than [`CHUNK_BYTES_MAX`]; it is the last item.
 pub struct SnapshotChunks {
-    rows: Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>,
+    rows: PortableRows,
     /// A row that did not fit in the previous chunk.
     next: Option<Row>,
     content_bytes_max: usize,

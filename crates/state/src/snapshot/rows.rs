@@ -10,9 +10,10 @@ use crate::format::{
 };
 use crate::kept::{check_answers_row, check_large_answer_row};
 use crate::validate::KEY_BYTES_CEILING;
+use crate::versioned::Counters;
 
-/// The longest key of a row: that of a deadline, with table, time and map before the client's key.
-const ROW_KEY_BYTES_MAX: usize = 17 + KEY_BYTES_CEILING;
+/// The longest key of a row: that of a deleted version.
+const ROW_KEY_BYTES_MAX: usize = versioned::key::deleted_bytes(KEY_BYTES_CEILING);
 
 /// What is collected from the received rows, mainly to compare it with the header.
 #[derive(Default)]
@@ -21,6 +22,7 @@ pub(super) struct SeenRows {
     pub(super) membership: Option<(LogIndex, Membership)>,
     /// The number of keys in all maps.
     pub(super) keys: u64,
+    counters: Counters,
 }
 
 impl SeenRows {
@@ -80,8 +82,9 @@ impl SeenRows {
             Table::Scanned => {
                 decode_scanned(value)?;
             }
+            Table::Versioned(VersionedTable::Counters) => self.counters = Counters::decode(value)?,
             Table::Versioned(table) => {
-                versioned::check_row(table, key, value)?;
+                versioned::check_row(table, key, value, &self.counters)?;
                 self.keys += u64::from(table == VersionedTable::Current);
             }
         }

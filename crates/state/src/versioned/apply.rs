@@ -7,57 +7,100 @@ use raftmap_raft::LogIndex;
 
 use super::answer::{Answer, Outcome};
 use super::counters::Counters;
+use super::delete::{KEY_COST_BYTES, STEP_BYTES};
 use super::lease_table::{LeaseRow, Leases};
-use super::replaced::{Pending, Replaced};
 use super::request::{Request, Write};
 use super::step::Step;
+use super::summaries::Summaries;
+use super::sweeps::Sweeps;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
 use crate::format::table;
+use crate::level::LEVEL_OF_VALUE_FILES;
 use crate::limits::EXPIRED_KEYS_PER_ENTRY;
 use crate::overlay::Overlay;
+
+/// While clients write, only every this many entries remove rows of a bulk deletion, and only a part of what an idle
+/// leader's entries do. Constants of the format.
+const ENTRIES_PER_SWEEP: u64 = 32;
+const BUSY_SWEEP_DIVISOR: usize = 8;
+/// Each entry that changes this many rows removes about as many keys, so that writes cannot outpace the removal. A
+/// constant of the format.
+const LARGE_ENTRY_ROWS: usize = 16;
 
 /// What the state machine keeps of the versioned map in memory.
 pub(crate) struct VersionedMap {
     counters: Counters,
     leases: Leases,
-    replaced: Arc<Replaced>,
+    sweeps: Sweeps,
+    summaries: Arc<Summaries>,
+    /// Whether the cluster has feature level 10. A map that was never used has no row that says so.
+    has_level_10: bool,
+    pub(crate) step_bytes: usize,
+    /// Whether the last sweep has copied values of feature level 9 to the history. This is not replicated.
+    sweep_copies: bool,
 }
 
 /// What a request changes in memory; see [`VersionedMap::keep`].
 pub(crate) struct Update {
     counters: Counters,
     leases: Vec<(i64, Option<LeaseRow>)>,
-    replaced: Pending,
+    sweeps: Sweeps,
 }
 
 impl VersionedMap {
-    pub(crate) fn load(snapshot: &impl Snapshot) -> Result<Self, StateError> {
+    pub(crate) fn load(snapshot: &impl Snapshot, level: u8) -> Result<Self, StateError> {
+        let counters = Counters::read(snapshot)?;
         Ok(Self {
-            counters: Counters::read(snapshot)?,
+            counters,
             leases: Leases::load(snapshot)?,
-            replaced: Arc::default(),
+            sweeps: Sweeps::load(snapshot, &counters)?,
+            summaries: Arc::default(),
+            has_level_10: level >= LEVEL_OF_VALUE_FILES,
+            step_bytes: STEP_BYTES,
+            sweep_copies: false,
         })
     }
 
-    /// Keeps up to `bytes_max` bytes of the versions that were replaced last.
-    pub(crate) fn keep_replaced(&self, bytes_max: usize) {
-        self.replaced.set_limit(bytes_max);
+    /// Follows a rise of the feature level.
+    pub(crate) fn raise_level<E: Engine>(
+        &mut self,
+        overlay: &mut Overlay<'_, E>,
+        level: u8,
+    ) -> Result<(), StateError> {
+        self.has_level_10 = level >= LEVEL_OF_VALUE_FILES;
+        if self.counters != Counters::default() {
+            let step = self.step(overlay, 0)?;
+            self.keep(self.finish(step));
+        }
+        Ok(())
     }
 
-    pub(crate) fn replaced(&self) -> Arc<Replaced> {
-        Arc::clone(&self.replaced)
+    /// Keeps up to `bytes_max` bytes of summaries for watchers.
+    pub(crate) fn keep_summaries(&self, bytes_max: usize) {
+        self.summaries.set_limit(bytes_max);
+    }
+
+    pub(crate) fn summaries(&self) -> Arc<Summaries> {
+        Arc::clone(&self.summaries)
+    }
+
+    pub(crate) fn lease_count(&self) -> usize {
+        self.leases.count()
     }
 
     pub(crate) fn history_seconds(&self) -> u64 {
         self.counters.history_seconds
     }
 
-    /// The log time from which [`Self::do_due_work`] has work; `None`: it has none.
-    pub(crate) fn due_ms(&self, expiry: ExpiryTime) -> Option<u64> {
+    /// The log time from which [`Self::do_due_work`] has work; `None`: it has none. On a nearly full disk, a sweep that
+    /// takes space waits until its deletion is compacted.
+    pub(crate) fn due_ms(&self, expiry: ExpiryTime, is_nearly_full: impl FnOnce() -> bool) -> Option<u64> {
+        let waits = self.sweep_copies && self.counters.keeps_sweep() && is_nearly_full();
+        let sweep = self.counters.first_sweep.filter(|_| !waits).map(|_| 0);
         let lease = self.leases.next_to_expire().map(|(deadline_ms, _)| expiry.effective_ms(deadline_ms));
-        lease.into_iter().chain(self.counters.due_ms()).min()
+        lease.into_iter().chain(self.counters.due_ms()).chain(sweep).min()
     }
 
     /// Changes the rows for a request. Pass the update to [`Self::keep`], or roll the rows back.
@@ -69,7 +112,7 @@ impl VersionedMap {
         log_time_ms: u64,
     ) -> Result<(Answer, Option<Update>), StateError> {
         let before = overlay.mark();
-        let mut step = self.step(overlay, log_time_ms);
+        let mut step = self.step(overlay, log_time_ms)?;
         let result = match &write.request {
             Request::Txn(txn) => step.txn(txn)?.map(Outcome::Txn),
             Request::Compact(revision) => step.compact(*revision)?,
@@ -88,25 +131,25 @@ impl VersionedMap {
         Ok((Answer { index, revision: update.counters.revision, result }, Some(update)))
     }
 
-    pub(crate) fn keep(&mut self, Update { counters, leases, replaced }: Update) {
-        self.counters = counters;
-        self.replaced.add(replaced);
+    pub(crate) fn keep(&mut self, Update { counters, leases, sweeps }: Update) {
+        (self.counters, self.sweeps) = (counters, sweeps);
         for (id, lease) in leases {
             self.leases.set(id, lease);
         }
     }
 
-    /// Ends expired leases, each in a revision of its own, and trims the history. The work of one entry is limited,
-    /// but a lease always ends with all its keys.
+    /// Ends expired leases, each in a revision of its own, trims the history, and removes rows of bulk deletions. The
+    /// work of one entry is limited. `is_idle`: the entry exists only for such work.
     pub(crate) fn do_due_work<E: Engine>(
         &mut self,
         overlay: &mut Overlay<'_, E>,
         index: LogIndex,
         log_time_ms: u64,
         expiry: ExpiryTime,
+        is_idle: bool,
     ) -> Result<(), StateError> {
         if let Some((resumed_ms, length_ms)) = expiry.interruption_ms().filter(|_| self.leases.count() > 0) {
-            let mut step = self.step(overlay, log_time_ms);
+            let mut step = self.step(overlay, log_time_ms)?;
             step.note_interruption(resumed_ms, length_ms);
             self.keep(self.finish(step));
         }
@@ -115,36 +158,70 @@ impl VersionedMap {
             && deadline_ms <= expiry.reached_ms()
             && overlay.entry_changes() < rows_max
         {
-            let mut step = self.step(overlay, log_time_ms);
+            let mut step = self.step(overlay, log_time_ms)?;
             step.expire(lease, expiry.reached_ms())?;
             self.keep(self.finish(step));
         }
         if self.counters.due_ms().is_some_and(|due_ms| due_ms <= log_time_ms) {
-            let mut step = self.step(overlay, log_time_ms);
+            let mut step = self.step(overlay, log_time_ms)?;
             step.trim_history(index)?;
             self.keep(self.finish(step));
         }
+        if self.counters.first_sweep.is_some()
+            && let room_bytes @ 1.. = self.sweep_bytes(index, overlay.entry_changes(), is_idle)
+        {
+            let filed_bytes = overlay.filed_bytes();
+            let mut step = self.step(overlay, log_time_ms)?;
+            step.sweep(room_bytes)?;
+            self.keep(self.finish(step));
+            self.sweep_copies = overlay.filed_bytes() > filed_bytes;
+        }
         Ok(())
+    }
+
+    /// How much of a bulk deletion the entry at `index` removes, if it has changed this many rows.
+    fn sweep_bytes(&self, index: LogIndex, rows: usize, is_idle: bool) -> usize {
+        match rows {
+            _ if is_idle => self.step_bytes,
+            LARGE_ENTRY_ROWS.. => rows * KEY_COST_BYTES,
+            _ if index.0.is_multiple_of(ENTRIES_PER_SWEEP) => self.step_bytes.div_ceil(BUSY_SWEEP_DIVISOR),
+            _ => 0,
+        }
     }
 
     fn step<'a, 'o, E: Engine>(
         &'a self,
         overlay: &'a mut Overlay<'o, E>,
         log_time_ms: u64,
-    ) -> Step<'a, 'o, E> {
-        let Self { counters, leases, replaced } = self;
-        let (counters, replaced) = (*counters, replaced.pending());
-        Step { overlay, leases, log_time_ms, counters, changed_leases: Vec::new(), replaced, changes: 0 }
+    ) -> Result<Step<'a, 'o, E>, StateError> {
+        let mut step = Step {
+            overlay,
+            leases: &self.leases,
+            log_time_ms,
+            counters: self.counters,
+            sweeps: self.sweeps.clone(),
+            changed_leases: Vec::new(),
+            changes: 0,
+            room_bytes: if self.has_level_10 { self.step_bytes } else { usize::MAX },
+        };
+        if self.has_level_10 && !self.counters.has_level_10() {
+            step.leave_level_9()?;
+        }
+        Ok(step)
     }
 
     fn finish<E: Engine>(&self, mut step: Step<'_, '_, E>) -> Update {
         step.end_revision();
-        let Step { overlay, counters, changed_leases, replaced, .. } = step;
+        let Step { overlay, mut counters, changed_leases, sweeps, .. } = step;
+        // The feature level alone is no reason for a row.
+        if [self.counters, Counters { history_from: 0, ..counters }] == [Counters::default(); 2] {
+            counters = self.counters;
+        }
         if counters != self.counters {
             let row = overlay.encode(Counters::BYTES_MAX, |out| counters.put(out));
             overlay.set(Bytes::from_static(&table::COUNTERS_KEY), row);
         }
-        Update { counters, leases: changed_leases, replaced }
+        Update { counters, leases: changed_leases, sweeps }
     }
 }
 

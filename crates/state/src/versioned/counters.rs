@@ -21,7 +21,7 @@ pub(crate) struct Counters {
     /// What `kept_from` becomes at `grace_ends_ms`.
     pub(crate) next_kept_from: i64,
     pub(crate) grace_ends_ms: u64,
-    /// The changes before this position are removed, except for versions that are still needed.
+    /// The changes of feature level 9 before this position are removed, except for versions that are still needed.
     pub(crate) removed_to: Position,
     /// The log time of the first revision after `compacted`, if there is one.
     pub(crate) oldest_ms: u64,
@@ -35,6 +35,14 @@ pub(crate) struct Counters {
     pub(crate) spared_until_ms: u64,
     /// See [`super::Import::part`].
     pub(crate) import_part: u64,
+    /// The first revision in the history of feature level 10; 0 below that level, which has none of the next fields.
+    pub(crate) history_from: i64,
+    /// The number of keys, including deleted ones whose rows remain.
+    pub(crate) keys: u64,
+    /// The first bulk deletion whose keys still have rows.
+    pub(crate) first_sweep: Option<Position>,
+    /// No change of feature level 9 is stored before this position; `None`: none at all.
+    pub(crate) old_rows_from: Option<Position>,
 }
 
 impl Default for Counters {
@@ -53,11 +61,24 @@ impl Default for Counters {
             resumed_ms: 0,
             spared_until_ms: 0,
             import_part: 0,
+            history_from: 0,
+            keys: 0,
+            first_sweep: None,
+            old_rows_from: None,
         }
     }
 }
 
 impl Counters {
+    pub(crate) fn has_level_10(&self) -> bool {
+        self.history_from > 0
+    }
+
+    /// Whether the changes of this revision have the form of feature level 9.
+    pub(super) fn is_old(&self, revision: i64) -> bool {
+        !self.has_level_10() || revision < self.history_from
+    }
+
     /// The first revision with changes that is above the compacted one. Revision 1 has no changes.
     pub(super) fn oldest(&self) -> i64 {
         self.compacted.max(1) + 1
@@ -68,6 +89,11 @@ impl Counters {
         if self.revision == self.oldest() {
             self.oldest_ms = log_time_ms;
         }
+    }
+
+    /// Whether an unfinished bulk deletion is part of the kept history.
+    pub(super) fn keeps_sweep(&self) -> bool {
+        self.first_sweep.is_some_and(|at| at.revision >= self.kept_from)
     }
 
     /// Jumps to a higher revision, and discards all history at once.
@@ -94,8 +120,10 @@ impl Counters {
         (self.history_seconds > 0 && self.oldest() <= self.revision).then(|| self.ages_at_ms(self.oldest_ms))
     }
 
+    /// Whether changes of feature level 9 are to be removed. Later ones are left to the engine.
     pub(super) fn has_rows_to_remove(&self) -> bool {
-        self.removed_to.revision < self.kept_from
+        let may_have_rows = !self.has_level_10() || self.old_rows_from.is_some();
+        may_have_rows && (self.removed_to.revision < self.kept_from || !self.is_old(self.kept_from))
     }
 
     /// The log time from which there is history to trim; `None`: there is none.

@@ -4,36 +4,34 @@
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use super::version::Version;
-use crate::engine::Snapshot;
+use super::request::Keys;
+use super::version::KeyValue;
+use super::view::View;
+use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::versioned::key as row_key;
-use crate::format::{DecodeError, MapRow};
+use crate::format::MapRow;
 use crate::key_range::KeyRange;
 use crate::request::Scan;
-use crate::scan::{KeyRow, KeyRows};
+use crate::scan::KeyRows;
 
-fn map_row(row: Bytes) -> Result<MapRow, DecodeError> {
-    let Version { written, value, .. } = Version::decode(row)?;
-    Ok(MapRow {
-        revision: LogIndex(written.revision.cast_unsigned()),
-        deadline_ms: None,
-        elements: None,
-        value,
-    })
+fn map_row(KeyValue { key, value, mod_revision, .. }: KeyValue) -> (Bytes, MapRow) {
+    (
+        key,
+        MapRow { revision: LogIndex(mod_revision.cast_unsigned()), deadline_ms: None, elements: None, value },
+    )
 }
 
-/// Reads a key.
-pub(crate) fn current_row(snapshot: &impl Snapshot, key: &[u8]) -> Result<Option<MapRow>, StateError> {
-    Ok(snapshot.get(&row_key::current(key))?.map(map_row).transpose()?)
-}
+impl<E: Engine> View<E> {
+    /// Reads a key.
+    pub(crate) fn current_row(&self, key: &Bytes) -> Result<Option<MapRow>, StateError> {
+        Ok(self.get(key, self.end())?.map(|found| map_row(found).1))
+    }
 
-/// Reads the range of a scan.
-pub(crate) fn current_rows(snapshot: &impl Snapshot, scan: &Scan) -> KeyRows {
-    let (start, end) = row_key::current_range(&KeyRange { start: scan.start.clone(), end: scan.end.clone() });
-    let rows = snapshot.range(&start, &end).map(|row| -> KeyRow {
-        let (key, row) = row?;
-        Ok((row_key::client_key(&key), map_row(row)?))
-    });
-    if scan.reverse { Box::new(rows.rev()) } else { Box::new(rows) }
+    /// Reads the range of a scan.
+    pub(crate) fn current_rows(&self, scan: &Scan) -> Result<KeyRows, StateError> {
+        let keys = Keys::Range(KeyRange { start: scan.start.clone(), end: scan.end.clone() });
+        let versions = self.versions(&keys, self.end(), scan.reverse)?;
+        let view = if scan.keys_only { self.without_values() } else { self.clone() };
+        Ok(Box::new(view.with_values(versions).map(|found| found.map(map_row))))
+    }
 }

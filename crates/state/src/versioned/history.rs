@@ -1,8 +1,9 @@
-//! Compacts the history of the versioned map, and removes its rows.
+//! Compacts the history of the versioned map.
 //!
-//! A compaction takes effect for new reads and watches at once. Its rows are removed [`GRACE_MS`](super::GRACE_MS) later, a part at a
-//! time. Until then, servers can still read what they need for the responses to transactions that ran before the
-//! compaction, and running watches can catch up.
+//! A compaction takes effect for new reads and watches at once. Its rows become obsolete [`GRACE_MS`](super::GRACE_MS)
+//! later. Until then, servers can still read what they need for the responses to transactions that ran before the
+//! compaction, and running watches can catch up. Each engine then drops the rows by whole files. Only those of
+//! [feature level 9](super::level9) are removed here, a part at a time.
 
 use raftmap_raft::LogIndex;
 
@@ -46,10 +47,14 @@ impl<E: Engine> Step<'_, '_, E> {
 
     pub(super) fn purge(&mut self, revision: i64) -> Result<Outcome, StateError> {
         let counters = &mut self.counters;
+        if revision == i64::MAX && counters.has_level_10() && counters.kept_from == counters.revision {
+            // No compaction reaches the keys that the current revision deleted, and a full disk allows no other.
+            counters.restart_at(counters.revision + 1);
+        }
         counters.kept_from = counters.kept_from.max(revision.min(counters.compacted));
         counters.next_kept_from = counters.next_kept_from.max(counters.kept_from);
         counters.advance_grace(self.log_time_ms);
-        self.remove_changes(REMOVED_ON_PURPOSE)?;
+        self.remove_old_changes(REMOVED_ON_PURPOSE)?;
         Ok(Outcome::Done)
     }
 
@@ -64,8 +69,9 @@ impl<E: Engine> Step<'_, '_, E> {
 
     /// The log time of a revision above the compacted one.
     fn log_time_of(&self, revision: i64) -> Result<u64, StateError> {
-        let row = self.overlay.get(&row_key::change(Position::start_of(revision)))?;
-        Ok(Change::decode(row.ok_or(StateError::Inconsistent("a revision has no change"))?)?.log_time_ms)
+        let key = if self.counters.is_old(revision) { row_key::old_change } else { row_key::history };
+        let row = self.overlay.get(&key(Position::start_of(revision)))?;
+        Ok(Change::log_time_of(row.ok_or(StateError::Inconsistent("a revision has no change"))?)?)
     }
 
     /// Compacts the revisions that were kept long enough, and removes some rows of compacted ones.
@@ -75,7 +81,7 @@ impl<E: Engine> Step<'_, '_, E> {
             self.compact_to(self.last_aged_revision()?)?;
         }
         self.counters.advance_grace(self.log_time_ms);
-        self.remove_changes(removed_max)
+        self.remove_old_changes(removed_max)
     }
 
     /// Searches for the last revision that was kept long enough. It can still be read after its compaction.
@@ -90,29 +96,5 @@ impl<E: Engine> Step<'_, '_, E> {
             }
         }
         Ok(aged)
-    }
-
-    /// Visits up to `max` changes before the kept revisions, and removes the versions that they replaced. The row of a
-    /// put stays until its own successor is visited, because the key may still have that version.
-    fn remove_changes(&mut self, max: usize) -> Result<(), StateError> {
-        if max == 0 || !self.counters.has_rows_to_remove() {
-            return Ok(());
-        }
-        let end = Position::start_of(self.counters.kept_from);
-        let start = row_key::change(self.counters.removed_to);
-        let mut rows = self.overlay.first_rows(&start, &row_key::change(end), max + 1)?;
-        let next = if rows.len() > max { rows.pop() } else { None };
-        for (key, row) in rows {
-            let change = Change::decode(row)?;
-            if let Some(previous) = change.previous {
-                self.overlay.remove(row_key::change(previous));
-            }
-            if change.version.is_none() {
-                self.overlay.remove(row_key::deletion(row_key::decode_position(&key)?));
-                self.overlay.remove(key);
-            }
-        }
-        self.counters.removed_to = next.map_or(Ok(end), |(key, _)| row_key::decode_position(&key))?;
-        Ok(())
     }
 }

@@ -3,21 +3,19 @@
 use super::answer::{Outcome, Rejection};
 use super::request::Import;
 use super::step::{Applied, Step};
-use super::version::{KeyValue, Position, Version};
+use super::version::{IMPORTED, KeyValue, Position, Value, Version};
 use crate::engine::Engine;
-use crate::format::table;
 use crate::format::versioned::key as row_key;
-
-/// Marks the steps of imported versions. Several of them can have the same revision, and so can earlier changes of
-/// this map.
-const IMPORTED: u64 = 1 << 63;
+use crate::key_range::KeyRange;
 
 impl<E: Engine> Step<'_, '_, E> {
     pub(super) fn import(&mut self, Import { revision, part, leases, keys }: &Import) -> Applied<Outcome> {
         let continues = self.counters.revision == *revision && self.counters.compacted == *revision;
-        let (start, end) = table::NAMES_SPAN;
         if !continues {
-            if self.counters.revision >= *revision || !self.overlay.first_rows(&start, &end, 1)?.is_empty() {
+            self.overlay.order_maps();
+            if self.counters.revision >= *revision
+                || self.existing(&KeyRange::default()).next().transpose()?.is_some()
+            {
                 return Ok(Err(Rejection::InUse));
             }
             self.counters.restart_at(*revision);
@@ -38,12 +36,12 @@ impl<E: Engine> Step<'_, '_, E> {
             if lease != 0 && granted.binary_search(&lease).is_err() && self.leases.get(lease).is_none() {
                 return Ok(Err(Rejection::LeaseNotFound));
             }
-            match self.current(&imported.key)? {
+            match self.remove_if_deleted(&imported.key, self.stored(&imported.key)?) {
                 None => {}
                 Some(old) if old.written.step >= IMPORTED && old.written.revision < imported.mod_revision => {
                     self.erase_imported(&imported.key, &old);
                 }
-                Some(old) if old.clone().into_key_value(imported.key.clone()) == *imported => continue,
+                Some(old) if self.with_value(imported.key.clone(), old.clone())? == *imported => continue,
                 Some(_) => return Ok(Err(Rejection::InUse)),
             }
             if imported.version > 0 {
@@ -55,25 +53,34 @@ impl<E: Engine> Step<'_, '_, E> {
 
     /// Removes all rows of an imported key. It has no history, so no other row refers to them.
     fn erase_imported(&mut self, key: &[u8], old: &Version) {
+        if !old.is_of_level_9 {
+            return self.remove_rows(key, old);
+        }
+        // In this order, which the digests of feature level 9 depend on.
         self.overlay.remove(row_key::current(key));
         self.overlay.remove(row_key::name(key));
-        self.overlay.remove(row_key::change(old.written));
+        self.overlay.remove(row_key::old_change(old.written));
+        self.counters.keys = self.counters.keys.saturating_sub(1);
         if old.lease != 0 {
             self.overlay.remove(row_key::leased(old.lease, key));
         }
     }
 
     fn add_imported(&mut self, imported: &KeyValue) {
-        let version = Version {
+        let mut version = Version {
             created: Position::start_of(imported.create_revision),
             written: Position { revision: imported.mod_revision, step: IMPORTED | self.counters.imported },
             number: imported.version,
             lease: imported.lease,
-            previous: None,
-            shortcut: None,
-            value: imported.value.clone(),
+            shortcuts: Vec::new(),
+            value: Value::Inline(imported.value.clone()),
+            is_of_level_9: false,
         };
         self.counters.imported += 1;
-        self.set(&imported.key, None, version);
+        if self.counters.has_level_10() {
+            self.set(&imported.key, None, &mut version);
+        } else {
+            self.set_at_level_9(&imported.key, None, version);
+        }
     }
 }

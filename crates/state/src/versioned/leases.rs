@@ -77,14 +77,7 @@ impl<E: Engine> Step<'_, '_, E> {
 
     /// Removes a lease, and deletes its keys.
     fn end_lease(&mut self, id: i64) -> Result<(), StateError> {
-        let mut unread = Some(row_key::leased_range(id));
-        while unread.is_some() {
-            for (leased, _) in self.next_rows(&mut unread)? {
-                let (_, key) = row_key::decode_leased(&leased)?;
-                let old = self.current(&key)?.ok_or(StateError::Inconsistent("a leased key is missing"))?;
-                self.remove(&key, &old);
-            }
-        }
+        self.delete_leased(id)?;
         self.overlay.remove(row_key::lease(id));
         self.changed_leases.push((id, None));
         Ok(())

@@ -1,6 +1,6 @@
 //! Lets each of many watchers read only its own changes.
 //!
-//! One reader [compares](View::compare_changes) each new change with the keys of all watchers, and marks its position
+//! One reader [compares](View::compare) each new change with the keys of all watchers, and marks its position
 //! for those that it concerns. Otherwise every watcher would read every change, and the more they lag, the more each
 //! event would cost.
 
@@ -8,12 +8,12 @@ use std::ops::Range;
 
 use bytes::Bytes;
 
-use super::version::{Change, Position};
+use super::change_row::Changed;
+use super::version::Position;
 use super::view::View;
-use super::watcher::{CHANGE_BYTES, Span, Watcher};
-use crate::engine::{Engine, Snapshot};
+use super::watcher::{Span, Watcher};
+use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::versioned::key as row_key;
 
 /// The most positions for one watcher. If it has more changes, reading all changes is not much slower.
 const POSITIONS_MAX: usize = 64;
@@ -27,7 +27,7 @@ pub struct Marks {
     positions: Vec<Position>,
 }
 
-/// The result of [`View::compare_changes`].
+/// The result of [`View::compare`].
 #[derive(Clone, Debug)]
 pub struct Compared {
     /// The last revision that is dealt with.
@@ -73,19 +73,37 @@ impl Marks {
         }
     }
 
-    fn first(&self) -> Option<i64> {
+    /// The first revision that is marked.
+    #[doc(hidden)]
+    pub fn first(&self) -> Option<i64> {
         self.unsure.clone().next().or(self.positions.first().map(|position| position.revision))
     }
 }
 
 impl<E: Engine> View<E> {
-    /// Calls `visit` with the key of each change after the revision `compared`. Stops after the revision in which it has
-    /// read `bytes_max`. Leaves out what is no longer kept, and the rest of a revision that exceeds `bytes_max` again.
+    /// Like [`Self::compare`], but leaves out the revisions from one with a deletion of many keys on.
     pub fn compare_changes(
         &self,
         compared: i64,
         bytes_max: usize,
         mut visit: impl FnMut(Position, &Bytes),
+    ) -> Result<Compared, StateError> {
+        let mut first_bulk = None;
+        let Compared { through, left_out } =
+            self.compare(compared, bytes_max, |at, changed| match changed {
+                Changed::Key(key) if first_bulk.is_none() => visit(at, key),
+                _ => first_bulk = first_bulk.or(Some(at.revision)),
+            })?;
+        Ok(Compared { through, left_out: first_bulk.map_or(left_out, |revision| revision..through + 1) })
+    }
+
+    /// Calls `visit` with the keys of each change after the revision `compared`. Stops after the revision in which it
+    /// has read `bytes_max`. Leaves out what is no longer kept, and the rest of a revision that exceeds `bytes_max` again.
+    pub fn compare(
+        &self,
+        compared: i64,
+        bytes_max: usize,
+        mut visit: impl FnMut(Position, &Changed),
     ) -> Result<Compared, StateError> {
         let (start, kept_from) = (Position::after(compared), self.counters.kept_from);
         let whole = |through| Compared { through, left_out: 0..0 };
@@ -96,17 +114,17 @@ impl<E: Engine> View<E> {
             return Ok(Compared { through: kept_from - 1, left_out: start.revision..kept_from });
         }
         let mut bytes = 0;
-        for row in self.snapshot.range(&row_key::change(start), &row_key::change(self.end())) {
-            let (key, row) = row?;
-            let position @ Position { revision, step } = row_key::decode_position(&key)?;
+        for change in self.changes(start, self.end()) {
+            let change = change?;
+            let Position { revision, step } = change.at;
             if step == 0 && bytes > bytes_max {
                 return Ok(whole(revision - 1));
             }
             if bytes / 2 > bytes_max {
                 return Ok(Compared { through: revision, left_out: revision..revision + 1 });
             }
-            bytes += CHANGE_BYTES + row.len();
-            visit(position, &Change::decode(row)?.key);
+            bytes += change.cost_bytes();
+            visit(change.at, &change.changed()?);
         }
         Ok(whole(self.revision()))
     }

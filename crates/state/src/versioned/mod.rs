@@ -8,14 +8,16 @@
 //! |---|---|---|
 //! | counters | | the revision, and how much history is kept |
 //! | current | key | the key's current version |
-//! | names | key | where the key was created; for counting keys without reading their values |
-//! | changes | position | the key, and its new version or its deletion |
-//! | deletions | position | the key; for finding keys that existed at an earlier position |
+//! | names | key | where the key was created; for counting keys |
+//! | history | position | the change, and the version that it replaced |
+//! | deleted | key, position | the version that was deleted there |
+//! | sweeps | position | a [deletion of many keys](sweeps) whose rows remain |
 //! | leases | lease | time to live and deadline |
 //! | leased keys | lease, key | |
 //!
-//! Watchers read *changes* in order. Each version points to the one before it, so a read at an earlier position starts
-//! at the current version, or at a deletion, and follows these pointers.
+//! Watchers read the *history* in order. A read at an earlier position starts at the current version of a key, or at a
+//! deleted one, and follows its changes back. A large value is stored once, in a value file, and versions hold its
+//! address. Clusters that began with feature level 9 can have [two more tables](level9).
 //!
 //! The result of a transaction holds no values, only which branches ran and how many keys were deleted. The server
 //! that received the request reads ranges and previous values afterwards, at the positions of their operations. So
@@ -23,17 +25,24 @@
 
 mod answer;
 mod apply;
+mod change_row;
+mod changes;
 mod counters;
 mod current;
+mod delete;
+mod events;
 mod history;
 mod import;
 mod lease_table;
 mod leases;
+mod level9;
 mod marks;
+mod past;
 mod query;
-mod replaced;
 mod request;
 mod step;
+mod summaries;
+mod sweeps;
 mod validate;
 mod version;
 mod view;
@@ -41,19 +50,20 @@ mod watcher;
 
 pub use answer::{Answer, Outcome, Rejection, TxnOutcome};
 pub(crate) use apply::VersionedMap;
+pub use change_row::Changed;
 pub(crate) use counters::Counters;
 pub use counters::{GRACE_MS, REVISION_GAP};
-pub(crate) use current::{current_row, current_rows};
+pub use events::{Event, REVISION_BYTES_MAX};
 pub use lease_table::LEASES_MAX;
 pub(crate) use lease_table::LeaseRow;
 pub use leases::TTL_SECONDS_MAX;
 pub use marks::{Compared, Marks};
 pub use query::{Query, Selection, SortBy};
-pub(crate) use replaced::Replaced;
 pub use request::{
     Compare, Import, Keys, NESTING_MAX, Operand, Operation, Put, Relation, Request, Txn, Write,
 };
-pub(crate) use version::{Change, Deletion, Version};
+pub(crate) use summaries::Summaries;
+pub(crate) use version::{Bulk, Change, Effect, FILED_BYTES_MIN, SHORTCUTS_MAX, Sweep, Value, Version};
 pub use version::{KeyValue, Position};
 pub use view::{Lease, Rows, View};
-pub use watcher::{Event, Page, REVISION_BYTES_MAX, Span, Watcher};
+pub use watcher::{Page, Span, Watcher};

@@ -5,13 +5,15 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::past::Versions;
 use super::request::Keys;
-use super::version::{KeyValue, Position, Version};
-use super::view::{Rows, Versions, View};
+use super::step::Found;
+use super::version::{KeyValue, Position};
+use super::view::{Rows, View};
 use crate::engine::Engine;
 use crate::error::StateError;
 
-/// The most memory that one query uses to sort, in bytes.
+/// The most memory that one query uses to sort, in bytes. The keys may take as much again.
 const SORT_BYTES_MAX: usize = 64 << 20;
 
 /// With a limit, a sort collects at least this many keys before it drops those that cannot be in the result.
@@ -57,8 +59,8 @@ pub struct Selection<E: Engine> {
     view: View<E>,
     query: Query,
     at: Position,
-    /// The selected versions, if they are not in the order of their keys.
-    sorted: Option<Arc<[Position]>>,
+    /// The selected keys, if they are not in their own order.
+    sorted: Option<Arc<[Box<[u8]>]>>,
 }
 
 impl Query {
@@ -74,18 +76,20 @@ impl Query {
         }
     }
 
-    fn admits(&self, version: &Version) -> bool {
+    /// Errors pass, so that they are reported.
+    fn admits(&self, found: &Found) -> bool {
+        let Ok((_, version)) = found else { return true };
         self.mod_revisions.contains(&version.written.revision)
             && self.create_revisions.contains(&version.created.revision)
     }
 
-    fn sort_key(&self, version: &Version) -> (i64, Bytes) {
+    fn sort_key(&self, found: &KeyValue) -> (i64, Bytes) {
         match self.sort_by {
             SortBy::Key => (0, Bytes::new()),
-            SortBy::Version => (version.number, Bytes::new()),
-            SortBy::CreateRevision => (version.created.revision, Bytes::new()),
-            SortBy::ModRevision => (version.written.revision, Bytes::new()),
-            SortBy::Value => (0, Bytes::copy_from_slice(&version.value)),
+            SortBy::Version => (found.version, Bytes::new()),
+            SortBy::CreateRevision => (found.create_revision, Bytes::new()),
+            SortBy::ModRevision => (found.mod_revision, Bytes::new()),
+            SortBy::Value => (0, Bytes::copy_from_slice(&found.value)),
         }
     }
 }
@@ -107,20 +111,14 @@ impl<E: Engine> View<E> {
             selection.rows()?.try_for_each(|found| found.map(&mut visit))?;
             return Ok(Some(selection));
         }
-        let (mut count, mut left) = (0, selection.query.limit);
-        for found in selection.versions()? {
-            let (key, version) = found?;
-            count += 1;
-            if !selection.query.admits(&version) {
-                continue;
-            }
-            if left == 0 {
-                return Ok(Some(Selection { more: true, ..selection }));
-            }
-            left -= 1;
-            visit(version.into_key_value(key));
-        }
-        Ok(Some(Selection { count: Some(count), ..selection }))
+        let mut count = 0;
+        let counted = selection.versions()?.inspect(|_| count += 1);
+        let mut admitted = counted.filter(|found| selection.query.admits(found));
+        self.with_values(admitted.by_ref().take(selection.query.limit))
+            .try_for_each(|found| found.map(&mut visit))?;
+        let more = admitted.next().transpose()?.is_some();
+        drop(admitted);
+        Ok(Some(Selection { count: (!more).then_some(count), more, ..selection }))
     }
 }
 
@@ -132,18 +130,20 @@ impl<E: Engine> Selection<E> {
     pub fn rows(&self) -> Result<Rows, StateError> {
         let versions: Versions = match self.sorted.clone() {
             Some(sorted) => {
-                let view = self.view.clone();
-                Box::new((0..sorted.len()).map(move |nth| view.load(sorted[nth])))
+                let (view, at) = (self.view.clone(), self.at);
+                Box::new((0..sorted.len()).map(move |nth| {
+                    let key = Bytes::copy_from_slice(&sorted[nth]);
+                    let version =
+                        view.version(&key, at)?.ok_or(StateError::Inconsistent("a sorted key is missing"))?;
+                    Ok((key, version))
+                }))
             }
             None => {
                 let query = self.query.clone();
-                let admitted = self
-                    .versions()?
-                    .filter(move |found| found.as_ref().map_or(true, |(_, it)| query.admits(it)));
-                Box::new(admitted.take(self.query.limit))
+                Box::new(self.versions()?.filter(move |found| query.admits(found)).take(self.query.limit))
             }
         };
-        Ok(Box::new(versions.map(|found| found.map(|(key, version)| version.into_key_value(key)))))
+        Ok(Box::new(self.view.with_values(versions)))
     }
 
     fn versions(&self) -> Result<Versions, StateError> {
@@ -151,37 +151,40 @@ impl<E: Engine> Selection<E> {
         self.view.versions(keys, self.at, *sort_by == SortBy::Key && *descending)
     }
 
-    /// Counts the keys, and sorts the positions of those that are selected. Returns whether that fits in memory.
+    /// Counts the keys, and sorts those that are selected. Returns whether that fits in memory.
     fn sort(&mut self) -> Result<bool, StateError> {
-        type Item = ((i64, Bytes), Position);
-        let item_bytes = |((_, value), _): &Item| size_of::<Item>() + value.len();
+        type Item = ((i64, Bytes), Box<[u8]>);
+        let add_bytes = |[items, keys]: [usize; 2], ((_, value), key): &Item| {
+            [items + size_of::<Item>() + value.len(), keys + key.len()]
+        };
+        let is_too_large = |bytes: [usize; 2]| bytes.iter().any(|bytes| *bytes > SORT_BYTES_MAX);
         let Query { descending, limit, .. } = self.query;
         let keep_first = |items: &mut Vec<Item>| {
             items.sort_by(|(a, _), (b, _)| if descending { b.cmp(a) } else { a.cmp(b) });
             items.truncate(limit);
         };
-        let (mut items, mut bytes, mut count, mut admitted) = (Vec::new(), 0, 0, 0);
-        for found in self.versions()? {
-            let (_, version) = found?;
-            count += 1;
-            if !self.query.admits(&version) {
-                continue;
-            }
+        let (mut items, mut bytes, mut count, mut admitted) = (Vec::new(), [0, 0], 0, 0);
+        let mut view = self.view.clone();
+        view.reads_values = self.query.sort_by == SortBy::Value;
+        for found in view
+            .with_values(self.versions()?.inspect(|_| count += 1).filter(|found| self.query.admits(found)))
+        {
+            let found = found?;
             admitted += 1;
-            let item = (self.query.sort_key(&version), version.written);
-            bytes += item_bytes(&item);
+            let item = (self.query.sort_key(&found), found.key[..].into());
+            bytes = add_bytes(bytes, &item);
             items.push(item);
-            if items.len() > limit.saturating_mul(2).max(SORT_BATCH_MIN) || bytes > SORT_BYTES_MAX {
+            if items.len() > limit.saturating_mul(2).max(SORT_BATCH_MIN) || is_too_large(bytes) {
                 keep_first(&mut items);
-                bytes = items.iter().map(item_bytes).sum();
-                if bytes > SORT_BYTES_MAX {
+                bytes = items.iter().fold([0, 0], add_bytes);
+                if is_too_large(bytes) {
                     return Ok(false);
                 }
             }
         }
         keep_first(&mut items);
         (self.count, self.more) = (Some(count), admitted > limit);
-        self.sorted = Some(items.into_iter().map(|(_, written)| written).collect());
+        self.sorted = Some(items.into_iter().map(|(_, key)| key).collect());
         Ok(true)
     }
 }

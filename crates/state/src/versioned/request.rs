@@ -30,7 +30,8 @@ pub enum Request {
     Txn(Txn),
     /// Discards the history before this revision.
     Compact(i64),
-    /// Ends the grace time of the compacted history before this revision, and removes a part of its rows.
+    /// Ends the grace time of the compacted history before this revision, and removes a part of its rows. From
+    /// feature level 10 on, `i64::MAX` also drops what only the current revision keeps, if that is all the history.
     Purge(i64),
     /// Creates a lease.
     Grant {
@@ -238,6 +239,16 @@ impl Txn {
     /// The operations of both branches.
     pub(crate) fn operations(&self) -> impl Iterator<Item = &Operation> {
         self.then.iter().chain(&self.otherwise)
+    }
+
+    /// Whether it compares or deletes a range of keys.
+    pub(super) fn has_ranges(&self) -> bool {
+        self.compares.iter().any(|compare| matches!(compare.keys, Keys::Range(_)))
+            || self.operations().any(|operation| match operation {
+                Operation::Delete(keys) => matches!(keys, Keys::Range(_)),
+                Operation::Txn(nested) => nested.has_ranges(),
+                Operation::Put(_) | Operation::CheckRevision(_) => false,
+            })
     }
 
     fn may_put(&self) -> bool {

@@ -1,25 +1,27 @@
-//! Changes the keys of the versioned map, within one log entry.
+//! Runs transactions on the versioned map, within one log entry.
 
 use std::cell::Cell;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_128;
 
 use super::answer::{Rejection, TxnOutcome};
 use super::counters::Counters;
 use super::lease_table::{LeaseRow, Leases};
-use super::replaced::Pending;
-use super::request::{Compare, Keys, Operation, Put, Txn};
-use super::version::{Change, Deletion, Position, Version};
-use crate::engine::{Engine, Row};
+use super::request::{Compare, Keys, Operand, Operation, Put, Txn};
+use super::sweeps::Sweeps;
+use super::version::{Change, Effect, KeyValue, Position, Value, Version};
+use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::versioned::{key as row_key, put_position};
+use crate::format::versioned::{Values, key as row_key, put_position};
+use crate::key_range::KeyRange;
 use crate::overlay::Overlay;
-
-/// How many rows of a range are read at once.
-const ROWS_PER_READ: usize = 1024;
 
 /// The result of a request. The outer error stops the server.
 pub(super) type Applied<T> = Result<Result<T, Rejection>, StateError>;
+
+/// A key, and the version in its row.
+pub(super) type Found = Result<(Bytes, Version), StateError>;
 
 /// The versioned map while one request is applied. What is in memory changes only when the request is kept, because
 /// its session can still refuse it.
@@ -28,15 +30,20 @@ pub(super) struct Step<'a, 'o, E: Engine> {
     pub(super) leases: &'a Leases,
     pub(super) log_time_ms: u64,
     pub(super) counters: Counters,
+    pub(super) sweeps: Sweeps,
     /// The leases that were set or removed.
     pub(super) changed_leases: Vec<(i64, Option<LeaseRow>)>,
-    pub(super) replaced: Pending,
     /// The number of changes in the next revision so far.
     pub(super) changes: u64,
+    /// How much more work on ranges the request may do key by key; see [`super::delete`].
+    pub(super) room_bytes: usize,
 }
 
 impl<E: Engine> Step<'_, '_, E> {
     pub(super) fn txn(&mut self, txn: &Txn) -> Applied<TxnOutcome> {
+        if txn.has_ranges() {
+            self.overlay.order_maps();
+        }
         let mut outcome = TxnOutcome { revision_before: self.counters.revision, ..TxnOutcome::default() };
         let mut operations = Vec::new();
         let compared = Cell::new(None);
@@ -46,10 +53,11 @@ impl<E: Engine> Step<'_, '_, E> {
         for operation in operations {
             let result = match operation {
                 Operation::Put(put) => match compared.take() {
-                    Some((key, old)) if key == put.key && self.changes == 0 => self.put(put, old),
-                    _ => self.put(put, self.current(&put.key)?),
+                    Some((key, stored)) if key == put.key => self.put(put, stored)?,
+                    _ => self.put(put, self.stored(&put.key)?)?,
                 },
                 Operation::Delete(keys) => {
+                    compared.take();
                     outcome.deleted.push(self.delete(keys)?);
                     Ok(())
                 }
@@ -63,113 +71,108 @@ impl<E: Engine> Step<'_, '_, E> {
         Ok(Ok(outcome))
     }
 
-    /// Leaves a single key in `compared`, with its version. Most transactions then put that key, and need no second read.
+    /// Leaves a single key in `compared`, with its row. Most transactions then put that key, and need no second read.
     fn holds(
         &self,
         compare: &Compare,
         compared: &Cell<Option<(Bytes, Option<Version>)>>,
     ) -> Result<bool, StateError> {
-        let range = match &compare.keys {
+        let key_value = |found: Found| {
+            let (key, version) = found?;
+            match compare.operand {
+                Operand::Value(_) => self.with_value(key, version),
+                _ => Ok(version.into_key_value(key)),
+            }
+        };
+        match &compare.keys {
             Keys::One(key) => {
-                let found = self.current(key)?;
-                compared.set(Some((key.clone(), found.clone())));
-                return compare.holds(found.map(|version| Ok(version.into_key_value(key.clone()))));
+                let stored = self.stored(key)?;
+                compared.set(Some((key.clone(), stored.clone())));
+                let found = stored.filter(|version| self.sweeps.deleted_at(key, version).is_none());
+                compare.holds(found.map(|version| key_value(Ok((key.clone(), version)))))
             }
-            Keys::Range(range) => range,
-        };
-        let (mut rows, mut unread) = (Vec::new().into_iter(), Some(row_key::current_range(range)));
-        let mut next = || -> Result<_, StateError> {
-            if rows.len() == 0 {
-                rows = self.next_rows(&mut unread)?.into_iter();
-            }
-            let Some((key, row)) = rows.next() else { return Ok(None) };
-            Ok(Some(Version::decode(row)?.into_key_value(row_key::client_key(&key))))
-        };
-        compare.holds(std::iter::from_fn(|| next().transpose()))
+            Keys::Range(range) => compare.holds(self.existing(range).map(key_value)),
+        }
     }
 
-    /// Reads the first rows of `unread`, and removes them from it.
-    pub(super) fn next_rows(&self, unread: &mut Option<(Bytes, Bytes)>) -> Result<Vec<Row>, StateError> {
-        let Some((start, end)) = unread.take() else { return Ok(Vec::new()) };
-        let rows = self.overlay.first_rows(&start, &end, ROWS_PER_READ)?;
-        let last = rows.last().filter(|_| rows.len() == ROWS_PER_READ);
-        *unread = last.map(|(key, _)| ([key, &[0][..]].concat().into(), end));
-        Ok(rows)
-    }
-
-    pub(super) fn current(&self, key: &[u8]) -> Result<Option<Version>, StateError> {
+    /// The version in the row of a key. A bulk deletion may have deleted it.
+    pub(super) fn stored(&self, key: &[u8]) -> Result<Option<Version>, StateError> {
         Ok(self.overlay.get(&row_key::current(key))?.map(Version::decode).transpose()?)
     }
 
-    fn put(&mut self, Put { key, value, lease }: &Put, old: Option<Version>) -> Result<(), Rejection> {
-        let value = value.clone().or_else(|| Some(old.as_ref()?.value.clone()));
-        let (Some(value), Some(lease)) = (value, lease.or_else(|| Some(old.as_ref()?.lease))) else {
-            return Err(Rejection::KeyNotFound);
-        };
-        if lease != 0 && self.leases.get(lease).is_none() {
-            return Err(Rejection::LeaseNotFound);
-        }
-        let version = Version::next(old.as_ref(), self.next_position(), value, lease);
-        self.set(key, old.as_ref(), version);
-        Ok(())
+    /// Like [`Self::stored`], for a range.
+    pub(super) fn stored_in(&self, range: &KeyRange) -> impl Iterator<Item = Found> {
+        let (start, end) = row_key::current_range(range);
+        self.overlay.range(&start, &end).map(|row| {
+            let (key, row) = row?;
+            Ok((row_key::client_key(&key), Version::decode(row)?))
+        })
     }
 
-    /// Writes all rows of a new version.
-    pub(super) fn set(&mut self, key: &Bytes, old: Option<&Version>, version: Version) {
+    /// The keys of a range that exist.
+    pub(super) fn existing(&self, range: &KeyRange) -> impl Iterator<Item = Found> {
+        let sweeps = self.sweeps.within(range);
+        let exists = move |(key, version): &(Bytes, Version)| sweeps.deleted_at(key, version).is_none();
+        self.stored_in(range).filter(move |found| found.as_ref().map_or(true, &exists))
+    }
+
+    pub(super) fn with_value(&self, key: Bytes, version: Version) -> Result<KeyValue, StateError> {
+        Ok(KeyValue { value: self.read_value(&version.value)?, ..version.into_key_value(key) })
+    }
+
+    fn read_value(&self, value: &Value) -> Result<Bytes, StateError> {
+        match value {
+            Value::Inline(value) => Ok(value.clone()),
+            Value::Filed(address) => Ok(self.overlay.read_value(*address)?),
+            Value::Omitted { .. } => unreachable!("a version without its value cannot be decoded"),
+        }
+    }
+
+    fn put(&mut self, Put { key, value, lease }: &Put, stored: Option<Version>) -> Applied<()> {
+        let old = self.remove_if_deleted(key, stored);
+        let Some(lease) = lease.or_else(|| Some(old.as_ref()?.lease)) else {
+            return Ok(Err(Rejection::KeyNotFound));
+        };
+        // A value that is kept is stored again, so that each value belongs to one version.
+        let value = match (value, &old) {
+            (Some(value), _) => value.clone(),
+            (None, Some(old)) => self.read_value(&old.value)?,
+            (None, None) => return Ok(Err(Rejection::KeyNotFound)),
+        };
+        if lease != 0 && self.leases.get(lease).is_none() {
+            return Ok(Err(Rejection::LeaseNotFound));
+        }
+        let mut version = Version::next(old.as_ref(), self.next_position(), Value::Inline(value), lease);
+        if !self.counters.has_level_10() {
+            self.set_at_level_9(key, old.as_ref(), version);
+            return Ok(Ok(()));
+        }
+        self.set(key, old.as_ref(), &mut version);
+        let previous = old.map(|old| self.with_filed_value(old));
+        self.record(version.written, Effect::Put { key: key.clone(), lease, value: version.value, previous });
+        Ok(Ok(()))
+    }
+
+    /// Writes the rows of a current key. The value must be inline; a large one is moved to a value file.
+    pub(super) fn set(&mut self, key: &Bytes, old: Option<&Version>, version: &mut Version) {
+        self.set_name_and_lease(key, old, version);
+        self.counters.keys += u64::from(old.is_none());
+        let Value::Inline(value) = &version.value else { unreachable!("a new value is inline") };
+        let hash = xxh3_128(value);
+        version.value.file_if_large(|value| self.overlay.file_value(value));
+        let row = self.overlay.encode(version.bytes_max(), |out| version.put(out, Values::AsStored));
+        self.overlay.set_digested_as(row_key::current(key), row, |out| {
+            version.put(out, Values::Omitted);
+            out.extend_from_slice(&hash.to_le_bytes());
+        });
+    }
+
+    pub(super) fn set_name_and_lease(&mut self, key: &[u8], old: Option<&Version>, version: &Version) {
         if old.is_none() {
             let created = self.overlay.encode(Position::BYTES_MAX, |out| put_position(out, version.created));
             self.overlay.set(row_key::name(key), created);
         }
-        self.move_to_lease(key, old.map_or(0, |old| old.lease), version.lease);
-        let row = self.overlay.encode(version.bytes_max(), |out| version.put(out));
-        self.overlay.set(row_key::current(key), row);
-        self.record(version.written, key, old, Some(version));
-    }
-
-    /// Deletes keys, and returns their number.
-    fn delete(&mut self, keys: &Keys) -> Result<u64, StateError> {
-        let changes_before = self.changes;
-        match keys {
-            Keys::One(key) => {
-                if let Some(old) = self.current(key)? {
-                    self.remove(key, &old);
-                }
-            }
-            Keys::Range(range) => {
-                let mut unread = Some(row_key::current_range(range));
-                while unread.is_some() {
-                    for (key, row) in self.next_rows(&mut unread)? {
-                        self.remove(&row_key::client_key(&key), &Version::decode(row)?);
-                    }
-                }
-            }
-        }
-        Ok(self.changes - changes_before)
-    }
-
-    /// Deletes a key whose current version is `old`.
-    pub(super) fn remove(&mut self, key: &Bytes, old: &Version) {
-        let position = self.next_position();
-        self.overlay.remove(row_key::current(key));
-        self.overlay.remove(row_key::name(key));
-        self.move_to_lease(key, old.lease, 0);
-        self.record(position, key, Some(old), None);
-        let deletion = Deletion { created: old.created, written: old.written, key: key.clone() };
-        let row = self.overlay.encode(deletion.bytes_max(), |out| deletion.put(out));
-        self.overlay.set(row_key::deletion(position), row);
-    }
-
-    fn record(&mut self, at: Position, key: &Bytes, old: Option<&Version>, version: Option<Version>) {
-        if let Some(old) = old {
-            self.replaced.add(at, old);
-        }
-        let previous = old.map(|old| old.written);
-        let change = Change { log_time_ms: self.log_time_ms, key: key.clone(), previous, version };
-        let row = self.overlay.encode(change.bytes_max(), |out| change.put(out));
-        self.overlay.set(row_key::change(at), row);
-    }
-
-    fn move_to_lease(&mut self, key: &[u8], from: i64, to: i64) {
+        let (from, to) = (old.map_or(0, |old| old.lease), version.lease);
         if from != to && from != 0 {
             self.overlay.remove(row_key::leased(from, key));
         }
@@ -178,7 +181,20 @@ impl<E: Engine> Step<'_, '_, E> {
         }
     }
 
-    fn next_position(&mut self) -> Position {
+    /// A version of feature level 9 gets its place in a value file when it leaves its row.
+    pub(super) fn with_filed_value(&self, mut version: Version) -> Version {
+        version.value.file_if_large(|value| self.overlay.file_value(value));
+        version
+    }
+
+    /// Adds a change to the history.
+    pub(super) fn record(&mut self, at: Position, effect: Effect) {
+        let change = Change { log_time_ms: self.log_time_ms, effect };
+        let row = self.overlay.encode(change.bytes_max(), |out| change.put(out, Values::AsStored));
+        self.overlay.append_history(row_key::history(at), row, |out| change.put(out, Values::Omitted));
+    }
+
+    pub(super) fn next_position(&mut self) -> Position {
         self.changes += 1;
         Position { revision: self.counters.revision + 1, step: self.changes - 1 }
     }

@@ -2,9 +2,20 @@
 
 use bytes::Bytes;
 
-/// Every this many versions of a key, one becomes the target of the shortcuts of those after it. A constant of the
-/// format.
-const SHORTCUT_VERSIONS: i64 = 128;
+use crate::address::Address;
+use crate::key_range::KeyRange;
+
+/// Values go to value files from this size on. A constant of the format: snapshots hold each of them only once.
+pub(crate) const FILED_BYTES_MIN: usize = 256;
+
+/// Each shortcut of a version leads back about 2 to the power of this times as far as the one before. A constant of
+/// the format.
+const SHORTCUT_BITS: u32 = 4;
+pub(crate) const SHORTCUTS_MAX: usize = (i64::BITS / SHORTCUT_BITS) as usize;
+
+/// Marks the steps of imported versions. Several of them can have the same revision, and so can earlier changes of
+/// this map.
+pub(super) const IMPORTED: u64 = 1 << 63;
 
 /// The place of a change in the history.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -44,6 +55,40 @@ pub struct KeyValue {
     pub lease: i64,
 }
 
+/// A value in a row.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Value {
+    Inline(Bytes),
+    Filed(Address),
+    /// The new value of a change that came with a snapshot. The row that holds its version has it.
+    Omitted {
+        bytes: u32,
+    },
+}
+
+impl Value {
+    pub(crate) fn len(&self) -> usize {
+        match self {
+            Self::Inline(value) => value.len(),
+            Self::Filed(Address { bytes, .. }) | Self::Omitted { bytes } => *bytes as usize,
+        }
+    }
+
+    pub(crate) fn address(&self) -> Option<Address> {
+        if let Self::Filed(address) = self { Some(*address) } else { None }
+    }
+
+    /// Replaces a large inline value by the address that `file` returns, if any.
+    pub(crate) fn file_if_large(&mut self, file: impl FnOnce(&[u8]) -> Option<Address>) {
+        if let Self::Inline(value) = self
+            && value.len() >= FILED_BYTES_MIN
+            && let Some(address) = file(value)
+        {
+            *self = Self::Filed(address);
+        }
+    }
+}
+
 /// The stored state of a key after a put.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Version {
@@ -51,42 +96,49 @@ pub(crate) struct Version {
     pub(crate) written: Position,
     pub(crate) number: i64,
     pub(crate) lease: i64,
-    /// The version that this one replaced.
-    pub(crate) previous: Option<Position>,
-    /// An earlier version, so that a read far in the past need not visit all versions since.
-    pub(crate) shortcut: Option<Position>,
-    pub(crate) value: Bytes,
+    /// The last earlier versions whose numbers are multiples of 16, 256 and so on, so that a read far in the past need
+    /// not visit all versions since.
+    pub(crate) shortcuts: Vec<Position>,
+    pub(crate) value: Value,
+    /// Whether its row has the form of feature level 9, which holds the value however large it is.
+    pub(crate) is_of_level_9: bool,
 }
 
 impl Version {
     /// The version that a put at `written` creates, after `old` if the key exists.
-    pub(super) fn next(old: Option<&Self>, written: Position, value: Bytes, lease: i64) -> Self {
-        let Some(old) = old else {
-            return Self {
-                created: written,
-                written,
-                number: 1,
-                lease,
-                previous: None,
-                shortcut: None,
-                value,
-            };
+    pub(super) fn next(old: Option<&Self>, written: Position, value: Value, lease: i64) -> Self {
+        let first = Self {
+            created: written,
+            written,
+            number: 1,
+            lease,
+            shortcuts: Vec::new(),
+            value,
+            is_of_level_9: false,
         };
-        let previous = Some(old.written);
-        let shortcut = if old.number % SHORTCUT_VERSIONS == 0 { previous } else { old.shortcut };
-        let number = old.number.saturating_add(1);
-        Self { created: old.created, written, number, lease, previous, shortcut, value }
+        let Some(old) = old else { return first };
+        let renewed = (old.number.trailing_zeros() / SHORTCUT_BITS) as usize;
+        let shortcuts =
+            std::iter::repeat_n(old.written, renewed).chain(old.shortcuts.iter().skip(renewed).copied());
+        Self {
+            created: old.created,
+            number: old.number.saturating_add(1),
+            shortcuts: shortcuts.collect(),
+            ..first
+        }
     }
 
-    /// The next version to visit in a search for the one that a read at `at` sees. A shortcut must not skip that one.
-    pub(super) fn earlier(&self, at: Position) -> Option<Position> {
-        self.shortcut.filter(|shortcut| *shortcut >= at).or(self.previous)
+    /// The next change to visit in a search for the version that a read at `at` sees: the earliest known one that this
+    /// read does not see.
+    pub(super) fn earliest_unseen(&self, at: Position) -> Position {
+        self.shortcuts.iter().copied().rfind(|shortcut| *shortcut >= at).unwrap_or(self.written)
     }
 
+    /// The value is empty unless it is inline.
     pub(crate) fn into_key_value(self, key: Bytes) -> KeyValue {
         KeyValue {
             key,
-            value: self.value,
+            value: if let Value::Inline(value) = self.value { value } else { Bytes::new() },
             create_revision: self.created.revision,
             mod_revision: self.written.revision,
             version: self.number,
@@ -95,22 +147,59 @@ impl Version {
     }
 }
 
-/// A row of the table of changes.
+/// A row of the history.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Change {
     pub(crate) log_time_ms: u64,
-    pub(crate) key: Bytes,
-    /// The version that the change replaced or deleted.
-    pub(crate) previous: Option<Position>,
-    /// `None`: the key was deleted.
-    pub(crate) version: Option<Version>,
+    pub(crate) effect: Effect,
 }
 
-/// A row of the table of deletions.
+/// What a change did. It needs no earlier change, so history can be dropped from its start without reading it.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Deletion {
-    pub(crate) created: Position,
-    /// The deleted version.
-    pub(crate) written: Position,
-    pub(crate) key: Bytes,
+pub(crate) enum Effect {
+    /// The rest of the new version follows from the previous one.
+    Put {
+        key: Bytes,
+        lease: i64,
+        value: Value,
+        previous: Option<Version>,
+    },
+    /// The table of deleted versions has the version.
+    Delete(Bytes),
+    Bulk(Bulk),
+}
+
+/// The deletion of many keys, as one change.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Bulk {
+    pub(crate) range: KeyRange,
+    /// Only the keys of this lease.
+    pub(crate) lease: Option<i64>,
+}
+
+impl Bulk {
+    pub(super) fn has_lease_of(&self, version: &Version) -> bool {
+        self.lease.is_none_or(|lease| lease == version.lease)
+    }
+}
+
+/// A bulk deletion whose keys still have rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Sweep {
+    pub(crate) at: Position,
+    /// The keys whose rows are not removed yet.
+    pub(crate) rest: Bulk,
+    /// The number of keys that were imported before it.
+    pub(crate) imported: u64,
+}
+
+impl Sweep {
+    /// Whether this has deleted the version in the row of a current key.
+    pub(super) fn has_deleted(&self, key: &[u8], version: &Version) -> bool {
+        let is_earlier = match version.written.step.checked_sub(IMPORTED) {
+            Some(imported_before) => imported_before < self.imported,
+            None => version.written < self.at,
+        };
+        is_earlier && self.rest.has_lease_of(version) && self.rest.range.contains(key)
+    }
 }

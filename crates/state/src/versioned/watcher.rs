@@ -1,19 +1,18 @@
 //! Reads the changes of the versioned map in order. A watcher is only a revision, so it can continue on any server.
 
-use bytes::Bytes;
+use std::sync::Arc;
 
+use super::change_row::ChangeRows;
+use super::events::{Event, Events, Stop};
 use super::request::Keys;
-use super::version::{Change, KeyValue, Position, Version};
+use super::summaries::Summary;
+use super::version::Position;
 use super::view::View;
-use crate::engine::{Engine, Snapshot};
+use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::versioned::key as row_key;
 
-/// The cost of reading a change besides its key and values, in bytes.
-pub(super) const CHANGE_BYTES: usize = 64;
-
-/// The most bytes of events that a watcher gets for one revision. They are all in memory at once.
-pub const REVISION_BYTES_MAX: usize = 64 << 20;
+/// The cost of searching a summary, in bytes.
+const SEARCH_BYTES: usize = 256;
 
 /// Which changes a client wants, and how far it has received them.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -46,29 +45,13 @@ impl Span {
     }
 }
 
-/// A change of a key.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Event {
-    /// The key after a put. After a deletion, only `key` and `mod_revision` are set.
-    pub current: KeyValue,
-    /// The key before the change, if it existed and the watcher wants it.
-    pub previous: Option<KeyValue>,
-}
-
 /// The result of [`Watcher::read`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Page {
     /// The events of some whole revisions, in order; possibly none.
     Events(Vec<Event>),
-    /// The next changes are gone, or exceed [`REVISION_BYTES_MAX`]. A new watch can start at this revision.
+    /// The next changes are gone, or exceed [`REVISION_BYTES_MAX`](super::REVISION_BYTES_MAX). A new watch can start at this revision.
     Compacted(i64),
-}
-
-impl Event {
-    /// Whether the key was deleted.
-    pub fn is_deletion(&self) -> bool {
-        self.current.version == 0
-    }
 }
 
 impl Watcher {
@@ -114,94 +97,103 @@ impl Watcher {
         if self.next < view.counters.kept_from {
             return Ok(Some(Page::Compacted(view.compacted())));
         }
-        let (start, mut end) =
-            (Position::start_of(self.next), Position::after(span.through.min(view.revision())));
-        let (mut events, mut bytes) = (Vec::new(), 0);
-        // The number of events before the current revision, and the bytes of those in it.
-        let (mut earlier_events, mut revision_bytes) = (0, 0);
-        let mut revision = 0;
-        for row in view.change_rows(start, end, span.only.as_deref()) {
-            let (position, row) = row?;
-            if std::mem::replace(&mut revision, position.revision) != position.revision {
-                if bytes > bytes_max {
-                    end = position;
+        let end = span.through.min(view.revision()) + 1;
+        let Self { keys, puts, deletions, previous, .. } = &*self;
+        let mut page = Events {
+            view,
+            keys,
+            puts: *puts,
+            deletions: *deletions,
+            previous: *previous,
+            give_up_bytes,
+            events: Vec::new(),
+            read_bytes: 0,
+            revision_bytes: 0,
+        };
+        let mut next = self.next;
+        while next < end && (next == self.next || page.read_bytes <= bytes_max) {
+            let (part_end, only) = match &span.only {
+                Some(only) => (end, Some(only.clone())),
+                None => {
+                    let Some(summary) = page.summary(next, bytes_max)? else { return Ok(None) };
+                    (end.min(summary.revisions.end), summary.positions(&keys.to_range()))
+                }
+            };
+            let (start, stop) = (Position::start_of(next), Position::start_of(part_end));
+            let changes: ChangeRows<'_> = match only {
+                Some(only) => Box::new(
+                    only.into_iter().filter(|at| (start..stop).contains(at)).map(|at| view.change(at)),
+                ),
+                None => view.changes(start, stop),
+            };
+            match page.add_revisions(changes, bytes_max)? {
+                Reached::End => next = part_end,
+                Reached::GaveUp => return Ok(None),
+                Reached::TooLarge(revision) if page.events.is_empty() => {
+                    return Ok(Some(Page::Compacted(revision + 1)));
+                }
+                Reached::Full(revision) | Reached::TooLarge(revision) => {
+                    next = revision;
                     break;
                 }
-                (earlier_events, revision_bytes) = (events.len(), 0);
-            }
-            let row_bytes = CHANGE_BYTES + row.len();
-            bytes += row_bytes;
-            if let Some(event) = self.event(view, position, Change::decode(row)?)? {
-                let previous_bytes = event.previous.as_ref().map_or(0, |previous| previous.value.len());
-                bytes += previous_bytes;
-                revision_bytes += row_bytes + previous_bytes;
-                events.push(event);
-            }
-            if bytes > give_up_bytes {
-                return Ok(None);
-            }
-            if revision_bytes > REVISION_BYTES_MAX {
-                if earlier_events == 0 {
-                    return Ok(Some(Page::Compacted(position.revision + 1)));
-                }
-                events.truncate(earlier_events);
-                end = Position::start_of(position.revision);
-                break;
             }
         }
-        self.next = self.next.max(end.revision);
+        let events = page.events;
+        self.next = next;
         Ok(Some(Page::Events(events)))
-    }
-
-    fn event<E: Engine>(
-        &self,
-        view: &View<E>,
-        at: Position,
-        change: Change,
-    ) -> Result<Option<Event>, StateError> {
-        let Change { key, previous, version, .. } = change;
-        let is_wanted = if version.is_some() { self.puts } else { self.deletions };
-        if !is_wanted || !self.keys.contains(&key) {
-            return Ok(None);
-        }
-        let previous = match previous.filter(|_| self.previous) {
-            Some(written) => Some(view.replaced_by(at, written)?.into_key_value(key.clone())),
-            None => None,
-        };
-        let current = match version {
-            Some(version) => version.into_key_value(key),
-            None => KeyValue { key, mod_revision: at.revision, ..KeyValue::default() },
-        };
-        Ok(Some(Event { current, previous }))
     }
 }
 
-type ChangeRows<'a> = Box<dyn Iterator<Item = Result<(Position, Bytes), StateError>> + 'a>;
+/// Why no more revisions were added to a page.
+enum Reached {
+    End,
+    /// The page is full before this revision.
+    Full(i64),
+    /// This revision has too many events for any page.
+    TooLarge(i64),
+    GaveUp,
+}
 
-impl<E: Engine> View<E> {
-    /// The version that was `written` before this change of its key.
-    fn replaced_by(&self, change: Position, written: Position) -> Result<Version, StateError> {
-        self.replaced.by(change).map_or_else(|| Ok(self.load(written)?.1), Ok)
+impl<E: Engine> Events<'_, E> {
+    /// The summary with this revision, which is made if necessary. `None`: that would take too long.
+    fn summary(&mut self, revision: i64, bytes_max: usize) -> Result<Option<Arc<Summary>>, StateError> {
+        self.read_bytes += SEARCH_BYTES;
+        let end = match self.view.summaries.find(revision) {
+            Ok(summary) => return Ok(Some(summary)),
+            Err(next) => next.min(self.view.revision() + 1),
+        };
+        let changes = self.view.changes(Position::start_of(revision), Position::start_of(end));
+        let mut read_bytes = 0;
+        let summary = Summary::of(changes, revision..end, (bytes_max, self.give_up_bytes), &mut read_bytes)?
+            .map(Arc::new);
+        // Only half counts, so that the page still has room for events.
+        self.read_bytes += read_bytes / 2;
+        summary.iter().for_each(|summary| self.view.summaries.add(summary));
+        Ok(summary)
     }
 
-    /// The rows of the changes from `start` to before `end`: all of them, or `only` some.
-    fn change_rows<'a>(
-        &'a self,
-        start: Position,
-        end: Position,
-        only: Option<&'a [Position]>,
-    ) -> ChangeRows<'a> {
-        let Some(positions) = only else {
-            return Box::new(self.snapshot.range(&row_key::change(start), &row_key::change(end)).map(
-                |row| {
-                    let (key, row) = row?;
-                    Ok((row_key::decode_position(&key)?, row))
-                },
-            ));
-        };
-        Box::new(positions.iter().filter(move |at| (start..end).contains(at)).map(|at| {
-            let row = self.snapshot.get(&row_key::change(*at))?;
-            Ok((*at, row.ok_or(StateError::Inconsistent("a marked change is missing"))?))
-        }))
+    /// Adds the events of at least one revision, if there is any.
+    fn add_revisions(&mut self, changes: ChangeRows<'_>, bytes_max: usize) -> Result<Reached, StateError> {
+        let (mut revision, mut earlier_events) = (None, self.events.len());
+        for change in changes {
+            let change = change?;
+            let at = change.at.revision;
+            if revision != Some(at) {
+                if revision.is_some() && self.read_bytes > bytes_max {
+                    return Ok(Reached::Full(at));
+                }
+                (revision, earlier_events, self.revision_bytes) = (Some(at), self.events.len(), 0);
+            }
+            match self.add_change(change) {
+                Ok(()) => {}
+                Err(Stop::GaveUp) => return Ok(Reached::GaveUp),
+                Err(Stop::TooLarge) => {
+                    self.events.truncate(earlier_events);
+                    return Ok(Reached::TooLarge(at));
+                }
+                Err(Stop::Failed(error)) => return Err(error),
+            }
+        }
+        Ok(Reached::End)
     }
 }

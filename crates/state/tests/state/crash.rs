@@ -224,7 +224,10 @@ fn the_tables_of_an_earlier_version_are_converted_without_its_journal() {
     };
     assert!(names(&directory).contains("0.jnl"), "{:?}", names(&directory));
     drop(open_on_disk(&directory).unwrap());
-    assert_eq!(names(&directory), ["lock", "tree"].map(str::to_owned).into());
+    assert_eq!(
+        names(&directory),
+        ["etcd-values", "history", "lock", "map-values", "tree"].map(str::to_owned).into()
+    );
     assert_eq!(assert_consistent_and_catch_up(open_on_disk(&directory).unwrap(), &log, &digests), 100);
 }
 

@@ -26,6 +26,7 @@ mod snapshot_stream;
 mod snapshots;
 mod time_offsets;
 mod tombstones;
+mod value_files;
 mod versioned;
 mod watching;
 mod without_disk;

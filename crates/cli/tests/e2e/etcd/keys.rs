@@ -13,7 +13,7 @@ use raftmap_raft::NodeId;
 
 use super::ARGUMENTS;
 use super::client::{Etcd, bytes, end_of, error_of, one_server, prefix, put, txn};
-use crate::support::World;
+use crate::support::{World, until};
 
 fn shown(rows: &[KeyValue]) -> String {
     let show = |row: &KeyValue| format!("{}={}", row.key.escape_ascii(), row.value.escape_ascii());
@@ -136,7 +136,12 @@ fn peak_memory_mib(world: &mut World) -> u64 {
 async fn long_responses_are_complete_and_take_little_memory() {
     const KEYS: usize = 640;
     const LISTS: usize = 12;
-    let (mut world, etcd) = one_server(&[]).await;
+    let (mut world, _) = one_server(&[]).await;
+    // With huge pages, each thread of the server adds several MiB, whatever it holds.
+    world.kill(NodeId(1)).unwrap();
+    world.start_changed(&[NodeId(1)], |_, command| _ = command.env("MIMALLOC_ALLOW_THP", "0")).await;
+    let etcd = Etcd::connect(&world, NodeId(1)).await;
+    until("a leader", async || etcd.kv().range(prefix("k/")).await.ok()).await;
     let value = |nth: usize| format!("{nth:064}").repeat(512);
     for first in (0..KEYS).step_by(32) {
         let puts =

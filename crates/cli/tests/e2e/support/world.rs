@@ -11,6 +11,8 @@ use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan, Network};
 use raftmap_client::{Client, MemberStatus};
 use raftmap_raft::NodeId;
 use tempfile::TempDir;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
 use tokio::time::{Instant, sleep};
 
@@ -178,6 +180,25 @@ impl World {
     ) -> MemberStatus {
         let what = format!("server {id} to be {what}");
         until(&what, async || self.status(id).await.filter(|status| condition(status))).await
+    }
+
+    /// The page of a server's metrics.
+    pub(crate) async fn metrics(&self, id: NodeId) -> String {
+        let member = self.plan().members.iter().find(|member| member.id == id).unwrap();
+        let mut socket = TcpStream::connect(member.metrics_listen).await.unwrap();
+        socket.write_all(b"GET /metrics HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").await.unwrap();
+        let mut text = String::new();
+        socket.read_to_string(&mut text).await.unwrap();
+        assert!(text.contains("raftmap_"), "{text}");
+        text
+    }
+
+    /// A metric without labels, once it has a value.
+    pub(crate) async fn metric(&self, id: NodeId, name: &str) -> Option<u64> {
+        self.metrics(id)
+            .await
+            .lines()
+            .find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.parse().ok())
     }
 
     /// The current end of a server's log output, for [`Self::log_since`].

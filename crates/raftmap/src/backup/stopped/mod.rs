@@ -99,6 +99,7 @@ impl Stopped {
         let target = target.map_err(NoState::Scratch)?.keep().join("shadow");
         shadow(&original, &target)?;
         let engine = DiskEngine::open(&target, DiskOptions::default())?;
+        engine.stop_cleaning();
         let files = engine.file_check();
         Ok((StateMachine::open(engine, LogOptions::default().group)?, files))
     }

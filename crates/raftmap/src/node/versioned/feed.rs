@@ -5,7 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use raftmap_state::versioned::{Compared, Keys, Marks, Span, View, Watcher};
+use raftmap_state::versioned::{Changed, Compared, Keys, Marks, Span, View, Watcher};
 use raftmap_state::{DiskEngine, KeyRange, StateError};
 use tokio::sync::Notify;
 
@@ -65,6 +65,13 @@ impl Feed {
         self.is_running.load(Ordering::Relaxed)
     }
 
+    /// The number of watchers, and of those that have yet to read a change up to this revision.
+    pub(super) fn count(&self, revision: i64) -> (usize, usize) {
+        let state = self.state();
+        let lags = |mailbox: &&Arc<Mailbox>| mailbox.marks().first().is_some_and(|first| first <= revision);
+        (state.interests.all().count(), state.interests.all().filter(lags).count())
+    }
+
     /// Wakes the task after entries were applied, or a snapshot has replaced the state.
     pub(in crate::node) fn applied(&self) {
         if self.is_running.load(Ordering::SeqCst) {
@@ -117,8 +124,12 @@ impl Feed {
             Compared { through: view.revision().max(*matched), left_out: *matched + 1..view.revision() + 1 };
         let compared = check(match interests.is_empty() {
             true => Ok(unread.clone()),
-            false => view.compare_changes(*matched, READ_BYTES, |position, key| {
-                interests.of_key(key).for_each(|mailbox| mailbox.raise(|marks| marks.add(position)));
+            false => view.compare(*matched, READ_BYTES, |position, changed| {
+                let mark = |mailbox: &Arc<Mailbox>| mailbox.raise(|marks| marks.add(position));
+                match changed {
+                    Changed::Key(key) => interests.of_key(key).for_each(mark),
+                    Changed::Within(range) => interests.within(range).for_each(mark),
+                }
             }),
         });
         // After a failure, each watcher reads, and fails in the same way.

@@ -2,6 +2,8 @@
 
 mod feed;
 mod shared;
+mod space;
+mod upkeep;
 mod watch;
 mod writes;
 
@@ -13,6 +15,7 @@ use raftmap_state::{DiskEngine, StateError};
 
 pub(super) use self::feed::Feed;
 pub(super) use self::shared::Versioned;
+pub(super) use self::upkeep::run_upkeep;
 pub use self::watch::VersionedWatch;
 use super::Node;
 use crate::api::{Call, Code, Consistency, Failure, ReadOptions};

@@ -2,14 +2,20 @@
 
 mod answer;
 pub(crate) mod key;
+mod level9;
+mod position;
 mod request;
 mod row;
+mod version;
 
 use bytes::BufMut;
 
 pub(super) use self::answer::{decode_answer, put_answer};
+pub(crate) use self::level9::{OldChange, OldDeletion, put_old_version};
+pub(crate) use self::position::{decode_position_row, put_position};
 pub(super) use self::request::{decode_write, put_write};
-pub(crate) use self::row::{check_row, decode_position_row, put_position};
+pub(crate) use self::row::check_row;
+pub(crate) use self::version::{Holder, Values};
 use super::{DecodeError, Decoder, put_varint};
 
 /// Writes a signed number as the varint of its two's complement. Negative numbers are rare.

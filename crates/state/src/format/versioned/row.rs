@@ -1,126 +1,32 @@
-//! The rows of the versioned map. Their numbers are varints.
+//! The rows of the versioned map that hold no versions, and the check of all its rows. Their numbers are varints.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
+use super::level9::{OldChange, OldDeletion};
+use super::position::{decode_position_row, put_optional, put_position};
+use super::version::Holder;
 use super::{key, put_signed};
 use crate::format::table::VersionedTable;
-use crate::format::{DecodeError, Decoder, VARINT_BYTES_MAX, put_bytes, put_varint};
-use crate::versioned::{Change, Counters, Deletion, LeaseRow, Position, Version};
+use crate::format::{DecodeError, Decoder, VARINT_BYTES_MAX, put_varint};
+use crate::versioned::{Counters, LeaseRow, Position, Sweep, Version};
 
-impl Position {
-    pub(crate) const BYTES_MAX: usize = 2 * VARINT_BYTES_MAX;
-}
-
-pub(crate) fn put_position(out: &mut BytesMut, position: Position) {
-    put_signed(out, position.revision);
-    put_varint(out, position.step);
-}
-
-/// No change has revision 0, so that stands for `None`.
-fn put_optional(out: &mut BytesMut, position: Option<Position>) {
-    put_position(out, position.unwrap_or_default());
-}
-
-impl Decoder {
-    fn position(&mut self, what: &'static str) -> Result<Position, DecodeError> {
-        Ok(Position { revision: self.signed(what)?, step: self.varint(what)? })
-    }
-
-    fn optional_position(&mut self, what: &'static str) -> Result<Option<Position>, DecodeError> {
-        Ok(Some(self.position(what)?).filter(|position| *position != Position::default()))
-    }
-}
-
-/// Decodes a row of the table of names.
-pub(crate) fn decode_position_row(bytes: Bytes) -> Result<Position, DecodeError> {
-    const WHAT: &str = "name of a versioned key";
-    let mut decoder = Decoder::new(bytes);
-    let position = decoder.position(WHAT)?;
-    decoder.end(WHAT)?;
-    Ok(position)
-}
-
-impl Version {
+impl Sweep {
     pub(crate) fn bytes_max(&self) -> usize {
-        4 * Position::BYTES_MAX + 2 * VARINT_BYTES_MAX + self.value.len()
+        4 * VARINT_BYTES_MAX + self.rest.range.start.len() + self.rest.range.end.len()
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
-        put_position(out, self.created);
-        put_position(out, self.written);
-        put_signed(out, self.number);
-        put_signed(out, self.lease);
-        put_optional(out, self.previous);
-        put_optional(out, self.shortcut);
-        out.put_slice(&self.value);
+        self.rest.put(out);
+        put_varint(out, self.imported);
     }
 
-    /// The value is a slice of `bytes`.
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        const WHAT: &str = "version of a key";
-        let mut decoder = Decoder::new(bytes);
-        let version = Self {
-            created: decoder.position(WHAT)?,
-            written: decoder.position(WHAT)?,
-            number: decoder.signed(WHAT)?,
-            lease: decoder.signed(WHAT)?,
-            previous: decoder.optional_position(WHAT)?,
-            shortcut: decoder.optional_position(WHAT)?,
-            value: decoder.rest(),
-        };
-        // Following such a pointer would never end.
-        if version.previous.max(version.shortcut) >= Some(version.written) {
-            return Err(DecodeError::Malformed { what: WHAT });
-        }
-        Ok(version)
-    }
-}
-
-impl Change {
-    pub(crate) fn bytes_max(&self) -> usize {
-        let rest = self.version.as_ref().map_or(Position::BYTES_MAX, Version::bytes_max);
-        2 * VARINT_BYTES_MAX + self.key.len() + 1 + rest
-    }
-
-    pub(crate) fn put(&self, out: &mut BytesMut) {
-        put_varint(out, self.log_time_ms);
-        put_bytes(out, &self.key);
-        out.put_u8(self.version.is_some().into());
-        match &self.version {
-            Some(version) => version.put(out),
-            None => put_optional(out, self.previous),
-        }
-    }
-
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        const WHAT: &str = "change of a versioned key";
-        let mut decoder = Decoder::new(bytes);
-        let (log_time_ms, key) = (decoder.varint(WHAT)?, decoder.bytes(WHAT)?);
-        if decoder.bool(WHAT)? {
-            let version = Version::decode(decoder.rest())?;
-            return Ok(Self { log_time_ms, key, previous: version.previous, version: Some(version) });
-        }
-        let previous = decoder.optional_position(WHAT)?;
+    pub(crate) fn decode(row_key: &Bytes, row: Bytes) -> Result<Self, DecodeError> {
+        const WHAT: &str = "unfinished bulk deletion";
+        // A copy, since a sweep stays in memory and must not keep the engine's block there.
+        let mut decoder = Decoder::new(Bytes::copy_from_slice(&row));
+        let (rest, imported) = (decoder.bulk(WHAT)?, decoder.varint(WHAT)?);
         decoder.end(WHAT)?;
-        Ok(Self { log_time_ms, key, previous, version: None })
-    }
-}
-
-impl Deletion {
-    pub(crate) fn bytes_max(&self) -> usize {
-        2 * Position::BYTES_MAX + self.key.len()
-    }
-
-    pub(crate) fn put(&self, out: &mut BytesMut) {
-        put_position(out, self.created);
-        put_position(out, self.written);
-        out.put_slice(&self.key);
-    }
-
-    pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        const WHAT: &str = "deletion of a versioned key";
-        let mut decoder = Decoder::new(bytes);
-        Ok(Self { created: decoder.position(WHAT)?, written: decoder.position(WHAT)?, key: decoder.rest() })
+        Ok(Self { at: key::decode_position(row_key)?, rest, imported })
     }
 }
 
@@ -147,7 +53,7 @@ impl LeaseRow {
 }
 
 impl Counters {
-    pub(crate) const BYTES_MAX: usize = 11 * VARINT_BYTES_MAX + Position::BYTES_MAX;
+    pub(crate) const BYTES_MAX: usize = 14 * VARINT_BYTES_MAX + 3 * Position::BYTES_MAX;
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         for revision in [self.revision, self.compacted, self.kept_from, self.next_kept_from] {
@@ -165,12 +71,18 @@ impl Counters {
         ] {
             put_varint(out, number);
         }
+        if self.has_level_10() {
+            put_signed(out, self.history_from);
+            put_varint(out, self.keys);
+            put_optional(out, self.first_sweep);
+            put_optional(out, self.old_rows_from);
+        }
     }
 
     pub(crate) fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         const WHAT: &str = "counters of the versioned map";
         let mut decoder = Decoder::new(bytes);
-        let counters = Self {
+        let mut counters = Self {
             revision: decoder.signed(WHAT)?,
             compacted: decoder.signed(WHAT)?,
             kept_from: decoder.signed(WHAT)?,
@@ -183,7 +95,16 @@ impl Counters {
             resumed_ms: decoder.varint(WHAT)?,
             spared_until_ms: decoder.varint(WHAT)?,
             import_part: decoder.varint(WHAT)?,
+            ..Self::default()
         };
+        if !decoder.is_empty() {
+            (counters.history_from, counters.keys) = (decoder.signed(WHAT)?, decoder.varint(WHAT)?);
+            counters.first_sweep = decoder.optional_position(WHAT)?;
+            counters.old_rows_from = decoder.optional_position(WHAT)?;
+            if !(1..=counters.revision.saturating_add(1)).contains(&counters.history_from) {
+                return Err(DecodeError::Malformed { what: WHAT });
+            }
+        }
         decoder.end(WHAT)?;
         let Self { revision, compacted, kept_from, next_kept_from, .. } = counters;
         let is_valid = [0, kept_from, next_kept_from, compacted, revision].is_sorted() && revision < i64::MAX;
@@ -191,15 +112,34 @@ impl Counters {
     }
 }
 
-/// Checks that a row of the versioned map is valid.
-pub(crate) fn check_row(table: VersionedTable, row_key: &Bytes, value: Bytes) -> Result<(), DecodeError> {
+/// Checks that a row of the versioned map is valid in a snapshot with these counters.
+pub(crate) fn check_row(
+    table: VersionedTable,
+    row_key: &Bytes,
+    value: Bytes,
+    counters: &Counters,
+) -> Result<(), DecodeError> {
+    const MALFORMED: DecodeError = DecodeError::Malformed { what: "row of the versioned map" };
+    let is_kept = |at: Position| {
+        let from = Position::start_of(counters.kept_from.max(counters.history_from));
+        let is_kept = counters.has_level_10() && (from..Position::after(counters.revision)).contains(&at);
+        if is_kept { Ok(()) } else { Err(MALFORMED) }
+    };
+    let is_portable = || match Holder::decode(row_key, value.clone())? {
+        Some(holder) if counters.has_level_10() && holder.is_portable() => Ok(()),
+        Some(_) => Err(MALFORMED),
+        None => Version::decode(value.clone()).map(drop),
+    };
     match table {
         VersionedTable::Counters => Counters::decode(value).map(drop),
-        VersionedTable::Current => Version::decode(value).map(drop),
+        VersionedTable::Current => is_portable(),
         VersionedTable::Names => decode_position_row(value).map(drop),
-        VersionedTable::Changes => key::decode_position(row_key).and(Change::decode(value)).map(drop),
-        VersionedTable::Deletions => key::decode_position(row_key).and(Deletion::decode(value)).map(drop),
+        VersionedTable::Changes => key::decode_position(row_key).and(OldChange::decode(value)).map(drop),
+        VersionedTable::Deletions => key::decode_position(row_key).and(OldDeletion::decode(value)).map(drop),
         VersionedTable::Leases => key::decode_lease(row_key).and(LeaseRow::decode(value)).map(drop),
         VersionedTable::LeasedKeys => key::decode_leased(row_key).and(Decoder::new(value).end("leased key")),
+        VersionedTable::Deleted => is_kept(key::decode_deleted(row_key)?.1).and(is_portable()),
+        VersionedTable::Sweeps => Sweep::decode(row_key, value).map(drop),
+        VersionedTable::History => is_kept(key::decode_position(row_key)?).and(is_portable()),
     }
 }

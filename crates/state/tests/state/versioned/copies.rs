@@ -23,7 +23,7 @@ fn an_eventful_server() -> Server<MemoryEngine> {
             3 if step % 5 == 0 => Request::Compact(i64::from(step / 2)),
             4 => txn([put("x", ""), Operation::Delete(range(&key, "l"))]),
             6 | 7 => txn([leased(&key, "leased", lease)]),
-            _ => txn([put(&key, &step.to_string()), delete("x")]),
+            _ => txn([put(&key, &step.to_string().repeat(usize::from(step % 5) * 70)), delete("x")]),
         };
         server.append_command(&at(200 * u64::from(step), write(keeping(3, request))));
         if step % 70 == 69 {
@@ -111,5 +111,6 @@ fn a_new_cluster_keeps_the_keys_and_leases_after_a_gap() {
     new.finish_work();
     assert_eq!(new.view().compacted(), restored + 2, "the lease has expired");
     assert_eq!(new.keys_at(restored + 2), [key_value("c", "1", [restored + 1, restored + 1, 1, 0])]);
-    assert_eq!(new.rows().len(), 7, "the counters, and three rows each of `c` and the deletion of `a`");
+    new.engine.clean().unwrap();
+    assert_eq!(new.rows().len(), 5, "the counters, and two rows each of `c` and the deletion of `a`");
 }

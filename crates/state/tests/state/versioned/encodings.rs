@@ -99,14 +99,45 @@ fn results_have_fixed_bytes() {
     }
 }
 
-#[test]
-fn rows_have_fixed_bytes() {
-    let mut store = Store { history_seconds: 60, ..Store::new() };
+/// The rows after a few requests, in hexadecimal.
+fn rows_at_level(level: u8) -> Vec<(String, String)> {
+    let mut store = Store { history_seconds: 60, ..Store::at_level(level) };
     store.advance_to(100);
     store.run(grant(7, 1)).unwrap();
     store.change([put("a", "v"), put("b", "v")]);
     store.change([delete("b"), leased("a", "w", 7)]);
     store.run(Request::Compact(2)).unwrap();
+    if level > LEVEL_OF_VERSIONS {
+        store.server.machine.set_step_bytes(1);
+        store.change([put("c", &"v".repeat(256)), Operation::Delete(range("a", "d"))]);
+    }
+    store.rows().iter().map(|(key, value)| (hex(key), hex(value))).collect()
+}
+
+#[test]
+fn rows_have_fixed_bytes() {
+    let expected = [
+        ("14", "04 02 00 02 0000 f44e 64 3c 00 00 00 00 02 02 0401 0000"),
+        ("15 61", "00 0200 0301 02 07 00 04 77"),
+        ("15 63", "00 0400 0400 01 00 00 8108 00"),
+        ("16 61", "0200"),
+        ("16 63", "0400"),
+        ("17 0000000000000007", "01 cc08 00"),
+        ("18 0000000000000007 61", ""),
+        ("1b 6200000000000000 01 0000000000000003 0000000000000000", "00 0201 0201 01 00 00 04 76"),
+        ("1c 0000000000000004 0000000000000001", "0161 0164 00 00"),
+        ("1d 0000000000000002 0000000000000000", "64 01 0161 00 04 76"),
+        ("1d 0000000000000002 0000000000000001", "64 01 0162 00 04 76"),
+        ("1d 0000000000000003 0000000000000000", "64 03 0162"),
+        ("1d 0000000000000003 0000000000000001", "64 02 0161 07 04 77 00 0200 0200 01 00 00 04 76"),
+        ("1d 0000000000000004 0000000000000000", "64 01 0163 00 8108 00"),
+        ("1d 0000000000000004 0000000000000001", "64 04 0161 0164 00"),
+    ];
+    assert_eq!(rows_at_level(10), expected.map(|(key, value)| (hex(&unhex(key)), hex(&unhex(value)))));
+}
+
+#[test]
+fn rows_of_level_9_have_fixed_bytes() {
     let expected = [
         ("14", "03 02 00 02 0000 f44e 64 3c 00 00 00 00"),
         ("15 61", "0200 0301 02 07 0200 0000 77"),
@@ -119,6 +150,5 @@ fn rows_have_fixed_bytes() {
         ("1a 0000000000000003 0000000000000000", "64 0162 00 0201"),
         ("1a 0000000000000003 0000000000000001", "64 0161 01 0200 0301 02 07 0200 0000 77"),
     ];
-    let found: Vec<_> = store.rows().iter().map(|(key, value)| (hex(key), hex(value))).collect();
-    assert_eq!(found, expected.map(|(key, value)| (hex(&unhex(key)), hex(&unhex(value)))));
+    assert_eq!(rows_at_level(9), expected.map(|(key, value)| (hex(&unhex(key)), hex(&unhex(value)))));
 }

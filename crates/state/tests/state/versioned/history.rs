@@ -1,12 +1,12 @@
 //! Long histories, and their removal.
 
 use raftmap_state::versioned::{
-    GRACE_MS, Operation, Page, Position, REVISION_BYTES_MAX, Rejection, Request, Span, Watcher,
+    Event, GRACE_MS, Operation, Page, Position, REVISION_BYTES_MAX, Request, Span, Watcher,
 };
 use raftmap_state::{Engine, StateError};
 
-use super::{CHANGES, Store, all, delete, keeping, key_value, leased, nth_key, put, txn};
-use crate::common::{at, bytes, write};
+use super::{HISTORY, Store, all, delete, keeping, key_value, nth_key, put, range, txn};
+use crate::common::{at, bytes, content_digest, write};
 
 /// A key that is set in each revision, to the number of that revision.
 fn a_key_with_versions(last_revision: i64) -> Store {
@@ -39,9 +39,10 @@ fn each_of_many_versions_can_be_read() {
 #[test]
 fn no_read_follows_a_shortcut_to_a_removed_version() {
     let mut store = a_key_with_versions(400);
-    for compacted in [128, 129, 130, 131, 200, 257, 258, 400] {
+    for compacted in [16, 17, 18, 19, 200, 256, 257, 258, 259, 400] {
         store.run(Request::Compact(compacted)).unwrap();
         store.finish_work();
+        store.engine.clean().unwrap();
         assert_versions(&store, compacted - 1..=400);
     }
 }
@@ -49,32 +50,11 @@ fn no_read_follows_a_shortcut_to_a_removed_version() {
 #[test]
 fn a_read_far_in_the_past_skips_most_versions() {
     let store = a_key_with_versions(400);
-    let row_key = [&[CHANGES][..], &200u64.to_be_bytes(), &[0; 8]].concat();
+    let row_key = [&[HISTORY][..], &200u64.to_be_bytes(), &[0; 8]].concat();
     store.engine.commit(vec![(row_key.into(), None)]).unwrap();
-    assert_versions(&store, 2..=128);
-    let missing = store.view().get(&bytes("a"), Position::after(200));
+    assert_versions(&store, 2..=192);
+    let missing = store.view().get(&bytes("a"), Position::after(199));
     assert!(matches!(missing, Err(StateError::Inconsistent(_))), "{missing:?}");
-}
-
-#[test]
-fn compacted_rows_stay_for_the_grace_time_and_then_go_in_parts() {
-    let mut store = Store::new();
-    store.change((0..2_000).map(|nth| put(&nth_key(nth), "")));
-    store.change([Operation::Delete(all())]);
-    store.change([put("last", "")]);
-    store.run(Request::Compact(4)).unwrap();
-    assert_eq!(store.view().position_of(3), Err(Rejection::Compacted));
-    store.advance_to(GRACE_MS - 1);
-    assert_eq!(store.keys_at(2).len(), 2_000);
-    let read = |store: &Store, next| {
-        Watcher::new(all(), next).read(&store.view(), &Span::all(i64::MAX), usize::MAX).unwrap()
-    };
-    assert!(matches!(read(&store, 2), Page::Events(events) if events.len() == 4_001));
-
-    assert_eq!(store.finish_work(), 4, "an entry visits 1,024 changes");
-    assert_eq!(store.rows().len(), 4, "the counters, and three rows of the last key");
-    assert_eq!(read(&store, 3), Page::Compacted(4));
-    assert!(matches!(read(&store, 4), Page::Events(events) if events.len() == 1));
 }
 
 #[test]
@@ -96,6 +76,24 @@ fn a_purge_ends_the_grace_time_of_compacted_revisions_only() {
 }
 
 #[test]
+fn a_purge_of_everything_frees_what_the_last_revision_deleted() {
+    let mut store = Store::new();
+    store.change([put("a", &"v".repeat(10_000)), put("b", "v")]);
+    let revision = store.change([Operation::Delete(range("a", "b"))]);
+    store.run(Request::Compact(revision)).unwrap();
+    store.finish_work();
+    store.engine.clean().unwrap();
+    assert!(store.engine.value_file_bytes() > 10_000, "a watch can still get the previous value");
+
+    assert_eq!(store.answer(Request::Purge(i64::MAX)).revision, revision + 1);
+    store.engine.clean().unwrap();
+    store.engine.clean().unwrap();
+    assert_eq!((store.engine.value_file_bytes(), store.keys_at(revision + 1).len()), (0, 1));
+    store.change([put("b", "new")]);
+    assert_eq!(store.events(Watcher::new(all(), revision + 1)).len(), 1);
+}
+
+#[test]
 fn rows_stay_bounded_under_constant_rewriting() {
     const KEYS: usize = 100;
     let mut store = Store { history_seconds: 2, ..Store::new() };
@@ -106,11 +104,13 @@ fn rows_stay_bounded_under_constant_rewriting() {
             .map(|nth| if (second + nth) % 3 == 0 { delete(&nth_key(nth)) } else { put(&nth_key(nth), "") });
         let request = keeping(store.history_seconds, txn(operations));
         store.server.run(&at(1_000 * second as u64, write(request))).unwrap();
+        store.engine.clean().unwrap();
         counts.push(store.rows().len());
     }
     // The history time, its rounding and two grace times make 23 seconds.
     assert!(counts.iter().all(|count| *count < 26 * KEYS * 4 / 3), "{counts:?}");
     store.finish_work();
+    store.engine.clean().unwrap();
     assert!(store.rows().len() < 4 * KEYS);
 }
 
@@ -134,42 +134,55 @@ fn a_watcher_skips_a_revision_that_is_too_large_as_if_it_were_compacted() {
 }
 
 #[test]
-fn small_writes_share_the_removal_and_outpace_the_history() {
-    const WRITES: usize = 4_000;
+fn compacted_rows_stay_for_the_grace_time_and_then_cost_no_entry() {
     let mut store = Store::new();
-    let revision = (0..WRITES).map(|_| store.change([put("key", "old")])).last().unwrap();
-    store.run(Request::Compact(revision)).unwrap();
-    store.run(Request::Purge(revision)).unwrap();
-    let left = store.rows().len();
-    assert!((1_000..WRITES - 1_000).contains(&left), "a purge removes a large part at once: {left}");
-    let mut rows = vec![left];
-    while !store.view().has_removed(revision) {
-        store.change([put("other", "new")]);
-        rows.push(store.rows().len());
-    }
-    let per_write = rows.windows(2).map(|pair| pair[0].saturating_sub(pair[1])).collect::<Vec<_>>();
-    assert!(per_write.iter().all(|removed| *removed <= 128), "{per_write:?}");
-    // Each write changes three rows.
-    assert!((left / 4..left / 2).contains(&per_write.len()), "{per_write:?}");
+    store.change((0..1_000).map(|nth| put(&nth_key(nth), "")));
+    store.change([Operation::Delete(all())]);
+    store.change([put("last", "")]);
+    store.run(Request::Compact(4)).unwrap();
+    store.advance_to(GRACE_MS - 1);
+    store.engine.clean().unwrap();
+    assert_eq!(store.keys_at(2).len(), 1_000);
+    assert_eq!(store.events(Watcher::new(all(), 2)).len(), 2_001);
+
+    assert_eq!(store.finish_work(), 1, "only the grace time ends");
+    let digest = content_digest(&store.server.machine);
+    store.engine.clean().unwrap();
+    assert_eq!(store.rows().len(), 4, "the counters, and three rows of the last key");
+    assert_eq!(
+        content_digest(&store.server.machine),
+        digest,
+        "servers agree whether they have cleaned or not"
+    );
+    assert_eq!(store.events(Watcher::new(all(), 4)).len(), 1);
 }
 
 #[test]
-fn watchers_get_the_latest_previous_values_from_memory() {
+fn lagging_watchers_share_one_pass() {
     let mut store = Store::new();
     store.server.machine.keep_changes(1 << 20);
-    let created = store.change([put("a", "1"), put("b", "2"), put("c", "3")]);
-    // The next request uses the positions of its changes again.
-    assert!(store.run(txn([put("c", "4"), put("a", "4"), put("b", "4"), leased("d", "5", 7)])).is_err());
-    let changed = store.change([put("e", "6"), put("b", "7"), delete("c")]);
-    let is_creation = |key: &[u8]| key.starts_with(&[&[CHANGES][..], &created.to_be_bytes()].concat());
-    let creations = store.rows().into_iter().filter(|(key, _)| is_creation(key)).map(|(key, _)| (key, None));
-    store.engine.commit(creations.collect()).unwrap();
+    for _ in 0..10 {
+        store.change((0..100).map(|nth| put(&nth_key(nth), "")));
+    }
+    let quiet = store.change([put("quiet/1", "1"), put("quiet/2", "2")]);
+    assert_eq!(store.events(Watcher::new(range("quiet/1", "quiet/2"), 2)).len(), 1);
+    // No later watcher reads these rows unless they concern it.
+    let busy = store.rows().into_iter().filter(|(key, _)| key[0] == HISTORY && key[8] < 5);
+    store.engine.commit(busy.map(|(key, _)| (key, Some(bytes("unreadable")))).collect()).unwrap();
+    let events = store.events(Watcher::new(range("quiet/2", ""), 3));
+    assert_eq!(events, [Event { current: key_value("quiet/2", "2", [quiet, quiet, 1, 0]), previous: None }]);
+}
 
-    let mut watcher = Watcher { previous: true, ..Watcher::new(all(), changed) };
-    let Ok(Page::Events(events)) = watcher.read(&store.view(), &Span::all(changed), usize::MAX) else {
-        panic!("the watcher has read the removed rows");
-    };
-    let previous: Vec<_> = events.into_iter().map(|event| event.previous).collect();
-    let first = |key, value| Some(key_value(key, value, [created, created, 1, 0]));
-    assert_eq!(previous, [None, first("b", "2"), first("c", "3")]);
+#[test]
+fn an_old_read_visits_only_the_deletions_of_its_range() {
+    const DELETED: u8 = 27;
+    let mut store = Store::new();
+    let revision = store.change(["a", "b", "c", "x", "y"].map(|key| put(key, key)));
+    store.change([delete("b"), delete("x"), delete("y")]);
+    let others = store.rows().into_iter().filter(|(key, _)| key[0] == DELETED && key[1] >= b'x');
+    store.engine.commit(others.map(|(key, _)| (key, Some(bytes("")))).collect()).unwrap();
+    let (view, at) = (store.view(), Position::after(revision));
+    let found: Vec<_> = view.rows(&range("a", "x"), at).unwrap().map(|found| found.unwrap().value).collect();
+    assert_eq!((found, view.count(&range("a", "x"), at).unwrap()), (["a", "b", "c"].map(bytes).into(), 3));
+    assert!(view.count(&all(), at).is_err());
 }

@@ -90,6 +90,7 @@ fn imported_keys_have_a_history_from_then_on() {
     let revision = store.change([put("last", "")]);
     store.run(Request::Compact(revision)).unwrap();
     store.finish_work();
+    store.engine.clean().unwrap();
     assert_eq!(store.rows().len(), 4, "the counters, and three rows of the last key");
 }
 
@@ -111,7 +112,7 @@ fn later_parts_replace_and_delete_keys_without_leaving_rows() {
         assert_eq!(store.keys_at(REVISION), [a.clone(), c.clone()]);
     }
     assert_eq!(store.view().leased_keys(7).unwrap(), ["a", "c"]);
-    assert_eq!(store.rows().len(), 10, "the counters, the lease, and four rows of each key");
+    assert_eq!(store.rows().len(), 8, "the counters, the lease, and three rows of each key");
     assert_rejected(&mut store, part(&[], &keys()[..1]), Rejection::InUse);
     assert_rejected(&mut store, part(&[], &[key_value("a", "", [0, 6, 0, 0])]), Rejection::InUse);
 }

@@ -1,17 +1,20 @@
 //! The versioned map. The simulator compares it with a model on a few keys; these tests cover the rest.
 
+mod bulk;
 mod copies;
 mod encodings;
 mod history;
 mod imports;
+mod level9;
 mod limits;
 mod reads;
+mod values;
 mod writes;
 
 use bytes::Bytes;
 use raftmap_state::versioned::{
-    Answer, Compare, KeyValue, Keys, Operand, Operation, Outcome, Position, Put, Rejection, Relation,
-    Request, Txn, View, Write,
+    Answer, Compare, Event, KeyValue, Keys, Operand, Operation, Outcome, Page, Position, Put, Rejection,
+    Relation, Request, Span, Txn, View, Watcher, Write,
 };
 use raftmap_state::{Body, Engine, KeyRange, LEVEL, MemoryEngine, Row, Snapshot, WriteRequest};
 
@@ -19,7 +22,8 @@ use crate::common::{Server, at, bytes, timeless, write};
 
 /// The first bytes of row keys.
 const COUNTERS: u8 = 20;
-const CHANGES: u8 = 26;
+const OLD_CHANGES: u8 = 26;
+const HISTORY: u8 = 29;
 
 /// A server, with helpers for its versioned map.
 struct Store {
@@ -30,9 +34,13 @@ struct Store {
 
 impl Store {
     fn new() -> Self {
+        Self::at_level(LEVEL)
+    }
+
+    fn at_level(level: u8) -> Self {
         let engine = MemoryEngine::new();
         let mut server = Server::on(engine.clone());
-        server.run(&timeless(Body::RaiseLevel(LEVEL))).unwrap();
+        server.run(&timeless(Body::RaiseLevel(level))).unwrap();
         Self { server, engine, history_seconds: 0 }
     }
 
@@ -77,7 +85,15 @@ impl Store {
 
     /// All rows of the versioned map.
     fn rows(&self) -> Vec<Row> {
-        self.engine.snapshot().range(&[COUNTERS], &[CHANGES + 1]).map(Result::unwrap).collect()
+        self.engine.snapshot().range(&[COUNTERS], &[HISTORY + 1]).map(Result::unwrap).collect()
+    }
+
+    /// The events of a watcher from its next revision on.
+    fn events(&self, mut watcher: Watcher) -> Vec<Event> {
+        match watcher.read(&self.view(), &Span::all(i64::MAX), usize::MAX).unwrap() {
+            Page::Events(events) => events,
+            compacted => panic!("{compacted:?}"),
+        }
     }
 }
 

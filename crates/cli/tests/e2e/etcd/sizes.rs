@@ -1,0 +1,169 @@
+//! Requests that concern very many keys. `TEST_KEYS` sets their number.
+
+use std::fs;
+
+use raftmap_etcd_proto::etcdserverpb::request_op::Request;
+use raftmap_etcd_proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest};
+use raftmap_raft::NodeId;
+
+use super::client::{Etcd, Watches, bytes, end_of, one_server, prefix, put, watch_prefix};
+use crate::support::{World, until};
+
+const ONLY: NodeId = NodeId(1);
+
+fn key_count() -> i64 {
+    std::env::var("TEST_KEYS").map_or(100_000, |keys| keys.parse().unwrap())
+}
+
+/// Puts the keys `many/...`, and returns the last revision.
+async fn fill(etcd: &Etcd, lease: i64) -> i64 {
+    let request = |nth| Request::RequestPut(PutRequest { lease, ..put(&format!("many/{nth:040}"), "v") });
+    let mut revision = 0;
+    for first in (0..key_count()).step_by(2000) {
+        revision =
+            etcd.all((first..key_count().min(first + 2000)).map(request)).await.unwrap().header.revision;
+    }
+    revision
+}
+
+async fn count(etcd: &Etcd, revision: i64) -> i64 {
+    etcd.range(RangeRequest { revision, count_only: true, ..prefix("many/") }).await.count
+}
+
+/// Starts watches of the keys `other/0/` and so on, from a revision. Returns how many events have arrived meanwhile.
+async fn watch_others(etcd: &Etcd, count: usize, revision: i64) -> (Watches, usize) {
+    let (mut watches, mut events) = (etcd.watches().await, 0);
+    for nth in 0..count {
+        let mut response = watches.create(watch_prefix(&format!("other/{nth}/"), revision)).await;
+        while !response.created {
+            events += response.events.len();
+            response = watches.next().await;
+        }
+    }
+    (watches, events)
+}
+
+async fn put_others(etcd: &Etcd, count: usize) {
+    etcd.all((0..count).map(|nth| Request::RequestPut(put(&format!("other/{nth}/"), "v")))).await.unwrap();
+}
+
+async fn receive(watches: &mut Watches, mut events: usize) {
+    while events > 0 {
+        events -= watches.next().await.events.len();
+    }
+}
+
+/// The files in `/proc` of the server.
+struct Process(String);
+
+impl Process {
+    fn of(world: &mut World) -> Self {
+        Self(format!("/proc/{}", world.pid(ONLY).unwrap()))
+    }
+
+    fn cpu_ticks(&self) -> u64 {
+        let stat = fs::read_to_string(format!("{}/stat", self.0)).unwrap();
+        stat.split(' ').skip(13).take(2).map(|ticks| ticks.parse::<u64>().unwrap()).sum()
+    }
+
+    /// The peak of memory since the last call.
+    fn take_peak_mib(&self) -> u64 {
+        let status = fs::read_to_string(format!("{}/status", self.0)).unwrap();
+        fs::write(format!("{}/clear_refs", self.0), "5").unwrap();
+        let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+        kib.unwrap().parse::<u64>().unwrap() >> 10
+    }
+}
+
+/// Removes all keys with one request, while other keys are watched, and kills the server before their rows are gone.
+async fn remove_all(remove: impl AsyncFnOnce(&Etcd, i64) -> i64) {
+    let (mut world, etcd) = one_server(&[]).await;
+    let lease = etcd.grant(3600).await;
+    let (began, process) = (Process::of(&mut world).cpu_ticks(), Process::of(&mut world));
+    let before = fill(&etcd, lease).await;
+    let fill_ticks = process.cpu_ticks() - began;
+    let (mut watches, _) = watch_others(&etcd, 400, 0).await;
+    process.take_peak_mib();
+    let (before_mib, began) = (process.take_peak_mib(), process.cpu_ticks());
+    assert_eq!(remove(&etcd, lease).await, before + 1);
+    put_others(&etcd, 400).await;
+    receive(&mut watches, 400).await;
+    let ticks = process.cpu_ticks() - began;
+    assert!(
+        ticks < 2 * fill_ticks,
+        "{ticks} ticks, and {fill_ticks} for the puts: each watch has read the keys"
+    );
+    let added_mib = process.take_peak_mib().saturating_sub(before_mib);
+
+    world.kill(ONLY).unwrap();
+    world.start_all().await.unwrap();
+    let etcd = Etcd::connect(&world, ONLY).await;
+    until("a leader", async || etcd.kv().put(put("again", "1")).await.ok()).await;
+    assert_eq!((count(&etcd, before).await, count(&etcd, 0).await), (key_count(), 0));
+    until("the rows to go", async || (world.metric(ONLY, "raftmap_etcd_keys").await? == 401).then_some(()))
+        .await;
+    assert_eq!((count(&etcd, before).await, count(&etcd, before + 1).await), (key_count(), 0));
+    println!("{before_mib} MiB before, {added_mib} MiB more for the request");
+    assert!(added_mib <= 100, "{added_mib} MiB");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_large_delete_is_one_revision_in_bounded_memory() {
+    remove_all(async |etcd, _| {
+        let request = DeleteRangeRequest { key: bytes("many/"), range_end: end_of("many/"), prev_kv: false };
+        let response = etcd.kv().delete_range(request).await.unwrap().into_owned();
+        assert_eq!(response.deleted, key_count());
+        response.header.revision
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_end_of_a_large_lease_is_one_revision_in_bounded_memory() {
+    remove_all(async |etcd, id| {
+        etcd.leases().lease_revoke(LeaseRevokeRequest { id }).await.unwrap().into_owned().header.revision
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn watches_that_resume_together_share_one_pass() {
+    let (mut world, etcd) = one_server(&[]).await;
+    let process = Process::of(&mut world);
+    fill(&etcd, 0).await;
+    put_others(&etcd, 200).await;
+    let resume = async |count| {
+        let began = process.cpu_ticks();
+        let (mut watches, events) = watch_others(&etcd, count, 2).await;
+        receive(&mut watches, count - events).await;
+        process.cpu_ticks() - began
+    };
+    let (one, many) = (resume(1).await.max(5), resume(200).await);
+    assert!(many < 60 * one, "{one} ticks for one watch, {many} for 200");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn metrics_describe_the_map() {
+    let (world, etcd) = one_server(&[]).await;
+    let _watches = watch_others(&etcd, 3, 0).await;
+    etcd.grant(3600).await;
+    for key in ["a", "a", "a", "b"] {
+        etcd.put(key, &"v".repeat(1 << 20)).await;
+    }
+    etcd.compact(3).await;
+    let counts = [
+        ("revision", 5),
+        ("compacted_revision", 3),
+        ("keys", 2),
+        ("leases", 1),
+        ("watches", 3),
+        ("lagging_watches", 0),
+    ];
+    for (name, count) in counts {
+        let name = format!("raftmap_etcd_{name}");
+        until(&name, async || (world.metric(ONLY, &name).await? == count).then_some(())).await;
+    }
+    for name in ["raftmap_value_bytes", "raftmap_etcd_history_bytes"] {
+        until(name, async || (world.metric(ONLY, name).await? >> 20 == 2).then_some(())).await;
+    }
+}

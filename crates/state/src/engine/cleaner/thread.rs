@@ -1,0 +1,93 @@
+//! Runs the cleaner in the background.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::thread::{self, JoinHandle};
+use std::time::{Duration, Instant};
+
+use super::schedule::{LastPass, Signs};
+use super::{Cleanable, Pass, Usage};
+use crate::engine::error::EngineError;
+
+/// How often the thread looks for work.
+const CHECK_INTERVAL: Duration = Duration::from_millis(250);
+
+/// An engine that is cleaned in the background.
+pub(in crate::engine) trait Background: Cleanable + Send + 'static {
+    fn signs(&self) -> Signs;
+
+    /// Stops the engine.
+    fn fail(&self, error: EngineError);
+}
+
+/// The thread. Dropping this stops it.
+pub(in crate::engine) struct CleanerThread {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Default)]
+struct Shared {
+    is_closing: AtomicBool,
+    usage: Mutex<Usage>,
+}
+
+impl CleanerThread {
+    pub(in crate::engine) fn start(engine: impl Background) -> Result<Self, EngineError> {
+        let shared = Arc::new(Shared::default());
+        let own = Arc::clone(&shared);
+        let thread = thread::Builder::new().name("raftmap-clean".to_owned()).spawn(move || {
+            let panicked = |_| Err(EngineError::new("clean its value files", "the cleaner panicked"));
+            if let Err(error) = catch_unwind(AssertUnwindSafe(|| own.run(&engine))).unwrap_or_else(panicked) {
+                engine.fail(error);
+            }
+        });
+        Ok(Self { shared, thread: Some(thread.map_err(|error| EngineError::new("start a thread", error))?) })
+    }
+
+    /// Cancels the current pass, and starts no other.
+    pub(in crate::engine) fn stop(&self) {
+        self.shared.is_closing.store(true, Ordering::Release);
+    }
+
+    /// The result of the last pass.
+    pub(in crate::engine) fn usage(&self) -> Usage {
+        *self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Shared {
+    fn run(&self, engine: &impl Background) -> Result<(), EngineError> {
+        let is_closing = || self.is_closing.load(Ordering::Acquire);
+        let mut last: Option<(LastPass, Instant)> = None;
+        while !is_closing() {
+            thread::park_timeout(CHECK_INTERVAL);
+            engine.remove_retired()?;
+            let signs = engine.signs();
+            let is_due = last.is_none_or(|(last, ended)| last.is_next_due(signs, ended.elapsed()));
+            if !is_due || !engine.store().is_used() {
+                continue;
+            }
+            let began = Instant::now();
+            let Some(pass) = Pass::mark(engine, &is_closing)? else { break };
+            let (reading_time, is_partial) = (began.elapsed(), pass.is_partial);
+            let usage = pass.sweep(engine, &is_closing)?;
+            *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
+            let signs = Signs { bytes: engine.signs().bytes, ..signs };
+            last = Some((LastPass { signs, reading_time, is_partial }, Instant::now()));
+        }
+        Ok(())
+    }
+}
+
+impl Drop for CleanerThread {
+    fn drop(&mut self) {
+        self.stop();
+        if let Some(thread) = self.thread.take() {
+            thread.thread().unpark();
+            // A panic was already reported by the thread.
+            let _panicked = thread.join();
+        }
+    }
+}

@@ -1,0 +1,90 @@
+//! Writes sorted rows to tables and value files, in the order that makes a crash at any step harmless:
+//!
+//! 1. The value files are synced.
+//! 2. The rows of history become tables.
+//! 3. All other rows become tables, with the [`Marker`]. This step makes the flush count.
+//!
+//! A start removes the values and the history beyond the marker. The log supplies them again.
+
+use bytes::Bytes;
+
+use super::error::EngineError;
+use super::value_store::{MARKER_KEY, Marker, ValueStore};
+use crate::format::layout::{self, Owner};
+use crate::format::table;
+
+/// Writes rows with ascending keys to one tree.
+pub(super) trait TableWriter {
+    /// Adds a row; `None` marks it as removed.
+    fn add(&mut self, key: &[u8], value: Option<&[u8]>) -> Result<(), EngineError>;
+
+    /// Makes the rows durable and visible in one step.
+    fn finish(self) -> Result<(), EngineError>;
+}
+
+/// One flush, or the ingestion of a snapshot. There is only one at a time.
+pub(super) struct Flush<W> {
+    rows: W,
+    history: W,
+    last_history_key: Vec<u8>,
+    /// Whether the feature level allows value files. The row with the level comes first.
+    may_file: bool,
+}
+
+impl<W: TableWriter> Flush<W> {
+    pub(super) fn new(rows: W, history: W) -> Self {
+        Self { rows, history, last_history_key: Vec::new(), may_file: false }
+    }
+
+    /// Adds a row. Keys must ascend among the rows of history, and among all others.
+    pub(super) fn add(
+        &mut self,
+        store: &ValueStore,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), EngineError> {
+        match value {
+            _ if layout::is_history(key) => {
+                key.clone_into(&mut self.last_history_key);
+                return self.history.add(key, value);
+            }
+            Some(row) if key == table::APPLIED_KEY => self.may_file = layout::has_value_files(row),
+            Some(row) if self.may_file && layout::is_large_map_row(key, row) => {
+                let address = store.of(Owner::Maps).append(row);
+                store.of(Owner::Maps).sync_if_full()?;
+                return self.rows.add(key, Some(&layout::pointer(address)));
+            }
+            _ => {}
+        }
+        self.rows.add(key, value)
+    }
+
+    /// Adds a row of a snapshot, which holds all its values.
+    pub(super) fn add_portable(
+        &mut self,
+        store: &ValueStore,
+        key: &[u8],
+        row: Bytes,
+    ) -> Result<(), EngineError> {
+        let values = store.of(Owner::Versions);
+        let row =
+            if self.may_file { layout::stored_row(key, row, |value| values.append(value)) } else { row };
+        values.sync_if_full()?;
+        self.add(store, key, Some(&row))
+    }
+
+    pub(super) fn finish(mut self, store: &ValueStore) -> Result<(), EngineError> {
+        let before = store.marker().clone();
+        let value_ends = [store.of(Owner::Maps).sync()?, store.of(Owner::Versions).sync()?];
+        let last_history_key = before.last_history_key.clone().max(self.last_history_key.into());
+        self.history.finish()?;
+        let marker = Marker { value_ends, last_history_key };
+        // Below the level of value files there is no marker, and earlier versions can still open the tables.
+        if marker != before {
+            self.rows.add(MARKER_KEY, Some(&marker.encode()))?;
+        }
+        self.rows.finish()?;
+        *store.marker() = marker;
+        Ok(())
+    }
+}

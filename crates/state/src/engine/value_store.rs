@@ -1,0 +1,126 @@
+//! The value files of an engine, and the row that ties them to its tables.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::Row;
+use super::error::EngineError;
+use super::read_ahead::ReadAhead;
+use super::values::{FileSet, Folder, Values};
+use crate::format::layout::{self, Owner};
+
+/// The key of the [`Marker`]. It is outside of all tables of the state machine.
+pub(super) const MARKER_KEY: &[u8] = b"\xff\xff\xff\xffmarker";
+
+/// How far the value files and the history belong to the rows in the tables. They are written before these rows, so a
+/// crash can leave more of them.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Marker {
+    /// By [`Owner`].
+    pub(super) value_ends: [u64; 2],
+    /// Empty before the first row of history.
+    pub(super) last_history_key: Bytes,
+}
+
+impl Marker {
+    pub(super) fn encode(&self) -> Vec<u8> {
+        let mut row = Vec::new();
+        self.value_ends.iter().for_each(|end| row.put_u64_le(*end));
+        row.put_slice(&self.last_history_key);
+        row
+    }
+
+    pub(super) fn decode(row: Option<Bytes>) -> Result<Self, EngineError> {
+        let Some(mut row) = row else { return Ok(Self::default()) };
+        let mut end =
+            || row.try_get_u64_le().map_err(|error| EngineError::new("open its value files", error));
+        Ok(Self { value_ends: [end()?, end()?], last_history_key: Bytes::copy_from_slice(&row) })
+    }
+}
+
+/// The values of each [`Owner`]. They have separate files, because they become garbage at different times: history all
+/// at once, and other values one by one.
+#[derive(Debug)]
+pub(super) struct ValueStore {
+    values: [Values; 2],
+    /// As it is in the tables.
+    marker: Mutex<Marker>,
+}
+
+impl ValueStore {
+    pub(super) fn open(
+        [maps, versions]: [Arc<dyn Folder>; 2],
+        marker: Marker,
+        file_bytes: u64,
+    ) -> Result<Self, EngineError> {
+        let [maps_end, versions_end] = marker.value_ends;
+        let values =
+            [Values::open(maps, maps_end, file_bytes)?, Values::open(versions, versions_end, file_bytes)?];
+        Ok(Self { values, marker: Mutex::new(marker) })
+    }
+
+    /// An independent store in copies of the folders, for a simulated crash.
+    pub(super) fn copy(&self, [maps, versions]: [Arc<dyn Folder>; 2]) -> Self {
+        let values = [self.of(Owner::Maps).copy(maps), self.of(Owner::Versions).copy(versions)];
+        Self { values, marker: Mutex::new(self.marker().clone()) }
+    }
+
+    /// Whether there have ever been values or history on disk.
+    pub(super) fn is_used(&self) -> bool {
+        self.bytes() > 0 || *self.marker() != Marker::default()
+    }
+
+    pub(super) fn of(&self, owner: Owner) -> &Values {
+        &self.values[owner as usize]
+    }
+
+    pub(super) fn marker(&self) -> MutexGuard<'_, Marker> {
+        self.marker.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// The size of all files.
+    pub(super) fn bytes(&self) -> u64 {
+        self.values.iter().map(Values::bytes).sum()
+    }
+
+    /// The size of the replaced files that earlier views may still read.
+    pub(super) fn retired_bytes(&self) -> u64 {
+        self.values.iter().map(Values::retired_bytes).sum()
+    }
+
+    /// Opens a view that has the values of all rows so far.
+    pub(super) fn view(&self) -> ValuesView {
+        ValuesView(self.values.each_ref().map(Values::files))
+    }
+}
+
+/// The value files at one moment.
+#[derive(Clone, Debug)]
+pub(super) struct ValuesView([Arc<FileSet>; 2]);
+
+impl ValuesView {
+    pub(super) fn of(&self, owner: Owner) -> &Arc<FileSet> {
+        &self.0[owner as usize]
+    }
+
+    /// The row that was committed, from the one that is stored.
+    pub(super) fn resolve(&self, key: &[u8], stored: Bytes) -> Result<Bytes, EngineError> {
+        layout::pointer_of(key, &stored).map_or(Ok(stored), |address| self.of(Owner::Maps).read(address))
+    }
+
+    /// Like [`Self::resolve`], for a range.
+    pub(super) fn resolve_all<I: DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static>(
+        &self,
+        stored: I,
+    ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static + use<I> {
+        let files = Arc::clone(self.of(Owner::Maps));
+        let address = |(key, row): &Row| layout::pointer_of(key, row);
+        ReadAhead::new(
+            stored,
+            address,
+            move |addresses| files.read_all(addresses),
+            |(_, row), value| *row = value,
+        )
+    }
+}

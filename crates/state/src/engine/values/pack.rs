@@ -1,0 +1,48 @@
+//! Writes the records that are still in use to a packed file.
+
+use std::io;
+use std::ops::Range;
+
+use super::file::ValueFile;
+use super::file_set::FileSet;
+use super::index::Index;
+use super::name::Name;
+use crate::address::Address;
+use crate::engine::error::EngineError;
+
+/// How much is written at once, in bytes.
+const PIECE_BYTES: usize = 256 << 10;
+
+/// Copies `records`, which are sorted, to a file for all of `addresses`. Once it has its name, it is complete and
+/// replaces the earlier files, also after a crash.
+pub(super) fn pack(
+    files: &FileSet,
+    addresses: Range<u64>,
+    generation: u64,
+    records: &[Address],
+) -> Result<ValueFile, EngineError> {
+    let failed = |error: io::Error| EngineError::new("clean its value files", error);
+    let folder = &files.folder;
+    folder.create(Name::Unfinished).map_err(failed)?;
+    let (mut piece, mut entries, mut bytes) = (Vec::new(), Vec::with_capacity(records.len()), 0);
+    for address in records {
+        let offset = u32::try_from(bytes).expect("the cleaner packs far less than 4 GiB at once");
+        entries.push((address.start, offset));
+        let record = files.read_record(*address)?;
+        bytes += record.len() as u64;
+        piece.extend_from_slice(&record);
+        if piece.len() >= PIECE_BYTES {
+            folder.append(Name::Unfinished, &piece).map_err(failed)?;
+            piece.clear();
+        }
+    }
+    let records_end = piece.len();
+    Index::write(&mut piece, &entries);
+    bytes += (piece.len() - records_end) as u64;
+    folder.append(Name::Unfinished, &piece).map_err(failed)?;
+    folder.sync(Name::Unfinished, true).map_err(failed)?;
+    let name = Name::Packed { first: addresses.start, end: addresses.end, generation };
+    folder.rename(Name::Unfinished, name).map_err(failed)?;
+    folder.sync_names().map_err(failed)?;
+    Ok(ValueFile::open(folder, name, bytes)?.expect("it has the name of a packed file"))
+}

@@ -1,0 +1,164 @@
+//! A [`Folder`] of the operating system.
+
+use std::collections::HashMap;
+use std::fs::{self, File};
+use std::io::{self, IoSliceMut, Read as _};
+use std::num::NonZeroU64;
+use std::os::unix::fs::FileExt as _;
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use foldhash::fast::RandomState;
+use rustix::fs::{Advice, fadvise};
+use rustix::io::{Errno, ReadWriteFlags, preadv2};
+
+use super::folder::Folder;
+use super::name::Name;
+
+/// How many files stay open for reads.
+const OPEN_FILES_MAX: usize = 32;
+/// Writing to the disk starts in units of this size, so that no page is written twice.
+const WRITE_BEHIND_BYTES: u64 = 256 << 10;
+
+#[derive(Debug)]
+pub(in crate::engine) struct RealFolder {
+    path: PathBuf,
+    open: Mutex<OpenFiles>,
+}
+
+#[derive(Debug, Default)]
+struct OpenFiles {
+    /// With their sizes. These stay open until their last sync, which would otherwise miss earlier write errors.
+    growing: HashMap<Name, (Arc<File>, u64), RandomState>,
+    complete: HashMap<Name, Arc<File>, RandomState>,
+}
+
+impl RealFolder {
+    /// The directory must exist.
+    pub(in crate::engine) fn new(path: PathBuf) -> Self {
+        Self { path, open: Mutex::default() }
+    }
+
+    fn open_files(&self) -> MutexGuard<'_, OpenFiles> {
+        self.open.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn growing(&self, name: Name) -> io::Result<(Arc<File>, u64)> {
+        self.open_files()
+            .growing
+            .get(&name)
+            .cloned()
+            .ok_or_else(|| io::Error::other("it is not open for writes"))
+    }
+
+    fn readable(&self, name: Name) -> io::Result<Arc<File>> {
+        let open = self.open_files();
+        if let Some(file) = open.complete.get(&name).or_else(|| Some(&open.growing.get(&name)?.0)) {
+            return Ok(Arc::clone(file));
+        }
+        drop(open);
+        let file = Arc::new(File::open(self.path(name))?);
+        let mut open = self.open_files();
+        if open.complete.len() >= OPEN_FILES_MAX {
+            // Any one will do: opening a file costs less than reading a value from the disk.
+            open.complete.extract_if(|_, _| true).next();
+        }
+        open.complete.insert(name, Arc::clone(&file));
+        Ok(file)
+    }
+}
+
+impl Folder for RealFolder {
+    fn path(&self, name: Name) -> PathBuf {
+        self.path.join(name.to_string())
+    }
+
+    fn list(&self) -> io::Result<Vec<(Name, u64)>> {
+        let mut files = Vec::new();
+        for entry in fs::read_dir(&self.path)? {
+            if let Some(name) = entry?.file_name().to_str().and_then(Name::parse) {
+                files.push((name, fs::metadata(self.path(name))?.len()));
+            }
+        }
+        Ok(files)
+    }
+
+    fn create(&self, name: Name) -> io::Result<()> {
+        let file = File::create_new(self.path(name))?;
+        self.open_files().growing.insert(name, (Arc::new(file), 0));
+        Ok(())
+    }
+
+    fn append(&self, name: Name, bytes: &[u8]) -> io::Result<()> {
+        let (file, before) = self.growing(name)?;
+        file.write_all_at(bytes, before)?;
+        let after = before + bytes.len() as u64;
+        // Starts writing without waiting for it, for the reason that `WriteBehind` gives. The data stays in memory.
+        // Errors occur again at the sync.
+        let [from, to] = [before, after].map(|offset| offset - offset % WRITE_BEHIND_BYTES);
+        if from < to {
+            let _begun = fadvise(&file, from, NonZeroU64::new(to - from), Advice::DontNeed);
+        }
+        self.open_files().growing.insert(name, (file, after));
+        Ok(())
+    }
+
+    fn sync(&self, name: Name, is_complete: bool) -> io::Result<()> {
+        self.growing(name)?.0.sync_data()?;
+        if is_complete {
+            self.open_files().growing.remove(&name);
+        }
+        Ok(())
+    }
+
+    fn sync_names(&self) -> io::Result<()> {
+        File::open(&self.path)?.sync_all()
+    }
+
+    fn read(&self, name: Name, offset: u64, buffer: &mut [u8]) -> io::Result<()> {
+        self.readable(name)?.read_exact_at(buffer, offset)
+    }
+
+    fn read_cached(&self, name: Name, offset: u64, buffer: &mut [u8]) -> io::Result<bool> {
+        let file = self.readable(name)?;
+        match preadv2(&file, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) {
+            Ok(bytes) if bytes == buffer.len() => Ok(true),
+            Ok(_) | Err(Errno::AGAIN) => {
+                let _begun = fadvise(&file, offset, NonZeroU64::new(buffer.len() as u64), Advice::WillNeed);
+                Ok(false)
+            }
+            // Some file systems do not support the flag. The read that follows reports other errors.
+            Err(_) => Ok(false),
+        }
+    }
+
+    fn drop_cache(&self, name: Name) -> io::Result<()> {
+        Ok(fadvise(&self.readable(name)?, 0, None, Advice::DontNeed)?)
+    }
+
+    fn truncate(&self, name: Name, bytes: u64) -> io::Result<()> {
+        let path = self.path(name);
+        if path.is_symlink() {
+            // The directory is a shadow, which must not change its original.
+            let original = File::open(&path)?;
+            fs::remove_file(&path)?;
+            io::copy(&mut original.take(bytes), &mut File::create_new(&path)?)?;
+        }
+        let file = File::options().write(true).open(&path)?;
+        file.set_len(bytes)?;
+        file.sync_all()
+    }
+
+    fn rename(&self, from: Name, to: Name) -> io::Result<()> {
+        fs::rename(self.path(from), self.path(to))
+    }
+
+    fn remove(&self, name: Name) -> io::Result<()> {
+        let mut open = self.open_files();
+        // Closed outside of the lock, and before the removal, so that no reader pays for freeing the space.
+        let files = (open.complete.remove(&name), open.growing.remove(&name));
+        drop(open);
+        drop(files);
+        fs::remove_file(self.path(name))
+    }
+}

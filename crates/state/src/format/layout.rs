@@ -1,0 +1,157 @@
+//! What the engines must know about rows to store them well: which ones are history, which ones can have their value
+//! in a value file, and which ones are no longer needed.
+//!
+//! A row of a map that is *large* goes to a value file as a whole, and the table gets a *pointer*. Only the engine sees
+//! that. The versioned map [files](crate::Engine::file_value) its values itself, and keeps the addresses in its rows,
+//! because a value moves from one row to another when it is replaced.
+
+use bytes::{Buf, BufMut, Bytes};
+
+use super::DecodeError;
+use super::table::{self, CURRENT, DELETED, HISTORY, MAP, ROWS_OF_MAPS};
+use super::versioned::{Holder, key as row_key};
+use crate::address::Address;
+use crate::level::LEVEL_OF_VALUE_FILES;
+use crate::versioned::{Counters, FILED_BYTES_MIN, Position, Value};
+
+/// Rows of maps go to value files from this size on. A smaller one costs merges less than its reads would lose.
+const LARGE_ROW_BYTES: usize = 1024;
+
+/// The start of a pointer. No row of a map has it, since its revision would be impossible.
+const POINTER_TAG: [u8; 8] = [u8::MAX; 8];
+const POINTER_BYTES: usize = 20;
+
+const HISTORY_KEY_BYTES: usize = 17;
+
+/// Whose values a sequence of value files holds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Owner {
+    Maps,
+    Versions,
+}
+
+impl Owner {
+    pub(crate) const ALL: [Self; 2] = [Self::Maps, Self::Versions];
+}
+
+/// The two kinds of rows, which are stored apart.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Part {
+    Rows,
+    /// These rows are added in the order of their keys, and are never changed or removed by a commit.
+    History,
+}
+
+pub(crate) fn is_history(key: &[u8]) -> bool {
+    key.len() == HISTORY_KEY_BYTES && key[0] == HISTORY
+}
+
+/// The parts that can have rows in a range; none if it is empty.
+pub(crate) fn parts_of(start: &[u8], end: &[u8]) -> impl Iterator<Item = Part> + use<> {
+    let has_rows = start < end && !(is_history(start) && is_history(end));
+    let has_history = start < end && *start < [HISTORY + 1][..] && *end > [HISTORY][..];
+    has_rows.then_some(Part::Rows).into_iter().chain(has_history.then_some(Part::History))
+}
+
+/// Whether the feature level in this row of [`super::Applied`] allows value files.
+pub(crate) fn has_value_files(applied: &[u8]) -> bool {
+    applied.first().is_some_and(|level| *level >= LEVEL_OF_VALUE_FILES)
+}
+
+pub(crate) fn is_large_map_row(key: &[u8], row: &[u8]) -> bool {
+    row.len() >= LARGE_ROW_BYTES && table::is_of_map(key)
+}
+
+pub(crate) fn pointer(address: Address) -> [u8; POINTER_BYTES] {
+    let mut pointer = [0; POINTER_BYTES];
+    let mut out = &mut pointer[..];
+    out.put_slice(&POINTER_TAG);
+    out.put_u64_le(address.start);
+    out.put_u32_le(address.bytes);
+    pointer
+}
+
+/// The address in a stored row, if it is a pointer.
+pub(crate) fn pointer_of(key: &[u8], stored: &[u8]) -> Option<Address> {
+    let mut rest = stored
+        .strip_prefix(&POINTER_TAG)
+        .filter(|_| stored.len() == POINTER_BYTES && table::is_of_map(key))?;
+    Some(Address { start: rest.get_u64_le(), bytes: rest.get_u32_le() })
+}
+
+/// Moves the value in a row of a snapshot to a value file, if the versioned map would have put it there.
+pub(crate) fn stored_row(key: &[u8], row: Bytes, file: impl FnOnce(&[u8]) -> Address) -> Bytes {
+    if row.len() < FILED_BYTES_MIN {
+        return row;
+    }
+    // Snapshots with invalid rows were rejected before.
+    let Ok(Some(mut holder)) = Holder::decode(key, row.clone()) else { return row };
+    if let Some(value) = holder.value_mut() {
+        value.file_if_large(|value| Some(file(value)));
+    }
+    holder.encode()
+}
+
+/// The history that must stay. Earlier rows of history, and earlier deleted versions, are *obsolete*: nothing reads
+/// them, snapshots and digests leave them out, and each engine removes them when it likes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Kept(Position);
+
+impl Kept {
+    /// From the row of the counters, if it exists.
+    pub(crate) fn of(counters: Option<Bytes>) -> Result<Self, DecodeError> {
+        let counters = counters.map(Counters::decode).transpose()?.unwrap_or_default();
+        Ok(Self(Position::start_of(counters.kept_from)))
+    }
+
+    pub(crate) fn revision(&self) -> i64 {
+        self.0.revision
+    }
+
+    /// The first key of the history.
+    pub(crate) fn first_key(&self) -> Bytes {
+        row_key::history(self.0)
+    }
+
+    /// Whether a row outside of the history is obsolete.
+    pub(crate) fn is_obsolete(&self, key: &[u8]) -> bool {
+        key.first() == Some(&DELETED) && row_key::deleted_position(key).is_some_and(|at| at < self.0)
+    }
+}
+
+/// What a stored row means to the cleaner.
+pub(crate) enum Use {
+    /// It holds this value. No other row does, although the change that wrote it has a copy of the address.
+    Value {
+        owner: Owner,
+        address: Address,
+        is_current: bool,
+    },
+    Obsolete,
+    Nothing,
+}
+
+/// The ranges of all rows that are of any [`Use`], if only the owners that `has_values` have any.
+pub(crate) fn referring_ranges(kept: &Kept, has_values: impl Fn(Owner) -> bool) -> Vec<(Bytes, Bytes)> {
+    let span = |table: u8| (table::key(table, &[]), table::key(table + 1, &[]));
+    let mut ranges = vec![span(DELETED)];
+    if has_values(Owner::Maps) {
+        ranges.extend([span(MAP), span(ROWS_OF_MAPS)]);
+    }
+    if has_values(Owner::Versions) {
+        ranges.extend([span(CURRENT), (kept.first_key(), span(HISTORY).1)]);
+    }
+    ranges
+}
+
+pub(crate) fn use_of(key: &[u8], stored: Bytes, kept: &Kept) -> Result<Use, DecodeError> {
+    if let Some(address) = pointer_of(key, &stored) {
+        return Ok(Use::Value { owner: Owner::Maps, address, is_current: true });
+    }
+    if kept.is_obsolete(key) {
+        return Ok(Use::Obsolete);
+    }
+    let address = Holder::decode(key, stored)?.and_then(|holder| holder.value().and_then(Value::address));
+    let is_current = key.first() == Some(&CURRENT);
+    Ok(address.map_or(Use::Nothing, |address| Use::Value { owner: Owner::Versions, address, is_current }))
+}
