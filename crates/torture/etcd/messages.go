@@ -3,6 +3,8 @@ package main
 // This file converts etcd's messages to the format of a history.
 
 import (
+	"bytes"
+	"strconv"
 	"strings"
 
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
@@ -19,6 +21,18 @@ func each[T any](items []T, convert func(T) object) []object {
 	return converted
 }
 
+// valueJSON leaves out the padding of an intact value, which keeps the order of values.
+func valueJSON(value []byte) string {
+	digits, _, _ := bytes.Cut(value, []byte(padding))
+	if number, err := strconv.ParseInt(string(digits), 10, 64); err == nil && string(value) == paddedValue(number) {
+		return string(digits)
+	}
+	if len(value) == 0 {
+		return ""
+	}
+	return "damaged: " + string(value)
+}
+
 func keysJSON(key, end string) object {
 	return object{"key": key, "end": end}
 }
@@ -28,7 +42,7 @@ func keyValueJSON(kv *mvccpb.KeyValue) object {
 		return nil
 	}
 	return object{
-		"key": string(kv.Key), "value": string(kv.Value), "lease": kv.Lease,
+		"key": string(kv.Key), "value": valueJSON(kv.Value), "lease": kv.Lease,
 		"create": kv.CreateRevision, "modified": kv.ModRevision, "version": kv.Version,
 	}
 }
@@ -49,7 +63,7 @@ func rangeJSON(r *pb.RangeRequest) object {
 }
 
 func putJSON(r *pb.PutRequest) object {
-	return object{"put": object{"key": string(r.Key), "value": string(r.Value), "lease": r.Lease, "previous": r.PrevKv}}
+	return object{"put": object{"key": string(r.Key), "value": valueJSON(r.Value), "lease": r.Lease, "previous": r.PrevKv}}
 }
 
 func deleteJSON(r *pb.DeleteRangeRequest) object {
@@ -69,7 +83,7 @@ func compareJSON(c *pb.Compare) object {
 		pb.Compare_VERSION: {"version": c.GetVersion()},
 		pb.Compare_CREATE:  {"create": c.GetCreateRevision()},
 		pb.Compare_MOD:     {"modified": c.GetModRevision()},
-		pb.Compare_VALUE:   {"value": string(c.GetValue())},
+		pb.Compare_VALUE:   {"value": valueJSON(c.GetValue())},
 	}[c.Target]
 	return object{"key": string(c.Key), "relation": strings.ToLower(c.Result.String()), "operand": operand}
 }

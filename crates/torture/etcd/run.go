@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"math/rand/v2"
 	"strconv"
+	"strings"
 	"sync"
 	"sync/atomic"
 	"time"
@@ -180,7 +181,19 @@ func (r *run) randomRange(random *rand.Rand) (string, clientv3.OpOption) {
 }
 
 func (r *run) uniqueValue() string {
-	return strconv.FormatInt(r.values.Add(1), 10)
+	return paddedValue(r.values.Add(1))
+}
+
+// padding sorts before all digits.
+const padding = "."
+
+// paddedValue is the value with a number. Every fourth one is large, up to 64 KiB.
+func paddedValue(number int64) string {
+	digits := strconv.FormatInt(number, 10)
+	if number%4 != 0 {
+		return digits
+	}
+	return digits + strings.Repeat(padding, 128<<(number/4%10)-len(digits))
 }
 
 func (r *run) observe(revision int64) {

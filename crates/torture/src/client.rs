@@ -20,8 +20,8 @@ const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The line that a client process prints once it is connected.
 pub(crate) const CONNECTED: &str = "connected\n";
 
-/// The additional size of a few large values, so that state machines also write tables to disk.
-const LARGE_BYTES: usize = 32 << 10;
+/// The most additional bytes of a few large values, so that state machines also write tables and value files.
+const LARGE_BYTES: usize = 64 << 10;
 
 /// The maximum pause between two requests of a worker.
 const PAUSE_MAX: Duration = Duration::from_millis(20);
@@ -145,7 +145,7 @@ impl Worker {
 
     fn value(&mut self) -> Bytes {
         self.values_written += 1;
-        let padding = if self.rng.u32(..16) == 0 { LARGE_BYTES } else { 0 };
+        let padding = if self.rng.u32(..16) == 0 { self.rng.usize(..=LARGE_BYTES) } else { 0 };
         Bytes::from(format!("{}.{}{}", self.number, self.values_written, ".".repeat(padding)))
     }
 
