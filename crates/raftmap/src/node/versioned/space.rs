@@ -3,6 +3,7 @@
 //! A server whose disk gets short compacts the oldest revisions, as a client would. Any server may do so, and all
 //! compute from the same history, so their compactions do not add up.
 
+use std::ops::Range;
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
@@ -42,9 +43,11 @@ impl Node {
     /// Compacts the oldest history if space is short. The free space must have been measured after `usage`.
     pub(super) async fn compact_for_space(&self, usage: Usage) -> Result<(), Failure> {
         let Usage { history_bytes, held_bytes, kept_from, .. } = usage;
-        let (compacted, revision, keeps_sweep) =
-            self.versioned_view().map(|view| (view.compacted(), view.revision(), view.keeps_sweep()))?;
-        let is_last_deletion = keeps_sweep && kept_from == revision;
+        let view = self.versioned_view()?;
+        let (compacted, revision) = (view.compacted(), view.revision());
+        let is_last_deletion = view.keeps_sweep() && kept_from == revision;
+        let is_in_grace = !view.has_removed(compacted);
+        drop(view);
         if history_bytes < HISTORY_BYTES_MIN && !is_last_deletion {
             return Ok(());
         }
@@ -52,42 +55,75 @@ impl Node {
         // What a backup or a scan holds returns when it ends, and so would the space of any more history.
         let missing_bytes =
             space.map_or(0, |space| space.missing_bytes(history_bytes)).saturating_sub(held_bytes);
-        let call =
-            Call { request_id: String::new(), deadline: Instant::now() + COMPACTION_TIMEOUT, trace: None };
-        match compaction(kept_from..revision, history_bytes, missing_bytes) {
-            Some(_) if kept_from == revision => {
-                self.write_versioned(Request::Purge(i64::MAX), call).await?;
-            }
-            Some(to) if to > compacted && !self.keeps_history() => {
-                self.write_versioned(Request::Compact(to), call).await?;
+        let history = History { kept: kept_from..revision, bytes: history_bytes, compacted, is_in_grace };
+        let deadline = Instant::now() + COMPACTION_TIMEOUT;
+        for request in history.requests(missing_bytes, self.keeps_history()) {
+            let call = Call { request_id: String::new(), deadline, trace: None };
+            self.write_versioned(request.clone(), call).await?;
+            if let Request::Compact(revision) = request {
                 tracing::warn!(
-                    revision = to,
+                    revision,
                     history_bytes,
                     "the disk is getting full: compacted the oldest history of etcd clients"
                 );
             }
-            _ => {}
         }
         Ok(())
     }
 }
 
-/// The revision to compact to, if `kept` revisions take `history_bytes`. It frees twice what is missing, and at least a
-/// quarter, so that there is time until the next one.
-fn compaction(kept: std::ops::Range<i64>, history_bytes: u64, missing_bytes: u64) -> Option<i64> {
-    let freed_bytes = missing_bytes.saturating_mul(2).clamp(history_bytes / 4, history_bytes);
-    let revisions = u128::try_from(kept.end - kept.start).ok().filter(|_| missing_bytes > 0)?;
-    let dropped = (revisions * u128::from(freed_bytes)).div_ceil(history_bytes.max(1).into());
-    Some(kept.start + i64::try_from(dropped).ok()?)
+struct History {
+    /// The revisions that take `bytes`.
+    kept: Range<i64>,
+    bytes: u64,
+    compacted: i64,
+    /// Whether compacted revisions are still stored.
+    is_in_grace: bool,
+}
+
+impl History {
+    /// The requests that free the missing space.
+    fn requests(&self, missing_bytes: u64, must_be_kept: bool) -> Vec<Request> {
+        let Some(to) = self.compaction(missing_bytes) else { return Vec::new() };
+        if self.kept.is_empty() {
+            return vec![Request::Purge(i64::MAX)];
+        }
+        // Writes could fill the disk before the grace time is over.
+        let purge = self.is_in_grace.then_some(Request::Purge(self.compacted));
+        purge
+            .into_iter()
+            .chain((to > self.compacted && !must_be_kept).then_some(Request::Compact(to)))
+            .collect()
+    }
+
+    /// The revision to compact to. It frees twice what is missing, and at least a quarter, so that there is time until
+    /// the next one.
+    fn compaction(&self, missing_bytes: u64) -> Option<i64> {
+        let freed_bytes = missing_bytes.saturating_mul(2).clamp(self.bytes / 4, self.bytes);
+        let revisions = u128::try_from(self.kept.end - self.kept.start).ok().filter(|_| missing_bytes > 0)?;
+        let dropped = (revisions * u128::from(freed_bytes)).div_ceil(self.bytes.max(1).into());
+        Some(self.kept.start + i64::try_from(dropped).ok()?)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    const HISTORY: History = History { kept: 100..200, bytes: 1000, compacted: 100, is_in_grace: false };
+
     #[test]
     fn the_more_space_is_missing_the_more_history_goes() {
-        let to = [0, 1, 200, 500, u64::MAX].map(|missing_bytes| compaction(100..200, 1000, missing_bytes));
+        let to = [0, 1, 200, 500, u64::MAX].map(|missing_bytes| HISTORY.compaction(missing_bytes));
         assert_eq!(to, [None, Some(125), Some(140), Some(200), Some(200)]);
+    }
+
+    #[test]
+    fn compacted_history_has_no_grace_time_while_space_is_missing() {
+        assert_eq!(HISTORY.requests(1, false), [Request::Compact(125)]);
+        let history = History { compacted: 125, is_in_grace: true, ..HISTORY };
+        assert_eq!(history.requests(0, false), []);
+        assert_eq!(history.requests(200, false), [Request::Purge(125), Request::Compact(140)]);
+        assert_eq!(history.requests(200, true), [Request::Purge(125)]);
     }
 }
