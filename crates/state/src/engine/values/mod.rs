@@ -38,6 +38,9 @@ const UNWRITTEN_BYTES_MAX: u64 = 512 << 10;
 /// A file stays open until its last sync, so a long flush syncs when there are more than this many.
 const UNSYNCED_FILES_MAX: usize = 8;
 
+/// Files, each with whether it is complete.
+type Unsynced = Vec<(Arc<ValueFile>, bool)>;
+
 /// One sequence of values. One thread appends, and any thread reads.
 #[derive(Debug)]
 pub(super) struct Values {
@@ -184,8 +187,8 @@ impl Values {
         if has_many_files { self.sync().map(drop) } else { self.write_if_full() }
     }
 
-    /// Writes all records so far. Returns their end, and the files to sync, each with whether it is complete.
-    fn write(&self) -> Result<(u64, Vec<(Arc<ValueFile>, bool)>), EngineError> {
+    /// Writes all records so far. Returns their end, and the files to sync.
+    fn write(&self) -> Result<(u64, Unsynced), EngineError> {
         let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
         let state = self.state();
         let files: Vec<_> =
