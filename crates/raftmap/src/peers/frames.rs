@@ -10,12 +10,12 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
-use bytes::{Buf, Bytes, BytesMut};
-use connectrpc::envelope::HEADER_SIZE;
+use bytes::{Buf, Bytes};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf, copy, sink};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, timeout};
 use tokio_util::io::poll_read_buf;
 
+use super::assembler::Assembler;
 use super::grpc::{GrpcReader, GrpcWriter};
 use super::limits::PeerLimits;
 use super::security::Tls;
@@ -26,9 +26,6 @@ use super::stream_end::{Lost, Status, StreamError};
 const MESSAGE: u8 = 0;
 const PING: u8 = 1;
 const PONG: u8 = 2;
-
-/// Size of a read from a direct connection. Longer frames are split off the buffer; shorter ones are copied out of it.
-const READ_BYTES: usize = 16 << 10;
 
 /// Receives frames from either kind of connection.
 #[derive(Debug)]
@@ -114,8 +111,7 @@ impl DirectConnection {
         checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         let reader = DirectReader {
             connection: connection.clone(),
-            buffer: BytesMut::new(),
-            frame_bytes_max,
+            frames: Assembler::new(frame_bytes_max),
             checks,
             has_received: true,
             misses: 0,
@@ -164,8 +160,7 @@ impl AsyncRead for Drain {
 #[derive(Debug)]
 pub(super) struct DirectReader {
     connection: DirectConnection,
-    buffer: BytesMut,
-    frame_bytes_max: usize,
+    frames: Assembler,
     checks: Interval,
     /// Whether data arrived since the last check.
     has_received: bool,
@@ -175,14 +170,14 @@ pub(super) struct DirectReader {
 }
 
 impl DirectReader {
-    /// Returns the next message, or `None` at the end. Memory is allocated as its bytes arrive.
+    /// Returns the next message, or `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
         poll_fn(|context| self.poll_next(context)).await
     }
 
     fn poll_next(&mut self, context: &mut Context<'_>) -> Poll<Result<Option<Bytes>, StreamError>> {
         loop {
-            while let Some((kind, frame)) = self.take()? {
+            while let Some((kind, frame)) = self.frames.take()? {
                 match kind {
                     MESSAGE => return Poll::Ready(Ok(Some(frame))),
                     PING => self.connection.send_control(context, PONG),
@@ -195,40 +190,15 @@ impl DirectReader {
                 }
             }
             if ready!(self.poll_fill(context))? == 0 {
-                let ended = if self.buffer.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
+                let ended = if self.frames.is_empty() { Ok(None) } else { Err(StreamError::Truncated) };
                 return Poll::Ready(ended);
             }
         }
     }
 
-    /// Takes a complete frame and its kind from the buffer.
-    fn take(&mut self) -> Result<Option<(u8, Bytes)>, StreamError> {
-        let Some((&[kind, length @ ..], rest)) = self.buffer.split_first_chunk::<HEADER_SIZE>() else {
-            return Ok(None);
-        };
-        let length = u32::from_be_bytes(length) as usize;
-        if length > self.frame_bytes_max {
-            let limit = self.frame_bytes_max;
-            return Err(StreamError::Frame(format!("a frame has {length} bytes, but the limit is {limit}")));
-        }
-        if rest.len() < length {
-            return Ok(None);
-        }
-        self.buffer.advance(HEADER_SIZE);
-        let frame = if length > READ_BYTES {
-            self.buffer.split_to(length).freeze()
-        } else {
-            // Copied, because entries stay in memory for a while and would keep the whole buffer.
-            let frame = Bytes::copy_from_slice(&self.buffer[..length]);
-            self.buffer.advance(length);
-            frame
-        };
-        Ok(Some((kind, frame)))
-    }
-
     fn poll_fill(&mut self, context: &mut Context<'_>) -> Poll<Result<usize, Lost>> {
-        self.buffer.reserve(READ_BYTES);
-        let read = poll_read_buf(Pin::new(&mut self.connection.wire().tls), context, &mut self.buffer);
+        let read =
+            poll_read_buf(Pin::new(&mut self.connection.wire().tls), context, &mut self.frames.space());
         if let Poll::Ready(read) = read {
             self.has_received = true;
             return Poll::Ready(read.map_err(|error| Lost::Broken(explain(&error))));

@@ -6,13 +6,13 @@
 
 use std::future::poll_fn;
 
-use bytes::{Bytes, BytesMut};
-use connectrpc::envelope::Envelope;
+use bytes::{Buf, BufMut, Bytes};
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream, SendStream};
 use http::header::{CONTENT_TYPE, TE};
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode};
 
+use super::assembler::Assembler;
 use super::stream_end::{Status, StreamError};
 
 const GRPC: &str = "application/grpc";
@@ -162,22 +162,21 @@ impl GrpcWriter {
 #[derive(Debug)]
 pub(super) struct GrpcReader {
     stream: RecvStream,
-    buffer: BytesMut,
-    frame_bytes_max: usize,
+    /// Received, but not yet given to `frames`.
+    unread: Bytes,
+    frames: Assembler,
 }
 
 impl GrpcReader {
     pub(super) fn new(stream: RecvStream, frame_bytes_max: usize) -> Self {
-        Self { stream, buffer: BytesMut::new(), frame_bytes_max }
+        Self { stream, unread: Bytes::new(), frames: Assembler::new(frame_bytes_max) }
     }
 
-    /// Returns the next frame without its prefix, or `None` at the end. Memory is allocated as its bytes arrive.
+    /// Returns the next frame without its prefix, or `None` at the end.
     pub(super) async fn next(&mut self) -> Result<Option<Bytes>, StreamError> {
         loop {
-            let envelope = Envelope::decode_with_limit(&mut self.buffer, self.frame_bytes_max)
-                .map_err(|error| StreamError::Frame(error.message.unwrap_or_default()))?;
-            match envelope {
-                Some(envelope) if envelope.flags == 0 => return Ok(Some(envelope.data)),
+            match self.frames.take()? {
+                Some((0, frame)) => return Ok(Some(frame)),
                 Some(_) => {
                     return Err(StreamError::Frame(
                         "received a compressed frame, which is not supported".to_owned(),
@@ -185,14 +184,19 @@ impl GrpcReader {
                 }
                 None => {}
             }
-            match self.stream.data().await {
-                Some(Ok(data)) => {
-                    self.buffer.extend_from_slice(&data);
-                    self.stream.flow_control().release_capacity(data.len())?;
-                }
-                Some(Err(error)) => return Err(error.into()),
-                None if self.buffer.is_empty() => return Ok(None),
-                None => return Err(StreamError::Truncated),
+            if self.unread.is_empty() {
+                self.unread = match self.stream.data().await {
+                    Some(data) => data?,
+                    None if self.frames.is_empty() => return Ok(None),
+                    None => return Err(StreamError::Truncated),
+                };
+                self.stream.flow_control().release_capacity(self.unread.len())?;
+            }
+            let mut space = self.frames.space();
+            space.put((&mut self.unread).take(space.remaining_mut()));
+            if self.unread.is_empty() {
+                // Lets the connection reuse its buffer.
+                self.unread = Bytes::new();
             }
         }
     }

@@ -18,6 +18,7 @@
 //! | `snapshots` | copies the state of a server to another one, over a separate connection |
 //! | `pending_handshakes` | limits connections that have not identified themselves |
 //! | `frames` | sends and receives frames, directly over TLS or through `grpc` |
+//! | `assembler`, `buffers` | divide received bytes into frames, and reuse the memory of long ones |
 //! | `connection`, `grpc`, `socket` | send and receive frames over HTTP/2 and gRPC, with flow control and pings |
 //! | `stream_end` | defines the statuses and errors with which a stream ends |
 //! | `wire` | converts batches to the messages of `peer.proto` |
@@ -30,6 +31,8 @@
 //!
 //! Everything that a peer or an unauthenticated client can hold has a limit in [`PeerLimits`].
 
+mod assembler;
+mod buffers;
 mod connection;
 mod dialer;
 mod events;

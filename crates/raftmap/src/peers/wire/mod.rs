@@ -11,7 +11,7 @@ mod snapshot;
 mod tests;
 
 use buffa::{DecodeOptions, Message as _, SizeCache};
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{BufMut, Bytes};
 use connectrpc::envelope::HEADER_SIZE;
 use raftmap_proto::peer;
 use raftmap_proto::peer::raft_message::Body as WireBody;
@@ -26,6 +26,7 @@ use self::fields::{
     REASON_BYTES_MAX, WireError, index, number, printable, term, u128_from_wire, u128_into_wire,
 };
 pub(super) use self::snapshot::{Denied, SnapshotFrame, SnapshotRequest};
+use super::buffers;
 use super::events::Refusal;
 use super::hello::Hello;
 
@@ -70,11 +71,11 @@ impl Frame {
         if bytes > bytes_max {
             return Err(TooLarge { bytes, limit: bytes_max });
         }
-        let mut out = BytesMut::with_capacity(HEADER_SIZE + bytes);
+        let mut out = buffers::for_frame(HEADER_SIZE + bytes);
         out.put_u8(0);
         out.put_u32(size);
         frame.write_to(&mut sizes, &mut out);
-        Ok(out.freeze())
+        Ok(buffers::freeze(out))
     }
 
     /// Decodes a gRPC message without its prefix. `bytes_max` is the maximum size of a frame.
