@@ -175,10 +175,11 @@ impl<'a> ReplyBuilder<'a> {
         query: Query,
         at: Position,
     ) -> Result<(Option<u64>, bool), Stop> {
-        let (view, mut first_pass) =
-            (self.view(), writer.measure(HELD_BYTES_MAX.saturating_sub(self.held_bytes)));
+        let room_bytes = HELD_BYTES_MAX.saturating_sub(self.held_bytes);
+        let (view, mut first_pass) = (self.view(), writer.measure(room_bytes));
         let source = if writer.keys_only { &view.without_values() } else { &**view };
-        let selection = source.select(query, at, |row| first_pass.add(row))?.ok_or_else(|| {
+        let add = |row, value_bytes| first_pass.add(row, value_bytes);
+        let selection = source.measure(query, at, room_bytes, add)?.ok_or_else(|| {
             Stop::Refused(Error::invalid(
                 "sorting this range needs more than 64 MiB: set a limit, or sort by key",
             ))

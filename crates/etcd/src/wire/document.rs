@@ -1,7 +1,8 @@
 //! Encodes a response field by field, so that its keys and values need not be in memory at once.
 //!
 //! etcd limits requests, but not responses: one message can have all keys. gRPC sends the length of a message first,
-//! so long ranges are read twice from the same snapshot: once for their length, and once while they are sent.
+//! so long ranges are read twice from the same snapshot: once for their length, without most values, and once while
+//! they are sent.
 
 use std::io::Write;
 
@@ -136,19 +137,19 @@ impl Document {
         view: &VersionedView,
         selection: Selection<DiskEngine>,
     ) -> usize {
-        if pass.bytes == 0 {
+        let FirstPass { writer, held, held_rows, rest_bytes, .. } = pass;
+        if held_rows == 0 && rest_bytes == 0 {
             return 0;
         }
-        let (writer, held_bytes) = (pass.writer, pass.held.as_ref().map_or(0, Vec::len));
+        let held_bytes = held.len();
         let (open, close) = if writer.is_list { ("[", "]") } else { ("", "") };
         self.name(writer.field);
         self.json(open);
-        match pass.held {
-            Some(held) => self.tail.extend(held),
-            None => {
-                let rows = LongRows { writer, view: view.clone(), selection, bytes: pass.bytes };
-                self.long.push((std::mem::take(&mut self.tail), rows));
-            }
+        self.tail.extend(held);
+        if rest_bytes > 0 {
+            let rows =
+                LongRows { writer, view: view.clone(), selection, skipped: held_rows, bytes: rest_bytes };
+            self.long.push((std::mem::take(&mut self.tail), rows));
         }
         self.json(close);
         held_bytes

@@ -52,9 +52,10 @@ impl RowsWriter {
         Self { keys_only, ..self }
     }
 
-    /// Starts the first pass. It holds the encoded rows if all but the last take less than `held_bytes_max`.
+    /// Starts the first pass. It holds encoded rows until they take `held_bytes_max`.
     pub(crate) fn measure(self, held_bytes_max: usize) -> FirstPass {
-        FirstPass { writer: self, held: Some(Vec::new()), held_bytes_max, scratch: Vec::new(), bytes: 0 }
+        let (held, held_rows, rest_bytes, zeros, scratch) = Default::default();
+        FirstPass { writer: self, held, held_rows, held_bytes_max, rest_bytes, zeros, scratch }
     }
 
     fn put(&self, out: &mut Vec<u8>, mut row: KeyValue, is_first: bool) {
@@ -71,24 +72,39 @@ impl RowsWriter {
     }
 }
 
-/// Measures rows, and holds them if they are few.
+/// Holds the first rows, and measures the rest.
 pub(crate) struct FirstPass {
     pub(super) writer: RowsWriter,
-    pub(super) held: Option<Vec<u8>>,
+    pub(super) held: Vec<u8>,
+    pub(super) held_rows: usize,
     held_bytes_max: usize,
+    /// The length of the other rows.
+    pub(super) rest_bytes: u64,
+    /// Stands in for values that were not read.
+    zeros: Bytes,
     scratch: Vec<u8>,
-    /// The length of all rows.
-    pub(super) bytes: u64,
 }
 
 impl FirstPass {
-    pub(crate) fn add(&mut self, row: KeyValue) {
-        self.held.take_if(|held| held.len() >= self.held_bytes_max);
+    /// A row needs its value only while the keys and values before it have less than `held_bytes_max`.
+    pub(crate) fn add(&mut self, mut row: KeyValue, value_bytes: usize) {
+        let is_first = self.held_rows == 0 && self.rest_bytes == 0;
+        let lacks_value = !self.writer.keys_only && row.value.len() != value_bytes;
+        if self.held.len() < self.held_bytes_max {
+            assert!(!lacks_value, "an encoded row is longer than its key and value");
+            self.writer.put(&mut self.held, row, is_first);
+            self.held_rows += 1;
+            return;
+        }
+        if lacks_value {
+            if self.zeros.len() < value_bytes {
+                self.zeros = vec![0; value_bytes.next_power_of_two()].into();
+            }
+            row.value = self.zeros.slice(..value_bytes);
+        }
         self.scratch.clear();
-        let out = self.held.as_mut().unwrap_or(&mut self.scratch);
-        let before = out.len();
-        self.writer.put(out, row, self.bytes == 0);
-        self.bytes += (out.len() - before) as u64;
+        self.writer.put(&mut self.scratch, row, is_first);
+        self.rest_bytes += self.scratch.len() as u64;
     }
 }
 
@@ -97,6 +113,8 @@ pub(super) struct LongRows {
     pub(super) writer: RowsWriter,
     pub(super) view: VersionedView,
     pub(super) selection: Selection<DiskEngine>,
+    /// How many rows of the selection precede them.
+    pub(super) skipped: usize,
     /// Their encoded length.
     pub(super) bytes: u64,
 }
@@ -125,10 +143,10 @@ impl SecondPass {
     }
 
     fn read(&mut self) -> Result<(Vec<u8>, bool), StateError> {
-        let mut is_first = self.unread.is_none();
+        let mut is_first = self.unread.is_none() && self.long.skipped == 0;
         let rows = match &mut self.unread {
             Some(rows) => rows,
-            unread => unread.insert(self.long.selection.rows()?),
+            unread => unread.insert(self.long.selection.rows_after(self.long.skipped)?),
         };
         let mut piece = Vec::with_capacity(PIECE_BYTES + PIECE_BYTES / 4);
         for row in rows {

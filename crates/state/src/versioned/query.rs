@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::past::Versions;
 use super::request::Keys;
 use super::step::Found;
-use super::version::{KeyValue, Position};
+use super::version::{KeyValue, Position, Value};
 use super::view::{Rows, View};
 use crate::engine::Engine;
 use crate::error::StateError;
@@ -102,20 +102,49 @@ impl<E: Engine> View<E> {
         at: Position,
         mut visit: impl FnMut(KeyValue),
     ) -> Result<Option<Selection<E>>, StateError> {
+        self.measure(query, at, usize::MAX, |found, _| visit(found))
+    }
+
+    /// Like [`Self::select`], but `visit` also gets the length of each value. Once the keys and values so far have
+    /// `read_bytes`, further values may be left empty.
+    #[doc(hidden)]
+    pub fn measure(
+        &self,
+        query: Query,
+        at: Position,
+        read_bytes: usize,
+        mut visit: impl FnMut(KeyValue, usize),
+    ) -> Result<Option<Selection<E>>, StateError> {
+        let mut visit_all = |versions: &mut dyn Iterator<Item = Found>| {
+            let mut bytes_before = 0;
+            let versions = versions.map(|found| {
+                let (key, mut version) = found?;
+                if let Some(address) = version.value.address().filter(|_| bytes_before >= read_bytes) {
+                    version.value = Value::Omitted { bytes: address.bytes };
+                }
+                bytes_before += key.len() + version.value.len();
+                Ok((key, version))
+            });
+            self.read_values(versions).try_for_each(|found| {
+                let (key, version) = found?;
+                let value_bytes = version.value.len();
+                visit(version.into_key_value(key), value_bytes);
+                Ok::<_, StateError>(())
+            })
+        };
         let mut selection =
             Selection { count: None, more: false, view: self.clone(), query, at, sorted: None };
         if selection.query.sort_by != SortBy::Key {
             if !selection.sort()? {
                 return Ok(None);
             }
-            selection.rows()?.try_for_each(|found| found.map(&mut visit))?;
+            visit_all(&mut selection.selected()?)?;
             return Ok(Some(selection));
         }
         let mut count = 0;
         let counted = selection.versions()?.inspect(|_| count += 1);
         let mut admitted = counted.filter(|found| selection.query.admits(found));
-        self.with_values(admitted.by_ref().take(selection.query.limit))
-            .try_for_each(|found| found.map(&mut visit))?;
+        visit_all(&mut admitted.by_ref().take(selection.query.limit))?;
         let more = admitted.next().transpose()?.is_some();
         drop(admitted);
         Ok(Some(Selection { count: (!more).then_some(count), more, ..selection }))
@@ -128,7 +157,19 @@ impl<E: Engine> Selection<E> {
     /// # Errors
     /// If the engine fails; the node must stop.
     pub fn rows(&self) -> Result<Rows, StateError> {
-        let versions: Versions = match self.sorted.clone() {
+        self.rows_after(0)
+    }
+
+    /// Like [`Self::rows`], without the first `skipped` keys.
+    #[doc(hidden)]
+    pub fn rows_after(&self, skipped: usize) -> Result<Rows, StateError> {
+        let mut versions = self.selected()?;
+        versions.by_ref().take(skipped).try_for_each(|found| found.map(drop))?;
+        Ok(Box::new(self.view.with_values(versions)))
+    }
+
+    fn selected(&self) -> Result<Versions, StateError> {
+        Ok(match self.sorted.clone() {
             Some(sorted) => {
                 let (view, at) = (self.view.clone(), self.at);
                 Box::new((0..sorted.len()).map(move |nth| {
@@ -142,8 +183,7 @@ impl<E: Engine> Selection<E> {
                 let query = self.query.clone();
                 Box::new(self.versions()?.filter(move |found| query.admits(found)).take(self.query.limit))
             }
-        };
-        Ok(Box::new(self.view.with_values(versions)))
+        })
     }
 
     fn versions(&self) -> Result<Versions, StateError> {

@@ -60,7 +60,8 @@ pub struct KeyValue {
 pub(crate) enum Value {
     Inline(Bytes),
     Filed(Address),
-    /// The new value of a change that came with a snapshot. The row that holds its version has it.
+    /// The new value of a change that came with a snapshot: the row that holds its version has it. Also a value that a
+    /// query only measures.
     Omitted {
         bytes: u32,
     },

@@ -205,12 +205,19 @@ impl<E: Engine> View<E> {
         &self,
         versions: I,
     ) -> impl Iterator<Item = Result<KeyValue, StateError>> + use<E, I> {
+        self.read_values(versions).map(|found| found.map(|(key, version)| version.into_key_value(key)))
+    }
+
+    /// Replaces the addresses in versions by their values, if this view reads values.
+    pub(super) fn read_values<I: Iterator<Item = Found>>(
+        &self,
+        versions: I,
+    ) -> impl Iterator<Item = Found> + use<E, I> {
         type Item = (Bytes, Version);
         let address: fn(&Item) -> _ =
             if self.reads_values { |(_, version)| version.value.address() } else { |_| None };
         let snapshot = Arc::clone(&self.snapshot);
         let set_value = |(_, version): &mut Item, value| version.value = Value::Inline(value);
         ReadAhead::new(versions, address, move |addresses| snapshot.read_values(addresses), set_value)
-            .map(|found| found.map(|(key, version)| version.into_key_value(key)))
     }
 }

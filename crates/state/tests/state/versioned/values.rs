@@ -2,7 +2,7 @@
 
 use raftmap_state::MemoryIngest;
 use raftmap_state::versioned::{
-    Keys, Operand, Operation, Outcome, Put, Query, Relation, Request, SortBy, Txn, Watcher,
+    KeyValue, Keys, Operand, Operation, Outcome, Put, Query, Relation, Request, SortBy, Txn, Watcher,
 };
 
 use super::{Store, all, compare, delete, put};
@@ -95,4 +95,19 @@ fn large_values_are_compared_kept_and_sorted() {
         .select(query, view.end(), |found| keys.push((found.key, found.value.len())))
         .unwrap();
     assert_eq!(keys, [(bytes("b"), 0), (bytes("a"), 0)]);
+}
+
+#[test]
+fn a_long_range_is_measured_without_most_values_and_read_from_there() {
+    let mut store = Store::new();
+    store.change([put("a", &large(1)), put("b", &large(2)), put("c", &large(3))]);
+    let (view, length) = (store.view(), large(1).len());
+    for sort_by in [SortBy::Key, SortBy::Value] {
+        let mut lengths = Vec::new();
+        let add = |found: KeyValue, value_bytes| lengths.push((found.value.len(), value_bytes));
+        let selection = view.measure(Query { sort_by, ..Query::all(all()) }, view.end(), length + 2, add);
+        assert_eq!(lengths, [(length, length), (length, length), (0, length)]);
+        let rest = selection.unwrap().unwrap().rows_after(2).unwrap();
+        assert_eq!(rest.map(|found| found.unwrap().value).collect::<Vec<_>>(), [large(3)]);
+    }
 }
