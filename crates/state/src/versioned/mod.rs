@@ -11,13 +11,13 @@
 //! | names | key | where the key was created; for counting keys |
 //! | history | position | the change, and the version that it replaced |
 //! | deleted | key, position | the version that was deleted there |
-//! | sweeps | position | a [deletion of many keys](sweeps) whose rows remain |
+//! | sweeps | position | a deletion of many keys whose rows remain |
 //! | leases | lease | time to live and deadline |
 //! | leased keys | lease, key | |
 //!
 //! Watchers read the *history* in order. A read at an earlier position starts at the current version of a key, or at a
 //! deleted one, and follows its changes back. A large value is stored once, in a value file, and versions hold its
-//! address. Clusters that began with feature level 9 can have [two more tables](level9).
+//! address. Clusters that began with feature level 9 can have two more tables (`level9.rs`).
 //!
 //! The result of a transaction holds no values, only which branches ran and how many keys were deleted. The server
 //! that received the request reads ranges and previous values afterwards, at the positions of their operations. So
