@@ -3,6 +3,7 @@
 //! Each read uses one snapshot of the engine, which also has the applied index, so the reported revision is exact.
 //! Expiry uses log time from the same snapshot, never a clock: a key is absent on all servers at the same revision.
 
+use std::marker::PhantomData;
 use std::sync::Arc;
 
 use raftmap_raft::{GroupId, LogIndex, Membership, NodeId};
@@ -59,6 +60,8 @@ pub struct MapView<E: Engine> {
     snapshot: Arc<E::Snapshot>,
     applied: Applied,
     hash_bytes_max: usize,
+    /// The released `Unpin` is that of the snapshot.
+    auto_traits: PhantomData<E::Snapshot>,
 }
 
 impl<E: Engine> MapView<E> {
@@ -186,7 +189,12 @@ impl<E: Engine> Reader<E> {
     /// If the engine fails; the node must stop.
     pub fn open_view(&self) -> Result<MapView<E>, StateError> {
         let (snapshot, applied) = self.view()?;
-        Ok(MapView { snapshot: Arc::new(snapshot), applied, hash_bytes_max: self.hash_bytes_max })
+        Ok(MapView {
+            snapshot: Arc::new(snapshot),
+            applied,
+            hash_bytes_max: self.hash_bytes_max,
+            auto_traits: PhantomData,
+        })
     }
 
     /// Opens a view that can also read elements. Drop it soon: it keeps deleted data on disk.
