@@ -6,7 +6,7 @@ use super::change_row::{CHANGE_BYTES, ChangeRow};
 use super::request::Keys;
 use super::version::{Bulk, Change, Effect, KeyValue, Position, Value, Version};
 use super::view::View;
-use crate::engine::Engine;
+use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::format::versioned::OldChange;
 
@@ -27,6 +27,14 @@ impl Event {
     pub fn is_deletion(&self) -> bool {
         self.current.version == 0
     }
+}
+
+/// An event whose values may still be in files.
+pub(super) struct Unread {
+    revision: i64,
+    key: Bytes,
+    /// The version after the change, and the one before.
+    versions: [Option<Version>; 2],
 }
 
 /// Why a change has no events.
@@ -53,7 +61,7 @@ pub(super) struct Events<'a, E: Engine> {
     pub(super) deletions: bool,
     pub(super) previous: bool,
     pub(super) give_up_bytes: usize,
-    pub(super) events: Vec<Event>,
+    pub(super) events: Vec<Unread>,
     /// What was read so far, including changes of other keys.
     pub(super) read_bytes: usize,
     /// The size of the events of the current revision.
@@ -143,13 +151,27 @@ impl<E: Engine> Events<'_, E> {
         let previous = previous.filter(|_| self.previous);
         let values = version.iter().chain(&previous).map(|version| version.value.len());
         self.count(CHANGE_BYTES + key.len() + values.sum::<usize>(), true)?;
-        let previous = previous.map(|previous| self.view.key_value(key.clone(), previous)).transpose()?;
-        let current = match version {
-            Some(version) => self.view.key_value(key, version)?,
-            None => KeyValue { key, mod_revision: at.revision, ..KeyValue::default() },
-        };
-        self.events.push(Event { current, previous });
+        self.events.push(Unread { revision: at.revision, key, versions: [version, previous] });
         Ok(())
+    }
+
+    /// Reads the values of all events together. Previous ones are often old, and each would wait for the disk.
+    pub(super) fn read_values(mut self) -> Result<Vec<Event>, StateError> {
+        let versions = self.events.iter_mut().flat_map(|event| event.versions.iter_mut().flatten());
+        let (addresses, values): (Vec<_>, Vec<_>) =
+            versions.filter_map(|version| Some((version.value.address()?, &mut version.value))).unzip();
+        if self.view.reads_values && !addresses.is_empty() {
+            let read = self.view.snapshot.read_values(&addresses)?;
+            values.into_iter().zip(read).for_each(|(value, read)| *value = Value::Inline(read));
+        }
+        let event = |Unread { revision, key, versions: [current, previous] }| Event {
+            previous: previous.map(|previous| previous.into_key_value(key.clone())),
+            current: match current {
+                Some(current) => current.into_key_value(key),
+                None => KeyValue { key, mod_revision: revision, ..KeyValue::default() },
+            },
+        };
+        Ok(self.events.into_iter().map(event).collect())
     }
 
     fn count(&mut self, bytes: usize, is_event: bool) -> Result<(), Stop> {

@@ -138,7 +138,7 @@ impl Watcher {
                 }
             }
         }
-        let events = page.events;
+        let events = page.read_values()?;
         self.next = next;
         Ok(Some(Page::Events(events)))
     }
