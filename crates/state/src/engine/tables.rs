@@ -362,6 +362,9 @@ impl Store for Arc<Tables> {
 
     fn merge_some(&self) -> Result<bool, EngineError> {
         let (stats, room) = (self.stats(), self.room()?);
+        if stats.is_merge_premature(&room) {
+            return Ok(false);
+        }
         let regular = Merge::Regular { level_tables: stats.level_tables(&room) };
         let forced = (self.runs() >= RUNS_TO_FORCE_MERGE).then_some(regular);
         stats.next_merge(&room).or(forced).map_or(Ok(false), |merge| self.merge(merge))

@@ -20,6 +20,8 @@ pub(super) const TABLE_BYTES: u64 = 64 << 20;
 /// [`TableStats::level_tables`] is the size of all tables divided by `BYTES_PER_LEVEL_TABLE`, within `LEVEL_TABLES`.
 const LEVEL_TABLES: RangeInclusive<u8> = 4..=12;
 const BYTES_PER_LEVEL_TABLE: u64 = 128 << 20;
+/// A merge that would write more than this many times the size of the first level waits for more tables.
+const REWRITE_FACTOR_MAX: u64 = 8;
 
 /// The largest size for which all tables are merged at once while there is enough disk space. No other merge can run
 /// meanwhile, so writes would have to wait.
@@ -168,6 +170,16 @@ impl TableStats {
         }
         let are_many = removed >= REMOVED_MIN && removed >= self.rows / 8;
         are_many || removed > self.rows / 3 && self.bytes() >= REMOVED_BYTES_MIN
+    }
+
+    /// Whether the first level is full, but too small to pay for its merge. Rows whose values are in files make such
+    /// small tables.
+    pub(super) fn is_merge_premature(&self, room: &Room) -> bool {
+        let (first, level_tables) =
+            (self.levels.first().map_or(&[][..], |first| first), self.level_tables(room));
+        !room.is_low
+            && (level_tables.into()..usize::from(*LEVEL_TABLES.end())).contains(&first.len())
+            && self.regular_merge_bytes(level_tables) > REWRITE_FACTOR_MAX * bytes_of(first)
     }
 
     /// The next merge after writes, or a smaller one if there is no space for it. `None`: there is no space for that
@@ -339,6 +351,17 @@ mod tests {
         assert_eq!(merge_mib(300, 7), 0, "the first level is not full");
         assert_eq!(merge_mib(300, 6), 180 + 300, "the last level is not full");
         assert_eq!(merge_mib(300, 4), 180, "a new level starts above the last one");
+    }
+
+    #[test]
+    fn a_few_small_tables_wait_for_more() {
+        let waits = |tables, last_mib, is_low| {
+            let levels = [vec![table("a", "z", 1); tables], vec![], vec![table("a", "z", last_mib)]];
+            stats(levels, 1, 0).is_merge_premature(&room(9_000, is_low))
+        };
+        assert_eq!([3, 4, 8, 9].map(|tables| waits(tables, 60, false)), [false, true, true, false]);
+        assert_eq!([11, 12].map(|tables| waits(tables, 200, false)), [true, false]);
+        assert!(!waits(4, 60, true), "the merge may free space");
     }
 
     #[test]
