@@ -7,6 +7,7 @@ use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use super::error::EngineError;
+use super::priority::give_way;
 use super::recent::{Layer, Recent};
 
 /// The maximum number of sealed layers that wait for the disk. Beyond it, commits wait.
@@ -260,6 +261,7 @@ impl Shared {
 
     /// Merges tables until the flusher is dropped.
     fn merge_tables(&self, store: &impl Store) -> Result<(), EngineError> {
+        give_way();
         let mut next_check = Instant::now() + CHECK_INTERVAL;
         let mut removals = Removals::default();
         loop {

@@ -21,6 +21,7 @@ mod memory_range;
 mod memory_store;
 mod merge;
 mod options;
+mod priority;
 mod read_ahead;
 mod recent;
 mod tables;

@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use super::schedule::{LastPass, Signs};
 use super::{Cleanable, Pass, Usage};
 use crate::engine::error::EngineError;
+use crate::engine::priority::give_way;
 
 /// How often the thread looks for work.
 const CHECK_INTERVAL: Duration = Duration::from_millis(250);
@@ -59,6 +60,7 @@ impl CleanerThread {
 
 impl Shared {
     fn run(&self, engine: &impl Background) -> Result<(), EngineError> {
+        give_way();
         let is_closing = || self.is_closing.load(Ordering::Acquire);
         let mut last: Option<(LastPass, Instant)> = None;
         while !is_closing() {
