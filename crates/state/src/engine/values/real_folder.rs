@@ -19,10 +19,6 @@ use super::name::Name;
 const OPEN_FILES_MAX: usize = 32;
 /// Writing to the disk starts in units of this size, so that no page is written twice.
 const WRITE_BEHIND_BYTES: u64 = 256 << 10;
-/// Small values of a range are loaded in units of this size. A long range soon needs their many neighbors, too, and a
-/// disk takes about as long for a unit as for one page.
-const LOAD_BYTES: u64 = 32 << 10;
-const SMALL_BYTES: usize = 4 << 10;
 
 #[derive(Debug)]
 pub(in crate::engine) struct RealFolder {
@@ -128,10 +124,7 @@ impl Folder for RealFolder {
         match preadv2(&file, &mut [IoSliceMut::new(buffer)], offset, ReadWriteFlags::NOWAIT) {
             Ok(bytes) if bytes == buffer.len() => Ok(true),
             Ok(_) | Err(Errno::AGAIN) => {
-                let unit = if buffer.len() < SMALL_BYTES { LOAD_BYTES } else { 1 };
-                let from = offset - offset % unit;
-                let to = (offset + buffer.len() as u64).next_multiple_of(unit);
-                let _begun = fadvise(&file, from, NonZeroU64::new(to - from), Advice::WillNeed);
+                let _begun = fadvise(&file, offset, NonZeroU64::new(buffer.len() as u64), Advice::WillNeed);
                 Ok(false)
             }
             // Some file systems do not support the flag. The read that follows reports other errors.
