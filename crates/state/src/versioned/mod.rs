@@ -43,6 +43,7 @@ mod request;
 mod step;
 mod summaries;
 mod sweeps;
+mod tail;
 mod validate;
 mod version;
 mod view;

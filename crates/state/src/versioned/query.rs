@@ -8,6 +8,7 @@ use bytes::Bytes;
 use super::past::Versions;
 use super::request::Keys;
 use super::step::Found;
+use super::tail::Tail;
 use super::version::{KeyValue, Position, Value};
 use super::view::{Rows, View};
 use crate::engine::Engine;
@@ -49,7 +50,7 @@ pub enum SortBy {
     Value,
 }
 
-/// The result of a query. It holds no values, but can read them again.
+/// The result of a query. It holds few values, if any, but can read them again.
 pub struct Selection<E: Engine> {
     /// The number of existing keys among [`Query::keys`], regardless of filters and limit. `None` if the limit has
     /// ended the read early: then [`View::count`] finds it faster.
@@ -61,6 +62,7 @@ pub struct Selection<E: Engine> {
     at: Position,
     /// The selected keys, if they are not in their own order.
     sorted: Option<Arc<[Box<[u8]>]>>,
+    tail: Tail,
 }
 
 impl Query {
@@ -115,10 +117,17 @@ impl<E: Engine> View<E> {
         read_bytes: usize,
         mut visit: impl FnMut(KeyValue, usize),
     ) -> Result<Option<Selection<E>>, StateError> {
+        let mut tail = Tail::with_room(read_bytes);
         let mut visit_all = |versions: &mut dyn Iterator<Item = Found>| {
             let mut bytes_before = 0;
             let versions = versions.map(|found| {
                 let (key, mut version) = found?;
+                // From the half on, since a caller's encoding fills `read_bytes` sooner than keys and values do.
+                if bytes_before < read_bytes / 2 {
+                    tail.skip();
+                } else {
+                    tail.add(&key, &version);
+                }
                 if let Some(address) = version.value.address().filter(|_| bytes_before >= read_bytes) {
                     version.value = Value::Omitted { bytes: address.bytes };
                 }
@@ -132,14 +141,15 @@ impl<E: Engine> View<E> {
                 Ok::<_, StateError>(())
             })
         };
+        let (view, sorted) = (self.clone(), None);
         let mut selection =
-            Selection { count: None, more: false, view: self.clone(), query, at, sorted: None };
+            Selection { count: None, more: false, view, query, at, sorted, tail: Tail::default() };
         if selection.query.sort_by != SortBy::Key {
             if !selection.sort()? {
                 return Ok(None);
             }
             visit_all(&mut selection.selected()?)?;
-            return Ok(Some(selection));
+            return Ok(Some(Selection { tail, ..selection }));
         }
         let mut count = 0;
         let counted = selection.versions()?.inspect(|_| count += 1);
@@ -147,7 +157,7 @@ impl<E: Engine> View<E> {
         visit_all(&mut admitted.by_ref().take(selection.query.limit))?;
         let more = admitted.next().transpose()?.is_some();
         drop(admitted);
-        Ok(Some(Selection { count: (!more).then_some(count), more, ..selection }))
+        Ok(Some(Selection { count: (!more).then_some(count), more, tail, ..selection }))
     }
 }
 
@@ -163,6 +173,9 @@ impl<E: Engine> Selection<E> {
     /// Like [`Self::rows`], without the first `skipped` keys.
     #[doc(hidden)]
     pub fn rows_after(&self, skipped: usize) -> Result<Rows, StateError> {
+        if let Some(versions) = self.tail.after(skipped) {
+            return Ok(Box::new(self.view.with_values(versions.into_iter().map(Ok))));
+        }
         let mut versions = self.selected()?;
         versions.by_ref().take(skipped).try_for_each(|found| found.map(drop))?;
         Ok(Box::new(self.view.with_values(versions)))

@@ -107,7 +107,10 @@ fn a_long_range_is_measured_without_most_values_and_read_from_there() {
         let add = |found: KeyValue, value_bytes| lengths.push((found.value.len(), value_bytes));
         let selection = view.measure(Query { sort_by, ..Query::all(all()) }, view.end(), length + 2, add);
         assert_eq!(lengths, [(length, length), (length, length), (0, length)]);
-        let rest = selection.unwrap().unwrap().rows_after(2).unwrap();
-        assert_eq!(rest.map(|found| found.unwrap().value).collect::<Vec<_>>(), [large(3)]);
+        let selection = selection.unwrap().unwrap();
+        for skipped in 0..=3 {
+            let rest = selection.rows_after(skipped).unwrap().map(|found| found.unwrap().value);
+            assert_eq!(rest.collect::<Vec<_>>(), [large(1), large(2), large(3)][skipped..]);
+        }
     }
 }
