@@ -10,8 +10,8 @@ use std::task::{Context, Poll};
 
 use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
 
-/// Writes are collected up to this size.
-const BUFFER_BYTES: usize = 32 << 10;
+/// Writes are collected up to this size: four frames of the usual size, with their headers.
+const BUFFER_BYTES: usize = 4 * ((16 << 10) + 9);
 
 /// A connection that is flushed only by [`Self::poll_uncork`] and at shutdown. Clones share it.
 pub(super) struct Corked<I>(Arc<Mutex<BufWriter<I>>>);
