@@ -5,22 +5,27 @@
 //! matter in two cases:
 //!
 //! - **Cluster time**, which clients see, is log time plus an offset. If it differs much from the clocks of most
-//!   members, the leader corrects the offset. To remove smaller differences, log time runs slightly faster or slower.
+//!   members, the leader corrects the offset. If it is ahead by less, log time runs slightly slower. Log time never
+//!   runs faster, since keys would expire early.
 //! - **After all servers were down**, no server knows log time. The first leader continues it according to the wall
 //!   clocks.
+//!
+//! Messages take time, so each leader's log time is a little behind that of the leader before it. A later leader must
+//! not make up for this, or keys would expire early. So a follower learns log time only from leaders, and the later
+//! term wins. A new leader chooses its log time once, from servers that have followed the leader of the last stamps.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftmap_raft::NodeId;
+use raftmap_raft::{LogIndex, NodeId, Term};
 use raftmap_state::TimeOffset;
 
 use crate::event::{Notice, Now};
 
-/// An error of cluster time up to this many milliseconds is corrected gradually (slewed), never by a jump. This holds
-/// even if the allowed skew is smaller.
+/// An error of cluster time up to this many milliseconds is never corrected by a jump, even if the allowed skew is
+/// smaller.
 const SLEW_ONLY_MAX_MS: u64 = 1_000;
 
-/// Slewing changes log time by at most one millisecond in this many.
+/// Slewing sets log time back by at most one millisecond in this many.
 const SLEW_INTERVAL_MS: u64 = 1_000;
 
 /// How long cluster time must be wrong before it is corrected, in milliseconds. A clock that is set wrong for only a
@@ -30,6 +35,14 @@ const CORRECTED_AFTER_MS: u64 = 2_000;
 /// How long a leader waits after its start for a server that knows log time, in milliseconds. A server that kept
 /// running connects within a second.
 const RESUME_AFTER_MS: u64 = 2_000;
+
+/// How far each new leader sets log time back, in milliseconds. A time that passed through two servers can be ahead by
+/// this much, since each of them reads its clock, and allows for slewing, in whole milliseconds.
+const ROUNDING_MS: u64 = 4;
+
+/// How far a new leader sets log time back if it knows only an outdated one, in milliseconds, though never before the
+/// last entry. The leaders that it missed were late by the delay of a message, which may have waited during a pause.
+const OUTDATED_MARGIN_MS: u64 = 30_000;
 
 /// A follower uses the highest log time that the leader sent in the last two windows of this many milliseconds. A late
 /// message, for example after a pause of this process, then does not set log time back.
@@ -50,13 +63,26 @@ impl Reading {
 
     /// The time that the clock shows now, assuming that it has not been set since.
     fn at(self, now: Now) -> u64 {
-        self.time_ms.saturating_add(now.monotonic_ms.saturating_sub(self.monotonic_ms))
+        self.time_ms.saturating_add(self.age_ms(now))
+    }
+
+    /// The same for log time, assuming that a leader has slewed it ever since.
+    fn slewed_at(self, now: Now) -> u64 {
+        self.at(now) - self.age_ms(now) / SLEW_INTERVAL_MS
+    }
+
+    fn age_ms(self, now: Now) -> u64 {
+        now.monotonic_ms.saturating_sub(self.monotonic_ms)
     }
 }
 
-/// Log time according to messages, some of which may be late.
+/// The log time of one leader, according to messages, some of which may be late.
 #[derive(Clone, Copy, Debug)]
 struct LogTime {
+    /// That leader's term.
+    term: Term,
+    /// Whether that leader is this server. Any other may have slewed its time since the last message.
+    is_own: bool,
     /// The highest time received in the current window, and the highest in the previous one.
     highest: [Reading; 2],
     /// The start of the current window, by the monotonic clock.
@@ -64,12 +90,17 @@ struct LogTime {
 }
 
 impl LogTime {
-    fn new(time_ms: u64, now: Now) -> Self {
-        Self { highest: [Reading::new(time_ms, now); 2], since_ms: now.monotonic_ms }
+    fn new(term: Term, time_ms: u64, now: Now) -> Self {
+        Self { term, is_own: false, highest: [Reading::new(time_ms, now); 2], since_ms: now.monotonic_ms }
+    }
+
+    fn set_to(self, time_ms: u64, now: Now) -> Self {
+        Self { is_own: self.is_own, ..Self::new(self.term, time_ms, now) }
     }
 
     fn at(self, now: Now) -> u64 {
-        self.highest[0].at(now).max(self.highest[1].at(now))
+        let at = if self.is_own { Reading::at } else { Reading::slewed_at };
+        at(self.highest[0], now).max(at(self.highest[1], now))
     }
 
     fn update(&mut self, time_ms: u64, now: Now) {
@@ -77,10 +108,18 @@ impl LogTime {
         if now.monotonic_ms >= self.since_ms + WINDOW_MS {
             self.highest = [reading, self.highest[0]];
             self.since_ms = now.monotonic_ms;
-        } else if self.highest[0].at(now) < time_ms {
+        } else if self.highest[0].slewed_at(now) <= time_ms {
             self.highest[0] = reading;
         }
     }
+}
+
+/// Log time according to a server that is not the leader.
+#[derive(Clone, Copy, Debug)]
+struct PeerTime {
+    reading: Reading,
+    /// The last entry that this server had applied, which shows the leaders that it has followed.
+    applied: LogIndex,
 }
 
 /// The result of the comparison at the last tick.
@@ -115,10 +154,12 @@ pub(crate) struct Clock {
     status: ClockStatus,
     /// The last known wall clock times of the other members.
     peer_clocks: BTreeMap<NodeId, Reading>,
-    /// `None` after a start, until another server sends it.
+    /// `None` after a start, until a leader sends it or this server leads.
     log_time: Option<LogTime>,
-    /// The server from which log time was first learned, if it was not the leader, and when by the monotonic clock.
-    source: Option<(NodeId, u64)>,
+    /// The log time of the leader before that one. It still holds if the later leader's stamps were never committed.
+    earlier: Option<LogTime>,
+    /// The log times that other servers have sent since a leader sent its own.
+    peer_times: BTreeMap<NodeId, PeerTime>,
     /// The first tick, by the monotonic clock.
     started_ms: Option<u64>,
     /// When log time was last slewed, by the monotonic clock.
@@ -135,7 +176,8 @@ impl Clock {
             status: ClockStatus { skew_max_ms, ..ClockStatus::default() },
             peer_clocks: BTreeMap::new(),
             log_time: None,
-            source: None,
+            earlier: None,
+            peer_times: BTreeMap::new(),
             started_ms: None,
             slewed_ms: 0,
             wrong_since_ms: None,
@@ -156,43 +198,44 @@ impl Clock {
         self.peer_clocks.insert(peer, Reading::new(wall_ms, now));
     }
 
-    /// Updates log time from a message of the leader.
-    pub(crate) fn update_from_leader(&mut self, log_time_ms: u64, now: Now) {
+    /// Updates log time from a message of the leader of `term`.
+    pub(crate) fn update_from_leader(&mut self, term: Term, log_time_ms: u64, now: Now) {
         match &mut self.log_time {
-            Some(log_time) => log_time.update(log_time_ms, now),
-            None => self.log_time = Some(LogTime::new(log_time_ms, now)),
+            Some(log_time) if log_time.term == term => log_time.update(log_time_ms, now),
+            _ => self.earlier = self.log_time.replace(LogTime::new(term, log_time_ms, now)),
         }
+        self.peer_times.clear();
     }
 
-    /// Whether this server does not know log time, or has just learned it from `peer`. That first message may have
-    /// waited during a pause of this process, with newer ones behind it.
-    pub(crate) fn is_learning_from(&self, peer: NodeId, now: Now) -> bool {
-        let is_recent = |(source, since_ms)| source == peer && now.monotonic_ms < since_ms + WINDOW_MS;
-        self.log_time.is_none() || self.source.is_some_and(is_recent)
+    /// Records the log time of another server during an election, in case this server wins it.
+    pub(crate) fn record_peer_time(&mut self, peer: NodeId, log_time_ms: u64, applied: LogIndex, now: Now) {
+        self.peer_times.insert(peer, PeerTime { reading: Reading::new(log_time_ms, now), applied });
     }
 
-    /// Updates log time from a message of another server, while there is no leader or this server
-    /// [is learning](Self::is_learning_from). The latest time wins: earlier messages may have been late, and the next
-    /// leader continues the time that its voters know.
-    pub(crate) fn update_from_peer(&mut self, peer: NodeId, log_time_ms: u64, now: Now) {
-        if self.log_time.is_none() {
-            self.source = Some((peer, now.monotonic_ms));
-        }
-        if self.log_time_ms(now).is_none_or(|known_ms| known_ms < log_time_ms) {
-            self.log_time = Some(LogTime::new(log_time_ms, now));
-        }
+    /// The same at a leader that has not chosen its log time. Entries that `peer` applies from now on came without a
+    /// time, so they say nothing about the time that it knows.
+    pub(crate) fn record_follower_time(
+        &mut self,
+        peer: NodeId,
+        log_time_ms: u64,
+        applied: LogIndex,
+        now: Now,
+    ) {
+        let applied = self.peer_times.get(&peer).map_or(applied, |earlier| earlier.applied);
+        self.record_peer_time(peer, log_time_ms, applied, now);
     }
 
     /// Called if the leader has an older version that stamps its wall clock. Log time is then unknown between two
     /// entries.
     pub(crate) fn forget(&mut self) {
-        self.log_time = None;
+        (self.log_time, self.earlier) = (None, None);
+        self.peer_times.clear();
     }
 
     /// Updates log time from an applied entry.
     pub(crate) fn advance_to(&mut self, log_time_ms: u64, now: Now) {
-        if self.log_time.is_some_and(|log_time| log_time.at(now) < log_time_ms) {
-            self.log_time = Some(LogTime::new(log_time_ms, now));
+        if let Some(known) = self.log_time.filter(|known| known.at(now) < log_time_ms) {
+            self.log_time = Some(known.set_to(log_time_ms, now));
         }
     }
 
@@ -201,28 +244,63 @@ impl Clock {
         self.log_time.map(|log_time| log_time.at(now))
     }
 
-    /// Restores log time from the wall clocks, unless another server may still send it. The caller is a leader that has
-    /// applied all entries of earlier terms; `last_entry_ms` is the log time of the last one. Uses the median of the
-    /// clocks. Of two middle clocks, it uses the earlier one, since keys that expire too late do less harm than keys
-    /// that expire too early. Returns the time since the last entry, or `None` while it waits for the other servers.
+    /// The log time of the leader of `term`, if known.
+    pub(crate) fn log_time_of_ms(&self, term: Term, now: Now) -> Option<u64> {
+        self.log_time.filter(|log_time| log_time.term == term).map(|log_time| log_time.at(now))
+    }
+
+    /// At the new leader of `term`: continues the log time of the leader of `stamped`, the last term that may have
+    /// stamps in the log. `has_followed` says whether a server with this applied index has followed that leader. The
+    /// latest of such times wins, since the others came from slower messages. Returns false if there is none.
+    pub(crate) fn inherit(
+        &mut self,
+        term: Term,
+        stamped: Term,
+        has_followed: impl Fn(LogIndex) -> bool,
+        now: Now,
+    ) -> bool {
+        let own = self.log_time.iter().chain(&self.earlier).filter(|own| own.term >= stamped);
+        let own = own.map(|own| own.at(now));
+        let of_peers = self.peer_times.values().filter(|peer| has_followed(peer.applied));
+        let latest_ms = of_peers.map(|peer| peer.reading.slewed_at(now)).chain(own).max();
+        latest_ms.map(|log_time_ms| self.begin(term, log_time_ms.saturating_sub(ROUNDING_MS), now)).is_some()
+    }
+
+    /// Restores log time at the leader of `term`, unless another server may still send it. The caller could not
+    /// [inherit](Self::inherit) it, and has applied all entries of earlier terms; `last_entry_ms` is the log time of
+    /// the last one. Prefers an outdated log time to the median of the wall clocks. Of two middle clocks, it uses the
+    /// earlier one, since keys that expire too late do less harm than keys that expire too early.
     pub(crate) fn resume(
         &mut self,
+        term: Term,
         last_entry_ms: u64,
         offset: TimeOffset,
         others: &BTreeSet<NodeId>,
         now: Now,
-    ) -> Option<u64> {
+    ) -> Option<Notice> {
         let is_new = last_entry_ms == 0;
         let knows_all_clocks = others.iter().all(|other| self.peer_clocks.contains_key(other));
         let has_waited = self.started_ms.is_some_and(|began| now.monotonic_ms >= began + RESUME_AFTER_MS);
         if !is_new && !knows_all_clocks && !has_waited {
             return None;
         }
+        let of_peers = self.peer_times.values().map(|peer| peer.reading.slewed_at(now));
+        if let Some(outdated_ms) = of_peers.chain(self.log_time_ms(now)).max() {
+            let log_time_ms = outdated_ms.saturating_sub(OUTDATED_MARGIN_MS).max(last_entry_ms);
+            self.begin(term, log_time_ms, now);
+            return Some(Notice::TimeOutdated { late_ms: outdated_ms.saturating_sub(log_time_ms) });
+        }
         let clocks = self.clocks(now);
         let lower_median_ms = clocks[(clocks.len() - 1) / 2];
         let log_time_ms = offset.log_time_ms(lower_median_ms).max(last_entry_ms);
-        self.log_time = Some(LogTime::new(log_time_ms, now));
-        Some(if is_new { 0 } else { log_time_ms - last_entry_ms })
+        self.begin(term, log_time_ms, now);
+        Some(Notice::TimeResumed { passed_ms: if is_new { 0 } else { log_time_ms - last_entry_ms } })
+    }
+
+    fn begin(&mut self, term: Term, log_time_ms: u64, now: Now) {
+        self.log_time = Some(LogTime { is_own: true, ..LogTime::new(term, log_time_ms, now) });
+        self.earlier = None;
+        self.peer_times.clear();
     }
 
     /// Compares the clocks of these members. Returns a notice if this server's clock became wrong or right.
@@ -247,14 +325,10 @@ impl Clock {
         })
     }
 
-    /// At a leader, after each tick: slews log time towards real time. Returns a notice if cluster time became wrong
-    /// or right.
+    /// At a leader, after each tick: slews log time if cluster time is ahead. Returns a notice if cluster time became
+    /// wrong or right.
     pub(crate) fn lead(&mut self, now: Now) -> Option<Notice> {
-        let steps = now.monotonic_ms.saturating_sub(self.slewed_ms) / SLEW_INTERVAL_MS;
-        if steps > 0 {
-            self.slewed_ms = now.monotonic_ms;
-            self.slew(steps.min(10), now);
-        }
+        self.slew(now);
         let wrong = self.status.wrong_cluster_time_ms();
         self.wrong_since_ms = wrong.map(|_| self.wrong_since_ms.unwrap_or(now.monotonic_ms));
         has_changed(&mut self.reported[1], wrong.is_some()).then_some(match wrong {
@@ -263,14 +337,12 @@ impl Clock {
         })
     }
 
-    fn slew(&mut self, by_max_ms: u64, now: Now) {
-        let ahead_ms = self.status.cluster_time_ahead_ms;
-        let by_ms = ahead_ms.unsigned_abs().min(by_max_ms);
-        let slewed = |log_time_ms: u64| match ahead_ms {
-            ..0 => log_time_ms.saturating_add(by_ms),
-            _ => log_time_ms.saturating_sub(by_ms),
-        };
-        self.log_time = self.log_time_ms(now).map(|log_time_ms| LogTime::new(slewed(log_time_ms), now));
+    fn slew(&mut self, now: Now) {
+        let is_due = now.monotonic_ms >= self.slewed_ms + SLEW_INTERVAL_MS;
+        if let Some(known) = self.log_time.filter(|_| is_due && self.status.cluster_time_ahead_ms > 0) {
+            self.slewed_ms = now.monotonic_ms;
+            self.log_time = Some(known.set_to(known.at(now).saturating_sub(1), now));
+        }
     }
 
     /// At a leader: the offset that makes cluster time equal to real time, if it has been wrong for long enough.
@@ -325,6 +397,11 @@ mod tests {
 
     const HOUR_MS: u64 = 3_600_000;
     const NO_OFFSET: TimeOffset = TimeOffset(0);
+    const TERM: Term = Term(5);
+
+    fn after(passed_ms: u64) -> Notice {
+        Notice::TimeResumed { passed_ms }
+    }
 
     fn at(wall_ms: u64, monotonic_ms: u64) -> Now {
         Now { wall_ms, monotonic_ms }
@@ -338,7 +415,7 @@ mod tests {
     fn leader_clock(wall_ms: u64) -> Clock {
         let (mut clock, now) = (Clock::new(5_000), at(wall_ms, 1_000));
         others().into_iter().for_each(|other| clock.record_peer_clock(other, 10 * HOUR_MS, now));
-        assert_eq!(clock.resume(9 * HOUR_MS, NO_OFFSET, &others(), now), Some(HOUR_MS));
+        assert_eq!(clock.resume(TERM, 9 * HOUR_MS, NO_OFFSET, &others(), now), Some(after(HOUR_MS)));
         clock
     }
 
@@ -408,46 +485,92 @@ mod tests {
     }
 
     #[test]
+    fn log_time_never_runs_faster_to_catch_up() {
+        let mut clock = leader_clock(10 * HOUR_MS);
+        let (now, notices) = run(&mut clock, TimeOffset(-3_000), at(10 * HOUR_MS, 1_000), 1_000);
+        assert_eq!((notices, clock.log_time_ms(now)), (vec![], Some(now.wall_ms)));
+    }
+
+    #[test]
     fn clocks_that_do_not_agree_correct_nothing() {
         let mut clock = Clock::new(5_000);
         let start = at(10 * HOUR_MS, 0);
         clock.record_peer_clock(NodeId(2), 20 * HOUR_MS, start);
-        assert_eq!(clock.resume(0, NO_OFFSET, &others(), start), Some(0), "the cluster is new");
+        assert_eq!(clock.resume(TERM, 0, NO_OFFSET, &others(), start), Some(after(0)), "the cluster is new");
         assert_eq!(clock.log_time_ms(start), Some(10 * HOUR_MS), "the earlier clock counts");
         let (now, notices) = run(&mut clock, NO_OFFSET, start, 60);
         assert!(matches!(notices[..], [Notice::ClockWrong { .. }]));
         assert_eq!(clock.correction(now), None);
     }
 
+    /// A server that knows the log time 10,000 of term 2. Server 2 knows 10,400 of term 3, whose stamps it has applied
+    /// up to index 9. Server 3 has missed that term, and knows 12,000.
+    fn candidate() -> (Clock, Now) {
+        let (mut clock, now) = (Clock::new(5_000), at(50 * HOUR_MS, 0));
+        clock.update_from_leader(Term(2), 10_000, now);
+        for (peer, log_time_ms, applied) in [(2, 10_400, 9), (3, 12_000, 4)] {
+            clock.record_peer_clock(NodeId(peer), now.wall_ms, now);
+            clock.record_peer_time(NodeId(peer), log_time_ms, LogIndex(applied), now);
+        }
+        (clock, now)
+    }
+
     #[test]
-    fn a_server_that_kept_running_knows_log_time() {
-        let (mut clock, start) = (Clock::new(5_000), at(50 * HOUR_MS, 0));
-        clock.tick(NO_OFFSET, &others(), start);
-        clock.record_peer_clock(NodeId(2), 50 * HOUR_MS, start);
-        assert_eq!(clock.resume(HOUR_MS, NO_OFFSET, &others(), start), None, "server 3 may know it");
-        clock.update_from_peer(NodeId(3), 2 * HOUR_MS, at(50 * HOUR_MS, 100));
-        clock.update_from_peer(NodeId(3), 2 * HOUR_MS - 1_000, at(50 * HOUR_MS, 110));
-        assert_eq!(clock.log_time_ms(at(50 * HOUR_MS, 200)), Some(2 * HOUR_MS + 100));
-        clock.update_from_peer(NodeId(3), 2 * HOUR_MS + 1_000, at(50 * HOUR_MS, 200));
-        assert_eq!(
-            clock.log_time_ms(at(50 * HOUR_MS, 200)),
-            Some(2 * HOUR_MS + 1_000),
-            "the latest time wins"
-        );
+    fn a_new_leader_takes_the_latest_time_of_those_that_followed_the_last_stamps() {
+        let (mut clock, now) = candidate();
+        assert_eq!((clock.log_time_ms(now), clock.log_time_of_ms(TERM, now)), (Some(10_000), None));
+        // It has caught up, but not learned the time of term 3.
+        clock.record_follower_time(NodeId(3), 12_000, LogIndex(9), now);
+        assert!(clock.inherit(TERM, Term(3), |applied| applied >= LogIndex(9), now));
+        assert_eq!(clock.log_time_of_ms(TERM, now), Some(10_400 - ROUNDING_MS));
+
+        let (mut clock, now) = candidate();
+        assert!(clock.inherit(TERM, Term(2), |_| false, now));
+        assert_eq!(clock.log_time_of_ms(TERM, now), Some(10_000 - ROUNDING_MS));
+    }
+
+    #[test]
+    fn an_outdated_time_is_set_back_and_preferred_to_wall_clocks() {
+        let (mut clock, now) = candidate();
+        assert!(!clock.inherit(TERM, Term(4), |_| false, now));
+        let notice = clock.resume(TERM, 9_000, NO_OFFSET, &others(), now);
+        assert_eq!(notice, Some(Notice::TimeOutdated { late_ms: 3_000 }));
+        assert_eq!(clock.log_time_of_ms(TERM, now), Some(9_000), "it continues from the last entry");
+
+        let (mut clock, now) = candidate();
+        clock.record_peer_time(NodeId(3), HOUR_MS, LogIndex(4), now);
+        clock.resume(TERM, 9_000, NO_OFFSET, &others(), now);
+        assert_eq!(clock.log_time_of_ms(TERM, now), Some(HOUR_MS - OUTDATED_MARGIN_MS));
+    }
+
+    #[test]
+    fn the_time_of_a_later_leader_replaces_all_others() {
+        let (mut clock, now) = candidate();
+        clock.update_from_leader(Term(4), 8_000, now);
+        assert!(clock.inherit(TERM, Term(4), |_| true, now));
+        assert_eq!(clock.log_time_of_ms(TERM, now), Some(8_000 - ROUNDING_MS));
+    }
+
+    #[test]
+    fn a_later_leader_without_stamps_does_not_set_log_time_back() {
+        let (mut clock, now) = candidate();
+        clock.update_from_leader(Term(4), 2_000, now);
+        assert!(clock.inherit(TERM, Term(2), |_| false, now));
+        assert_eq!(clock.log_time_of_ms(TERM, now), Some(10_000 - ROUNDING_MS));
     }
 
     #[test]
     fn a_late_message_of_the_leader_does_not_set_log_time_back() {
         let mut clock = Clock::new(5_000);
         let time_at = |monotonic_ms| at(0, monotonic_ms);
-        clock.update_from_leader(100_000, time_at(0));
+        clock.update_from_leader(TERM, 100_000, time_at(0));
         // This process was paused, and then receives the waiting messages.
-        clock.update_from_leader(100_150, time_at(30_000));
-        clock.update_from_leader(100_300, time_at(30_000));
-        assert_eq!(clock.log_time_ms(time_at(30_000)), Some(130_000));
+        clock.update_from_leader(TERM, 100_150, time_at(30_000));
+        clock.update_from_leader(TERM, 100_300, time_at(30_000));
+        assert_eq!(clock.log_time_ms(time_at(30_000)), Some(130_000 - 30), "the leader may have slewed it");
         // The leader keeps sending this time, so it is right.
         for monotonic_ms in (30_000..41_000).step_by(150) {
-            clock.update_from_leader(70_300 + monotonic_ms, time_at(monotonic_ms));
+            clock.update_from_leader(TERM, 70_300 + monotonic_ms, time_at(monotonic_ms));
         }
         assert_eq!(clock.log_time_ms(time_at(41_000)), Some(111_300));
     }
@@ -457,9 +580,9 @@ mod tests {
         let (mut clock, start) = (Clock::new(5_000), at(50 * HOUR_MS, 7_000));
         clock.tick(NO_OFFSET, &others(), start);
         let offset = TimeOffset(HOUR_MS.cast_signed());
-        assert_eq!(clock.resume(HOUR_MS, offset, &others(), start), None);
+        assert_eq!(clock.resume(TERM, HOUR_MS, offset, &others(), start), None);
         let later = at(50 * HOUR_MS, 7_000 + RESUME_AFTER_MS);
-        assert_eq!(clock.resume(HOUR_MS, offset, &others(), later), Some(48 * HOUR_MS));
+        assert_eq!(clock.resume(TERM, HOUR_MS, offset, &others(), later), Some(after(48 * HOUR_MS)));
         assert_eq!(clock.log_time_ms(later), Some(49 * HOUR_MS));
     }
 
@@ -469,7 +592,7 @@ mod tests {
         clock.record_peer_clock(NodeId(2), u64::MAX, at(0, 0));
         clock.record_peer_clock(NodeId(3), 0, at(0, 0));
         for wall_ms in [0, u64::MAX] {
-            clock.resume(1, TimeOffset(i64::MIN), &others(), at(wall_ms, 7));
+            clock.resume(TERM, 1, TimeOffset(i64::MIN), &others(), at(wall_ms, 7));
             clock.tick(TimeOffset(i64::MAX), &others(), at(wall_ms, 8));
             clock.lead(at(wall_ms, 60_000));
             clock.correction(at(wall_ms, 90_000));

@@ -294,6 +294,11 @@ pub enum Notice {
         /// The time since the last entry, in milliseconds; 0 in a new cluster.
         passed_ms: u64,
     },
+    /// This leader reaches no server that has followed the last one, so it sets log time back to be safe.
+    TimeOutdated {
+        /// How much longer keys may live, in milliseconds.
+        late_ms: u64,
+    },
     /// This server joined its cluster, and may vote.
     Joined(Joined),
     /// What this new server is waiting for. Sent after each change.

@@ -180,6 +180,10 @@ impl Replica {
 
     /// Returns the effects of all events since the last call, in order.
     pub fn take_effects(&mut self, now: Now) -> Vec<Effect> {
+        if self.raft.is_leader() {
+            // Its first messages carry its log time, if possible.
+            self.knows_log_time(now);
+        }
         self.process_queue(now);
         for action in self.raft.take_actions() {
             self.act(now, action);
@@ -198,7 +202,7 @@ impl Replica {
         for effect in self.waits.take_effects() {
             self.outbox.effect(effect);
         }
-        let (clock_ms, log_time_ms) = (now.wall_ms, self.clock.log_time_ms(now).unwrap_or(0));
+        let (clock_ms, log_time_ms) = (now.wall_ms, self.log_time_to_send_ms(now).unwrap_or(0));
         self.outbox.take(&PeerBatch { clock_ms, log_time_ms, ..self.state.own_digests(&self.view) })
     }
 
@@ -268,7 +272,7 @@ impl Replica {
     /// at a leader that has processed the last applied entries.
     pub fn untried_conditions(&self, now: Now) -> Vec<(&MapName, &[Condition])> {
         // Without log time, a leader cannot propose anything.
-        let may_try = !self.is_level_due() && self.clock.log_time_ms(now).is_some();
+        let may_try = !self.is_level_due() && self.log_time_to_send_ms(now).is_some();
         if may_try { self.waits.untried() } else { Vec::new() }
     }
 
@@ -370,7 +374,6 @@ impl Replica {
             return;
         }
         self.clock.record_peer_clock(from, batch.clock_ms, now);
-        self.receive_log_time(now, from, batch.log_time_ms);
         self.retention.record_applied(from, batch.applied);
         self.pacing.reported(from, batch.applied, now.monotonic_ms);
         let notices = self.state.receive_digests(from, &batch, Cluster::of(&self.raft, &self.peers));
@@ -413,6 +416,7 @@ impl Replica {
                 PeerMessage::GiveUp { sequence } => self.cancel_forwarded(from, sequence),
             }
         }
+        self.receive_log_time(now, from, batch.log_time_ms, batch.applied);
     }
 
     // State machine and log.

@@ -1,6 +1,7 @@
 //! Compares the times of a cluster with real time. Once the wall clocks are correct, cluster time must be correct, too.
 
-use raftmap_raft::NodeId;
+use raftmap_raft::{Body, Message, NodeId, Term};
+use raftmap_replica::{PeerBatch, PeerMessage};
 
 use crate::oracle::Checked;
 use crate::server::START_WALL_MS;
@@ -13,19 +14,33 @@ const CLUSTER_TIME_ERROR_MAX_MS: i64 = 7_000;
 const DRIFT_MAX_PPM: u32 = 10_000;
 
 impl World {
-    /// Records the log time in a message that a server sends or receives; 0 means that the message has none.
-    pub(crate) fn record_log_time(&mut self, id: NodeId, log_time_ms: u64) {
-        let known = (log_time_ms != 0).then(|| ahead_ms(log_time_ms, self.now));
+    /// Records the log time that a leader sends.
+    pub(crate) fn record_sent_time(&mut self, id: NodeId, batch: &PeerBatch) {
+        if term_of_leader(batch).is_some() {
+            let known = self.servers[&id].running.as_ref().and_then(|running| running.known_time);
+            self.record_time(id, known.map_or(Term(0), |(term, _)| term), batch);
+        }
+    }
+
+    /// Records the log time that a server receives. That of a leader replaces those of earlier leaders and of other
+    /// servers, which may be too early. A deposed leader counts as another server.
+    pub(crate) fn record_received_time(&mut self, id: NodeId, batch: &PeerBatch) {
+        let own = self.servers[&id].running.as_ref().map(|running| running.replica.term());
+        let term = term_of_leader(batch).filter(|term| Some(*term) >= own);
+        self.record_time(id, term.unwrap_or(Term(0)), batch);
+    }
+
+    fn record_time(&mut self, id: NodeId, term: Term, batch: &PeerBatch) {
+        let known = (batch.log_time_ms != 0).then(|| (term, ahead_ms(batch.log_time_ms, self.now)));
         if let Some(running) = &mut self.server(id).running {
-            running.known_ahead_ms = running.known_ahead_ms.max(known);
+            running.known_time = running.known_time.max(known);
         }
     }
 
     /// Checks that log time has run like real time, as long as any server knew it.
     pub(crate) fn check_times(&self) -> Checked {
-        let drift_ms = self.now.0 / 1000 * u64::from(self.plan.environment.drift_ppm + 1_000) / 1_000_000;
         let stamps = self.committed.iter().filter_map(|entry| self.times.stamp_of(entry));
-        self.times.check(stamps, drift_ms.cast_signed())
+        self.times.check(stamps, self.now.0 / 1000, self.plan.environment.drift_ppm)
     }
 
     /// The error of cluster time, if it is too large. It is ignored below the highest feature level: the leader may be
@@ -40,4 +55,12 @@ impl World {
         (self.plan.environment.drift_ppm <= DRIFT_MAX_PPM && wrong_ms.abs() > CLUSTER_TIME_ERROR_MAX_MS)
             .then_some(wrong_ms)
     }
+}
+
+/// The sender's term, if the batch shows that it leads.
+fn term_of_leader(batch: &PeerBatch) -> Option<Term> {
+    batch.messages.iter().find_map(|message| match message {
+        PeerMessage::Raft(Message { term, body: Body::Append(_) | Body::Heartbeat(_) }) => Some(*term),
+        _ => None,
+    })
 }

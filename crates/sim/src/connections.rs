@@ -79,7 +79,7 @@ impl World {
     }
 
     pub(crate) fn send(&mut self, from: NodeId, to: NodeId, batch: raftmap_replica::PeerBatch) {
-        self.record_log_time(from, batch.log_time_ms);
+        self.record_sent_time(from, &batch);
         for (at, packet) in self.network.send(&mut self.rng, self.now, (from, to), batch) {
             let delay = at - self.now;
             self.schedule(delay, SimEvent::Arrive(packet));
@@ -94,7 +94,7 @@ impl World {
                 self.trace
                     .event(self.now, "arrive", &[from.0, to.0], || format!("{from} → {to}: {message:?}"));
             }
-            self.record_log_time(to, batch.log_time_ms);
+            self.record_received_time(to, &batch);
             self.deliver(to, Event::Peer { from, batch });
         }
         Ok(())

@@ -247,8 +247,13 @@ impl World {
             Notice::Raft(RaftEvent::Leading { term, .. }) => self.oracle.leads(id, *term),
             Notice::TimeResumed { .. } => {
                 let running = self.servers[&id].running.as_ref();
-                self.times.resumed(running.map_or(Term(0), |running| running.replica.status().raft.term));
+                self.times.resumed(running.map_or(Term(0), |running| running.replica.term()));
                 Ok(())
+            }
+            Notice::TimeOutdated { late_ms } => {
+                let running = self.servers[&id].running.as_ref();
+                let term = running.map_or(Term(0), |running| running.replica.term());
+                self.times.set_back(term, *late_ms)
             }
             Notice::Raft(RaftEvent::AcknowledgedLost { .. }) => {
                 broken!(

@@ -23,8 +23,8 @@ impl World {
         self.trace.text(self.now, || format!("server {id} writes {}", summary(&write)));
         self.check_level(id, &write)?;
         self.oracle.appends(id, &write)?;
-        let known_ahead_ms = self.servers[&id].running.as_ref().and_then(|running| running.known_ahead_ms);
-        self.times.appended(&write, self.now, known_ahead_ms);
+        let known_time = self.servers[&id].running.as_ref().and_then(|running| running.known_time);
+        self.times.appended(&write, self.now, known_time.map(|(_, ahead_ms)| ahead_ms));
         if let Some(running) = &mut self.server(id).running {
             running.waiting.push_back(write);
         }

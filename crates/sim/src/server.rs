@@ -88,8 +88,9 @@ pub(crate) struct Running {
     pub(crate) serves: Serves,
     /// Whether the state was wrong at any time since it was opened, so that its change log is unreliable.
     pub(crate) had_wrong_state: bool,
-    /// How far the latest log time that it has sent or received was ahead of simulated time.
-    pub(crate) known_ahead_ms: Option<i64>,
+    /// The last leader that it has heard, and how far the latest log time that it has received from that leader, or
+    /// sent since, was ahead of simulated time.
+    pub(crate) known_time: Option<(raftmap_raft::Term, i64)>,
     /// Whether the server has watchers, as last reported to its replica.
     pub(crate) is_watched: bool,
     /// Events that the server has not handled yet.
@@ -231,7 +232,7 @@ impl Server {
             state: worker.machine().reader(),
             serves: Serves::default(),
             had_wrong_state: false,
-            known_ahead_ms: None,
+            known_time: None,
             worker,
             log,
             is_watched: false,

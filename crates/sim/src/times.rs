@@ -9,11 +9,15 @@ use raftmap_state::Command;
 use crate::oracle::{Checked, broken};
 use crate::time::Time;
 
-/// How early a key may expire, not counting clock drift.
-const EARLY_MAX_MS: i64 = 1_000;
-/// How late a key may expire, not counting clock drift. A restarted leader that has only received late messages cannot
-/// know better, so it is compared with the latest time in these.
+/// Stamps and simulated time are both rounded to milliseconds.
+const ROUNDING_MS: i64 = 1;
+/// Log time runs slower by at most one millisecond in this many, while cluster time is ahead.
+const SLEW_INTERVAL_MS: u64 = 1_000;
+/// How late a key may expire, not counting clock drift and slewing. A leader that has received only late messages from
+/// the one before it cannot know better, so it is compared with the latest time in these.
 const LATE_MAX_MS: i64 = 5_000;
+/// How far a leader may set log time back if it reaches no server that has followed the last leader.
+const SET_BACK_MAX_MS: u64 = 30_000;
 
 /// How far a log time is ahead of simulated time.
 pub(crate) fn ahead_ms(log_time_ms: u64, now: Time) -> i64 {
@@ -27,6 +31,8 @@ pub(crate) struct Times {
     proposed: HashMap<(LogIndex, Term), (Time, Option<i64>)>,
     /// The terms in which a leader restored log time from wall clocks, in order.
     resumed: Vec<Term>,
+    /// The terms in which a leader set log time back and said so, and by how much.
+    set_back: Vec<(Term, u64)>,
 }
 
 impl Times {
@@ -41,6 +47,11 @@ impl Times {
         self.resumed.push(term);
     }
 
+    pub(crate) fn set_back(&mut self, term: Term, by_ms: u64) -> Checked {
+        self.set_back.push((term, by_ms));
+        if by_ms > SET_BACK_MAX_MS { broken!("log time is set back by {by_ms} ms") } else { Ok(()) }
+    }
+
     pub(crate) fn stamp_of(&self, entry: &Entry) -> Option<Stamp> {
         let Payload::Command(bytes) = &entry.payload else { return None };
         let time_ms = Command::decode(bytes.clone()).ok()?.command.stamped_time_ms?;
@@ -49,8 +60,10 @@ impl Times {
         Some(Stamp { term: entry.term, index: entry.index, time_ms, ahead_ms, known_ahead_ms })
     }
 
-    /// Checks that the stamps of the committed entries advance like real time, with this tolerance for clock drift.
-    pub(crate) fn check(&self, stamps: impl Iterator<Item = Stamp>, drift_ms: i64) -> Checked {
+    /// Checks that the stamps of the committed entries advance like real time, in a run of this length and drift.
+    pub(crate) fn check(&self, stamps: impl Iterator<Item = Stamp>, run_ms: u64, drift_ppm: u32) -> Checked {
+        let drift_ms = (run_ms * u64::from(drift_ppm)).div_ceil(1_000_000).cast_signed();
+        let slewed_ms = (run_ms / SLEW_INTERVAL_MS).cast_signed();
         // The first term in `resumed` only starts log time. In later ones, log time was restored from wall clocks, so
         // servers can disagree for a while.
         let unsure_from = self.resumed.iter().skip(1).min();
@@ -71,11 +84,12 @@ impl Times {
             // of the previous entry.
             let ahead_ms = ahead_ms + (reached_ms - time_ms).cast_signed();
             let (lowest, highest) = span.unwrap_or((ahead_ms, ahead_ms));
-            if ahead_ms - lowest > EARLY_MAX_MS + drift_ms {
+            if ahead_ms - lowest > ROUNDING_MS + drift_ms {
                 return broken!("keys expire {} ms too early at {index}", ahead_ms - lowest);
             }
             let late_ms = highest.min(known_ahead_ms.unwrap_or(highest)) - ahead_ms;
-            if late_ms > LATE_MAX_MS + drift_ms {
+            let set_back_ms: u64 = self.set_back.iter().filter(|(of, _)| *of <= term).map(|(_, ms)| ms).sum();
+            if late_ms > LATE_MAX_MS + drift_ms + slewed_ms + set_back_ms.cast_signed() {
                 return broken!("keys live {late_ms} ms too long at {index}");
             }
             span = Some((lowest.min(ahead_ms), highest.max(ahead_ms)));
@@ -91,7 +105,7 @@ pub(crate) struct Stamp {
     time_ms: u64,
     /// `time_ms` minus the simulated time at which the entry was proposed. Constant if log time is exact.
     pub(crate) ahead_ms: i64,
-    /// The highest `ahead_ms` of the messages that the leader has sent or received since its start.
+    /// The highest `ahead_ms` of the messages that the leader has received from the one before it, or sent since.
     known_ahead_ms: Option<i64>,
 }
 
@@ -115,12 +129,13 @@ mod tests {
             ahead_ms: ahead_ms.cast_signed(),
             known_ahead_ms,
         });
-        times.check(stamps, 0)
+        times.check(stamps, 0, 0)
     }
 
     #[test]
     fn log_time_must_not_jump_while_a_server_knows_it() {
-        assert!(check(&[1], &[(1, 0), (2, 500), (2, 500)]).is_ok());
+        assert!(check(&[1], &[(1, 500), (2, 0), (2, 0)]).is_ok());
+        assert!(check(&[1], &[(1, 500), (2, 0), (3, 2)]).unwrap_err().0.contains("2 ms too early at 3"));
         assert!(check(&[1], &[(1, 0), (2, DAY_MS)]).unwrap_err().0.contains("too early at 2"));
         assert!(check(&[1], &[(1, DAY_MS), (2, 0)]).unwrap_err().0.contains("too long at 2"));
     }
@@ -143,7 +158,7 @@ mod tests {
         };
         // All three entries are proposed at the same moment.
         let stamps = [stamp(1, 20_000, 0), stamp(2, 12_000, -8_000), stamp(3, 20_000, 0)];
-        assert!(Times::default().check(stamps.into_iter(), 0).is_ok());
+        assert!(Times::default().check(stamps.into_iter(), 0, 0).is_ok());
     }
 
     #[test]

@@ -62,6 +62,9 @@ pub(super) fn log_notice(notice: &Notice) {
                 "no running server knows the cluster time: it continues by the servers' clocks"
             );
         }
+        Notice::TimeOutdated { late_ms } => {
+            tracing::info!(late_ms, "no running server knows the last leader's time: keys expire later");
+        }
         Notice::ClusterTimeRight => tracing::info!("cluster time agrees with the servers' clocks again"),
         Notice::FormationWait(formation_wait) => tracing::info!("{formation_wait}"),
         Notice::Joined(Joined::Formed) => {

@@ -1,10 +1,10 @@
 //! Log time: how this server learns it, and continues it as leader.
 
-use raftmap_raft::NodeId;
+use raftmap_raft::{LogIndex, NodeId, Term};
 use raftmap_state::LEVEL_OF_TIME_OFFSETS;
 
 use super::Replica;
-use crate::event::{Notice, Now};
+use crate::event::Now;
 
 impl Replica {
     /// The time by which clients see keys expire, in milliseconds since the Unix epoch. `None` if this server has
@@ -21,35 +21,64 @@ impl Replica {
         own.into_iter().chain(of_cluster).for_each(|notice| self.outbox.notice(notice));
     }
 
-    /// Handles the log time of another server; 0 if that server does not know it.
-    pub(super) fn receive_log_time(&mut self, now: Now, from: NodeId, log_time_ms: u64) {
-        let leader = self.raft.leader();
+    /// The log time to send and to stamp. A leader has none until it has chosen that of its term.
+    pub(super) fn log_time_to_send_ms(&self, now: Now) -> Option<u64> {
+        if self.raft.is_leader() {
+            self.clock.log_time_of_ms(self.raft.term(), now)
+        } else {
+            self.clock.log_time_ms(now)
+        }
+    }
+
+    /// Handles the log time of another server, 0 if that server does not know it, after the messages that came with it.
+    pub(super) fn receive_log_time(&mut self, now: Now, from: NodeId, log_time_ms: u64, applied: LogIndex) {
+        let (leader, term) = (self.raft.leader(), self.raft.term());
         let is_old_version = || self.peers.level_of(from).is_some_and(|level| level < LEVEL_OF_TIME_OFFSETS);
         match log_time_ms {
             0 if leader == Some(from) && is_old_version() => self.clock.forget(),
             0 => {}
-            _ if leader == Some(from) => self.clock.update_from_leader(log_time_ms, now),
-            _ if leader.is_none() || self.clock.is_learning_from(from, now) => {
-                self.clock.update_from_peer(from, log_time_ms, now);
+            _ if leader == Some(from) => self.clock.update_from_leader(term, log_time_ms, now),
+            _ if leader.is_none() => self.clock.record_peer_time(from, log_time_ms, applied, now),
+            _ if self.raft.is_leader() && self.log_time_to_send_ms(now).is_none() => {
+                self.clock.record_follower_time(from, log_time_ms, applied, now);
             }
             _ => {}
         }
     }
 
-    /// At a leader: whether it knows log time, which it stamps on commands.
+    /// At a leader: whether it knows the log time of its term, which it stamps on commands. Chooses it if possible.
     pub(super) fn knows_log_time(&mut self, now: Now) -> bool {
-        if self.clock.log_time_ms(now).is_some() {
+        let term = self.raft.term();
+        if self.clock.log_time_of_ms(term, now).is_some() {
+            return true;
+        }
+        let (last, stamped) = self.last_possible_stamp();
+        // The first entry of a term can arrive before its leader knows log time.
+        let has_followed = |applied: LogIndex| {
+            applied >= last || self.raft.term_at(LogIndex(applied.0.saturating_sub(1))) == Some(stamped)
+        };
+        if self.clock.inherit(term, stamped, has_followed, now) {
             return true;
         }
         // Entries that are not applied yet may have a later time.
-        let has_applied_all = self.view.applied_term == self.raft.term();
+        if self.view.applied_term != term {
+            return false;
+        }
         let mut others = self.raft.membership().all();
         others.remove(&self.raft.id());
-        let (last_entry_ms, offset) = (self.view.log_time_ms, self.view.time_offset);
-        if has_applied_all && let Some(passed_ms) = self.clock.resume(last_entry_ms, offset, &others, now) {
-            self.outbox.notice(Notice::TimeResumed { passed_ms });
-            return true;
-        }
-        false
+        let resumed = self.clock.resume(term, self.view.log_time_ms, self.view.time_offset, &others, now);
+        resumed.map(|notice| self.outbox.notice(notice)).is_some()
+    }
+
+    /// The last entry of an earlier term that may have a stamp, and its term. The first entry of a term has none.
+    fn last_possible_stamp(&self) -> (LogIndex, Term) {
+        let base = self.raft.base();
+        let term_at = |index| self.raft.term_at(LogIndex(index));
+        let mut indexes = (base.index.0 + 1..=self.raft.last_index().0).rev();
+        let found = indexes.find_map(|index| {
+            let term = term_at(index).filter(|term| *term < self.raft.term())?;
+            (term_at(index - 1) == Some(term)).then_some((LogIndex(index), term))
+        });
+        found.unwrap_or((base.index, base.term))
     }
 }

@@ -218,7 +218,7 @@ impl Replica {
 
     pub(super) fn propose(&mut self, now: Now, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
         self.pacing.proposed(body.size_bytes(), !is_renewal(&body));
-        let (stamped_time_ms, trace) = (self.clock.log_time_ms(now), self.supported_trace(trace));
+        let (stamped_time_ms, trace) = (self.log_time_to_send_ms(now), self.supported_trace(trace));
         let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) }.encode();
         self.requests.set_stage(ctx, Stage::Proposed);
         self.raft.step(Input::Propose { ctx, command });

@@ -1,7 +1,7 @@
 //! Wrong wall clocks: keys expire after the right time, and clients see real time again once the clocks are right.
 
 use raftmap_raft::NodeId;
-use raftmap_replica::{Event, Notice, PeerBatch};
+use raftmap_replica::{Event, Notice};
 use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record};
 
 use crate::common::{Cluster, Completion, put_with_ttl};
@@ -130,29 +130,29 @@ fn a_server_that_kept_running_knows_log_time_after_a_restart_of_the_others() {
 }
 
 #[test]
-fn a_leader_that_learns_log_time_from_a_late_message_takes_the_next_ones_too() {
+fn a_server_that_missed_a_leader_does_not_make_up_for_its_late_time() {
     let mut cluster = cluster([0; 3]);
-    put(&mut cluster, "long", 60_000);
-    (1..=3).for_each(|id| cluster.restart_with(id, LEVEL));
-    // Without the third clock, the leader waits for a server that knows log time.
-    cluster.isolate(3);
-    let leader = cluster.elect();
-    let time_ms = |cluster: &Cluster| cluster.nodes[&leader].replica.cluster_time_ms(cluster.now);
-    assert_eq!(time_ms(&cluster), None);
-    let tell = |cluster: &mut Cluster, from, log_time_ms| {
-        let batch = PeerBatch { clock_ms: cluster.now.wall_ms, log_time_ms, ..PeerBatch::default() };
-        cluster.event(leader, Event::Peer { from: NodeId(from), batch });
-    };
-    let (follower, now_ms) = (3 - leader, cluster.now.wall_ms + 10_000);
-    tell(&mut cluster, follower, now_ms - 1_500);
-    tell(&mut cluster, follower, now_ms);
-    assert_eq!(time_ms(&cluster), Some(now_ms));
+    put(&mut cluster, "first", 60_000);
+    let away = cluster.elect();
+    let others = [away % 3 + 1, (away + 1) % 3 + 1];
+    cluster.isolate(away);
+    // The others start again, and their clocks make log time 3 s late.
+    for id in others {
+        cluster.ahead_ms.insert(id, -3_000);
+        cluster.restart_with(id, LEVEL);
+    }
+    cluster.isolate(away);
+    cluster.until("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != away));
+    cluster.pass(3_000);
+    put(&mut cluster, "lock", 10_000);
 
-    tell(&mut cluster, 3, now_ms + 60_000);
-    assert_eq!(time_ms(&cluster), Some(now_ms), "another server sets the time");
-    cluster.now.monotonic_ms += 10_000;
-    tell(&mut cluster, follower, now_ms + 60_000);
-    assert_eq!(time_ms(&cluster), Some(now_ms + 10_000), "a follower still sets the time");
+    let late = cluster.elect();
+    cluster.cut.clear();
+    cluster.isolate(late);
+    cluster.until("a third leader", |cluster| cluster.leader().is_some_and(|leader| leader != late));
+    let time_ms = |id| cluster.nodes[&id].replica.cluster_time_ms(cluster.now).unwrap();
+    let ahead_ms = time_ms(cluster.leader().unwrap()).cast_signed() - time_ms(late).cast_signed();
+    assert!((-100..=0).contains(&ahead_ms), "the lock ends {ahead_ms} ms early");
 }
 
 #[test]
