@@ -71,6 +71,9 @@ pub(crate) async fn status(call: &Call, _: StatusRequest) -> Result<StatusRespon
     let (node, own) = (&call.shared.node, own_status(call).await?);
     let size = i64::try_from(node.state_bytes()).unwrap_or(i64::MAX);
     let disk = own.disk_nearly_full.then(|| "the disk is nearly full".to_owned());
+    // Tools take a server with errors for unusable, which one with a slow disk is not.
+    let is_error =
+        |problem: &String| !problem.is_empty() && (own.disk_nearly_full || !call.shared.is_ready());
     let leader = node.leader().borrow().map_or(0, |leader| leader.0);
     Ok(StatusResponse {
         header: call.shared.current_header()?.into(),
@@ -82,7 +85,7 @@ pub(crate) async fn status(call: &Call, _: StatusRequest) -> Result<StatusRespon
         raft_term: own.term,
         raft_applied_index: own.applied_index,
         is_learner: own.role == v1::member::Role::LEARNER,
-        errors: Some(own.problem).filter(|problem| !problem.is_empty()).into_iter().chain(disk).collect(),
+        errors: Some(own.problem).filter(is_error).into_iter().chain(disk).collect(),
     })
 }
 

@@ -244,6 +244,11 @@ impl Clock {
         self.log_time.map(|log_time| log_time.at(now))
     }
 
+    /// The term of the leader whose log time this server knows.
+    pub(crate) fn term(&self) -> Option<Term> {
+        self.log_time.map(|log_time| log_time.term)
+    }
+
     /// The log time of the leader of `term`, if known.
     pub(crate) fn log_time_of_ms(&self, term: Term, now: Now) -> Option<u64> {
         self.log_time.filter(|log_time| log_time.term == term).map(|log_time| log_time.at(now))

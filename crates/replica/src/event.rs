@@ -8,6 +8,7 @@ use raftmap_state::{
 
 use crate::digests::{DigestKind, StateDigest};
 use crate::failure::Failure;
+use crate::fitness::Unfit;
 use crate::formation::{FormationWait, Joined};
 use crate::peer::PeerBatch;
 use crate::peers::RefusalKind;
@@ -380,6 +381,11 @@ pub enum Notice {
     SpaceLow(DiskSpace),
     /// There is enough disk space again.
     SpaceEnough(DiskSpace),
+    /// This leader transfers leadership to a server with a better disk.
+    GivingWay {
+        to: NodeId,
+        reason: Unfit,
+    },
 }
 
 #[cfg(test)]

@@ -46,6 +46,7 @@
 //! | `batches.rs` | when the next batch is proposed |
 //! | `pacing.rs` | how fast writes are proposed while servers lag in applying them |
 //! | `round_trips.rs` | how distant each follower is |
+//! | `fitness.rs` | when a leader gives way to a server with a better disk |
 //! | `gathering.rs` | how long requests wait for others to share a batch |
 //! | `waits.rs` | which waiting transactions are tried next |
 //! | `leader.rs` | how long requests wait for a leader |
@@ -66,6 +67,7 @@ mod copying;
 mod digests;
 mod event;
 mod failure;
+mod fitness;
 mod formation;
 mod gathering;
 mod gossip;
@@ -97,6 +99,7 @@ pub use config::ReplicaConfig;
 pub use digests::{DigestKind, StateDigest};
 pub use event::{Effect, Event, Notice, Now, Request, RequestKind, Serves};
 pub use failure::{Failure, Reason};
+pub use fitness::{GaveWay, Unfit};
 pub use formation::{FormationMessage, FormationWait, JoinState, Joined, is_alone};
 pub use health::StateHealth;
 pub use peer::{Forward, ForwardReply, PeerBatch, PeerMessage};

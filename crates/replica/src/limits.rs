@@ -50,6 +50,14 @@ impl Limits {
         self.space.is_some_and(|space| space.is_low())
     }
 
+    /// Whether this server should replace a leader for its disk. It needs an eighth more space than is required, so that
+    /// disks that fill together do not take turns.
+    pub(crate) fn has_room_to_lead(&self) -> bool {
+        let has_room =
+            |space: DiskSpace| space.free_bytes >= space.required_bytes() + space.required_bytes() / 8;
+        !self.shutting_down && self.space.is_some_and(has_room)
+    }
+
     /// Whether this many requests may be pending.
     pub(crate) fn check_requests(&self, requests: usize) -> Result<(), Reason> {
         if self.shutting_down {

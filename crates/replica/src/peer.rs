@@ -8,6 +8,10 @@ use crate::digests::StateDigest;
 use crate::failure::Failure;
 use crate::formation::FormationMessage;
 
+/// The sequence number of the question whether a follower has room, and of its answer. No command has it, so earlier
+/// versions ignore both.
+pub(crate) const ROOM_QUESTION: u64 = 0;
+
 /// All messages of one replica to another at one moment, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PeerBatch {

@@ -6,10 +6,12 @@ mod connections;
 mod leading;
 mod log_time;
 mod serving;
+mod succession;
 mod waiting;
 
 use raftmap_raft::{
-    Action, Body, Ctx, Event as RaftEvent, Input, LogIndex, LogPosition, NodeId, Raft, Restored,
+    Action, AppendReply, AppendResult, Body, Ctx, Event as RaftEvent, Input, LogIndex, LogPosition, NodeId,
+    Raft, Restored,
 };
 use raftmap_state::{Condition, MapName, Outcome};
 
@@ -22,6 +24,7 @@ use crate::copying::Copying;
 use crate::digests::StateDigest;
 use crate::event::{Effect, Event, Notice, Now, Serves};
 use crate::failure::{Failure, Reason};
+use crate::fitness::{Fitness, GaveWay};
 use crate::formation::{Formation, Joined};
 use crate::gathering::Gathering;
 use crate::gossip::Gossip;
@@ -31,7 +34,7 @@ use crate::leader::LeaderWatch;
 use crate::limits::Limits;
 use crate::outbox::Outbox;
 use crate::pacing::Pacing;
-use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
+use crate::peer::{Forward, ForwardReply, PeerBatch, PeerMessage, ROOM_QUESTION};
 use crate::peers::{Delivery, Peers, RefusalKind};
 use crate::requests::{Queue, Requests};
 use crate::retention::Retention;
@@ -68,6 +71,8 @@ pub struct Replica {
     batches: Batches,
     pacing: Pacing,
     round_trips: RoundTrips,
+    fitness: Fitness,
+    gave_way: Option<GaveWay>,
     gathering_reads: Gathering,
     gathering_writes: Gathering,
     compaction: Compaction,
@@ -118,6 +123,8 @@ impl Replica {
             batches: Batches::new(&config),
             pacing: Pacing::new(&config),
             round_trips: RoundTrips::default(),
+            fitness: Fitness::default(),
+            gave_way: None,
             gathering_reads: Gathering::new(config.concurrent_requests_min),
             gathering_writes: Gathering::new(config.concurrent_requests_min),
             compaction: Compaction::new(config.compaction, log_size),
@@ -147,7 +154,10 @@ impl Replica {
             Event::PeerConnected { member, level } => self.peer_connected(member, level),
             Event::Refused { reason, kind } => self.refused(reason, kind),
             Event::PeerLost(peer) => self.peer_lost(peer),
-            Event::Persisted(write) => self.raft.step(Input::Persisted(write)),
+            Event::Persisted(write) => {
+                self.raft.step(Input::Persisted(write));
+                self.fitness.compare(self.raft.durable(), now.monotonic_ms);
+            }
             Event::Applied { outcomes, view } => self.applied(now, outcomes, view),
             Event::Satisfied(satisfied) => self.waits.set_satisfied(satisfied),
             Event::ClientGone(ctx) => self.cancel(ctx),
@@ -211,7 +221,8 @@ impl Replica {
     pub fn quiet_ticks(&self) -> u32 {
         let (leads, health) = (self.raft.is_leader(), self.health());
         let expires = leads && self.view.next_deadline_ms.is_some();
-        let must_transfer = leads && !health.is_usable();
+        let must_transfer =
+            leads && (!health.is_usable() || self.fitness.needs_ticks(self.limits.is_space_low()));
         let is_time_wrong = leads && self.clock.is_cluster_time_wrong();
         if self.active_requests() > 0 || expires || must_transfer || health.is_disputed() || is_time_wrong {
             0
@@ -305,6 +316,7 @@ impl Replica {
             requests: self.active_requests(),
             waits: self.waits.len(),
             slows_writes: self.pacing.is_limited(),
+            gave_way: self.gave_way.filter(|gave_way| self.raft.leader() == Some(gave_way.to)),
             log_time_ms: self.view.log_time_ms,
             clock: self.clock.status(),
             digest: self.view.digest,
@@ -344,10 +356,7 @@ impl Replica {
         }
         let notices = self.state.tick(Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
-        let leads = self.raft.is_leader();
-        if leads && !self.health().is_usable() && self.raft.transfer_target().is_none() {
-            self.transfer_leadership(None);
-        }
+        self.check_fitness(now);
         if self.formation.tick() {
             self.send_formation();
             if let Some(formation_wait) = self.formation.take_changed(&self.peers) {
@@ -368,7 +377,7 @@ impl Replica {
         }
     }
 
-    fn receive(&mut self, now: Now, from: NodeId, batch: PeerBatch) {
+    fn receive(&mut self, now: Now, from: NodeId, mut batch: PeerBatch) {
         // These messages were sent before the server was refused.
         if !self.peers.is_connected(from) {
             return;
@@ -378,14 +387,16 @@ impl Replica {
         self.pacing.reported(from, batch.applied, now.monotonic_ms);
         let notices = self.state.receive_digests(from, &batch, Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
-        for message in batch.messages {
+        let mut led = None;
+        for message in std::mem::take(&mut batch.messages) {
             match message {
                 PeerMessage::Raft(message) => match message.validate() {
                     Ok(()) => {
-                        if let Body::HeartbeatReply(reply) = &message.body
-                            && message.term == self.raft.term()
-                        {
-                            self.round_trips.heartbeat_answered(from, reply.round, now.monotonic_ms);
+                        if message.term == self.raft.term() {
+                            self.time_reply(now, from, &message.body);
+                        }
+                        if matches!(message.body, Body::Append(_) | Body::Heartbeat(_)) {
+                            led = Some(message.term);
                         }
                         let offer = match &message.body {
                             Body::SnapshotOffer(offer) => Some(offer.base),
@@ -407,6 +418,12 @@ impl Replica {
                     }
                 },
                 PeerMessage::Formation(message) => self.receive_formation(from, message),
+                PeerMessage::Forward(Forward { sequence: ROOM_QUESTION, .. }) => {
+                    self.answer_room_question(from)
+                }
+                PeerMessage::ForwardReply(ForwardReply { sequence: ROOM_QUESTION, result: Ok(_) }) => {
+                    self.follower_has_room(now, from);
+                }
                 PeerMessage::Forward(forward) => self.admit_forwarded(now, from, forward),
                 PeerMessage::ForwardReply(ForwardReply { sequence, result }) => {
                     if let Some(ctx) = self.requests.forwarded_as(from, sequence) {
@@ -416,7 +433,19 @@ impl Replica {
                 PeerMessage::GiveUp { sequence } => self.cancel_forwarded(from, sequence),
             }
         }
-        self.receive_log_time(now, from, batch.log_time_ms, batch.applied);
+        self.receive_log_time(now, from, &batch, led);
+    }
+
+    fn time_reply(&mut self, now: Now, from: NodeId, reply: &Body) {
+        match reply {
+            Body::HeartbeatReply(reply) => {
+                self.round_trips.heartbeat_answered(from, reply.round, now.monotonic_ms)
+            }
+            Body::AppendReply(AppendReply { result: AppendResult::Accepted { matched }, .. }) => {
+                self.fitness.acknowledged(from, *matched, now.monotonic_ms);
+            }
+            _ => {}
+        }
     }
 
     // State machine and log.
@@ -576,6 +605,7 @@ impl Replica {
         self.batches.clear();
         self.pacing = Pacing::new(&self.config);
         self.round_trips = RoundTrips::default();
+        self.fitness.forget_term();
     }
 
     /// A damaged log may not match the state machine at the start. After a leader has repaired the log, it must.

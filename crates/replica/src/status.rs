@@ -3,6 +3,7 @@ use raftmap_state::{DiskSpace, MemberAddress};
 
 use crate::clock::ClockStatus;
 use crate::failure::Reason;
+use crate::fitness::GaveWay;
 use crate::formation::FormationWait;
 use crate::health::StateHealth;
 
@@ -37,6 +38,8 @@ pub struct ReplicaStatus {
     /// Whether this server is the leader, and slows writes because a server lags in applying them.
     #[doc(hidden)]
     pub slows_writes: bool,
+    /// Why this server has recently left leadership to the current leader.
+    pub gave_way: Option<GaveWay>,
     /// Log time, in milliseconds.
     pub log_time_ms: u64,
     /// How this server's clock and cluster time differ from the members' clocks.

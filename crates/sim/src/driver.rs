@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use raftmap_raft::{AppendResult, Body, Ctx, Event as RaftEvent, LogIndex, NodeId, Term, VoteRequest};
-use raftmap_replica::{Effect, Event, Notice, Now, PeerMessage};
+use raftmap_replica::{Effect, Event, Notice, Now, PeerMessage, Unfit};
 use raftmap_state::Answer;
 
 use crate::clients::Reply;
@@ -273,6 +273,13 @@ impl World {
                 if !self.budget.is_state_wrong(id) && !self.has_scanned_corruption(id) =>
             {
                 broken!("server {id} is quarantined, but its state is right: {notice:?}")
+            }
+            Notice::GivingWay { reason, .. } => {
+                self.count_repair(match reason {
+                    Unfit::DiskFull => "leaders that gave way for a full disk",
+                    Unfit::DiskSlow { .. } => "leaders that gave way for a slow disk",
+                });
+                Ok(())
             }
             Notice::Quarantined { .. } => {
                 self.budget.state_is_wrong_again(id);

@@ -17,7 +17,7 @@ impl World {
         let is_new = |entry: &&Entry| entry.index.0 > self.committed.len() as u64;
         let new: Vec<Entry> = entries.iter().filter(is_new).cloned().collect();
         if let Some(ledger) = &mut self.ledger {
-            new.iter().try_for_each(|entry| ledger.commit(entry))?;
+            new.iter().try_for_each(|entry| ledger.commit(entry, self.times.proposed_at(entry)))?;
         }
         self.committed.extend(new);
         if let Some(running) = &mut self.server(id).running {

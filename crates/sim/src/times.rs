@@ -43,6 +43,10 @@ impl Times {
         }
     }
 
+    pub(crate) fn proposed_at(&self, entry: &Entry) -> Time {
+        self.proposed[&(entry.index, entry.term)].0
+    }
+
     pub(crate) fn resumed(&mut self, term: Term) {
         self.resumed.push(term);
     }
@@ -64,19 +68,14 @@ impl Times {
     pub(crate) fn check(&self, stamps: impl Iterator<Item = Stamp>, run_ms: u64, drift_ppm: u32) -> Checked {
         let drift_ms = (run_ms * u64::from(drift_ppm)).div_ceil(1_000_000).cast_signed();
         let slewed_ms = (run_ms / SLEW_INTERVAL_MS).cast_signed();
-        // The first term in `resumed` only starts log time. In later ones, log time was restored from wall clocks, so
-        // servers can disagree for a while.
-        let unsure_from = self.resumed.iter().skip(1).min();
+        // The first term in `resumed` only starts log time. In later ones, no server knew it, so wall clocks decided.
+        let is_resumed =
+            |after, until| self.resumed.iter().skip(1).any(|term| after < *term && *term <= until);
         // `span` holds the lowest and the highest `ahead_ms` since log time was last allowed to jump.
         let (mut span, mut term): (Option<(i64, i64)>, _) = (None, Term(0));
         let mut reached_ms = 0;
         for Stamp { term: entry_term, index, time_ms, ahead_ms, known_ahead_ms } in stamps {
-            if entry_term > term && unsure_from.is_some_and(|from| entry_term >= *from) {
-                // Until it has applied the restored time, a new leader may stamp an earlier one. That has no effect,
-                // because log time never goes back.
-                if time_ms < reached_ms {
-                    continue;
-                }
+            if is_resumed(term, entry_term) {
                 span = None;
             }
             (term, reached_ms) = (entry_term, reached_ms.max(time_ms));
@@ -168,8 +167,8 @@ mod tests {
     }
 
     #[test]
-    fn a_new_leader_may_learn_restored_log_time_from_the_log() {
-        assert!(check(&[1, 2], &[(1, 0), (2, DAY_MS), (3, 0), (3, DAY_MS)]).is_ok());
-        assert!(check(&[1, 2], &[(1, 0), (2, DAY_MS), (3, 0), (3, DAY_MS), (3, 2 * DAY_MS)]).is_err());
+    fn a_later_leader_may_bring_restored_log_time_into_the_log_once() {
+        assert!(check(&[1, 2], &[(1, 0), (3, DAY_MS)]).is_ok());
+        assert!(check(&[1, 2], &[(1, 0), (2, DAY_MS), (3, 2 * DAY_MS)]).is_err());
     }
 }

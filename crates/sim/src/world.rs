@@ -122,7 +122,7 @@ impl World {
             rng: seeds.fork(),
             watchers: Watcher::all(),
             watchers_rng: seeds.fork(),
-            ledger: plan.environment.versioned.map(Ledger::new),
+            ledger: plan.environment.versioned.map(|usage| Ledger::new(usage, plan.environment.drift_ppm)),
             versioned_watches: (0..WATCHERS).map(|_| Watch::new(seeds.fork())).collect(),
             committed: Vec::new(),
             times: Times::default(),

@@ -17,6 +17,7 @@
 //! | 8 | keys with elements; renaming a key |
 //! | 9 | the versioned map |
 //! | 10 | value files; history in tables of its own; deletions of many keys in steps |
+//! | 11 | after an election, each lease has its whole time to live |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -54,5 +55,8 @@ pub const LEVEL_OF_VERSIONS: u8 = 9;
 /// The lowest level at which large values are stored once, in files of their own.
 pub const LEVEL_OF_VALUE_FILES: u8 = 10;
 
+/// The lowest level at which an election extends a lease by its whole time to live.
+pub const LEVEL_OF_WHOLE_LEASES: u8 = 11;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 10;
+pub const LEVEL: u8 = 11;

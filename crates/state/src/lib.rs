@@ -92,12 +92,12 @@ pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX, ElementChanges};
 #[doc(hidden)]
 pub use format::{DecodedCommand, RequestBytes, decode_result, encode_result};
 pub use key_range::KeyRange;
-#[doc(hidden)]
-pub use level::LEVEL_OF_VALUE_FILES;
 pub use level::{
     LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
     LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
 };
+#[doc(hidden)]
+pub use level::{LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
 #[doc(hidden)]
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};

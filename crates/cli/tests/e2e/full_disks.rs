@@ -135,3 +135,19 @@ async fn a_disk_accepts_writes_after_deletes() {
 async fn a_disk_accepts_writes_after_half_of_the_keys_are_deleted() {
     fill_and_empty(900, 64, 50_000, 2).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_with_a_full_disk_gives_way_and_says_so() {
+    let mut world = World::create(|_| {}).await;
+    let ids = world.ids();
+    // The others hardly ever begin an election.
+    for id in &ids[1..] {
+        world.spawn(*id, |command| _ = command.args(["--election-timeout-ms", "20000"])).unwrap();
+    }
+    world
+        .start_changed(&ids[..1], |_, command| _ = command.args(["--space-reserve-mib", "1000000000"]))
+        .await;
+    world.wait_for_log(ids[0], 0, "gives up leadership: its disk is nearly full").await;
+    world.status_when(ids[0], "a follower", |status| status.problem.starts_with("gave way to server")).await;
+    world.client_among(&ids[..1]).await.put("key", "value").await.unwrap();
+}

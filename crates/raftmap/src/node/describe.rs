@@ -7,7 +7,7 @@ use bytes::Bytes;
 use raftmap_log::{RestoredFrom, ServerAddresses};
 use raftmap_proto::v1;
 use raftmap_raft::{FollowerStatus, Membership, NodeId, RoleName};
-use raftmap_replica::{Reason, ReplicaStatus, StateHealth, Unready};
+use raftmap_replica::{GaveWay, Reason, ReplicaStatus, StateHealth, Unready};
 use raftmap_state::LEVEL;
 
 use super::Node;
@@ -102,6 +102,8 @@ impl Node {
         let space = status.space;
         let is_full = space.is_some_and(|space| space.is_low());
         let kept_history = || self.history_advice().filter(|_| is_full && self.keeps_history());
+        let gave_way =
+            || status.gave_way.map(|GaveWay { to, reason, .. }| format!("gave way to server {to}: {reason}"));
         let copy = *self.shared.peers.copying().borrow();
         v1::MemberStatus {
             elected_by: match raft.role {
@@ -129,7 +131,11 @@ impl Node {
             applied_index: raft.applied.0,
             damaged: raft.damaged && status.formation_wait.is_none(),
             is_new: status.formation_wait.is_some(),
-            problem: self.unready_reason_of(status).or_else(kept_history).unwrap_or_default(),
+            problem: self
+                .unready_reason_of(status)
+                .or_else(kept_history)
+                .or_else(gave_way)
+                .unwrap_or_default(),
             state_lost: !status.state.is_usable(),
             quarantined: status.state == StateHealth::Quarantined,
             states_differ: status.state == StateHealth::StatesDiffer,

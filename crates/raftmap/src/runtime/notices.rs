@@ -159,6 +159,7 @@ pub(super) fn log_notice(notice: &Notice) {
                 "the disk is nearly full: writes that need space are refused; free some space, or delete keys"
             );
         }
+        Notice::GivingWay { to, reason } => tracing::warn!(%to, "this server gives up leadership: {reason}"),
         Notice::SpaceEnough(space) => {
             tracing::info!(
                 free_bytes = space.free_bytes,

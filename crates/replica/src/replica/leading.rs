@@ -1,6 +1,6 @@
-//! The tasks of a leader: it changes members, transfers leadership and proposes some commands on its own.
+//! The tasks of a leader: it changes members, and proposes some commands on its own.
 
-use raftmap_raft::{ChangeRefusal, Ctx, FollowerStatus, Input, NodeId};
+use raftmap_raft::{ChangeRefusal, Ctx, Input, NodeId};
 use raftmap_state::{Answer, Body, LEVEL_OF_TIME_OFFSETS, MemberAddress};
 
 use super::Replica;
@@ -65,22 +65,6 @@ impl Replica {
     fn check_change(&self, NextMembers { voters, learners }: &NextMembers) -> Result<(), ChangeRefusal> {
         self.cluster().check_quorum(voters)?;
         self.raft.check_change(voters, learners)
-    }
-
-    /// Transfers leadership to `to` or, if that is `None`, to the connected voter with the most complete log.
-    pub(super) fn transfer_leadership(&mut self, to: Option<NodeId>) {
-        let followers = self.raft.status().followers;
-        let is_ready = |follower: &&FollowerStatus| {
-            !follower.damaged
-                && self.peers.is_connected(follower.id)
-                && self.state.may_become_leader(follower.id)
-                && self.raft.membership().is_voter(follower.id)
-        };
-        let ready = followers.iter().filter(is_ready);
-        let best = ready.max_by_key(|follower| (follower.matched, std::cmp::Reverse(follower.id)));
-        if let Some(to) = to.or(best.map(|best| best.id)) {
-            self.raft.step(Input::TransferLeadership { to });
-        }
     }
 
     /// The next feature level of the cluster, if it can be raised now.

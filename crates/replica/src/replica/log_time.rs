@@ -5,6 +5,7 @@ use raftmap_state::LEVEL_OF_TIME_OFFSETS;
 
 use super::Replica;
 use crate::event::Now;
+use crate::peer::PeerBatch;
 
 impl Replica {
     /// The time by which clients see keys expire, in milliseconds since the Unix epoch. `None` if this server has
@@ -21,23 +22,30 @@ impl Replica {
         own.into_iter().chain(of_cluster).for_each(|notice| self.outbox.notice(notice));
     }
 
-    /// The log time to send and to stamp. A leader has none until it has chosen that of its term.
+    /// The log time to send and to stamp. A leader has none until it has chosen that of its term. A follower sends none
+    /// that is older than the stamps that it has applied, since others judge its time by those.
     pub(super) fn log_time_to_send_ms(&self, now: Now) -> Option<u64> {
         if self.raft.is_leader() {
-            self.clock.log_time_of_ms(self.raft.term(), now)
-        } else {
-            self.clock.log_time_ms(now)
+            return self.clock.log_time_of_ms(self.raft.term(), now);
         }
+        let known = self.clock.term()?;
+        let is_current =
+            known >= self.view.applied_term || known >= self.last_possible_stamp(self.view.applied).1;
+        self.clock.log_time_ms(now).filter(|_| is_current)
     }
 
     /// Handles the log time of another server, 0 if that server does not know it, after the messages that came with it.
-    pub(super) fn receive_log_time(&mut self, now: Now, from: NodeId, log_time_ms: u64, applied: LogIndex) {
+    /// `led` is the term in which the sender led, if they show that: a late batch can be from before its election.
+    pub(super) fn receive_log_time(&mut self, now: Now, from: NodeId, batch: &PeerBatch, led: Option<Term>) {
+        let PeerBatch { log_time_ms, applied, .. } = *batch;
         let (leader, term) = (self.raft.leader(), self.raft.term());
         let is_old_version = || self.peers.level_of(from).is_some_and(|level| level < LEVEL_OF_TIME_OFFSETS);
         match log_time_ms {
             0 if leader == Some(from) && is_old_version() => self.clock.forget(),
             0 => {}
-            _ if leader == Some(from) => self.clock.update_from_leader(term, log_time_ms, now),
+            _ if leader == Some(from) && led == Some(term) => {
+                self.clock.update_from_leader(term, log_time_ms, now)
+            }
             _ if leader.is_none() => self.clock.record_peer_time(from, log_time_ms, applied, now),
             _ if self.raft.is_leader() && self.log_time_to_send_ms(now).is_none() => {
                 self.clock.record_follower_time(from, log_time_ms, applied, now);
@@ -52,7 +60,9 @@ impl Replica {
         if self.clock.log_time_of_ms(term, now).is_some() {
             return true;
         }
-        let (last, stamped) = self.last_possible_stamp();
+        let mut earlier = (self.raft.base().index.0..=self.raft.last_index().0).rev().map(LogIndex);
+        let end = earlier.find(|index| self.raft.term_at(*index) != Some(term));
+        let (last, stamped) = self.last_possible_stamp(end.unwrap_or(self.raft.base().index));
         // The first entry of a term can arrive before its leader knows log time.
         let has_followed = |applied: LogIndex| {
             applied >= last || self.raft.term_at(LogIndex(applied.0.saturating_sub(1))) == Some(stamped)
@@ -70,13 +80,13 @@ impl Replica {
         resumed.map(|notice| self.outbox.notice(notice)).is_some()
     }
 
-    /// The last entry of an earlier term that may have a stamp, and its term. The first entry of a term has none.
-    fn last_possible_stamp(&self) -> (LogIndex, Term) {
+    /// The last entry up to `end` that may have a stamp, and its term. The first entry of a term has none.
+    fn last_possible_stamp(&self, end: LogIndex) -> (LogIndex, Term) {
         let base = self.raft.base();
         let term_at = |index| self.raft.term_at(LogIndex(index));
-        let mut indexes = (base.index.0 + 1..=self.raft.last_index().0).rev();
+        let mut indexes = (base.index.0 + 1..=end.0).rev();
         let found = indexes.find_map(|index| {
-            let term = term_at(index).filter(|term| *term < self.raft.term())?;
+            let term = term_at(index)?;
             (term_at(index - 1) == Some(term)).then_some((LogIndex(index), term))
         });
         found.unwrap_or((base.index, base.term))

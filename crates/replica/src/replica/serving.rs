@@ -200,6 +200,7 @@ impl Replica {
         if last > before {
             let bytes = queued_bytes - self.queue.command_bytes();
             self.batches.proposed(last, commands - self.queue.commands(), bytes, now_ms);
+            self.fitness.proposed(last, now_ms);
         }
     }
 

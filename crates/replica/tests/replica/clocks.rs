@@ -1,7 +1,7 @@
 //! Wrong wall clocks: keys expire after the right time, and clients see real time again once the clocks are right.
 
 use raftmap_raft::NodeId;
-use raftmap_replica::{Event, Notice};
+use raftmap_replica::{Event, Notice, PeerBatch};
 use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record};
 
 use crate::common::{Cluster, Completion, put_with_ttl};
@@ -127,6 +127,20 @@ fn a_server_that_kept_running_knows_log_time_after_a_restart_of_the_others() {
         cluster.pass(60_000);
         assert!(get(&mut cluster, "long").is_none());
     }
+}
+
+#[test]
+fn a_batch_from_before_an_election_does_not_bring_the_time_of_its_winner() {
+    let mut cluster = cluster([0; 3]);
+    put(&mut cluster, "lock", 60_000);
+    let leader = cluster.elect();
+    let follower = leader % 3 + 1;
+    let time_ms = |cluster: &Cluster| cluster.nodes[&follower].replica.cluster_time_ms(cluster.now).unwrap();
+    let before_ms = time_ms(&cluster);
+    let batch =
+        PeerBatch { clock_ms: cluster.now.wall_ms, log_time_ms: before_ms + 2_000, ..PeerBatch::default() };
+    cluster.event(follower, Event::Peer { from: NodeId(leader), batch });
+    assert_eq!(time_ms(&cluster), before_ms);
 }
 
 #[test]

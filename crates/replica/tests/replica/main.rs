@@ -6,6 +6,7 @@
 mod clocks;
 mod common;
 mod compaction;
+mod fitness;
 mod flow;
 mod formation;
 mod integrity_scans;

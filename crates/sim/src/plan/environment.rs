@@ -1,7 +1,7 @@
 //! The normal conditions of a run, and the settings of the servers.
 
 use fastrand::Rng;
-use raftmap_state::{Engine, LEVEL_FIRST, LEVEL_OF_VERSIONS, MapName, StateMachine};
+use raftmap_state::{Engine, LEVEL_FIRST, LEVEL_OF_VALUE_FILES, LEVEL_OF_VERSIONS, MapName, StateMachine};
 
 use crate::time::Time;
 
@@ -107,7 +107,8 @@ impl Versioned {
             awaits_removal: rng.u32(..4) == 0,
             large_values: [0, 30, 90][rng.usize(..3)],
             step_bytes: [None, Some(1), Some(600), Some(1_500)][rng.usize(..4)],
-            old_level: if rng.u32(..4) == 0 { LEVEL_FIRST } else { LEVEL_OF_VERSIONS },
+            old_level: [LEVEL_FIRST, LEVEL_OF_VERSIONS, LEVEL_OF_VERSIONS, LEVEL_OF_VALUE_FILES]
+                [rng.u32(..4) as usize],
         })
     }
 

@@ -8,17 +8,21 @@ use std::collections::{BTreeMap, VecDeque};
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
 use raftmap_state::versioned::{Answer, GRACE_MS, Outcome, Position, Rejection};
 use raftmap_state::{
-    Answer as AnyAnswer, Body, Command, Engine, LEVEL_OF_RENEWALS, LEVEL_OF_VALUE_FILES, MemoryEngine,
-    Refusal, SessionId, Snapshot, StateMachine, TimeOffset, Write, WriteRequest,
+    Answer as AnyAnswer, Body, Command, Engine, LEVEL_OF_RENEWALS, LEVEL_OF_VALUE_FILES,
+    LEVEL_OF_WHOLE_LEASES, MemoryEngine, Refusal, SessionId, Snapshot, StateMachine, TimeOffset, Write,
+    WriteRequest,
 };
 
 use super::model::{Change, Lease, Model};
 use super::{Counts, expect_equal};
 use crate::oracle::{Checked, Violation, broken};
 use crate::plan::Versioned;
+use crate::time::Time;
 
 /// No lease expires for this long after the first command of a term.
 const EXPIRY_PAUSE_MS: u64 = 1000;
+/// Log time and real time are both rounded to milliseconds.
+const ROUNDING_MS: u64 = 2;
 
 /// The first bytes of the row keys in some tables.
 const OLD_DELETIONS: u8 = 25;
@@ -64,10 +68,12 @@ pub(crate) struct Ledger {
     /// When the last term with leases started, and the log time up to which interruptions extend leases.
     spared_ms: (u64, u64),
     offset: TimeOffset,
+    /// How much faster than real time a clock can run.
+    drift_ppm: u32,
 }
 
 impl Ledger {
-    pub(crate) fn new(usage: Versioned) -> Self {
+    pub(crate) fn new(usage: Versioned, drift_ppm: u32) -> Self {
         let engine = MemoryEngine::new();
         let mut machine = StateMachine::open(engine.clone(), GroupId::DEFAULT).expect("the engine is empty");
         usage.configure(&mut machine);
@@ -88,6 +94,7 @@ impl Ledger {
             unpaused_ms: 0,
             spared_ms: (0, 0),
             offset: TimeOffset(0),
+            drift_ppm,
         }
     }
 
@@ -95,8 +102,9 @@ impl Ledger {
         &self.states[usize::try_from(index.0).expect("logs fit into memory")]
     }
 
-    /// Applies the next committed entry.
-    pub(crate) fn commit(&mut self, entry: &Entry) -> Checked {
+    /// Applies the next committed entry, which was proposed at this real time.
+    pub(crate) fn commit(&mut self, entry: &Entry, proposed: Time) -> Checked {
+        self.model.real_ms = (self.machine.level() >= LEVEL_OF_WHOLE_LEASES).then_some(proposed.0 / 1000);
         if std::mem::replace(&mut self.term, entry.term) != entry.term {
             (self.term_start_ms, self.has_pause) = (None, self.machine.level() >= LEVEL_OF_RENEWALS);
         }
@@ -110,7 +118,7 @@ impl Ledger {
             self.counts.add("histories that began at feature level 9", self.model.revision() > 1);
         }
         self.counts.add("entries during a bulk deletion", self.stored(SWEEPS) > 0);
-        self.expire_leases();
+        self.expire_leases()?;
         self.counts.add("compactions by age", self.model.compact_by_age());
         let state = self.next_state();
         let view = self.machine.reader().open_versioned_view()?;
@@ -168,17 +176,20 @@ impl Ledger {
     }
 
     /// Extends or ends all overdue leases. Clients have too few keys to reach the limit of one entry.
-    fn expire_leases(&mut self) {
+    fn expire_leases(&mut self) -> Checked {
         let is_paused = self.has_pause
             && self.term_start_ms.is_none_or(|start_ms| self.model.log_time_ms < start_ms + EXPIRY_PAUSE_MS);
         if !is_paused {
             self.unpaused_ms = self.model.log_time_ms;
         } else if let Some(start_ms) = self.term_start_ms.filter(|_| !self.model.leases.is_empty()) {
-            self.spared_ms = (start_ms, self.spared_ms.1.max(start_ms + (start_ms - self.unpaused_ms)));
+            let is_whole = self.machine.level() >= LEVEL_OF_WHOLE_LEASES;
+            let until_ms = if is_whole { u64::MAX } else { start_ms + (start_ms - self.unpaused_ms) };
+            self.spared_ms = (start_ms, self.spared_ms.1.max(until_ms));
         }
         for lease in self.model.overdue_leases() {
             if is_paused {
-                return self.counts.add("expiries that a new term delayed", true);
+                self.counts.add("expiries that a new term delayed", true);
+                break;
             }
             let overdue = self.model.leases.get_mut(&lease).expect("it was just listed");
             let deadline_ms = self.spared_ms.1.min(self.spared_ms.0 + 1000 * overdue.ttl_seconds);
@@ -187,11 +198,20 @@ impl Ledger {
                 self.counts.add("leases that an interruption extended", true);
                 continue;
             }
+            if let Some((now_ms, renewed_ms)) = self.model.real_ms.zip(overdue.renewed_real_ms) {
+                let (ttl_ms, lived_ms) = (1000 * overdue.ttl_seconds, now_ms - renewed_ms);
+                // A new leader may use a time that a fast clock has advanced since long before the renewal.
+                let drift_ms = (now_ms * u64::from(self.drift_ppm)).div_ceil(1_000_000);
+                if lived_ms + ROUNDING_MS + drift_ms < ttl_ms {
+                    return broken!("a lease of {ttl_ms} ms ends {lived_ms} ms after its renewal");
+                }
+            }
             let changes = self.model.changes.len();
             self.model.end_lease(lease);
             self.counts.add("expired leases", true);
             self.counts.add("expired leases with several keys", self.model.changes.len() > changes + 1);
         }
+        Ok(())
     }
 
     fn next_state(&mut self) -> State {

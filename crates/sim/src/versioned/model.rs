@@ -25,6 +25,7 @@ pub(super) struct Lease {
     pub(super) ttl_seconds: u64,
     pub(super) deadline_ms: u64,
     pub(super) is_extended: bool,
+    pub(super) renewed_real_ms: Option<u64>,
 }
 
 #[derive(Default)]
@@ -35,6 +36,9 @@ pub(super) struct Model {
     /// The history before this revision has no grace time.
     pub(super) purged: i64,
     pub(super) log_time_ms: u64,
+    /// The simulated time at which the last entry was proposed. `None` below feature level 11, where a restart of all
+    /// servers can end leases early.
+    pub(super) real_ms: Option<u64>,
     history_seconds: u64,
 }
 
@@ -202,10 +206,8 @@ impl Model {
     }
 
     fn start_lease(&mut self, id: i64, ttl_seconds: u64) -> Outcome {
-        self.leases.insert(
-            id,
-            Lease { ttl_seconds, deadline_ms: self.log_time_ms + 1000 * ttl_seconds, is_extended: false },
-        );
+        let (deadline_ms, renewed_real_ms) = (self.log_time_ms + 1000 * ttl_seconds, self.real_ms);
+        self.leases.insert(id, Lease { ttl_seconds, deadline_ms, is_extended: false, renewed_real_ms });
         Outcome::Lease { ttl_seconds }
     }
 

@@ -17,7 +17,7 @@ use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
 use crate::format::table;
-use crate::level::LEVEL_OF_VALUE_FILES;
+use crate::level::{LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
 use crate::limits::EXPIRED_KEYS_PER_ENTRY;
 use crate::overlay::Overlay;
 
@@ -35,8 +35,8 @@ pub(crate) struct VersionedMap {
     leases: Leases,
     sweeps: Sweeps,
     summaries: Arc<Summaries>,
-    /// Whether the cluster has feature level 10. A map that was never used has no row that says so.
-    has_level_10: bool,
+    /// The cluster's feature level. A map that was never used has no row that shows it.
+    level: u8,
     pub(crate) step_bytes: usize,
     /// Whether the last sweep has copied values of feature level 9 to the history. This is not replicated.
     sweep_copies: bool,
@@ -57,7 +57,7 @@ impl VersionedMap {
             leases: Leases::load(snapshot)?,
             sweeps: Sweeps::load(snapshot, &counters)?,
             summaries: Arc::default(),
-            has_level_10: level >= LEVEL_OF_VALUE_FILES,
+            level,
             step_bytes: STEP_BYTES,
             sweep_copies: false,
         })
@@ -69,7 +69,7 @@ impl VersionedMap {
         overlay: &mut Overlay<'_, E>,
         level: u8,
     ) -> Result<(), StateError> {
-        self.has_level_10 = level >= LEVEL_OF_VALUE_FILES;
+        self.level = level;
         if self.counters != Counters::default() {
             let step = self.step(overlay, 0)?;
             self.keep(self.finish(step));
@@ -150,7 +150,10 @@ impl VersionedMap {
     ) -> Result<(), StateError> {
         if let Some((resumed_ms, length_ms)) = expiry.interruption_ms().filter(|_| self.leases.count() > 0) {
             let mut step = self.step(overlay, log_time_ms)?;
-            step.note_interruption(resumed_ms, length_ms);
+            step.note_interruption(
+                resumed_ms,
+                if self.level >= LEVEL_OF_WHOLE_LEASES { u64::MAX } else { length_ms },
+            );
             self.keep(self.finish(step));
         }
         let rows_max = overlay.entry_changes() + EXPIRED_KEYS_PER_ENTRY;
@@ -194,6 +197,7 @@ impl VersionedMap {
         overlay: &'a mut Overlay<'o, E>,
         log_time_ms: u64,
     ) -> Result<Step<'a, 'o, E>, StateError> {
+        let has_level_10 = self.level >= LEVEL_OF_VALUE_FILES;
         let mut step = Step {
             overlay,
             leases: &self.leases,
@@ -202,9 +206,9 @@ impl VersionedMap {
             sweeps: self.sweeps.clone(),
             changed_leases: Vec::new(),
             changes: 0,
-            room_bytes: if self.has_level_10 { self.step_bytes } else { usize::MAX },
+            room_bytes: if has_level_10 { self.step_bytes } else { usize::MAX },
         };
-        if self.has_level_10 && !self.counters.has_level_10() {
+        if has_level_10 && !self.counters.has_level_10() {
             step.leave_level_9()?;
         }
         Ok(step)

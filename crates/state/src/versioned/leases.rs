@@ -3,9 +3,10 @@
 //! Each renewal is a log entry, so a new leader knows all deadlines. They use the same time as the expiry of other
 //! keys: [`ExpiryTime`](crate::ExpiryTime).
 //!
-//! No client can renew while there is no leader, and etcd's clients need the longer to reconnect, the longer that
-//! lasts. So after a new term's first command, a lease has as much time as the interruption took, up to its time to
-//! live. It gets this extension only once for each renewal: frequent elections must not keep abandoned leases alive.
+//! No client can renew while there is no leader, and one may wait for a frozen leader long after the election. So after
+//! a new term's first command, a lease has its whole time to live; below feature level 11, at most as long as the
+//! interruption took. It gets this extension only once for each renewal: frequent elections must not keep abandoned
+//! leases alive.
 
 use super::answer::{Outcome, Rejection};
 use super::lease_table::{LEASES_MAX, LeaseRow};

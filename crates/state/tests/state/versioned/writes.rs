@@ -107,15 +107,19 @@ fn after_an_outage_each_lease_has_its_time_to_live_once() {
 }
 
 #[test]
-fn a_short_interruption_extends_leases_by_no_more_than_its_length() {
-    let mut store = Store::new();
-    store.run(grant(1, 11)).unwrap();
-    store.run(grant(2, 20)).unwrap();
-    store.advance_to(9_000);
-    elect_at(&mut store, 12_000);
-    for (time_ms, leases) in [(14_999, &[1, 2][..]), (15_000, &[2]), (20_000, &[])] {
-        store.advance_to(time_ms);
-        assert_eq!(store.view().leases().unwrap(), leases, "at {time_ms}");
+fn a_short_interruption_gives_leases_their_time_to_live_or_below_level_11_its_length() {
+    for (level, [first_ms, second_ms]) in [(10, [15_000, 20_000]), (11, [23_000, 32_000])] {
+        let mut store = Store::at_level(level);
+        store.run(grant(1, 11)).unwrap();
+        store.run(grant(2, 20)).unwrap();
+        store.advance_to(9_000);
+        elect_at(&mut store, 12_000);
+        for (time_ms, leases) in
+            [(first_ms - 1, &[1, 2][..]), (first_ms, &[2]), (second_ms - 1, &[2]), (second_ms, &[])]
+        {
+            store.advance_to(time_ms);
+            assert_eq!(store.view().leases().unwrap(), leases, "level {level}, at {time_ms}");
+        }
     }
 }
 

@@ -108,7 +108,8 @@ function notesOf(told, { isAway, isOwn }) {
   else if (told.stateLost) note('state lost', 'answers no reads until it has installed a snapshot');
   else if (told.needsSnapshot) note('installs a snapshot', 'the entries that it needs are no longer in the log', false);
   if (told.diskNearlyFull) note('disk nearly full', 'free some space or delete keys: the leader rejects writes that need space');
-  if (told.problem && !told.stateLost && !told.statesDiffer) note(isAway ? 'no connection' : told.diskNearlyFull ? 'rejects requests' : 'not ready', told.problem);
+  if (told.problem?.startsWith('gave way')) note('no longer leads', told.problem);
+  else if (told.problem && !told.stateLost && !told.statesDiffer) note(isAway ? 'no connection' : told.diskNearlyFull ? 'rejects requests' : 'not ready', told.problem);
   if (told.role === 'LEARNER') note('learner', 'becomes a voter when it has caught up', false);
   if (isOwn && told.role !== 'LEARNER' && told.role !== 'VOTER') note('not a member', 'add it with `raftmap member add`', false);
   if (!isAway && number(told.lag) >= LAG_NOTED) note('lagging', 'it is catching up', false);
