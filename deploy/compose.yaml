@@ -19,9 +19,9 @@ x-server: &server
     setup:
       condition: service_completed_successfully
   tmpfs: [/tmp]
-  # Enough for 1,024 client connections, the peer connections and the data files.
+  # For client connections, the peer connections and the data files.
   ulimits:
-    nofile: 8192
+    nofile: 65536
   # Time to transfer leadership and finish requests (--shutdown-timeout-ms, 10 s).
   stop_grace_period: 30s
   # Docker waits longer before each restart, up to a minute.

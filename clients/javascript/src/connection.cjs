@@ -17,7 +17,7 @@ const { Limit } = require("./waiting.cjs");
 const CHECK_INTERVAL_MS = 400;
 const SILENT_INTERVALS_MAX = 3;
 
-// A server takes 256 requests at once on one connection. Those that wait leave room for all others, or have connections of their own.
+// A server takes 256 or more requests at once on one connection. Those that wait leave room for all others, or have connections of their own.
 const WAITING_MAX = 40;
 const WAITING_MAX_APART = 240;
 

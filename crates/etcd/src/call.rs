@@ -2,13 +2,12 @@
 
 use std::sync::Arc;
 
-use raftmap::api::{Failure, FailureOutcome, by_deadline};
+use raftmap::api::Failure;
 use raftmap::front::HttpCall;
 use raftmap::node::VersionedView;
 use raftmap::state::StateError;
 use raftmap::state::versioned::{Outcome, Request};
 use raftmap::users::MapRights;
-use tokio::sync::OwnedSemaphorePermit;
 
 use crate::error::{self, Error};
 use crate::shared::Shared;
@@ -60,10 +59,8 @@ impl Call {
     }
 
     /// Waits until a long response may hold its snapshot while it is sent.
-    pub(crate) async fn long_response(&self) -> Result<OwnedSemaphorePermit, Error> {
-        let permit = async { Ok(Arc::clone(&self.shared.long_responses).acquire_owned().await) };
-        let permit = by_deadline(self.node_call().deadline, FailureOutcome::NotApplied, permit).await?;
-        Ok(permit.expect("the semaphore is never closed"))
+    pub(crate) async fn long_response(&self) -> Result<impl Send + Sync + use<>, Error> {
+        Ok(self.http.hold_snapshot(self.node_call().deadline).await?)
     }
 
     /// Applies a request. Returns the revision after it, and what it did.

@@ -96,6 +96,18 @@ impl Error {
         Self { failure: Some(Box::new(failure)), ..self }
     }
 
+    /// For a write by gRPC: if this server was too busy to start it, the only error after which Go's client sends a
+    /// write again. The reason is in the server's log.
+    pub(crate) fn retried_by_go(self) -> Self {
+        let is_busy = |failure: &Failure| {
+            failure.code == Code::Overloaded && failure.outcome == FailureOutcome::NotApplied
+        };
+        match self.status == Status::Unavailable && self.failure.as_deref().is_some_and(is_busy) {
+            true => Self { message: "there is no connection available".into(), ..self },
+            false => self,
+        }
+    }
+
     /// The error as gRPC for Go prints it. etcd's clients look for this form in the reason for a cancelled watch.
     pub(crate) fn as_reason(&self) -> String {
         format!("rpc error: code = {:?} desc = {}", self.status, self.message)
@@ -119,6 +131,7 @@ impl From<Failure> for Error {
             Code::Unauthenticated => Self::new(Status::Unauthenticated, "etcdserver: invalid auth token"),
             Code::Denied => Self::new(Status::PermissionDenied, "etcdserver: permission denied"),
             Code::Deadline | Code::Behind => TIMED_OUT,
+            Code::Overloaded if may_be_applied => TIMED_OUT,
             Code::ShuttingDown => STOPPED,
             // Clients take all of the following errors to mean that nothing was applied.
             _ if may_be_applied => {
@@ -128,7 +141,8 @@ impl From<Failure> for Error {
             Code::LeadershipLost => unavailable("etcdserver: leader changed"),
             Code::NodeUnfit => unavailable("etcdserver: unhealthy cluster"),
             Code::Unsupported => unavailable("etcdserver: not capable"),
-            Code::Overloaded => Self::new(Status::ResourceExhausted, "etcdserver: too many requests"),
+            // Clients would not try again after etcd's "too many requests".
+            Code::Overloaded => Self::own(Status::Unavailable, &failure),
             Code::DiskFull => {
                 Self::new(Status::ResourceExhausted, "etcdserver: mvcc: database space exceeded")
             }
@@ -158,7 +172,9 @@ impl From<Rejection> for Error {
                 out_of_range("etcdserver: mvcc: required revision is a future revision")
             }
             Rejection::TooManyLeases | Rejection::InUse => {
-                Self::explained(Failure::not_applied(Code::Overloaded, rejection.to_string()))
+                // Another server would respond in the same way.
+                let error = Self::explained(Failure::not_applied(Code::Overloaded, rejection.to_string()));
+                Self { status: Status::ResourceExhausted, ..error }
             }
         }
     }

@@ -19,6 +19,21 @@ const ETCD_CLUSTER_VERSION: &str = "3.7.0";
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
 
+/// Whether a path is that of a health check or of the status.
+pub(crate) fn is_probe(path: &str) -> bool {
+    matches!(
+        path,
+        "/version"
+            | "/health"
+            | "/livez"
+            | "/readyz"
+            | "/grpc.health.v1.Health/Check"
+            | "/etcdserverpb.Maintenance/Status"
+            | "/etcdserverpb.Maintenance/Alarm"
+            | "/v3/maintenance/status"
+    )
+}
+
 /// The response to a request for `/version`, `/health`, `/livez` or `/readyz`.
 pub(crate) async fn page(shared: &Shared, request: &Parts) -> Option<Response<ReplyBody>> {
     if !matches!(request.method, Method::GET | Method::HEAD) {

@@ -57,13 +57,19 @@ impl HttpService for Service {
                 if let Some(body) = &mut input.body {
                     Box::pin(input.call.http.discard(body, &parts.headers)).await;
                 }
-                format.error_response(&error)
+                let is_grpc_write = format == Format::Grpc && kind == EtcdCall::Write;
+                format.error_response(&if is_grpc_write { error.retried_by_go() } else { error })
             }
         }
     }
 
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<ReplyBody> {
-        Format::of(request).error_response(&failure.clone().into())
+        let (format, error) = (Format::of(request), Error::from(failure.clone()));
+        format.error_response(&if format == Format::Grpc { error.retried_by_go() } else { error })
+    }
+
+    fn is_probe(&self, path: &str) -> bool {
+        health::is_probe(path)
     }
 }
 

@@ -25,8 +25,6 @@ pub(crate) struct Shared {
     pub(crate) ready: watch::Receiver<bool>,
     /// Cancelled when the port is closed.
     pub(crate) stop: CancellationToken,
-    /// Limits the long responses that are being sent, each of which holds a snapshot.
-    pub(crate) long_responses: Arc<Semaphore>,
     /// How long a client may read nothing of a long response, and how long a stream waits for memory.
     pub(crate) stall_timeout: Duration,
     pub(crate) watches: Arc<Semaphore>,
@@ -40,15 +38,13 @@ pub(crate) struct Shared {
 
 impl Shared {
     pub(crate) fn new(node: Node, listen: EtcdListen, config: &ClientPortConfig) -> Self {
-        let permits = |count: usize| Arc::new(Semaphore::new(count.min(Semaphore::MAX_PERMITS)));
         Self {
             ready: node.readiness(),
             node,
             listen,
             stop: CancellationToken::new(),
-            long_responses: permits(config.scans_max),
             stall_timeout: config.scan_stall_timeout,
-            watches: permits(config.map_watches_max),
+            watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
             counts: Arc::default(),
             urls: Mutex::default(),
             last_write: AtomicU64::new(0),

@@ -4,6 +4,7 @@ use std::io;
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
 
+use socket2::SockRef;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
@@ -55,6 +56,8 @@ impl OpenPort {
         stop: CancellationToken,
         serve: impl Fn(TcpStream, SocketAddr) -> F + Send + 'static,
     ) -> io::Result<Self> {
+        // All clients of a failed server arrive at once. The kernel lowers this to its own limit.
+        SockRef::from(&listener).listen(i32::MAX)?;
         let port = Self { address: listener.local_addr()?, stop: stop.clone(), tasks: TaskTracker::new() };
         let tasks = port.tasks.clone();
         port.tasks.spawn(async move {

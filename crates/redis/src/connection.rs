@@ -15,10 +15,14 @@ use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
+use futures::FutureExt;
+use futures::future::Either;
 use raftmap::front::{AcceptedConnection, Io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::time::timeout;
 use tracing::info;
 
 use self::queued::Queued;
@@ -34,6 +38,8 @@ use crate::shared::Shared;
 /// The maximum number of received requests to handle as one batch.
 const BATCH_REQUESTS_MAX: usize = 1024;
 const OUT_OF_MEMORY: &str = "OOM this server's memory for requests is full";
+/// How long a client waits for that memory. Stalled clients give way sooner.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
 /// The minimum free space in the receive buffer.
 const READ_BYTES: usize = 16 << 10;
 
@@ -133,15 +139,24 @@ impl<'a> Connection<'a> {
         while !self.is_closing {
             let (batch, error) = self.next_batch();
             if batch.is_empty() && error.is_none() {
-                if self.accepted.hold(self.bytes()).is_err() {
+                if self.accepted.hold_within(self.bytes(), MEMORY_TIMEOUT).await.is_err() {
                     Reply::Error(OUT_OF_MEMORY.into()).put(&mut self.out, self.version);
                     self.send(io).await?;
                     break;
                 }
                 self.requests.buffer().reserve(READ_BYTES);
                 was_served |= !*cut_off.borrow();
+                // Between commands, a client may be idle for as long as it likes.
+                let is_within_command = self.requests.bytes() > 0 || self.queued.is_some();
+                let read = match is_within_command {
+                    true => Either::Left(self.accepted.wait_for(io.read_buf(self.requests.buffer()))),
+                    false => Either::Right(io.read_buf(self.requests.buffer()).map(Ok)),
+                };
                 tokio::select! {
-                    read = io.read_buf(self.requests.buffer()) => if read? == 0 { return Ok(()) },
+                    read = read => match read {
+                        Ok(read) => if read? == 0 { return Ok(()) },
+                        Err(_) => return Err(self.give_way_within_command(io).await.into()),
+                    },
                     reason = self.accepted.distrusted() => {
                         info!(address = %self.address, reason, "closing a Redis connection");
                         return Ok(());
@@ -186,6 +201,19 @@ impl<'a> Connection<'a> {
         }
         io.shutdown().await?;
         Ok(())
+    }
+
+    /// Tells the client why its connection is closed, unless that would wait.
+    async fn give_way_within_command(&mut self, io: &mut Io) -> io::Error {
+        Reply::Error(OUT_OF_MEMORY.into()).put(&mut self.out, self.version);
+        let _unsent =
+            timeout(Duration::ZERO, async { io.write_all(&self.out).await.and(io.flush().await) }).await;
+        self.gave_way()
+    }
+
+    fn gave_way(&self) -> io::Error {
+        info!(address = %self.address, "closing a Redis connection: it is stalled, and others need its memory");
+        io::ErrorKind::OutOfMemory.into()
     }
 
     /// The memory that the connection uses between batches, in bytes.

@@ -131,6 +131,13 @@ struct State {
 }
 
 impl State {
+    /// The topics that receive the messages of a channel. One client's many channels cost the others nothing.
+    fn matching<'a>(&'a self, channel: &'a Bytes) -> impl Iterator<Item = (&'a Topic, &'a Subscribers)> {
+        let patterns = self.topics.range(Topic::Pattern(Bytes::new())..);
+        let patterns = patterns.filter(|(pattern, _)| matches(pattern.name(), channel));
+        self.topics.get_key_value(&Topic::Channel(channel.clone())).into_iter().chain(patterns)
+    }
+
     /// Includes all topics in a new watch, and returns the revision after which it must start. Subscribers of topics
     /// that were included before get no message twice.
     fn include_all(&mut self) -> u64 {
@@ -175,6 +182,11 @@ impl Messages {
         let queued_bytes = self.queue.queued_bytes.fetch_sub(bytes, Ordering::Relaxed);
         let is_complete = queued_bytes <= QUEUE_BYTES_MAX && message != Reply::Null;
         is_complete.then_some((topic, message))
+    }
+
+    /// The size of the queued messages.
+    pub(crate) fn bytes(&self) -> usize {
+        self.queue.queued_bytes.load(Ordering::Relaxed).min(QUEUE_BYTES_MAX)
     }
 
     /// Discards all queued messages.
@@ -228,7 +240,7 @@ impl Broker {
         let topic = Topic::Channel(channel.clone());
         let reply = message_of(&topic, &channel, &message);
         state.of_primary.values().for_each(|queue| queue.send(&topic, reply.clone(), bytes));
-        for (topic, subscribers) in state.topics.iter().filter(|(topic, _)| is_match(topic, &channel)) {
+        for (topic, subscribers) in state.matching(&channel) {
             let reply = message_of(topic, &channel, &message);
             let queues = subscribers.by_connection.values().map(|subscriber| &subscriber.queue);
             queues.for_each(|queue| queue.send(topic, reply.clone(), bytes));
@@ -236,10 +248,8 @@ impl Broker {
     }
 
     /// How many subscribers of this server receive a message.
-    pub(crate) fn count(&self, channel: &[u8]) -> usize {
-        let state = self.state();
-        let topics = state.topics.iter().filter(|(topic, _)| is_match(topic, channel));
-        topics.map(|(_, subscribers)| subscribers.by_connection.len()).sum()
+    pub(crate) fn count(&self, channel: &Bytes) -> usize {
+        self.state().matching(channel).map(|(_, subscribers)| subscribers.by_connection.len()).sum()
     }
 
     /// The subscribed channels with their numbers of subscribers, and the number of subscribed patterns.
@@ -318,9 +328,8 @@ impl Broker {
                 let is_due = |topic: &Topic, subscribers: &Subscribers| {
                     subscribers.delivered.is_some_and(|delivered| delivered < change.revision)
                         && (is_message || topic.is_keyspace_notification())
-                        && is_match(topic, &channel)
                 };
-                for (topic, subscribers) in state.topics.iter().filter(|(topic, it)| is_due(topic, it)) {
+                for (topic, subscribers) in state.matching(&channel).filter(|(topic, it)| is_due(topic, it)) {
                     let reply = message_of(topic, &channel, &message);
                     let bytes = MESSAGE_BYTES + channel.len() + message.len();
                     let due = subscribers.by_connection.values().filter(|it| it.since < change.revision);
@@ -329,13 +338,6 @@ impl Broker {
             }
         }
         state.position = changes.revision;
-    }
-}
-
-fn is_match(topic: &Topic, channel: &[u8]) -> bool {
-    match topic {
-        Topic::Channel(name) => name == channel,
-        Topic::Pattern(pattern) => matches(pattern, channel),
     }
 }
 

@@ -51,6 +51,9 @@ pub enum Failure {
     /// The history of etcd's clients is wrong, or too few of their calls succeeded.
     #[error("etcd's clients: {reason}\nhistory: {}", .history.display())]
     Etcd { reason: String, history: PathBuf },
+    /// A client was harmed by others, or the server needed too much memory.
+    #[error("beside misbehaving clients: {0}")]
+    Neighbors(String),
     /// The data of the servers differs.
     #[error("{0}")]
     Differs(String),
@@ -67,7 +70,7 @@ impl Failure {
     pub fn is_broken_guarantee(&self) -> bool {
         match self {
             Self::Cluster(_) | Self::Unexpected { .. } | Self::History { .. } => true,
-            Self::Watch(_) | Self::Lock(_) | Self::Redis(_) | Self::Etcd { .. } => true,
+            Self::Watch(_) | Self::Lock(_) | Self::Redis(_) | Self::Etcd { .. } | Self::Neighbors(_) => true,
             Self::Differs(_) | Self::Lost { .. } | Self::WrongExit { .. } | Self::Members(_) => true,
             Self::Machine { .. } | Self::Client(_) | Self::Unsupported(_) => false,
         }

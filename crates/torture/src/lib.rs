@@ -3,7 +3,7 @@
 //! commands. [`raftmap_lincheck`] checks their history. Optionally, etcd's Go client uses the etcd port.
 //!
 //! [`torture`] runs rounds of faults. [`soak`] runs a constant load for a long time, and measures the servers'
-//! resources. Other tests use [`Shim`], too.
+//! resources. [`neighbors`] runs clients that misbehave. Other tests use [`Shim`], too.
 
 #![allow(missing_docs, reason = "internal crate: most names need no comment")]
 
@@ -15,6 +15,7 @@ mod inspect;
 mod links;
 mod members;
 mod namespaces;
+pub mod neighbors;
 mod nemesis;
 mod processes;
 mod redis_counters;

@@ -6,6 +6,7 @@ use std::process::{Command, ExitCode};
 use std::time::Duration;
 
 use clap::{Parser, Subcommand, ValueEnum};
+use raftmap_torture::neighbors::{self, NeighborsReport};
 use raftmap_torture::{
     Class, ClientArguments, Failure, Report, Settings, SoakReport, SupportedFaults, build_etcd_program,
     run_client, soak, torture,
@@ -22,7 +23,9 @@ Examples:
   Fifty rounds in which etcd's Go client takes part:
     raftmap-torture --rounds 50 --etcd
   Half an hour at half of the maximum load with a fault every ten seconds, to see whether memory or disk use grows:
-    raftmap-torture --soak 30";
+    raftmap-torture --soak 30
+  Ten minutes of clients that stall, cancel and flood, beside well-behaved ones:
+    raftmap-torture --neighbors 600";
 
 /// Test real servers with fault injection
 ///
@@ -62,6 +65,11 @@ struct RunArguments {
     /// servers' memory, disk use and open files
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["rounds", "minutes", "always", "clients", "workers", "keys"])]
     soak: Option<u64>,
+
+    /// Instead of faults, run stalled, cancelling, flooding and greedy clients for this time, in seconds, on all ports; well-behaved
+    /// ones must see no error and, in runs of over a minute, at most three times the 99th percentile of as much honest load
+    #[arg(long, value_name = "SECONDS", value_parser = clap::value_parser!(u64).range(4..), conflicts_with_all = ["rounds", "minutes", "soak", "faults", "always", "namespaces", "etcd", "all", "seed", "clients", "workers", "keys"])]
+    neighbors: Option<u64>,
 
     /// Inject only these kinds of faults
     #[arg(long, value_name = "KIND", value_enum, value_delimiter = ',')]
@@ -155,6 +163,7 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         supported = supported.without_volumes();
     }
     let requested: Vec<Class> = match arguments.faults.is_empty() {
+        true if arguments.neighbors.is_some() => Vec::new(),
         true => Class::value_variants().to_vec(),
         false => arguments.faults.clone(),
     };
@@ -171,7 +180,7 @@ fn run(arguments: &RunArguments) -> Result<bool> {
             supported.missing(*class).unwrap_or("a run without --soak")
         );
     }
-    if classes.is_empty() || (arguments.all && !skipped.is_empty()) {
+    if (classes.is_empty() && arguments.neighbors.is_none()) || (arguments.all && !skipped.is_empty()) {
         let names: Vec<String> = skipped.iter().map(Class::to_string).collect();
         return Err(Failure::Unsupported(names.join(", ")).into());
     }
@@ -214,6 +223,11 @@ fn run(arguments: &RunArguments) -> Result<bool> {
     };
     let print_line = |line| if arguments.json { eprintln!("{line}") } else { println!("{line}") };
     let result = block_on(async {
+        if let Some(seconds) = arguments.neighbors {
+            let run =
+                neighbors::run(&settings.server_program, &folder, Duration::from_secs(seconds), print_line);
+            return Ok(run.await.map(RunReport::Neighbors));
+        }
         Ok(match arguments.soak {
             None => torture(&settings, &supported, print_line).await.map(RunReport::Torture),
             Some(minutes) => soak(&settings, &supported, Duration::from_secs(60 * minutes), print_line)
@@ -227,6 +241,7 @@ fn run(arguments: &RunArguments) -> Result<bool> {
                 (_, true) => println!("{}", serde_json::to_string_pretty(&result)?),
                 (RunReport::Torture(report), false) => print_report(report),
                 (RunReport::Soak(report), false) => print_soak(report),
+                (RunReport::Neighbors(report), false) => print_neighbors(report),
             }
             Ok(true)
         }
@@ -248,6 +263,7 @@ fn run(arguments: &RunArguments) -> Result<bool> {
 enum RunReport {
     Torture(Report),
     Soak(SoakReport),
+    Neighbors(NeighborsReport),
 }
 
 fn can_unshare() -> bool {
@@ -292,6 +308,17 @@ fn print_report(report: &Report) {
     for (class, count) in &report.faults {
         println!("{count:>12}  {class}");
     }
+}
+
+fn print_neighbors(report: &NeighborsReport) {
+    println!();
+    for (port, neighbors::PortReport { requests, p99_ms: [honest_ms, bad_ms] }) in &report.ports {
+        let requests = requests[0] + requests[1];
+        println!(
+            "{port:?} port: {requests} requests · failed 0 · 99 % within {bad_ms:.1} ms; beside honest load {honest_ms:.1} ms"
+        );
+    }
+    println!("peak memory {} MiB", report.memory_mib);
 }
 
 fn print_soak(report: &SoakReport) {

@@ -1,5 +1,6 @@
 //! The limit of open files of a server, and how many client connections it allows.
 
+use raftmap::front::{OWN_CONNECTIONS, share_open_files};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
 /// The files and sockets that a server needs besides its client connections: up to 900 tables of the state machine (the
@@ -7,9 +8,9 @@ use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 const RESERVED_FILES: u64 = 1280;
 
 /// The maximum number of client connections for each of `ports` ports. This is the requested number, unless the limit
-/// of open files is too low. Raises the soft limit as far as necessary and possible. A server without free file
-/// descriptors could not write its state, and would exit.
-pub(super) fn connections_max(requested: usize, ports: usize) -> usize {
+/// of open files is too low; below `expected`, that is logged. Raises the soft limit as far as necessary and possible. A
+/// server without free file descriptors could not write its state, and would exit.
+pub(super) fn connections_max((requested, expected): (usize, usize), ports: usize) -> usize {
     let limit = getrlimit(Resource::Nofile);
     let total = requested.saturating_mul(ports);
     let needed = RESERVED_FILES.saturating_add(total as u64);
@@ -20,8 +21,12 @@ pub(super) fn connections_max(requested: usize, ports: usize) -> usize {
             Err(error) => tracing::warn!(%error, open_files, "cannot raise the limit of open files"),
         }
     }
-    let connections_max = (allowed_connections(total, open_files) / ports).max(1);
-    if connections_max < requested {
+    // Each port has some files for itself. The others go to the port that needs them.
+    let allowed = allowed_connections(total, open_files);
+    let own = OWN_CONNECTIONS.min(allowed / ports);
+    share_open_files(allowed - own * ports);
+    let connections_max = (allowed - own * (ports - 1)).min(requested).max(1);
+    if connections_max < expected {
         tracing::warn!(
             possible = connections_max,
             connections_max = requested,

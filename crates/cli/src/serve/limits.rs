@@ -6,7 +6,11 @@ use std::time::Duration;
 use clap::Args;
 use raftmap::node::CompactionConfig;
 
+use super::memory;
 use crate::connect::available_cores;
+
+/// The default of `connections-max` on the smallest machines.
+const CONNECTIONS_MIN: usize = 1024;
 
 #[derive(Args)]
 #[command(next_help_heading = "Limits")]
@@ -47,9 +51,13 @@ pub(super) struct LimitArgs {
     #[arg(long)]
     pub(super) etcd_keep_history: bool,
 
-    /// Maximum number of client connections (at least 1); lower if the limit of open files requires it
-    #[arg(long, value_name = "COUNT", default_value_t = 1024)]
-    pub(super) connections_max: usize,
+    /// Maximum number of client connections to each port (at least 1); lower if the limit of open files requires it [default: one for every 64 KiB of memory, from 1024 to 65536]
+    #[arg(long, value_name = "COUNT")]
+    connections_max: Option<usize>,
+
+    /// Maximum number of watches on the client port, and on the etcd port (at least 1) [default: one for every 8 KiB of memory, at least 16384]
+    #[arg(long, value_name = "COUNT")]
+    watches_max: Option<NonZeroUsize>,
 
     /// Maximum number of client connections from one IPv4 address or IPv6 /64 network (1 to connections-max) [default: half of connections-max, and for Redis and etcd clients all of them]
     #[arg(long, value_name = "COUNT")]
@@ -98,9 +106,20 @@ impl LimitArgs {
         self.cores.and_then(|cores| NonZeroUsize::new(cores.into())).unwrap_or_else(available_cores)
     }
 
-    /// How many of the `connections_max` connections may come from one address.
-    pub(super) fn connections_per_address_max(&self, connections_max: usize) -> usize {
-        self.connections_per_address_max.map_or_else(|| connections_max.div_ceil(2), NonZeroUsize::get)
+    /// The number of connections that a port should allow, and the number below which a warning is due.
+    pub(super) fn connections_wanted(&self) -> (usize, usize) {
+        let by_memory = || ((memory::limit_bytes() >> 16).clamp(CONNECTIONS_MIN, 1 << 16), CONNECTIONS_MIN);
+        self.connections_max.map_or_else(by_memory, |set| (set, set))
+    }
+
+    pub(super) fn watches_max(&self) -> usize {
+        self.watches_max.map_or_else(|| (memory::limit_bytes() >> 13).max(1 << 14), NonZeroUsize::get)
+    }
+
+    /// How many connections may come from one address, if the open files allow `possible` in total.
+    pub(super) fn connections_per_address_max(&self, possible: usize) -> usize {
+        let half = || self.connections_wanted().0.div_ceil(2).min(possible - possible / 4).max(1);
+        self.connections_per_address_max.map_or_else(half, NonZeroUsize::get)
     }
 
     /// The same for the ports of Redis and etcd. Their libraries open pools of connections, often behind one address.
@@ -111,7 +130,7 @@ impl LimitArgs {
     /// Warnings about settings that have no effect because of another limit.
     pub(super) fn remarks(&self) -> Vec<String> {
         let (total, per_address) =
-            (self.connections_max, self.connections_per_address_max.map_or(1, NonZeroUsize::get));
+            (self.connections_wanted().0, self.connections_per_address_max.map_or(1, NonZeroUsize::get));
         let mut remarks = Vec::new();
         if total == 0 {
             remarks.push("connections-max is 0, and counts as 1: set it to the number of clients".to_owned());
@@ -120,7 +139,7 @@ impl LimitArgs {
                 "connections-per-address-max is {per_address}, more than connections-max, and counts as that: {total}"
             ));
         }
-        if self.requests_max < total {
+        if self.requests_max < self.connections_wanted().1 {
             remarks.push(format!(
                 "requests-max is {}, less than connections-max, which is {total}: requests are rejected when all clients send one at a time; \
                  raise requests-max",

@@ -4,6 +4,7 @@ mod addresses;
 mod check;
 mod files;
 mod limits;
+mod memory;
 mod security;
 mod stop;
 mod traces;
@@ -255,6 +256,7 @@ impl Serve {
             connections_max,
             connections_per_address_max: self.limits.connections_per_address_max(connections_max),
             handshakes_max: defaults.handshakes_max.min(connections_max),
+            map_watches_max: self.limits.watches_max(),
             backup_time_max: Duration::from_secs(60 * self.timing.backup_minutes_max),
             drain_timeout: self.timing.shutdown_timeout(),
             request_timeout,
@@ -296,7 +298,7 @@ impl Server {
         let recorder = metrics::init().map_err(|error| Failure::Failed(error.to_string()))?;
         let ports =
             1 + [serve.redis_listen, serve.redis_sentinel_listen, serve.etcd_listen].iter().flatten().count();
-        let connections_max = files::connections_max(serve.limits.connections_max, ports);
+        let connections_max = files::connections_max(serve.limits.connections_wanted(), ports);
         // Bind the ports before the data directory is opened, so that conflicts are reported before it is touched.
         let client_listener = bind_for_clients(client_listen).await?;
         let metrics_listener = match serve.metrics_listen {

@@ -33,8 +33,7 @@ fn a_refused_call_has_the_same_name_in_the_log_as_a_failed_one() {
     let one = OneServer::start();
     one.run("member remove 1").failure(1);
     one.run("member remove 1 --as operator").failure(2);
-    wait_until("both are logged", || one.cluster.log_text(SERVER).matches("call=").count() >= 2);
-    let log = one.cluster.log_text(SERVER);
-    let calls: Vec<_> = log.split_whitespace().filter(|word| word.starts_with("call=")).collect();
-    assert!(calls.iter().all(|call| *call == "call=\"RemoveMember\""), "{log}");
+    wait_until("both are logged", || {
+        one.cluster.log_text(SERVER).matches("call=\"RemoveMember\"").count() >= 2
+    });
 }

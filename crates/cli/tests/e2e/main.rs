@@ -36,6 +36,7 @@ mod health;
 mod http2;
 mod lives;
 mod members;
+mod neighbors;
 mod partitions;
 mod ports;
 mod redis;

@@ -315,20 +315,19 @@ async fn unfinished_requests_use_limited_memory() {
     assert!(client.ask(&set).await.unwrap().starts_with("-ERR a transaction is limited to"));
     assert!(client.ask("EXEC").await.unwrap().starts_with("-EXECABORT"));
 
-    // Each client sends most of a request and then waits. Twenty of them use up the server's limit.
+    // Each client sends most of a request and then waits. Twenty of them use up the server's limit, so the first one
+    // gives way.
     let incomplete = format!("*9\r\n$4\r\nMSET\r\n{}", format!("${VALUE_BYTES}\r\n{value}\r\n").repeat(7));
     let mut waiting = Vec::new();
-    let refused = loop {
-        assert!(waiting.len() < 30, "the server has no limit");
+    for _ in 0..25 {
         let mut greedy = Redis::connect_to(&address).await.unwrap();
-        // The server closes the connection before it has read everything, so the client may not receive the reason.
-        let _sent = greedy.0.get_mut().write_all(incomplete.as_bytes()).await;
-        if let Ok(refused) = timeout(std::time::Duration::from_millis(200), greedy.line()).await {
-            break refused.unwrap_or_else(|_| "-OOM".to_owned());
-        }
+        soon("room for a request", greedy.0.get_mut().write_all(incomplete.as_bytes())).await.unwrap();
         waiting.push(greedy);
-    };
-    assert!(waiting.len() >= 20 && refused.starts_with("-OOM"), "{} {refused}", waiting.len());
+    }
+    let (refused, ..) =
+        soon("a refusal", futures::future::select_all(waiting.iter_mut().map(|it| Box::pin(it.line()))))
+            .await;
+    assert!(refused.unwrap().starts_with("-OOM"));
     assert_eq!(client.ask("SET small 1").await.unwrap(), "+OK", "other clients are still served");
 }
 

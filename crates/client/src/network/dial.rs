@@ -69,7 +69,7 @@ impl Transport {
 }
 
 /// How many long calls (watches and waiting transactions) may use one connection; further ones open another. A server
-/// handles 256 requests at a time on each, so this leaves room for other calls.
+/// handles at least 256 requests at a time on each, so this leaves room for other calls.
 const LONG_CALLS_MAX: usize = 128;
 
 /// One open connection, and the generated gRPC clients that make calls on it.

@@ -1,7 +1,7 @@
 //! Puts events into responses.
 
 use buffa::Message;
-use raftmap::state::versioned::Event;
+use raftmap::state::versioned::{Event, KeyValue, Page};
 use raftmap_etcd_proto::etcdserverpb::WatchResponse;
 use raftmap_etcd_proto::mvccpb::{self, event::EventType};
 
@@ -9,6 +9,13 @@ use crate::wire::key_value;
 
 /// The size of a fragment, unless it has only one event. Clients accept 4 MiB by default.
 const FRAGMENT_BYTES_MAX: usize = 1 << 20;
+
+/// About how much memory the responses for a page take.
+pub(super) fn bytes(page: &Page) -> usize {
+    let Page::Events(events) = page else { return 0 };
+    let rows = events.iter().flat_map(|event| [&event.current].into_iter().chain(&event.previous));
+    rows.map(|row| size_of::<KeyValue>() + row.key.len() + row.value.len()).sum()
+}
 
 /// Copies of `empty` with the events: one, or several if they are large and the client can join fragments.
 pub(super) fn responses(

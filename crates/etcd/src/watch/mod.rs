@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, OptionFuture};
 use futures::stream::{self, FuturesUnordered};
 use futures::{FutureExt, Stream, StreamExt};
 use raftmap::state::versioned::Page;
@@ -19,10 +19,10 @@ use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
 use raftmap_etcd_proto::etcdserverpb::{WatchCreateRequest, WatchRequest, WatchResponse};
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at};
 
-use self::start::{Refusal, Watch};
+use self::start::{Refusal, Start, Started, Watch};
 use crate::call::Call;
 use crate::error::Error;
-use crate::wire::{Format, Requests};
+use crate::wire::{Format, MessageMemory, Requests};
 
 /// The ID in a response that is for no watch, or for all of them.
 const NO_WATCH: i64 = -1;
@@ -41,8 +41,11 @@ pub(crate) fn serve(
     let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let watches = Watches {
+        memory: MessageMemory::new(&call),
         call,
         requests: Some(requests),
+        starting: None,
+        confirmed_bytes: 0,
         by_id: BTreeMap::new(),
         next_id: 0,
         started: 0,
@@ -59,6 +62,12 @@ struct Watches {
     call: Arc<Call>,
     /// `None` after the last one.
     requests: Option<Requests<WatchRequest>>,
+    /// The watch that is being started. Further requests wait for it, since clients rely on their order.
+    starting: Option<BoxFuture<'static, Result<Started, Error>>>,
+    /// How much of the requests had arrived when the leader was last asked. One answer serves all of those.
+    confirmed_bytes: u64,
+    /// Counts the events in `responses`, until the last of them is sent.
+    memory: MessageMemory,
     /// Each watch with its number among those that were ever started, since a client can use an ID again.
     by_id: BTreeMap<i64, (u64, Watch)>,
     next_id: i64,
@@ -111,16 +120,19 @@ impl Watches {
             }
             // Reads need not wait, so a watch that is far behind would otherwise keep the thread from other clients.
             tokio::task::coop::consume_budget().await;
+            self.memory.release();
             if let Some(progress) = self.progress.take() {
                 self.advance(progress).await?;
                 continue;
             }
-            let requests = self.requests.as_mut();
+            let requests = self.requests.as_mut().filter(|_| self.starting.is_none());
             tokio::select! {
                 Some(request) = async { Some(requests?.next().await) } => match request? {
-                    Some(request) => self.handle(request).await?,
+                    Some(Ok(request)) => self.handle(request).await?,
+                    Some(Err(invalid)) => self.refuse(Refusal::of(&self.call, &invalid))?,
                     None => self.requests = None,
                 },
+                Some(started) = OptionFuture::from(self.starting.as_mut()) => self.add(started?)?,
                 Some(due) = self.due.next() => self.read_due(due).await?,
                 _ = self.ticks.tick() => self.notify_idle_watches().await?,
             }
@@ -129,7 +141,7 @@ impl Watches {
 
     async fn handle(&mut self, request: WatchRequest) -> Result<(), Error> {
         match request.request_union {
-            Some(RequestUnion::CreateRequest(request)) => self.create(request).await?,
+            Some(RequestUnion::CreateRequest(request)) => self.create(request)?,
             Some(RequestUnion::CancelRequest(request)) => {
                 self.cancel(request.watch_id, WatchResponse::default())?
             }
@@ -146,31 +158,40 @@ impl Watches {
         Ok(())
     }
 
-    async fn create(&mut self, request: WatchCreateRequest) -> Result<(), Error> {
-        // A watch from now on must not begin before a write that another server has acknowledged.
-        let view = self.call.view(request.start_revision != 0 || !self.call.shared.is_ready()).await?;
-        let created = WatchResponse { created: true, ..self.response(NO_WATCH, view.revision()) };
-        let started = match self.by_id.contains_key(&request.watch_id) && request.watch_id != 0 {
-            true => Err(Refusal("mvcc: duplicate watch ID provided on the WatchStream".to_owned())),
-            false => Watch::start(&self.call, &request, view.revision()),
-        };
-        let watch = match started {
+    fn create(&mut self, request: WatchCreateRequest) -> Result<(), Error> {
+        if request.watch_id != 0 && self.by_id.contains_key(&request.watch_id) {
+            return self.refuse(Refusal("mvcc: duplicate watch ID provided on the WatchStream".to_owned()));
+        }
+        let (taken_bytes, arrived_bytes) = self.requests.as_ref().map_or((0, 0), Requests::positions);
+        let asks_leader = request.start_revision == 0 && taken_bytes > self.confirmed_bytes;
+        if asks_leader {
+            self.confirmed_bytes = arrived_bytes;
+        }
+        let (call, has_others) = (Arc::clone(&self.call), !self.by_id.is_empty());
+        self.starting = Some(Start { call, request, asks_leader, has_others }.run().boxed());
+        Ok(())
+    }
+
+    fn refuse(&mut self, Refusal(cancel_reason): Refusal) -> Result<(), Error> {
+        let refused = self.response(NO_WATCH, self.call.shared.node.versioned_revision()?);
+        self.responses.push_back(WatchResponse { created: true, canceled: true, cancel_reason, ..refused });
+        Ok(())
+    }
+
+    fn add(&mut self, Started { id, revision, compacted, watch }: Started) -> Result<(), Error> {
+        self.starting = None;
+        let watch = match watch {
             Ok(watch) => watch,
-            Err(Refusal(cancel_reason)) => {
-                self.responses.push_back(WatchResponse { canceled: true, cancel_reason, ..created });
-                return Ok(());
-            }
+            Err(refusal) => return self.refuse(refusal),
         };
-        let id = if request.watch_id == 0 { self.unused_id() } else { request.watch_id };
-        self.responses.push_back(WatchResponse { watch_id: id, ..created });
-        let is_compacted = watch.start_revision < view.compacted();
+        let id = if id == 0 { self.unused_id() } else { id };
+        self.responses.push_back(WatchResponse { created: true, ..self.response(id, revision) });
+        let is_compacted = watch.start_revision < compacted;
         self.started += 1;
         self.by_id.insert(id, (self.started, watch));
         if is_compacted {
-            return self.cancel(
-                id,
-                WatchResponse { compact_revision: view.compacted(), ..WatchResponse::default() },
-            );
+            return self
+                .cancel(id, WatchResponse { compact_revision: compacted, ..WatchResponse::default() });
         }
         self.schedule(id);
         Ok(())
@@ -214,13 +235,24 @@ impl Watches {
     fn schedule(&mut self, id: i64) {
         let Some((number, watch)) = self.by_id.get(&id) else { return };
         let (due, changed) = ((id, *number), (!watch.changes.is_behind()).then(|| watch.changes.changed()));
-        self.due.push(futures::future::OptionFuture::from(changed).map(move |_| due).boxed());
+        self.due.push(OptionFuture::from(changed).map(move |_| due).boxed());
     }
 
     /// Reads the next events of a watch, up to a revision, and queues their responses.
     async fn read(&mut self, id: i64, through: i64) -> Result<(), Error> {
         let Some((_, watch)) = self.by_id.get_mut(&id) else { return Ok(()) };
-        let page = watch.changes.read(through).await?;
+        // Events that find no memory are read again later, so that they use none meanwhile.
+        let page = loop {
+            let mut bytes = 0;
+            let fits = |page: &Page| {
+                bytes = events::bytes(page);
+                self.memory.try_hold(bytes)
+            };
+            match watch.changes.read_if(through, fits).await? {
+                Some(page) => break page,
+                None => self.memory.hold(bytes).await?,
+            }
+        };
         let watcher = watch.changes.watcher();
         if let Err(error) = self.call.check(|rights| rights.check_read_keys(&watcher.keys)) {
             return self

@@ -20,6 +20,8 @@ use crate::error::Error;
 /// has room for one byte. With small pieces, nearly all of what a slow client does not read stays here, where it is
 /// counted.
 pub(super) const PIECE_BYTES_MAX: usize = 64 << 10;
+/// The pieces of a larger message are copied.
+const SLICED_BYTES_MAX: usize = 512 << 10;
 
 impl Format {
     /// The response with this one message.
@@ -92,8 +94,13 @@ impl Reply {
     /// `memory` is held until the response is sent.
     pub(crate) fn into_response(self, format: Format, memory: HeldMemory) -> Response<ReplyBody> {
         let Self { first, rest, .. } = self;
-        let body =
-            ReplyBody { unsent: first, rest, needs_status: format == Format::Grpc, _memory: Some(memory) };
+        let body = ReplyBody {
+            unsent: first,
+            rest,
+            needs_status: format == Format::Grpc,
+            copies: false,
+            _memory: Some(memory),
+        };
         with_content_type(body, format.content_type())
     }
 }
@@ -104,13 +111,15 @@ pub(crate) struct ReplyBody {
     rest: Option<BoxStream<'static, Result<Bytes, Error>>>,
     /// Whether the trailers of gRPC are still to be sent.
     needs_status: bool,
+    /// Whether the pieces are copies. A slice would keep a large message in memory after the response gave way.
+    copies: bool,
     _memory: Option<HeldMemory>,
 }
 
 impl ReplyBody {
     /// A small response without trailers.
     pub(crate) fn whole(status: StatusCode, content_type: &'static str, bytes: Bytes) -> Response<Self> {
-        let body = Self { unsent: bytes, rest: None, needs_status: false, _memory: None };
+        let body = Self { unsent: bytes, rest: None, needs_status: false, copies: false, _memory: None };
         let mut response = with_content_type(body, content_type);
         *response.status_mut() = status;
         response
@@ -141,7 +150,13 @@ impl Body for ReplyBody {
             // A client of the gateway may take each piece for a whole message.
             let bytes =
                 if self.needs_status { self.unsent.len().min(PIECE_BYTES_MAX) } else { self.unsent.len() };
-            return Poll::Ready(Some(Ok(Frame::data(self.unsent.split_to(bytes)))));
+            self.copies |= self.needs_status && self.unsent.len() > SLICED_BYTES_MAX;
+            let piece = self.unsent.split_to(bytes);
+            return Poll::Ready(Some(Ok(Frame::data(if self.copies {
+                Bytes::copy_from_slice(&piece)
+            } else {
+                piece
+            }))));
         }
         if std::mem::take(&mut self.needs_status) {
             return Poll::Ready(Some(Ok(Frame::trailers(grpc_status(error.as_ref())))));

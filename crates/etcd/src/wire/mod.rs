@@ -13,3 +13,4 @@ pub(crate) use self::document::Document;
 pub(crate) use self::format::{Field, Format, Message, key_value, known};
 pub(crate) use self::requests::Requests;
 pub(crate) use self::rows::RowsWriter;
+pub(crate) use self::stream::MessageMemory;

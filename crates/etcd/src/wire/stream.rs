@@ -2,11 +2,12 @@
 
 use std::pin::pin;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
-use futures::{Stream, StreamExt, TryStreamExt, stream};
+use futures::{Stream, StreamExt, stream};
 use raftmap::api::{Code, Failure};
-use raftmap::front::EtcdCall;
+use raftmap::front::{EtcdCall, HeldMemory};
 use serde_json::json;
 use tokio::sync::mpsc::{self, Permit, Sender};
 
@@ -20,7 +21,36 @@ const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 
 /// The most memory that is counted for one message. A revision can be larger than all memory for streams, and must still
 /// be sent.
-const COUNTED_BYTES_MAX: usize = 16 << 20;
+const COUNTED_BYTES_MAX: usize = 48 << 20;
+
+/// The memory of the message that a stream is sending.
+pub(crate) struct MessageMemory {
+    held: HeldMemory,
+    timeout: Duration,
+}
+
+impl MessageMemory {
+    pub(crate) fn new(call: &Call) -> Self {
+        Self { held: call.http.stream_memory(), timeout: call.shared.stall_timeout }
+    }
+
+    pub(crate) fn try_hold(&self, bytes: usize) -> bool {
+        self.held.hold(Self::counted(bytes)).is_ok()
+    }
+
+    /// Waits for the memory.
+    pub(crate) async fn hold(&self, bytes: usize) -> Result<(), Failure> {
+        self.held.hold_within(Self::counted(bytes), self.timeout).await
+    }
+
+    pub(crate) fn release(&self) {
+        self.try_hold(0);
+    }
+
+    fn counted(bytes: usize) -> usize {
+        if bytes <= UNCOUNTED_BYTES_MAX { 0 } else { bytes.min(COUNTED_BYTES_MAX) }
+    }
+}
 
 impl Reply {
     /// A stream of messages. The next one is produced when the client has room for it. The stream ends after an error,
@@ -29,11 +59,19 @@ impl Reply {
         call: &Arc<Call>,
         messages: impl Stream<Item = Result<M, Error>> + Send + 'static,
     ) -> Self {
-        let format = call.format;
-        Self::encoded_stream(call, messages.map_ok(move |message| format.encode_in_stream(&message)))
+        let (format, state) = (call.format, (Box::pin(messages), MessageMemory::new(call)));
+        let encoded = stream::try_unfold(state, move |(mut messages, memory)| async move {
+            memory.release();
+            let Some(message) = messages.next().await.transpose()? else { return Ok(None) };
+            let bytes = format.encode_in_stream(&message);
+            drop(message);
+            memory.hold(bytes.len()).await?;
+            Ok(Some((bytes, (messages, memory))))
+        });
+        Self::encoded_stream(call, encoded)
     }
 
-    /// Like [`Self::stream`], for items that are encoded already: one message, or in gRPC several.
+    /// Like [`Self::stream`], for items that are encoded and counted already: one message, or in gRPC several.
     pub(crate) fn encoded_stream(
         call: &Arc<Call>,
         messages: impl Stream<Item = Result<Bytes, Error>> + Send + 'static,
@@ -66,14 +104,13 @@ async fn send_all(
     messages: impl Stream<Item = Result<Bytes, Error>>,
     sender: &Sender<Bytes>,
 ) -> Result<(), Error> {
-    let (mut messages, memory) = (pin!(messages), call.http.stream_memory());
+    let mut messages = pin!(messages);
     while let Ok(mut room) = sender.reserve().await {
         let Some(bytes) = messages.next().await.transpose()? else { break };
         if bytes.len() <= UNCOUNTED_BYTES_MAX {
             room.send(bytes);
             continue;
         }
-        memory.hold_within(bytes.len().min(COUNTED_BYTES_MAX), call.shared.stall_timeout).await?;
         // A client of the gateway may take each piece for a whole message.
         let piece_bytes = if call.format == Format::Json { bytes.len() } else { PIECE_BYTES_MAX };
         for piece in bytes.chunks(piece_bytes) {
@@ -81,7 +118,6 @@ async fn send_all(
             room.send(Bytes::copy_from_slice(piece));
             room = room_in_time(call, sender).await?;
         }
-        memory.hold(0)?;
     }
     Ok(())
 }
@@ -98,8 +134,8 @@ async fn room_in_time<'a>(call: &Call, sender: &'a Sender<Bytes>) -> Result<Perm
 fn end_with(call: &Call, error: Error) -> Error {
     let Some(failure) = &error.failure else { return error };
     call.http.record(EtcdCall::Wait, "etcd stream", Some(failure));
-    // Clients resume their watches after a timeout, but not after "too many requests".
-    if failure.code == Code::Overloaded { error::TIMED_OUT } else { error }
+    // Go's client does not resume its watches after "no leader", which is only for those that ask for it.
+    if error.message == error::NO_LEADER.message && !call.requires_leader { error::TIMED_OUT } else { error }
 }
 
 /// The last line of a JSON stream that fails.

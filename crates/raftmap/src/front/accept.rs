@@ -1,15 +1,17 @@
 //! Admits the connections of all ports for clients: checks the limits, performs the TLS handshake and identifies the
 //! caller. The protocol of the port then serves the connection, or tells it which limit it exceeds.
 
+use std::collections::VecDeque;
 use std::io::{self, ErrorKind};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::{Duration, Instant};
 
 use socket2::{SockRef, TcpKeepalive};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
+use tokio::sync::Notify;
 use tokio::time::{error::Elapsed, timeout};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
@@ -19,6 +21,7 @@ use tracing::{debug, info};
 use super::access::{Admission, Caller};
 use super::config::{ClientPortConfig, Security};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
+use super::handshakes::{HandshakePermit, Handshakes};
 use super::meters::{GaugeGuard, Meters};
 use crate::tls::renewal::Trust;
 
@@ -27,13 +30,12 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Interval of further probes. The kernel closes the connection after nine of them.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a connection waits if the limit for handshakes is reached. A pool that opens hundreds of connections at
-/// once gets them all, but connections behind stalled handshakes do not pile up.
-const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(2);
+/// How long a connection waits for its handshake. Ten thousand clients that connect at once all get their turn.
+const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(10);
 
-/// Maximum number of connections beyond the limits that get a response with the reason. Further ones are closed without
-/// one.
-const REJECTED_MAX: usize = 32;
+/// Maximum number of connections beyond the limits that get a response with the reason. A further one replaces the
+/// oldest, so that a probe always finds room.
+const REJECTED_MAX: usize = 64;
 /// Time limit for the handshake of such a connection, and for its response.
 pub(super) const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -41,25 +43,46 @@ pub(super) const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) type Stream<S> = Either<TcpStream, TlsStream<S>>;
 
 /// What a port does with a new connection.
-pub(super) enum Verdict {
-    Serve(Admitted),
-    /// Respond with the limit, within [`REJECT_TIMEOUT`], and close it.
-    Reject(LimitReached),
+pub(super) struct Verdict {
+    pub(super) admitted: Admitted,
+    /// If it exceeds a limit, the port responds with that and closes it; see [`Counted::briefly`].
+    pub(super) exceeded: Option<LimitReached>,
 }
 
-/// The client of a connection within the limits.
+/// The client of a connection.
 pub(super) struct Admitted {
     pub(super) caller: Caller,
     pub(super) trust: Trust,
     /// The permit of the handshake, if the client lacks the required certificate. Holding it counts the connection
     /// against that limit, which is lower than the one for connections.
-    pub(super) without_certificate: Option<ConnectionPermit>,
+    pub(super) without_certificate: Option<HandshakePermit>,
 }
 
 /// Counts a connection in the limits and metrics until it is dropped.
-pub(super) struct Counted {
-    _permit: ConnectionPermit,
-    _gauge: Option<GaugeGuard>,
+pub(super) enum Counted {
+    Served {
+        _permit: ConnectionPermit,
+        _gauge: GaugeGuard,
+    },
+    /// Notified when a newer connection takes its place.
+    Rejected(Arc<Notify>),
+}
+
+impl Counted {
+    /// Runs a step of a connection that exceeds a limit, within [`REJECT_TIMEOUT`] and until it is replaced.
+    pub(super) async fn briefly<T>(&self, step: impl Future<Output = T>) {
+        tokio::select! {
+            _ = timeout(REJECT_TIMEOUT, step) => {}
+            () = self.replaced() => {}
+        }
+    }
+
+    async fn replaced(&self) {
+        match self {
+            Self::Served { .. } => std::future::pending().await,
+            Self::Rejected(replaced) => replaced.notified().await,
+        }
+    }
 }
 
 /// Admits the connections of one port. The limits apply to that port alone.
@@ -69,10 +92,10 @@ pub(super) struct Acceptor {
     handshake_timeout: Duration,
     meters: Arc<Meters>,
     connections: Arc<ConnectionLimit>,
-    handshakes: Arc<ConnectionLimit>,
-    /// The connections that wait for a permit of `handshakes`.
-    waiting: Arc<ConnectionLimit>,
-    rejected: Arc<ConnectionLimit>,
+    handshakes: Handshakes,
+    /// The connections in the handshake, or waiting for it. Those without a certificate must not take all connections.
+    unidentified: Arc<ConnectionLimit>,
+    rejected: Mutex<VecDeque<Weak<Notify>>>,
     refused_total: AtomicU64,
 }
 
@@ -86,17 +109,17 @@ impl Acceptor {
         let per_address = config.connections_per_address_max;
         // One address can hold at most half of the handshake permits, so that the others remain for other clients.
         let handshakes_per_address = per_address.min(config.handshakes_max.div_ceil(2));
-        // With those that wait, one address still has at most half of all connections in the handshake.
-        let waiting_max = (config.connections_max / 2).saturating_sub(handshakes_per_address);
+        let unidentified_max =
+            (config.connections_max - config.connections_max / 4).max(config.handshakes_max);
         Self {
             security,
             admission,
             handshake_timeout: config.handshake_timeout,
             meters,
-            connections: ConnectionLimit::new(config.connections_max, per_address),
-            handshakes: ConnectionLimit::new(config.handshakes_max, handshakes_per_address),
-            waiting: ConnectionLimit::new(waiting_max, waiting_max),
-            rejected: ConnectionLimit::new(REJECTED_MAX, REJECTED_MAX / 2),
+            connections: ConnectionLimit::of_files(config.connections_max, per_address),
+            handshakes: Handshakes::new(config.handshakes_max, handshakes_per_address),
+            unidentified: ConnectionLimit::new(unidentified_max, unidentified_max),
+            rejected: Mutex::default(),
             refused_total: AtomicU64::new(0),
         }
     }
@@ -109,37 +132,39 @@ impl Acceptor {
     /// Admits a connection from `address`. TLS reads and writes what `under_tls` makes of the socket.
     ///
     /// # Errors
-    /// Fails if the handshake fails, or if there is no room even to tell the client the limit. Both are logged.
+    /// Fails if the handshake fails, or does not get its turn. Both are logged.
     pub(super) async fn admit<S: AsyncRead + AsyncWrite + Unpin>(
         &self,
         socket: TcpStream,
         address: SocketAddr,
         under_tls: impl FnOnce(TcpStream) -> S,
     ) -> io::Result<(Stream<S>, Verdict, Counted)> {
-        let (counted, exceeded) = self.count(address)?;
+        let (counted, exceeded) = self.count(address);
         set_socket_options(&socket)?;
         let Security::Tls(tls) = &self.security else {
             let (caller, trust) = (Caller::new(address, &self.admission, None), Trust::without_certificate());
             let admitted = Admitted { caller, trust, without_certificate: None };
-            return Ok((
-                Either::Left(socket),
-                exceeded.map_or(Verdict::Serve(admitted), Verdict::Reject),
-                counted,
-            ));
+            return Ok((Either::Left(socket), Verdict { admitted, exceeded }, counted));
         };
 
-        let permit = self.handshake_permit(address).await;
-        let permit = permit.map_err(|limit| self.refuse(address, "handshakes", limit))?;
-        let (settings, changes) = tls.for_new_connection();
         let limit = exceeded.map_or(self.handshake_timeout, |_| self.handshake_timeout.min(REJECT_TIMEOUT));
-        let handshake = timeout(limit, TlsAcceptor::from(settings.config).accept(under_tls(socket))).await;
-        let stream = self.report_handshake(address, limit, handshake)?;
-        if let Some(limit) = exceeded {
-            return Ok((Either::Right(stream), Verdict::Reject(limit), counted));
-        }
+        let handshake = async {
+            let refuse = |limit| self.refuse(address, "handshakes", limit);
+            let _unidentified = self.unidentified.take(address.ip()).map_err(refuse)?;
+            let permit = self.handshakes.take(address.ip(), HANDSHAKE_WAIT_MAX).await.map_err(refuse)?;
+            let (settings, changes) = tls.for_new_connection();
+            // Boxed, so that connections that wait for their turn are small.
+            let accept = Box::pin(TlsAcceptor::from(settings.config).accept(under_tls(socket)));
+            let stream = self.report_handshake(address, limit, timeout(limit, accept).await)?;
+            Ok::<_, io::Error>((stream, permit, settings.requires_certificate, changes))
+        };
+        let (stream, permit, requires_certificate, changes) = tokio::select! {
+            done = handshake => done?,
+            () = counted.replaced() => return Err(io::Error::other("too many connections exceed the limit")),
+        };
 
         let chain = stream.get_ref().1.peer_certificates();
-        let without_certificate = (settings.requires_certificate && chain.is_none()).then_some(permit);
+        let without_certificate = (requires_certificate && chain.is_none()).then_some(permit);
         let caller = if without_certificate.is_some() {
             self.meters.handshakes_refused.increment(1);
             Caller::without_certificate(address)
@@ -152,31 +177,29 @@ impl Acceptor {
             caller
         };
         let admitted = Admitted { caller, trust: changes.trust(chain), without_certificate };
-        Ok((Either::Right(stream), Verdict::Serve(admitted), counted))
+        Ok((Either::Right(stream), Verdict { admitted, exceeded }, counted))
     }
 
     /// Counts a connection as served, or else as rejected, with the limit that it exceeds.
-    fn count(&self, address: SocketAddr) -> io::Result<(Counted, Option<LimitReached>)> {
-        match self.connections.take(address.ip()) {
+    fn count(&self, address: SocketAddr) -> (Counted, Option<LimitReached>) {
+        let limit = match self.connections.take(address.ip()) {
             Ok(permit) => {
                 let gauge = GaugeGuard::new(&self.meters.connections);
-                Ok((Counted { _permit: permit, _gauge: Some(gauge) }, None))
+                return (Counted::Served { _permit: permit, _gauge: gauge }, None);
             }
-            Err(limit) => {
-                let refused = self.refuse(address, "connections", limit);
-                let permit = self.rejected.take(address.ip()).map_err(|_| refused)?;
-                Ok((Counted { _permit: permit, _gauge: None }, Some(limit)))
-            }
-        }
-    }
-
-    async fn handshake_permit(&self, address: SocketAddr) -> Result<ConnectionPermit, LimitReached> {
-        let limit = match self.handshakes.take(address.ip()) {
-            Ok(permit) => return Ok(permit),
             Err(limit) => limit,
         };
-        let _waiting = self.waiting.take(address.ip()).map_err(|_| limit)?;
-        self.handshakes.take_within(address.ip(), HANDSHAKE_WAIT_MAX).await
+        self.refuse(address, "connections", limit);
+        let mut rejected = self.rejected.lock().unwrap_or_else(PoisonError::into_inner);
+        rejected.retain(|connection| connection.strong_count() > 0);
+        if rejected.len() == REJECTED_MAX
+            && let Some(oldest) = rejected.pop_front().and_then(|oldest| oldest.upgrade())
+        {
+            oldest.notify_one();
+        }
+        let replaced = Arc::new(Notify::new());
+        rejected.push_back(Arc::downgrade(&replaced));
+        (Counted::Rejected(replaced), Some(limit))
     }
 
     /// Counts and logs a handshake that failed or took longer than `limit`.

@@ -8,7 +8,7 @@ use connectrpc::Protocol;
 use connectrpc::envelope::flags;
 use http::{HeaderMap, header};
 use http_body_util::BodyExt;
-use hyper::body::{Body, Incoming};
+use hyper::body::{Body, Frame, Incoming};
 use raftmap_state::validate::InvalidRequest;
 use tokio::time::{timeout, timeout_at};
 
@@ -18,6 +18,9 @@ use crate::api::{Code, Failure};
 
 /// In gRPC and Connect streams, each message has a prefix of five bytes: flags, and the length as a big-endian u32.
 const PREFIX_BYTES: usize = 5;
+
+/// From this size on, a request gives way if its client stalls in the middle of it.
+const STALLING_BYTES_MIN: usize = 32 << 10;
 
 /// Maximum size of a refused request that is still read.
 const REST_BYTES_MAX: usize = 32 << 20;
@@ -60,7 +63,7 @@ async fn fill(
     if let Some(announced) = body.size_hint().exact() {
         check_size(announced, body_max, limit)?;
     }
-    while let Some(frame) = body.frame().await {
+    while let Some(frame) = next_frame(body, share).await? {
         let frame = frame.map_err(|error| invalid(format!("the request is incomplete: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
         share.grow(data.len())?;
@@ -71,6 +74,17 @@ async fn fill(
         }
     }
     if framed { check_frame(received) } else { Ok(()) }
+}
+
+async fn next_frame(
+    body: &mut Incoming,
+    share: &Reservation,
+) -> Result<Option<hyper::Result<Frame<Bytes>>>, Failure> {
+    // A request that holds little cannot be in the way.
+    if share.bytes() < STALLING_BYTES_MIN {
+        return Ok(body.frame().await);
+    }
+    Box::pin(share.stall.wait_for(body.frame())).await
 }
 
 /// Reads and drops the rest of a refused request. Some clients send the whole request before they read the response,

@@ -1,40 +1,75 @@
-//! The memory budget of the client port, for request bodies while they run and for responses until they are sent. Each
-//! connection and stream also has its own limits.
+//! A pool that clients share: memory for requests and responses, or snapshots for lists.
 //!
-//! It counts keys, values and received bodies, but not the overhead of decoded messages.
+//! If the pool is short, the holders that have waited longest for their clients [give way](Stall). A part of a large
+//! pool is only for small reservations, so that these never wait for large ones.
+//!
+//! Memory counts keys, values and received bodies, but not the overhead of decoded messages.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::cmp::Reverse;
+use std::collections::HashMap;
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 use std::time::Duration;
 
-use tokio::sync::{Mutex, Notify};
-use tokio::time::timeout;
+use foldhash::fast::RandomState;
+use tokio::sync::Notify;
+use tokio::time::{Instant, timeout};
 
+use super::stall::Stall;
 use crate::api::{Code, Failure};
 
-/// A memory budget, in bytes.
+/// A client counts as stalled after this time. One that reads at its network's pace takes a step sooner.
+const STALLED_AFTER: Duration = Duration::from_secs(1);
+/// How often a full pool looks for stalled holders.
+const SEARCH_INTERVAL: Duration = Duration::from_millis(50);
+/// A holder of less than this fraction of the pool is not worth the search.
+const LISTED_DIVISOR: usize = 1 << 16;
+
+/// Reservations up to this size are small.
+const SMALL_BYTES_MAX: usize = 64 << 10;
+/// An eighth of the memory beyond this size is only for them.
+const UNDIVIDED_BYTES: usize = 16 << 20;
+
 pub(super) struct Budget {
     limit: usize,
     held: AtomicUsize,
     /// Locked by the first waiter in [`Reservation::grow_within`], so that released memory is assigned in order.
-    queue: Mutex<()>,
+    queue: tokio::sync::Mutex<()>,
     released: Notify,
+    holders: Mutex<Holders>,
+}
+
+#[derive(Default)]
+struct Holders {
+    by_address: HashMap<usize, Weak<Reservation>, RandomState>,
+    /// Those that were stalled at the last search; the longest stalled one is last.
+    stalled: Vec<(Instant, Weak<Reservation>)>,
+    searched_at: Option<Instant>,
 }
 
 /// The part of the budget that one request or stream holds. It is released on drop.
 pub(super) struct Reservation {
     budget: Arc<Budget>,
     bytes: AtomicUsize,
+    pub(super) stall: Arc<Stall>,
+    is_listed: AtomicBool,
+    this: Weak<Self>,
 }
 
 impl Budget {
     pub(super) fn new(limit: usize) -> Arc<Self> {
-        Arc::new(Self { limit, held: AtomicUsize::new(0), queue: Mutex::default(), released: Notify::new() })
+        let (held, queue, released, holders) = Default::default();
+        Arc::new(Self { limit, held, queue, released, holders })
     }
 
-    /// The number of unused bytes.
+    /// The number of bytes that a large reservation can take.
     pub(super) fn free(&self) -> usize {
-        self.limit.saturating_sub(self.held.load(Ordering::Relaxed))
+        self.limit_for(usize::MAX).saturating_sub(self.held.load(Ordering::Relaxed))
+    }
+
+    /// How full the pool may be with a reservation of this size.
+    fn limit_for(&self, bytes: usize) -> usize {
+        self.limit - if bytes <= SMALL_BYTES_MAX { 0 } else { self.limit.saturating_sub(UNDIVIDED_BYTES) / 8 }
     }
 
     fn release(&self, bytes: usize) {
@@ -44,24 +79,83 @@ impl Budget {
         }
     }
 
-    pub(super) fn share(self: &Arc<Self>) -> Arc<Reservation> {
-        Arc::new(Reservation { budget: Arc::clone(self), bytes: AtomicUsize::new(0) })
+    /// An empty reservation of the request with this stall.
+    pub(super) fn share(self: &Arc<Self>, stall: &Arc<Stall>) -> Arc<Reservation> {
+        Arc::new_cyclic(|this| Reservation {
+            budget: Arc::clone(self),
+            bytes: AtomicUsize::new(0),
+            stall: Arc::clone(stall),
+            is_listed: AtomicBool::new(false),
+            this: this.clone(),
+        })
+    }
+
+    fn holders(&self) -> MutexGuard<'_, Holders> {
+        self.holders.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Frees what the longest stalled holder has. Returns false if none is stalled.
+    fn reclaim(&self) -> bool {
+        while let Some((since, holder)) = self.next_stalled() {
+            let is_stalled =
+                |holder: &Arc<Reservation>| holder.bytes() > 0 && holder.stall.since() == Some(since);
+            if let Some(holder) = holder.upgrade().filter(is_stalled)
+                && holder.stall.give_way()
+            {
+                // Its task may need a moment to drop it.
+                holder.shrink(usize::MAX);
+                metrics::counter!("raftmap_front_stalled_total").increment(1);
+                return true;
+            }
+        }
+        false
+    }
+
+    fn next_stalled(&self) -> Option<(Instant, Weak<Reservation>)> {
+        let (mut holders, now) = (self.holders(), Instant::now());
+        if !holders.stalled.is_empty() || holders.searched_at.is_some_and(|at| now < at + SEARCH_INTERVAL) {
+            return holders.stalled.pop();
+        }
+        holders.searched_at = Some(now);
+        let all: Vec<_> = holders.by_address.values().cloned().collect();
+        // A holder that is dropped during the search takes the lock.
+        drop(holders);
+        let since = |holder: &Weak<Reservation>| holder.upgrade().filter(|it| it.bytes() > 0)?.stall.since();
+        let waiting = all.into_iter().filter_map(|holder| Some((since(&holder)?, holder)));
+        let mut stalled: Vec<_> = waiting.filter(|(since, _)| *since + STALLED_AFTER <= now).collect();
+        stalled.sort_by_key(|(since, _)| Reverse(*since));
+        let longest = stalled.pop();
+        self.holders().stalled = stalled;
+        longest
     }
 }
 
 impl Reservation {
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
     /// Reserves `bytes` more.
     ///
     /// # Errors
-    /// Fails if the budget has less left.
+    /// Fails if the budget has less left, even without stalled holders.
     pub(super) fn grow(&self, bytes: usize) -> Result<(), Failure> {
-        let limit = self.budget.limit;
+        if bytes == 0 {
+            return Ok(());
+        }
+        let (budget, total) = (&self.budget, self.bytes().saturating_add(bytes));
+        let limit = budget.limit_for(total);
         let within = |held: usize| held.checked_add(bytes).filter(|held| *held <= limit);
-        if self.budget.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_err() {
-            let reason = "this server's memory for requests and responses is full";
-            return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(limit as u64));
+        while budget.held.fetch_update(Ordering::Relaxed, Ordering::Relaxed, within).is_err() {
+            if total > limit || !budget.reclaim() {
+                let reason = "this server's memory for requests and responses is full";
+                return Err(Failure::not_applied(Code::Overloaded, reason).over_limit(budget.limit as u64));
+            }
         }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
+        if total > budget.limit / LISTED_DIVISOR && !self.is_listed.swap(true, Ordering::Relaxed) {
+            budget.holders().by_address.insert(self.this.as_ptr().addr(), self.this.clone());
+        }
         Ok(())
     }
 
@@ -71,17 +165,19 @@ impl Reservation {
     /// # Errors
     /// Fails as [`Self::grow`] does.
     pub(super) async fn grow_within(&self, bytes: usize, timeout_after: Duration) -> Result<(), Failure> {
-        let grown = self.grow(bytes);
-        if grown.is_ok() || bytes > self.budget.limit {
+        let (grown, total) = (self.grow(bytes), self.bytes().saturating_add(bytes));
+        if grown.is_ok() || total > self.budget.limit_for(total) {
             return grown;
         }
         let waited = timeout(timeout_after, async {
             let _first = self.budget.queue.lock().await;
             while self.grow(bytes).is_err() {
-                self.budget.released.notified().await;
+                // A holder can become stalled without any event.
+                let _timed_out = timeout(SEARCH_INTERVAL, self.budget.released.notified()).await;
             }
         });
-        waited.await.or(grown)
+        // Boxed, so that the future of a request that need not wait is small.
+        Box::pin(waited).await.or(grown)
     }
 
     /// Changes the reservation to `bytes` in total.
@@ -89,24 +185,24 @@ impl Reservation {
     /// # Errors
     /// Fails as [`Self::grow`] does.
     pub(super) fn hold(&self, bytes: usize) -> Result<(), Failure> {
-        match bytes.checked_sub(self.bytes.load(Ordering::Relaxed)) {
-            Some(more) => self.grow(more),
-            None => {
-                self.shrink(self.bytes.load(Ordering::Relaxed) - bytes);
-                Ok(())
-            }
-        }
+        let held = self.bytes();
+        self.shrink(held.saturating_sub(bytes));
+        self.grow(bytes.saturating_sub(held))
     }
 
-    /// Releases `bytes` of the reservation.
+    /// Releases `bytes` of the reservation, or what is left of it after it gave way.
     pub(super) fn shrink(&self, bytes: usize) {
-        self.bytes.fetch_sub(bytes, Ordering::Relaxed);
-        self.budget.release(bytes);
+        let less = |held: usize| Some(held.saturating_sub(bytes));
+        let (Ok(held) | Err(held)) = self.bytes.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less);
+        self.budget.release(held.min(bytes));
     }
 }
 
 impl Drop for Reservation {
     fn drop(&mut self) {
+        if *self.is_listed.get_mut() {
+            self.budget.holders().by_address.remove(&self.this.as_ptr().addr());
+        }
         self.budget.release(*self.bytes.get_mut());
     }
 }
@@ -118,7 +214,7 @@ mod tests {
     #[test]
     fn released_memory_can_be_reserved_again() {
         let budget = Budget::new(10);
-        let (first, second) = (budget.share(), budget.share());
+        let (first, second) = (budget.share(&Arc::default()), budget.share(&Arc::default()));
         assert_eq!(first.grow(6), Ok(()));
         let refused = second.grow(5).unwrap_err();
         assert_eq!((refused.code, refused.limit), (Code::Overloaded, Some(10)));
@@ -128,14 +224,14 @@ mod tests {
         assert!(first.hold(6).is_err());
         assert_eq!((first.hold(1), second.hold(9)), (Ok(()), Ok(())));
         drop((first, second));
-        assert_eq!(budget.share().grow(10), Ok(()));
+        assert_eq!(budget.share(&Arc::default()).grow(10), Ok(()));
     }
 
     #[tokio::test]
     async fn waiters_are_served_in_order() {
         const TIMEOUT: Duration = Duration::from_secs(60);
         let budget = Budget::new(10);
-        let [held, first, second] = [(); 3].map(|()| budget.share());
+        let [held, first, second] = [(); 3].map(|()| budget.share(&Arc::default()));
         held.grow(10).unwrap();
         assert_eq!(first.grow_within(6, Duration::ZERO).await.unwrap_err().code, Code::Overloaded);
         let release = async {
@@ -148,5 +244,34 @@ mod tests {
         let (first, second, ()) =
             tokio::join!(first.grow_within(6, TIMEOUT), second.grow_within(4, TIMEOUT), release);
         assert_eq!((first, second, budget.free()), (Ok(()), Ok(()), 0));
+    }
+
+    #[tokio::test]
+    async fn only_the_longest_stalled_holder_gives_way() {
+        let budget = Budget::new(9);
+        let [first, second, busy, waiter] = [(); 4].map(|()| budget.share(&Arc::default()));
+        [&first, &second, &busy].into_iter().for_each(|holder| holder.grow(3).unwrap());
+        let began = Instant::now();
+        let [mut first_stall, mut second_stall] =
+            [&first, &second].map(|holder| Box::pin(holder.stall.wait_for(std::future::pending::<()>())));
+        for stall in [&mut first_stall, &mut second_stall] {
+            assert!(futures::poll!(stall).is_pending());
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+        waiter.grow_within(3, Duration::from_secs(60)).await.unwrap();
+        assert!(began.elapsed() >= STALLED_AFTER);
+        assert!(futures::poll!(first_stall).is_ready() && futures::poll!(second_stall).is_pending());
+        first.shrink(3);
+        assert_eq!(budget.free(), 0, "what it held is released once");
+    }
+
+    #[test]
+    fn large_reservations_leave_room_for_small_ones() {
+        let budget = Budget::new(64 << 20);
+        let share = || budget.share(&Arc::default());
+        let large = share();
+        large.grow(budget.free()).unwrap();
+        assert!(large.grow(1).is_err() && share().grow(SMALL_BYTES_MAX + 1).is_err());
+        assert_eq!(share().grow(SMALL_BYTES_MAX), Ok(()));
     }
 }

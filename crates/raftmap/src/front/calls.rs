@@ -34,7 +34,7 @@ pub(super) struct Calls<N> {
     pub(super) config: Arc<ClientPortConfig>,
     pub(super) meters: Arc<Meters>,
     /// Limits concurrent scans, each of which holds a snapshot.
-    pub(super) scans: Arc<Semaphore>,
+    pub(super) scans: Arc<Budget>,
     pub(super) watches: Arc<Semaphore>,
     /// Memory for the unsent messages of watches. It is separate from that of requests, so that slow watchers do not
     /// block requests.

@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use rustix::process::{Resource, getrlimit};
+
 use crate::observe::audit::Audit;
 use crate::observe::traces::Tracer;
 use crate::tls::renewal::ServerTls;
@@ -14,7 +16,7 @@ pub struct ClientPortConfig {
     /// Maximum number of connections, and of unfinished handshakes, from one IPv4 address or one /64 network of IPv6.
     pub connections_per_address_max: usize,
     /// Maximum number of unfinished handshakes. It should be lower than [`Self::connections_max`], so that peers which
-    /// never finish theirs do not block clients. Further connections wait up to 2 s for their turn.
+    /// never finish theirs do not block clients. Further connections wait up to 10 s for their turn.
     pub handshakes_max: usize,
     /// Time limit for the TLS handshake.
     pub handshake_timeout: Duration,
@@ -83,25 +85,28 @@ impl Default for PipelineLimits {
 }
 
 impl Default for ClientPortConfig {
+    /// The limit of connections is two thirds of the process's limit of open files, from 1,024 to 32,768.
     fn default() -> Self {
+        let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
+        let connections_max = (files.unwrap_or(usize::MAX) / 3 * 2).clamp(1024, 32_768);
         Self {
-            connections_max: 1024,
-            connections_per_address_max: 512,
+            connections_max,
+            connections_per_address_max: connections_max / 2,
             handshakes_max: 256,
             handshake_timeout: Duration::from_secs(10),
             head_timeout: Duration::from_secs(10),
             // Load balancers of Google Cloud keep idle connections for 600 s, others for less.
             idle_timeout: Duration::from_secs(620),
             head_bytes_max: 16 << 10,
-            streams_max: 256,
+            streams_max: 2048,
             ping_interval: Duration::from_secs(20),
             drain_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(10),
             request_timeout_max: Duration::from_secs(60),
             held_bytes_max: 160 << 20,
             scans_max: 64,
-            map_watches_max: 16_384,
-            watches_max: 4096,
+            map_watches_max: 262_144,
+            watches_max: 65_536,
             scan_page_bytes: 256 << 10,
             scan_stall_timeout: Duration::from_secs(30),
             backup_time_max: Duration::from_secs(3600),

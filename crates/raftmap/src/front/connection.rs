@@ -5,25 +5,25 @@ use std::convert::Infallible;
 use std::future::{Future, poll_fn};
 use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{Request, Response};
-use hyper::body::{Body, Frame, Incoming, SizeHint};
+use http::{HeaderMap, Request, Response};
+use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use pin_project_lite::pin_project;
 use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::sync::Notify;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::config::ClientPortConfig;
 use super::cork::Corked;
+use super::sending::{AnyError, Requests, RunningRequest};
+use super::stall::Stall;
 use crate::tls::config::ALPN_H2;
 
 /// Flow-control windows of a stream and of a connection: what a client may send before it is read. They do not adapt to
@@ -34,15 +34,12 @@ const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// Maximum size of a frame. Larger ones save clients system calls, since they write each frame separately.
 const FRAME_BYTES_MAX: u32 = 64 << 10;
 
-/// Maximum number of streams that a client has opened and reset before they were accepted. Beyond it, the connection is
-/// closed ("rapid reset", CVE-2023-44487).
-const RESET_STREAMS_MAX: usize = 32;
+/// Maximum number of streams that a client has opened and reset in one turn of its connection. It is more than fit into
+/// a turn; see [`super::floods`].
+const RESET_STREAMS_MAX: usize = 16_384;
 
 /// Maximum number of header lines in an HTTP/1.1 request.
 const HEADER_LINES_MAX: usize = 64;
-
-/// How long the client has to close the connection once a graceful shutdown has started and all requests have finished.
-const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// With at least this many open requests, a connection lets other ready tasks run before it sends; see
 /// [`Writer::poll`].
@@ -70,6 +67,14 @@ pub(super) struct CloseRequest {
     pub(super) drain_timeout: Duration,
 }
 
+/// What the connections of a port share.
+pub(super) struct PortSettings {
+    pub(super) config: Arc<ClientPortConfig>,
+    pub(super) stop: CancellationToken,
+    /// The trailers of a gRPC response that gave way.
+    pub(super) gave_way: Arc<HeaderMap>,
+}
+
 /// Serves requests on `io` with `handle` until the connection ends. When it is idle, `stop` is cancelled, or
 /// `close_request` completes, running requests get limited time to finish.
 ///
@@ -78,25 +83,24 @@ pub(super) struct CloseRequest {
 pub(super) async fn serve<I, A, F, B>(
     io: I,
     version: Version,
-    config: &ClientPortConfig,
-    stop: &CancellationToken,
+    PortSettings { config, stop, gave_way }: &PortSettings,
     close_request: impl Future<Output = CloseRequest>,
     handle: A,
 ) -> Result<(), ConnectionError>
 where
     I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    A: Fn(Request<Incoming>) -> F + Clone + Send + 'static,
+    A: Fn(Request<Incoming>, Arc<Stall>) -> F + Clone + Send + 'static,
     F: Future<Output = Response<B>> + Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
-    B::Error: std::error::Error + Send + Sync + 'static,
+    B::Error: Into<AnyError>,
 {
-    let requests = Arc::new(Requests::default());
+    let requests = Requests::new(gave_way);
     let service = service_fn({
         let requests = Arc::clone(&requests);
-        move |request| {
-            let running = RunningRequest::new(&requests);
-            let response = handle(request);
-            async move { Ok::<_, Infallible>(response.await.map(|body| Tracked { body, running })) }
+        move |request: Request<Incoming>| {
+            let running = RunningRequest::new(&requests, request.version());
+            let response = handle(request, Arc::clone(&running.stall));
+            async move { Ok::<_, Infallible>(running.send(response.await)) }
         }
     });
     let builder = builder(version, config);
@@ -113,6 +117,7 @@ where
     let reason = loop {
         tokio::select! {
             result = poll_fn(|cx| writer.poll(connection.as_mut(), cx)) => return result.map_err(ConnectionError::Broken),
+            () = requests.stalled.notified() => return Err(ConnectionError::Stalled),
             () = stop.cancelled() => break Cow::Borrowed("the server is shutting down"),
             CloseRequest { reason, drain_timeout: timeout } = close_request.as_mut() => {
                 drain_timeout = timeout;
@@ -158,6 +163,7 @@ impl<I: AsyncWrite + Unpin> Writer<'_, I> {
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
+        self.io.begin_turn(self.requests.frames_sent.load(Ordering::Relaxed));
         let ended = connection.poll(cx);
         match self.io.poll_uncork(cx) {
             Poll::Ready(Err(error)) if ended.is_pending() => Poll::Ready(Err(error.into())),
@@ -166,14 +172,14 @@ impl<I: AsyncWrite + Unpin> Writer<'_, I> {
     }
 }
 
-type AnyError = Box<dyn std::error::Error + Send + Sync>;
-
 /// Why a connection did not close gracefully.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConnectionError {
     /// The client disconnected, or violated the protocol or a limit.
     #[error("{0}")]
     Broken(AnyError),
+    #[error("the client was stalled, and others needed the memory of its responses")]
+    Stalled,
     /// The connection was closed before all requests had finished.
     #[error("closed with {0} requests in progress: they did not finish in time")]
     NotDrained(usize),
@@ -203,81 +209,9 @@ fn builder(version: Version, config: &ClientPortConfig) -> Builder<TokioExecutor
         .max_concurrent_streams(config.streams_max)
         .max_header_list_size(config.head_bytes_max)
         .max_pending_accept_reset_streams(RESET_STREAMS_MAX)
+        // `h2` would count these over the whole life of a connection.
+        .max_local_error_reset_streams(None)
         .keep_alive_interval(config.ping_interval)
         .keep_alive_timeout(config.ping_interval);
     builder
-}
-
-/// The requests of one connection.
-#[derive(Default)]
-struct Requests {
-    started: AtomicU64,
-    running: AtomicUsize,
-    request_ended: Notify,
-}
-
-impl Requests {
-    fn count(&self) -> usize {
-        self.running.load(Ordering::Relaxed)
-    }
-
-    /// Returns once no request has been running for [`CLOSE_TIMEOUT`].
-    async fn ended(&self) {
-        loop {
-            while self.count() > 0 {
-                self.request_ended.notified().await;
-            }
-            sleep(CLOSE_TIMEOUT).await;
-            if self.count() == 0 {
-                return;
-            }
-        }
-    }
-}
-
-/// Counts a request as running, from its head to the last byte of its response.
-struct RunningRequest(Arc<Requests>);
-
-impl RunningRequest {
-    fn new(requests: &Arc<Requests>) -> Self {
-        requests.started.fetch_add(1, Ordering::Relaxed);
-        requests.running.fetch_add(1, Ordering::Relaxed);
-        Self(Arc::clone(requests))
-    }
-}
-
-impl Drop for RunningRequest {
-    fn drop(&mut self) {
-        self.0.running.fetch_sub(1, Ordering::Relaxed);
-        self.0.request_ended.notify_one();
-    }
-}
-
-pin_project! {
-    /// The body of a response. Its request counts as running until this is dropped.
-    struct Tracked<B> {
-        #[pin]
-        body: B,
-        running: RunningRequest,
-    }
-}
-
-impl<B: Body> Body for Tracked<B> {
-    type Data = B::Data;
-    type Error = B::Error;
-
-    fn poll_frame(
-        self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<B::Data>, B::Error>>> {
-        self.project().body.poll_frame(cx)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
-    }
 }

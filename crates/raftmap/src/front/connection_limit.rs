@@ -3,18 +3,30 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 use std::net::{IpAddr, Ipv6Addr};
+use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::Duration;
 
-use tokio::sync::Notify;
-use tokio::time::{Instant, timeout_at};
+/// Each port can have this many connections, whatever the others have.
+#[doc(hidden)]
+pub const OWN_CONNECTIONS: usize = 256;
+
+/// How many further connections the ports of this process can open together.
+static SHARED_FILES: AtomicUsize = AtomicUsize::new(usize::MAX / 2);
+
+/// Limits the connections that all ports have beyond their [own](OWN_CONNECTIONS), since they share the open files of
+/// the process. Call it before a port is opened.
+#[doc(hidden)]
+pub fn share_open_files(connections: usize) {
+    SHARED_FILES.store(connections, Ordering::Relaxed);
+}
 
 /// A limit on the number of connections of one kind.
 pub(super) struct ConnectionLimit {
     limit: usize,
     limit_each: usize,
+    /// Each connection beyond this number takes one of [`SHARED_FILES`].
+    own_files: usize,
     counts: Mutex<Counts>,
-    released: Notify,
 }
 
 #[derive(Default)]
@@ -38,13 +50,16 @@ pub(super) enum LimitReached {
     /// The number of connections from one address.
     #[error("the limit of {0} connections from one address is reached")]
     Address(usize),
+    /// The open files of the process, with this many connections to this port.
+    #[error("the limit of open files is reached, with {0} connections to this port")]
+    Files(usize),
 }
 
 impl LimitReached {
     /// The value of the limit.
     pub(super) fn limit(self) -> usize {
         match self {
-            Self::All(limit) | Self::Address(limit) => limit,
+            Self::All(limit) | Self::Address(limit) | Self::Files(limit) => limit,
         }
     }
 }
@@ -52,7 +67,12 @@ impl LimitReached {
 impl ConnectionLimit {
     /// Allows `limit` connections in total, and `limit_each` per address.
     pub(super) fn new(limit: usize, limit_each: usize) -> Arc<Self> {
-        Arc::new(Self { limit, limit_each, counts: Mutex::default(), released: Notify::new() })
+        Arc::new(Self { limit, limit_each, own_files: usize::MAX, counts: Mutex::default() })
+    }
+
+    /// The same for all connections of a port, which also need open files.
+    pub(super) fn of_files(limit: usize, limit_each: usize) -> Arc<Self> {
+        Arc::new(Self { limit, limit_each, own_files: OWN_CONNECTIONS, counts: Mutex::default() })
     }
 
     /// Counts a connection from `address`, unless a limit is reached.
@@ -62,29 +82,17 @@ impl ConnectionLimit {
         if counts.total >= self.limit {
             return Err(LimitReached::All(self.limit));
         }
-        let count = counts.by_address.entry(address).or_default();
-        if *count >= self.limit_each {
+        if counts.by_address.get(&address).unwrap_or(&0) >= &self.limit_each {
             return Err(LimitReached::Address(self.limit_each));
         }
-        *count += 1;
+        let take_file =
+            || SHARED_FILES.fetch_update(Ordering::Relaxed, Ordering::Relaxed, |free| free.checked_sub(1));
+        if counts.total >= self.own_files && take_file().is_err() {
+            return Err(LimitReached::Files(counts.total));
+        }
+        *counts.by_address.entry(address).or_default() += 1;
         counts.total += 1;
         Ok(ConnectionPermit { limit: Arc::clone(self), address })
-    }
-
-    /// Like [`Self::take`], but waits up to `timeout` for other connections to end.
-    pub(super) async fn take_within(
-        self: &Arc<Self>,
-        address: IpAddr,
-        timeout: Duration,
-    ) -> Result<ConnectionPermit, LimitReached> {
-        let deadline = Instant::now() + timeout;
-        loop {
-            let released = self.released.notified();
-            let taken = self.take(address);
-            if taken.is_ok() || timeout_at(deadline, released).await.is_err() {
-                return taken;
-            }
-        }
     }
 }
 
@@ -98,15 +106,15 @@ impl Drop for ConnectionPermit {
                 count.remove();
             }
         }
-        drop(counts);
-        // All of them, because the first may be at the limit for its address.
-        self.limit.released.notify_waiters();
+        if counts.total >= self.limit.own_files {
+            SHARED_FILES.fetch_add(1, Ordering::Relaxed);
+        }
     }
 }
 
 /// The address under which connections are counted: an IPv4 address, or the /64 network of an IPv6 address, since
 /// networks are assigned as a whole (RFC 6177).
-fn counted_address(address: IpAddr) -> IpAddr {
+pub(super) fn counted_address(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => {
             let network = v6.to_bits() & !u128::from(u64::MAX);
@@ -135,19 +143,6 @@ mod tests {
         assert!(take(&limit, "10.0.0.1").is_ok());
         drop((second, third));
         assert!(limit.counts.lock().unwrap().by_address.is_empty());
-    }
-
-    #[tokio::test]
-    async fn a_connection_can_wait_for_another_to_end() {
-        let (limit, address) = (ConnectionLimit::new(1, 1), "10.0.0.1".parse().unwrap());
-        let first = limit.take(address).unwrap();
-        assert_eq!(
-            limit.take_within(address, Duration::from_millis(1)).await.err(),
-            Some(LimitReached::All(1))
-        );
-        let (second, ()) =
-            tokio::join!(biased; limit.take_within(address, Duration::from_secs(60)), async { drop(first) });
-        assert!(second.is_ok());
     }
 
     #[test]

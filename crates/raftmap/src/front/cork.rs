@@ -1,4 +1,4 @@
-//! Combines the writes of a connection.
+//! Combines the writes of a connection, and shows its reads to the [guard against floods](super::floods).
 //!
 //! `h2` flushes after each response of 256 bytes or more, which takes a system call and a TLS record. A corked
 //! connection ignores these flushes. Its owner flushes once, when `h2` has nothing more to write.
@@ -6,15 +6,26 @@
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 
-use tokio::io::{AsyncRead, AsyncWrite, BufWriter, ReadBuf};
+use bytes::{Buf, BytesMut};
+use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
+
+use super::floods::{FloodGuard, Reading};
 
 /// Writes are collected up to this size: four frames of the usual size, with their headers.
 const BUFFER_BYTES: usize = 4 * ((16 << 10) + 9);
+/// A larger buffer is freed once it is sent, since most connections are idle.
+const KEPT_BYTES_MAX: usize = 4 << 10;
 
 /// A connection that is flushed only by [`Self::poll_uncork`] and at shutdown. Clones share it.
-pub(super) struct Corked<I>(Arc<Mutex<BufWriter<I>>>);
+pub(super) struct Corked<I>(Arc<Mutex<Socket<I>>>);
+
+struct Socket<I> {
+    io: I,
+    unsent: BytesMut,
+    guard: FloodGuard,
+}
 
 impl<I> Clone for Corked<I> {
     fn clone(&self) -> Self {
@@ -24,16 +35,54 @@ impl<I> Clone for Corked<I> {
 
 impl<I: AsyncWrite + Unpin> Corked<I> {
     pub(super) fn new(io: I) -> Self {
-        Self(Arc::new(Mutex::new(BufWriter::with_capacity(BUFFER_BYTES, io))))
+        Self(Arc::new(Mutex::new(Socket { io, unsent: BytesMut::new(), guard: FloodGuard::default() })))
+    }
+
+    /// See [`FloodGuard::begin_turn`].
+    pub(super) fn begin_turn(&self, frames_sent: u64) {
+        self.socket().guard.begin_turn(frames_sent);
     }
 
     /// Sends what was written. Call it from the task that writes, each time before that task waits.
     pub(super) fn poll_uncork(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.io()).poll_flush(cx)
+        let mut socket = self.socket();
+        let is_large = socket.unsent.capacity() > KEPT_BYTES_MAX;
+        ready!(socket.poll_send(cx))?;
+        if is_large {
+            socket.unsent = BytesMut::new();
+        }
+        let flushed = Pin::new(&mut socket.io).poll_flush(cx);
+        socket.wrote(flushed, cx)
     }
 
-    fn io(&self) -> MutexGuard<'_, BufWriter<I>> {
+    fn socket(&self) -> MutexGuard<'_, Socket<I>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl<I: AsyncWrite + Unpin> Socket<I> {
+    fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let mut sent = 0;
+        while sent < self.unsent.len() {
+            let written = Pin::new(&mut self.io).poll_write(cx, &self.unsent[sent..]);
+            match self.wrote(written, cx)? {
+                Poll::Ready(0) => return Poll::Ready(Err(io::ErrorKind::WriteZero.into())),
+                Poll::Ready(bytes) => sent += bytes,
+                Poll::Pending => {
+                    self.unsent.advance(sent);
+                    return Poll::Pending;
+                }
+            }
+        }
+        self.unsent.clear();
+        Poll::Ready(Ok(()))
+    }
+
+    fn wrote<T>(&mut self, result: Poll<T>, cx: &mut Context<'_>) -> Poll<T> {
+        if self.guard.wrote(result.is_pending()) {
+            cx.waker().wake_by_ref();
+        }
+        result
     }
 }
 
@@ -43,13 +92,22 @@ impl<I: AsyncRead + AsyncWrite + Unpin> AsyncRead for Corked<I> {
         cx: &mut Context<'_>,
         buffer: &mut ReadBuf<'_>,
     ) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.io()).poll_read(cx, buffer)
+        let (mut socket, before) = (self.socket(), buffer.filled().len());
+        match socket.guard.reading() {
+            Reading::Allowed => {
+                ready!(Pin::new(&mut socket.io).poll_read(cx, buffer))?;
+                return Poll::Ready(socket.guard.read(&buffer.filled()[before..]));
+            }
+            Reading::AfterOtherTasks => cx.waker().wake_by_ref(),
+            Reading::AfterTheClientReads => {}
+        }
+        Poll::Pending
     }
 }
 
 impl<I: AsyncWrite + Unpin> AsyncWrite for Corked<I> {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.io()).poll_write(cx, bytes)
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
@@ -57,7 +115,19 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Corked<I> {
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        Pin::new(&mut *self.io()).poll_write_vectored(cx, slices)
+        let (mut socket, bytes) = (self.socket(), slices.iter().map(|slice| slice.len()).sum::<usize>());
+        if socket.unsent.len() + bytes > BUFFER_BYTES {
+            ready!(socket.poll_send(cx))?;
+        }
+        if bytes >= BUFFER_BYTES {
+            let written = Pin::new(&mut socket.io).poll_write_vectored(cx, slices);
+            return socket.wrote(written, cx);
+        }
+        let room = if socket.unsent.len() + bytes > KEPT_BYTES_MAX { BUFFER_BYTES } else { KEPT_BYTES_MAX };
+        let more = room - socket.unsent.len();
+        socket.unsent.reserve(more);
+        slices.iter().for_each(|slice| socket.unsent.extend_from_slice(slice));
+        Poll::Ready(Ok(bytes))
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -69,7 +139,9 @@ impl<I: AsyncWrite + Unpin> AsyncWrite for Corked<I> {
     }
 
     fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut *self.io()).poll_shutdown(cx)
+        let mut socket = self.socket();
+        ready!(socket.poll_send(cx))?;
+        Pin::new(&mut socket.io).poll_shutdown(cx)
     }
 }
 

@@ -28,6 +28,7 @@ use super::encoded::{EncodedSizes, SizeLimit};
 use super::http_server::Handler;
 use super::meters::Meters;
 use super::response_body::{Content, GRPC_STATUS, ResponseBody};
+use super::stall::Stall;
 use super::unary::UnaryCall;
 use super::{body, console, encodings, status, timeouts};
 use crate::api::{Code, Failure, FailureOutcome, by_deadline};
@@ -64,7 +65,7 @@ type RequestBody = UnsyncBoxBody<Bytes, hyper::Error>;
 /// Path prefix of the standard gRPC services.
 const STANDARD_PREFIX: &str = "/grpc.";
 
-/// Memory limit for all requests to these services together.
+/// Memory limit for all requests to these services, and for the status, together.
 const STANDARD_BYTES_MAX: usize = 16 << 20;
 
 /// Handles the requests of all connections.
@@ -98,16 +99,18 @@ impl<D: Dispatcher> Gate<D> {
         mut caller: Caller,
         mut parts: Parts,
         mut body: Incoming,
+        stall: Arc<Stall>,
     ) -> Response<ResponseBody> {
         let timeout = timeouts::take(&mut parts.headers).unwrap_or(self.config.request_timeout);
         let deadline = Instant::now() + timeout.min(self.config.request_timeout_max);
         let is_allowed = self.config.serves_browsers || console::is_from_local_program(&parts);
         if is_allowed && let Some(page) = console::respond(&parts) {
             body::discard(&mut body, &parts.headers, deadline).await;
-            return page.map(|body| ResponseBody::new(ConnectRpcBody::Full(body), self.budget.share()));
+            return page.map(|body| ResponseBody::new(ConnectRpcBody::Full(body), self.budget.share(&stall)));
         }
-        let is_standard = parts.uri.path().starts_with(STANDARD_PREFIX);
-        let share = if is_standard { self.standard_budget.share() } else { self.budget.share() };
+        let path = parts.uri.path();
+        let is_standard = path.starts_with(STANDARD_PREFIX) || self.is_probe(path);
+        let share = if is_standard { &self.standard_budget } else { &self.budget }.share(&stall);
         let protocol = Protocol::detect(&parts.headers);
         let check = async {
             if !is_allowed {
@@ -212,9 +215,17 @@ impl<D: Dispatcher> Handler for Gate<D> {
         self: Arc<Self>,
         caller: Caller,
         request: Request<Incoming>,
+        stall: Arc<Stall>,
     ) -> impl Future<Output = Response<ResponseBody>> + Send + 'static {
         let (parts, body) = request.into_parts();
-        self.respond(caller, parts, body)
+        self.respond(caller, parts, body, stall)
+    }
+
+    fn is_probe(&self, path: &str) -> bool {
+        matches!(
+            path,
+            "/grpc.health.v1.Health/Check" | "/raftmap.v1.Cluster/Status" | "/raftmap.v1.Cluster/Members"
+        )
     }
 
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<ConnectRpcBody> {

@@ -21,10 +21,15 @@ use super::config::{ClientPortConfig, Security};
 use super::encoded::EncodedSizes;
 use super::http_server::{Handler, HttpServer};
 use super::meters::{GaugeGuard, Kind, Meters};
+use super::scan::too_many_scans;
+use super::stall::Stall;
 use super::{body, timeouts, watch};
 use crate::api::{Call, Failure, FailureOutcome, by_deadline};
 use crate::listen::OpenPort;
 use crate::users::Rights;
+
+/// Memory limit for all probes together.
+const PROBE_BYTES_MAX: usize = 16 << 20;
 
 /// A protocol over HTTP/2 and HTTP/1.1.
 pub trait HttpService: Send + Sync + 'static {
@@ -40,6 +45,11 @@ pub trait HttpService: Send + Sync + 'static {
 
     /// The response to a request with these headers on a connection that exceeds a limit.
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Body>;
+
+    /// Whether a request for this path asks for health or status. It is served even if the port is full.
+    fn is_probe(&self, _path: &str) -> bool {
+        false
+    }
 }
 
 /// An open port of an [`HttpService`].
@@ -66,10 +76,11 @@ impl HttpPort {
             sizes: EncodedSizes::new(limits),
             budget: Budget::new(config.held_bytes_max),
             stream_budget: Budget::new(watch::BYTES_MAX),
+            probe_budget: Budget::new(PROBE_BYTES_MAX),
+            snapshots: Budget::new(config.scans_max),
         });
-        let handler = Arc::new(ServiceHandler { service, port });
         let acceptor = Acceptor::new(security, admission, &config, meters);
-        HttpServer { acceptor, config, stop, handler }.open(listener).map(Self)
+        HttpServer::open(listener, acceptor, config, stop, ServiceHandler { service, port }).map(Self)
     }
 
     /// The address that it listens on.
@@ -92,6 +103,9 @@ struct Port {
     budget: Arc<Budget>,
     /// Separate from `budget`, so that slow readers of streams do not block requests.
     stream_budget: Arc<Budget>,
+    probe_budget: Arc<Budget>,
+    /// Counts the long responses that are being sent, each of which holds a snapshot.
+    snapshots: Arc<Budget>,
 }
 
 struct ServiceHandler<S> {
@@ -107,13 +121,19 @@ impl<S: HttpService> Handler for ServiceHandler<S> {
         self: Arc<Self>,
         caller: Caller,
         mut request: Request<Incoming>,
+        stall: Arc<Stall>,
     ) -> impl Future<Output = Response<S::Body>> + Send + 'static {
         let config = &self.port.config;
         let timeout = timeouts::take(request.headers_mut()).unwrap_or(config.request_timeout);
         let deadline = Instant::now() + timeout.min(config.request_timeout_max);
         let traceparent = || request.headers().get("traceparent").and_then(|value| value.to_str().ok());
         let arrival = Arrival::new(&config.tracer, deadline, traceparent, "");
-        Arc::clone(&self.service).handle(HttpCall { caller, arrival, port: Arc::clone(&self.port) }, request)
+        let (port, is_probe) = (Arc::clone(&self.port), self.is_probe(request.uri().path()));
+        Arc::clone(&self.service).handle(HttpCall { caller, arrival, port, stall, is_probe }, request)
+    }
+
+    fn is_probe(&self, path: &str) -> bool {
+        self.service.is_probe(path)
     }
 
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<S::Body> {
@@ -137,6 +157,8 @@ pub struct HttpCall {
     caller: Caller,
     arrival: Arrival,
     port: Arc<Port>,
+    stall: Arc<Stall>,
+    is_probe: bool,
 }
 
 impl HttpCall {
@@ -188,12 +210,22 @@ impl HttpCall {
 
     /// An empty share of the port's memory for requests and responses.
     pub fn memory(&self) -> HeldMemory {
-        HeldMemory(self.port.budget.share())
+        HeldMemory(if self.is_probe { &self.port.probe_budget } else { &self.port.budget }.share(&self.stall))
     }
 
     /// An empty share of the port's memory for the messages of streams.
     pub fn stream_memory(&self) -> HeldMemory {
-        HeldMemory(self.port.stream_budget.share())
+        HeldMemory(self.port.stream_budget.share(&self.stall))
+    }
+
+    /// Waits until this request may hold a snapshot while its response is sent, until the result is dropped.
+    ///
+    /// # Errors
+    /// Fails at `deadline`.
+    pub async fn hold_snapshot(&self, deadline: Instant) -> Result<impl Send + Sync + use<>, Failure> {
+        let share = self.port.snapshots.share(&self.stall);
+        let held = share.grow_within(1, deadline.saturating_duration_since(Instant::now())).await;
+        held.map(|()| share).map_err(|_| too_many_scans(&self.port.config))
     }
 
     /// Reads the only message of a request, and adds it to `memory`: a binary one with the prefix of gRPC, which is

@@ -6,10 +6,11 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `accept`, `connection_limit` | admit the connections of all ports for clients: limits in total and per address, and the TLS handshake |
+//! | `accept`, `connection_limit`, `handshakes` | admit the connections of all ports for clients: limits in total and per address, and the TLS handshake |
 //! | `http_server` | serves the admitted connections of an HTTP port, and tells the others the limit |
 //! | `connection` | serves HTTP on one connection, and closes it when it is idle or the server stops |
-//! | `cork` | combines the writes of a connection |
+//! | `cork`, `floods` | combine the writes of a connection, and guard against floods of frames |
+//! | `sending`, `stall` | notice that a response waits for its client, and end it if others need its memory |
 //! | `other_protocols`, `http_service` | offer the same admission, rights and limits to other protocols: over TCP, and over HTTP |
 //! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
 //! | `authorize` | restricts a caller to the keys that it may read and write |
@@ -51,7 +52,9 @@ mod cork;
 mod earlier_names;
 mod encoded;
 mod encodings;
+mod floods;
 mod gate;
+mod handshakes;
 mod http_server;
 mod http_service;
 pub(crate) mod local;
@@ -60,9 +63,11 @@ mod other_protocols;
 mod pipeline;
 mod response_body;
 mod scan;
+mod sending;
 mod service;
 mod sessions;
 mod sizes;
+mod stall;
 mod standard;
 mod status;
 mod timeouts;
@@ -93,6 +98,8 @@ use crate::api::ReadAndWrite;
 
 pub use self::access::Admission;
 pub use self::config::{ClientPortConfig, PipelineLimits, Security};
+#[doc(hidden)]
+pub use self::connection_limit::{OWN_CONNECTIONS, share_open_files};
 #[doc(hidden)]
 pub use self::console::{is_of_this_machine, respond as console_page};
 #[doc(hidden)]
@@ -137,7 +144,7 @@ impl ClientPort {
             node: ProtectedNode::new(node),
             config: Arc::clone(&config),
             meters: Arc::clone(&meters),
-            scans: Arc::new(Semaphore::new(config.scans_max)),
+            scans: Budget::new(config.scans_max),
             watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
             watch_budget: Budget::new(watch::BYTES_MAX),
             backups: Arc::new(Semaphore::new(1)),
@@ -149,7 +156,7 @@ impl ClientPort {
         let budget = Budget::new(config.held_bytes_max);
         let gate = Gate::new(served, sizes, Arc::clone(&config), Arc::clone(&meters), budget);
         let acceptor = Acceptor::new(security, admission, &config, meters);
-        HttpServer { acceptor, config, stop, handler: Arc::new(gate) }.open(listener).map(Self)
+        HttpServer::open(listener, acceptor, config, stop, gate).map(Self)
     }
 
     /// The address that it listens on.

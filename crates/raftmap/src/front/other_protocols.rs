@@ -8,11 +8,10 @@ use std::time::{Duration, Instant};
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use super::accept::{Acceptor, Admitted, Counted, REJECT_TIMEOUT, Verdict};
+use super::accept::{Acceptor, Admitted, Counted, Verdict};
 use super::access::{Admission, Caller};
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
@@ -114,10 +113,11 @@ impl ConnectionAcceptor {
         address: SocketAddr,
     ) -> io::Result<(Io, AcceptedConnection)> {
         match self.acceptor.admit(socket, address, |socket| socket).await? {
-            (io, Verdict::Serve(admitted), counted) => Ok((io, self.connection(admitted, counted))),
-            (io, Verdict::Reject(limit), _counted) => {
-                // The connection is closed in any case.
-                let _failed = timeout(REJECT_TIMEOUT, self.reject(io)).await;
+            (io, Verdict { admitted, exceeded: None }, counted) => {
+                Ok((io, self.connection(admitted, counted)))
+            }
+            (io, Verdict { exceeded: Some(limit), .. }, counted) => {
+                counted.briefly(self.reject(io)).await;
                 Err(io::Error::other(limit))
             }
         }
@@ -140,7 +140,7 @@ impl ConnectionAcceptor {
             meters: Arc::clone(&self.meters),
             tracer: self.tracer.clone(),
             trust,
-            share: self.budget.share(),
+            share: self.budget.share(&Arc::default()),
             _counted: counted,
         }
     }
@@ -189,6 +189,29 @@ impl AcceptedConnection {
     /// Fails if the connections together would exceed the limit for held bytes.
     pub fn hold(&self, bytes: usize) -> Result<(), Failure> {
         self.share.hold(bytes)
+    }
+
+    /// Like [`Self::hold`], but waits for memory, at most for `timeout`.
+    ///
+    /// # Errors
+    /// Fails if the connections together would still exceed the limit then.
+    pub async fn hold_within(&self, bytes: usize, timeout: Duration) -> Result<(), Failure> {
+        if self.share.hold(bytes).is_ok() {
+            return Ok(());
+        }
+        self.share.grow_within(bytes.saturating_sub(self.share.bytes()), timeout).await
+    }
+
+    /// Waits for a step of the client, such as reading a reply.
+    ///
+    /// # Errors
+    /// Fails if the client is stalled, and others need the memory that it holds. The connection must then be closed.
+    pub fn wait_for<F: Future>(
+        &self,
+        client: F,
+    ) -> impl Future<Output = Result<F::Output, Failure>> + use<F> {
+        let stall = Arc::clone(&self.share.stall);
+        async move { stall.wait_for(client).await }
     }
 
     /// The current rights of the client.

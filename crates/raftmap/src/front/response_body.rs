@@ -17,6 +17,8 @@ use super::budget::Reservation;
 /// has room for one byte. With small pieces, nearly all of what a slow client does not read stays here, where it is
 /// counted.
 const PIECE_BYTES_MAX: usize = 64 << 10;
+/// The pieces of a larger frame are copied.
+const SLICED_BYTES_MAX: usize = 512 << 10;
 
 pub(super) static GRPC_STATUS: HeaderName = HeaderName::from_static("grpc-status");
 
@@ -61,17 +63,19 @@ pub(super) struct ResponseBody {
     content: Content,
     /// The rest of a frame that is sent in pieces.
     rest: Bytes,
+    /// Whether the pieces are copies. A slice would keep a large frame in memory after the response gave way.
+    copies: bool,
     _share: Arc<Reservation>,
 }
 
 impl ResponseBody {
     pub(super) fn new(content: impl Into<Content>, share: Arc<Reservation>) -> Self {
-        Self { content: content.into(), rest: Bytes::new(), _share: share }
+        Self { content: content.into(), rest: Bytes::new(), copies: false, _share: share }
     }
 
     fn next_piece(&mut self) -> Frame<Bytes> {
-        let bytes = self.rest.len().min(PIECE_BYTES_MAX);
-        Frame::data(self.rest.split_to(bytes))
+        let piece = self.rest.split_to(self.rest.len().min(PIECE_BYTES_MAX));
+        Frame::data(if self.copies { Bytes::copy_from_slice(&piece) } else { piece })
     }
 }
 
@@ -88,7 +92,7 @@ impl Body for ResponseBody {
                 return Poll::Ready(None);
             };
             match frame.into_data() {
-                Ok(data) => self.rest = data,
+                Ok(data) => (self.copies, self.rest) = (data.len() > SLICED_BYTES_MAX, data),
                 Err(trailers) => return Poll::Ready(Some(Ok(trailers))),
             }
         }
@@ -118,7 +122,7 @@ mod tests {
     #[tokio::test]
     async fn a_large_response_is_sent_in_pieces_and_counted_until_the_last() {
         let budget = Budget::new(1 << 20);
-        let share = budget.share();
+        let share = budget.share(&Arc::default());
         share.grow(1 << 20).unwrap();
         let whole = Bytes::from((0..=255).cycle().take(200_000).collect::<Vec<_>>());
         let mut body = ResponseBody::new(ConnectRpcBody::Full(Full::new(whole.clone())), share);
@@ -127,11 +131,11 @@ mod tests {
         while let Some(frame) = body.frame().await {
             let piece = frame.unwrap().into_data().unwrap();
             assert!(piece.len() <= PIECE_BYTES_MAX);
-            assert!(budget.share().grow(1).is_err(), "the budget is held");
+            assert!(budget.share(&Arc::default()).grow(1).is_err(), "the budget is held");
             taken.extend_from_slice(&piece);
         }
         assert!(taken == whole, "the pieces must add up to the body");
         drop(body);
-        assert!(budget.share().grow(1).is_ok());
+        assert!(budget.share(&Arc::default()).grow(1).is_ok());
     }
 }

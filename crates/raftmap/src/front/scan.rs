@@ -11,14 +11,17 @@ use connectrpc::{ConnectError, ServiceStream};
 use futures::{Stream, StreamExt};
 use raftmap_proto::v1;
 use raftmap_state::{MapName, Scan};
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::mpsc;
 use tokio::time::timeout;
 
 use super::access::Caller;
 use super::arrival::Arrival;
 use super::authorize::CallerRights;
+use super::budget::Reservation;
 use super::calls::Calls;
+use super::config::ClientPortConfig;
 use super::meters::{Kind, Meters};
+use super::stall::Stall;
 use super::{convert, status};
 use crate::api::{Code, Failure, ReadAndWrite, ScanPage, ScanPages};
 
@@ -28,14 +31,13 @@ pub(super) async fn open<N: ReadAndWrite>(
     caller: &Caller,
     request: v1::ScanRequest,
     arrival: &Arrival,
+    stall: &Arc<Stall>,
 ) -> Result<ServiceStream<v1::ScanResponse>, Failure> {
     let config = &calls.config;
     let page_bytes_max = config.scan_page_bytes.min(calls.node.limits().answer_bytes_max);
     let input = convert::scan(request, page_bytes_max, arrival, calls.node.limits())?;
-    let permit = Arc::clone(&calls.scans).try_acquire_owned().map_err(|_| {
-        Failure::not_applied(Code::Overloaded, "this server has reached its limit of concurrent scans")
-            .over_limit(config.scans_max as u64)
-    })?;
+    let permit = calls.scans.share(stall);
+    permit.grow(1).map_err(|_| too_many_scans(config))?;
     let request_id = input.input().call.request_id.clone();
     let (map, range) = (input.map().clone(), input.input().scan.clone());
     let pages = calls.node.authorize(CallerRights { caller, rights: &*caller.rights()? }).scan(input).await?;
@@ -45,12 +47,17 @@ pub(super) async fn open<N: ReadAndWrite>(
     Ok(Box::pin(Pages { receiver, caller, map, range, request_id, meters, ended: false }))
 }
 
+pub(super) fn too_many_scans(config: &ClientPortConfig) -> Failure {
+    Failure::not_applied(Code::Overloaded, "this server has reached its limit of concurrent scans")
+        .over_limit(config.scans_max as u64)
+}
+
 /// Passes on pages until the node or the client is too slow.
 async fn forward_pages(
     mut pages: ScanPages,
     sender: mpsc::Sender<Result<ScanPage, Failure>>,
     stall_timeout: Duration,
-    _permit: OwnedSemaphorePermit,
+    _permit: Arc<Reservation>,
 ) {
     while let Ok(Some(page)) = timeout(stall_timeout, pages.next()).await {
         if !matches!(timeout(stall_timeout, sender.send(page)).await, Ok(Ok(()))) {

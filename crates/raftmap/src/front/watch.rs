@@ -17,6 +17,7 @@ use super::budget::{Budget, Reservation};
 use super::calls::Calls;
 use super::meters::{GaugeGuard, Kind, Meters};
 use super::sizes::Counted;
+use super::stall::Stall;
 use super::{convert, status};
 use crate::api::{Code, Failure, ReadAndWrite, WatchPages};
 
@@ -99,6 +100,7 @@ pub(super) async fn open<N: ReadAndWrite>(
     caller: &Caller,
     request: v1::WatchRequest,
     arrival: &Arrival,
+    stall: &Arc<Stall>,
 ) -> Result<ServiceStream<v1::WatchResponse>, Failure> {
     let (map, input, _) = convert::watch(request, arrival)?;
     let permit = Arc::clone(&calls.watches).try_acquire_owned().map_err(|_| {
@@ -117,7 +119,7 @@ pub(super) async fn open<N: ReadAndWrite>(
         meters: Arc::clone(&calls.meters),
         stop: calls.stop.clone(),
         budget: Arc::clone(&calls.watch_budget),
-        share: calls.watch_budget.share(),
+        share: calls.watch_budget.share(stall),
         unsent_bytes: 0,
         // The first message is sent at once, so that the client knows that the watch works.
         idle: Duration::ZERO,
@@ -209,7 +211,7 @@ mod tests {
     #[tokio::test]
     async fn a_message_waits_for_memory_and_uses_none_meanwhile() {
         let budget = Budget::new(2000);
-        let (one, other) = (budget.share(), budget.share());
+        let (one, other) = (budget.share(&Arc::default()), budget.share(&Arc::default()));
         let mut pages = [(); 2].map(|()| Box::new(SingleChange { is_returned: false }) as WatchPages);
         let [first, second] = &mut pages;
         let (_, bytes) = next_message(first, &one, 4096, Duration::ZERO).await.unwrap();

@@ -155,6 +155,11 @@ pub const METRICS: [Metric; 67] = [
 /// The other metrics.
 #[doc(hidden)]
 pub const MORE_METRICS: &[Metric] = &[
+    counter(
+        "raftmap_front_stalled_total",
+        &[],
+        "Stalled clients that gave way, because others needed what they held",
+    ),
     gauge("raftmap_etcd_revision", &[], "Revision of the keys of etcd clients"),
     gauge("raftmap_etcd_compacted_revision", &[], "Oldest revision that they can read"),
     gauge("raftmap_etcd_keys", &[], "Their keys; falls gradually after a large delete"),

@@ -2,8 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::time::{Duration, Instant};
 
-use raftmap_etcd_proto::etcdserverpb::RangeRequest;
+use raftmap_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
 
 use super::ARGUMENTS;
 use super::client::{Etcd, error_of, prefix, put, watch_prefix};
@@ -63,6 +64,7 @@ async fn without_a_majority_only_serializable_reads_and_tolerant_watches_continu
         watches.create(watch_prefix("k/", 0)).await;
     }
     ids[1..].iter().for_each(|id| world.kill(*id).unwrap());
+    assert!(!tolerant.create(watch_prefix("other/", 0)).await.canceled, "a new watch ends no other");
     assert_eq!(error_of(strict.try_next().await), "etcdserver: no leader");
     assert_eq!(error_of(etcd.kv().put(put("k/a", "2")).await), "etcdserver: no leader");
     assert_eq!(error_of(etcd.kv().range(prefix("k/")).await), "etcdserver: no leader");
@@ -71,4 +73,24 @@ async fn without_a_majority_only_serializable_reads_and_tolerant_watches_continu
     world.start_all().await.unwrap();
     until("a leader", async || etcd.kv().put(put("k/a", "3")).await.ok()).await;
     assert_eq!(tolerant.next().await.events[0].kv.value, "3");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_lease_outlasts_a_frozen_leader_by_its_whole_time_to_live() {
+    const TTL: i64 = 6;
+    let mut world = World::start_with(&ARGUMENTS).await;
+    let leader = world.agree(&world.ids()).await;
+    let etcd = Etcd::connect(&world, world.others(&[leader])[0]).await;
+    let lease = etcd.grant(TTL).await;
+    etcd.kv().put(PutRequest { lease, ..put("k/held", "") }).await.unwrap();
+    // Time passes with a leader, and does not count as an interruption.
+    tokio::time::sleep(Duration::from_secs(2)).await;
+    etcd.put("other", "").await;
+    let frozen_at = Instant::now();
+    world.pause(leader).unwrap();
+    until("the lease to end", async || {
+        etcd.kv().range(prefix("k/")).await.ok().filter(|range| range.view().count == 0)
+    })
+    .await;
+    assert!(frozen_at.elapsed().as_secs().cast_signed() >= TTL, "{:?}", frozen_at.elapsed());
 }

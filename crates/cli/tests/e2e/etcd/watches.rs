@@ -123,3 +123,20 @@ async fn compaction_ends_only_watches_that_start_before_it() {
     let (stopped, ended) = tokio::join!(world.stop(NodeId(1)), running.try_next());
     assert_eq!((stopped.unwrap().code(), &*error_of(ended)), (Some(0), "etcdserver: server stopped"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_bad_or_waiting_request_ends_no_other_watch_of_its_stream() {
+    let (_world, etcd) = one_server(&["--watches-max", "2"]).await;
+    let (mut watches, mut other) = (etcd.watches().await, etcd.watches().await);
+    watches.create(watch_prefix("k/", 0)).await;
+    let huge = WatchCreateRequest { key: vec![b'k'; 1 << 20].into(), ..Default::default() };
+    assert!(watches.create(huge).await.cancel_reason.contains("too large"));
+
+    other.create(watch_prefix("other/", 0)).await;
+    watches.send(RequestUnion::CreateRequest(watch_prefix("beyond/", 0))).await;
+    let revision = etcd.put("k/a", "1").await;
+    assert_eq!(watches.next().await.events[0].kv.mod_revision, revision);
+    other.send(RequestUnion::CancelRequest(WatchCancelRequest { watch_id: 0 })).await;
+    let created = watches.next().await;
+    assert!(created.created && !created.canceled, "{created:?}");
+}

@@ -99,12 +99,25 @@ impl VersionedWatch {
     /// # Errors
     /// Fails if this server's state cannot be read.
     pub async fn read(&mut self, through: i64) -> Result<Page, Failure> {
+        Ok(self.read_if(through, |_| true).await?.expect("every page is accepted"))
+    }
+
+    /// Like [`Self::read`], but the events stay unread unless `accepts` returns true for them.
+    ///
+    /// # Errors
+    /// Fails if this server's state cannot be read.
+    #[doc(hidden)]
+    pub async fn read_if(
+        &mut self,
+        through: i64,
+        accepts: impl FnOnce(&Page) -> bool,
+    ) -> Result<Option<Page>, Failure> {
         let span;
         (span, self.available) =
             self.node.shared.versioned.feed.skip(&self.interest, &mut self.watcher, through);
         let view = self.node.versioned_view()?;
         if self.watcher.next > span.through {
-            return view.check(Ok(Page::Events(Vec::new())));
+            return view.check(Ok(Some(Page::Events(Vec::new()))));
         }
         let revisions = || usize::try_from(span.through - self.watcher.next).unwrap_or(usize::MAX);
         let changes = span.only.as_ref().map_or_else(revisions, Vec::len);
@@ -119,9 +132,10 @@ impl VersionedWatch {
                 self.node.read_rows(usize::MAX, deadline, read).await?
             }
         };
+        let Some(page) = Some(page?).filter(accepts) else { return Ok(None) };
         self.interest.mailbox.marks().remove_read(&watcher);
         self.watcher = watcher;
-        page
+        Ok(Some(page))
     }
 }
 
