@@ -179,7 +179,7 @@ async fn thousands_of_connections_and_watches_need_no_setting() {
         let (count, idle_mib) = (size(1_100, 10_000), peak_memory_mib(pid).unwrap());
         let clients: Vec<Client> = soon(
             "the connections",
-            stream::iter(0..count).map(connect).buffer_unordered(count).try_collect(),
+            stream::iter(0..count).map(connect).buffer_unordered(1_100).try_collect(),
         )
         .await
         .unwrap();
