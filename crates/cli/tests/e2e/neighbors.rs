@@ -51,7 +51,7 @@ async fn a_flood_of_resets_closes_its_connection() {
     }
 }
 
-/// Stalled clients ask for more than the pool has. Another one is then served, and the first of them is told to resume.
+/// Stalled clients ask for more than the pool has. Another one is then served, and one of them gets the error `told`.
 async fn stalled_clients_give_way(port: Port, large: Large, count: usize, told: &str) {
     let (world, targets) = one_server(&[]).await;
     let target = targets.iter().find(|target| target.port == port).unwrap();

@@ -30,7 +30,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(60);
 /// Interval of further probes. The kernel closes the connection after nine of them.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(10);
 
-/// How long a connection waits for its handshake. Ten thousand clients that connect at once all get their turn.
+/// How long a connection waits for its handshake. The clients of a failed server all connect at once.
 const HANDSHAKE_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// Maximum number of connections beyond the limits that get a response with the reason. A further one replaces the
