@@ -9,7 +9,8 @@ use buffa_codegen::{BytesRepr, CodeGenConfig};
 use protox::prost_reflect::DescriptorPool;
 use protox::prost_reflect::prost::Message;
 
-const FILES: [&str; 4] = ["kv.proto", "rpc.proto", "lock.proto", "election.proto"];
+const FILES: [&str; 6] =
+    ["auth.proto", "files.proto", "kv.proto", "rpc.proto", "lock.proto", "election.proto"];
 
 fn main() -> Result<(), Box<dyn Error>> {
     let protos = Path::new("proto");

@@ -214,6 +214,10 @@ impl ConnectArgs {
         };
         // The text may be the whole output of `raftmap token`, in which instructions follow the token.
         let first = text::listed(&text).next().unwrap_or_default();
+        // A cluster in place of etcd issues its own tokens, which have four parts.
+        if !first.contains('~') && first.trim().split('.').count() == 4 {
+            return Ok(Some(first.trim().to_owned()));
+        }
         let token: Token = first.parse().map_err(|error: TokenError| {
             let source =
                 self.token_file.as_ref().map_or("RAFTMAP_TOKEN".into(), |path| path.to_string_lossy());

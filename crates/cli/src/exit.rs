@@ -172,6 +172,16 @@ pub(crate) fn exit_server(message: &str) -> ! {
     std::process::exit(i32::from(SERVER_STOPPED));
 }
 
+/// Exits a server after a panic on any thread. An invariant is broken, so the state of this process cannot be trusted
+/// any more.
+pub(crate) fn exit_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
+    let thread = std::thread::current();
+    let name = thread.name().unwrap_or("unnamed").to_owned();
+    tracing::error!(thread = name, %panic, "internal error: this server exits; please report it");
+    let message = panic.payload_as_str().unwrap_or("no message");
+    exit_server(&format!("internal error on the {name} thread, please report it: {message}"));
+}
+
 /// Replaces common connection errors of the TLS library with plainer messages.
 fn in_plain_words(message: String) -> String {
     let no_tls_1_3 = "it does not speak TLS 1.3 (a proxy in front of it may be limited to TLS 1.2)";

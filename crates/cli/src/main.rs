@@ -118,6 +118,7 @@ enum Command {
     Token(token::Token),
     Init(init::Init),
     Serve(Box<serve::Serve>),
+    Etcd(serve::as_etcd::AsEtcd),
     Get(Once<get::Get>),
     Put(Once<put::Put>),
     Del(Once<del::Del>),
@@ -175,6 +176,9 @@ fn definition() -> clap::Command {
 
 /// Parses the arguments of this process. Exits if they ask for help or are invalid.
 fn arguments() -> Result<Arguments, Failure> {
+    if let Some(etcd) = serve::as_etcd::AsEtcd::of_this_process()? {
+        return Ok(Arguments { command: Command::Etcd(etcd) });
+    }
     let mut command = definition();
     let mut given = std::env::args_os();
     let program = given.next();
@@ -211,6 +215,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Token(token) => token.run(),
         Command::Init(init) => init.run(),
         Command::Serve(serve) => serve.run(),
+        Command::Etcd(etcd) => etcd.run(),
         Command::Get(get) => get.run(),
         Command::Put(put) => put.run(),
         Command::Del(del) => del.run(),
@@ -255,7 +260,8 @@ mod tests {
 
     #[test]
     fn every_command_with_a_result_can_print_it_as_json() {
-        let without_json = ["serve", "dev", "top", "shell", "console", "lock", "completions", "man", "help"];
+        let without_json =
+            ["serve", "etcd", "dev", "top", "shell", "console", "lock", "completions", "man", "help"];
         fn leaves(command: &clap::Command) -> Vec<&clap::Command> {
             let mut subcommands = command.get_subcommands().peekable();
             if subcommands.peek().is_none() { vec![command] } else { subcommands.flat_map(leaves).collect() }

@@ -1,10 +1,11 @@
 //! `raftmap restore`.
 
 use std::fs;
+use std::os::unix::fs::DirBuilderExt;
 use std::path::PathBuf;
 
 use clap::Args;
-use raftmap::backup::{BackupHeader, BackupSummary, Origin, RestorePlan, generation_of, restore_in};
+use raftmap::backup::{BackupHeader, BackupSummary, Origin, RestorePlan, generation_of, restore_as};
 use raftmap::tls::identity::ClusterName;
 use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
@@ -58,6 +59,10 @@ pub(crate) struct Restore {
     #[arg(long, value_name = "N")]
     generation: Option<u64>,
 
+    /// Create a member for `raftmap etcd`, with --data as its --data-dir
+    #[arg(long)]
+    for_etcd: bool,
+
     /// Print the result as JSON
     #[arg(long)]
     json: bool,
@@ -65,13 +70,24 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Self { file, cluster, data, id, members, generation, json: as_json } = self;
+        let Self { file, cluster, data, id, members, generation, for_etcd, json: as_json } = self;
         let count = output::counted(members.len() as u64, "member");
         let bytes = fs::metadata(&file).map_err(|error| Failure::io("read", &file, &error))?.len();
         // The file is read twice.
         let bar = progress_bar(2 * bytes, "read");
         let plan = RestorePlan { cluster: cluster.clone(), node: id, members };
-        let restored = restore_in(&file, &data, plan, generation, |read| bar.inc(read));
+        let (directory, next) = match for_etcd {
+            true => (
+                data.join(raftmap_etcd::program::DATA_DIRECTORY),
+                format!("raftmap etcd --data-dir {} ...", data.display()),
+            ),
+            false => (data.clone(), format!("raftmap serve --data {} --certs DIR", data.display())),
+        };
+        if let Some(member) = directory.parent().filter(|_| for_etcd) {
+            let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(member);
+            created.map_err(|error| Failure::io("create", member, &error))?;
+        }
+        let restored = restore_as(&file, &directory, plan, generation, for_etcd, |read| bar.inc(read));
         bar.finish_and_clear();
         let (identity, summary) = restored.map_err(|error| Failure::of_restore(&file, error))?;
         let BackupSummary { header, keys, digest, .. } = summary;
@@ -99,7 +115,7 @@ impl Restore {
             "checksum of the initial members and the backup: {:032x} (must be the same on all servers)",
             identity.founding_hash()
         ))?;
-        output::line(&format!("next: raftmap serve --data {dir} --certs DIR"))
+        output::line(&format!("next: {next}"))
     }
 }
 

@@ -1,6 +1,6 @@
 //! The messages and services of etcd's API, as far as raftmap serves them. They are generated from `proto/`.
 
-pub use self::generated::{etcdserverpb, mvccpb, v3electionpb, v3lockpb};
+pub use self::generated::{authpb, etcdserverpb, filespb, mvccpb, v3electionpb, v3lockpb};
 
 #[allow(missing_docs, unreachable_pub, unused_qualifications, clippy::all, clippy::pedantic)]
 #[allow(clippy::cast_possible_truncation, clippy::cast_sign_loss, clippy::unwrap_used, rustdoc::all)]

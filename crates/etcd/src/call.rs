@@ -1,13 +1,17 @@
 //! One request of a client.
 
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
-use raftmap::api::Failure;
+use http::HeaderMap;
+use raftmap::ReadAndWrite;
+use raftmap::api::{Code, Failure};
 use raftmap::front::HttpCall;
 use raftmap::node::VersionedView;
-use raftmap::state::StateError;
 use raftmap::state::versioned::{Outcome, Request};
+use raftmap::state::{Records, RecordsChange, StateError};
 use raftmap::users::MapRights;
+use raftmap_raft::LogIndex;
 
 use crate::error::{self, Error};
 use crate::shared::Shared;
@@ -25,9 +29,74 @@ pub(crate) struct Call {
     pub(crate) requires_leader: bool,
     /// Whether it is a stream or waits for something, so that each step has its own deadline.
     pub(crate) is_long: bool,
+    pub(crate) is_gzip: bool,
+    /// The version of the replicated users from before its rights were checked.
+    checked_under: AtomicU64,
 }
 
 impl Call {
+    pub(crate) fn new(shared: Arc<Shared>, http: HttpCall, format: Format, headers: &HeaderMap) -> Self {
+        let requires_leader = ["hasleader", "grpc-metadata-hasleader"]
+            .into_iter()
+            .any(|name| headers.get(name).is_some_and(|value| value == "true"));
+        let checked_under = AtomicU64::new(shared.users_version().unwrap_or_default().0);
+        Self { shared, http, format, requires_leader, is_long: false, is_gzip: false, checked_under }
+    }
+
+    /// From now on, the call's writes are refused if the replicated users change.
+    pub(crate) fn begin_checks(&self) {
+        self.shared.users_version().inspect(|version| self.checked_under.store(version.0, Ordering::Relaxed));
+    }
+
+    pub(crate) fn guard(&self) -> Option<LogIndex> {
+        self.shared.users.as_ref().map(|_| LogIndex(self.checked_under.load(Ordering::Relaxed)))
+    }
+
+    /// Asks the leader whether the replicated users have changed since this version.
+    pub(crate) async fn users_have_changed(&self, since: Option<LogIndex>) -> bool {
+        self.is_up_to_date().await && self.shared.users_version() != since
+    }
+
+    /// Whether there are replicated users, and this server has now applied all their changes.
+    async fn is_up_to_date(&self) -> bool {
+        self.shared.users.is_some() && self.shared.is_ready() && self.latest_records().await.is_ok()
+    }
+
+    /// Whether a call that failed so, without any effect, can have another result with the current users.
+    pub(crate) async fn may_succeed_now(&self, error: &Error, guard: Option<LogIndex>) -> bool {
+        match error.failure.as_deref() {
+            Some(failure) if failure.is_outdated() => self.is_up_to_date().await,
+            Some(failure) if failure.code == Code::Denied => self.users_have_changed(guard).await,
+            _ => false,
+        }
+    }
+
+    /// The records with all changes that were acknowledged before.
+    pub(crate) async fn latest_records(&self) -> Result<Arc<Records>, Error> {
+        self.shared.node.confirm_read(self.node_call()).await?;
+        Ok(self.shared.node.records())
+    }
+
+    pub(crate) async fn change_records(&self, change: RecordsChange) -> Result<(), Error> {
+        Ok(self.shared.node.change_records(change, self.guard(), self.node_call()).await?)
+    }
+
+    /// Checks that the caller may manage the cluster and its users.
+    pub(crate) fn check_admin(&self) -> Result<(), Error> {
+        match self.http.rights()?.admin() {
+            true => Ok(()),
+            false => {
+                Err(Failure::not_applied(Code::Denied, "this call needs an operator, or the role root")
+                    .into())
+            }
+        }
+    }
+
+    /// For calls that etcd reserves for the role root, and that a users file does not.
+    pub(crate) fn check_root(&self) -> Result<(), Error> {
+        if self.shared.users.is_some() { self.check_admin() } else { Ok(()) }
+    }
+
     /// Checks the current rights of the caller in the versioned map.
     pub(crate) fn check(&self, check: impl FnOnce(&MapRights) -> Result<(), Failure>) -> Result<(), Error> {
         Ok(check(self.http.rights()?.in_etcd())?)
@@ -65,7 +134,7 @@ impl Call {
 
     /// Applies a request. Returns the revision after it, and what it did.
     pub(crate) async fn write(&self, request: Request) -> Result<(i64, Outcome), Error> {
-        let answer = self.shared.write(request, self.node_call()).await?;
+        let answer = self.shared.write(request, self.guard(), self.node_call()).await?;
         Ok((answer.revision, answer.result?))
     }
 

@@ -40,13 +40,17 @@ impl Status {
 }
 
 /// Why a call failed.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
 pub(crate) struct Error {
     pub(crate) status: Status,
     pub(crate) message: Cow<'static, str>,
     /// The cause in raftmap's terms, for logs and metrics. `None`: the error is a regular response, such as "compacted".
     pub(crate) failure: Option<Box<Failure>>,
 }
+
+/// The field of a failure whose request names no user.
+pub(crate) const USER_FIELD: &str = "user";
 
 pub(crate) const EMPTY_KEY: Error = Error::new(Status::InvalidArgument, "etcdserver: key is not provided");
 pub(crate) const KEY_NOT_FOUND: Error = Error::new(Status::InvalidArgument, "etcdserver: key not found");
@@ -128,6 +132,7 @@ impl From<Failure> for Error {
                 Self::new(Status::InvalidArgument, "etcdserver: request is too large")
             }
             Code::Invalid | Code::TooLarge => Self::own(Status::InvalidArgument, &failure),
+            Code::Unauthenticated if failure.field == Some(USER_FIELD) => NO_USER,
             Code::Unauthenticated => Self::new(Status::Unauthenticated, "etcdserver: invalid auth token"),
             Code::Denied => Self::new(Status::PermissionDenied, "etcdserver: permission denied"),
             Code::Deadline | Code::Behind => TIMED_OUT,

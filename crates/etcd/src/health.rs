@@ -1,69 +1,155 @@
-//! Health checks and the version. They need no token.
+//! Health checks, the version and the metrics. They need no token.
 
+use bytes::Bytes;
+use futures::{Stream, stream};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
+use raftmap::ReadAndWrite;
+use raftmap::front::{HeldMemory, HttpCall};
 use raftmap_proto::health::health_check_response::ServingStatus;
 use raftmap_proto::health::{HealthCheckRequest, HealthCheckResponse};
+use raftmap_replica::StateHealth;
 use serde_json::json;
 
 use crate::call::Call;
+use crate::cluster::members::is_learner;
 use crate::error::{Error, Status};
-use crate::shared::Shared;
+use crate::metrics;
+use crate::shared::{ETCD_VERSION, Shared};
 use crate::wire::ReplyBody;
-
-/// The version of etcd whose API this port serves. Clients choose paths and features by it, and kubeadm refuses old
-/// ones.
-pub(crate) const ETCD_VERSION: &str = "3.7.0";
-const ETCD_CLUSTER_VERSION: &str = "3.7.0";
 
 const JSON: &str = "application/json";
 const TEXT: &str = "text/plain; charset=utf-8";
+const PROMETHEUS: &str = "text/plain; version=0.0.4; charset=utf-8";
+
+const LIVE_CHECKS: &[&str] = &["serializable_read"];
+const READY_CHECKS: &[&str] = &["data_corruption", "serializable_read", "linearizable_read", "non_learner"];
 
 /// Whether a path is that of a health check or of the status.
 pub(crate) fn is_probe(path: &str) -> bool {
-    matches!(
-        path,
-        "/version"
-            | "/health"
-            | "/livez"
-            | "/readyz"
-            | "/grpc.health.v1.Health/Check"
-            | "/etcdserverpb.Maintenance/Status"
-            | "/etcdserverpb.Maintenance/Alarm"
-            | "/v3/maintenance/status"
+    checks_at(path).is_some()
+        || matches!(
+            path,
+            "/version"
+                | "/health"
+                | "/metrics"
+                | "/grpc.health.v1.Health/Check"
+                | "/etcdserverpb.Maintenance/Status"
+                | "/etcdserverpb.Maintenance/Alarm"
+                | "/v3/maintenance/status"
+        )
+}
+
+/// The checks of `/livez` or `/readyz`, or the one below them that a path names.
+fn checks_at(path: &str) -> Option<&'static [&'static str]> {
+    let (rest, checks) = path
+        .strip_prefix("/livez")
+        .zip(Some(LIVE_CHECKS))
+        .or_else(|| path.strip_prefix("/readyz").zip(Some(READY_CHECKS)))?;
+    if rest.is_empty() {
+        Some(checks)
+    } else {
+        checks.chunks(1).find(|one| rest.strip_prefix('/') == Some(one[0]))
+    }
+}
+
+pub(crate) fn not_found() -> Response<ReplyBody> {
+    ReplyBody::whole(
+        StatusCode::NOT_FOUND,
+        TEXT,
+        "not found: use /metrics, /health, /livez or /readyz\n".into(),
     )
 }
 
-/// The response to a request for `/version`, `/health`, `/livez` or `/readyz`.
-pub(crate) async fn page(shared: &Shared, request: &Parts) -> Option<Response<ReplyBody>> {
+/// A long page, which counts as memory of the port until it is sent.
+struct Held(String, HeldMemory);
+
+impl AsRef<[u8]> for Held {
+    fn as_ref(&self) -> &[u8] {
+        self.0.as_bytes()
+    }
+}
+
+/// The response to a request for one of these pages.
+pub(crate) async fn page(shared: &Shared, http: &HttpCall, request: &Parts) -> Option<Response<ReplyBody>> {
     if !matches!(request.method, Method::GET | Method::HEAD) {
         return None;
     }
-    // With this, etcd does not check for a leader, which is what a liveness probe wants.
-    let is_local =
-        request.uri.query().is_some_and(|query| query.split('&').any(|it| it == "serializable=true"));
-    let unready = async || if is_local { None } else { shared.node.unready_reason().await };
-    let (status, content_type, text) = match request.uri.path() {
-        "/version" => {
-            let versions = json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_CLUSTER_VERSION });
-            (StatusCode::OK, JSON, versions.to_string())
+    let query: Vec<&str> = request.uri.query().unwrap_or_default().split('&').collect();
+    let (is_healthy, content_type, text) = match request.uri.path() {
+        "/version" => (
+            true,
+            JSON,
+            json!({ "etcdserver": ETCD_VERSION, "etcdcluster": ETCD_VERSION, "storage": ETCD_VERSION })
+                .to_string(),
+        ),
+        "/metrics" => {
+            let page = Held(metrics::render().await?, http.memory());
+            match page.1.hold(page.0.len()) {
+                Ok(()) => return Some(ReplyBody::whole(StatusCode::OK, PROMETHEUS, Bytes::from_owner(page))),
+                Err(failure) => (false, TEXT, failure.reason),
+            }
         }
-        "/health" => match unready().await {
-            None => (StatusCode::OK, JSON, json!({ "health": "true", "reason": "" }).to_string()),
-            Some(reason) => (
-                StatusCode::SERVICE_UNAVAILABLE,
+        "/health" => {
+            // With this, etcd does not check for a leader, which is what a liveness probe wants.
+            let reason =
+                if query.contains(&"serializable=true") { None } else { shared.node.unready_reason().await };
+            let is_healthy = reason.is_none();
+            (
+                is_healthy,
                 JSON,
-                json!({ "health": "false", "reason": reason }).to_string(),
-            ),
-        },
-        "/livez" => (StatusCode::OK, TEXT, "ok\n".to_owned()),
-        "/readyz" => match unready().await {
-            None => (StatusCode::OK, TEXT, "ok\n".to_owned()),
-            Some(reason) => (StatusCode::SERVICE_UNAVAILABLE, TEXT, reason + "\n"),
-        },
-        _ => return None,
+                json!({ "health": is_healthy.to_string(), "reason": reason.unwrap_or_default() }).to_string(),
+            )
+        }
+        path => {
+            let (is_healthy, text) = report(shared, http, checks_at(path)?, &query).await;
+            (is_healthy, TEXT, text)
+        }
     };
+    let status = if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
     Some(ReplyBody::whole(status, content_type, text.into()))
+}
+
+async fn report(shared: &Shared, http: &HttpCall, checks: &[&str], query: &[&str]) -> (bool, String) {
+    let (mut is_healthy, mut lines) = (true, String::new());
+    for check in
+        checks.iter().filter(|check| !query.iter().any(|part| part.strip_prefix("exclude=") == Some(check)))
+    {
+        let result = run_check(shared, http, check).await;
+        is_healthy &= result.is_ok();
+        lines += &result
+            .map_or_else(|reason| format!("[-]{check} failed: {reason}\n"), |()| format!("[+]{check} ok\n"));
+    }
+    match (is_healthy, query.iter().any(|part| part.starts_with("verbose"))) {
+        (false, _) => (false, lines),
+        (true, true) => (true, lines + "ok\n"),
+        (true, false) => (true, "ok\n".to_owned()),
+    }
+}
+
+async fn run_check(shared: &Shared, http: &HttpCall, check: &str) -> Result<(), String> {
+    let node = &shared.node;
+    let status = node.replica_status().await.map_err(|failure| failure.reason)?;
+    match check {
+        "data_corruption" if status.state == StateHealth::StatesDiffer => {
+            Err("alarm activated: CORRUPT".to_owned())
+        }
+        "non_learner" if is_learner(shared, &status, status.raft.id) => {
+            Err("not supported for learner".to_owned())
+        }
+        "serializable_read" => node.versioned_revision().map(drop).map_err(|failure| failure.reason),
+        "linearizable_read" => match node.unready_reason().await {
+            Some(reason) => Err(reason),
+            None => node.confirm_read(http.node_call()).await.map_err(|failure| failure.reason),
+        },
+        _ => Ok(()),
+    }
+}
+
+fn status_of(is_ready: bool) -> HealthCheckResponse {
+    HealthCheckResponse {
+        status: if is_ready { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING }.into(),
+    }
 }
 
 /// The standard health check of gRPC, for the server as a whole.
@@ -71,6 +157,19 @@ pub(crate) fn check(call: &Call, request: &HealthCheckRequest) -> Result<HealthC
     if !request.service.is_empty() {
         return Err(Error::new(Status::NotFound, "unknown service"));
     }
-    let status = if call.shared.is_ready() { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING };
-    Ok(HealthCheckResponse { status: status.into() })
+    Ok(status_of(call.shared.is_ready()))
+}
+
+/// The result of [`check`], now and after each change.
+pub(crate) fn watch(
+    call: &Call,
+    request: &HealthCheckRequest,
+) -> impl Stream<Item = Result<HealthCheckResponse, Error>> + use<> {
+    let is_known = request.service.is_empty();
+    stream::unfold((call.shared.ready.clone(), None), move |(mut ready, last)| async move {
+        let is_news = |is_ready: &bool| last.is_none_or(|last| is_known && last != *is_ready);
+        let is_ready = *ready.wait_for(is_news).await.ok()?;
+        let unknown = HealthCheckResponse { status: ServingStatus::SERVICE_UNKNOWN.into() };
+        Some((Ok(if is_known { status_of(is_ready) } else { unknown }), (ready, Some(is_ready))))
+    })
 }

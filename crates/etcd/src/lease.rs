@@ -2,10 +2,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use futures::{Stream, StreamExt};
 use raftmap::api::{Code, Failure};
+use raftmap::node::VersionedView;
+use raftmap::state::StateError;
 use raftmap::state::versioned::{Keys, Outcome, Rejection, Request};
-use raftmap::users::MapRights;
+use raftmap::users::{MapRights, Prefixes};
 use raftmap_etcd_proto::etcdserverpb::{
     LeaseGrantRequest, LeaseGrantResponse, LeaseKeepAliveRequest, LeaseKeepAliveResponse, LeaseLeasesRequest,
     LeaseLeasesResponse, LeaseRevokeRequest, LeaseRevokeResponse, LeaseStatus, LeaseTimeToLiveRequest,
@@ -33,11 +36,30 @@ fn check_any(rights: &MapRights, to_write: bool) -> Result<(), Failure> {
 /// Checks that the caller may write all keys of a lease; 0: none. This is needed to add a key, too, because a foreign key
 /// would keep the lease's owner from revoking it.
 pub(crate) async fn check_owner(call: &Call, id: i64) -> Result<(), Error> {
+    check_owner_in(call, id, false).await
+}
+
+async fn check_owner_in(call: &Call, id: i64, is_serializable: bool) -> Result<(), Error> {
     if id == 0 || call.check(MapRights::check_drop).is_ok() {
         return Ok(());
     }
-    let keys = call.read(&call.view(false).await?, MANY_KEYS, move |view| view.leased_keys(id)).await?;
-    call.check(|rights| keys.into_iter().try_for_each(|key| rights.check_write_keys(&Keys::One(key))))
+    let (view, rights) = (call.view(is_serializable).await?, call.http.rights()?);
+    let foreign =
+        call.read(&view, MANY_KEYS, move |view| foreign_key(view, id, rights.in_etcd().write())).await?;
+    foreign.map_or(Ok(()), |key| call.check(|rights| rights.check_write_keys(&Keys::One(key))))
+}
+
+/// A key of a lease that is not `allowed`. Each step skips a whole range, so the number of keys does not matter.
+fn foreign_key(view: &VersionedView, id: i64, allowed: &Prefixes) -> Result<Option<Bytes>, StateError> {
+    let mut start = Bytes::new();
+    while let Some(key) = view.next_leased_key(id, &start)? {
+        match allowed.end_after(&key) {
+            None => return Ok(Some(key)),
+            Some(end) if end.is_empty() => break,
+            Some(end) => start = end.clone(),
+        }
+    }
+    Ok(None)
 }
 
 pub(crate) async fn grant(call: &Call, request: LeaseGrantRequest) -> Result<LeaseGrantResponse, Error> {
@@ -77,8 +99,19 @@ pub(crate) fn keep_alive(
 }
 
 async fn renew(call: &Call, id: i64) -> Result<LeaseKeepAliveResponse, Error> {
-    call.check(|rights| check_any(rights, true))?;
-    let answer = call.shared.write(Request::Renew(id), call.node_call()).await?;
+    let answer = loop {
+        // The renewals of a stream run at once, so each has its own guard.
+        let guard = call.shared.users_version();
+        let renewed = async {
+            call.check(|rights| check_any(rights, true))?;
+            check_owner_in(call, id, true).await?;
+            call.shared.write(Request::Renew(id), guard, call.node_call()).await
+        };
+        match renewed.await {
+            Err(error) if call.may_succeed_now(&error, guard).await => {}
+            result => break result?,
+        }
+    };
     let ttl = match answer.result {
         Ok(Outcome::Lease { ttl_seconds }) => ttl_seconds.cast_signed(),
         Err(Rejection::LeaseNotFound) => 0,
@@ -100,8 +133,16 @@ pub(crate) async fn time_to_live(
     };
     call.check(|rights| keys.iter().try_for_each(|key| rights.check_read_keys(&Keys::One(key.clone()))))?;
     let now_ms = call.shared.node.cluster_clock().now_ms();
+    // After an outage or a restore, a lease is only extended a second after the election.
+    let is_overdue = lease.as_ref().is_some_and(|lease| lease.expires_at_ms <= now_ms);
+    let spared_until_ms = if is_overdue {
+        call.read(&view, 1, move |view| view.lease_spared_until_ms(id)).await?
+    } else {
+        None
+    };
     let (ttl, granted_ttl) = lease.map_or((-1, 0), |lease| {
-        let left_seconds = (lease.expires_at_ms.saturating_sub(now_ms) / 1000).min(lease.ttl_seconds);
+        let left_seconds = (spared_until_ms.unwrap_or(lease.expires_at_ms).saturating_sub(now_ms) / 1000)
+            .min(lease.ttl_seconds);
         (left_seconds.cast_signed(), lease.ttl_seconds.cast_signed())
     });
     Ok(LeaseTimeToLiveResponse {
@@ -116,7 +157,17 @@ pub(crate) async fn time_to_live(
 pub(crate) async fn list(call: &Call, _: LeaseLeasesRequest) -> Result<LeaseLeasesResponse, Error> {
     call.check(|rights| check_any(rights, false))?;
     let view = call.view(false).await?;
-    let leases = call.read(&view, MANY_KEYS, |view| view.leases()).await?;
+    // As in etcd, a replicated user must be able to read all their keys.
+    let rights = Some(call.http.rights()?).filter(|rights| call.shared.users.is_some() && !rights.admin());
+    let read = move |view: &VersionedView| {
+        let leases = view.leases()?;
+        let foreign = rights.and_then(|rights| {
+            leases.iter().find_map(|id| foreign_key(view, *id, rights.in_etcd().read()).transpose())
+        });
+        Ok((leases, foreign.transpose()?))
+    };
+    let (leases, foreign) = call.read(&view, MANY_KEYS, read).await?;
+    foreign.map_or(Ok(()), |key| call.check(|rights| rights.check_read_keys(&Keys::One(key))))?;
     let leases = leases.into_iter().map(|id| LeaseStatus { id }).collect();
     Ok(LeaseLeasesResponse { header: call.shared.header(view.revision()).into(), leases })
 }

@@ -7,20 +7,29 @@
 //!
 //! | module | contents |
 //! |---|---|
-//! | `service`, `method` | finds the method of an HTTP request, and runs it |
-//! | `wire` | gRPC and JSON: messages, streams, and responses of any length |
+//! | `service`, `method`, `dispatch` | finds the method of an HTTP request, and runs it |
+//! | `wire`, `websocket` | gRPC and JSON: messages, streams, and responses of any length |
+//! | `authority` | repairs a header that some clients get wrong |
 //! | `call`, `shared` | one request, and the state that all of them share |
 //! | `error` | etcd's errors, and how raftmap's failures map to them |
 //! | `kv`, `counts` | ranges, puts, deletes, transactions and compaction; the counts in the pages of a list |
 //! | `watch` | many watches on one stream |
 //! | `lease` | leases |
 //! | `queue`, `lock`, `election` | locks and elections, which wait in a queue of keys |
-//! | `cluster`, `health`, `auth` | members, status, health checks and tokens |
+//! | `cluster`, `url` | members, status, alarms and snapshots |
+//! | `auth`, `certificate` | tokens, users and roles |
+//! | `health`, `metrics` | probes, and etcd's metrics |
+//! | `database` | etcd's files |
+//! | `program` | a server in place of the program `etcd` |
 
 mod auth;
+mod authority;
 mod call;
+mod certificate;
 mod cluster;
 mod counts;
+mod database;
+mod dispatch;
 mod election;
 mod error;
 mod health;
@@ -28,29 +37,35 @@ mod kv;
 mod lease;
 mod lock;
 mod method;
+mod metrics;
+#[doc(hidden)]
+pub mod program;
 mod queue;
 mod service;
 mod shared;
+mod url;
 mod watch;
+mod websocket;
 mod wire;
 
 use std::io;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use raftmap::front::{Admission, ClientPortConfig, HttpPort, Security};
 use raftmap::node::EtcdListen;
 use raftmap::{Node, ReadAndWrite};
 use tokio::net::TcpListener;
 
-#[doc(hidden)]
-pub use self::kv::fuzz_request;
 use self::service::Service;
-use self::shared::Shared;
-
-/// The minimum limit of concurrent requests on one connection. A client of etcd has one connection for everything, and
-/// may open a stream for each watch.
-const STREAMS_MAX: u32 = 8192;
+use self::shared::{Kind, STREAMS_MAX, Shared};
+#[doc(hidden)]
+pub use self::{
+    authority::fuzz_frames,
+    database::{Entries, Snapshot, Users, fuzz_database, fuzz_log},
+    kv::fuzz_request,
+    metrics::init_metrics,
+};
 
 /// The port for etcd clients. Dropping it stops accepting connections, and closes the existing ones.
 pub struct EtcdPort(HttpPort);
@@ -69,9 +84,10 @@ impl EtcdPort {
     ) -> io::Result<Self> {
         let listen =
             EtcdListen { address: listener.local_addr()?, has_tls: matches!(security, Security::Tls(_)) };
-        let shared = Arc::new(Shared::new(node.clone(), listen, &config));
+        let shared =
+            Arc::new(Shared::new(node.clone(), Kind::Port { listen, urls: Mutex::default() }, None, &config));
         let config = ClientPortConfig { streams_max: config.streams_max.max(STREAMS_MAX), ..config };
-        let (stop, service) = (shared.stop.clone(), Arc::new(Service(shared)));
+        let (stop, service) = (shared.stop.clone(), Arc::new(Service::start(shared)));
         HttpPort::open(listener, (security, admission), config, node.limits(), service, stop).map(Self)
     }
 

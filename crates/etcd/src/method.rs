@@ -35,7 +35,29 @@ pub(crate) enum Method {
     Defragment,
     AuthStatus,
     Authenticate,
+    MemberAdd,
+    MemberRemove,
+    MemberUpdate,
+    MemberPromote,
+    Snapshot,
+    MoveLeader,
+    AuthEnable,
+    AuthDisable,
+    UserAdd,
+    UserGet,
+    UserList,
+    UserDelete,
+    UserChangePassword,
+    UserGrantRole,
+    UserRevokeRole,
+    RoleAdd,
+    RoleGet,
+    RoleList,
+    RoleDelete,
+    RoleGrantPermission,
+    RoleRevokePermission,
     HealthCheck,
+    HealthWatch,
 }
 
 /// A method with its path in gRPC, its path in the gateway after the version, and how it is counted.
@@ -55,7 +77,7 @@ const fn grpc_route(method: Method, grpc_path: &'static str, kind: EtcdCall) -> 
     Route { method, grpc_path, gateway_path: None, kind }
 }
 
-const ROUTES: [Route; 26] = {
+pub(crate) const ROUTES: [Route; 48] = {
     use EtcdCall::{Read, Wait, Write};
     [
         route(Method::Range, "/etcdserverpb.KV/Range", "kv/range", Read),
@@ -82,29 +104,59 @@ const ROUTES: [Route; 26] = {
         route(Method::Defragment, "/etcdserverpb.Maintenance/Defragment", "maintenance/defragment", Read),
         route(Method::AuthStatus, "/etcdserverpb.Auth/AuthStatus", "auth/status", Read),
         route(Method::Authenticate, "/etcdserverpb.Auth/Authenticate", "auth/authenticate", Read),
+        route(Method::MemberAdd, "/etcdserverpb.Cluster/MemberAdd", "cluster/member/add", Write),
+        route(Method::MemberRemove, "/etcdserverpb.Cluster/MemberRemove", "cluster/member/remove", Write),
+        route(Method::MemberUpdate, "/etcdserverpb.Cluster/MemberUpdate", "cluster/member/update", Write),
+        route(Method::MemberPromote, "/etcdserverpb.Cluster/MemberPromote", "cluster/member/promote", Write),
+        route(Method::Snapshot, "/etcdserverpb.Maintenance/Snapshot", "maintenance/snapshot", Wait),
+        route(
+            Method::MoveLeader,
+            "/etcdserverpb.Maintenance/MoveLeader",
+            "maintenance/transfer-leadership",
+            Write,
+        ),
+        route(Method::AuthEnable, "/etcdserverpb.Auth/AuthEnable", "auth/enable", Write),
+        route(Method::AuthDisable, "/etcdserverpb.Auth/AuthDisable", "auth/disable", Write),
+        route(Method::UserAdd, "/etcdserverpb.Auth/UserAdd", "auth/user/add", Write),
+        route(Method::UserGet, "/etcdserverpb.Auth/UserGet", "auth/user/get", Read),
+        route(Method::UserList, "/etcdserverpb.Auth/UserList", "auth/user/list", Read),
+        route(Method::UserDelete, "/etcdserverpb.Auth/UserDelete", "auth/user/delete", Write),
+        route(
+            Method::UserChangePassword,
+            "/etcdserverpb.Auth/UserChangePassword",
+            "auth/user/changepw",
+            Write,
+        ),
+        route(Method::UserGrantRole, "/etcdserverpb.Auth/UserGrantRole", "auth/user/grant", Write),
+        route(Method::UserRevokeRole, "/etcdserverpb.Auth/UserRevokeRole", "auth/user/revoke", Write),
+        route(Method::RoleAdd, "/etcdserverpb.Auth/RoleAdd", "auth/role/add", Write),
+        route(Method::RoleGet, "/etcdserverpb.Auth/RoleGet", "auth/role/get", Read),
+        route(Method::RoleList, "/etcdserverpb.Auth/RoleList", "auth/role/list", Read),
+        route(Method::RoleDelete, "/etcdserverpb.Auth/RoleDelete", "auth/role/delete", Write),
+        route(
+            Method::RoleGrantPermission,
+            "/etcdserverpb.Auth/RoleGrantPermission",
+            "auth/role/grant",
+            Write,
+        ),
+        route(
+            Method::RoleRevokePermission,
+            "/etcdserverpb.Auth/RoleRevokePermission",
+            "auth/role/revoke",
+            Write,
+        ),
         grpc_route(Method::RangeStream, "/etcdserverpb.KV/RangeStream", Read),
         grpc_route(Method::HealthCheck, "/grpc.health.v1.Health/Check", Read),
+        grpc_route(Method::HealthWatch, "/grpc.health.v1.Health/Watch", Wait),
     ]
 };
 
 /// What raftmap has instead of etcd's other methods, by the starts of their paths in gRPC and in the gateway.
-const REPLACED: [(&str, &str, &str); 6] = [
-    ("/etcdserverpb.Auth/", "auth/", "users and roles are in the file of `raftmap serve --users`"),
-    ("/etcdserverpb.Cluster/", "cluster/", "use `raftmap member`"),
-    (
-        "/etcdserverpb.Maintenance/Snapshot",
-        "maintenance/snapshot",
-        "use `raftmap backup`, or `raftmap export --for-etcd` for a file that etcd can restore",
-    ),
+const REPLACED: [(&str, &str, &str); 2] = [
     (
         "/etcdserverpb.Maintenance/Hash",
         "maintenance/hash",
         "servers compare their data by themselves; see `raftmap status`",
-    ),
-    (
-        "/etcdserverpb.Maintenance/MoveLeader",
-        "maintenance/transfer-leadership",
-        "a leader transfers leadership when it shuts down",
     ),
     (
         "/etcdserverpb.Maintenance/Downgrade",
@@ -114,6 +166,11 @@ const REPLACED: [(&str, &str, &str); 6] = [
 ];
 
 impl Route {
+    /// Its name in logs and traces.
+    pub(crate) fn name(&self) -> &'static str {
+        &self.grpc_path[1..]
+    }
+
     /// Whether a call can rightly take longer than a request may.
     pub(crate) fn is_long(&self) -> bool {
         self.kind == EtcdCall::Wait || matches!(self.method, Method::RangeStream | Method::Compact)

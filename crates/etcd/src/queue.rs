@@ -10,6 +10,7 @@ use raftmap::state::versioned::{
     SortBy, Txn, Watcher,
 };
 use raftmap::state::{KeyRange, StateError};
+use raftmap::users::MapRights;
 use raftmap_etcd_proto::etcdserverpb::LeaseGrantRequest;
 
 use crate::call::{Call, MANY_KEYS};
@@ -55,10 +56,10 @@ impl Drop for Waiting {
             return;
         };
         let (call, key) = (Arc::clone(&self.call), self.key.clone());
-        // If this fails, the key ends with its lease.
-        runtime.spawn(async move {
-            run_if(&call, was_created(&key, revision), Operation::Delete(Keys::One(key))).await
-        });
+        let txn =
+            Txn { compares: vec![was_created(&key, revision)], ..Txn::of(Operation::Delete(Keys::One(key))) };
+        // This needs no right. If it fails, the key ends with its lease.
+        runtime.spawn(async move { call.shared.write(Request::Txn(txn), None, call.node_call()).await });
     }
 }
 
@@ -118,7 +119,8 @@ impl Queue {
         let sign = if lease < 0 { "-" } else { "" };
         let key =
             Bytes::from([&self.0.start, format!("{sign}{:x}", lease.unsigned_abs()).as_bytes()].concat());
-        call.check(|rights| rights.check_write_keys(&Keys::One(key.clone())))?;
+        let may_write = |rights: &MapRights| rights.check_write_keys(&Keys::One(key.clone()));
+        call.check(may_write)?;
         lease::check_owner(call, lease).await?;
         let put = Put { key: key.clone(), value: Some(value), lease: Some(lease) };
         // In a task, so that the key is also deleted if the client leaves during the put.
@@ -128,6 +130,7 @@ impl Queue {
             turn = self.wait_for_turn(call, &key) => turn?,
             error = call.interrupted() => return Err(error),
         };
+        call.check(may_write)?;
         waiting.created = None;
         turn.ok_or(Error::new(Status::Unknown, expired))
     }

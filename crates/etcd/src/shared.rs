@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use raftmap::api::{Call, Consistency, ReadOptions};
+use raftmap::api::{Call, Code, Consistency, ReadOptions};
 use raftmap::front::ClientPortConfig;
 use raftmap::node::{EtcdListen, NodeId};
+use raftmap::state::Records;
 use raftmap::state::versioned::{Answer, Request};
 use raftmap::{Node, ReadAndWrite};
 use raftmap_etcd_proto::etcdserverpb::ResponseHeader;
@@ -15,12 +16,60 @@ use raftmap_raft::LogIndex;
 use tokio::sync::{Semaphore, watch};
 use tokio_util::sync::CancellationToken;
 
+use crate::auth::ReplicatedUsers;
 use crate::counts::Counts;
 use crate::error::Error;
+use crate::metrics::CallMeters;
+use crate::url::Url;
+
+/// The version of etcd whose API this port serves. Clients choose paths and features by it, and kubeadm refuses old
+/// ones.
+pub(crate) const ETCD_VERSION: &str = "3.7.0";
+
+/// The minimum limit of concurrent requests on one connection. A client of etcd has one connection for everything, and
+/// may open a stream for each watch.
+pub(crate) const STREAMS_MAX: u32 = 8192;
+
+/// How a server was started.
+pub(crate) enum Kind {
+    /// With a port for etcd's clients beside its own.
+    Port {
+        listen: EtcdListen,
+        /// The URLs of the servers that were ever connected. Clusters below feature level 12 have no others.
+        urls: Mutex<BTreeMap<NodeId, String>>,
+    },
+    /// In place of etcd.
+    Program(Own),
+}
+
+/// The settings of a server that runs in place of etcd.
+#[derive(Clone, Debug)]
+pub(crate) struct Own {
+    pub(crate) name: String,
+    pub(crate) client_urls: Vec<Url>,
+    pub(crate) peer_urls: Vec<Url>,
+    pub(crate) has_peer_tls: bool,
+    pub(crate) learners_max: usize,
+    /// Whether members only change while enough of them are steadily connected.
+    pub(crate) checks_changes: bool,
+    /// The most comparisons of a transaction, and the most operations in each branch.
+    pub(crate) txn_operations_max: usize,
+    pub(crate) progress_interval: Duration,
+}
 
 pub(crate) struct Shared {
     pub(crate) node: Node,
-    pub(crate) listen: EtcdListen,
+    pub(crate) kind: Kind,
+    /// `None`: users come from a file, if there are any.
+    pub(crate) users: Option<Arc<ReplicatedUsers>>,
+    pub(crate) meters: CallMeters,
+    /// Whether the cluster has had this server's current records.
+    pub(crate) has_published: watch::Sender<bool>,
+    /// The members that are connected, in place of etcd.
+    pub(crate) connected_since: watch::Sender<BTreeMap<NodeId, Instant>>,
+    /// One snapshot is sent at a time, for at most `backup_time_max`.
+    pub(crate) snapshots: Arc<Semaphore>,
+    pub(crate) backup_time_max: Duration,
     /// Whether this server can serve requests.
     pub(crate) ready: watch::Receiver<bool>,
     /// Cancelled when the port is closed.
@@ -29,26 +78,44 @@ pub(crate) struct Shared {
     pub(crate) stall_timeout: Duration,
     pub(crate) watches: Arc<Semaphore>,
     pub(crate) counts: Arc<Counts>,
-    /// The URLs of the servers that were ever connected. Clients should not forget a server that restarts.
-    pub(crate) urls: Mutex<BTreeMap<NodeId, String>>,
     /// The log index of the latest write through this port. A follower responds to a write before it has applied it,
     /// but etcd's clients expect to find it with a serializable read.
     last_write: AtomicU64,
 }
 
 impl Shared {
-    pub(crate) fn new(node: Node, listen: EtcdListen, config: &ClientPortConfig) -> Self {
+    pub(crate) fn new(
+        node: Node,
+        kind: Kind,
+        users: Option<Arc<ReplicatedUsers>>,
+        config: &ClientPortConfig,
+    ) -> Self {
         Self {
             ready: node.readiness(),
             node,
-            listen,
+            kind,
+            users,
+            meters: CallMeters::new(),
+            has_published: watch::Sender::new(false),
+            connected_since: watch::Sender::default(),
+            snapshots: Arc::new(Semaphore::new(1)),
+            backup_time_max: config.backup_time_max,
             stop: CancellationToken::new(),
             stall_timeout: config.scan_stall_timeout,
             watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
             counts: Arc::default(),
-            urls: Mutex::default(),
             last_write: AtomicU64::new(0),
         }
+    }
+
+    /// The settings that only exist in place of etcd.
+    pub(crate) fn own(&self) -> Option<&Own> {
+        if let Kind::Program(own) = &self.kind { Some(own) } else { None }
+    }
+
+    /// Runs `task` until the port is closed.
+    pub(crate) fn spawn(&self, task: impl Future<Output = ()> + Send + 'static) {
+        tokio::spawn(self.stop.clone().run_until_cancelled_owned(task));
     }
 
     pub(crate) fn is_ready(&self) -> bool {
@@ -80,8 +147,22 @@ impl Shared {
         ReadOptions { consistency: Consistency::Stale, min_revision }
     }
 
-    pub(crate) async fn write(&self, request: Request, call: Call) -> Result<Answer, Error> {
-        let answer = self.node.write_versioned(request, call).await?;
+    /// The version of the replicated users, if there are such.
+    pub(crate) fn users_version(&self) -> Option<LogIndex> {
+        self.users.as_ref().map(|_| self.node.records().version(Records::USERS))
+    }
+
+    /// `guard` is the [`Self::users_version`] from before the rights were checked.
+    pub(crate) async fn write(
+        &self,
+        request: Request,
+        guard: Option<LogIndex>,
+        call: Call,
+    ) -> Result<Answer, Error> {
+        let answer = self.node.write_guarded(request, guard, call).await.inspect_err(|failure| {
+            let is_refusal = matches!(failure.code, Code::Invalid | Code::TooLarge) || failure.is_outdated();
+            self.meters.failed_proposals.increment(u64::from(!is_refusal));
+        })?;
         self.last_write.fetch_max(answer.index.0, Ordering::Relaxed);
         Ok(answer)
     }

@@ -32,10 +32,22 @@ pub fn etcd_requests(bytes: &[u8]) {
         panic!("the history cannot be read");
     };
     let mut keys = BTreeMap::new();
-    for event in events {
-        let key = event.current.key.clone();
-        let previous = if event.is_deletion() { keys.remove(&key) } else { keys.insert(key, event.current) };
-        assert_eq!(event.previous, previous, "an event has the value before it");
+    for of_revision in events.chunk_by(|one, next| one.current.mod_revision == next.current.mod_revision) {
+        for event in of_revision {
+            assert_eq!(
+                event.previous.as_ref(),
+                keys.get(&event.current.key),
+                "an event has the value before its revision"
+            );
+        }
+        for event in of_revision {
+            let key = event.current.key.clone();
+            if event.is_deletion() {
+                keys.remove(&key)
+            } else {
+                keys.insert(key, event.current.clone())
+            };
+        }
     }
     let current: Result<Vec<KeyValue>, _> = view.rows(&all, view.end()).and_then(Iterator::collect);
     assert_eq!(current.expect("the keys can be read"), keys.into_values().collect::<Vec<_>>());

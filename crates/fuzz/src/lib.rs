@@ -25,7 +25,7 @@ pub use snapshot::snapshot;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 15] = [
+pub const TARGETS: [Target; 19] = [
     ("command", command),
     ("answer", response),
     ("payload", payload),
@@ -37,6 +37,10 @@ pub const TARGETS: [Target; 15] = [
     ("backup", backup),
     ("history", history),
     ("etcd_requests", etcd_requests),
+    ("etcd_frames", raftmap_etcd::fuzz_frames),
+    ("etcd_database", raftmap_etcd::fuzz_database),
+    ("etcd_log", raftmap_etcd::fuzz_log),
+    ("etcd_settings", raftmap_etcd::program::fuzz_settings),
     ("redis_requests", raftmap_redis::fuzz::requests),
     ("lua_json", raftmap_redis::fuzz::json),
     ("lua_message_pack", raftmap_redis::fuzz::message_pack),
@@ -46,7 +50,7 @@ pub const TARGETS: [Target; 15] = [
 /// A command in a log entry.
 pub fn command(bytes: &[u8]) {
     let Ok(decoded) = Command::decode(Bytes::copy_from_slice(bytes)) else { return };
-    let again = decoded.command.encode();
+    let again = decoded.command.encode_guarded(decoded.guard());
     assert_eq!(again, bytes, "a command has one encoding");
 }
 

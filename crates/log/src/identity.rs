@@ -37,6 +37,7 @@ pub struct Identity {
     founding_members: Vec<ServerAddresses>,
     restored_from: Option<RestoredFrom>,
     joined: Option<Joined>,
+    has_etcd_trust: bool,
 }
 
 /// Addresses for a server that was not an initial member.
@@ -48,12 +49,13 @@ struct Joined {
 
 const TITLE: &str = "# Who this raftmap server is. Written once by `raftmap init`; do not change it.\n";
 const RESTORED: &str = "restored";
+const ETCD_TRUST: &str = "trust = etcd\n";
 const MEMBERS_MAX: usize = 1000;
 const ADDRESS_BYTES_MAX: usize = 300;
 
 impl Identity {
-    /// The latest version of the format. Version 1 is written if it is sufficient, so that older programs can read it.
-    pub(crate) const VERSION: u32 = 2;
+    /// The latest version of the format. The lowest sufficient one is written, so that older programs can read it.
+    pub(crate) const VERSION: u32 = 3;
 
     /// Creates an identity. `incarnation` must be a new random number for each data directory.
     ///
@@ -76,7 +78,15 @@ impl Identity {
             return Err(IdentityError::NodeZero);
         }
         founding_members.iter().try_for_each(check_addresses)?;
-        Ok(Self { cluster, node, incarnation, founding_members, restored_from: None, joined: None })
+        Ok(Self {
+            cluster,
+            node,
+            incarnation,
+            founding_members,
+            restored_from: None,
+            joined: None,
+            has_etcd_trust: false,
+        })
     }
 
     /// Creates the identity of a server that joins an existing cluster, with its own addresses and the current
@@ -127,6 +137,18 @@ impl Identity {
         Self { restored_from: Some(from), ..self }
     }
 
+    /// Makes it a server of a cluster that trusts certificates as etcd does. All members must agree on that.
+    #[doc(hidden)]
+    pub fn with_etcd_trust(self) -> Self {
+        Self { has_etcd_trust: true, ..self }
+    }
+
+    /// See [`Self::with_etcd_trust`].
+    #[doc(hidden)]
+    pub fn has_etcd_trust(&self) -> bool {
+        self.has_etcd_trust
+    }
+
     /// The backup that the cluster was created from, if any.
     pub fn restored_from(&self) -> Option<RestoredFrom> {
         self.restored_from
@@ -152,24 +174,33 @@ impl Identity {
         &self.founding_members
     }
 
-    /// An XXH3 hash (128 bits) of the lines in [`Self::to_text`] that describe the initial members and the restored
-    /// backup, if any. It is the same on all nodes of a cluster.
+    /// An XXH3 hash (128 bits) of the lines in [`Self::to_text`] that describe the initial members, the restored
+    /// backup and the kind of trust. It is the same on all nodes of a cluster.
     pub fn founding_hash(&self) -> u128 {
-        let founding = lines("member", &self.founding_members) + &self.restored_line();
-        xxhash_rust::xxh3::xxh3_128(founding.as_bytes())
+        xxhash_rust::xxh3::xxh3_128(self.founding_lines().as_bytes())
+    }
+
+    fn founding_lines(&self) -> String {
+        let trust = if self.has_etcd_trust { ETCD_TRUST } else { "" };
+        lines("member", &self.founding_members) + &self.restored_line() + trust
     }
 
     /// The text of the identity file.
     pub fn to_text(&self) -> String {
         let plain = self.joined.is_none() && self.restored_from.is_none();
-        let version = if plain { 1 } else { Self::VERSION };
+        let version = if self.has_etcd_trust {
+            Self::VERSION
+        } else if plain {
+            1
+        } else {
+            2
+        };
         let mut text = format!(
-            "{TITLE}version = {version}\ncluster = {:032x}\nnode = {}\nincarnation = {:016x}\n{}{}",
+            "{TITLE}version = {version}\ncluster = {:032x}\nnode = {}\nincarnation = {:016x}\n{}",
             self.cluster,
             self.node,
             self.incarnation,
-            lines("member", &self.founding_members),
-            self.restored_line()
+            self.founding_lines()
         );
         if let Some(Joined { own, contacts }) = &self.joined {
             text.push_str(&lines("own", [own]));
@@ -205,6 +236,7 @@ impl Identity {
         }
         let restored_from =
             if lines.rest.starts_with(RESTORED) { Some(lines.restored_from()?) } else { None };
+        let has_etcd_trust = lines.rest.starts_with(ETCD_TRUST) && lines.value("trust").is_ok();
         let identity = if lines.rest.is_empty() {
             Self::new(cluster, node, incarnation, members)?
         } else {
@@ -215,7 +247,7 @@ impl Identity {
             }
             Self::joining(cluster, incarnation, own, members, contacts)?
         };
-        let identity = Self { restored_from, ..identity };
+        let identity = Self { restored_from, has_etcd_trust, ..identity };
         if identity.to_text() == text { Ok(identity) } else { Err(IdentityError::Malformed(lines.number)) }
     }
 
@@ -432,7 +464,7 @@ mod tests {
             Identity::parse(&body)
         };
         assert_eq!(resealed(&str::to_owned), Ok(identity()));
-        for version in [0, 3] {
+        for version in [0, 4] {
             let changed = resealed(&|text| text.replace("version = 1", &format!("version = {version}")));
             assert_eq!(changed, Err(IdentityError::UnknownVersion(version)));
         }

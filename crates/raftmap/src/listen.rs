@@ -1,11 +1,11 @@
 //! The loop that accepts the connections of a port, and the tasks that serve them.
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
 
 use socket2::SockRef;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::net::{TcpListener, TcpStream, UnixListener, UnixStream};
 use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -64,6 +64,25 @@ impl OpenPort {
             accept(listener, &stop, move |socket, from| drop(tasks.spawn(serve(socket, from)))).await;
         });
         Ok(port)
+    }
+
+    /// Like [`Self::open`], for a Unix socket. Its clients appear with the loopback address.
+    pub(crate) fn open_unix<F: Future<Output = ()> + Send + 'static>(
+        listener: UnixListener,
+        stop: CancellationToken,
+        serve: impl Fn(UnixStream, SocketAddr) -> F + Send + 'static,
+    ) -> Self {
+        let (address, tasks) = (SocketAddr::from((Ipv4Addr::LOCALHOST, 0)), TaskTracker::new());
+        let port = Self { address, stop, tasks: tasks.clone() };
+        port.run_while_open(async move {
+            loop {
+                match listener.accept().await {
+                    Ok((socket, _)) => drop(tasks.spawn(serve(socket, address))),
+                    Err(_) => sleep(RETRY_DELAY).await,
+                }
+            }
+        });
+        port
     }
 
     /// The address that it listens on.

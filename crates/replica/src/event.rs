@@ -10,6 +10,7 @@ use crate::digests::{DigestKind, StateDigest};
 use crate::failure::Failure;
 use crate::fitness::Unfit;
 use crate::formation::{FormationWait, Joined};
+use crate::member_call::MemberCall;
 use crate::peer::PeerBatch;
 use crate::peers::RefusalKind;
 use crate::view::StateView;
@@ -145,6 +146,10 @@ pub struct Request {
 pub enum RequestKind {
     /// Changes the map. The request has been validated. Ends with [`Effect::Answer`].
     Write(Write),
+    /// Like [`Self::Write`], for a write whose rights were checked under a version of the
+    /// [users](raftmap_state::Records::USERS). After a later one, it fails with
+    /// [`raftmap_state::Refusal::ConditionsFail`].
+    Guarded(Write, LogIndex),
     /// Runs a transaction once its conditions hold, or when the wait is over. The request has been validated. Ends
     /// with [`Effect::Answer`].
     Await {
@@ -152,6 +157,15 @@ pub enum RequestKind {
         write: Write,
         /// The maximum wait, in milliseconds.
         wait_ms: u64,
+    },
+    /// Both [`Self::Await`] and [`Self::Guarded`].
+    GuardedAwait {
+        /// A [`raftmap_state::WriteRequest::Txn`].
+        write: Write,
+        /// The maximum wait, in milliseconds.
+        wait_ms: u64,
+        /// The version of the users.
+        guard: LogIndex,
     },
     /// Opens a session with this random ID. Ends with [`Effect::Answer`]. If the cluster's feature level is too low,
     /// the session gets another ID.
@@ -162,6 +176,8 @@ pub enum RequestKind {
     AddMember(MemberAddress),
     /// Removes a member. Only the leader accepts it. Ends with [`Effect::Answer`] once the member is removed.
     RemoveMember(NodeId),
+    /// Changes the members, at any server that knows a leader. Ends with [`Effect::Answer`].
+    Members(MemberCall),
     /// Reads from the map. Ends with [`Effect::Read`] when the local state can be read, or with [`Effect::Answer`] if
     /// the request fails.
     Read {

@@ -40,7 +40,7 @@
 //! | `health.rs`, `digests.rs` | whether this server's state is valid, and what it may be used for |
 //! | `peers.rs`, `levels.rs` | which servers are refused, and which features the others support |
 //! | `formation.rs` | when a new server may vote, and when a new cluster forms |
-//! | `members.rs` | which membership a request to add or remove a server leads to |
+//! | `members.rs`, `member_call.rs` | which membership a request to add or remove a server leads to, and how followers forward it |
 //! | `limits.rs` | which requests are refused for lack of memory or disk space |
 //! | `requests.rs` | what is known about a request when it ends |
 //! | `batches.rs` | when the next batch is proposed |
@@ -76,6 +76,7 @@ mod integrity_scans;
 mod leader;
 mod levels;
 mod limits;
+mod member_call;
 mod members;
 mod outbox;
 mod pacing;
@@ -102,6 +103,7 @@ pub use failure::{Failure, Reason};
 pub use fitness::{GaveWay, Unfit};
 pub use formation::{FormationMessage, FormationWait, JoinState, Joined, is_alone};
 pub use health::StateHealth;
+pub use member_call::MemberCall;
 pub use peer::{Forward, ForwardReply, PeerBatch, PeerMessage};
 pub use peers::RefusalKind;
 pub use replica::Replica;

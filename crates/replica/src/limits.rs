@@ -91,8 +91,10 @@ impl Limits {
 /// Whether a command may make the map larger. Others are accepted even if the disk is nearly full: clients need
 /// sessions to delete keys, and must renew their locks.
 fn grows_the_map(body: &Body) -> bool {
-    let Body::Write(Write { request, .. }) = body else { return false };
+    let Body::Write(Write { map, request, .. }) = body else { return false };
     match request {
+        // They are small, and an alarm for the full disk is one of them.
+        _ if map.is_records() => false,
         WriteRequest::Put(_) => true,
         WriteRequest::Delete(_) | WriteRequest::DropMap => false,
         WriteRequest::Versioned(write) => write.request.may_grow_the_map(),

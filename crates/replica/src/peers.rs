@@ -279,7 +279,9 @@ impl Peers {
         let introduced = view.member_addresses.iter().map(|member_address| member_address.node_id);
         let known = self.known().map(|member| member.node_id).chain(self.founders.keys().copied());
         let all = known.chain(recorded).chain(introduced).chain(view.removed.iter().copied());
-        NodeId(all.max().map_or(1, |last| last.0.saturating_add(1)))
+        let all: BTreeSet<u64> = all.map(|id| id.0).collect();
+        let after_last = all.last().map_or(Some(1), |last| last.checked_add(1));
+        NodeId(after_last.or_else(|| (1..).find(|id| !all.contains(id))).unwrap_or(1))
     }
 }
 

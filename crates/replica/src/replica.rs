@@ -322,6 +322,7 @@ impl Replica {
             digest: self.view.digest,
             level: self.view.level,
             connected: self.peers.ids().collect(),
+            round_trips_ms: self.round_trips.last_ms(),
             log_bytes: self.compaction.log_bytes(),
             log_kept_for: self.kept_for.clone(),
             space: self.limits.space(),

@@ -28,6 +28,8 @@ const OVERLAPPING_BYTES_MIN: usize = 256 << 10;
 pub(crate) struct Pending {
     pub(crate) origin: Origin,
     pub(crate) stage: Stage,
+    /// See [`crate::RequestKind::Guarded`].
+    pub(crate) guard: Option<LogIndex>,
     deadline_ms: u64,
     /// Whether an earlier attempt may have been applied.
     may_be_applied: bool,
@@ -128,15 +130,24 @@ impl Requests {
     }
 
     fn insert(&mut self, ctx: Ctx, origin: Origin, deadline_ms: u64) {
-        let earlier = self
-            .pending
-            .insert(ctx, Pending { origin, stage: Stage::Queued, deadline_ms, may_be_applied: false });
+        let earlier = self.pending.insert(
+            ctx,
+            Pending { origin, stage: Stage::Queued, guard: None, deadline_ms, may_be_applied: false },
+        );
         assert!(earlier.is_none(), "request {ctx} is already pending");
         self.earliest_ms = self.earliest_ms.min(deadline_ms);
     }
 
     pub(crate) fn get(&self, ctx: Ctx) -> Option<&Pending> {
         self.pending.get(&ctx)
+    }
+
+    pub(crate) fn set_guard(&mut self, ctx: Ctx, guard: LogIndex) {
+        self.pending.entry(ctx).and_modify(|pending| pending.guard = Some(guard));
+    }
+
+    pub(crate) fn guard(&self, ctx: Ctx) -> Option<LogIndex> {
+        self.get(ctx)?.guard
     }
 
     /// The time until the deadline, in milliseconds.

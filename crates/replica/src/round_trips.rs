@@ -19,6 +19,7 @@ pub(crate) struct RoundTrips(BTreeMap<NodeId, Link>);
 #[derive(Debug, Default)]
 struct Link {
     round_trip: RecentMin,
+    last_ms: Option<u64>,
     /// The latest round of heartbeats that was sent.
     round: u64,
     /// The round that is being timed, and when it was sent.
@@ -39,7 +40,13 @@ impl RoundTrips {
             && let Some((_, sent_ms)) = link.timed.take_if(|timed| timed.0 <= round)
         {
             link.round_trip.record(sent_ms, now_ms);
+            link.last_ms = Some(now_ms.saturating_sub(sent_ms));
         }
+    }
+
+    /// The last round trip to each follower.
+    pub(crate) fn last_ms(&self) -> Vec<(NodeId, u64)> {
+        self.0.iter().filter_map(|(id, link)| Some((*id, link.last_ms?))).collect()
     }
 
     /// The shortest recent round trip to a follower, if one is known.

@@ -2,7 +2,7 @@
 
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
 use raftmap_state::{
-    Awaited, Command, ContentDigest, Engine, Member, MemberAddress, StateError, StateMachine,
+    Awaited, Command, ContentDigest, Engine, Member, MemberAddress, Records, StateError, StateMachine,
 };
 
 use crate::digests::StateDigest;
@@ -15,6 +15,7 @@ pub struct StateWorker<E: Engine> {
     members: Vec<Member>,
     removed: Vec<NodeId>,
     member_addresses: Vec<MemberAddress>,
+    waiting_learners: Vec<NodeId>,
     introduced: LogIndex,
     scan: Option<ContentDigest>,
 }
@@ -24,7 +25,8 @@ impl<E: Engine> StateWorker<E> {
         let reader = machine.reader();
         let (members, removed) = (reader.members()?, reader.removed()?);
         let (introduced, member_addresses) = reader.member_addresses()?;
-        Ok(Self { machine, members, removed, member_addresses, introduced, scan: None })
+        let waiting_learners = waiting_learners(&reader.records());
+        Ok(Self { machine, members, removed, member_addresses, waiting_learners, introduced, scan: None })
     }
 
     pub fn machine(&self) -> &StateMachine<E> {
@@ -60,6 +62,8 @@ impl<E: Engine> StateWorker<E> {
             members: self.members.clone(),
             removed: self.removed.clone(),
             member_addresses: self.member_addresses.clone(),
+            waiting_learners: self.waiting_learners.clone(),
+            users_version: self.machine.users_version(),
             scanned_ms: self.machine.scanned_ms(),
             satisfied: self.machine.satisfied(),
             members_index: self
@@ -99,6 +103,7 @@ impl<E: Engine> StateWorker<E> {
             let reader = self.machine.reader();
             self.members = reader.members()?;
             self.removed = reader.removed()?;
+            self.waiting_learners = waiting_learners(&reader.records());
             (self.introduced, self.member_addresses) = reader.member_addresses()?;
         }
         Ok(Event::Applied { outcomes, view: self.view() })
@@ -118,6 +123,10 @@ impl<E: Engine> StateWorker<E> {
     pub fn take_integrity_scan(&mut self) -> Option<ContentDigest> {
         self.scan.take()
     }
+}
+
+fn waiting_learners(records: &Records) -> Vec<NodeId> {
+    records.of_members(Records::WAITS_FOR_PROMOTION).map(|(id, _)| id).collect()
 }
 
 fn is_scan(entry: &Entry) -> bool {

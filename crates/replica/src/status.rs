@@ -50,6 +50,8 @@ pub struct ReplicaStatus {
     pub level: u8,
     /// The other servers that are connected.
     pub connected: Vec<NodeId>,
+    /// At a leader: the last round trip to each follower.
+    pub round_trips_ms: Vec<(NodeId, u64)>,
     /// The size of the log on disk.
     pub log_bytes: u64,
     /// The members for which the log keeps more entries than usual.

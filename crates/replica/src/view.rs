@@ -30,6 +30,10 @@ pub struct StateView {
     pub removed: Vec<NodeId>,
     /// The recorded addresses of members and of servers that are to become members, sorted by ID.
     pub member_addresses: Vec<MemberAddress>,
+    /// The servers that stay learners until [`crate::MemberCall::Promote`].
+    pub waiting_learners: Vec<NodeId>,
+    /// The version of the [users](raftmap_state::Records::USERS).
+    pub users_version: LogIndex,
     /// The index of the last entry that changed the membership or an address.
     pub members_index: LogIndex,
     /// The log time of the last scan, in milliseconds.

@@ -170,6 +170,7 @@ impl World {
                 if let Ok(response) = &result {
                     self.check_acknowledgement(response)?;
                 }
+                self.etcd_call_ends(id, ctx, &result)?;
                 let reply = match result {
                     Ok(response) => Reply::Answer(response),
                     Err(failure) => Reply::Failed(failure),

@@ -55,6 +55,8 @@ pub(crate) enum SimEvent {
     Watch(usize),
     /// A watcher of the versioned map requests the next changes.
     WatchVersioned(usize),
+    /// An operator or a user makes one of etcd's calls.
+    EtcdCall,
     EndFaults,
 }
 

@@ -24,6 +24,8 @@ mod clients;
 mod clocks;
 mod connections;
 mod driver;
+mod etcd_calls;
+mod etcd_model;
 mod events;
 mod faults;
 mod levels;

@@ -1,7 +1,7 @@
 //! Membership changes, and servers that exit because they were removed.
 
-use raftmap_raft::{Ctx, Membership, NodeId};
-use raftmap_replica::{Event, RefusalKind, Request, RequestKind};
+use raftmap_raft::{Membership, NodeId};
+use raftmap_replica::{Event, MemberCall, RefusalKind};
 use raftmap_state::MemberAddress;
 
 use crate::oracle::{Checked, broken};
@@ -10,9 +10,6 @@ use crate::world::World;
 
 /// The minimum number of voters. Fewer would need a smaller budget of damaged disks.
 const VOTERS_MIN: usize = 3;
-/// The first request ID of membership changes, above those of all clients.
-const FIRST_CTX: u64 = 1 << 60;
-const CHANGE_TIMEOUT_MS: u64 = 10_000;
 
 impl World {
     /// Requests a membership change from the leader, if there is a leader and the change is possible.
@@ -20,12 +17,12 @@ impl World {
         let Some(id) = self.leader() else { return };
         let Some(membership) = self.membership_at(id) else { return };
         let voter = |at: usize| membership.voters.iter().copied().nth(at % membership.voters.len());
-        let kind = match change {
+        let call = match change {
             MembersChange::Add { replaces } => {
                 let fresh =
                     |server: &NodeId| !membership.all().contains(server) && self.never_was_member(*server);
                 let Some(node_id) = self.ids().into_iter().find(fresh) else { return };
-                RequestKind::AddMember(MemberAddress {
+                MemberCall::Add(MemberAddress {
                     node_id,
                     peer_address: format!("server-{node_id}:7001"),
                     client_address: format!("server-{node_id}:7000"),
@@ -34,24 +31,12 @@ impl World {
             }
             MembersChange::Remove(at) if membership.voters.len() > VOTERS_MIN => {
                 let Some(gone) = voter(at) else { return };
-                RequestKind::RemoveMember(gone)
+                MemberCall::Remove(gone)
             }
             MembersChange::Remove(_) => return,
         };
-        self.request_change(id, kind);
-    }
-
-    fn request_change(&mut self, id: NodeId, kind: RequestKind) {
         self.count("changes of members asked for");
-        self.changes += 1;
-        let ctx = Ctx(FIRST_CTX + self.changes);
-        let now = self.now;
-        let server = self.server(id);
-        let deadline_ms = server.clock.now(now).monotonic_ms + CHANGE_TIMEOUT_MS;
-        if let Some(running) = &mut server.running {
-            running.requests.insert(ctx, u32::MAX);
-        }
-        self.deliver(id, Event::Request(Request { ctx, deadline_ms, kind, trace: None }));
+        self.request_change(id, call);
     }
 
     fn membership_at(&self, id: NodeId) -> Option<Membership> {

@@ -18,8 +18,24 @@ use crate::world::World;
 
 /// The latency between clients and servers.
 const CLIENT_DELAY: Spread = Spread(Time(50), Time::ms(3));
+/// The first ID of the requests of an operator, above those of all clients.
+const FIRST_OWN_CTX: u64 = 1 << 60;
+const OWN_TIMEOUT_MS: u64 = 10_000;
 
 impl World {
+    /// Gives a server a request that is not that of a client.
+    pub(crate) fn request(&mut self, id: NodeId, kind: RequestKind) -> Ctx {
+        self.own_requests += 1;
+        let (ctx, now) = (Ctx(FIRST_OWN_CTX + self.own_requests), self.now);
+        let server = self.server(id);
+        let deadline_ms = server.clock.now(now).monotonic_ms + OWN_TIMEOUT_MS;
+        if let Some(running) = &mut server.running {
+            running.requests.insert(ctx, u32::MAX);
+        }
+        self.deliver(id, Event::Request(Request { ctx, deadline_ms, kind, trace: None }));
+        ctx
+    }
+
     /// Lets a client act. `token` numbers its timers: only the latest one counts.
     pub(crate) fn handle_client_timer(&mut self, client: u32, token: u64) -> Checked {
         if self.clients.is_current(client, token) {

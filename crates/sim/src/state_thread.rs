@@ -19,6 +19,9 @@ impl World {
         if let Some(ledger) = &mut self.ledger {
             new.iter().try_for_each(|entry| ledger.commit(entry, self.times.proposed_at(entry)))?;
         }
+        if let Some(calls) = &mut self.etcd_calls {
+            new.iter().try_for_each(|entry| calls.commit(entry))?;
+        }
         self.committed.extend(new);
         if let Some(running) = &mut self.server(id).running {
             running.applying = entries;

@@ -11,6 +11,7 @@ use raftmap_state::LEVEL_FIRST;
 
 use crate::budget::Budget;
 use crate::clients::{Attempt, Clients};
+use crate::etcd_model::EtcdCalls;
 use crate::events::{Scheduled, SimEvent};
 use crate::network::{Network, RECONNECT_DELAY};
 use crate::oracle::{Checked, Oracle, Violation, broken};
@@ -73,6 +74,8 @@ pub(crate) struct World {
     /// Checks the versioned map, if clients use it.
     pub(crate) ledger: Option<Ledger>,
     pub(crate) versioned_watches: Vec<Watch>,
+    /// Half of the runs have them.
+    pub(crate) etcd_calls: Option<EtcdCalls>,
     /// All entries that any server has applied.
     pub(crate) committed: Vec<Entry>,
     /// Checks log time and cluster time.
@@ -88,8 +91,8 @@ pub(crate) struct World {
     pub(crate) faults_ended: bool,
     /// Whether a server has cancelled an outdated snapshot transfer since the faults ended.
     pub(crate) are_copies_too_slow: bool,
-    /// The number of membership changes that were requested.
-    pub(crate) changes: u64,
+    /// The number of requests that are not those of clients.
+    pub(crate) own_requests: u64,
     /// Servers that were correctly informed that they were removed.
     pub(crate) notified_removed: BTreeSet<NodeId>,
     /// Servers that have recorded that they belong to a cluster.
@@ -124,6 +127,7 @@ impl World {
             watchers_rng: seeds.fork(),
             ledger: plan.environment.versioned.map(|usage| Ledger::new(usage, plan.environment.drift_ppm)),
             versioned_watches: (0..WATCHERS).map(|_| Watch::new(seeds.fork())).collect(),
+            etcd_calls: seeds.bool().then(|| EtcdCalls::new(seeds.fork())),
             committed: Vec::new(),
             times: Times::default(),
             plan,
@@ -136,7 +140,7 @@ impl World {
             attempts: BTreeMap::new(),
             faults_ended: false,
             are_copies_too_slow: false,
-            changes: 0,
+            own_requests: 0,
             notified_removed: BTreeSet::new(),
             joined: BTreeSet::new(),
             misapplied: BTreeSet::new(),
@@ -198,6 +202,9 @@ impl World {
         }
         if self.ledger.is_some() {
             (0..WATCHERS).for_each(|index| self.schedule(Time::ms(1), SimEvent::WatchVersioned(index)));
+        }
+        if self.etcd_calls.is_some() {
+            self.schedule(Time::ms(1), SimEvent::EtcdCall);
         }
         for index in 0..self.plan.faults.len() {
             let planned = &self.plan.faults[index];
@@ -295,6 +302,7 @@ impl World {
             SimEvent::Reply(client, ctx, reply) => self.receive_reply(client, ctx, reply),
             SimEvent::Watch(index) => self.watch(index),
             SimEvent::WatchVersioned(index) => self.watch_versioned(index),
+            SimEvent::EtcdCall => self.call_as_etcd(),
             SimEvent::EndFaults => self.end_faults(),
         }
     }

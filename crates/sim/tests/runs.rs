@@ -27,13 +27,21 @@ fn many_seeds_keep_all_guarantees() {
         let outcome = run(plan(seed), Trace::default());
         assert_eq!(outcome.violation, None, "seed {seed}");
         assert!(outcome.committed > 0, "seed {seed}");
-        versioned.extend(outcome.versioned.into_iter().filter(|(_, count)| *count > 0).map(|(case, _)| case));
+        versioned.extend(
+            outcome
+                .versioned
+                .into_iter()
+                .chain(outcome.repairs)
+                .filter(|(_, count)| *count > 0)
+                .map(|(case, _)| case),
+        );
     }
     for case in [
         "retries of applied writes",
         "reads within a revision",
         "expired leases with several keys",
         "compacted watches",
+        "writes refused after a change of users",
         "entries during a bulk deletion",
         "histories that began at feature level 9",
     ] {

@@ -15,7 +15,7 @@
 
 use raftmap_raft::NodeId;
 
-use crate::level::LEVEL_OF_MAPS;
+use crate::level::{LEVEL_OF_MAPS, LEVEL_OF_RECORDS};
 use crate::map_name::MapName;
 use crate::request::{SessionId, SessionTag, WriteRequest};
 use crate::time_offset::TimeOffset;
@@ -77,7 +77,11 @@ impl Write {
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         let level = self.request.level();
-        if self.map.is_default() { level } else { level.max(LEVEL_OF_MAPS) }
+        match &self.map {
+            map if map.is_default() => level,
+            map if map.is_records() => LEVEL_OF_RECORDS,
+            _ => level.max(LEVEL_OF_MAPS),
+        }
     }
 }
 

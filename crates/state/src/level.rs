@@ -18,6 +18,7 @@
 //! | 9 | the versioned map |
 //! | 10 | value files; history in tables of its own; deletions of many keys in steps |
 //! | 11 | after an election, each lease has its whole time to live |
+//! | 12 | records; guarded writes; forwarded changes of members |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -58,5 +59,8 @@ pub const LEVEL_OF_VALUE_FILES: u8 = 10;
 /// The lowest level at which an election extends a lease by its whole time to live.
 pub const LEVEL_OF_WHOLE_LEASES: u8 = 11;
 
+/// The lowest level with replicated attributes of members, and with replicated users.
+pub const LEVEL_OF_RECORDS: u8 = 12;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 11;
+pub const LEVEL: u8 = 12;

@@ -50,6 +50,7 @@ mod maps;
 mod overlay;
 mod reader;
 mod record;
+mod records;
 mod request;
 mod scan;
 mod sessions;
@@ -93,8 +94,9 @@ pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX, ElementChanges};
 pub use format::{DecodedCommand, RequestBytes, decode_result, encode_result};
 pub use key_range::KeyRange;
 pub use level::{
-    LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
-    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
+    LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS,
+    LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
+    LEVEL_OF_WAITS,
 };
 #[doc(hidden)]
 pub use level::{LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
@@ -104,6 +106,8 @@ pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
 #[doc(hidden)]
 pub use reader::{MapView, ReadError, Reader};
 pub use record::Record;
+#[doc(hidden)]
+pub use records::{Records, RecordsChange};
 pub use request::{
     AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, Operation,
     PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,

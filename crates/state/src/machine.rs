@@ -2,6 +2,7 @@
 
 mod awaited;
 mod maps;
+mod records;
 mod versioned;
 
 use std::sync::Arc;
@@ -29,6 +30,7 @@ use crate::map_name::MapId;
 use crate::maps::Maps;
 use crate::overlay::{Buffers, Overlay};
 use crate::reader::Reader;
+use crate::records::{PublishedRecords, Records};
 use crate::request::{SessionId, SessionTag, WriteRequest};
 use crate::sessions::{Admission, Sessions};
 use crate::time_offset::TimeOffset;
@@ -45,6 +47,8 @@ pub struct StateMachine<E: Engine> {
     deadlines: Deadlines,
     maps: Maps,
     versioned: VersionedMap,
+    records: Arc<Records>,
+    published_records: Arc<PublishedRecords>,
     membership: Option<(LogIndex, Membership)>,
     milestone: Option<(LogIndex, Digest)>,
     scanned_ms: Option<u64>,
@@ -114,8 +118,12 @@ impl<E: Engine> StateMachine<E> {
         let deadlines = Deadlines::load(&snapshot)?;
         let maps = Maps::load(&snapshot, applied.default_map)?;
         let (membership, scanned_ms) = (read_membership(&snapshot)?, read_scanned(&snapshot)?);
+        let (records, published_records) = (Arc::new(Records::load(&snapshot)?), PublishedRecords::default());
+        published_records.set(&records);
         Ok(Self {
             engine,
+            records,
+            published_records: Arc::new(published_records),
             applied,
             sessions,
             deadlines,
@@ -154,6 +162,12 @@ impl<E: Engine> StateMachine<E> {
     /// The cluster's feature level, which limits the commands that a leader may propose; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         self.applied.level
+    }
+
+    /// The version of the [users](Records::USERS).
+    #[doc(hidden)]
+    pub fn users_version(&self) -> LogIndex {
+        self.records.version(Records::USERS)
     }
 
     /// The running digest after the last applied entry.
@@ -207,7 +221,8 @@ impl<E: Engine> StateMachine<E> {
     /// Creates a handle for reads from any thread.
     pub fn reader(&self) -> Reader<E> {
         let (gaps, changes) = (Arc::clone(&self.gaps), Arc::clone(&self.changes));
-        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, self.versioned.summaries())
+        let (summaries, records) = (self.versioned.summaries(), Arc::clone(&self.published_records));
+        Reader::new(self.engine.clone(), self.applied.group, gaps, changes, summaries, records)
     }
 
     /// Keeps about `bytes_max` bytes of recent changes in memory for [`crate::Watcher`]. Without them, a watcher
@@ -339,6 +354,10 @@ impl<E: Engine> StateMachine<E> {
         self.sessions.write(&mut overlay);
         let records_member = overlay.changes_any(table::MEMBERS_SPAN);
         overlay.write(Bytes::from_static(&table::APPLIED_KEY), self.applied.encode());
+        // Before the rows, so that no reader sees a later write under earlier rights.
+        if overlay.changes_any(table::RECORDS_SPAN) {
+            self.published_records.set(&self.records);
+        }
         let batch = overlay.into_batch();
         self.gaps.committing(&batch);
         self.engine.commit(batch)?;
@@ -425,6 +444,7 @@ impl<E: Engine> StateMachine<E> {
         let before = self.membership.as_ref().map(|(_, before)| before.all()).unwrap_or_default();
         for removed in before.difference(&members_now) {
             overlay.set(table::removed_key(*removed), Bytes::new());
+            self.delete_records_of(overlay, *removed);
             let member_address = table::member_address_key(*removed);
             if overlay.get(&member_address)?.is_some() {
                 overlay.remove(member_address);
@@ -450,8 +470,9 @@ impl<E: Engine> StateMachine<E> {
         }
         let Applied { log_time_ms, expiry, offset, .. } = self.applied;
         let mut step = Step { overlay, index, log_time_ms, expiry, offset };
+        let guard = decoded.guard();
         match decoded.command.body {
-            Body::Write(write) => self.apply_write(&mut step, write, &decoded.request),
+            Body::Write(write) => self.apply_write(&mut step, write, &decoded.request, guard),
             Body::OpenSession(limits) => {
                 // This older command closes the least recently used session even if it is in use.
                 let session = NewSession { session_id: SessionId(index.0), limits, in_use_ms: 0 };
@@ -488,6 +509,7 @@ impl<E: Engine> StateMachine<E> {
         step: &mut Step<'_, '_, E>,
         write: Write,
         request: &RequestBytes,
+        guard: Option<LogIndex>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let Step { overlay, index, log_time_ms, expiry, offset } = step;
         let (index, log_time_ms, expiry, offset) = (*index, *log_time_ms, *expiry, *offset);
@@ -499,8 +521,15 @@ impl<E: Engine> StateMachine<E> {
                 Admission::Refused(refusal) => return Ok(Err(refusal)),
             }
         }
-        if let WriteRequest::Versioned(write) = &write.request {
-            return self.apply_versioned(step, write, tag);
+        if guard.is_some_and(|checked| checked < self.users_version()) {
+            return Ok(Err(Refusal::ConditionsFail));
+        }
+        match &write.request {
+            WriteRequest::Versioned(write) => return self.apply_versioned(step, write, tag),
+            WriteRequest::Txn(change) if write.map.is_records() => {
+                return self.apply_records(step, change, tag);
+            }
+            _ => {}
         }
         let before = overlay.mark();
         let (deadlines, level) = (&mut self.deadlines, self.applied.level);

@@ -21,7 +21,22 @@ pub const MAP_NAME_CHARS_MAX: usize = 64;
 /// The name of the [versioned map](crate::versioned).
 const VERSIONED: &str = "etcd";
 
+/// No client can name it, because it starts with a space.
+const RECORDS: &str = " records";
+
 impl MapName {
+    /// Stands for the [records](crate::Records) in a write.
+    #[doc(hidden)]
+    pub fn records() -> Self {
+        Self(Some(Arc::new(RECORDS.to_owned())))
+    }
+
+    /// Whether this is [`Self::records`].
+    #[doc(hidden)]
+    pub fn is_records(&self) -> bool {
+        self.as_str() == RECORDS
+    }
+
     /// The name under which gets and scans read the current values of the [versioned map](crate::versioned).
     pub fn versioned() -> Self {
         Self(Some(Arc::new(VERSIONED.to_owned())))

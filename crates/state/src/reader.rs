@@ -20,6 +20,7 @@ use crate::gaps::Gaps;
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::lookup::{live_row, map_id, read_key, read_membership};
 use crate::map_name::MapName;
+use crate::records::{PublishedRecords, Records};
 use crate::request::{Condition, Get, Scan};
 use crate::scan::{ElementsReader, ScanCursor, decode_row, live_rows};
 use crate::snapshot::{SnapshotReader, portable_rows};
@@ -38,6 +39,7 @@ pub struct Reader<E> {
     gaps: Arc<Gaps>,
     changes: Arc<ChangeLog>,
     summaries: Arc<Summaries>,
+    records: Arc<PublishedRecords>,
     hash_bytes_max: usize,
 }
 
@@ -134,8 +136,15 @@ impl<E: Engine> Reader<E> {
         gaps: Arc<Gaps>,
         changes: Arc<ChangeLog>,
         summaries: Arc<Summaries>,
+        records: Arc<PublishedRecords>,
     ) -> Self {
-        Self { engine, group, gaps, changes, summaries, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
+        Self { engine, group, gaps, changes, summaries, records, hash_bytes_max: WHOLE_HASH_BYTES_MAX }
+    }
+
+    /// The latest records. This needs no disk access.
+    #[doc(hidden)]
+    pub fn records(&self) -> Arc<Records> {
+        self.records.get()
     }
 
     /// Returns a hash as one value only up to this size, so that a client can put it again. The limit is never above

@@ -12,6 +12,15 @@ use crate::connect::available_cores;
 /// The default of `connections-max` on the smallest machines.
 const CONNECTIONS_MIN: usize = 1024;
 
+/// The default of [`LimitArgs::connections_wanted`].
+pub(super) fn default_connections() -> (usize, usize) {
+    ((memory::limit_bytes() >> 16).clamp(CONNECTIONS_MIN, 1 << 16), CONNECTIONS_MIN)
+}
+
+pub(super) fn default_watches() -> usize {
+    (memory::limit_bytes() >> 13).max(1 << 14)
+}
+
 #[derive(Args)]
 #[command(next_help_heading = "Limits")]
 pub(super) struct LimitArgs {
@@ -108,12 +117,11 @@ impl LimitArgs {
 
     /// The number of connections that a port should allow, and the number below which a warning is due.
     pub(super) fn connections_wanted(&self) -> (usize, usize) {
-        let by_memory = || ((memory::limit_bytes() >> 16).clamp(CONNECTIONS_MIN, 1 << 16), CONNECTIONS_MIN);
-        self.connections_max.map_or_else(by_memory, |set| (set, set))
+        self.connections_max.map_or_else(default_connections, |set| (set, set))
     }
 
     pub(super) fn watches_max(&self) -> usize {
-        self.watches_max.map_or_else(|| (memory::limit_bytes() >> 13).max(1 << 14), NonZeroUsize::get)
+        self.watches_max.map_or_else(default_watches, NonZeroUsize::get)
     }
 
     /// How many connections may come from one address, if the open files allow `possible` in total.

@@ -1,6 +1,7 @@
 //! `raftmap serve`: one server of a cluster.
 
 mod addresses;
+pub(crate) mod as_etcd;
 mod check;
 mod files;
 mod limits;
@@ -22,7 +23,7 @@ use raftmap::backup::{OutFile, OutFileError};
 use raftmap::front::{ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
 use raftmap::node::{EtcdListen, Node, NodeConfig, NodeError};
 use raftmap::observe::audit::Audit;
-use raftmap::observe::http::{Observation, Readiness};
+use raftmap::observe::http::{Observation, Readiness, upkeep};
 use raftmap::observe::logs::{self, LogFormat};
 use raftmap::observe::metrics;
 use raftmap::observe::traces::Tracer;
@@ -142,7 +143,7 @@ impl Serve {
             Format::Json => LogFormat::Json,
         };
         logs::init(format, &self.log).map_err(|error| Failure::Usage(error.to_string()))?;
-        std::panic::set_hook(Box::new(exit_on_panic));
+        std::panic::set_hook(Box::new(exit::exit_on_panic));
         block_on_half_of_the_cores(self.limits.cores(), self.serve())
     }
 
@@ -268,15 +269,6 @@ impl Serve {
     }
 }
 
-/// Exits after a panic on any thread. An invariant is broken, so the state of this process cannot be trusted any more.
-fn exit_on_panic(panic: &std::panic::PanicHookInfo<'_>) {
-    let thread = std::thread::current();
-    let name = thread.name().unwrap_or("unnamed").to_owned();
-    tracing::error!(thread = name, %panic, "internal error: this server exits; please report it");
-    let message = panic.payload_as_str().unwrap_or("no message");
-    exit::exit_server(&format!("internal error on the {name} thread, please report it: {message}"));
-}
-
 /// A running server: the node and its ports.
 struct Server {
     id: u64,
@@ -295,7 +287,10 @@ impl Server {
     async fn open(serve: &Serve, identity: &Identity) -> Result<Self, Failure> {
         let (client_listen, peer_listen) = (serve.client_listen(identity)?, serve.peer_listen(identity)?);
         let checked = serve.check_identity(identity, [client_listen, peer_listen])?;
-        let recorder = metrics::init().map_err(|error| Failure::Failed(error.to_string()))?;
+        let recorder = match serve.etcd_listen {
+            Some(_) => raftmap_etcd::init_metrics().map_err(Failure::Failed)?,
+            None => metrics::init().map_err(|error| Failure::Failed(error.to_string()))?,
+        };
         let ports =
             1 + [serve.redis_listen, serve.redis_sentinel_listen, serve.etcd_listen].iter().flatten().count();
         let connections_max = files::connections_max(serve.limits.connections_wanted(), ports);
@@ -380,7 +375,10 @@ impl Server {
             Some(listener) => {
                 Some(Observation::open(listener, recorder, readiness(&node)).map_err(unusable)?)
             }
-            None => None,
+            None => {
+                tokio::spawn(upkeep(recorder));
+                None
+            }
         };
         let client_address = client_port.address();
         Ok(Self {

@@ -12,7 +12,7 @@ use raftmap::local_cluster::free_loopback_addresses;
 use raftmap_state::versioned::REVISION_GAP;
 
 use crate::etcd_client::{EtcdClient, server_with_etcd_port};
-use crate::support::{Ended, OneServer, run, wait_until};
+use crate::support::{Ended, OneServer, is_installed, program, run, wait_until};
 
 const FILE: &str = "snapshot.db";
 
@@ -48,17 +48,6 @@ fn export_with_interference(server: &OneServer, source: &EtcdClient, interfere: 
     interfere();
     forward(&port, &client);
     exporting.join().unwrap()
-}
-
-/// One of etcd's programs, without environment variables that could affect it.
-fn program(name: &str) -> Command {
-    let mut command = Command::new(name);
-    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
-    command
-}
-
-fn is_installed(name: &str) -> bool {
-    program(name).arg("--help").output().is_ok()
 }
 
 /// A real etcd, which is stopped on drop.

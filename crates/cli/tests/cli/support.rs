@@ -22,6 +22,17 @@ pub(crate) fn raftmap() -> Command {
     command
 }
 
+/// Any program, without environment variables that could affect it.
+pub(crate) fn program(name: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(name);
+    command.env_clear().envs(std::env::var_os("PATH").map(|path| ("PATH", path)));
+    command
+}
+
+pub(crate) fn is_installed(name: &str) -> bool {
+    program(name).arg("--help").output().is_ok()
+}
+
 /// The result of a command.
 #[derive(Debug)]
 pub(crate) struct Ended {

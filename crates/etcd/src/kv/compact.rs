@@ -15,6 +15,7 @@ const PHYSICAL_GRACE: Duration = Duration::from_secs(1);
 
 /// Needs the right to write all keys.
 pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<CompactionResponse, Error> {
+    call.check_root()?;
     call.check(MapRights::check_drop)?;
     let response = |revision| CompactionResponse { header: call.shared.header(revision).into() };
     if request.revision == 0 {
@@ -39,7 +40,7 @@ async fn remove_before(call: &Call, revision: i64) -> Result<(), Error> {
     tokio::time::sleep(PHYSICAL_GRACE).await;
     // Each purge removes a part. Other writes remove only a few rows, and a busy leader proposes nothing for this purpose.
     while !call.view(false).await?.has_removed(revision) {
-        call.write(Request::Purge(revision)).await?;
+        call.shared.write(Request::Purge(revision), None, call.node_call()).await?;
     }
     Ok(())
 }

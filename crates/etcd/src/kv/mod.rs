@@ -30,6 +30,7 @@ use crate::wire::{Document, Reply};
 /// Runs an operation, and encodes its response.
 pub(crate) async fn run(call: &Call, operation: Operation) -> Result<Reply, Error> {
     operation.check_limits(call.shared.node.limits())?;
+    call.shared.own().map_or(Ok(()), |own| operation.check_branches(own.txn_operations_max))?;
     duplicates::check(&operation)?;
     call.check(|rights| operation.check_rights(rights))?;
     if operation.is_read_only() {
@@ -63,7 +64,7 @@ async fn write(call: &Call, operation: Operation) -> Result<Reply, Error> {
     for lease in leases {
         Box::pin(lease::check_owner(call, lease)).await?;
     }
-    let answer = call.shared.write(Request::Txn(operation.to_txn()), call.node_call()).await?;
+    let answer = call.shared.write(Request::Txn(operation.to_txn()), call.guard(), call.node_call()).await?;
     let Outcome::Txn(outcome) = answer.result? else { unreachable!("a transaction has another result") };
     let (format, header) = (call.format, call.shared.header(answer.revision));
     let keys = operation.keys_read_by(&outcome);

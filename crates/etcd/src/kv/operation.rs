@@ -103,6 +103,14 @@ impl Operation {
         Ok(())
     }
 
+    /// Checks etcd's limit for each list of a transaction. A nested one has what the longest list leaves.
+    pub(super) fn check_branches(&self, operations_max: usize) -> Result<(), Error> {
+        let Self::Txn(txn) = self else { return Ok(()) };
+        let longest = txn.compares.len().max(txn.then.len()).max(txn.otherwise.len());
+        let left = operations_max.checked_sub(longest).ok_or(error::TOO_MANY_OPERATIONS)?;
+        txn.operations().try_for_each(|operation| operation.check_branches(left))
+    }
+
     /// Checks the keys that are read, and counts the comparisons and operations within this one.
     fn count_parts(&self, limits: &RequestLimits, parts: &mut Parts) -> Result<(), Error> {
         match self {

@@ -38,7 +38,8 @@ pub(crate) fn serve(
     call: Arc<Call>,
     requests: Requests<WatchRequest>,
 ) -> impl Stream<Item = Result<Bytes, Error>> + Send {
-    let mut ticks = interval_at(Instant::now() + PROGRESS_INTERVAL, PROGRESS_INTERVAL);
+    let interval = call.shared.own().map_or(PROGRESS_INTERVAL, |own| own.progress_interval);
+    let mut ticks = interval_at(Instant::now() + interval, interval);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let watches = Watches {
         memory: MessageMemory::new(&call),

@@ -74,7 +74,12 @@ impl Start {
         };
         let (id, revision, compacted) = (request.watch_id, view.revision(), view.compacted());
         drop(view);
+        let version = call.shared.users_version();
         let watcher = match watcher_of(&call, &request, revision) {
+            Err(_) if call.users_have_changed(version).await => watcher_of(&call, &request, revision),
+            watcher => watcher,
+        };
+        let watcher = match watcher {
             Ok(watcher) => watcher,
             Err(refusal) => return Ok(Started { id, revision, compacted, watch: Err(refusal) }),
         };

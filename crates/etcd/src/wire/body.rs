@@ -15,6 +15,7 @@ use serde_json::json;
 
 use super::format::{Format, Message};
 use crate::error::Error;
+use crate::metrics::Measured;
 
 /// Maximum size of the pieces that a connection receives. HTTP/2 buffers a whole piece as soon as the client's window
 /// has room for one byte. With small pieces, nearly all of what a slow client does not read stays here, where it is
@@ -92,16 +93,29 @@ impl Reply {
     }
 
     /// `memory` is held until the response is sent.
-    pub(crate) fn into_response(self, format: Format, memory: HeldMemory) -> Response<ReplyBody> {
+    pub(crate) fn into_response(
+        self,
+        format: Format,
+        memory: HeldMemory,
+        mut measured: Measured,
+    ) -> Response<ReplyBody> {
+        measured.responds();
         let Self { first, rest, .. } = self;
         let body = ReplyBody {
             unsent: first,
             rest,
             needs_status: format == Format::Grpc,
             copies: false,
-            _memory: Some(memory),
+            call: Some((measured, memory)),
         };
-        with_content_type(body, format.content_type())
+        let mut response = with_content_type(body, format.content_type());
+        if format == Format::Json {
+            // As etcd's gateway, which passes on what its gRPC server has said.
+            response
+                .headers_mut()
+                .insert("grpc-metadata-content-type", HeaderValue::from_static("application/grpc"));
+        }
+        response
     }
 }
 
@@ -113,13 +127,13 @@ pub(crate) struct ReplyBody {
     needs_status: bool,
     /// Whether the pieces are copies. A slice would keep a large message in memory after the response gave way.
     copies: bool,
-    _memory: Option<HeldMemory>,
+    call: Option<(Measured, HeldMemory)>,
 }
 
 impl ReplyBody {
     /// A small response without trailers.
     pub(crate) fn whole(status: StatusCode, content_type: &'static str, bytes: Bytes) -> Response<Self> {
-        let body = Self { unsent: bytes, rest: None, needs_status: false, copies: false, _memory: None };
+        let body = Self { unsent: bytes, rest: None, needs_status: false, copies: false, call: None };
         let mut response = with_content_type(body, content_type);
         *response.status_mut() = status;
         response
@@ -143,7 +157,10 @@ impl Body for ReplyBody {
         {
             match ready!(rest.poll_next_unpin(cx)).transpose() {
                 Ok(Some(bytes)) => self.unsent = bytes,
-                ended => (self.rest, error) = (None, ended.err()),
+                ended => {
+                    (self.rest, error) = (None, ended.err());
+                    self.call.iter_mut().for_each(|(measured, _)| measured.end(error.as_ref()));
+                }
             }
         }
         if !self.unsent.is_empty() {
@@ -152,6 +169,7 @@ impl Body for ReplyBody {
                 if self.needs_status { self.unsent.len().min(PIECE_BYTES_MAX) } else { self.unsent.len() };
             self.copies |= self.needs_status && self.unsent.len() > SLICED_BYTES_MAX;
             let piece = self.unsent.split_to(bytes);
+            self.call.iter().for_each(|(measured, _)| measured.sent(bytes));
             return Poll::Ready(Some(Ok(Frame::data(if self.copies {
                 Bytes::copy_from_slice(&piece)
             } else {

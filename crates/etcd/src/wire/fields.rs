@@ -1,9 +1,12 @@
 //! Refuses requests with fields that this server does not know. A later version of etcd may add a condition, and a
 //! client may misspell one: ignoring it would do what the client wanted to prevent.
+//!
+//! Unknown fields pass where they cannot change the meaning: with a default value, which protobuf does not tell from an
+//! absent one, and in requests without parameters.
 
 use buffa::encoding::{Tag, WireType, decode_varint, skip_field};
 use raftmap_etcd_proto::fields;
-use serde_json::{Map, Value};
+use serde_json::{Map, Value, json};
 
 use crate::error::Error;
 
@@ -12,6 +15,15 @@ const DEPTH_MAX: u32 = buffa::RECURSION_LIMIT;
 
 /// The most characters of an unknown name that an error repeats.
 const SHOWN_CHARS_MAX: usize = 40;
+
+/// Whether a request has no parameters that matter. PHP sends a placeholder in those, since it has no empty object.
+fn ignores_unknown(message: &str) -> bool {
+    fields(message).is_empty() || message == "etcdserverpb.MemberListRequest"
+}
+
+fn is_default(value: &Value) -> bool {
+    [json!(false), json!(0), json!(""), json!([])].contains(value)
+}
 
 /// Checks an encoded message of this type. What is malformed is left to the decoder.
 pub(super) fn check_binary(message: &str, bytes: &[u8]) -> Result<(), Error> {
@@ -26,11 +38,16 @@ pub(super) fn check_binary(message: &str, bytes: &[u8]) -> Result<(), Error> {
 /// The first unknown field, with the type of its message.
 fn unknown_number<'a>(message: &'a str, mut bytes: &[u8], depth: u32) -> Option<(&'a str, u32)> {
     let known = fields(message);
-    // The health check is not one of etcd's messages.
-    while !bytes.is_empty() && depth <= DEPTH_MAX && !message.starts_with("grpc.") {
+    while !bytes.is_empty() && depth <= DEPTH_MAX {
         let tag = Tag::decode(&mut bytes).ok()?;
         let Some(field) = known.iter().find(|field| field.number == tag.field_number()) else {
-            return Some((message, tag.field_number()));
+            let is_default = matches!(tag.wire_type(), WireType::Varint | WireType::LengthDelimited)
+                && bytes.first() == Some(&0);
+            if !is_default && !ignores_unknown(message) {
+                return Some((message, tag.field_number()));
+            }
+            skip_field(tag, &mut bytes).ok()?;
+            continue;
         };
         match field.message.filter(|_| tag.wire_type() == WireType::LengthDelimited) {
             None => skip_field(tag, &mut bytes).ok()?,
@@ -59,6 +76,9 @@ pub(super) fn check_json(message: &str, value: Value) -> Result<Value, Error> {
         let Some(field) =
             fields(message).iter().find(|field| [field.name, field.camel_case].contains(&&*name))
         else {
+            if is_default(&value) || ignores_unknown(message) {
+                continue;
+            }
             let shown: String = name.chars().take(SHOWN_CHARS_MAX).collect();
             return Err(Error::invalid(format!("{message} has no field {shown:?}")));
         };

@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use bytes::{Buf, Bytes, BytesMut};
 use futures::{Stream, stream};
-use http_body_util::BodyExt;
-use hyper::body::Incoming;
+use metrics::Counter;
 use raftmap::api::{Code, Failure};
 use raftmap::front::HeldMemory;
 use raftmap::state::validate::KEY_BYTES_CEILING;
@@ -18,11 +17,12 @@ use tokio::sync::Notify;
 use tokio_util::task::AbortOnDropHandle;
 
 use super::format::{Format, Message, PREFIX_BYTES};
+use super::source::{Source, gunzip};
 use crate::call::Call;
-use crate::error::{self, Error};
+use crate::error::Error;
 
 /// The largest message. It has at most two keys, which take a third more in JSON.
-const MESSAGE_BYTES_MAX: usize = 4 * KEY_BYTES_CEILING;
+pub(crate) const STREAMED_BYTES_MAX: usize = 4 * KEY_BYTES_CEILING;
 
 /// The most that is read ahead: a million renewals.
 const UNREAD_BYTES_MAX: usize = 16 << 20;
@@ -34,6 +34,7 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(20);
 pub(crate) struct Requests<M> {
     inbox: Arc<Inbox>,
     format: Format,
+    is_gzip: bool,
     /// What is still to come of a message that is too large.
     skipped_bytes: usize,
     _reader: AbortOnDropHandle<()>,
@@ -65,17 +66,16 @@ impl Inbox {
         self.memory.hold(bytes.saturating_sub(UNCOUNTED_BYTES_MAX)).is_ok() && bytes < UNREAD_BYTES_MAX
     }
 
-    async fn fill(self: Arc<Self>, mut body: Incoming) {
+    async fn fill(self: Arc<Self>, mut source: Source, received_bytes: Counter) {
         let end = loop {
-            match body.frame().await {
-                Some(Ok(frame)) => {
-                    let (mut unread, data) = (self.unread(), frame.data_ref().map_or(&[][..], |data| data));
-                    unread.bytes.extend_from_slice(data);
+            match source.next().await {
+                Ok(Some(data)) => {
+                    let mut unread = self.unread();
+                    unread.bytes.extend_from_slice(&data);
                     unread.total_bytes += data.len() as u64;
+                    received_bytes.increment(data.len() as u64);
                 }
-                // The client is gone, which is the usual end of a stream.
-                Some(Err(_)) => break Err(error::TIMED_OUT),
-                None => break Ok(()),
+                end => break end.map(drop),
             }
             self.arrived.notify_one();
             while !self.count(&self.unread()) {
@@ -88,11 +88,20 @@ impl Inbox {
 }
 
 impl<M: Message> Requests<M> {
-    pub(crate) fn new(body: Incoming, call: &Call) -> Self {
+    pub(crate) fn new(source: Source, call: &Call) -> Self {
         let inbox =
             Arc::new(Inbox { unread: Mutex::default(), memory: call.http.memory(), arrived: Notify::new() });
-        let reader = AbortOnDropHandle::new(tokio::spawn(Arc::clone(&inbox).fill(body)));
-        Self { inbox, format: call.format, skipped_bytes: 0, _reader: reader, message: PhantomData }
+        let reader = AbortOnDropHandle::new(tokio::spawn(
+            Arc::clone(&inbox).fill(source, call.shared.meters.received_bytes.clone()),
+        ));
+        Self {
+            inbox,
+            format: call.format,
+            is_gzip: call.is_gzip,
+            skipped_bytes: 0,
+            _reader: reader,
+            message: PhantomData,
+        }
     }
 
     /// The next message, or why it is invalid; `None` when the client has sent all. The outer error means that no further
@@ -140,11 +149,11 @@ impl<M: Message> Requests<M> {
         unread.advance(skipped);
         self.skipped_bytes -= skipped;
         let (prefix_bytes, bytes) = match self.format {
-            Format::Grpc => (PREFIX_BYTES, grpc_length(unread)?),
+            Format::Grpc => (PREFIX_BYTES, grpc_length(unread, self.is_gzip)?),
             Format::Json => (0, json_length(unread)?),
         };
-        if bytes.unwrap_or(unread.len()) > MESSAGE_BYTES_MAX {
-            let reason = format!("a message of a stream is larger than {MESSAGE_BYTES_MAX} bytes");
+        if bytes.unwrap_or(unread.len()) > STREAMED_BYTES_MAX {
+            let reason = format!("a message of a stream is larger than {STREAMED_BYTES_MAX} bytes");
             let error = Error::from(Failure::not_applied(Code::TooLarge, reason));
             let Some(bytes) = bytes else { return Err(error) };
             self.skipped_bytes = prefix_bytes + bytes;
@@ -153,18 +162,23 @@ impl<M: Message> Requests<M> {
         let Some(end) = bytes.map(|bytes| prefix_bytes + bytes).filter(|end| *end <= unread.len()) else {
             return Ok(None);
         };
-        // A copy, because a watch keeps its keys for long.
-        let message = Bytes::copy_from_slice(&unread[prefix_bytes..end]);
+        let message = match unread[..end].split_at(prefix_bytes) {
+            ([1, ..], compressed) => gunzip(compressed, STREAMED_BYTES_MAX, |_| Ok(())),
+            // A copy, because a watch keeps its keys for long.
+            (_, message) => Ok(Bytes::copy_from_slice(message)),
+        };
         unread.advance(end);
-        Ok(Some(Ok(message)))
+        Ok(Some(message))
     }
 }
 
-fn grpc_length(unread: &[u8]) -> Result<Option<usize>, Error> {
+fn grpc_length(unread: &[u8], is_gzip: bool) -> Result<Option<usize>, Error> {
     match unread.first_chunk::<PREFIX_BYTES>() {
         None => Ok(None),
-        Some([0, length @ ..]) => Ok(Some(u32::from_be_bytes(*length) as usize)),
-        Some(_) => Err(Error::unsupported("compressed requests are not supported")),
+        Some([flag, length @ ..]) if *flag <= u8::from(is_gzip) => {
+            Ok(Some(u32::from_be_bytes(*length) as usize))
+        }
+        Some(_) => Err(Error::unsupported("a compressed message needs the header grpc-encoding: gzip")),
     }
 }
 

@@ -33,7 +33,8 @@ pub fn read_anew() {
 ///
 /// # Errors
 /// Fails if the first `load` fails. Later errors are logged.
-pub(crate) fn of_files<T, E>(
+#[doc(hidden)]
+pub fn of_files<T, E>(
     what: &'static str,
     files: Vec<PathBuf>,
     load: impl Fn() -> Result<T, E> + Send + 'static,

@@ -34,6 +34,8 @@ pub struct Failure {
 pub use raftmap_raft::Outcome as FailureOutcome;
 pub use raftmap_state::Code;
 
+const OUTDATED: &str = "users";
+
 impl Failure {
     /// A failure of a request that was certainly not applied.
     pub fn not_applied(code: Code, reason: impl Into<String>) -> Self {
@@ -51,6 +53,12 @@ impl Failure {
     /// A failure of a request that may have been applied, or may be later.
     pub fn unknown(code: Code, reason: impl Into<String>) -> Self {
         Self { outcome: FailureOutcome::Unknown, ..Self::not_applied(code, reason) }
+    }
+
+    /// Whether the users or records on which a request relied have changed before it was applied.
+    #[doc(hidden)]
+    pub fn is_outdated(&self) -> bool {
+        self.code == Code::Overloaded && self.field == Some(OUTDATED)
     }
 
     /// Adds the field that caused the failure.
@@ -93,6 +101,12 @@ impl From<Refusal> for Failure {
 /// Leaves [`Failure::leader`] empty: a replica knows the leader's ID, not its address.
 impl From<raftmap_replica::Failure> for Failure {
     fn from(failure: raftmap_replica::Failure) -> Self {
+        if failure.reason == Reason::Refused(Refusal::ConditionsFail) {
+            // Transactions that wait are not refused, so it is a guard that has failed. Clients retry after this code.
+            let outdated =
+                Self::not_applied(Code::Overloaded, "the users have changed during the request; retry");
+            return Self { outcome: failure.outcome, ..outdated.in_field(OUTDATED) };
+        }
         let (code, limit) = (failure.reason.code(), failure.reason.limit());
         // A delay is set because each attempt adds an entry to the log.
         let is_full = matches!(failure.reason, Reason::Refused(Refusal::TooManySessions { .. }));

@@ -23,7 +23,7 @@ pub use self::generation::{GenerationError, generation_of};
 pub use self::header::{BackupHeader, Origin, is_backup};
 pub use self::parts::BackupParts;
 pub use self::reader::{BackupReader, BackupSummary, read_file};
-pub use self::restore::{RestoreError, RestorePlan, restore, restore_in};
+pub use self::restore::{RestoreError, RestorePlan, init_with_state, restore, restore_as, restore_in};
 #[doc(hidden)]
 pub use crate::out_file::{OutFile, OutFileError};
 

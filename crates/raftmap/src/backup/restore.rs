@@ -1,5 +1,8 @@
 //! Creates the data directory of a server of a new cluster from a backup.
 
+use std::error::Error;
+use std::fs::{self, File};
+use std::io;
 use std::path::Path;
 
 use raftmap_log::{Identity, InitError, Log, LogOptions, RealDisk, RestoredFrom, ServerAddresses};
@@ -13,9 +16,6 @@ use super::reader::{BackupSummary, read_file};
 use crate::access::tls::identity::{ClusterName, cluster_id};
 use crate::data_dir::{InitFailure, initial_identity};
 use crate::runtime::StateDirs;
-
-/// The number of the first state machine of a new cluster.
-const FIRST_STATE: StateId = StateId(0);
 
 /// The server and cluster to create.
 #[derive(Clone, Debug)]
@@ -99,6 +99,22 @@ pub fn restore_in(
     data_dir: &Path,
     plan: RestorePlan,
     generation: Option<u64>,
+    read: impl FnMut(u64),
+) -> Result<(Identity, BackupSummary), RestoreError> {
+    restore_as(file, data_dir, plan, generation, false, read)
+}
+
+/// Like [`restore_in`]. With `has_etcd_trust`, the server is to run in place of etcd.
+///
+/// # Errors
+/// Fails as [`restore_in`] does.
+#[doc(hidden)]
+pub fn restore_as(
+    file: &Path,
+    data_dir: &Path,
+    plan: RestorePlan,
+    generation: Option<u64>,
+    has_etcd_trust: bool,
     mut read: impl FnMut(u64),
 ) -> Result<(Identity, BackupSummary), RestoreError> {
     let (summary, _) = read_file(file, Discarded, &mut read)?;
@@ -113,15 +129,42 @@ pub fn restore_in(
         return Err(RestoreError::Empty);
     }
     let position = LogPosition { index: generation::starting_revision(last.index, generation)?, ..last };
-    let voters = Membership::of_voters(plan.members.iter().map(|member| member.node));
     let identity = initial_identity(&plan.cluster, plan.node, plan.members)?;
+    let identity = if has_etcd_trust { identity.with_etcd_trust() } else { identity };
     let identity = identity.restored(RestoredFrom { position, digest: summary.digest });
-    let base = Base { position, membership: voters, durable: position.index, state: FIRST_STATE };
-    Log::init_at(&RealDisk, data_dir, &identity, &LogOptions::default(), &base, || {
-        let state = StateDirs::new(data_dir).path(FIRST_STATE);
-        make_state(file, &state, &summary, position.index, &mut read)
-    })?;
+    init_restored(data_dir, &identity, |state| make_state(file, state, &summary, position.index, &mut read))?;
     Ok((identity, summary))
+}
+
+/// Creates the data directory of a restored cluster, and moves the state machine in the directory `state` into it.
+/// That must be durable, and end at the position in `identity`.
+///
+/// # Errors
+/// Fails if the data directory is not empty, or if the disk fails.
+///
+/// # Panics
+/// If the identity is not that of a restored cluster.
+#[doc(hidden)]
+pub fn init_with_state(data_dir: &Path, identity: &Identity, state: &Path) -> io::Result<()> {
+    let moved = |target: &Path| {
+        fs::rename(state, target)?;
+        Ok::<_, Box<dyn Error + Send + Sync>>(File::open(data_dir)?.sync_all()?)
+    };
+    init_restored(data_dir, identity, moved).map_err(io::Error::other)
+}
+
+/// Creates the data directory of a restored cluster. `make_state` gets the directory of its state machine.
+fn init_restored<E: From<InitError>>(
+    data_dir: &Path,
+    identity: &Identity,
+    make_state: impl FnOnce(&Path) -> Result<(), E>,
+) -> Result<(), E> {
+    let position = identity.restored_from().expect("the cluster is restored").position;
+    let membership = Membership::of_voters(identity.founding_members().iter().map(|member| member.node));
+    let base = Base { position, membership, durable: position.index, state: StateId(0) };
+    Log::init_at(&RealDisk, data_dir, identity, &LogOptions::default(), &base, || {
+        make_state(&StateDirs::new(data_dir).path(base.state))
+    })
 }
 
 /// Creates a durable state machine in its own directory, as if it had applied a log up to `begins_at`.

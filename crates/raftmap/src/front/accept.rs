@@ -18,7 +18,7 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tracing::{debug, info};
 
-use super::access::{Admission, Caller};
+use super::access::{Admits, Caller};
 use super::config::{ClientPortConfig, Security};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
 use super::handshakes::{HandshakePermit, Handshakes};
@@ -39,8 +39,8 @@ const REJECTED_MAX: usize = 64;
 /// Time limit for the handshake of such a connection, and for its response.
 pub(super) const REJECT_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A plaintext connection, or a TLS connection over `S` after its handshake.
-pub(super) type Stream<S> = Either<TcpStream, TlsStream<S>>;
+/// A plaintext connection `T`, or a TLS connection over `S` after its handshake.
+pub(super) type Stream<T, S> = Either<T, TlsStream<S>>;
 
 /// What a port does with a new connection.
 pub(super) struct Verdict {
@@ -87,8 +87,7 @@ impl Counted {
 
 /// Admits the connections of one port. The limits apply to that port alone.
 pub(super) struct Acceptor {
-    security: Security,
-    admission: Admission,
+    admits: Admits,
     handshake_timeout: Duration,
     meters: Arc<Meters>,
     connections: Arc<ConnectionLimit>,
@@ -100,20 +99,14 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    pub(super) fn new(
-        security: Security,
-        admission: Admission,
-        config: &ClientPortConfig,
-        meters: Arc<Meters>,
-    ) -> Self {
+    pub(super) fn new(admits: Admits, config: &ClientPortConfig, meters: Arc<Meters>) -> Self {
         let per_address = config.connections_per_address_max;
         // One address can hold at most half of the handshake permits, so that the others remain for other clients.
         let handshakes_per_address = per_address.min(config.handshakes_max.div_ceil(2));
         let unidentified_max =
             (config.connections_max - config.connections_max / 4).max(config.handshakes_max);
         Self {
-            security,
-            admission,
+            admits,
             handshake_timeout: config.handshake_timeout,
             meters,
             connections: ConnectionLimit::of_files(config.connections_max, per_address),
@@ -129,20 +122,19 @@ impl Acceptor {
         self.refused_total.load(Ordering::Relaxed)
     }
 
-    /// Admits a connection from `address`. TLS reads and writes what `under_tls` makes of the socket.
+    /// Admits a connection that was [counted](Self::count). TLS reads and writes what `under_tls` makes of the socket.
     ///
     /// # Errors
     /// Fails if the handshake fails, or does not get its turn. Both are logged.
-    pub(super) async fn admit<S: AsyncRead + AsyncWrite + Unpin>(
+    pub(super) async fn admit<T, S: AsyncRead + AsyncWrite + Unpin>(
         &self,
-        socket: TcpStream,
-        address: SocketAddr,
-        under_tls: impl FnOnce(TcpStream) -> S,
-    ) -> io::Result<(Stream<S>, Verdict, Counted)> {
-        let (counted, exceeded) = self.count(address);
-        set_socket_options(&socket)?;
-        let Security::Tls(tls) = &self.security else {
-            let (caller, trust) = (Caller::new(address, &self.admission, None), Trust::without_certificate());
+        (socket, address): (T, SocketAddr),
+        (counted, exceeded): (Counted, Option<LimitReached>),
+        security: &Security,
+        under_tls: impl FnOnce(T) -> S,
+    ) -> io::Result<(Stream<T, S>, Verdict, Counted)> {
+        let Security::Tls(tls) = security else {
+            let (caller, trust) = (self.admits.caller(address, None), Trust::without_certificate());
             let admitted = Admitted { caller, trust, without_certificate: None };
             return Ok((Either::Left(socket), Verdict { admitted, exceeded }, counted));
         };
@@ -169,7 +161,7 @@ impl Acceptor {
             self.meters.handshakes_refused.increment(1);
             Caller::without_certificate(address)
         } else {
-            let caller = Caller::new(address, &self.admission, chain);
+            let caller = self.admits.caller(address, chain);
             if let Some(reason) = caller.refusal() {
                 let what = "client certificate rejected: all requests on this connection fail";
                 self.log(address, what, &reason.to_string());
@@ -181,7 +173,7 @@ impl Acceptor {
     }
 
     /// Counts a connection as served, or else as rejected, with the limit that it exceeds.
-    fn count(&self, address: SocketAddr) -> (Counted, Option<LimitReached>) {
+    pub(super) fn count(&self, address: SocketAddr) -> (Counted, Option<LimitReached>) {
         let limit = match self.connections.take(address.ip()) {
             Ok(permit) => {
                 let gauge = GaugeGuard::new(&self.meters.connections);
@@ -245,7 +237,7 @@ impl Acceptor {
 
 /// Sends small responses at once, since the layers above batch what is ready. Enables keepalive probes, which detect a
 /// lost client even where the server sends nothing, as on a watch over HTTP/1.1.
-fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
+pub(super) fn set_socket_options(socket: &TcpStream) -> io::Result<()> {
     let keepalive = TcpKeepalive::new().with_time(KEEPALIVE_IDLE).with_interval(KEEPALIVE_INTERVAL);
     socket.set_nodelay(true)?;
     SockRef::from(socket).set_tcp_keepalive(&keepalive)

@@ -13,6 +13,7 @@ use raftmap_state::{KeyRange, MapName, Scan, SessionId};
 use rustls::pki_types::CertificateDer;
 use tokio::sync::watch;
 
+use super::directory::{Directory, Login};
 use super::sessions::Owner;
 use crate::api::{Code, Failure};
 use crate::tls::identity::{ClusterName, Identity, IdentityError, Role};
@@ -66,6 +67,30 @@ impl Admission {
     }
 }
 
+/// Where the users of a port come from.
+pub(super) enum Admits {
+    Own(Admission),
+    Directory(Arc<dyn Directory>),
+}
+
+impl Admits {
+    /// The caller of a new connection, which has presented `chain`.
+    pub(super) fn caller(&self, address: SocketAddr, chain: Option<&[CertificateDer<'_>]>) -> Caller {
+        match self {
+            Self::Own(admission) => Caller::new(address, admission, chain),
+            Self::Directory(directory) => {
+                let login = chain.and_then(|chain| directory.of_certificate(chain.first()?));
+                Caller::of(
+                    address,
+                    Authentication::InDirectory(Arc::clone(directory), login),
+                    None,
+                    Arc::default(),
+                )
+            }
+        }
+    }
+}
+
 /// The client that makes a request, identified by its connection or by a token in the request. Clones share their
 /// state.
 #[derive(Clone, Debug)]
@@ -89,6 +114,8 @@ enum Authentication {
     Certificate(Role),
     /// Authenticated by token. The token may have been revoked since.
     Token { name: String, hash: TokenHash },
+    /// The directory decides, also for callers without a name.
+    InDirectory(Arc<dyn Directory>, Option<Login>),
     /// The port requires no authentication.
     NotRequired,
     /// The client presented neither a certificate nor a token.
@@ -136,7 +163,9 @@ impl Caller {
             return Ok(self.clone());
         }
         let mut values = headers.get_all(header::AUTHORIZATION).iter();
-        let (Some(users), Some(value)) = (&self.0.users, values.next()) else {
+        let has_users =
+            self.0.users.is_some() || matches!(self.0.authentication, Authentication::InDirectory(..));
+        let Some(value) = values.next().filter(|_| has_users) else {
             return Ok(self.clone());
         };
         let refused = |reason: String| Err(Failure::not_applied(Code::Unauthenticated, reason));
@@ -145,7 +174,7 @@ impl Caller {
         let Some(text) = only.and_then(|value| value.to_str().ok()).and_then(bearer) else {
             return refused("invalid authorization header: send exactly one, with `Bearer TOKEN`".to_owned());
         };
-        self.authenticate_token(users, text)
+        self.with_token(text)
     }
 
     /// Identifies the caller by a token. Without a users file, tokens are ignored.
@@ -153,7 +182,21 @@ impl Caller {
     /// # Errors
     /// Fails if the token is malformed, unknown or revoked.
     pub(super) fn with_token(&self, text: &str) -> Result<Self, Failure> {
+        if let Authentication::InDirectory(directory, _) = &self.0.authentication
+            && let login @ Some(_) = directory.of_token(text)?
+        {
+            let authentication = Authentication::InDirectory(Arc::clone(directory), login);
+            return Ok(Self::of(self.0.address, authentication, None, Arc::clone(&self.0.distrusted)));
+        }
         self.0.users.as_ref().map_or_else(|| Ok(self.clone()), |users| self.authenticate_token(users, text))
+    }
+
+    /// The user of a directory that the caller is, if any.
+    pub(super) fn login(&self) -> Option<&Login> {
+        match &self.0.authentication {
+            Authentication::InDirectory(_, login) => login.as_ref(),
+            _ => None,
+        }
     }
 
     fn authenticate_token(&self, users: &watch::Receiver<Arc<Users>>, token: &str) -> Result<Self, Failure> {
@@ -186,14 +229,15 @@ impl Caller {
     /// The owner of the sessions that this caller opens.
     fn owner(&self) -> Owner<'_> {
         match &self.0.authentication {
-            Authentication::Certificate(Role::Client(name)) | Authentication::Token { name, .. } => {
-                Owner::Client(name)
-            }
+            Authentication::Certificate(Role::Client(name))
+            | Authentication::Token { name, .. }
+            | Authentication::InDirectory(_, Some(Login { name, .. })) => Owner::Client(name),
             Authentication::Certificate(Role::Operator(name)) => Owner::Operator(name),
             Authentication::Certificate(Role::Node(_)) => Owner::Server,
-            Authentication::NotRequired | Authentication::Missing | Authentication::Rejected(_) => {
-                Owner::Anonymous
-            }
+            Authentication::NotRequired
+            | Authentication::Missing
+            | Authentication::Rejected(_)
+            | Authentication::InDirectory(_, None) => Owner::Anonymous,
         }
     }
 
@@ -228,6 +272,7 @@ impl Caller {
         }
         let users = self.0.users.as_ref().map(|users| Arc::clone(&users.borrow()));
         match (&self.0.authentication, users) {
+            (Authentication::InDirectory(directory, login), _) => directory.rights(login.as_ref()),
             (Authentication::Rejected(IdentityError::NoCertificate), _) => {
                 unauthenticated("this server requires a client certificate".to_owned())
             }
@@ -277,6 +322,7 @@ impl Caller {
             (Authentication::Token { name, .. }, _) => {
                 format!(" or a role with `admin = true`, which {name} does not have")
             }
+            (Authentication::InDirectory(..), _) => ", here that of a user with the role root".to_owned(),
             _ => ", but this server does not request client certificates".to_owned(),
         };
         Err(Failure::not_applied(Code::Denied, format!("{path} requires an operator certificate{detail}")))
@@ -325,8 +371,13 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.authentication {
             Authentication::Certificate(role) => write!(f, "{role} at {}", self.0.address),
-            Authentication::Token { name, .. } => write!(f, "user/{name} at {}", self.0.address),
-            Authentication::NotRequired | Authentication::Missing | Authentication::Rejected(_) => {
+            Authentication::Token { name, .. } | Authentication::InDirectory(_, Some(Login { name, .. })) => {
+                write!(f, "user/{name} at {}", self.0.address)
+            }
+            Authentication::NotRequired
+            | Authentication::Missing
+            | Authentication::Rejected(_)
+            | Authentication::InDirectory(_, None) => {
                 write!(f, "{}", self.0.address)
             }
         }

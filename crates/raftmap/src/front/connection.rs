@@ -10,12 +10,12 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use bytes::Bytes;
-use http::{HeaderMap, Request, Response};
+use http::{HeaderMap, Request, Response, StatusCode};
 use hyper::body::{Body, Incoming};
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::AsyncWrite;
 use tokio::time::{Instant, sleep};
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -24,6 +24,7 @@ use super::config::ClientPortConfig;
 use super::cork::Corked;
 use super::sending::{AnyError, Requests, RunningRequest};
 use super::stall::Stall;
+use super::takeover::{Duplex, Takeover};
 use crate::tls::config::ALPN_H2;
 
 /// Flow-control windows of a stream and of a connection: what a client may send before it is read. They do not adapt to
@@ -80,15 +81,14 @@ pub(super) struct PortSettings {
 ///
 /// # Errors
 /// Fails if the connection broke, or if its requests did not finish in time.
-pub(super) async fn serve<I, A, F, B>(
-    io: I,
+pub(super) async fn serve<A, F, B>(
+    io: Box<dyn Duplex>,
     version: Version,
     PortSettings { config, stop, gave_way }: &PortSettings,
     close_request: impl Future<Output = CloseRequest>,
     handle: A,
 ) -> Result<(), ConnectionError>
 where
-    I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     A: Fn(Request<Incoming>, Arc<Stall>) -> F + Clone + Send + 'static,
     F: Future<Output = Response<B>> + Send + 'static,
     B: Body<Data = Bytes> + Send + 'static,
@@ -100,7 +100,15 @@ where
         move |request: Request<Incoming>| {
             let running = RunningRequest::new(&requests, request.version());
             let response = handle(request, Arc::clone(&running.stall));
-            async move { Ok::<_, Infallible>(running.send(response.await)) }
+            async move {
+                let response = response.await;
+                if response.status() == StatusCode::SWITCHING_PROTOCOLS
+                    && let Some(takeover) = response.extensions().get::<Takeover>()
+                {
+                    takeover.move_to(running.takeover());
+                }
+                Ok::<_, Infallible>(running.send(response))
+            }
         }
     });
     let builder = builder(version, config);
@@ -116,7 +124,10 @@ where
     let mut drain_timeout = config.drain_timeout;
     let reason = loop {
         tokio::select! {
-            result = poll_fn(|cx| writer.poll(connection.as_mut(), cx)) => return result.map_err(ConnectionError::Broken),
+            result = poll_fn(|cx| writer.poll(connection.as_mut(), cx)) => {
+                result.map_err(ConnectionError::Broken)?;
+                return Box::pin(hand_over(&writer.io, &requests.takeover, stop, close_request)).await;
+            }
             () = requests.stalled.notified() => return Err(ConnectionError::Stalled),
             () = stop.cancelled() => break Cow::Borrowed("the server is shutting down"),
             CloseRequest { reason, drain_timeout: timeout } = close_request.as_mut() => {
@@ -139,6 +150,26 @@ where
         result = poll_fn(|cx| writer.poll(connection.as_mut(), cx)) => result.map_err(ConnectionError::Broken),
         () = requests.ended() => Ok(()),
         () = sleep(drain_timeout) => Err(ConnectionError::NotDrained(requests.count())),
+    }
+}
+
+/// Lets another protocol serve the connection, if the last response has asked for that.
+async fn hand_over(
+    io: &Corked<Box<dyn Duplex>>,
+    takeover: &Takeover,
+    stop: &CancellationToken,
+    close_request: impl Future<Output = CloseRequest>,
+) -> Result<(), ConnectionError> {
+    let Some(serve) = takeover.take() else { return Ok(()) };
+    let served = async {
+        poll_fn(|cx| io.poll_uncork(cx)).await?;
+        serve(io.replace(Box::new(tokio::io::empty()))).await;
+        Ok(())
+    };
+    tokio::select! {
+        result = served => result.map_err(|error: std::io::Error| ConnectionError::Broken(error.into())),
+        () = stop.cancelled() => Ok(()),
+        _ = close_request => Ok(()),
     }
 }
 

@@ -55,6 +55,11 @@ impl<I: AsyncWrite + Unpin> Corked<I> {
         socket.wrote(flushed, cx)
     }
 
+    /// Takes the connection out.
+    pub(super) fn replace(&self, with: I) -> I {
+        std::mem::replace(&mut self.socket().io, with)
+    }
+
     fn socket(&self) -> MutexGuard<'_, Socket<I>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

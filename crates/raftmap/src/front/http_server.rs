@@ -11,21 +11,23 @@ use futures::future::BoxFuture;
 use http::{HeaderMap, HeaderValue, Request, Response, header};
 use http_body_util::{BodyExt, Either as EitherBody};
 use hyper::body::{Body, Incoming};
-use tokio::io::{AsyncRead, AsyncWrite, BufReader};
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::BufReader;
+use tokio::net::{TcpListener, TcpStream, UnixListener};
 use tokio::sync::Notify;
 use tokio::time::{sleep, timeout};
 use tokio_util::either::Either;
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, info};
 
-use super::accept::{Acceptor, Admitted, Counted, REJECT_TIMEOUT, Verdict};
+use super::accept::{Acceptor, Admitted, Counted, REJECT_TIMEOUT, Verdict, set_socket_options};
 use super::access::Caller;
 use super::body;
-use super::config::ClientPortConfig;
+use super::config::{ClientPortConfig, Security};
 use super::connection::{self, CloseRequest, PortSettings, Version};
 use super::connection_limit::LimitReached;
+use super::sending::AnyError;
 use super::stall::{GAVE_WAY, Stall};
+use super::takeover::Duplex;
 use crate::api::{Code, Failure};
 use crate::listen::OpenPort;
 use crate::tls::renewal::Trust;
@@ -36,13 +38,16 @@ const NO_CERTIFICATE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Size of reads from a socket. TLS alone would read 4 KiB at a time.
 const SOCKET_READ_BYTES: usize = 16 << 10;
 
+/// The first byte of a TLS connection (RFC 8446, section 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+
 /// Time after which a rejected client may retry.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// Responds to the requests of all connections.
 pub(super) trait Handler: Send + Sync + 'static {
-    type Body: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static;
-    type Rejection: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static;
+    type Body: Body<Data = Bytes, Error: Into<AnyError>> + Send + 'static;
+    type Rejection: Body<Data = Bytes, Error: Into<AnyError>> + Send + 'static;
 
     fn handle(
         self: Arc<Self>,
@@ -56,6 +61,36 @@ pub(super) trait Handler: Send + Sync + 'static {
 
     /// The response to a request with these headers on a connection that exceeds a limit.
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Rejection>;
+
+    /// What HTTP is read from and written to, after TLS.
+    fn adapt(&self, connection: Box<dyn Duplex>) -> Box<dyn Duplex> {
+        connection
+    }
+}
+
+/// Where connections arrive, and how they are secured.
+pub struct Entrance {
+    /// The socket.
+    pub listener: Listener,
+    /// The security of its connections.
+    pub security: Security,
+    /// Whether TCP connections that do not start with a TLS handshake are served in plain text.
+    pub also_plaintext: bool,
+}
+
+/// A listening socket.
+#[derive(Debug)]
+pub enum Listener {
+    /// TCP.
+    Tcp(TcpListener),
+    /// A Unix socket. Its clients count as those of the loopback address.
+    Unix(UnixListener),
+}
+
+impl Entrance {
+    pub(super) fn tcp(listener: TcpListener, security: Security) -> Self {
+        Self { listener: Listener::Tcp(listener), security, also_plaintext: false }
+    }
 }
 
 /// What the connections of a port share.
@@ -66,26 +101,63 @@ pub(super) struct HttpServer<H> {
 }
 
 impl<H: Handler> HttpServer<H> {
-    /// Serves the connections of `listener` until the port is closed.
-    pub(super) fn open(
-        listener: TcpListener,
+    pub(super) fn new(
         acceptor: Acceptor,
         config: Arc<ClientPortConfig>,
         stop: CancellationToken,
         handler: H,
-    ) -> io::Result<OpenPort> {
+    ) -> Arc<Self> {
         let gave_way = Arc::new(grpc_status(&handler, &Failure::unknown(Code::Overloaded, GAVE_WAY)));
-        let settings = PortSettings { config, stop: stop.clone(), gave_way };
-        let server = Arc::new(Self { acceptor, settings, handler: Arc::new(handler) });
-        OpenPort::open(listener, stop, move |socket, address| {
-            Arc::clone(&server).serve_socket(socket, address)
+        Arc::new(Self {
+            acceptor,
+            settings: PortSettings { config, stop, gave_way },
+            handler: Arc::new(handler),
         })
     }
 
+    /// Serves the connections of `entrance` until the port is closed.
+    pub(super) fn open(self: &Arc<Self>, entrance: Entrance) -> io::Result<OpenPort> {
+        let Entrance { listener, security, also_plaintext } = entrance;
+        let (server, stop) = (Arc::clone(self), self.settings.stop.clone());
+        match listener {
+            Listener::Tcp(listener) => OpenPort::open(listener, stop, move |socket, address| {
+                Arc::clone(&server).serve_tcp(socket, address, security.clone(), also_plaintext)
+            }),
+            Listener::Unix(listener) => Ok(OpenPort::open_unix(listener, stop, move |socket, address| {
+                let counted = server.acceptor.count(address);
+                Arc::clone(&server).serve_socket(Box::new(socket), address, counted, security.clone())
+            })),
+        }
+    }
+
+    async fn serve_tcp(
+        self: Arc<Self>,
+        socket: TcpStream,
+        address: SocketAddr,
+        security: Security,
+        also_plaintext: bool,
+    ) {
+        if let Err(error) = set_socket_options(&socket) {
+            return debug!(%address, %error, "the connection failed");
+        }
+        let (counted, mut first) = (self.acceptor.count(address), [TLS_HANDSHAKE]);
+        if also_plaintext {
+            Box::pin(counted.0.briefly(socket.peek(&mut first))).await;
+        }
+        let security = if first == [TLS_HANDSHAKE] { security } else { Security::Plaintext };
+        self.serve_socket(Box::new(socket), address, counted, security).await;
+    }
+
     /// The steps are boxed, so that a connection has only the memory for the one that it is in.
-    async fn serve_socket(self: Arc<Self>, socket: TcpStream, address: SocketAddr) {
+    async fn serve_socket(
+        self: Arc<Self>,
+        socket: Box<dyn Duplex>,
+        address: SocketAddr,
+        counted: (Counted, Option<LimitReached>),
+        security: Security,
+    ) {
         let buffered = |socket| BufReader::with_capacity(SOCKET_READ_BYTES, socket);
-        let admit = Box::pin(self.acceptor.admit(socket, address, buffered));
+        let admit = Box::pin(self.acceptor.admit((socket, address), counted, &security, buffered));
         let served: BoxFuture<'_, ()> = match self.settings.stop.run_until_cancelled(admit).await {
             Some(Ok((Either::Left(socket), verdict, counted))) => {
                 self.serve_or_reject(socket, Version::FromFirstBytes, verdict, counted)
@@ -100,16 +172,14 @@ impl<H: Handler> HttpServer<H> {
         served.await;
     }
 
-    fn serve_or_reject<I>(
+    fn serve_or_reject(
         &self,
-        io: I,
+        io: Box<dyn Duplex>,
         version: Version,
         verdict: Verdict,
         counted: Counted,
-    ) -> BoxFuture<'_, ()>
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    ) -> BoxFuture<'_, ()> {
+        let io = self.handler.adapt(io);
         let Verdict { admitted: Admitted { caller, trust, without_certificate }, exceeded } = verdict;
         match (exceeded, without_certificate) {
             (None, None) => self.serve(io, version, caller, trust).map(|()| drop(counted)).boxed(),
@@ -124,10 +194,7 @@ impl<H: Handler> HttpServer<H> {
 
     /// Serves a client without the required certificate for a short time: it can open the console, which explains what
     /// is missing.
-    async fn serve_without_certificate<I>(&self, io: I, version: Version, caller: Caller)
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn serve_without_certificate(&self, io: Box<dyn Duplex>, version: Version, caller: Caller) {
         let close_request = async {
             sleep(NO_CERTIFICATE_TIMEOUT).await;
             let reason = "it presented no certificate".to_owned();
@@ -136,10 +203,7 @@ impl<H: Handler> HttpServer<H> {
         self.serve_until(io, version, caller, close_request).await;
     }
 
-    async fn serve<I>(&self, io: I, version: Version, caller: Caller, mut trust: Trust)
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn serve(&self, io: Box<dyn Duplex>, version: Version, caller: Caller, mut trust: Trust) {
         let close_request = async {
             let reason = trust.lost().await;
             caller.distrust();
@@ -149,15 +213,13 @@ impl<H: Handler> HttpServer<H> {
         self.serve_until(io, version, caller.clone(), close_request).await;
     }
 
-    async fn serve_until<I>(
+    async fn serve_until(
         &self,
-        io: I,
+        io: Box<dyn Duplex>,
         version: Version,
         caller: Caller,
         close_request: impl Future<Output = CloseRequest>,
-    ) where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    ) {
         debug!(%caller, ?version, "connected");
         let handle = {
             let (handler, caller) = (Arc::clone(&self.handler), caller.clone());
@@ -174,10 +236,13 @@ impl<H: Handler> HttpServer<H> {
 
     /// Responds to the first request with the limit that was reached, and closes the connection. A client that only
     /// finds its connection closed would look for the cause elsewhere. Probes are served: a full server is not dead.
-    async fn reject<I>(&self, io: I, version: Version, caller: Caller, limit_reached: LimitReached)
-    where
-        I: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    async fn reject(
+        &self,
+        io: Box<dyn Duplex>,
+        version: Version,
+        caller: Caller,
+        limit_reached: LimitReached,
+    ) {
         let reason = format!("this server has too many connections: {limit_reached}");
         let failure = Failure::not_applied(Code::Overloaded, reason.clone())
             .over_limit(limit_reached.limit() as u64)

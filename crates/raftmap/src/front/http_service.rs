@@ -14,18 +14,21 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::accept::Acceptor;
-use super::access::{Admission, Caller};
+use super::access::{Admission, Admits, Caller};
 use super::arrival::Arrival;
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
+use super::directory::Login;
 use super::encoded::EncodedSizes;
-use super::http_server::{Handler, HttpServer};
+use super::http_server::{Entrance, Handler, HttpServer};
 use super::meters::{GaugeGuard, Kind, Meters};
 use super::scan::too_many_scans;
 use super::stall::Stall;
+use super::takeover::Duplex;
 use super::{body, timeouts, watch};
 use crate::api::{Call, Failure, FailureOutcome, by_deadline};
 use crate::listen::OpenPort;
+use crate::observe::audit::Record;
 use crate::users::Rights;
 
 /// Memory limit for all probes together.
@@ -50,6 +53,11 @@ pub trait HttpService: Send + Sync + 'static {
     fn is_probe(&self, _path: &str) -> bool {
         false
     }
+
+    /// What HTTP is read from and written to, after TLS.
+    fn adapt(&self, connection: Box<dyn Duplex>) -> Box<dyn Duplex> {
+        connection
+    }
 }
 
 /// An open port of an [`HttpService`].
@@ -69,18 +77,25 @@ impl HttpPort {
         service: Arc<S>,
         stop: CancellationToken,
     ) -> io::Result<Self> {
+        Self::open_at(Entrance::tcp(listener, security), admission, config, limits, service, stop)
+    }
+
+    /// Like [`Self::open`], for any kind of listener.
+    ///
+    /// # Errors
+    /// Fails if the listener cannot be used.
+    pub fn open_at<S: HttpService>(
+        entrance: Entrance,
+        admission: Admission,
+        config: ClientPortConfig,
+        limits: &RequestLimits,
+        service: Arc<S>,
+        stop: CancellationToken,
+    ) -> io::Result<Self> {
         let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
-        let port = Arc::new(Port {
-            config: Arc::clone(&config),
-            meters: Arc::clone(&meters),
-            sizes: EncodedSizes::new(limits),
-            budget: Budget::new(config.held_bytes_max),
-            stream_budget: Budget::new(watch::BYTES_MAX),
-            probe_budget: Budget::new(PROBE_BYTES_MAX),
-            snapshots: Budget::new(config.scans_max),
-        });
-        let acceptor = Acceptor::new(security, admission, &config, meters);
-        HttpServer::open(listener, acceptor, config, stop, ServiceHandler { service, port }).map(Self)
+        let handler = ServiceHandler::new(service, &config, &meters, limits);
+        let acceptor = Acceptor::new(Admits::Own(admission), &config, meters);
+        HttpServer::new(acceptor, config, stop, handler).open(entrance).map(Self)
     }
 
     /// The address that it listens on.
@@ -108,9 +123,29 @@ struct Port {
     snapshots: Arc<Budget>,
 }
 
-struct ServiceHandler<S> {
+pub(super) struct ServiceHandler<S> {
     service: Arc<S>,
     port: Arc<Port>,
+}
+
+impl<S> ServiceHandler<S> {
+    pub(super) fn new(
+        service: Arc<S>,
+        config: &Arc<ClientPortConfig>,
+        meters: &Arc<Meters>,
+        limits: &RequestLimits,
+    ) -> Self {
+        let port = Port {
+            config: Arc::clone(config),
+            meters: Arc::clone(meters),
+            sizes: EncodedSizes::new(limits),
+            budget: Budget::new(config.held_bytes_max),
+            stream_budget: Budget::new(watch::BYTES_MAX),
+            probe_budget: Budget::new(PROBE_BYTES_MAX),
+            snapshots: Budget::new(config.scans_max),
+        };
+        Self { service, port: Arc::new(port) }
+    }
 }
 
 impl<S: HttpService> Handler for ServiceHandler<S> {
@@ -138,6 +173,10 @@ impl<S: HttpService> Handler for ServiceHandler<S> {
 
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<S::Body> {
         self.service.reject(request, failure)
+    }
+
+    fn adapt(&self, connection: Box<dyn Duplex>) -> Box<dyn Duplex> {
+        self.service.adapt(connection)
     }
 }
 
@@ -186,6 +225,22 @@ impl HttpCall {
     /// Fails if the token is malformed, unknown or revoked, or if the connection may not be used at all.
     pub fn check_token(&self, token: &str) -> Result<(), Failure> {
         self.caller.with_token(token)?.rights().map(drop)
+    }
+
+    /// The user of a [`super::Directory`] that the caller is, if any.
+    pub fn login(&self) -> Option<&Login> {
+        self.caller.login()
+    }
+
+    /// The size of the largest message of a request, in binary or as text.
+    pub fn message_bytes_max(&self, is_binary: bool) -> usize {
+        self.port.sizes.of_format(is_binary).encoded_bytes
+    }
+
+    /// Records an administrator's call in the audit log.
+    pub fn audit(&self, call: &str, failure: Option<&Failure>) {
+        let (caller, failure) = (&self.caller.to_string(), failure.map(|it| (it.code.name(), &*it.reason)));
+        self.port.config.audit.admin(Record { caller, call, request_id: "", about: "", failure });
     }
 
     /// Whether the server has a users file.

@@ -12,14 +12,15 @@
 //! | `cork`, `floods` | combine the writes of a connection, and guard against floods of frames |
 //! | `sending`, `stall` | notice that a response waits for its client, and end it if others need its memory |
 //! | `other_protocols`, `http_service` | offer the same admission, rights and limits to other protocols: over TCP, and over HTTP |
-//! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
+//! | `shared_port`, `takeover` | serve such a protocol beside raftmap's own, and hand connections over to it |
+//! | `access`, `directory` | authenticates callers by certificate or token, and decides which calls they may make |
 //! | `authorize` | restricts a caller to the keys that it may read and write |
 //! | `gate` | reads a request's body within limits and deadline, and passes it to `unary` or `connectrpc` |
 //! | `unary` | runs calls with one request and one response |
 //! | `encoded`, `encodings` | limit the encoded size of requests, and refuse compressed ones |
 //! | `response_body` | holds the part of a response that is not sent yet |
 //! | `console` | serves the web console, and collects the status of all servers for it |
-//! | `service` | passes each call of `connectrpc` to the module that implements it |
+//! | `own_api`, `service` | put the services together, and pass each call of `connectrpc` to the module that implements it |
 //! | `calls` | implements the calls; `convert` translates messages to the types of [`crate::api`] and back |
 //! | `local` | implements the same calls for a program that embeds the node |
 //! | `scan` | streams the pages of one snapshot |
@@ -49,6 +50,7 @@ mod connection_limit;
 mod console;
 mod convert;
 mod cork;
+mod directory;
 mod earlier_names;
 mod encoded;
 mod encodings;
@@ -60,16 +62,19 @@ mod http_service;
 pub(crate) mod local;
 mod meters;
 mod other_protocols;
+mod own_api;
 mod pipeline;
 mod response_body;
 mod scan;
 mod sending;
 mod service;
 mod sessions;
+mod shared_port;
 mod sizes;
 mod stall;
 mod standard;
 mod status;
+mod takeover;
 mod timeouts;
 mod unary;
 mod watch;
@@ -78,22 +83,13 @@ use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use connectrpc::Chain;
-use raftmap_proto::v1;
 use tokio::net::TcpListener;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use self::accept::Acceptor;
-use self::authorize::ProtectedNode;
-use self::budget::Budget;
-use self::calls::Calls;
-use self::console::{History, Overview};
-use self::encoded::EncodedSizes;
-use self::gate::Gate;
+use self::access::Admits;
 use self::http_server::HttpServer;
 use self::meters::Meters;
-use self::service::Service;
 use crate::api::ReadAndWrite;
 
 pub use self::access::Admission;
@@ -101,15 +97,25 @@ pub use self::config::{ClientPortConfig, PipelineLimits, Security};
 #[doc(hidden)]
 pub use self::connection_limit::{OWN_CONNECTIONS, share_open_files};
 #[doc(hidden)]
+#[doc(hidden)]
+pub use self::console::is_from_browser;
 pub use self::console::{is_of_this_machine, respond as console_page};
 #[doc(hidden)]
 pub use self::convert::fuzz_request;
+#[doc(hidden)]
+pub use self::directory::{Directory, Login};
 pub use self::earlier_names::*;
+#[doc(hidden)]
+pub use self::http_server::{Entrance, Listener};
 #[doc(hidden)]
 pub use self::http_service::{EtcdCall, HeldMemory, HttpCall, HttpPort, HttpService};
 pub use self::other_protocols::ConnectionAcceptor;
 #[doc(hidden)]
 pub use self::other_protocols::{AcceptedConnection, Io, RunningRequest};
+#[doc(hidden)]
+pub use self::shared_port::SharedPort;
+#[doc(hidden)]
+pub use self::takeover::{Duplex, Takeover};
 #[doc(hidden)]
 pub use crate::listen::OpenPort;
 
@@ -136,27 +142,9 @@ impl ClientPort {
         let stop = CancellationToken::new();
         let config = Arc::new(config);
         let meters = Arc::new(Meters::new(config.audit.clone()));
-        let sizes = EncodedSizes::new(node.limits());
-        let standard = standard::services(node.as_ref(), &config, &stop);
-        let history = History::start(Arc::clone(&node), stop.clone());
-        let node_for_console = Arc::clone(&node);
-        let calls = Service(Arc::new(Calls {
-            node: ProtectedNode::new(node),
-            config: Arc::clone(&config),
-            meters: Arc::clone(&meters),
-            scans: Budget::new(config.scans_max),
-            watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
-            watch_budget: Budget::new(watch::BYTES_MAX),
-            backups: Arc::new(Semaphore::new(1)),
-            stop: stop.clone(),
-        }));
-        let cluster = v1::ClusterServer::new(calls.clone());
-        let console = v1::ConsoleServer::new(Overview::new(calls.clone(), node_for_console, history));
-        let served = Chain(v1::MapServer::new(calls), Chain(cluster, Chain(console, standard)));
-        let budget = Budget::new(config.held_bytes_max);
-        let gate = Gate::new(served, sizes, Arc::clone(&config), Arc::clone(&meters), budget);
-        let acceptor = Acceptor::new(security, admission, &config, meters);
-        HttpServer::open(listener, acceptor, config, stop, gate).map(Self)
+        let gate = own_api::gate(node, &config, &meters, &stop);
+        let acceptor = Acceptor::new(Admits::Own(admission), &config, meters);
+        HttpServer::new(acceptor, config, stop, gate).open(Entrance::tcp(listener, security)).map(Self)
     }
 
     /// The address that it listens on.

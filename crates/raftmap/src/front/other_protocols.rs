@@ -11,8 +11,8 @@ use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
-use super::accept::{Acceptor, Admitted, Counted, Verdict};
-use super::access::{Admission, Caller};
+use super::accept::{Acceptor, Admitted, Counted, Verdict, set_socket_options};
+use super::access::{Admission, Admits, Caller};
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
 use super::meters::{Kind, Meters};
@@ -28,6 +28,7 @@ pub type Io = Either<TcpStream, TlsStream<TcpStream>>;
 /// Accepts connections: checks limits, performs the TLS handshake and identifies the client.
 pub struct ConnectionAcceptor {
     acceptor: Acceptor,
+    security: Security,
     request_timeout: Duration,
     drain_timeout: Duration,
     connections_max: usize,
@@ -65,7 +66,8 @@ impl ConnectionAcceptor {
     pub fn new(security: Security, admission: Admission, config: &ClientPortConfig) -> Self {
         let meters = Arc::new(Meters::new(config.audit.clone()));
         Self {
-            acceptor: Acceptor::new(security, admission, config, Arc::clone(&meters)),
+            acceptor: Acceptor::new(Admits::Own(admission), config, Arc::clone(&meters)),
+            security,
             request_timeout: config.request_timeout,
             drain_timeout: config.drain_timeout,
             connections_max: config.connections_max,
@@ -112,7 +114,9 @@ impl ConnectionAcceptor {
         socket: TcpStream,
         address: SocketAddr,
     ) -> io::Result<(Io, AcceptedConnection)> {
-        match self.acceptor.admit(socket, address, |socket| socket).await? {
+        set_socket_options(&socket)?;
+        let counted = self.acceptor.count(address);
+        match self.acceptor.admit((socket, address), counted, &self.security, |socket| socket).await? {
             (io, Verdict { admitted, exceeded: None }, counted) => {
                 Ok((io, self.connection(admitted, counted)))
             }

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use tokio::time::sleep;
 
 use super::stall::{GAVE_WAY, Stall, Waiter};
+use super::takeover::Takeover;
 
 /// How long the client has to close the connection once a graceful shutdown has started and all requests have finished.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
@@ -38,6 +39,7 @@ pub(super) struct Requests {
     pub(super) stalled: Notify,
     /// How a gRPC response ends that gave way.
     gave_way: Arc<HeaderMap>,
+    pub(super) takeover: Takeover,
 }
 
 impl Requests {
@@ -80,6 +82,10 @@ impl RunningRequest {
             stall: Arc::default(),
             is_alone: version < http::Version::HTTP_2,
         }
+    }
+
+    pub(super) fn takeover(&self) -> &Takeover {
+        &self.requests.takeover
     }
 
     pub(super) fn send<B>(self, response: Response<B>) -> Response<Sending<B>> {

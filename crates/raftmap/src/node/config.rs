@@ -16,7 +16,7 @@ use raftmap_state::{DiskOptions, StateError};
 
 use super::etcd_urls::EtcdListen;
 use crate::observe::traces::Tracer;
-use crate::peers::SecurityError;
+use crate::peers::{Security, SecurityError};
 use crate::runtime::NodeError;
 use crate::tls::config::{TlsError, TlsFiles};
 
@@ -122,6 +122,17 @@ impl NodeConfig {
         let max_bytes = if max_bytes == 0 { 0 } else { max_bytes.max(start_bytes) };
         CompactionConfig { start_bytes: start_bytes - earlier_bytes, tail_bytes, max_bytes }
     }
+}
+
+/// What a server of a cluster with etcd's kind of trust needs besides its [`NodeConfig`].
+#[derive(Debug)]
+pub struct EtcdTrust {
+    /// Takes the place of [`NodeConfig::tls`].
+    pub security: Security,
+    /// Addresses besides [`NodeConfig::peer_listen`].
+    pub more_peer_listen: Vec<SocketAddr>,
+    /// Whether the data directory may be an earlier copy, which lacks votes and entries that this server has promised.
+    pub may_be_old_copy: bool,
 }
 
 /// Why a node cannot start. The data is unchanged.

@@ -43,12 +43,12 @@ impl Node {
 
     /// The client address of a member.
     pub(super) fn client_address(&self, id: NodeId) -> Option<String> {
-        self.shared.addresses.of(id).map(|member| member.client_address)
+        self.addresses_of(id).map(|member| member.client_address).filter(|address| !address.is_empty())
     }
 
     pub(super) fn describe_members(&self, status: &ReplicaStatus) -> v1::MembersResponse {
         let member = |id: NodeId| {
-            let known = self.shared.addresses.of(id);
+            let known = self.addresses_of(id);
             let (peer_address, client_address) =
                 known.map(|known| (known.peer_address, known.client_address)).unwrap_or_default();
             v1::Member {
@@ -101,7 +101,7 @@ impl Node {
         let (writes_answered, reads_answered) = meters.answered();
         let space = status.space;
         let is_full = space.is_some_and(|space| space.is_low());
-        let kept_history = || self.history_advice().filter(|_| is_full && self.keeps_history());
+        let kept_history = || self.kept_history_advice().filter(|_| is_full);
         let gave_way =
             || status.gave_way.map(|GaveWay { to, reason, .. }| format!("gave way to server {to}: {reason}"));
         let copy = *self.shared.peers.copying().borrow();

@@ -10,6 +10,7 @@ mod interests;
 mod opened;
 mod read_rows;
 mod reads;
+mod records;
 mod redis_servers;
 mod requests;
 mod start;
@@ -40,6 +41,8 @@ use self::versioned::Versioned;
 use self::watches::Watches;
 
 pub use self::check::SettingsError;
+#[doc(hidden)]
+pub use self::config::EtcdTrust;
 pub use self::config::{NodeConfig, StartFailure};
 pub use self::etcd_urls::EtcdListen;
 #[doc(hidden)]

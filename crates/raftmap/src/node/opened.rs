@@ -7,7 +7,8 @@ use raftmap_client::with_causes;
 use raftmap_log::{Identity, Log, RealDisk, Recovered, Repair};
 use raftmap_raft::{LogIndex, StateId};
 use raftmap_replica::{
-    FoundState, JoinState, LogSize, Replica, ReplicaConfig, StateWorker, is_alone, member_of, restore,
+    FoundState, JoinState, LogSize, Replica, ReplicaConfig, StartError, StateWorker, is_alone, member_of,
+    restore,
 };
 use raftmap_state::{DiskEngine, StateError, StateMachine};
 
@@ -34,8 +35,15 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    pub(super) fn open(config: &NodeConfig) -> Result<Self, StartFailure> {
+    /// `may_be_old_copy` is given with [etcd's kind of trust](super::config::EtcdTrust), and only then.
+    pub(super) fn open(config: &NodeConfig, may_be_old_copy: Option<bool>) -> Result<Self, StartFailure> {
         let (mut log, recovered) = Log::open(RealDisk, &config.data_dir, &config.log)?;
+        if recovered.identity.has_etcd_trust() != may_be_old_copy.is_some() {
+            let command = if may_be_old_copy.is_some() { "raftmap serve" } else { "raftmap etcd" };
+            let reason =
+                format!("this cluster has another kind of trust: start its servers with `{command}`");
+            return Err(StartFailure::Setting(reason));
+        }
         match &recovered.repair {
             Repair::Clean => {}
             Repair::TornTailCut { segment, offset, aside } => {
@@ -55,8 +63,12 @@ impl Opened {
         let worker = StateWorker::new(machine)?;
         let reader = worker.machine().reader().with_value_limit(config.limits.value_bytes_max);
         let state = StateSlot::new(StateHandle::new(reader, engine));
-        let restored = restore(&mut log, &recovered, found)?;
+        let mut restored = restore(&mut log, &recovered, found)?;
         let join_state = JoinState::of(&recovered);
+        let has_other_voters = !is_alone(&recovered) && !is_only_voter(&recovered);
+        if may_be_old_copy == Some(true) && has_other_voters && !restored.hard_state.damaged {
+            restored.hard_state = log.flag_damaged(restored.last).map_err(StartError::from)?;
+        }
         if join_state.is_new() {
             tracing::info!(
                 "this server is new: it does not vote until its cluster has formed, or a leader accepts it"

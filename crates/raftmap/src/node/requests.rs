@@ -2,12 +2,11 @@
 //! the state is up to date.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use futures::stream;
 use raftmap_proto::v1;
-use raftmap_raft::ChangeRefusal;
-use raftmap_replica::{Failure as ReplicaFailure, Reason, Request, RequestKind};
+use raftmap_replica::{Failure as ReplicaFailure, Request, RequestKind};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::{self, Import};
 use raftmap_state::{
@@ -16,7 +15,7 @@ use raftmap_state::{
 };
 use tokio::sync::{oneshot, watch};
 
-use super::{Node, POLL_INTERVAL};
+use super::Node;
 use crate::api::{
     Backup, Call, Checked, Code, Consistency, Failure, FailureOutcome, GetValueInput, MapsView,
     MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPage, ScanPages, WatchPages, WriteInput,
@@ -31,7 +30,7 @@ impl ReadAndWrite for Node {
 
     async fn submit_write(&self, write: Checked<WriteInput>) -> Result<Answer, Failure> {
         let (write, call) = self.split_write(write);
-        self.write(RequestKind::Write(write), call).await
+        self.write(self.checked_now(write), call).await
     }
 
     async fn submit_waiting(&self, write: Checked<WriteInput>, wait: Duration) -> Result<Answer, Failure> {
@@ -58,7 +57,7 @@ impl ReadAndWrite for Node {
                 }
                 answer(result.map_or_else(|| stopped(&node), |result| result.map_err(|f| node.failure(f))));
             });
-            requests.push((self.request(RequestKind::Write(write), call), Reply::Callback(callback)));
+            requests.push((self.request(self.checked_now(write), call), Reply::Callback(callback)));
         }
         self.shared.inbox.submit(requests);
     }
@@ -118,10 +117,7 @@ impl ReadAndWrite for Node {
     }
 
     async fn maps(&self, call: Call) -> Result<Vec<MapName>, Failure> {
-        self.await_readable(ReadOptions::default(), call).await?;
-        let state = self.shared.state.get();
-        let maps = self.blocking(move || state.reader.maps()).await?;
-        maps.map_err(|error| self.state_failed(error))
+        self.read_maps(ReadOptions::default(), call).await
     }
 
     async fn import_etcd(&self, import: Import, call: Call) -> Result<(), Failure> {
@@ -169,20 +165,7 @@ impl ReadAndWrite for Node {
             MembersChange::Add(member_address) => RequestKind::AddMember(member_address),
             MembersChange::Remove(id) => RequestKind::RemoveMember(id),
         };
-        loop {
-            let (reply, answer) = oneshot::channel();
-            self.submit(kind.clone(), call.clone(), Reply::Write(reply))?;
-            match answer.await.map_err(|_| self.stopped_failure(FailureOutcome::Unknown))? {
-                Ok(_) => return Ok(()),
-                // Only one membership change runs at a time, and the previous one is done soon.
-                Err(ReplicaFailure { reason: Reason::Members(ChangeRefusal::Busy), .. })
-                    if Instant::now() + POLL_INTERVAL < call.deadline =>
-                {
-                    tokio::time::sleep(POLL_INTERVAL).await;
-                }
-                Err(failure) => return Err(self.failure(failure)),
-            }
-        }
+        self.change_members_in_turn(kind, call).await?.map_err(|failure| self.failure(failure))
     }
 
     async fn status(&self, _: Call) -> Result<v1::StatusResponse, Failure> {
@@ -194,7 +177,10 @@ impl ReadAndWrite for Node {
     }
 
     fn security_of_calls(&self) -> Option<raftmap_client::Security> {
-        let Some(files) = &self.shared.tls else { return Some(raftmap_client::Security::Insecure) };
+        let Some(files) = &self.shared.tls else {
+            return Some(raftmap_client::Security::Insecure)
+                .filter(|_| !self.shared.identity.has_etcd_trust());
+        };
         // Read each time, because the files may have been renewed.
         let [ca, certificate, key] = [&files.ca, &files.certificate, &files.key].map(std::fs::read);
         Some(raftmap_client::Tls::new(ca.ok()?, certificate.ok()?, key.ok()?).into())
@@ -269,7 +255,7 @@ impl Node {
         ready.map_err(|failure| self.failure(failure))
     }
 
-    fn submit(&self, kind: RequestKind, call: Call, reply: Reply) -> Result<(), Failure> {
+    pub(super) fn submit(&self, kind: RequestKind, call: Call, reply: Reply) -> Result<(), Failure> {
         if self.shared.inbox.admit(1) == 0 {
             return Err(self.overloaded());
         }
@@ -287,10 +273,6 @@ impl Node {
         let limit = self.shared.inbox.requests_max();
         let reason = format!("{limit} requests are waiting on this server, which is its limit; retry later");
         Failure::not_applied(Code::Overloaded, reason).over_limit(limit as u64)
-    }
-
-    pub(super) async fn replica_status(&self) -> Result<raftmap_replica::ReplicaStatus, Failure> {
-        self.shared.inbox.status().await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
     pub(super) async fn blocking<T: Send + 'static>(

@@ -17,10 +17,10 @@ use super::reads::Reads;
 use super::versioned::{Feed, Versioned};
 use super::waits::WAITING_MAX;
 use super::watches::Watches;
-use super::{Node, NodeConfig, Shared, StartFailure, Work, redis_servers};
+use super::{EtcdTrust, Node, NodeConfig, Shared, StartFailure, Work, redis_servers};
 use crate::access::tls::config::Credentials;
 use crate::access::tls::identity::cluster_id;
-use crate::peers::{PeerLimits, PeersConfig, Security};
+use crate::peers::{DescribeCluster, PeerLimits, PeersConfig, Security};
 use crate::runtime::{
     AddressBook, ClusterClock, Driver, DriverHandles, Failstop, FetchWorker, FormationKeeper, Inbox,
     InboxReceiver, IntegrityScanner, LogQueues, LogThread, Meters, NodeError, Ready, Runtimes, ScrubThread,
@@ -34,13 +34,32 @@ impl Node {
     /// # Errors
     /// Fails if the node cannot start. The data is unchanged then.
     pub async fn start(config: NodeConfig) -> Result<Self, StartFailure> {
+        Self::start_with(config, None).await
+    }
+
+    /// Like [`Self::start`], for a data directory with etcd's kind of trust.
+    ///
+    /// # Errors
+    /// Fails if the node cannot start.
+    #[doc(hidden)]
+    pub async fn start_with_etcd_trust(config: NodeConfig, trust: EtcdTrust) -> Result<Self, StartFailure> {
+        Self::start_with(config, Some(trust)).await
+    }
+
+    /// From now on, servers that want to join get the result of `describe`, which must not hold this node.
+    #[doc(hidden)]
+    pub fn describe_cluster_with(&self, describe: DescribeCluster) {
+        self.shared.peers.describe_cluster_with(describe);
+    }
+
+    async fn start_with(config: NodeConfig, trust: Option<EtcdTrust>) -> Result<Self, StartFailure> {
         let warnings = config.check().map_err(|error| StartFailure::Setting(error.to_string()))?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let opened = open(config.clone()).await?;
+        let opened = open(config.clone(), trust.as_ref().map(|trust| trust.may_be_old_copy)).await?;
         let (inbox, events) = Inbox::new(config.requests_max);
         let (ready, is_ready) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
-        let shared = connect(&config, &opened, inbox, is_ready, leader)?;
+        let shared = connect(&config, trust, &opened, inbox, is_ready, leader)?;
         let work = start_threads(&config, &shared, opened, events, Ready(ready), leader_sender)?;
         *shared.work.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
         task::spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
@@ -51,14 +70,15 @@ impl Node {
 }
 
 /// Opens the log and the state machine.
-async fn open(config: NodeConfig) -> Result<Opened, StartFailure> {
-    let opened = task::spawn_blocking(move || Opened::open(&config)).await;
+async fn open(config: NodeConfig, may_be_old_copy: Option<bool>) -> Result<Opened, StartFailure> {
+    let opened = task::spawn_blocking(move || Opened::open(&config, may_be_old_copy)).await;
     opened.map_err(|panic| StartFailure::Setting(format!("cannot open the data: {panic}")))?
 }
 
 /// Listens for other servers and connects to them. Their messages wait in the inbox until the replica runs.
 fn connect(
     config: &NodeConfig,
+    trust: Option<EtcdTrust>,
     opened: &Opened,
     inbox: Inbox,
     ready: watch::Receiver<bool>,
@@ -67,12 +87,19 @@ fn connect(
     let Opened { identity, state, worker, replica, .. } = opened;
     let (failstop, meters) = (Failstop::new(StateDirs::new(&config.data_dir)), Arc::new(Meters::new()));
     let source = StateSource { slot: state.clone(), failstop: failstop.clone(), meters: Arc::clone(&meters) };
-    let peers_config = peers_config(config, identity, replica.status().raft.damaged)?;
+    let (security, more_addresses) = match trust {
+        Some(trust) => (trust.security, trust.more_peer_listen),
+        None => (security(config, identity)?, Vec::new()),
+    };
+    let peers_config = peers_config(config, security, identity, replica.status().raft.damaged);
     let (redis_address, etcd_url) = (peers_config.redis_address.clone(), peers_config.etcd_url.clone());
     let (runtimes, address) = (Runtimes::start(Threading::for_cores(config.cores))?, config.peer_listen);
     let peers = runtimes
         .listen(address, peers_config, inbox.clone(), source)
         .map_err(|source| StartFailure::Listen { address, source })?;
+    for address in more_addresses {
+        runtimes.also_listen(address, &peers).map_err(|source| StartFailure::Listen { address, source })?;
+    }
     Ok(Shared {
         identity: identity.clone(),
         addresses: Arc::new(AddressBook::new(identity)),
@@ -101,29 +128,23 @@ fn connect(
     })
 }
 
-fn peers_config(
-    config: &NodeConfig,
-    identity: &Identity,
-    damaged: bool,
-) -> Result<PeersConfig, StartFailure> {
-    let own = identity.node();
-    let security = match &config.tls {
-        None => Security::insecure(),
-        Some(files) => {
-            let certified = Credentials::load(files)?.identity()?.cluster;
-            if cluster_id(&certified) != identity.cluster() {
-                return Err(StartFailure::OtherCluster { certified: certified.to_string() });
-            }
-            Security::tls_of_files(files, own)?
-        }
-    };
+fn security(config: &NodeConfig, identity: &Identity) -> Result<Security, StartFailure> {
+    let Some(files) = &config.tls else { return Ok(Security::insecure()) };
+    let certified = Credentials::load(files)?.identity()?.cluster;
+    if cluster_id(&certified) != identity.cluster() {
+        return Err(StartFailure::OtherCluster { certified: certified.to_string() });
+    }
+    Ok(Security::tls_of_files(files, identity.node())?)
+}
+
+fn peers_config(config: &NodeConfig, security: Security, identity: &Identity, damaged: bool) -> PeersConfig {
     let client_address = identity.own().map(|member| member.client_address.clone()).unwrap_or_default();
     let redis_address = config
         .redis_listen
         .and_then(|listen| redis_servers::reachable_address(listen, &client_address))
         .unwrap_or_default();
     let etcd_url = config.etcd_listen.and_then(|listen| listen.reachable_url(&client_address));
-    Ok(PeersConfig {
+    PeersConfig {
         cluster_id: identity.cluster(),
         member: member_of(identity),
         client_address,
@@ -136,7 +157,7 @@ fn peers_config(
             snapshot_bytes_per_second: Some(config.snapshot_bytes_per_second).filter(|bytes| *bytes > 0),
             ..PeerLimits::default()
         },
-    })
+    }
 }
 
 /// Starts the replica and the threads of its log and state machine.

@@ -34,7 +34,10 @@ impl Node {
         call.deadline = call.deadline.max(Instant::now() + wait + ATTEMPT_TIMEOUT);
         let wait_ms = u64::try_from(wait.as_millis()).unwrap_or(u64::MAX);
         let (reply, answer) = oneshot::channel();
-        let kind = RequestKind::Await { write, wait_ms };
+        let kind = match self.guard() {
+            Some(guard) => RequestKind::GuardedAwait { write, wait_ms, guard },
+            None => RequestKind::Await { write, wait_ms },
+        };
         let waiting = self.shared.inbox.submit_waiting(self.request(kind, call), Reply::Write(reply));
         let answer = tokio::select! {
             answer = self.await_write(answer) => answer,

@@ -16,6 +16,7 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics_exporter_prometheus::PrometheusHandle;
+use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
 use tokio::time::{interval, sleep, timeout};
@@ -76,7 +77,9 @@ impl Observation {
     }
 }
 
-async fn upkeep(metrics: PrometheusHandle) {
+/// Aggregates the samples of histograms periodically. A process without a monitoring port must run this itself.
+#[doc(hidden)]
+pub async fn upkeep(metrics: PrometheusHandle) {
     let mut ticks = interval(UPKEEP_INTERVAL);
     loop {
         ticks.tick().await;
@@ -134,7 +137,19 @@ impl Served {
                 response.headers_mut().insert(header::CONTENT_TYPE, content_type);
                 response
             }
-            "/healthz" => text(StatusCode::OK, "ok\n".to_owned()),
+            // This one and `/livez` are the paths that probes for etcd use.
+            "/health" => match (self.readiness)().await {
+                Err(reason)
+                    if !request.uri().query().is_some_and(|query| query.contains("serializable=true")) =>
+                {
+                    text(
+                        StatusCode::SERVICE_UNAVAILABLE,
+                        json!({ "health": "false", "reason": reason }).to_string(),
+                    )
+                }
+                _ => text(StatusCode::OK, json!({ "health": "true", "reason": "" }).to_string()),
+            },
+            "/healthz" | "/livez" => text(StatusCode::OK, "ok\n".to_owned()),
             "/readyz" => match (self.readiness)().await {
                 Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
                 Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),

@@ -200,11 +200,20 @@ pub enum MetricsError {
 /// # Errors
 /// Fails if metrics were set up before.
 pub fn init() -> Result<PrometheusHandle, MetricsError> {
-    let recorder = PrometheusBuilder::new().set_buckets(&SECONDS)?.build_recorder();
+    let recorder = builder()?.build_recorder();
     let handle = recorder.handle();
     metrics::set_global_recorder(recorder)?;
     describe();
     Ok(handle)
+}
+
+/// The first step of [`init`], for a program that sets up a recorder of its own.
+///
+/// # Errors
+/// Fails if the buckets are invalid.
+#[doc(hidden)]
+pub fn builder() -> Result<PrometheusBuilder, BuildError> {
+    PrometheusBuilder::new().set_buckets(&SECONDS)
 }
 
 /// Resident memory of this process.
@@ -214,7 +223,9 @@ pub fn memory_bytes() -> Option<u64> {
     kib.trim().parse::<u64>().ok().map(|kib| kib << 10)
 }
 
-fn describe() {
+/// The last step of [`init`].
+#[doc(hidden)]
+pub fn describe() {
     for &Metric { name, kind, labels, help } in METRICS.iter().chain(MORE_METRICS) {
         match kind {
             Kind::Counter => {

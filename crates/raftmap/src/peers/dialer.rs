@@ -14,7 +14,7 @@ use super::grpc::{self, GrpcReader, GrpcWriter, Rpc};
 use super::hello::{Direction, PeerRejected, Proof};
 use super::net::Net;
 use super::peer::Peer;
-use super::security::{Protocol, Secured};
+use super::security::{Protocol, Secured, host_of};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::stream_end::StreamError;
 use crate::observe::logs::without_numbers;
@@ -92,8 +92,7 @@ pub(super) async fn dial(net: &Net, peer: &Peer, rpc: Rpc) -> Result<PeerConnect
     let address = socket.peer_addr().map_err(|error| broken(error.to_string()))?;
     // Messages are already batched, so the kernel must not wait for more.
     socket.set_nodelay(true).map_err(|error| broken(error.to_string()))?;
-    let host = dialed.rsplit_once(':').map_or(&*dialed, |(host, _)| host);
-    let host = host.trim_start_matches('[').trim_end_matches(']');
+    let host = host_of(&dialed);
     let Secured { protocol, proof, trust } = net.security.connect(socket, host, rpc).await.map_err(broken)?;
     let (connection, opened) = match protocol {
         Protocol::Frames(tls) => {

@@ -50,8 +50,8 @@ pub(super) struct Hello {
 pub(super) enum Proof {
     /// By a certificate of the cluster for this server ID.
     Certificate(NodeId),
-    /// Not at all, because the connection is plaintext.
-    Plaintext,
+    /// By nothing that names a server ID: the connection is plaintext, or has a certificate of etcd's kind.
+    Unnamed,
 }
 
 /// Which side opened a connection.
@@ -287,15 +287,15 @@ mod tests {
     #[test]
     fn a_matching_server_is_accepted() {
         assert_eq!(check(&hello(1, 2), Proof::Certificate(NodeId(1)), Direction::Accepted), Ok(()));
-        assert_eq!(check(&hello(1, 2), Proof::Plaintext, Direction::Accepted), Ok(()));
-        assert_eq!(check(&hello(3, 2), Proof::Plaintext, Direction::Dialed(NodeId(3))), Ok(()));
-        assert_eq!(check(&hello(3, 2), Proof::Plaintext, Direction::Accepted), Ok(()));
+        assert_eq!(check(&hello(1, 2), Proof::Unnamed, Direction::Accepted), Ok(()));
+        assert_eq!(check(&hello(3, 2), Proof::Unnamed, Direction::Dialed(NodeId(3))), Ok(()));
+        assert_eq!(check(&hello(3, 2), Proof::Unnamed, Direction::Accepted), Ok(()));
     }
 
     #[test]
     fn a_mismatch_is_refused_with_its_reason() {
         let refused = |theirs: Hello, proof, direction| check(&theirs, proof, direction).unwrap_err();
-        let accepted = |theirs| refused(theirs, Proof::Plaintext, Direction::Accepted);
+        let accepted = |theirs| refused(theirs, Proof::Unnamed, Direction::Accepted);
         let (node, ours) = (NodeId(1), NodeId(2));
 
         let protocol = Hello { protocol: 2, ..hello(1, 2) };
@@ -307,7 +307,7 @@ mod tests {
         let holder = PeerRejected::CertificateMismatch { certificate: NodeId(3), hello: node };
         assert_eq!(refused(hello(1, 2), Proof::Certificate(NodeId(3)), Direction::Accepted), holder);
         let dialed = PeerRejected::WrongServer { dialed: NodeId(3), found: node };
-        assert_eq!(refused(hello(1, 2), Proof::Plaintext, Direction::Dialed(NodeId(3))), dialed);
+        assert_eq!(refused(hello(1, 2), Proof::Unnamed, Direction::Dialed(NodeId(3))), dialed);
     }
 
     #[test]

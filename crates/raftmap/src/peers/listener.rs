@@ -12,12 +12,12 @@ use super::events::{PeerEvent, PeerSink};
 use super::frames::{FrameReader, FrameWriter};
 use super::grpc::{self, GrpcReader, Rpc};
 use super::hello::{PeerRejected, Proof};
-use super::meters;
 use super::net::Net;
 use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::snapshots;
 use super::stream_end::CLOSE_TIMEOUT;
+use super::{joining, meters};
 use crate::listen;
 use crate::tls::renewal::Trust;
 
@@ -49,6 +49,7 @@ async fn serve_connection<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, socket: TcpS
             }
             return;
         }
+        Err(HandshakeError::Answered) => return,
         Err(error) => error,
     };
     meters::handshake_failed();
@@ -101,6 +102,14 @@ async fn accept_call(
     (request, mut respond): Call,
     authentication: (Result<Proof, PeerRejected>, Trust),
 ) -> Result<PeerConnection, HandshakeError> {
+    if let Some((describe, sender)) = net.describe_cluster.get().zip(joining::sender(&request)) {
+        let answer = match net.security.check_holder(&authentication.1, address.ip(), sender).await {
+            Ok(()) => describe().await,
+            Err(reason) => Err(reason),
+        };
+        joining::answer(connection, (request, respond), answer).await;
+        return Err(HandshakeError::Answered);
+    }
     let Some(rpc) = Rpc::of(&request) else {
         let reason = format!("unknown request {} {}", request.method(), request.uri().path());
         if grpc::decline(&mut respond).is_ok() {
@@ -126,19 +135,21 @@ async fn exchange_hellos(
         Err(rejected) => return Err(net.refuse(connection, writer, rejected.to_string()).await),
     };
     let reason = match net.read_first_frame(&mut reader).await {
-        Ok(FirstFrame::Hello(hello)) => match net.check_caller(&hello, proof, rpc) {
-            Ok(()) => {
-                let connected = net.send_hello(hello.member.node_id, &mut writer).await;
-                connected.map_err(|error| HandshakeError::Broken(error.to_string()))?;
-                return Ok(PeerConnection { rpc, hello, address, connection, reader, writer, trust });
+        Ok(FirstFrame::Hello(hello)) => {
+            match net.check_caller(&hello, (proof, &trust), address.ip(), rpc).await {
+                Ok(()) => {
+                    let connected = net.send_hello(hello.member.node_id, &mut writer).await;
+                    connected.map_err(|error| HandshakeError::Broken(error.to_string()))?;
+                    return Ok(PeerConnection { rpc, hello, address, connection, reader, writer, trust });
+                }
+                Err(reason) => reason,
             }
-            Err(rejected) => rejected.to_string(),
-        },
+        }
         Ok(FirstFrame::Malformed(reason)) => reason,
         Ok(FirstFrame::Refusal(refusal)) => {
             let certified_id = match proof {
                 Proof::Certificate(id) => Some(id),
-                Proof::Plaintext => None,
+                Proof::Unnamed => None,
             };
             return Err(HandshakeError::RefusedBy {
                 by: certified_id.filter(|id| net.peer(*id).is_some()),

@@ -13,6 +13,7 @@
 //! |---|---|
 //! | `dialer`, `listener` | keep one connection for each pair of servers: the one with the lower ID dials, or the other after a delay |
 //! | `hello` | identifies the other server and decides whether to accept it |
+//! | `joining` | describes the cluster to a server that has no data directory yet |
 //! | `session` | sends and receives batches over a connection |
 //! | `peer` | holds the state of each peer: its queue (`Outbox`), and which connection is the active one |
 //! | `snapshots` | copies the state of a server to another one, over a separate connection |
@@ -39,6 +40,7 @@ mod events;
 mod frames;
 mod grpc;
 mod hello;
+mod joining;
 mod limits;
 mod listener;
 mod meters;
@@ -56,7 +58,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock};
+use std::sync::{Arc, OnceLock, RwLock};
 use std::time::Duration;
 
 use raftmap_raft::{GroupId, LogIndex, NodeId};
@@ -77,9 +79,10 @@ use self::snapshots::{CopyStatusSender, Fetch, FetchTarget, Pacer, SnapshotCache
 
 pub use self::events::{PeerEvent, PeerInfo, PeerSink, Refusal, Room, SinkClosed};
 pub use self::hello::PROTOCOL;
+pub use self::joining::{DescribeCluster, ask_for_cluster};
 pub use self::limits::PeerLimits;
 pub use self::peer::{DisconnectReason, PeerStatus};
-pub use self::security::{Security, SecurityError};
+pub use self::security::{PeerCheck, Security, SecurityError};
 pub use self::snapshots::{CopyStatus, FetchError, HeldSnapshot, SnapshotSource};
 #[doc(hidden)]
 pub use self::wire::fuzz_frame;
@@ -121,6 +124,8 @@ pub struct Peers {
     net: Arc<Net>,
     /// Starts a task that keeps a connection to a peer.
     dial: Box<dyn Fn(Arc<Peer>) + Send + Sync>,
+    /// Starts a task that accepts connections.
+    accept: Box<dyn Fn(TcpListener) + Send + Sync>,
 }
 
 impl Peers {
@@ -160,20 +165,37 @@ impl Peers {
             copy: CopyStatusSender::new(None),
             limits,
             peers: RwLock::default(),
+            describe_cluster: OnceLock::new(),
             stop: CancellationToken::new(),
             cut: CancellationToken::new(),
             tasks: TaskTracker::new(),
         });
         let sink = Arc::new(sink);
-        net.tasks.spawn(listener::run(Arc::clone(&net), Arc::clone(&sink), listener));
+        let accept = {
+            let (net, sink) = (Arc::clone(&net), Arc::clone(&sink));
+            move |listener| {
+                drop(net.tasks.spawn(listener::run(Arc::clone(&net), Arc::clone(&sink), listener)))
+            }
+        };
+        accept(listener);
         let (handle, dialing) = (Handle::current(), Arc::clone(&net));
         let dial = move |peer| {
             let dialer = dialer::run(Arc::clone(&dialing), Arc::clone(&sink), peer);
             dialing.tasks.spawn_on(dialer, &handle);
         };
-        let this = Self { net, dial: Box::new(dial) };
+        let this = Self { net, dial: Box::new(dial), accept: Box::new(accept) };
         this.locate(members);
         this
+    }
+
+    /// Accepts peers on a further listener. Call it within the same runtime.
+    pub(crate) fn also_listen(&self, listener: TcpListener) {
+        (self.accept)(listener);
+    }
+
+    /// Only the first call counts.
+    pub(crate) fn describe_cluster_with(&self, describe: DescribeCluster) {
+        self.net.describe_cluster.get_or_init(|| describe);
     }
 
     /// Sets whether new connections announce this server as damaged.

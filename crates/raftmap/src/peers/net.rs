@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, RwLock, RwLockReadGuard};
+use std::sync::{Arc, OnceLock, RwLock, RwLockReadGuard};
 
 use raftmap_raft::NodeId;
 use raftmap_state::{LEVEL, Member};
@@ -11,6 +11,7 @@ use tokio_util::task::TaskTracker;
 
 use super::events::{PeerEvent, PeerSink, SinkClosed};
 use super::hello::{Hello, PROTOCOL, PeerRejected};
+use super::joining::DescribeCluster;
 use super::limits::PeerLimits;
 use super::peer::Peer;
 use super::pending_handshakes::PendingHandshakes;
@@ -33,6 +34,7 @@ pub(super) struct Net {
     pub(super) limits: PeerLimits,
     /// Known servers, and unknown ones that have connected.
     pub(super) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    pub(super) describe_cluster: OnceLock<DescribeCluster>,
     pub(super) pending_handshakes: PendingHandshakes,
     pub(super) source: Arc<dyn SnapshotSource>,
     /// Snapshots that are being sent, or kept for a receiver to resume.

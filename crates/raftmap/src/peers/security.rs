@@ -1,12 +1,16 @@
 //! Secures connections between servers, and authenticates the other end.
 
+use std::fmt::Debug;
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use raftmap_raft::NodeId;
-use rustls::pki_types::ServerName;
+use rustls::pki_types::{CertificateDer, ServerName};
 use tokio::io::{AsyncWriteExt, BufReader, copy, sink};
 use tokio::net::TcpStream;
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tokio_rustls::{TlsAcceptor, TlsConnector, TlsStream};
 use tokio_util::either::Either;
@@ -17,7 +21,7 @@ use super::socket::explain;
 use super::stream_end::CLOSE_TIMEOUT;
 use crate::tls::config::{ALPN_PEERS, Credentials, TlsError, TlsFiles};
 use crate::tls::identity::{ClusterName, Identity, Role};
-use crate::tls::renewal::{PeerTls, Trust};
+use crate::tls::renewal::{PeerSettings, PeerTls, Trust};
 
 /// An encrypted connection.
 pub(super) type Tls = TlsStream<BufReader<TcpStream>>;
@@ -49,8 +53,43 @@ pub struct Security(Mode);
 
 #[derive(Clone, Debug)]
 enum Mode {
-    Tls { cluster: ClusterName, tls: PeerTls },
+    Tls { holders: Holders, tls: PeerTls },
     Plaintext,
+}
+
+/// Which certificates of the CA belong to servers.
+#[derive(Clone, Debug)]
+enum Holders {
+    /// Those that name this cluster and a server ID.
+    OfCluster(ClusterName),
+    /// Those that pass a check.
+    Checked(Arc<dyn PeerCheck>),
+}
+
+impl Holders {
+    fn proof(&self, chain: Option<&[CertificateDer<'_>]>) -> Result<Proof, PeerRejected> {
+        match self {
+            Self::OfCluster(cluster) => Proof::of_peer(chain, cluster),
+            Self::Checked(_) => Ok(Proof::Unnamed),
+        }
+    }
+}
+
+/// Decides whether a certificate that the handshake has verified belongs to a server.
+pub trait PeerCheck: Debug + Send + Sync {
+    /// Checks the certificate of a connection from `source`, whose server has its peer port at `host`. The error is the
+    /// reason to refuse it.
+    fn check<'a>(
+        &'a self,
+        certificate: &'a CertificateDer<'a>,
+        source: IpAddr,
+        host: &'a str,
+    ) -> BoxFuture<'a, Result<(), String>>;
+}
+
+/// The host of `host:port`, without the brackets of an IPv6 address.
+pub(super) fn host_of(address: &str) -> &str {
+    address.rsplit_once(':').map_or(address, |(host, _)| host).trim_start_matches('[').trim_end_matches(']')
 }
 
 /// Why credentials cannot be used between servers.
@@ -76,7 +115,7 @@ impl Security {
     /// Fails if the credentials are invalid, or do not belong to `node`.
     pub fn tls(credentials: &Credentials, node: NodeId) -> Result<Self, SecurityError> {
         let cluster = cluster_of(credentials.identity()?, node)?;
-        Ok(Self(Mode::Tls { cluster, tls: PeerTls::fixed(credentials)? }))
+        Ok(Self(Mode::Tls { holders: Holders::OfCluster(cluster), tls: PeerTls::fixed(credentials)? }))
     }
 
     /// Like [`Self::tls`], but reads the credentials from `files` and reloads them when they change. Needs a tokio
@@ -86,7 +125,27 @@ impl Security {
     /// Fails if the current files are invalid, or do not belong to `node`.
     pub fn tls_of_files(files: &TlsFiles, node: NodeId) -> Result<Self, SecurityError> {
         let cluster = cluster_of(Credentials::load(files)?.identity()?, node)?;
-        Ok(Self(Mode::Tls { cluster, tls: PeerTls::of_files(files)? }))
+        Ok(Self(Mode::Tls { holders: Holders::OfCluster(cluster), tls: PeerTls::of_files(files)? }))
+    }
+
+    /// TLS with certificates that name no server. Needs a tokio runtime.
+    pub fn checked(settings: watch::Receiver<PeerSettings>, check: Arc<dyn PeerCheck>) -> Self {
+        Self(Mode::Tls { holders: Holders::Checked(check), tls: PeerTls::reloaded(settings) })
+    }
+
+    /// Checks an accepted connection from `source`, once it is known which peer address its server has.
+    pub(super) async fn check_holder(
+        &self,
+        trust: &Trust,
+        source: IpAddr,
+        address: &str,
+    ) -> Result<(), String> {
+        match (&self.0, trust.certificate()) {
+            (Mode::Tls { holders: Holders::Checked(check), .. }, Some(certificate)) => {
+                check.check(certificate, source, host_of(address)).await
+            }
+            _ => Ok(()),
+        }
     }
 
     /// No encryption and no authentication: anyone who reaches the port can act as a server. For tests and benchmarks
@@ -121,13 +180,13 @@ impl Security {
 
     /// Secures an accepted connection.
     pub(super) async fn accept(&self, socket: TcpStream) -> Result<Secured, String> {
-        let Mode::Tls { cluster, tls } = &self.0 else { return Ok(Secured::plaintext(socket)) };
+        let Mode::Tls { holders, tls } = &self.0 else { return Ok(Secured::plaintext(socket)) };
         let (settings, changes) = tls.for_new_connection();
         let socket = BufReader::with_capacity(SOCKET_READ_BYTES, socket);
         match TlsAcceptor::from(settings.listener.config).accept(socket).into_fallible().await {
             Ok(stream) => {
                 let chain = stream.get_ref().1.peer_certificates();
-                let (proof, trust) = (Proof::of_peer(chain, cluster), changes.trust(chain));
+                let (proof, trust) = (holders.proof(chain), changes.trust(chain));
                 Ok(Secured { protocol: Tls::from(stream).into(), proof, trust })
             }
             Err((error, socket)) => {
@@ -139,7 +198,7 @@ impl Security {
 
     /// Secures an outgoing connection to `host`.
     pub(super) async fn connect(&self, socket: TcpStream, host: &str, rpc: Rpc) -> Result<Secured, String> {
-        let Mode::Tls { cluster, tls } = &self.0 else { return Ok(Secured::plaintext(socket)) };
+        let Mode::Tls { holders, tls } = &self.0 else { return Ok(Secured::plaintext(socket)) };
         let (settings, changes) = tls.for_new_connection();
         let mut dialler = settings.dialler;
         if rpc == Rpc::Stream {
@@ -151,7 +210,7 @@ impl Security {
         let connected = TlsConnector::from(dialler).connect(name, socket).await;
         let stream = connected.map_err(|error| explain(&error))?;
         let chain = stream.get_ref().1.peer_certificates();
-        let (proof, trust) = (Proof::of_peer(chain, cluster), changes.trust(chain));
+        let (proof, trust) = (holders.proof(chain), changes.trust(chain));
         Ok(Secured { protocol: Tls::from(stream).into(), proof, trust })
     }
 }
@@ -179,7 +238,7 @@ impl Secured {
     fn plaintext(socket: TcpStream) -> Self {
         Self {
             protocol: Protocol::Http2(Either::Left(socket)),
-            proof: Ok(Proof::Plaintext),
+            proof: Ok(Proof::Unnamed),
             trust: Trust::without_certificate(),
         }
     }

@@ -1,6 +1,6 @@
 //! Exchanges batches over a connection on which both sides have identified themselves.
 
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::pin::pin;
 use std::time::Duration;
 
@@ -57,6 +57,9 @@ pub(super) enum HandshakeError {
     /// The connection failed.
     #[error("{0}")]
     Broken(String),
+    /// It was only opened for a question, which has its answer.
+    #[error("it only asked for the members")]
+    Answered,
     /// Newer connections displaced it.
     #[error("closed in favor of newer connections: more than {0} servers had not identified themselves yet")]
     Displaced(usize),
@@ -104,14 +107,20 @@ impl Net {
 
     /// Checks the hello of a server that has connected. Unknown servers may exchange messages, but only members get
     /// snapshots.
-    pub(super) fn check_caller(&self, hello: &Hello, proof: Proof, rpc: Rpc) -> Result<(), PeerRejected> {
-        self.check(hello, proof, Direction::Accepted)?;
+    pub(super) async fn check_caller(
+        &self,
+        hello: &Hello,
+        (proof, trust): (Proof, &Trust),
+        source: IpAddr,
+        rpc: Rpc,
+    ) -> Result<(), String> {
         let id = hello.member.node_id;
-        let peer = self.caller(id)?;
-        match rpc {
-            Rpc::Snapshot if peer.address().is_none() => Err(PeerRejected::Unknown(id)),
-            _ => Ok(()),
+        let peer = self.check(hello, proof, Direction::Accepted).and_then(|()| self.caller(id));
+        let known_address = peer.map_err(|rejected| rejected.to_string())?.address();
+        if rpc == Rpc::Snapshot && known_address.is_none() {
+            return Err(PeerRejected::Unknown(id).to_string());
         }
+        self.security.check_holder(trust, source, known_address.as_ref().unwrap_or(&hello.peer_address)).await
     }
 
     /// Sends this server's hello to `peer`.

@@ -70,10 +70,23 @@ impl Runtimes {
         source: impl SnapshotSource,
     ) -> io::Result<Peers> {
         let _inside = self.peers.handle.enter();
-        let listener = StdListener::bind(address)?;
-        listener.set_nonblocking(true)?;
-        Ok(Peers::start(config, TcpListener::from_std(listener)?, sink, source))
+        Ok(Peers::start(config, bind(address)?, sink, source))
     }
+
+    /// Accepts other servers on a further address.
+    ///
+    /// # Errors
+    /// Fails if the server cannot listen on the address.
+    pub(crate) fn also_listen(&self, address: SocketAddr, peers: &Peers) -> io::Result<()> {
+        let _inside = self.peers.handle.enter();
+        bind(address).map(|listener| peers.also_listen(listener))
+    }
+}
+
+fn bind(address: SocketAddr) -> io::Result<TcpListener> {
+    let listener = StdListener::bind(address)?;
+    listener.set_nonblocking(true)?;
+    TcpListener::from_std(listener)
 }
 
 /// A thread with a single-threaded runtime, whose tasks and timers have less overhead.

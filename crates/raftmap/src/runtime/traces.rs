@@ -61,10 +61,10 @@ impl Traces {
         };
         let stage = match kind {
             RequestKind::Read { .. } => CONFIRM_READ,
-            RequestKind::Write(_) | RequestKind::OpenSession(_) => QUEUE,
-            RequestKind::Await { .. } => WAIT,
+            RequestKind::Write(_) | RequestKind::Guarded(..) | RequestKind::OpenSession(_) => QUEUE,
+            RequestKind::Await { .. } | RequestKind::GuardedAwait { .. } => WAIT,
             // These consist of entries that the replica proposes itself.
-            RequestKind::AddMember(_) | RequestKind::RemoveMember(_) => return,
+            RequestKind::AddMember(_) | RequestKind::RemoveMember(_) | RequestKind::Members(_) => return,
         };
         if stage == QUEUE || stage == WAIT {
             self.commands.insert(trace.clone(), ctx);

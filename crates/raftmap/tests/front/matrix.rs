@@ -120,7 +120,7 @@ fn allow(roles: &[Role], needs: Needs) -> bool {
         Needs::ReadAndAnyWrite(keys) => read(keys) && any_write,
         Needs::AnyWrite => any_write,
         Needs::ReadRange(start, end) => {
-            roles.iter().any(|role| role.read.iter().any(|prefix| is_within(start, end, prefix)))
+            is_within(start, end, roles.iter().flat_map(|role| role.read.iter().copied()).collect())
         }
         Needs::Admin => roles.iter().any(|role| role.admin),
     }
@@ -130,10 +130,17 @@ fn allow_read(roles: &[Role], key: &[u8]) -> bool {
     roles.iter().any(|role| role.read.iter().any(|prefix| key.starts_with(prefix)))
 }
 
-/// Whether a range has only keys that begin with `prefix`.
-fn is_within(start: &[u8], end: &[u8], prefix: &[u8]) -> bool {
+/// Whether a range has only keys that begin with one of `prefixes`.
+fn is_within(start: &[u8], end: &[u8], mut prefixes: Vec<&[u8]>) -> bool {
     let end = if end.is_empty() { number(b"", 256) + 1 } else { number(end, 0) };
-    start.starts_with(prefix) && end <= number(prefix, 256) + 1
+    prefixes.sort_unstable();
+    let mut covered_until = None;
+    for prefix in prefixes {
+        if start.starts_with(prefix) || covered_until.is_some_and(|until| number(prefix, 0) <= until) {
+            covered_until = covered_until.max(Some(number(prefix, 256) + 1));
+        }
+    }
+    covered_until.is_some_and(|until| end <= until)
 }
 
 /// Converts a key to a 12-digit number in base 257 that sorts like the key. Each digit is a byte plus 1, and `padding`

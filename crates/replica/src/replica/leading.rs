@@ -1,11 +1,12 @@
 //! The tasks of a leader: it changes members, and proposes some commands on its own.
 
 use raftmap_raft::{ChangeRefusal, Ctx, Input, NodeId};
-use raftmap_state::{Answer, Body, LEVEL_OF_TIME_OFFSETS, MemberAddress};
+use raftmap_state::{Answer, Body, LEVEL_OF_RECORDS, LEVEL_OF_TIME_OFFSETS, MemberAddress};
 
 use super::Replica;
 use crate::event::Now;
 use crate::failure::Reason;
+use crate::member_call::MemberCall;
 use crate::members::{self, Addition, NextMembers, Removal};
 use crate::requests::Stage;
 
@@ -16,6 +17,36 @@ enum LeaderTask {
 }
 
 impl Replica {
+    pub(super) fn call_members(&mut self, now: Now, ctx: Ctx, call: MemberCall) {
+        if let Err(reason) = self.check_level(LEVEL_OF_RECORDS) {
+            return self.refuse(ctx, reason);
+        }
+        match (self.cluster().reachable_leader().filter(|_| !self.raft.is_leader()), call) {
+            (Some(leader), call) => self.forward_encoded(now, ctx, leader, call.encode(), 0),
+            (None, MemberCall::Add(member_address)) => self.add_member(now, ctx, member_address),
+            (None, MemberCall::Remove(id)) => self.remove_member(ctx, id),
+            (None, MemberCall::Promote(id)) => self.promote_member(ctx, id),
+        }
+    }
+
+    fn promote_member(&mut self, ctx: Ctx, id: NodeId) {
+        let membership = self.raft.membership();
+        let is_ready = self.ready_learners().any(|ready| ready == id);
+        let reason = match members::promote([id], membership, &self.view) {
+            _ if !self.raft.is_leader() => self.no_leader(),
+            _ if membership.is_voter(id) => Reason::VotesAlready { id },
+            _ if !membership.learners.contains(&id) => Reason::NotAMember { id },
+            _ if !is_ready => Reason::Members(ChangeRefusal::NotCaughtUp { id }),
+            None => Reason::Members(ChangeRefusal::Busy),
+            Some(next) => return self.change_members(ctx, next),
+        };
+        self.refuse(ctx, reason);
+    }
+
+    fn ready_learners(&self) -> impl Iterator<Item = NodeId> {
+        self.raft.caught_up_learners().into_iter().filter(|id| self.peers.is_connected(*id))
+    }
+
     pub(super) fn add_member(&mut self, now: Now, ctx: Ctx, member_address: MemberAddress) {
         if !self.raft.is_leader() {
             return self.refuse(ctx, self.no_leader());
@@ -119,7 +150,10 @@ impl Replica {
         if let Some(member) = self.peers.unrecorded(membership, &self.view) {
             return Some(LeaderTask::Propose(Body::RecordMember(member)));
         }
-        let ready = self.raft.caught_up_learners().into_iter().filter(|id| self.peers.is_connected(*id));
+        // The record that a learner waits comes before the entry that adds it.
+        let knows_learners = self.view.applied >= self.raft.membership_index();
+        let ready =
+            self.ready_learners().filter(|id| knows_learners && !self.view.waiting_learners.contains(id));
         if let Some(next) = members::promote(ready, membership, &self.view) {
             return Some(LeaderTask::Promote(next));
         }

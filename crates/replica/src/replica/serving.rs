@@ -2,12 +2,15 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Ctx, FailReason, Input, LogIndex, NodeId, Outcome};
-use raftmap_state::{Answer, Body, Command, LEVEL_OF_TRACES, NewSession, TraceContext};
+use raftmap_state::{
+    Answer, Body, Command, DecodedCommand, LEVEL_OF_RECORDS, LEVEL_OF_TRACES, NewSession, TraceContext,
+};
 
 use super::Replica;
 use crate::event::{Effect, Now, Request, RequestKind};
 use crate::failure::{Failure, Reason};
 use crate::levels::{body_at, level_of};
+use crate::member_call::MemberCall;
 use crate::peer::{Forward, ForwardReply, PeerMessage};
 use crate::requests::{Origin, Stage, is_renewal};
 
@@ -19,7 +22,7 @@ impl Replica {
         let state = match kind {
             RequestKind::Read { .. } => self.health().check_read(),
             // Always allowed: if the servers' states differ, a membership change can create a majority for one of them.
-            RequestKind::AddMember(_) | RequestKind::RemoveMember(_) => Ok(()),
+            RequestKind::AddMember(_) | RequestKind::RemoveMember(_) | RequestKind::Members(_) => Ok(()),
             _ => self.health().check_write(),
         };
         if let Err(reason) = self.limits.check_requests(self.active_requests()).and(state) {
@@ -27,7 +30,15 @@ impl Replica {
         }
         match kind {
             RequestKind::Write(write) => self.admit_command(ctx, Body::Write(write), trace),
+            RequestKind::Guarded(write, guard) => {
+                self.requests.set_guard(ctx, guard);
+                self.admit_command(ctx, Body::Write(write), trace);
+            }
             RequestKind::Await { write, wait_ms } => {
+                self.admit_wait(ctx, Body::Write(write), trace, now.monotonic_ms.saturating_add(wait_ms));
+            }
+            RequestKind::GuardedAwait { write, wait_ms, guard } => {
+                self.requests.set_guard(ctx, guard);
                 self.admit_wait(ctx, Body::Write(write), trace, now.monotonic_ms.saturating_add(wait_ms));
             }
             RequestKind::OpenSession(session_id) => {
@@ -38,6 +49,7 @@ impl Replica {
             }
             RequestKind::AddMember(member_address) => self.add_member(now, ctx, member_address),
             RequestKind::RemoveMember(id) => self.remove_member(ctx, id),
+            RequestKind::Members(call) => self.call_members(now, ctx, call),
             RequestKind::Read { linearizable: true, min_revision } => self.queue.push_read(ctx, min_revision),
             // The map of a new server may be empty although other servers have data.
             RequestKind::Read { linearizable: false, .. } if self.formation.is_new() => {
@@ -79,12 +91,20 @@ impl Replica {
         if !self.peers.is_new_forward(from, sequence) {
             return;
         }
+        let deadline_ms = now.monotonic_ms.saturating_add(timeout_ms);
+        if let Some(call) = MemberCall::decode(&command).filter(|_| self.leads_member(from)) {
+            let ctx = self.requests.insert_own(Origin::Peer { node: from, sequence }, deadline_ms);
+            return self.call_members(now, ctx, call);
+        }
         // A copy, so that a waiting command does not keep the whole message in memory.
         let command = if wait_ms > 0 { Bytes::copy_from_slice(&command) } else { command };
         match self.check_forwarded(from, command) {
-            Ok(Command { body, trace, .. }) => {
-                let deadline_ms = now.monotonic_ms.saturating_add(timeout_ms);
+            Ok(decoded) => {
                 let ctx = self.requests.insert_own(Origin::Peer { node: from, sequence }, deadline_ms);
+                if let Some(guard) = decoded.guard() {
+                    self.requests.set_guard(ctx, guard);
+                }
+                let Command { body, trace, .. } = decoded.command;
                 match wait_ms {
                     0 => self.admit_command(ctx, body, trace),
                     _ => self.admit_wait(ctx, body, trace, now.monotonic_ms.saturating_add(wait_ms)),
@@ -102,8 +122,12 @@ impl Replica {
         if level <= self.view.level { Ok(()) } else { Err(Reason::Unsupported) }
     }
 
-    fn check_forwarded(&self, from: NodeId, command: Bytes) -> Result<Command, Reason> {
-        if !self.raft.is_leader() || !self.raft.membership().all().contains(&from) {
+    fn leads_member(&self, id: NodeId) -> bool {
+        self.raft.is_leader() && self.raft.membership().all().contains(&id)
+    }
+
+    fn check_forwarded(&self, from: NodeId, command: Bytes) -> Result<DecodedCommand, Reason> {
+        if !self.leads_member(from) {
             return Err(self.no_leader());
         }
         let level = Command::level_at_least(&command);
@@ -115,7 +139,7 @@ impl Replica {
         }
         self.health().check_write()?;
         self.limits.check_requests(self.active_requests())?;
-        Ok(decoded.command)
+        Ok(decoded)
     }
 
     /// Processes the queue. A leader proposes writes and confirms reads; a follower sends both to the leader. Without
@@ -187,10 +211,9 @@ impl Replica {
             && self.may_take_command()
             && let Some((ctx, Command { body, trace, .. })) = self.queue.pop_command()
         {
-            if self.requests.get(ctx).is_none() {
-                continue;
-            }
-            if let Err(reason) = self.check_level(level_of(&body)) {
+            let Some(pending) = self.requests.get(ctx) else { continue };
+            let level = pending.guard.map_or_else(|| level_of(&body), |_| LEVEL_OF_RECORDS);
+            if let Err(reason) = self.check_level(level) {
                 self.refuse(ctx, reason);
                 continue;
             }
@@ -220,7 +243,8 @@ impl Replica {
     pub(super) fn propose(&mut self, now: Now, ctx: Ctx, body: Body, trace: Option<TraceContext>) {
         self.pacing.proposed(body.size_bytes(), !is_renewal(&body));
         let (stamped_time_ms, trace) = (self.log_time_to_send_ms(now), self.supported_trace(trace));
-        let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) }.encode();
+        let command = Command { stamped_time_ms, trace, body: body_at(self.view.level, body) };
+        let command = command.encode_guarded(self.requests.guard(ctx));
         self.requests.set_stage(ctx, Stage::Proposed);
         self.raft.step(Input::Propose { ctx, command });
     }
@@ -247,9 +271,19 @@ impl Replica {
         trace: Option<TraceContext>,
         wait_ms: u64,
     ) {
+        let command = Command { stamped_time_ms: None, trace: self.supported_trace(trace), body };
+        self.forward_encoded(now, ctx, leader, command.encode_guarded(self.requests.guard(ctx)), wait_ms);
+    }
+
+    pub(super) fn forward_encoded(
+        &mut self,
+        now: Now,
+        ctx: Ctx,
+        leader: NodeId,
+        command: Bytes,
+        wait_ms: u64,
+    ) {
         let timeout_ms = self.requests.remaining_ms(ctx, now.monotonic_ms);
-        let trace = self.supported_trace(trace);
-        let command = Command { stamped_time_ms: None, trace, body }.encode();
         let sequence = self.requests.forward(ctx, leader);
         let forward = Forward { sequence, timeout_ms, wait_ms, command };
         self.outbox.send(leader, PeerMessage::Forward(forward));

@@ -147,6 +147,11 @@ impl Replica {
         let Some(wait) = self.waits.get(ctx) else { return false };
         let is_tagged = is_tagged(&wait.body);
         if failure.reason == Reason::Refused(Refusal::ConditionsFail) {
+            // A leader reports this only for a guard, which can never hold again.
+            let is_outdated = |guard| guard < self.view.users_version || self.waits.is_at_leader(ctx);
+            if self.requests.guard(ctx).is_some_and(is_outdated) {
+                return false;
+            }
             if self.limits.is_shutting_down() {
                 self.refuse(ctx, Reason::ShuttingDown);
             } else {

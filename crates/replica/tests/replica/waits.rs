@@ -1,11 +1,11 @@
 //! Transactions that wait until their conditions hold, during changes of leader and lost connections.
 
 use bytes::Bytes;
-use raftmap_raft::{Ctx, NodeId, Outcome};
+use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome};
 use raftmap_replica::{Event, Reason, ReplicaConfig, RequestKind};
 use raftmap_state::{
-    Answer, Condition, Delete, Expected, LEVEL, LEVEL_OF_WAITS, MapName, Operation, PutEntry, SessionId,
-    SessionTag, Txn, TxnAnswer, Write, WriteRequest,
+    Answer, Condition, Delete, Expected, LEVEL, LEVEL_OF_WAITS, MapName, Operation, PutEntry, Records,
+    RecordsChange, Refusal, SessionId, SessionTag, Txn, TxnAnswer, Write, WriteRequest,
 };
 
 use crate::common::{Cluster, Completion, change, put, put_with_ttl};
@@ -251,4 +251,26 @@ fn transactions_wait_at_their_own_servers_while_the_leader_is_older() {
     write_at(&mut cluster, leader, delete("lock"));
     cluster.until("the lock is taken", is_ended(waiting));
     assert!(response(&cluster, waiting).succeeded);
+}
+
+#[test]
+fn a_guarded_transaction_is_refused_if_the_users_have_changed_during_its_wait() {
+    for offset in 0..2 {
+        let (mut cluster, leader) = start();
+        write_at(&mut cluster, leader, put("lock", "held"));
+        let write = when("lock", Expected::Exists(false), "taken");
+        let kind = RequestKind::GuardedAwait { write, wait_ms: LONG_MS, guard: LogIndex(0) };
+        let waiting = cluster.request((leader + offset - 1) % 3 + 1, 2 * LONG_MS, kind);
+        cluster.settle();
+        let mut users = RecordsChange::default();
+        users.set(Records::USERS, "revoked");
+        let request = WriteRequest::Txn(users.0);
+        let write = Write { map: MapName::records(), request, session: None, answer_bytes_max: 1 << 20 };
+        write_at(&mut cluster, leader, RequestKind::Write(write));
+        write_at(&mut cluster, leader, delete("lock"));
+        let refused = Reason::Refused(Refusal::ConditionsFail);
+        assert!(
+            matches!(cluster.completion_of(waiting), Completion::Failed(failure) if failure.reason == refused)
+        );
+    }
 }

@@ -195,12 +195,18 @@ impl Model {
 
     fn record(&mut self, current: KeyValue, continues: bool) {
         let mut map_after = self.changes.last().map(|change| change.map_after.clone()).unwrap_or_default();
-        let previous = match current.version {
+        match current.version {
             0 => map_after.remove(&current.key),
             _ => map_after.insert(current.key.clone(), current.clone()),
         };
         let revision = current.mod_revision;
-        let step = (self.changes.len() - self.count_before(Position::start_of(revision))) as u64;
+        let earlier = &self.changes[..self.count_before(Position::start_of(revision))];
+        // As in etcd, it is the version before the whole transaction, and a creation has none.
+        let previous = earlier
+            .last()
+            .filter(|_| current.version != 1)
+            .and_then(|change| change.map_after.get(&current.key).cloned());
+        let step = (self.changes.len() - earlier.len()) as u64;
         let (position, event) = (Position { revision, step }, Event { current, previous });
         self.changes.push(Change { position, event, continues, time_ms: self.log_time_ms, map_after });
     }

@@ -3,19 +3,20 @@
 use std::num::{NonZeroU64, NonZeroU128};
 
 use bytes::{BufMut, Bytes, BytesMut};
-use raftmap_raft::NodeId;
+use raftmap_raft::{LogIndex, NodeId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use super::operation::{
     decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
 };
 use super::{
-    DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, put_bytes, put_list, put_varint, versioned,
+    DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, FLAG_3, FLAG_4, FLAG_5, FLAG_6, put_bytes, put_list,
+    put_varint, versioned,
 };
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
-    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RENEWALS,
-    LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS,
+    LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
 };
 use crate::map_name::MapName;
 use crate::request::{
@@ -33,6 +34,10 @@ const TRACED: u8 = FLAG_2;
 const IN_MAP: u8 = FLAG_3;
 /// The write needs [`LEVEL_OF_ELEMENTS`]. The flag shows that without decoding its operations.
 const WITH_ELEMENTS: u8 = FLAG_4;
+/// The transaction changes records.
+const OF_RECORDS: u8 = FLAG_5;
+/// The write has a guard; see [`crate::records`].
+const GUARDED: u8 = FLAG_6;
 
 const RETURN_PREVIOUS: u8 = FLAG_0;
 
@@ -67,6 +72,15 @@ pub struct DecodedCommand {
 pub struct RequestBytes {
     kind: u8,
     bytes: Bytes,
+    guard: Option<LogIndex>,
+}
+
+impl DecodedCommand {
+    /// The version of the users under which a write was checked; see [`Command::encode_guarded`].
+    #[doc(hidden)]
+    pub fn guard(&self) -> Option<LogIndex> {
+        self.request.guard
+    }
 }
 
 impl RequestBytes {
@@ -80,6 +94,13 @@ impl RequestBytes {
 impl Command {
     /// Encodes the command, once. The log, all peers and the state machine use the same bytes.
     pub fn encode(&self) -> Bytes {
+        self.encode_guarded(None)
+    }
+
+    /// Like [`Self::encode`]. A write with a `guard` is refused if [`crate::Records::USERS`] has a later version.
+    pub fn encode_guarded(&self, guard: Option<LogIndex>) -> Bytes {
+        let guard = guard.filter(|_| matches!(self.body, Body::Write(_)));
+        let of_records = matches!(&self.body, Body::Write(Write { map, .. }) if map.is_records());
         let mut out = BytesMut::with_capacity(64 + self.size_estimate());
         let tagged = matches!(&self.body, Body::Write(Write { session: Some(_), .. }));
         let in_map = matches!(&self.body, Body::Write(Write { map, .. }) if !map.is_default());
@@ -91,7 +112,9 @@ impl Command {
             flag(self.stamped_time_ms.is_some(), STAMPED)
                 | flag(tagged, TAGGED)
                 | flag(self.trace.is_some(), TRACED)
-                | flag(in_map, IN_MAP)
+                | flag(in_map && !of_records, IN_MAP)
+                | flag(of_records, OF_RECORDS)
+                | flag(guard.is_some(), GUARDED)
                 | flag(with_elements, WITH_ELEMENTS),
         );
         if let Some(trace) = &self.trace {
@@ -100,6 +123,9 @@ impl Command {
         }
         if let Some(time) = self.stamped_time_ms {
             put_varint(&mut out, time);
+        }
+        if let Some(guard) = guard {
+            put_varint(&mut out, guard.0);
         }
         match &self.body {
             Body::Write(write) => put_write(&mut out, write),
@@ -166,7 +192,8 @@ impl Command {
         decoder.version("command", VERSION)?;
         let kind = decoder.u8("command kind")?;
         let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED);
-        let known = STAMPED | TRACED | if write { TAGGED | IN_MAP | WITH_ELEMENTS } else { 0 };
+        let known =
+            STAMPED | TRACED | if write { TAGGED | IN_MAP | WITH_ELEMENTS | OF_RECORDS | GUARDED } else { 0 };
         let flags = decoder.flags("command flags", known)?;
         let trace = if flags & TRACED == 0 { None } else { Some(decode_trace(&mut decoder)?) };
         let stamped_time_ms = if flags & STAMPED == 0 { None } else { Some(decoder.varint("stamped time")?) };
@@ -174,7 +201,7 @@ impl Command {
             let (write, request) = decode_write(&mut decoder, kind, flags)?;
             (Body::Write(write), request)
         } else {
-            (decode_other(&mut decoder, kind)?, RequestBytes { kind, bytes: Bytes::new() })
+            (decode_other(&mut decoder, kind)?, RequestBytes { kind, bytes: Bytes::new(), guard: None })
         };
         decoder.end("command")?;
         Ok(DecodedCommand { command: Self { stamped_time_ms, trace, body }, request })
@@ -197,6 +224,11 @@ impl Command {
     /// session.
     pub fn level_at_least(bytes: &[u8]) -> u8 {
         match *bytes {
+            [VERSION, PUT..=TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED, flags, ..]
+                if flags & (OF_RECORDS | GUARDED) != 0 =>
+            {
+                LEVEL_OF_RECORDS
+            }
             [VERSION, VERSIONED, ..] => LEVEL_OF_VERSIONS,
             [VERSION, TXN_OF_RENEWALS | AWAITED_TXN, flags, ..] if flags & WITH_ELEMENTS != 0 => {
                 LEVEL_OF_ELEMENTS
@@ -218,7 +250,7 @@ impl Command {
     /// puts to the default map without expiry and without previous values are recognized.
     pub(crate) fn reads_no_row(bytes: &[u8]) -> bool {
         match *bytes {
-            [VERSION, PUT, flags, ..] if flags & IN_MAP == 0 => {
+            [VERSION, PUT, flags, ..] if flags & (IN_MAP | GUARDED) == 0 => {
                 request_of(bytes, flags).is_some_and(|request| match request {
                     // Flags, number of entries, …, time to live.
                     [0, 1, .., 0] => true,
@@ -337,7 +369,7 @@ fn put_write(out: &mut BytesMut, write: &Write) {
         put_varint(out, tag.sequence);
         put_varint(out, tag.acknowledged_below);
     }
-    if !write.map.is_default() {
+    if !write.map.is_default() && !write.map.is_records() {
         put_bytes(out, write.map.as_bytes());
     }
     match &write.request {
@@ -367,10 +399,16 @@ fn put_session_limits(out: &mut BytesMut, limits: &SessionLimits) {
 }
 
 fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, RequestBytes), DecodeError> {
+    let guard = if flags & GUARDED == 0 { None } else { Some(LogIndex(decoder.varint("guard")?)) };
     let answer_bytes_max = decoder.varint_u32("answer limit")?;
     let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(decoder)?) };
-    let mut request_bytes = RequestBytes { kind, bytes: decoder.rest() };
-    let map = if flags & IN_MAP == 0 { MapName::default() } else { decode_map(decoder)? };
+    let mut request_bytes = RequestBytes { kind, bytes: decoder.rest(), guard };
+    let map = match flags & (IN_MAP | OF_RECORDS) {
+        0 => MapName::default(),
+        IN_MAP => decode_map(decoder)?,
+        OF_RECORDS if kind == TXN => MapName::records(),
+        _ => return Err(DecodeError::Malformed { what: "command flags" }),
+    };
     let request = match kind {
         PUT => {
             let return_previous = decoder.flags("put flags", RETURN_PREVIOUS)? != 0;

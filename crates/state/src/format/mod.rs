@@ -20,8 +20,8 @@ pub use command::{DecodedCommand, RequestBytes};
 pub use elements::{ELEMENT_NAME_BYTES_MAX, ElementChanges};
 pub(crate) use row::{
     Applied, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member, decode_member_address_row,
-    decode_membership, decode_scanned, encode_element_id_count, encode_member, encode_member_address,
-    encode_membership, encode_scanned,
+    decode_membership, decode_record, decode_scanned, encode_element_id_count, encode_member,
+    encode_member_address, encode_membership, encode_record, encode_scanned,
 };
 
 use bytes::{BufMut, Bytes};
@@ -92,6 +92,8 @@ pub(crate) const FLAG_1: u8 = 2;
 pub(crate) const FLAG_2: u8 = 4;
 pub(crate) const FLAG_3: u8 = 8;
 pub(crate) const FLAG_4: u8 = 16;
+pub(crate) const FLAG_5: u8 = 32;
+pub(crate) const FLAG_6: u8 = 64;
 
 /// The longest varint, in bytes.
 const VARINT_BYTES_MAX: usize = 10;

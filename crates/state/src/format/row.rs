@@ -319,3 +319,13 @@ pub(crate) fn decode_membership(bytes: Bytes) -> Result<(LogIndex, Membership), 
     })?;
     Ok((index, membership))
 }
+
+/// The row of a record that the entry at `index` has set.
+pub(crate) fn encode_record(index: LogIndex, value: &[u8]) -> Bytes {
+    [&index.0.to_le_bytes()[..], value].concat().into()
+}
+
+pub(crate) fn decode_record(bytes: Bytes) -> Result<(LogIndex, Bytes), DecodeError> {
+    let mut decoder = Decoder::new(bytes);
+    Ok((LogIndex(decoder.u64_le("record")?), decoder.rest()))
+}

@@ -21,6 +21,7 @@ const MEMBERS: u8 = 7;
 const MEMBERSHIP: u8 = 8;
 const REMOVED: u8 = 9;
 const MEMBER_ADDRESSES: u8 = 10;
+const RECORDS: u8 = 11;
 const SCANNED: u8 = 12;
 /// No row has this prefix. Digests use it to distinguish published messages from rows.
 const MESSAGES: u8 = 13;
@@ -57,6 +58,7 @@ pub(crate) enum Table {
     Membership,
     Removed,
     MemberAddresses,
+    Records,
     Scanned,
     Maps,
     RowsOfMaps,
@@ -95,6 +97,7 @@ pub(crate) fn of(row_key: &Bytes) -> Result<Table, DecodeError> {
         Some(&MEMBERSHIP) => Table::Membership,
         Some(&REMOVED) => Table::Removed,
         Some(&MEMBER_ADDRESSES) => Table::MemberAddresses,
+        Some(&RECORDS) => Table::Records,
         Some(&SCANNED) => Table::Scanned,
         Some(&MAPS) => Table::Maps,
         Some(&ROWS_OF_MAPS) => Table::RowsOfMaps,
@@ -132,6 +135,7 @@ pub(crate) const LARGE_ANSWERS_SPAN: Span = ([LARGE_ANSWERS], [LARGE_ANSWERS + 1
 pub(crate) const MEMBERS_SPAN: Span = ([MEMBERS], [MEMBERS + 1]);
 pub(crate) const REMOVED_SPAN: Span = ([REMOVED], [REMOVED + 1]);
 pub(crate) const MEMBER_ADDRESSES_SPAN: Span = ([MEMBER_ADDRESSES], [MEMBER_ADDRESSES + 1]);
+pub(crate) const RECORDS_SPAN: Span = ([RECORDS], [RECORDS + 1]);
 pub(crate) const LEASES_SPAN: Span = ([LEASES], [LEASES + 1]);
 pub(crate) const DELETIONS_SPAN: Span = ([DELETIONS], [DELETIONS + 1]);
 pub(crate) const CHANGES_SPAN: Span = ([CHANGES], [CHANGES + 1]);
@@ -319,6 +323,10 @@ pub(crate) fn removed_key(id: NodeId) -> Bytes {
 
 pub(crate) fn member_address_key(id: NodeId) -> Bytes {
     key(MEMBER_ADDRESSES, &[&id.0.to_be_bytes()])
+}
+
+pub(crate) fn record_key(record: &[u8]) -> Bytes {
+    key(RECORDS, &[record])
 }
 
 /// The node ID, from [`member_key`], [`removed_key`] or [`member_address_key`].

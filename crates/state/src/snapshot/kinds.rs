@@ -6,6 +6,7 @@ use raftmap_raft::{LogIndex, LogPosition};
 use crate::engine::{EngineError, Ingest, MemoryEngine};
 use crate::format::Applied;
 use crate::format::table::{self, Table, VersionedTable};
+use crate::records::Records;
 use crate::versioned::{Counters, REVISION_GAP};
 
 /// Keeps no rows, to verify a snapshot only.
@@ -72,6 +73,7 @@ impl<I: Ingest> Ingest for OfNewCluster<I> {
                 Table::Members | Table::Membership | Table::Removed | Table::MemberAddresses | Table::Scanned,
             ) => return Ok(()),
             Ok(Table::Versioned(VersionedTable::Deleted | VersionedTable::History)) => return Ok(()),
+            Ok(Table::Records) if Records::member_of(&key[1..]).is_some() => return Ok(()),
             Ok(Table::Applied) => {
                 let applied = Applied::decode(value.clone());
                 applied.map_or(value, |applied| self.begin(applied).encode())

@@ -6,7 +6,7 @@ use raftmap_raft::{LogIndex, Membership};
 use crate::expiry::check_deadline_row;
 use crate::format::{
     Applied, DecodeError, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member,
-    decode_member_address_row, decode_membership, decode_scanned, table, versioned,
+    decode_member_address_row, decode_membership, decode_record, decode_scanned, table, versioned,
 };
 use crate::kept::{check_answers_row, check_large_answer_row};
 use crate::validate::KEY_BYTES_CEILING;
@@ -74,6 +74,9 @@ impl SeenRows {
             }
             Table::MemberAddresses => {
                 decode_member_address_row(key, value)?;
+            }
+            Table::Records => {
+                decode_record(value)?;
             }
             Table::Membership => self.membership = Some(decode_membership(value)?),
             Table::ElementIdCount => {

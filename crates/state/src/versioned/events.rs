@@ -148,7 +148,13 @@ impl<E: Engine> Events<'_, E> {
         version: Option<Version>,
         previous: Option<Version>,
     ) -> Result<(), Stop> {
-        let previous = previous.filter(|_| self.previous);
+        let previous = match previous.filter(|_| self.previous) {
+            // As in etcd, it is the version before the whole transaction.
+            Some(previous) if previous.written.revision == at.revision => {
+                self.view.version(&key, Position::start_of(at.revision))?
+            }
+            previous => previous,
+        };
         let values = version.iter().chain(&previous).map(|version| version.value.len());
         self.count(CHANGE_BYTES + key.len() + values.sum::<usize>(), true)?;
         self.events.push(Unread { revision: at.revision, key, versions: [version, previous] });

@@ -9,6 +9,7 @@
 //! leases alive.
 
 use super::answer::{Outcome, Rejection};
+use super::counters::Counters;
 use super::lease_table::{LEASES_MAX, LeaseRow};
 use super::step::{Applied, Step};
 use crate::engine::Engine;
@@ -17,6 +18,14 @@ use crate::format::versioned::key as row_key;
 
 /// The longest time to live, as in etcd.
 pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
+
+impl Counters {
+    /// The deadline that a lease gets when it expires, unless it was extended before. It may have passed.
+    pub(super) fn extension_ms(&self, lease: LeaseRow) -> Option<u64> {
+        let whole_ttl_ms = self.resumed_ms.saturating_add(lease.ttl_seconds * 1000);
+        (!lease.is_extended).then_some(whole_ttl_ms.min(self.spared_until_ms))
+    }
+}
 
 impl<E: Engine> Step<'_, '_, E> {
     pub(super) fn grant(&mut self, id: i64, ttl_seconds: u64) -> Result<Outcome, Rejection> {
@@ -59,11 +68,9 @@ impl<E: Engine> Step<'_, '_, E> {
     /// Extends or ends a lease whose deadline has passed at `reached_ms`.
     pub(super) fn expire(&mut self, id: i64, reached_ms: u64) -> Result<(), StateError> {
         let lease = self.leases.get(id).ok_or(StateError::Inconsistent("an expired lease is missing"))?;
-        let whole_ttl_ms = self.counters.resumed_ms.saturating_add(lease.ttl_seconds * 1000);
-        let deadline_ms = whole_ttl_ms.min(self.counters.spared_until_ms);
-        if lease.is_extended || deadline_ms <= reached_ms {
+        let Some(deadline_ms) = self.counters.extension_ms(lease).filter(|ms| *ms > reached_ms) else {
             return self.end_lease(id);
-        }
+        };
         self.set_lease(id, LeaseRow { deadline_ms, is_extended: true, ..lease });
         Ok(())
     }

@@ -17,6 +17,7 @@ use crate::engine::{Engine, ReadAhead, Snapshot};
 use crate::error::StateError;
 use crate::format::versioned::key as row_key;
 use crate::format::{Applied, table};
+use crate::records::Records;
 use crate::time_offset::TimeOffset;
 
 /// Keys with their values.
@@ -173,6 +174,13 @@ impl<E: Engine> View<E> {
         }))
     }
 
+    /// The cluster time up to which the last election spares a lease, if that expires before.
+    #[doc(hidden)]
+    pub fn lease_spared_until_ms(&self, id: i64) -> Result<Option<u64>, StateError> {
+        let row = self.snapshot.get(&row_key::lease(id))?.map(LeaseRow::decode).transpose()?;
+        Ok(row.and_then(|lease| self.counters.extension_ms(lease)).map(|ms| self.offset.cluster_time_ms(ms)))
+    }
+
     /// The keys of a lease, in order.
     pub fn leased_keys(&self, id: i64) -> Result<Vec<Bytes>, StateError> {
         let (start, end) = row_key::leased_range(id);
@@ -184,6 +192,22 @@ impl<E: Engine> View<E> {
             }
         }
         Ok(keys)
+    }
+
+    /// The first key of a lease from `start` on.
+    pub fn next_leased_key(&self, id: i64, start: &[u8]) -> Result<Option<Bytes>, StateError> {
+        for row in self.snapshot.range(&row_key::leased(id, start), &row_key::leased_range(id).1) {
+            let (_, key) = row_key::decode_leased(&row?.0)?;
+            if self.sweeps.list().is_empty() || self.version(&key, self.end())?.is_some() {
+                return Ok(Some(key));
+            }
+        }
+        Ok(None)
+    }
+
+    /// The records at the same log index.
+    pub fn records(&self) -> Result<Records, StateError> {
+        Records::load(&*self.snapshot)
     }
 
     /// The IDs of all leases.

@@ -120,7 +120,7 @@ fn a_command_of_a_newer_version_is_an_error() {
     let cases = [
         ("02 05 00", DecodeError::UnknownVersion { what: "command", version: 2 }),
         ("01 63 00", DecodeError::Unknown { what: "command kind", value: 0x63 }),
-        ("01 08 00 0c", DecodeError::TooNew { what: "raised level", level: 12 }),
+        ("01 08 00 63", DecodeError::TooNew { what: "raised level", level: 99 }),
         ("01 08 00 00", DecodeError::UnknownVersion { what: "raised level", version: 0 }),
         ("01 00 00", DecodeError::Unknown { what: "command kind", value: 0 }),
         ("01 05 08", DecodeError::Unknown { what: "command flags", value: 8 }),
@@ -164,7 +164,7 @@ proptest! {
         random.splice(0..random.len().min(3), [1, kind, flags]);
         let random = Bytes::from(random);
         if let Ok(decoded) = Command::decode(random.clone()) {
-            prop_assert_eq!(decoded.command.encode(), random);
+            prop_assert_eq!(decoded.command.encode_guarded(decoded.guard()), random);
         }
     }
 
@@ -175,7 +175,7 @@ proptest! {
         encoded[at] = byte;
         let changed = Bytes::from(encoded);
         if let Ok(decoded) = Command::decode(changed.clone()) {
-            prop_assert_eq!(decoded.command.encode(), changed);
+            prop_assert_eq!(decoded.command.encode_guarded(decoded.guard()), changed);
         }
     }
 }
@@ -198,7 +198,7 @@ fn error_at(payload: Payload) -> StateError {
 
 #[test]
 fn a_command_that_is_not_understood_stops_the_server() {
-    for bytes in ["02 05 00", "01 63 00", "01 01 00", "01 08 00 0c"] {
+    for bytes in ["02 05 00", "01 63 00", "01 01 00", "01 08 00 63"] {
         let error = error_at(Payload::Command(unhex(bytes)));
         assert!(matches!(error, StateError::Command { index: LogIndex(3), .. }), "{bytes}: {error}");
     }

@@ -1,11 +1,5 @@
-//! The bucket `key` of etcd, which is sorted by revision. The port sends keys in their own order, so they wait in a
+//! The keys of a snapshot, which etcd sorts by revision. The port sends them in their own order, so they wait in a
 //! temporary file, and only an index is sorted.
-//!
-//! The key of a record is a revision, and its value is a `KeyValue` message:
-//!
-//! ```text
-//! | revision: u64 | '_' | position in the transaction: u64 | 't' if the key was deleted |     big-endian
-//! ```
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -13,9 +7,9 @@ use std::io::{self, BufWriter, Write};
 use std::os::unix::fs::FileExt;
 
 use buffa::Message;
+use raftmap_etcd::Entries;
 use raftmap_etcd_proto::mvccpb::KeyValue;
 
-use super::bolt::Records;
 use crate::etcd::source::Leases;
 use crate::exit::Failure;
 
@@ -62,60 +56,40 @@ impl Unsorted {
         (before - self.index.len()) as u64
     }
 
-    /// The bucket of an etcd at `revision`, which is above those of all keys.
-    pub(super) fn sort(self, revision: i64) -> Result<Keys, Failure> {
+    pub(super) fn sort(self) -> Result<Keys, Failure> {
         let Self { file, mut index } = self;
         index.sort_unstable_by_key(|stored| (stored.revision, stored.offset));
-        Ok(Keys { file: file.into_inner().map_err(|error| failed(error.into_error()))?, index, revision })
+        Ok(Keys { file: file.into_inner().map_err(|error| failed(error.into_error()))?, index })
     }
 }
 
-/// A record for each key, and a last one at the current revision.
-///
-/// `snapshot status` and `snapshot restore --bump-revision` take the revision from the last record. It deletes the empty
-/// key, which no client can read or watch.
+/// All keys, in the order of their revisions.
 pub(super) struct Keys {
     file: File,
     index: Vec<Stored>,
-    revision: i64,
 }
 
-impl Keys {
-    pub(super) fn keys(&self) -> u64 {
-        self.index.len() as u64
-    }
-}
-
-impl Records for Keys {
+impl Entries for Keys {
     fn count(&self) -> usize {
-        self.index.len() + 1
+        self.index.len()
     }
 
-    fn key(&self, index: usize) -> Vec<u8> {
-        let Some(stored) = self.index.get(index) else {
-            return [&revision_key(self.revision, 0)[..], b"t"].concat();
-        };
-        // Positions only have to differ within a revision, and no client sees them.
-        revision_key(stored.revision, index as u64)
+    fn revision(&self, index: usize) -> i64 {
+        self.index[index].revision
     }
 
-    fn value_bytes(&self, index: usize) -> usize {
-        self.index.get(index).map_or(0, |stored| stored.bytes)
+    fn message_bytes(&self, index: usize) -> usize {
+        self.index[index].bytes
     }
 
-    fn append_value(&self, index: usize, out: &mut Vec<u8>) -> Result<(), Failure> {
-        let Some(stored) = self.index.get(index) else { return Ok(()) };
-        let start = out.len();
+    fn append_message(&self, index: usize, out: &mut Vec<u8>) -> io::Result<()> {
+        let (stored, start) = (&self.index[index], out.len());
         out.resize(start + stored.bytes, 0);
-        self.file.read_exact_at(&mut out[start..], stored.offset).map_err(failed)
+        self.file.read_exact_at(&mut out[start..], stored.offset)
     }
 }
 
-pub(super) fn revision_key(revision: i64, position: u64) -> Vec<u8> {
-    [&revision.to_be_bytes()[..], b"_", &position.to_be_bytes()].concat()
-}
-
-fn failed(error: io::Error) -> Failure {
+pub(super) fn failed(error: io::Error) -> Failure {
     Failure::Failed(format!(
         "cannot keep the keys in a temporary file: {error}\nSet TMPDIR to a folder with enough space, and run the \
          export again."
@@ -140,15 +114,13 @@ mod tests {
         assert_eq!(unsorted.leases(), [7, 8].into());
         assert_eq!(unsorted.remove_expired(&[(7, 60)].into()), 1);
 
-        let keys = unsorted.sort(1000).unwrap();
+        let keys = unsorted.sort().unwrap();
         let read = |index| {
             let mut value = Vec::new();
-            keys.append_value(index, &mut value).unwrap();
+            keys.append_message(index, &mut value).unwrap();
             KeyValue::decode_from_slice(&value).unwrap()
         };
         let [a, _, c, d] = entries;
-        assert_eq!((0..keys.count()).map(read).collect::<Vec<_>>(), [c, a, d, KeyValue::default()]);
-        assert!((0..keys.count()).map(|index| keys.key(index)).is_sorted_by(|left, right| left < right));
-        assert_eq!(keys.key(3), b"\0\0\0\0\0\0\x03\xe8_\0\0\0\0\0\0\0\0t");
+        assert_eq!((0..keys.count()).map(read).collect::<Vec<_>>(), [c, a, d]);
     }
 }

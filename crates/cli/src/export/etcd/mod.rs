@@ -2,13 +2,13 @@
 //!
 //! Only the etcd port has the versions and leases of keys, so the export is one of its clients.
 
-mod bolt;
 mod keys;
-mod snapshot;
 
+use std::io;
 use std::path::Path;
 use std::time::Instant;
 
+use raftmap_etcd::{Entries, Snapshot};
 use raftmap_state::versioned::REVISION_GAP;
 use serde_json::json;
 
@@ -43,8 +43,15 @@ pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Resu
     let expired = keys.remove_expired(&leases);
     // Clients may see later revisions of the map before they move. etcd must treat those as compacted, too.
     let etcd_revision = revision.saturating_add(REVISION_GAP);
-    let keys = keys.sort(etcd_revision)?;
-    let bytes = snapshot::write(&keys, &leases, etcd_revision, &mut sink)?;
+    let keys = keys.sort()?;
+    let snapshot = Snapshot {
+        revision: etcd_revision,
+        entries: &keys,
+        leases: leases.iter().map(|(id, ttl)| (*id, *ttl)).collect(),
+        users: None,
+    };
+    let written = snapshot.write(|bytes, _| sink.write(bytes).map_err(io::Error::other));
+    let bytes = written.map_err(|error| error.downcast().unwrap_or_else(keys::failed))?;
     let is_file = sink.is_file();
     sink.finish()?;
 
@@ -61,7 +68,7 @@ pub(super) fn run(address: &str, out: &Path, force: bool, as_json: bool) -> Resu
             (2 * bytes).next_multiple_of(1 << 30)
         );
     }
-    let (keys, leases, seconds) = (keys.keys(), leases.len() as u64, began.elapsed().as_secs_f64());
+    let (keys, leases, seconds) = (keys.count() as u64, leases.len() as u64, began.elapsed().as_secs_f64());
     let text = if as_json {
         let summary = json!({
             "file": out.to_string_lossy(),

@@ -59,7 +59,7 @@ async fn what_is_not_supported_is_refused_by_name() {
         ("/v3/kv/put", r#"{"key": "YQ==", "prev_kv": true, "prevKv": false}"#, 400, "twice"),
         ("/v3/kv/put", r#"{"key": "not base64"}"#, 400, "malformed PutRequest"),
         ("/v3/kv/range", r#"{"key": "YQ==", "sort_order": "UP"}"#, 400, "malformed RangeRequest"),
-        ("/v3/maintenance/snapshot", "{}", 501, "use `raftmap backup`"),
+        ("/v3/maintenance/snapshot", "{}", 403, "permission denied"),
         ("/v3/auth/user/add", "{}", 501, "raftmap serve --users"),
         ("/v3/cluster/member/add", "{}", 501, "use `raftmap member`"),
         (

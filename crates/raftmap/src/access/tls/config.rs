@@ -125,10 +125,7 @@ impl Credentials {
         for certificate in authorities.iter().cloned() {
             roots.add(certificate).map_err(|error| TlsError::Authority { path: files.ca.clone(), error })?;
         }
-        let key = fs::read(&files.key)
-            .map_err(pem::Error::Io)
-            .and_then(|text| PrivateKeyDer::from_pem_slice(&separate_pem_sections(&text)))
-            .map_err(|error| TlsError::File { path: files.key.clone(), error })?;
+        let key = private_key(&files.key)?;
         Ok(Self { roots: Arc::new(roots), authorities, chain: certificates(&files.certificate)?, key })
     }
 
@@ -236,12 +233,28 @@ fn describe(error: &pem::Error) -> String {
     }
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+/// Reads all certificates in a file, at least one.
+///
+/// # Errors
+/// Fails if the file cannot be read, or has none.
+#[doc(hidden)]
+pub fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
     let found = fs::read(path).map_err(pem::Error::Io).and_then(|text| certificates_in(&text));
     found.map_err(|error| TlsError::File { path: path.to_owned(), error })
 }
 
-/// Reads all certificates in a file, at least one.
+/// Reads the first private key in a file.
+///
+/// # Errors
+/// Fails if the file cannot be read, or has none.
+#[doc(hidden)]
+pub fn private_key(path: &Path) -> Result<PrivateKeyDer<'static>, TlsError> {
+    let text = fs::read(path).map_err(pem::Error::Io);
+    let key = text.and_then(|text| PrivateKeyDer::from_pem_slice(&separate_pem_sections(&text)));
+    key.map_err(|error| TlsError::File { path: path.to_owned(), error })
+}
+
+/// Like [`certificates`], for the text of a file.
 pub(super) fn certificates_in(text: &[u8]) -> Result<Vec<CertificateDer<'static>>, pem::Error> {
     let found: Vec<_> =
         CertificateDer::pem_slice_iter(&separate_pem_sections(text)).collect::<Result<_, _>>()?;

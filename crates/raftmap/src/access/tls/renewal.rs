@@ -17,7 +17,7 @@ use rustls::server::danger::ClientCertVerifier;
 use tokio::sync::watch;
 use tokio_util::task::AbortOnDropHandle;
 
-use super::config::{ClientAuth, Credentials, TlsError, TlsFiles};
+use super::config::{ALPN_H2, ALPN_PEERS, ClientAuth, Credentials, TlsError, TlsFiles};
 use super::expiry::{self, Expiry};
 use super::identity::Identity;
 use crate::renewed;
@@ -36,8 +36,10 @@ pub(crate) struct PeerTls {
     _expiry_task: Option<Arc<AbortOnDropHandle<()>>>,
 }
 
+/// The TLS settings for connections between servers.
 #[derive(Clone)]
-pub(crate) struct PeerSettings {
+#[doc(hidden)]
+pub struct PeerSettings {
     pub(crate) listener: ServerSettings,
     pub(crate) dialler: Arc<ClientConfig>,
     pub(super) expiry: Expiry,
@@ -66,6 +68,12 @@ impl ServerTls {
     /// Settings that are never reloaded.
     pub fn fixed(settings: ServerSettings) -> Self {
         Self(watch::channel(settings).1)
+    }
+
+    /// Settings that the caller reloads.
+    #[doc(hidden)]
+    pub fn reloaded(settings: watch::Receiver<ServerSettings>) -> Self {
+        Self(settings)
     }
 
     /// The settings of the client port. They are reloaded when `files` change. Needs a tokio runtime.
@@ -102,10 +110,14 @@ impl PeerTls {
 
     /// Settings that are reloaded when `files` change. Needs a tokio runtime.
     pub(crate) fn of_files(files: &TlsFiles) -> Result<Self, TlsError> {
-        let settings = reload_on_change("certificates between servers", files, PeerSettings::of)?;
+        reload_on_change("certificates between servers", files, PeerSettings::of).map(Self::reloaded)
+    }
+
+    /// Settings that the caller reloads. Needs a tokio runtime.
+    pub(crate) fn reloaded(settings: watch::Receiver<PeerSettings>) -> Self {
         let report = expiry::report(settings.clone(), |settings| settings.expiry);
         let expiry_task = AbortOnDropHandle::new(tokio::spawn(report));
-        Ok(Self { settings, _expiry_task: Some(Arc::new(expiry_task)) })
+        Self { settings, _expiry_task: Some(Arc::new(expiry_task)) }
     }
 
     /// Returns the settings for a new connection, and a receiver for later changes. They apply in both directions,
@@ -129,6 +141,19 @@ impl fmt::Debug for PeerTls {
 }
 
 impl PeerSettings {
+    /// Completes settings with the protocols of the peer port. `server` and `ca` say when the certificates expire, in
+    /// seconds since 1970.
+    pub fn new(
+        mut listener: ServerSettings,
+        mut dialler: ClientConfig,
+        server: Option<u64>,
+        ca: Option<u64>,
+    ) -> Self {
+        Arc::make_mut(&mut listener.config).alpn_protocols = vec![ALPN_PEERS.to_vec(), ALPN_H2.to_vec()];
+        dialler.alpn_protocols = vec![ALPN_H2.to_vec()];
+        Self { listener, dialler: Arc::new(dialler), expiry: Expiry { server, ca } }
+    }
+
     fn of(credentials: &Credentials) -> Result<Self, TlsError> {
         Ok(Self {
             listener: credentials.peer_listener()?,
@@ -198,13 +223,20 @@ impl Trust {
         Self(None)
     }
 
+    /// The certificate of the other end, if it has presented one.
+    pub(crate) fn certificate(&self) -> Option<&CertificateDer<'static>> {
+        self.0.as_ref()?.0.first()
+    }
+
     /// Waits until the certificate is no longer trusted, and returns the reason.
     pub(crate) async fn lost(&mut self) -> String {
         let Some((chain, changes)) = &mut self.0 else { return pending().await };
         let Some((leaf, others)) = chain.split_first() else { return pending().await };
         loop {
             let Some(verifier) = changes.next().await else { return pending().await };
-            if let Err(error) = verifier.verify_client_cert(leaf, others, UnixTime::now()) {
+            if verifier.offer_client_auth()
+                && let Err(error) = verifier.verify_client_cert(leaf, others, UnixTime::now())
+            {
                 let whose = Identity::of_certificate(leaf)
                     .map_or_else(|_| String::new(), |it| format!(" of {}", it.role));
                 let error = error.to_string();

@@ -14,3 +14,11 @@ pub struct ServerSettings {
     /// Whether all calls on connections without a certificate are refused.
     pub(crate) requires_certificate: bool,
 }
+
+impl ServerSettings {
+    /// `verifier` is that of `config`. It checks the certificates of open connections again after a reload.
+    #[doc(hidden)]
+    pub fn new(config: ServerConfig, verifier: Arc<dyn ClientCertVerifier>) -> Self {
+        Self { config: Arc::new(config), verifier, requires_certificate: false }
+    }
+}

@@ -33,6 +33,7 @@
 //! forwards.
 
 mod file;
+mod prefixes;
 mod remarks;
 mod rights;
 mod token;
@@ -56,8 +57,9 @@ use crate::access::renewed;
 use crate::text;
 use crate::tls::identity::{NameError, check_name};
 
+pub use prefixes::Prefixes;
 pub use remarks::Remarks;
-pub use rights::{MapRights, Prefixes, Rights};
+pub use rights::{MapRights, Rights};
 pub use token::{NewTokenError, Token, TokenError, TokenHash};
 
 /// Maximum size of the users file.

@@ -1,7 +1,7 @@
 //! Finds settings in a valid users file that may be mistakes.
 
 use super::file::{File, PrefixEntry, RoleEntry};
-use super::rights::Quoted;
+use super::prefixes::Quoted;
 
 /// Maximum number of items that a message names.
 const NAMED_MAX: usize = 8;

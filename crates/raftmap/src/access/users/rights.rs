@@ -1,13 +1,12 @@
-//! The rights of a user, as key prefixes.
+//! The rights of a user.
 
 use std::collections::BTreeMap;
-use std::fmt;
-use std::sync::Arc;
 
 use bytes::Bytes;
 use raftmap_state::versioned::Keys;
 use raftmap_state::{Condition, Delete, Get, KeyRange, MapName, Operation, Put, Scan, Txn};
 
+use super::prefixes::{Prefixes, Quoted};
 use crate::api::{Code, Failure};
 
 /// The rights of a user.
@@ -29,16 +28,6 @@ pub struct Rights {
 pub struct MapRights {
     read: Prefixes,
     write: Prefixes,
-}
-
-/// A set of key prefixes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Prefixes {
-    /// The prefixes of each role, shared by all users with that role: separate copies would need far more memory than
-    /// the file. Each part is sorted and not empty, and none of its prefixes is a prefix of another one.
-    parts: Vec<Arc<[Bytes]>>,
-    /// Whether the set contains the empty prefix, which allows all keys.
-    is_all: bool,
 }
 
 impl Rights {
@@ -70,8 +59,15 @@ impl Rights {
         Self { admin: true, ..Self::all_keys() }
     }
 
+    /// Rights in the versioned map only.
+    #[doc(hidden)]
+    pub fn of_etcd(read: Prefixes, write: Prefixes) -> Self {
+        Self { etcd: MapRights::new(read, write), ..Self::none() }
+    }
+
     /// Adds the rights of `more`.
-    pub(super) fn add(&mut self, more: &Self) {
+    #[doc(hidden)]
+    pub fn add(&mut self, more: &Self) {
         self.default.add(&more.default);
         for name in more.maps.keys() {
             self.maps.entry(name.clone()).or_insert_with(|| self.others.clone());
@@ -219,7 +215,7 @@ impl MapRights {
         get.keys.iter().try_for_each(|key| self.check_read(key))
     }
 
-    /// Checks that the user may read this range. A single prefix must cover it.
+    /// Checks that the user may read this range.
     ///
     /// # Errors
     /// Fails with [`Code::Denied`] if the user lacks the right.
@@ -327,101 +323,10 @@ fn denied(what: &str, key: &[u8], allowed: &Prefixes) -> Failure {
     Failure::not_applied(Code::Denied, reason)
 }
 
-impl Prefixes {
-    /// The set of all keys.
-    pub fn all() -> Self {
-        Self { parts: vec![Arc::from([Bytes::new()])], is_all: true }
-    }
-
-    fn add(&mut self, more: &Self) {
-        self.parts.extend(more.parts.iter().cloned());
-        self.is_all |= more.is_all;
-    }
-
-    /// Whether the set has no prefixes.
-    pub fn is_empty(&self) -> bool {
-        self.parts.is_empty()
-    }
-
-    /// Whether one of the prefixes matches `key`.
-    pub fn contains(&self, key: &[u8]) -> bool {
-        // This runs for each key of each request, so users with access to all keys skip the search.
-        self.is_all || self.prefixes_of(key).next().is_some()
-    }
-
-    /// Whether a single prefix covers all keys from `start` up to, but excluding, `end`. An empty `end` is the end of
-    /// the map.
-    pub fn cover(&self, start: &[u8], end: &[u8]) -> bool {
-        self.prefixes_of(start).any(|prefix| match successor(prefix) {
-            None => true,
-            Some(successor) => !end.is_empty() && end <= successor.as_slice(),
-        })
-    }
-
-    /// The prefixes of `key` in this set, at most one from each part.
-    fn prefixes_of<'a>(&'a self, key: &'a [u8]) -> impl Iterator<Item = &'a Bytes> {
-        self.parts.iter().filter_map(move |part| {
-            // Only the last entry up to `key` can match: an entry between a prefix and `key` would start with that
-            // prefix, and a part has no such entries.
-            let after_key = part.partition_point(|prefix| prefix.as_ref() <= key);
-            part[..after_key].last().filter(|prefix| key.starts_with(prefix))
-        })
-    }
-}
-
-/// The first key after all keys with `prefix`; `None` if there is none.
-fn successor(prefix: &[u8]) -> Option<Vec<u8>> {
-    let last = prefix.iter().rposition(|byte| *byte < u8::MAX)?;
-    let mut successor = prefix[..=last].to_vec();
-    successor[last] += 1;
-    Some(successor)
-}
-
-impl FromIterator<Bytes> for Prefixes {
-    fn from_iter<I: IntoIterator<Item = Bytes>>(prefixes: I) -> Self {
-        let mut sorted: Vec<Bytes> = prefixes.into_iter().collect();
-        sorted.sort();
-        // A longer prefix follows directly after the shorter ones that include it.
-        sorted.dedup_by(|later, earlier| later.starts_with(earlier));
-        let is_all = sorted.first().is_some_and(Bytes::is_empty);
-        Self { parts: if sorted.is_empty() { Vec::new() } else { vec![sorted.into()] }, is_all }
-    }
-}
-
-/// Shows some of the prefixes, for messages.
-impl fmt::Display for Prefixes {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const SHOWN_MAX: usize = 8;
-        // Only the first prefixes of each part are merged, so that a refusal stays cheap with many prefixes.
-        let first: Self = self.parts.iter().flat_map(|part| part.iter().take(SHOWN_MAX).cloned()).collect();
-        let Some(shown) = first.parts.first() else { return f.write_str("nothing") };
-        if shown[0].is_empty() {
-            return f.write_str("every key");
-        }
-        f.write_str("keys that begin with ")?;
-        for (index, prefix) in shown.iter().take(SHOWN_MAX).enumerate() {
-            let comma = if index > 0 { ", " } else { "" };
-            write!(f, "{comma}{}", Quoted(prefix))?;
-        }
-        let all = shown.len() <= SHOWN_MAX && self.parts.iter().all(|part| part.len() <= SHOWN_MAX);
-        if all { Ok(()) } else { f.write_str(" and others") }
-    }
-}
-
-/// Quotes a key for a message: escapes bytes that are not text, and limits the length.
-pub(super) struct Quoted<'a>(pub(super) &'a [u8]);
-
-impl fmt::Display for Quoted<'_> {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        const BYTES_MAX: usize = 64;
-        let shown = &self.0[..self.0.len().min(BYTES_MAX)];
-        let dots = if shown.len() < self.0.len() { "..." } else { "" };
-        write!(f, "\"{}\"{dots}", shown.escape_ascii())
-    }
-}
-
 #[cfg(test)]
 mod tests {
+    use std::sync::Arc;
+
     use proptest::prelude::*;
     use raftmap_state::{Expected, PutEntry, RenameEntry};
 

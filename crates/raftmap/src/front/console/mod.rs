@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use bytes::Bytes;
 use http::request::Parts;
 use http::uri::Authority;
-use http::{HeaderName, HeaderValue, Method, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::body::Body as _;
 
@@ -134,12 +134,15 @@ pub(super) fn check_site(request: &Parts) -> Result<(), Failure> {
     Err(Failure::not_applied(Code::Denied, "requests from other websites are refused"))
 }
 
-/// Whether a program on this machine sent the request, not a web page in a browser. Browsers name the site of a page in
-/// a header. Those that do not are recognized by the host name that they request.
+/// Whether a request names the site of a web page.
+pub fn is_from_browser(request: &HeaderMap) -> bool {
+    request.contains_key(header::ORIGIN) || request.contains_key(&SEC_FETCH_SITE)
+}
+
+/// Whether a program on this machine sent the request, not a web page in a browser. Browsers that name no site are
+/// recognized by the host name that they request.
 pub(super) fn is_from_local_program(request: &Parts) -> bool {
-    let has_site_header =
-        request.headers.contains_key(header::ORIGIN) || request.headers.contains_key(&SEC_FETCH_SITE);
-    !has_site_header && is_of_this_machine(request)
+    !is_from_browser(&request.headers) && is_of_this_machine(request)
 }
 
 /// Whether the request is addressed to a loopback address. The owner of a domain can point it to this machine; a page

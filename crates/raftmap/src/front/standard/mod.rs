@@ -25,7 +25,7 @@ pub(super) fn services<N: ReadAndWrite>(
     node: &N,
     config: &ClientPortConfig,
     stop: &CancellationToken,
-) -> impl Dispatcher {
+) -> impl Dispatcher + use<N> {
     let health = HealthServer::new(Health::new(node.readiness(), config.watches_max, stop.clone()));
     let reflection = ServerReflectionServer::new(Reflection::new(stop.clone()));
     Standard(Chain(health, reflection))

@@ -29,6 +29,12 @@ impl Node {
         self.shared.versioned.keeps_history.load(Ordering::Relaxed)
     }
 
+    /// The advice on a large history, if only the operator can free that space.
+    #[doc(hidden)]
+    pub fn kept_history_advice(&self) -> Option<String> {
+        self.history_advice().filter(|_| self.keeps_history())
+    }
+
     /// What an operator with a full disk should know about the history, if it is large.
     pub(in crate::node) fn history_advice(&self) -> Option<String> {
         let bytes = self.shared.state.get().usage().history_bytes;

@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use raftmap_client::Sequence;
 use raftmap_proto::v1::OpenSessionResponse;
+use raftmap_raft::LogIndex;
 use raftmap_replica::RequestKind;
 use raftmap_state::versioned::{self, Request};
 use raftmap_state::{Answer, MapName, SessionId, SessionTag, Write, WriteRequest};
@@ -19,13 +20,46 @@ impl Node {
     /// Fails if the request exceeds a limit, or as a put does.
     #[doc(hidden)]
     pub async fn write_versioned(&self, request: Request, call: Call) -> Result<versioned::Answer, Failure> {
+        self.write_guarded(request, None, call).await
+    }
+
+    /// Like [`Self::write_versioned`]. `guard` is the version of the [users](raftmap_state::Records::USERS) under
+    /// which the rights for the request were checked.
+    ///
+    /// # Errors
+    /// If there is a later version, the failure [is outdated](Failure::is_outdated).
+    #[doc(hidden)]
+    pub async fn write_guarded(
+        &self,
+        request: Request,
+        guard: Option<LogIndex>,
+        call: Call,
+    ) -> Result<versioned::Answer, Failure> {
         self.shared.limits.check_versioned(&request)?;
         let write = versioned::Write { request, history_seconds: self.shared.versioned.history_seconds };
+        match self
+            .write_once(&MapName::default(), &WriteRequest::Versioned(Box::new(write)), guard, call)
+            .await?
+        {
+            Answer::Versioned(answer) => Ok(*answer),
+            other => unreachable!("the result of a write to the versioned map is {other:?}"),
+        }
+    }
+
+    pub(in crate::node) async fn write_once(
+        &self,
+        map: &MapName,
+        request: &WriteRequest,
+        guard: Option<LogIndex>,
+        call: Call,
+    ) -> Result<Answer, Failure> {
         let mut sequence = self.next_sequence(&call).await?;
         let mut outcome = FailureOutcome::NotApplied;
         loop {
-            let failure = match self.attempt(&write, &sequence, call.clone()).await {
+            let failure = match self.write(self.attempt(map, request, guard, &sequence), call.clone()).await {
                 Ok(answer) => return Ok(answer),
+                // Earlier attempts have met the same refusal, or the session would have had their result.
+                Err(failure) if failure.is_outdated() => return Err(failure),
                 Err(failure) => failure,
             };
             if failure.outcome == FailureOutcome::Unknown {
@@ -57,24 +91,24 @@ impl Node {
         may_retry
     }
 
-    async fn attempt(
+    fn attempt(
         &self,
-        write: &versioned::Write,
+        map: &MapName,
+        request: &WriteRequest,
+        guard: Option<LogIndex>,
         sequence: &Sequence,
-        call: Call,
-    ) -> Result<versioned::Answer, Failure> {
+    ) -> RequestKind {
         let tag = sequence.tag();
         let session = Some(SessionTag {
             session_id: SessionId(tag.session_id),
             sequence: tag.sequence,
             acknowledged_below: tag.acknowledged_below,
         });
-        let request = WriteRequest::Versioned(Box::new(write.clone()));
         let answer_bytes_max = self.shared.limits.answer_bytes_max;
-        let write = Write { map: MapName::default(), request, session, answer_bytes_max };
-        match self.write(RequestKind::Write(write), call).await? {
-            Answer::Versioned(answer) => Ok(*answer),
-            other => unreachable!("the result of a write to the versioned map is {other:?}"),
+        let write = Write { map: map.clone(), request: request.clone(), session, answer_bytes_max };
+        match guard {
+            Some(guard) => RequestKind::Guarded(write, guard),
+            None => RequestKind::Write(write),
         }
     }
 

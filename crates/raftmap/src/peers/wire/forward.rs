@@ -1,14 +1,18 @@
 //! Commands that a follower forwards, and their results.
 
 use buffa::EnumValue;
+use bytes::Buf;
 use raftmap_proto::peer;
 use raftmap_proto::peer::forward_failure::{Outcome as WireOutcome, Reason as Wire};
-use raftmap_raft::Outcome;
+use raftmap_raft::{ChangeRefusal, NodeId, Outcome};
 use raftmap_replica::{Failure, Forward, ForwardReply, Reason};
 use raftmap_state::limits::{ANSWER_BASE_BYTES, answer_bytes};
 use raftmap_state::{decode_result, encode_result};
 
 use super::fields::{WireError, index, node};
+
+/// The first byte of a refusal that is not the state machine's. An encoded result has its version there.
+const OF_MEMBERS: u8 = 0xff;
 
 /// The size of the result in a reply.
 pub(super) fn content_bytes(reply: &ForwardReply) -> usize {
@@ -91,12 +95,16 @@ fn reason_into_wire(reason: Reason) -> Wire {
             Wire::DiskFull(peer::DiskFull { free_bytes, reserve_bytes })
         }
         Reason::New => unreachable!("only reads fail with this reason, and they are not forwarded"),
-        Reason::Members(_)
-        | Reason::MemberRemoved { .. }
-        | Reason::VotesAlready { .. }
-        | Reason::NotAMember { .. } => {
-            unreachable!("membership changes are not forwarded")
+        Reason::Members(ChangeRefusal::InvalidMembership) => of_members(1, 0, 0),
+        Reason::Members(ChangeRefusal::NothingToChange) => of_members(2, 0, 0),
+        Reason::Members(ChangeRefusal::Busy) => of_members(3, 0, 0),
+        Reason::Members(ChangeRefusal::NotCaughtUp { id }) => of_members(4, id.0, 0),
+        Reason::Members(ChangeRefusal::NoQuorum { available, voters }) => {
+            of_members(5, available as u64, voters as u64)
         }
+        Reason::MemberRemoved { id } => of_members(6, id.0, 0),
+        Reason::VotesAlready { id } => of_members(7, id.0, 0),
+        Reason::NotAMember { id } => of_members(8, id.0, 0),
         Reason::ShuttingDown => Wire::ShuttingDown(peer::Nothing {}),
         Reason::Unsupported => Wire::Unsupported(peer::Nothing {}),
         Reason::Refused(refusal) => Wire::Refused(encode_result(&Err(refusal))),
@@ -124,10 +132,37 @@ fn reason_from_wire(reason: Wire) -> Result<Reason, WireError> {
         Wire::StatesDiffer(_) => Reason::StatesDiffer,
         Wire::ShuttingDown(_) => Reason::ShuttingDown,
         Wire::Unsupported(_) => Reason::Unsupported,
+        Wire::Refused(bytes) if bytes.first() == Some(&OF_MEMBERS) => members_reason(&bytes[1..])?,
         Wire::Refused(bytes) => match decode_result(bytes)? {
             Err(refusal) => Reason::Refused(refusal),
             Ok(_) => return Err(WireError::Kind("a refusal")),
         },
+    })
+}
+
+/// The refusal of a change of members. Only servers that forward such changes receive it.
+fn of_members(kind: u8, first: u64, second: u64) -> Wire {
+    Wire::Refused([&[OF_MEMBERS, kind][..], &first.to_le_bytes(), &second.to_le_bytes()].concat().into())
+}
+
+fn members_reason(mut bytes: &[u8]) -> Result<Reason, WireError> {
+    const WRONG: WireError = WireError::Kind("a refused change of members");
+    let (Ok(kind), Ok(first), Ok(second)) =
+        (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())
+    else {
+        return Err(WRONG);
+    };
+    let id = NodeId(first);
+    Ok(match kind {
+        1 => Reason::Members(ChangeRefusal::InvalidMembership),
+        2 => Reason::Members(ChangeRefusal::NothingToChange),
+        3 => Reason::Members(ChangeRefusal::Busy),
+        4 => Reason::Members(ChangeRefusal::NotCaughtUp { id }),
+        5 => Reason::Members(ChangeRefusal::NoQuorum { available: count(first)?, voters: count(second)? }),
+        6 => Reason::MemberRemoved { id },
+        7 => Reason::VotesAlready { id },
+        8 => Reason::NotAMember { id },
+        _ => return Err(WRONG),
     })
 }
 

@@ -1,49 +1,20 @@
-//! Writes a database of bbolt, in which etcd stores its data.
-//!
-//! The file is an array of pages. Each bucket is a B+tree, and the root bucket maps their names to their root pages.
-//! A node that does not fit in a page continues in the following ones. Numbers are little-endian; bbolt uses the byte
-//! order of the machine.
-//!
-//! ```text
-//! file      | meta | meta | list of free pages | root bucket | bucket: leaves, branches, root | bucket ...
-//! header    | page: u64 | type: u16 | elements: u16 | further pages: u32 |
-//! meta      | header | magic: u32 | version: u32 | page size: u32 | flags: u32 | bucket | list of free pages: u64 |
-//!           | pages in the file: u64 | transaction: u64 | FNV-1a of all after the header: u64 |
-//! bucket    | root page: u64 | sequence: u64 |
-//! leaf      | header | flags: u32, offset: u32, key length: u32, value length: u32 | ... | key, value | ...
-//! branch    | header | offset: u32, key length: u32, child page: u64 | ... | first key of the child | ...
-//! ```
-//!
-//! An offset is the distance from an element to its key.
+//! Writes a database of [bbolt](super::bolt_format).
 //!
 //! The first pages depend on the size of all trees. So the trees are laid out from the lengths of the records, and the
 //! file is then written from start to end, which also works for a pipe.
 
+use std::io;
 use std::ops::Range;
 
 use bytes::BufMut;
 
-use crate::exit::Failure;
+use super::bolt_format::{BUCKET_BYTES, ELEMENT_BYTES, HEADER_BYTES, MAGIC, PageType, VERSION, fnv_1a};
 
 const PAGE_BYTES: usize = 4096;
-const HEADER_BYTES: usize = 16;
-const ELEMENT_BYTES: usize = 16;
-const BUCKET_BYTES: usize = 16;
 /// bbolt panics when it rebalances below a branch that has only one child.
 const ELEMENTS_MIN: usize = 2;
 
-const MAGIC: u32 = 0xED0C_DAED;
-const VERSION: u32 = 2;
-
 const FREE_LIST_PAGE: u64 = 2;
-
-#[derive(Clone, Copy)]
-enum PageType {
-    Branch = 0x01,
-    Leaf = 0x02,
-    Meta = 0x04,
-    FreeList = 0x10,
-}
 
 /// What the values of a tree are: the flags of its leaves' elements.
 #[derive(Clone, Copy)]
@@ -57,7 +28,7 @@ pub(super) trait Records {
     fn count(&self) -> usize;
     fn key(&self, index: usize) -> Vec<u8>;
     fn value_bytes(&self, index: usize) -> usize;
-    fn append_value(&self, index: usize, out: &mut Vec<u8>) -> Result<(), Failure>;
+    fn append_value(&self, index: usize, out: &mut Vec<u8>) -> io::Result<()>;
 }
 
 /// Keys and values in memory.
@@ -76,17 +47,18 @@ impl Records for Pairs {
         self[index].1.len()
     }
 
-    fn append_value(&self, index: usize, out: &mut Vec<u8>) -> Result<(), Failure> {
+    fn append_value(&self, index: usize, out: &mut Vec<u8>) -> io::Result<()> {
         out.extend_from_slice(&self[index].1);
         Ok(())
     }
 }
 
-/// Passes a database with these buckets, sorted by name, to `out`, one node at a time.
+/// Passes a database with these buckets, sorted by name, to `out`, one node at a time, each with the number of bytes
+/// that follow it.
 pub(super) fn write(
     buckets: &[(&str, &dyn Records)],
-    mut out: impl FnMut(&[u8]) -> Result<(), Failure>,
-) -> Result<(), Failure> {
+    mut out: impl FnMut(&[u8], u64) -> io::Result<()>,
+) -> io::Result<()> {
     let mut next_page = FREE_LIST_PAGE + 1;
     // The layout of the root bucket only needs the lengths of its values, which are set afterwards.
     let mut names: Pairs =
@@ -98,6 +70,11 @@ pub(super) fn write(
         *value = tree.as_bucket();
     }
 
+    let mut remaining_bytes = next_page * PAGE_BYTES as u64;
+    let mut out = |node: &[u8]| {
+        remaining_bytes -= node.len() as u64;
+        out(node, remaining_bytes)
+    };
     for page in 0..FREE_LIST_PAGE {
         out(&padded(meta(page, &root, next_page)))?;
     }
@@ -158,8 +135,8 @@ impl Tree {
         &self,
         records: &dyn Records,
         values: Values,
-        out: &mut impl FnMut(&[u8]) -> Result<(), Failure>,
-    ) -> Result<(), Failure> {
+        out: &mut impl FnMut(&[u8]) -> io::Result<()>,
+    ) -> io::Result<()> {
         for node in &self.levels[0] {
             out(&padded(leaf(node, records, values)?))?;
         }
@@ -190,7 +167,7 @@ fn group(sizes: impl ExactSizeIterator<Item = usize>) -> Vec<(Range<usize>, usiz
     nodes
 }
 
-fn leaf(node: &Node, records: &dyn Records, values: Values) -> Result<Vec<u8>, Failure> {
+fn leaf(node: &Node, records: &dyn Records, values: Values) -> io::Result<Vec<u8>> {
     let mut bytes = header(node.page, PageType::Leaf, node.elements.len(), node.pages);
     let mut data = Vec::new();
     for index in node.elements.clone() {
@@ -249,12 +226,6 @@ fn narrow<T: TryFrom<usize, Error: std::fmt::Debug>>(number: usize) -> T {
     T::try_from(number).expect("a node has a few hundred elements, and a response limits their size")
 }
 
-fn fnv_1a(bytes: &[u8]) -> u64 {
-    bytes
-        .iter()
-        .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
-}
-
 #[cfg(test)]
 mod tests {
     use bytes::Buf;
@@ -295,7 +266,7 @@ mod tests {
         };
         let records: Pairs = sizes.enumerate().map(record).collect();
         let mut file = Vec::new();
-        let append = |bytes: &[u8]| {
+        let append = |bytes: &[u8], _| {
             file.extend_from_slice(bytes);
             Ok(())
         };

@@ -1,0 +1,197 @@
+//! Changes of members by etcd's calls, and members whose data is wrong.
+
+use std::fs;
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::member::{Member, READY, cluster, initial_cluster, start_all};
+use crate::support::{program, raftmap, run, wait_until};
+
+fn listed(at: &Member, id: &Value) -> Value {
+    let list = at.call("cluster/member/list", &json!({ "linearizable": true }));
+    list["members"].as_array().unwrap().iter().find(|member| member["ID"] == *id).cloned().unwrap_or_default()
+}
+
+fn add(at: &Member, new: &Member, is_learner: bool) -> Value {
+    at.call_when_healthy(
+        "cluster/member/add",
+        &json!({ "peerURLs": [new.peer_url()], "isLearner": is_learner }),
+    )["member"]["ID"]
+        .clone()
+}
+
+#[test]
+fn a_cluster_grows_and_shrinks_by_calls_at_any_member() {
+    let folder = tempfile::tempdir().unwrap();
+    let [mut a, mut b, mut c] = ["a", "b", "c"].map(|name| Member::new(folder.path(), name, "http"));
+    a.start();
+    let id_b = add(&a, &b, false);
+    a.put("before b has started", "");
+    a.refuses("", "cluster/member/add", &json!({ "peerURLs": [b.peer_url()] }), "Peer URLs already exists");
+    assert_eq!(listed(&a, &id_b), json!({ "ID": id_b, "peerURLs": [b.peer_url()] }));
+    b.spawn_to_join(&[&a]);
+    b.wait_for_log("established TCP streaming connection with remote peer");
+    b.wait_for_log(READY);
+
+    let id_c = add(&b, &c, true);
+    let of_c = json!({ "ID": id_c });
+    b.refuses(
+        "",
+        "cluster/member/add",
+        &json!({ "peerURLs": ["http://127.0.0.1:1"], "isLearner": true }),
+        "too many learner",
+    );
+    b.refuses("", "cluster/member/promote", &of_c, "in sync with leader");
+    c.spawn_to_join(&[&a, &b]);
+    c.wait_for_log(READY);
+    assert_eq!((&listed(&a, &id_c)["name"], &listed(&a, &id_c)["isLearner"]), (&json!("c"), &json!(true)));
+    assert!(c.curl("/readyz", &[]).unwrap().contains("[-]non_learner"));
+    wait_until("c is promoted", || b.call_as("", "cluster/member/promote", &of_c).is_ok());
+    b.refuses("", "cluster/member/promote", &of_c, "can only promote a learner member");
+
+    c.stop();
+    c.peer = Member::new(folder.path(), "unused", "http").peer;
+    b.call("cluster/member/update", &json!({ "ID": id_c, "peerURLs": [c.peer_url()] }));
+    c.start();
+    assert_eq!(listed(&a, &id_c)["peerURLs"], json!([c.peer_url()]));
+    b.refuses("", "maintenance/transfer-leadership", &json!({ "targetID": id_c }), "not leader");
+    a.call("maintenance/transfer-leadership", &json!({ "targetID": id_c }));
+    assert_eq!(c.call("maintenance/status", &json!({}))["leader"], id_c);
+
+    // raftmap's own commands find all members at their client URLs.
+    let status = run(raftmap().args(["status", "--insecure", "--endpoints", &a.client.to_string()])).text();
+    assert!(status.contains(&b.client.to_string()) && status.contains("leader"), "{status}");
+
+    // As `kubeadm reset` may: a member removes itself.
+    let id_a = a.id();
+    a.call_when_healthy("cluster/member/remove", &json!({ "ID": id_a }));
+    for _ in 0..2 {
+        assert_eq!(a.exit_code(), Some(0));
+        assert!(a.log().contains("the member has been permanently removed from the cluster"));
+        a.spawn();
+    }
+    assert!(listed(&b, &id_a).is_null() && c.has("before b has started"));
+}
+
+#[test]
+fn a_member_without_its_data_is_refused_with_the_remedy() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<3>(folder.path(), "http");
+    start_all(&mut members);
+    let [_, _, wiped] = &mut members;
+    wiped.stop();
+    for state in ["new", "existing"] {
+        fs::remove_dir_all(wiped.data_dir()).unwrap();
+        wiped.flags += &format!(" --initial-cluster-state {state}");
+        wiped.spawn();
+        assert_eq!(wiped.exit_code(), Some(1));
+        assert!(
+            wiped.log().contains("has already been bootstrapped")
+                && wiped.log().contains("etcdctl member remove")
+        );
+    }
+}
+
+#[test]
+fn members_with_different_tokens_say_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let [mut a, mut b] = cluster(folder.path(), "http");
+    b.flags = format!("{} --initial-cluster-token other", initial_cluster(&[&a, &b]));
+    a.spawn();
+    b.spawn();
+    a.wait_for_log(r#""error":"cluster ID mismatch""#);
+    assert!(!a.log().contains("established TCP"));
+}
+
+/// Copies a folder, as kubeadm does before an upgrade.
+fn copy(member: &Member, from: &str, to: &str) {
+    let _missing = fs::remove_dir_all(member.data_dir().join(to));
+    run(program("cp").args(["-r", from, to]).current_dir(member.data_dir())).text();
+}
+
+#[test]
+fn an_earlier_copy_of_a_directory_does_not_vote_away_a_write() {
+    const WAITS: &str = "the data directory is a copy";
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<3>(folder.path(), "http");
+    start_all(&mut members);
+    let [a, b, c] = &mut members;
+    wait_until("b knows the other voters", || {
+        fs::read_to_string(b.data_dir().join("member/raftmap.origin"))
+            .is_ok_and(|text| text.lines().count() == 3)
+    });
+    b.stop();
+    copy(b, "member", "backup");
+    b.start();
+    c.stop();
+    wait_until("a and b have a leader", || a.call_as("", "kv/put", &json!({ "key": "aw==" })).is_ok());
+    a.put("only at a and b", "");
+    a.stop();
+    b.stop();
+
+    copy(b, "backup", "member");
+    c.spawn();
+    b.spawn();
+    b.wait_for_log(WAITS);
+    a.start();
+    b.wait_for_log(READY);
+    assert!(b.has("only at a and b"));
+    b.wait_for_log("this server votes again");
+
+    // If all were moved, only the operator knows that nothing is missing.
+    for member in &mut members {
+        member.stop();
+        copy(member, "member", "moved");
+        copy(member, "moved", "member");
+    }
+    members.iter_mut().for_each(Member::spawn);
+    members.iter().for_each(|member| member.wait_for_log(WAITS));
+    members
+        .iter()
+        .for_each(|member| fs::remove_file(member.data_dir().join("member/raftmap.origin")).unwrap());
+    members.iter().for_each(|member| member.wait_for_log(READY));
+    assert!(members[2].has("only at a and b"));
+}
+
+#[test]
+fn a_copy_waits_if_the_others_have_no_majority_without_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<2>(folder.path(), "http");
+    // So long, the other one still believes in a leader.
+    members.iter_mut().for_each(|member| member.flags += " --election-timeout 5000");
+    start_all(&mut members);
+    let [_, moved] = &mut members;
+    let origin = moved.data_dir().join("member/raftmap.origin");
+    wait_until("it knows the other", || {
+        fs::read_to_string(&origin).is_ok_and(|text| text.lines().count() == 2)
+    });
+    moved.signal(Signal::KILL);
+    moved.exit_code();
+    copy(moved, "member", "moved");
+    copy(moved, "moved", "member");
+    moved.spawn();
+    moved.wait_for_log("the data directory is a copy");
+    fs::remove_file(origin).unwrap();
+    moved.wait_for_log(READY);
+
+    let add = |url: String| json!({ "peerURLs": [url] });
+    moved.refuses("", "cluster/member/add", &add(format!("https://{}", moved.peer)), "already exists");
+    moved.refuses(
+        "",
+        "cluster/member/add",
+        &add("https://127.0.0.1:1".to_owned()),
+        "must start with http://",
+    );
+}
+
+#[test]
+fn a_follower_removes_the_leader() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<3>(folder.path(), "http");
+    start_all(&mut members);
+    let leader = members[0].call("maintenance/status", &json!({}))["leader"].clone();
+    let follower = members.iter().find(|member| member.id() != leader).unwrap();
+    let response = follower.call_when_healthy("cluster/member/remove", &json!({ "ID": leader }));
+    assert_eq!(response["members"].as_array().unwrap().len(), 2);
+}

@@ -1,0 +1,8 @@
+//! The program in place of etcd. Calls go to the JSON gateway by `curl`; `tests/clients/etcd/upstream` uses etcd's clients.
+
+mod command_line;
+mod files;
+mod member;
+mod members;
+mod trust;
+mod users;

@@ -1,0 +1,104 @@
+//! Users and roles in the log.
+
+use rustix::process::Signal;
+use serde_json::{Value, json};
+
+use super::member::{Member, base64, cluster, start_all};
+use crate::support::{raftmap, run};
+
+const DENIED: &str = "etcdserver: permission denied";
+
+pub(super) fn log_in(at: &Member, name: &str, password: &str) -> String {
+    at.call("auth/authenticate", &json!({ "name": name, "password": password }))["token"]
+        .as_str()
+        .unwrap()
+        .to_owned()
+}
+
+fn orders() -> Value {
+    json!({ "name": "shop", "perm": { "permType": "READWRITE", "key": base64("orders/"), "range_end": base64("orders0") } })
+}
+
+/// Adds `root`, and `till`, who may use the keys below `orders/`. Their passwords are their names.
+pub(super) fn enable_users(at: &Member) {
+    for (user, role) in [("root", "root"), ("till", "shop")] {
+        at.call("auth/user/add", &json!({ "name": user, "password": user }));
+        at.call("auth/role/add", &json!({ "name": role }));
+        at.call("auth/user/grant", &json!({ "user": user, "role": role }));
+    }
+    at.call("auth/role/grant", &orders());
+    at.call("auth/enable", &json!({}));
+}
+
+pub(super) fn key(key: &str) -> Value {
+    json!({ "key": base64(key) })
+}
+
+#[test]
+fn a_change_of_rights_holds_at_once_at_a_member_that_lags() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<3>(folder.path(), "http");
+    members.iter_mut().for_each(|member| member.flags += " --bcrypt-cost 4");
+    start_all(&mut members);
+    members
+        .sort_by_cached_key(|member| member.call("maintenance/status", &json!({}))["leader"] != member.id());
+    let [leader, other, lagging] = &members;
+    enable_users(other);
+    let (root, till) = (log_in(leader, "root", "root"), log_in(other, "till", "till"));
+    let revoked = json!({ "role": "shop", "key": base64("orders/"), "range_end": base64("orders0") });
+    for method in ["kv/put", "kv/range", "kv/deleterange"] {
+        for (change, request, is_allowed) in
+            [("auth/role/revoke", &revoked, false), ("auth/role/grant", &orders(), true)]
+        {
+            lagging.signal(Signal::STOP);
+            leader.call_as(&root, change, request).unwrap();
+            lagging.signal(Signal::CONT);
+            let result = lagging.call_as(&till, method, &key("orders/1"));
+            assert!(
+                if is_allowed {
+                    result.is_ok()
+                } else {
+                    result.as_ref().is_err_and(|error| error.contains(DENIED))
+                },
+                "{change}, {method}: {result:?}"
+            );
+        }
+    }
+    lagging.refuses("", "kv/put", &key("orders/1"), "user name is empty");
+    lagging.refuses(&till, "kv/put", &key("prices/1"), DENIED);
+    lagging.refuses(&till, "cluster/member/add", &json!({ "peerURLs": ["http://127.0.0.1:1"] }), DENIED);
+    lagging.refuses(&till, "maintenance/snapshot", &json!({}), DENIED);
+    leader.call_as(&root, "auth/user/changepw", &json!({ "name": "till", "password": "new" })).unwrap();
+    lagging.refuses(&till, "kv/put", &key("orders/1"), "invalid auth token");
+}
+
+#[test]
+fn the_same_users_hold_for_leases_and_for_the_own_api() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut member = Member::new(folder.path(), "a", "http");
+    member.flags = "--bcrypt-cost 4".to_owned();
+    member.start();
+    for (id, name) in [(1, "orders/1"), (2, "prices/1")] {
+        member.call("lease/grant", &json!({ "ID": id, "TTL": 600 }));
+        member.call("kv/put", &json!({ "key": base64(name), "lease": id }));
+    }
+    enable_users(&member);
+    let (root, till) = (log_in(&member, "root", "root"), log_in(&member, "till", "till"));
+    member.stop();
+    member.start();
+    member.call_as(&till, "lease/keepalive", &json!({ "ID": 1 })).unwrap();
+    member.refuses(&till, "lease/keepalive", &json!({ "ID": 2 }), DENIED);
+    member.refuses(&till, "lease/revoke", &json!({ "ID": 2 }), DENIED);
+
+    let own = |token: &str, method: &str, request: Value| {
+        let options = ["--header", &format!("Authorization: Bearer {token}"), "--json", &request.to_string()];
+        member.curl(&format!("/raftmap.v1.{method}"), &options).unwrap()
+    };
+    let put = json!({ "entries": [{ "key": base64("a"), "value": base64("b") }] });
+    assert!(own(&till, "Map/Put", put.clone()).contains("permission_denied"));
+    assert!(own(&root, "Map/Put", put).contains("revision"));
+    member.refuses(&root, "maintenance/snapshot", &json!({}), "use `raftmap backup`");
+    let endpoint = member.client.to_string();
+    let error = run(raftmap().args(["get", "a", "--insecure", "--endpoints", &endpoint])).failure(1);
+    assert!(error.contains("authentication is enabled"), "{error}");
+}

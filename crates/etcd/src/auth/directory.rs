@@ -1,0 +1,135 @@
+//! Identifies callers as replicated users, and finds their rights.
+
+use std::collections::HashMap;
+use std::fmt;
+use std::num::NonZeroUsize;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use raftmap::Node;
+use raftmap::api::{Code, Failure, FailureOutcome, by_deadline};
+use raftmap::front::{Directory, Login};
+use raftmap::state::Records;
+use raftmap::users::Rights;
+use raftmap_raft::LogIndex;
+use rustls::pki_types::CertificateDer;
+use tokio::sync::Semaphore;
+
+use super::accounts::{Accounts, TOKEN_KEY};
+use super::tokens::Tokens;
+use crate::certificate;
+use crate::error::{self, Error};
+
+/// How replicated users log in.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LoginSettings {
+    /// Whether the common name of a client's certificate is its user.
+    pub(crate) by_certificate: bool,
+    pub(crate) token_ttl: Duration,
+    pub(crate) extends_tokens: bool,
+    pub(crate) bcrypt_cost: u32,
+}
+
+pub(crate) struct ReplicatedUsers {
+    node: Node,
+    pub(super) settings: LoginSettings,
+    tokens: Tokens,
+    everything: Arc<Rights>,
+    known: Mutex<Known>,
+    /// Limits the threads that hash passwords, so that logins cannot take all cores.
+    hashing: Arc<Semaphore>,
+}
+
+/// The rights that were needed since the users last changed.
+#[derive(Default)]
+struct Known {
+    version: LogIndex,
+    roles: HashMap<String, Rights>,
+    /// With the generations of their passwords.
+    users: HashMap<String, (u64, Arc<Rights>)>,
+}
+
+impl ReplicatedUsers {
+    pub(crate) fn new(node: Node, settings: LoginSettings, cores: NonZeroUsize) -> Self {
+        Self {
+            node,
+            settings,
+            tokens: Tokens::new(settings.token_ttl, settings.extends_tokens),
+            everything: Arc::new(Rights::everything()),
+            known: Mutex::default(),
+            hashing: Arc::new(Semaphore::new(cores.get().div_ceil(2))),
+        }
+    }
+
+    /// Runs slow work on a password, when it is its turn.
+    pub(super) async fn hash<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        work: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Error> {
+        let turn = async { Ok(Arc::clone(&self.hashing).acquire_owned().await) };
+        let turn = by_deadline(deadline, FailureOutcome::NotApplied, turn).await?;
+        let done = tokio::task::spawn_blocking(move || (work(), turn).0);
+        done.await.map_err(|_| error::STOPPED)
+    }
+
+    fn user(&self, records: &Records, name: &str) -> Option<(u64, Arc<Rights>)> {
+        let (accounts, version) = (Accounts(records), records.version(Records::USERS));
+        let mut known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+        if known.version != version {
+            *known = Known { version, ..Known::default() };
+        }
+        if !known.users.contains_key(name) {
+            let (account, mut rights) = (accounts.user(name).ok()?, Rights::none());
+            for role in account.user.roles {
+                rights.add(known.roles.entry(role).or_insert_with_key(|role| accounts.rights_of(role)));
+            }
+            known.users.insert(name.to_owned(), (account.password_generation, Arc::new(rights)));
+        }
+        known.users.get(name).cloned()
+    }
+}
+
+fn invalid_token() -> Failure {
+    Failure::not_applied(Code::Unauthenticated, "the token is invalid or has expired: log in again")
+}
+
+impl Directory for ReplicatedUsers {
+    fn of_certificate(&self, certificate: &CertificateDer<'_>) -> Option<Login> {
+        let name = self.settings.by_certificate.then(|| certificate::common_name(certificate))??;
+        Some(Login { name, password_generation: None })
+    }
+
+    fn of_token(&self, token: &str) -> Result<Option<Login>, Failure> {
+        let records = self.node.records();
+        if !Accounts(&records).is_enabled() {
+            return Ok(None);
+        }
+        let now_ms = self.node.cluster_clock().now_ms();
+        let login = records.get(TOKEN_KEY).and_then(|key| self.tokens.check(key, token, now_ms));
+        login.map(Some).ok_or_else(invalid_token)
+    }
+
+    fn rights(&self, login: Option<&Login>) -> Result<Arc<Rights>, Failure> {
+        let records = self.node.records();
+        if !Accounts(&records).is_enabled() {
+            return Ok(Arc::clone(&self.everything));
+        }
+        let Some(Login { name, password_generation }) = login else {
+            let reason = "authentication is enabled: log in, or present the certificate of a user";
+            return Err(Failure::not_applied(Code::Unauthenticated, reason).in_field(error::USER_FIELD));
+        };
+        match (self.user(&records, name), password_generation) {
+            (Some((_, rights)), None) => Ok(rights),
+            (Some((generation, rights)), Some(of_token)) if generation == *of_token => Ok(rights),
+            (None, None) => Ok(Arc::new(Rights::none())),
+            (_, Some(_)) => Err(invalid_token()),
+        }
+    }
+}
+
+impl fmt::Debug for ReplicatedUsers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("ReplicatedUsers")
+    }
+}

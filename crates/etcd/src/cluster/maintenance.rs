@@ -1,0 +1,108 @@
+//! Status, alarms, and the transfer of leadership.
+
+use std::time::Instant;
+
+use raftmap::node::NodeId;
+use raftmap_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
+use raftmap_etcd_proto::etcdserverpb::{
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentResponse, MoveLeaderRequest,
+    MoveLeaderResponse, StatusResponse,
+};
+use raftmap_replica::ReplicaStatus;
+
+use super::members::{ALARMS, field, is_learner};
+use super::publish::{ALARM_TYPES, own_alarms};
+use crate::call::Call;
+use crate::error::{self, Error, Status};
+use crate::shared::ETCD_VERSION;
+use crate::wire::known;
+
+/// The size to which the state can grow. So alerts on etcd's quota warn of a full disk.
+pub(crate) fn quota_bytes(state_bytes: u64, status: &ReplicaStatus) -> u64 {
+    state_bytes + status.space.map_or(0, |space| space.free_bytes.saturating_sub(space.required_bytes()))
+}
+
+pub(crate) async fn status(call: &Call) -> Result<StatusResponse, Error> {
+    let node = &call.shared.node;
+    let (status, bytes) = (node.replica_status().await?, node.state_bytes());
+    let signed = |bytes: u64| i64::try_from(bytes).unwrap_or(i64::MAX);
+    // Tools take a server with errors for unusable, which one with a slow disk is not.
+    let mut errors: Vec<_> = node.unready_reason().await.into_iter().collect();
+    if status.space.is_some_and(|space| space.is_low()) {
+        errors.extend(node.kept_history_advice());
+        errors.push("the disk is nearly full".to_owned());
+    }
+    Ok(StatusResponse {
+        header: call.shared.current_header()?.into(),
+        version: ETCD_VERSION.to_owned(),
+        storage_version: ETCD_VERSION.to_owned(),
+        db_size: signed(bytes),
+        db_size_in_use: signed(bytes),
+        db_size_quota: signed(quota_bytes(bytes, &status)),
+        leader: status.raft.leader.map_or(0, |leader| leader.0),
+        raft_index: status.raft.commit.0,
+        raft_term: status.raft.term.0,
+        raft_applied_index: status.raft.applied.0,
+        is_learner: status.membership.learners.contains(&status.raft.id)
+            && is_learner(&call.shared, &status, status.raft.id),
+        errors,
+    })
+}
+
+/// Lists the alarms of all members. They end with their causes, so they can neither be raised nor cleared.
+pub(crate) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmResponse, Error> {
+    let (action, wanted) = (known("action", request.action)?, known("alarm", request.alarm)?);
+    let (status, records) = (call.shared.node.replica_status().await?, call.shared.node.records());
+    let mut alarms = Vec::new();
+    for id in status.membership.all().into_iter().filter(|id| [0, id.0].contains(&request.member_id)) {
+        let raised = if id == status.raft.id { own_alarms(&status) } else { field(&records, id, ALARMS) };
+        let found = ALARM_TYPES
+            .iter()
+            .filter(|(alarm, name)| raised.contains(name) && [AlarmType::NONE, *alarm].contains(&wanted));
+        alarms.extend(found.map(|(alarm, _)| AlarmMember { member_id: id.0, alarm: (*alarm).into() }));
+    }
+    let alarms = match action {
+        AlarmAction::GET => alarms,
+        AlarmAction::ACTIVATE if wanted == AlarmType::NONE => Vec::new(),
+        AlarmAction::DEACTIVATE if alarms.is_empty() => Vec::new(),
+        _ => {
+            return Err(Error::unsupported(
+                "an alarm lasts exactly as long as its cause; see `raftmap status`",
+            ));
+        }
+    };
+    Ok(AlarmResponse { header: call.shared.current_header()?.into(), alarms })
+}
+
+/// Succeeds at once, because the engine frees space by itself. Jobs that were set up for etcd can stay.
+pub(crate) fn defragment(call: &Call) -> Result<DefragmentResponse, Error> {
+    call.check_root()?;
+    Ok(DefragmentResponse { header: call.shared.current_header()?.into() })
+}
+
+pub(crate) async fn move_leader(
+    call: &Call,
+    request: MoveLeaderRequest,
+) -> Result<MoveLeaderResponse, Error> {
+    call.check_admin()?;
+    let (node, target) = (&call.shared.node, NodeId(request.target_id));
+    let status = node.replica_status().await?;
+    if status.raft.leader != Some(status.raft.id) {
+        return Err(Error::new(Status::FailedPrecondition, "etcdserver: not leader"));
+    }
+    if !status.membership.is_voter(target) {
+        return Err(Error::new(Status::FailedPrecondition, "etcdserver: bad leader transferee"));
+    }
+    let (mut leader, deadline) = (node.leader(), call.node_call().deadline);
+    if target != status.raft.id {
+        node.hand_over(Some(target)).await;
+    }
+    let elected = tokio::time::timeout(deadline.saturating_duration_since(Instant::now()), async {
+        let is_target = |leader: &Option<NodeId>| *leader == Some(target);
+        leader.wait_for(is_target).await.is_ok()
+    });
+    match elected.await {
+        Ok(true) => Ok(MoveLeaderResponse { header: call.shared.current_header()?.into() }),
+        _ => Err(error::TIMED_OUT),
+    }
+}

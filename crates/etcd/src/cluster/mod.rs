@@ -1,0 +1,7 @@
+//! The cluster itself: its members, their status and alarms, and snapshots.
+
+pub(crate) mod changes;
+pub(crate) mod maintenance;
+pub(crate) mod members;
+pub(crate) mod publish;
+pub(crate) mod snapshot;

@@ -1,0 +1,138 @@
+//! Every flag of etcd 3.4 to 3.7, and what it does here. In the lists, a flag with `?` is a switch.
+
+/// They do what they do in etcd.
+const HONORED: &str = "name data-dir config-file version? help? h? \
+    listen-client-urls listen-client-http-urls listen-peer-urls listen-metrics-urls advertise-client-urls \
+    initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token strict-reconfig-check? \
+    heartbeat-interval election-timeout max-request-bytes max-txn-ops max-learners max-concurrent-streams \
+    auto-compaction-mode auto-compaction-retention watch-progress-notify-interval \
+    auth-token auth-token-ttl bcrypt-cost \
+    cert-file key-file trusted-ca-file client-cert-auth? client-crl-file client-cert-allowed-hostname auto-tls? \
+    peer-cert-file peer-key-file peer-client-cert-file peer-client-key-file peer-trusted-ca-file \
+    peer-client-cert-auth? peer-crl-file peer-cert-allowed-cn peer-cert-allowed-hostname peer-auto-tls? \
+    peer-skip-client-san-verification? self-signed-cert-validity cipher-suites tls-min-version tls-max-version \
+    log-level log-format log-outputs log-output debug?";
+
+/// They tune parts that raftmap does not have, or choose what it always does.
+const WITHOUT_EFFECT: &str = "snapshot-count snapshot-catchup-entries max-snapshots max-wals quota-backend-bytes \
+    backend-batch-interval backend-batch-limit backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes \
+    compaction-batch-limit compaction-sleep-interval memory-mlock? unsafe-no-fsync? \
+    corrupt-check-time compact-hash-check-time downgrade-check-time feature-gates v2-deprecation \
+    experimental-initial-corrupt-check? experimental-compact-hash-check-enabled? \
+    experimental-enable-lease-checkpoint? experimental-enable-lease-checkpoint-persist? \
+    experimental-stop-grpc-service-on-defrag? experimental-txn-mode-write-with-shared-buffer? \
+    pre-vote? initial-election-tick-advance? raft-read-timeout raft-write-timeout \
+    grpc-keepalive-interval grpc-keepalive-min-time grpc-keepalive-timeout socket-reuse-address? socket-reuse-port? \
+    enable-grpc-gateway? cors client-cert-file client-key-file enable-pprof? metrics \
+    logger log-package-levels log-rotation-config-json warning-apply-duration warning-unary-request-duration \
+    enable-distributed-tracing? distributed-tracing-address distributed-tracing-instance-id \
+    distributed-tracing-sampling-rate distributed-tracing-service-name \
+    discovery-cacert discovery-cert discovery-dial-timeout discovery-fallback discovery-insecure-skip-tls-verify? \
+    discovery-insecure-transport? discovery-keepalive-time discovery-keepalive-timeout discovery-key \
+    discovery-password discovery-proxy discovery-request-timeout discovery-srv-name discovery-user \
+    proxy-dial-timeout proxy-failure-wait proxy-read-timeout proxy-refresh-interval proxy-write-timeout \
+    cluster-active-size cluster-remove-delay cluster-sync-interval config force? max-result-buffer \
+    max-retry-attempts peer-election-timeout peer-heartbeat-interval retry-interval snapshot? v? vv?";
+
+/// They are errors, unless they have the value that turns them off.
+const REFUSED: [(&str, Refusal); 7] = [
+    (
+        "force-new-cluster?",
+        Refusal {
+            off: "false",
+            instead: "start without it, run `etcdctl snapshot save`, and restore that with `etcdutl snapshot restore`",
+        },
+    ),
+    (
+        "discovery discovery-srv discovery-endpoints discovery-token",
+        Refusal { off: "", instead: "list the members in --initial-cluster" },
+    ),
+    (
+        "enable-v2? experimental-enable-v2v3",
+        Refusal { off: "false", instead: "only version 3 of the API is served" },
+    ),
+    ("proxy", Refusal { off: "off", instead: "use `grpc-proxy` of etcd's own program" }),
+    ("wal-dir", Refusal { off: "", instead: "the log is in the data directory" }),
+    ("host-whitelist", Refusal { off: "*", instead: "calls of browsers are always refused" }),
+    ("enable-log-rotation?", Refusal { off: "false", instead: "use logrotate with copytruncate" }),
+];
+
+/// Older versions have these with the prefix `experimental-`.
+const ONCE_EXPERIMENTAL: &str = "max-learners watch-progress-notify-interval peer-skip-client-san-verification \
+    snapshot-catchup-entries backend-bbolt-freelist-type bootstrap-defrag-threshold-megabytes compaction-batch-limit \
+    compaction-sleep-interval memory-mlock corrupt-check-time compact-hash-check-time downgrade-check-time \
+    warning-apply-duration warning-unary-request-duration enable-distributed-tracing distributed-tracing-address \
+    distributed-tracing-instance-id distributed-tracing-sampling-rate distributed-tracing-service-name";
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Flag {
+    pub(super) name: &'static str,
+    pub(super) is_switch: bool,
+    pub(super) effect: Effect,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Effect {
+    Honored,
+    None,
+    Refused(Refusal),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Refusal {
+    pub(super) off: &'static str,
+    pub(super) instead: &'static str,
+}
+
+fn listed(names: &'static str, effect: Effect) -> impl Iterator<Item = Flag> {
+    names.split_whitespace().map(move |name| Flag {
+        name: name.trim_end_matches('?'),
+        is_switch: name.ends_with('?'),
+        effect,
+    })
+}
+
+fn all() -> impl Iterator<Item = Flag> {
+    let refused = REFUSED.into_iter().flat_map(|(names, refusal)| listed(names, Effect::Refused(refusal)));
+    listed(HONORED, Effect::Honored).chain(listed(WITHOUT_EFFECT, Effect::None)).chain(refused)
+}
+
+/// The flag with this name, or with this earlier name.
+pub(super) fn find(name: &str) -> Option<Flag> {
+    let current = name
+        .strip_prefix("experimental-")
+        .filter(|rest| ONCE_EXPERIMENTAL.split_whitespace().any(|it| it == *rest));
+    all().find(|flag| flag.name == current.unwrap_or(name))
+}
+
+pub(super) fn help() -> String {
+    let lines =
+        |names| listed(names, Effect::None).map(|flag| format!("  --{}\n", flag.name)).collect::<String>();
+    let refused: String = REFUSED
+        .iter()
+        .map(|(names, refusal)| format!("{}      {}\n", lines(names), refusal.instead))
+        .collect();
+    format!(
+        "Runs a raftmap server in place of etcd.\n\n\
+         Usage: etcd [FLAGS]\n       raftmap etcd [FLAGS]\n\n\
+         The variable ETCD_DATA_DIR sets --data-dir, and so on. With --config-file, only that file counts.\n\
+         Flags that etcd once had with the prefix experimental- can have it here, too.\n\n\
+         Refused:\n{refused}\nAccepted, but without effect:\n{}\nAs in etcd:\n{}",
+        lines(WITHOUT_EFFECT),
+        lines(HONORED),
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_flag_is_listed_once() {
+        assert!(all().all(|flag| all().filter(|other| other.name == flag.name).count() == 1));
+        for name in ONCE_EXPERIMENTAL.split_whitespace() {
+            assert_eq!(find(&format!("experimental-{name}")).map(|flag| flag.name), Some(name));
+        }
+        assert_eq!(find("experimental-name"), None);
+    }
+}

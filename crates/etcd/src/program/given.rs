@@ -1,0 +1,204 @@
+//! The flags that were set, by the command line, by variables or by a file.
+
+use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
+
+use super::flags::{self, Effect, Flag};
+use super::values;
+
+#[derive(Debug, Default)]
+pub(super) struct Given {
+    /// No value is empty, and that of a switch is `true` or `false`.
+    values: BTreeMap<&'static str, (Flag, String)>,
+    pub(super) warnings: Vec<String>,
+}
+
+impl Given {
+    /// Reads Go's syntax: one or two dashes, and the value after `=` or, except for a switch, in the next argument.
+    pub(super) fn of_arguments(arguments: &[String]) -> Result<Self, String> {
+        let (mut given, mut rest) = (Self::default(), arguments.iter());
+        while let Some(argument) = rest.next() {
+            let Some(text) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
+                return Err(match &**argument {
+                    "gateway" | "grpc-proxy" => {
+                        format!("there is no `{argument}`: that of etcd's own program works with raftmap")
+                    }
+                    _ => format!("{argument:?} is not a flag; a switch takes its value after `=`"),
+                });
+            };
+            let (name, value) =
+                text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
+            let flag = flags::find(name)
+                .ok_or_else(|| format!("flag provided but not defined: -{name}; see --help"))?;
+            let value =
+                value.or(flag.is_switch.then_some("true")).or_else(|| rest.next().map(String::as_str));
+            given.set(flag, value.ok_or_else(|| format!("flag needs an argument: -{name}"))?)?;
+        }
+        Ok(given)
+    }
+
+    /// Adds the flags that are not set yet. Other programs keep their variables under the same prefix, with secrets
+    /// among them.
+    pub(super) fn add_variables(&mut self, variables: &[(String, String)]) -> Result<(), String> {
+        let mut unknown = Vec::new();
+        for (variable, value) in variables.iter().filter(|(_, value)| !value.is_empty()) {
+            let Some(name) = variable.strip_prefix("ETCD_") else { continue };
+            let flag = flags::find(&name.to_ascii_lowercase().replace('_', "-"));
+            match flag.filter(|flag| !["version", "help", "h"].contains(&flag.name)) {
+                None => unknown.push(variable.as_str()),
+                Some(flag) if self.values.contains_key(flag.name) => {
+                    self.warnings.push(format!("{variable} is ignored, because --{} is set", flag.name));
+                }
+                Some(flag) => self.set(flag, value).map_err(|reason| format!("{variable}: {reason}"))?,
+            }
+        }
+        if !unknown.is_empty() {
+            self.warnings
+                .push(format!("these variables name no flag, and are ignored: {}", unknown.join(", ")));
+        }
+        Ok(())
+    }
+
+    /// As in etcd, a file takes the place of all other settings.
+    pub(super) fn replaced_by(self, mut of_file: Self) -> Self {
+        let ignored: Vec<_> = self.values.into_keys().filter(|name| *name != "config-file").collect();
+        if !ignored.is_empty() {
+            of_file.warnings.push(format!(
+                "only --config-file counts, so these flags are ignored: {}",
+                ignored.join(", ")
+            ));
+        }
+        of_file
+    }
+
+    /// An empty value restores the default.
+    pub(super) fn set(&mut self, flag: Flag, value: &str) -> Result<(), String> {
+        let value = match value.trim() {
+            "" => {
+                self.values.remove(flag.name);
+                return Ok(());
+            }
+            value if flag.is_switch => {
+                values::switch(value).map_err(|reason| invalid(flag.name, value, &reason))?.to_string()
+            }
+            value => value.to_owned(),
+        };
+        self.values.insert(flag.name, (flag, value));
+        Ok(())
+    }
+
+    /// Fails if a refused flag is set. Returns the flags without effect.
+    pub(super) fn check_effects(&self) -> Result<Vec<&'static str>, String> {
+        let mut without_effect = Vec::new();
+        for (flag, value) in self.values.values() {
+            match flag.effect {
+                Effect::Honored => {}
+                Effect::Refused(refusal) if *value != refusal.off => {
+                    return Err(format!("--{} is not supported: {}", flag.name, refusal.instead));
+                }
+                Effect::None | Effect::Refused(_) => without_effect.push(flag.name),
+            }
+        }
+        Ok(without_effect)
+    }
+
+    pub(super) fn text(&self, name: &str) -> Option<&str> {
+        debug_assert_eq!(flags::find(name).map(|flag| flag.effect), Some(Effect::Honored), "{name}");
+        self.values.get(name).map(|(_, value)| value.as_str())
+    }
+
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        self.text(name) == Some("true")
+    }
+
+    /// The items between commas.
+    pub(super) fn list(&self, name: &str) -> Vec<String> {
+        let items = self.text(name).unwrap_or_default().split(',').map(str::trim);
+        items.filter(|item| !item.is_empty()).map(str::to_owned).collect()
+    }
+
+    pub(super) fn parse<T>(
+        &self,
+        name: &str,
+        default: &str,
+        parse: impl FnOnce(&str) -> Result<T, String>,
+    ) -> Result<T, String> {
+        let text = self.text(name).unwrap_or(default);
+        parse(text).map_err(|reason| invalid(name, text, &reason))
+    }
+
+    pub(super) fn number(&self, name: &str, default: u32, range: RangeInclusive<u32>) -> Result<u32, String> {
+        self.parse(name, &default.to_string(), |text| {
+            let number = text.parse().ok().filter(|number| range.contains(number));
+            number.ok_or_else(|| format!("use a number from {} to {}", range.start(), range.end()))
+        })
+    }
+
+    /// The value for one of some words, in any letter case.
+    pub(super) fn choice<T: Copy>(
+        &self,
+        name: &str,
+        default: &str,
+        choices: &[(&str, T)],
+    ) -> Result<T, String> {
+        self.parse(name, default, |text| {
+            let found =
+                choices.iter().find(|(word, _)| word.eq_ignore_ascii_case(text)).map(|(_, value)| *value);
+            found.ok_or_else(|| {
+                format!("use one of {}", choices.iter().map(|(word, _)| *word).collect::<Vec<_>>().join(", "))
+            })
+        })
+    }
+}
+
+fn invalid(name: &str, value: &str, reason: &str) -> String {
+    format!("invalid value {value:?} for --{name}: {reason}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(arguments: &str) -> Result<Given, String> {
+        Given::of_arguments(&arguments.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+    }
+
+    #[test]
+    fn flags_have_the_syntax_of_go_and_come_before_variables() {
+        let mut given =
+            of("-name a --name=b --auto-tls --client-cert-auth=F --experimental-max-learners 3").unwrap();
+        let variables = [
+            ("ETCD_NAME", "c"),
+            ("ETCD_DATA_DIR", "d"),
+            ("ETCD_ROOT_PASSWORD", "secret"),
+            ("ETCD_CERT_FILE", ""),
+        ];
+        given.add_variables(&variables.map(|(name, value)| (name.to_owned(), value.to_owned()))).unwrap();
+        let texts = ["name", "auto-tls", "client-cert-auth", "max-learners", "data-dir", "cert-file"]
+            .map(|name| given.text(name));
+        assert_eq!(texts, [Some("b"), Some("true"), Some("false"), Some("3"), Some("d"), None]);
+        let warnings = given.warnings.join("\n");
+        assert!(
+            warnings.contains("ETCD_NAME is ignored") && warnings.ends_with(": ETCD_ROOT_PASSWORD"),
+            "{warnings}"
+        );
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (arguments, expected) in [
+            ("--nmae a", "not defined: -nmae"),
+            ("--name", "needs an argument"),
+            ("--auto-tls true", "after `=`"),
+            ("--auto-tls=yes", "true or false"),
+            ("grpc-proxy start", "etcd's own program"),
+            ("--force-new-cluster", "etcdutl snapshot restore"),
+            ("--proxy=on", "--proxy is not supported"),
+        ] {
+            let error = of(arguments).and_then(|given| given.check_effects()).unwrap_err();
+            assert!(error.contains(expected), "{arguments}: {error}");
+        }
+        let given = of("--proxy off --enable-v2=false --wal-dir= --snapshot-count 10 --name a").unwrap();
+        assert_eq!(given.check_effects().unwrap(), ["enable-v2", "proxy", "snapshot-count"]);
+    }
+}

@@ -1,0 +1,81 @@
+//! A server in place of the program `etcd`: with its command line, its certificates and its data directory.
+//!
+//! | module | contents |
+//! |---|---|
+//! | `flags`, `given`, `yaml`, `values` | what each flag does, and how the command line, variables and a file set it |
+//! | `settings` | the checked settings |
+//! | `tls`, `verify` | etcd's kind of trust |
+//! | `directory`, `origin` | the data directory, and whether it is a copy |
+//! | `found`, `join`, `convert` | three ways to a first data directory: a new cluster, a running one, or etcd's files |
+//! | `listen`, `server`, `tasks` | the ports, the node behind them, and its work in the background |
+
+mod convert;
+mod directory;
+mod flags;
+mod found;
+mod given;
+mod join;
+mod listen;
+mod origin;
+mod server;
+mod settings;
+mod tasks;
+mod tls;
+mod values;
+mod verify;
+mod yaml;
+
+use std::fs::File;
+use std::io::Read;
+
+pub use self::directory::DATA_DIRECTORY;
+use self::given::Given;
+pub use self::server::{Server, Stopped};
+pub use self::settings::{LogOutput, Logs, Settings};
+use crate::shared::ETCD_VERSION;
+
+/// What the program is asked to do.
+pub enum Invocation {
+    /// Print this text, and exit.
+    Print(String),
+    /// Run a server.
+    Serve(Box<Settings>),
+}
+
+impl Invocation {
+    /// Reads the arguments after the program's name, the environment, and the file that they may name.
+    ///
+    /// # Errors
+    /// Fails with a message that names the wrong setting.
+    pub fn read(arguments: &[String], variables: &[(String, String)]) -> Result<Self, String> {
+        let mut given = Given::of_arguments(arguments)?;
+        if given.is_on("help") || given.is_on("h") {
+            return Ok(Self::Print(flags::help()));
+        }
+        if given.is_on("version") {
+            // Installers read the first line.
+            return Ok(Self::Print(format!(
+                "etcd Version: {ETCD_VERSION}\nraftmap Version: {}\n",
+                raftmap::VERSION
+            )));
+        }
+        given.add_variables(variables)?;
+        if let Some(path) = given.text("config-file") {
+            let mut bytes = Vec::new();
+            let read = File::open(path)
+                .and_then(|file| file.take(yaml::BYTES_MAX as u64 + 1).read_to_end(&mut bytes));
+            read.map_err(|error| format!("cannot read {path}: {error}"))?;
+            let of_file = yaml::parse(&bytes).map_err(|reason| format!("{path}: {reason}"))?;
+            given = given.replaced_by(of_file);
+        }
+        Settings::of(given).map(|settings| Self::Serve(Box::new(settings)))
+    }
+}
+
+/// Reads any bytes as arguments, one in each line, and as a configuration file.
+pub fn fuzz_settings(bytes: &[u8]) {
+    let arguments: Vec<_> = String::from_utf8_lossy(bytes).lines().map(str::to_owned).collect();
+    for given in [Given::of_arguments(&arguments), yaml::parse(bytes)] {
+        let _refused = given.and_then(Settings::of);
+    }
+}

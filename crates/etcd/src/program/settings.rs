@@ -1,0 +1,305 @@
+//! The checked settings of a server, with etcd's defaults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::PathBuf;
+use std::time::Duration;
+
+use super::given::Given;
+use super::listen::{self, Listen};
+use super::tls::TlsSettings;
+use super::values;
+use crate::auth::LoginSettings;
+use crate::shared::{Own, STREAMS_MAX};
+use crate::url::Url;
+
+/// The most that a log entry has room for.
+pub(super) const REQUEST_BYTES_MAX: u32 = 4 << 20;
+
+/// The settings of a server.
+#[derive(Debug)]
+pub struct Settings {
+    /// How to log.
+    pub logs: Logs,
+    pub(super) warnings: Vec<String>,
+    pub(super) without_effect: Vec<&'static str>,
+    pub(super) data_dir: PathBuf,
+    pub(super) own: Own,
+    pub(super) listen: Listen,
+    pub(super) tls: TlsSettings,
+    /// The error only matters without a data directory.
+    pub(super) initial: Result<Initial, String>,
+    pub(super) heartbeat: Duration,
+    pub(super) election_timeout: Duration,
+    pub(super) request_bytes_max: usize,
+    pub(super) streams_max: u32,
+    pub(super) retention: Retention,
+    pub(super) login: LoginSettings,
+}
+
+/// How to log.
+#[derive(Debug)]
+pub struct Logs {
+    /// The lowest level.
+    pub level: &'static str,
+    /// Whether each line is JSON.
+    pub is_json: bool,
+    /// Where to.
+    pub output: LogOutput,
+}
+
+/// Where logs go.
+#[derive(Debug, PartialEq, Eq)]
+pub enum LogOutput {
+    /// Standard error, which systemd passes to its journal.
+    Stderr,
+    /// Standard output.
+    Stdout,
+    /// The end of a file.
+    File(PathBuf),
+}
+
+/// The cluster of a server that has no data yet.
+#[derive(Debug)]
+pub(super) struct Initial {
+    /// Whether it is running already.
+    pub(super) exists: bool,
+    pub(super) token: String,
+    /// The peer URLs of each member, sorted.
+    pub(super) members: BTreeMap<String, Vec<Url>>,
+}
+
+/// How much history is kept if no client compacts it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Retention {
+    All,
+    Time(Duration),
+    Revisions(i64),
+}
+
+impl Settings {
+    pub(super) fn of(mut given: Given) -> Result<Self, String> {
+        let without_effect = given.check_effects()?;
+        let (mut warnings, listen) = (std::mem::take(&mut given.warnings), Listen::of(&given)?);
+        let own = own(&given, &listen)?;
+        let ms = |name, default| {
+            given.number(name, default, 1..=50_000).map(|ms| Duration::from_millis(ms.into()))
+        };
+        let (heartbeat, election_timeout) = (ms("heartbeat-interval", 100)?, ms("election-timeout", 1000)?);
+        if election_timeout < 5 * heartbeat {
+            return Err("--election-timeout must be at least 5 times --heartbeat-interval".to_owned());
+        }
+        Ok(Self {
+            logs: logs(&given)?,
+            without_effect,
+            data_dir: given
+                .text("data-dir")
+                .map_or_else(|| format!("{}.etcd", own.name).into(), PathBuf::from),
+            tls: TlsSettings::of(&given, &listen, &mut warnings)?,
+            initial: initial(&given, &own),
+            heartbeat,
+            election_timeout,
+            request_bytes_max: given.number("max-request-bytes", 3 << 19, 1..=REQUEST_BYTES_MAX)? as usize,
+            streams_max: given.number("max-concurrent-streams", STREAMS_MAX, 1..=u32::MAX)?,
+            retention: retention(&given)?,
+            login: login(&given, &mut warnings)?,
+            own,
+            listen,
+            warnings,
+        })
+    }
+}
+
+fn own(given: &Given, listen: &Listen) -> Result<Own, String> {
+    let is_listening_elsewhere =
+        given.text("listen-client-urls").is_some() && given.text("advertise-client-urls").is_none();
+    let client_urls = match is_listening_elsewhere {
+        true => listen::reachable(&listen.client_urls),
+        false => given.parse("advertise-client-urls", listen::DEFAULT_CLIENT_URL, Url::list)?,
+    };
+    let peer_urls = match given.text("initial-advertise-peer-urls") {
+        Some(_) => given.parse("initial-advertise-peer-urls", "", listen::peer_urls)?,
+        None => listen::reachable(&listen.peer_urls),
+    };
+    let progress_interval = given.parse("watch-progress-notify-interval", "0", values::duration)?;
+    Ok(Own {
+        name: given.text("name").unwrap_or("default").to_owned(),
+        client_urls,
+        peer_urls,
+        has_peer_tls: listen.has_peer_tls(),
+        learners_max: given.number("max-learners", 1, 0..=1000)? as usize,
+        checks_changes: given.text("strict-reconfig-check") != Some("false"),
+        txn_operations_max: given.number("max-txn-ops", 128, 1..=u32::MAX)? as usize,
+        progress_interval: match progress_interval {
+            Duration::ZERO => Duration::from_secs(600),
+            interval => interval.max(Duration::from_millis(100)),
+        },
+    })
+}
+
+fn initial(given: &Given, own: &Own) -> Result<Initial, String> {
+    let mut urls: BTreeMap<String, String> = BTreeMap::new();
+    for member in given.list("initial-cluster") {
+        let (name, url) = member
+            .split_once('=')
+            .ok_or_else(|| format!("{member:?} in --initial-cluster is not NAME=URL"))?;
+        *urls.entry(name.trim().to_owned()).or_default() += &format!("{url},");
+    }
+    let parse = |(name, urls): (String, String)| {
+        Ok((name, listen::peer_urls(&urls).map_err(|reason| format!("--initial-cluster: {reason}"))?))
+    };
+    let mut members = urls.into_iter().map(parse).collect::<Result<BTreeMap<_, _>, String>>()?;
+    if members.is_empty() {
+        members.insert(own.name.clone(), own.peer_urls.clone());
+    }
+    let listed = members
+        .get(&own.name)
+        .ok_or_else(|| format!("--initial-cluster has no member with the --name {:?}", own.name))?;
+    if given.text("initial-advertise-peer-urls").is_some() && !listen::are_the_same(listed, &own.peer_urls) {
+        let (listed, advertised) = (Url::join(listed), Url::join(&own.peer_urls));
+        return Err(format!(
+            "--initial-cluster has {listed} for this member, but --initial-advertise-peer-urls is {advertised}"
+        ));
+    }
+    let all: Vec<&Url> = members.values().flatten().collect();
+    if let Some(url) = all.iter().find(|url| url.has_tls != own.has_peer_tls) {
+        return Err(format!(
+            "{url} in --initial-cluster has another scheme than --listen-peer-urls: all members use TLS, or none"
+        ));
+    }
+    let mut addresses = BTreeSet::new();
+    if let Some(url) = all.iter().find(|url| !addresses.insert(&url.address)) {
+        return Err(format!("--initial-cluster has {url} twice"));
+    }
+    Ok(Initial {
+        exists: given.choice("initial-cluster-state", "new", &[("new", false), ("existing", true)])?,
+        token: given.text("initial-cluster-token").unwrap_or("etcd-cluster").to_owned(),
+        members,
+    })
+}
+
+fn retention(given: &Given) -> Result<Retention, String> {
+    let counts_revisions =
+        given.choice("auto-compaction-mode", "periodic", &[("periodic", false), ("revision", true)])?;
+    given.parse("auto-compaction-retention", "0", |text| match (text.parse::<u32>(), counts_revisions) {
+        (Ok(0), _) => Ok(Retention::All),
+        (Ok(count), true) => Ok(Retention::Revisions(count.into())),
+        (Ok(hours), false) => Ok(Retention::Time(Duration::from_secs(3600 * u64::from(hours.min(1 << 20))))),
+        (Err(_), true) => Err("use a number of revisions".to_owned()),
+        (Err(_), false) => Ok(match values::duration(text)? {
+            Duration::ZERO => Retention::All,
+            time => Retention::Time(time.max(Duration::from_secs(1))),
+        }),
+    })
+}
+
+fn login(given: &Given, warnings: &mut Vec<String>) -> Result<LoginSettings, String> {
+    let options = given.list("auth-token");
+    let token_ttl = match options.first().map(String::as_str) {
+        None | Some("simple") => {
+            Duration::from_secs(given.number("auth-token-ttl", 300, 1..=u32::MAX)?.into())
+        }
+        Some("jwt") => {
+            warnings.push("of --auth-token, only ttl has an effect: tokens are signed with a key that the cluster keeps".to_owned());
+            let ttl = options.iter().find_map(|option| option.strip_prefix("ttl=")).unwrap_or("5m");
+            values::duration(ttl).map_err(|reason| format!("invalid ttl in --auth-token: {reason}"))?
+        }
+        Some(_) => return Err("--auth-token must start with simple or jwt".to_owned()),
+    };
+    let bcrypt_cost = given.number("bcrypt-cost", 10, 4..=31)?;
+    let extends_tokens = options.first().is_none_or(|kind| kind != "jwt");
+    Ok(LoginSettings {
+        by_certificate: given.is_on("client-cert-auth"),
+        token_ttl,
+        extends_tokens,
+        bcrypt_cost,
+    })
+}
+
+fn logs(given: &Given) -> Result<Logs, String> {
+    let levels = [
+        ("debug", "debug"),
+        ("info", "info"),
+        ("warn", "warn"),
+        ("error", "error"),
+        ("panic", "error"),
+        ("fatal", "error"),
+    ];
+    let output = |name: String| match &*name {
+        "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,
+        "stdout" => LogOutput::Stdout,
+        _ => LogOutput::File(name.into()),
+    };
+    let mut outputs: Vec<_> =
+        [given.list("log-outputs"), given.list("log-output")].concat().into_iter().map(output).collect();
+    outputs.dedup();
+    if outputs.len() > 1 {
+        return Err("--log-outputs can have only one output".to_owned());
+    }
+    Ok(Logs {
+        level: given.choice("log-level", if given.is_on("debug") { "debug" } else { "info" }, &levels)?,
+        is_json: given.choice("log-format", "json", &[("json", true), ("console", false)])?,
+        output: outputs.pop().unwrap_or(LogOutput::Stderr),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn of(arguments: &str) -> Result<Settings, String> {
+        Settings::of(Given::of_arguments(
+            &arguments.split_whitespace().map(str::to_owned).collect::<Vec<_>>(),
+        )?)
+    }
+
+    #[test]
+    fn the_defaults_are_those_of_etcd() {
+        let settings = of("--name a").unwrap();
+        assert_eq!(settings.data_dir, PathBuf::from("a.etcd"));
+        assert_eq!(Url::join(&settings.own.client_urls), "http://localhost:2379");
+        assert_eq!(Url::join(&settings.initial.unwrap().members["a"]), "http://localhost:2380");
+        assert_eq!((settings.request_bytes_max, settings.retention), (1_572_864, Retention::All));
+    }
+
+    #[test]
+    fn a_retention_counts_hours_or_revisions() {
+        let retention = |arguments| of(arguments).map(|settings| settings.retention);
+        assert_eq!(
+            retention("--auto-compaction-retention 8"),
+            Ok(Retention::Time(Duration::from_secs(8 * 3600)))
+        );
+        assert_eq!(
+            retention("--auto-compaction-retention 5m"),
+            Ok(Retention::Time(Duration::from_secs(300)))
+        );
+        assert_eq!(
+            retention("--auto-compaction-retention 8 --auto-compaction-mode Revision"),
+            Ok(Retention::Revisions(8))
+        );
+    }
+
+    #[test]
+    fn settings_that_cannot_work_are_refused() {
+        for (arguments, expected) in [
+            ("--max-request-bytes 10485760", "from 1 to 4194304"),
+            ("--election-timeout 400", "5 times"),
+            ("--listen-client-urls http://etcd.example:2379", "IP address"),
+            ("--listen-client-urls https://127.0.0.1:2379", "--cert-file"),
+            ("--listen-peer-urls http://127.0.0.1:1,https://127.0.0.1:2", "same scheme"),
+            ("--cert-file a", "--key-file"),
+            ("--cert-file a --key-file b --client-cert-auth", "--trusted-ca-file"),
+            ("--peer-cert-file a --peer-key-file b --peer-cert-allowed-cn c", "--peer-trusted-ca-file"),
+            ("--cipher-suites AES", "cipher suite"),
+            ("--tls-min-version TLS1.3 --tls-max-version TLS1.2", "no version"),
+            ("--initial-cluster a=http://127.0.0.1:1", "no member with the --name"),
+            ("--initial-cluster default=http://127.0.0.1:1,b=http://127.0.0.1:1", "twice"),
+            (
+                "--initial-cluster default=http://127.0.0.1:1 --initial-advertise-peer-urls http://127.0.0.1:2",
+                "for this member",
+            ),
+        ] {
+            let error = of(arguments).and_then(|settings| settings.initial).unwrap_err();
+            assert!(error.contains(expected), "{arguments}: {error}");
+        }
+    }
+}

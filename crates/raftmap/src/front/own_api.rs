@@ -1,0 +1,47 @@
+//! Puts the services of raftmap's API together.
+
+use std::sync::Arc;
+
+use connectrpc::Chain;
+use raftmap_proto::v1;
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+
+use super::authorize::ProtectedNode;
+use super::budget::Budget;
+use super::calls::Calls;
+use super::config::ClientPortConfig;
+use super::console::{History, Overview};
+use super::encoded::EncodedSizes;
+use super::gate::Gate;
+use super::http_server::Handler;
+use super::meters::Meters;
+use super::service::Service;
+use super::{standard, watch};
+use crate::api::ReadAndWrite;
+
+/// The handler of all requests for `node`.
+pub(super) fn gate<N: ReadAndWrite>(
+    node: Arc<N>,
+    config: &Arc<ClientPortConfig>,
+    meters: &Arc<Meters>,
+    stop: &CancellationToken,
+) -> impl Handler + use<N> {
+    let sizes = EncodedSizes::new(node.limits());
+    let standard = standard::services(node.as_ref(), config, stop);
+    let history = History::start(Arc::clone(&node), stop.clone());
+    let calls = Service(Arc::new(Calls {
+        node: ProtectedNode::new(Arc::clone(&node)),
+        config: Arc::clone(config),
+        meters: Arc::clone(meters),
+        scans: Budget::new(config.scans_max),
+        watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
+        watch_budget: Budget::new(watch::BYTES_MAX),
+        backups: Arc::new(Semaphore::new(1)),
+        stop: stop.clone(),
+    }));
+    let cluster = v1::ClusterServer::new(calls.clone());
+    let console = v1::ConsoleServer::new(Overview::new(calls.clone(), node, history));
+    let served = Chain(v1::MapServer::new(calls), Chain(cluster, Chain(console, standard)));
+    Gate::new(served, sizes, Arc::clone(config), Arc::clone(meters), Budget::new(config.held_bytes_max))
+}

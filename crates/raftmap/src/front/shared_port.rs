@@ -1,0 +1,96 @@
+//! Serves raftmap's API and another protocol on the same addresses, with one limit of connections. Installers of etcd
+//! open no further port.
+
+use std::io;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::join_all;
+use http::{HeaderMap, Request, Response};
+use http_body_util::Either;
+use hyper::body::Incoming;
+use tokio_util::sync::CancellationToken;
+
+use super::accept::Acceptor;
+use super::access::{Admits, Caller};
+use super::config::ClientPortConfig;
+use super::console::is_from_browser;
+use super::directory::Directory;
+use super::http_server::{Entrance, Handler, HttpServer};
+use super::http_service::{HttpService, ServiceHandler};
+use super::meters::Meters;
+use super::own_api;
+use super::stall::Stall;
+use super::takeover::Duplex;
+use crate::api::{Failure, ReadAndWrite};
+use crate::listen::OpenPort;
+
+/// How the paths of raftmap's calls start.
+const OWN_PREFIX: &str = "/raftmap.v1.";
+
+/// The open listeners. Dropping it closes them.
+pub struct SharedPort(Vec<OpenPort>);
+
+impl SharedPort {
+    /// Serves `service` and the API of `node` until `stop` is cancelled. Needs a tokio runtime.
+    ///
+    /// # Errors
+    /// Fails if a listener cannot be used.
+    pub fn open<N: ReadAndWrite, S: HttpService>(
+        entrances: Vec<Entrance>,
+        directory: Arc<dyn Directory>,
+        config: ClientPortConfig,
+        (node, service): (Arc<N>, Arc<S>),
+        stop: CancellationToken,
+    ) -> io::Result<Self> {
+        let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
+        let other = Arc::new(ServiceHandler::new(service, &config, &meters, node.limits()));
+        let own = Arc::new(own_api::gate(node, &config, &meters, &stop));
+        let acceptor = Acceptor::new(Admits::Directory(directory), &config, meters);
+        let server = HttpServer::new(acceptor, config, stop, ByPath { own, other });
+        entrances.into_iter().map(|entrance| server.open(entrance)).collect::<Result<_, _>>().map(Self)
+    }
+
+    /// Accepts no further connections, and returns once all are closed.
+    pub async fn close(self) {
+        join_all(self.0.into_iter().map(OpenPort::close)).await;
+    }
+}
+
+struct ByPath<A, B> {
+    own: Arc<A>,
+    other: Arc<B>,
+}
+
+impl<A: Handler, B: Handler> Handler for ByPath<A, B> {
+    type Body = Either<A::Body, B::Body>;
+    type Rejection = B::Rejection;
+
+    fn handle(
+        self: Arc<Self>,
+        caller: Caller,
+        request: Request<Incoming>,
+        stall: Arc<Stall>,
+    ) -> impl Future<Output = Response<Self::Body>> + Send + 'static {
+        // The other service refuses browsers.
+        if request.uri().path().starts_with(OWN_PREFIX) && !is_from_browser(request.headers()) {
+            let response = Box::pin(Arc::clone(&self.own).handle(caller, request, stall));
+            response.map(|response| response.map(Either::Left)).left_future()
+        } else {
+            let response = Arc::clone(&self.other).handle(caller, request, stall);
+            response.map(|response| response.map(Either::Right)).right_future()
+        }
+    }
+
+    fn is_probe(&self, path: &str) -> bool {
+        self.own.is_probe(path) || self.other.is_probe(path)
+    }
+
+    fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<Self::Rejection> {
+        self.other.reject(request, failure)
+    }
+
+    fn adapt(&self, connection: Box<dyn Duplex>) -> Box<dyn Duplex> {
+        self.other.adapt(connection)
+    }
+}
