@@ -61,8 +61,11 @@ fn peer_urls(own: &Own, texts: &[String], id: u64, members: &[Member]) -> Result
         return Err(refused("etcdserver: Peer URLs already exists"));
     }
     if urls.iter().any(|url| url.has_tls != own.has_peer_tls) {
-        let scheme = if own.has_peer_tls { "https" } else { "http" };
-        return Err(Error::invalid(format!("all peer URLs of this cluster must start with {scheme}://")));
+        // etcd accepts that, and its tests rely on it.
+        tracing::warn!(
+            urls = Url::join(&urls),
+            "members use TLS either all or none: one with these peer URLs cannot connect"
+        );
     }
     Ok(urls)
 }

@@ -177,12 +177,6 @@ fn a_copy_waits_if_the_others_have_no_majority_without_it() {
 
     let add = |url: String| json!({ "peerURLs": [url] });
     moved.refuses("", "cluster/member/add", &add(format!("https://{}", moved.peer)), "already exists");
-    moved.refuses(
-        "",
-        "cluster/member/add",
-        &add("https://127.0.0.1:1".to_owned()),
-        "must start with http://",
-    );
 }
 
 #[test]
