@@ -61,7 +61,7 @@ pub(crate) struct Restore {
 
     /// Create a member for `raftmap etcd`, with --data as its --data-dir
     #[arg(long)]
-    for_etcd: bool,
+    as_etcd: bool,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -70,24 +70,24 @@ pub(crate) struct Restore {
 
 impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
-        let Self { file, cluster, data, id, members, generation, for_etcd, json: as_json } = self;
+        let Self { file, cluster, data, id, members, generation, as_etcd, json: as_json } = self;
         let count = output::counted(members.len() as u64, "member");
         let bytes = fs::metadata(&file).map_err(|error| Failure::io("read", &file, &error))?.len();
         // The file is read twice.
         let bar = progress_bar(2 * bytes, "read");
         let plan = RestorePlan { cluster: cluster.clone(), node: id, members };
-        let (directory, next) = match for_etcd {
+        let (directory, next) = match as_etcd {
             true => (
                 data.join(raftmap_etcd::program::DATA_DIRECTORY),
                 format!("raftmap etcd --data-dir {} ...", data.display()),
             ),
             false => (data.clone(), format!("raftmap serve --data {} --certs DIR", data.display())),
         };
-        if let Some(member) = directory.parent().filter(|_| for_etcd) {
+        if let Some(member) = directory.parent().filter(|_| as_etcd) {
             let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(member);
             created.map_err(|error| Failure::io("create", member, &error))?;
         }
-        let restored = restore_as(&file, &directory, plan, generation, for_etcd, |read| bar.inc(read));
+        let restored = restore_as(&file, &directory, plan, generation, as_etcd, |read| bar.inc(read));
         bar.finish_and_clear();
         let (identity, summary) = restored.map_err(|error| Failure::of_restore(&file, error))?;
         let BackupSummary { header, keys, digest, .. } = summary;

@@ -25,7 +25,7 @@ pub use snapshot::snapshot;
 pub type Target = (&'static str, fn(&[u8]));
 
 /// All fuzz targets.
-pub const TARGETS: [Target; 19] = [
+pub const TARGETS: [Target; 21] = [
     ("command", command),
     ("answer", response),
     ("payload", payload),
@@ -42,6 +42,8 @@ pub const TARGETS: [Target; 19] = [
     ("etcd_log", raftmap_etcd::fuzz_log),
     ("etcd_settings", raftmap_etcd::program::fuzz_settings),
     ("redis_requests", raftmap_redis::fuzz::requests),
+    ("redis_forwarded", raftmap_redis::fuzz::forwarded),
+    ("redis_dump", raftmap_redis::fuzz::dump),
     ("lua_json", raftmap_redis::fuzz::json),
     ("lua_message_pack", raftmap_redis::fuzz::message_pack),
     ("lua_struct", raftmap_redis::fuzz::structs),

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
@@ -36,6 +37,7 @@ pub(crate) struct ClientEntry {
     local_address: SocketAddr,
     began: Instant,
     state: Mutex<ClientState>,
+    is_blocked: AtomicBool,
     /// Cancelled by `CLIENT KILL`.
     pub(crate) killed: CancellationToken,
 }
@@ -54,6 +56,28 @@ pub(crate) struct Listed<'a> {
 impl Drop for Listed<'_> {
     fn drop(&mut self) {
         self.clients.all().remove(&self.entry.id);
+    }
+}
+
+/// Lists a client as blocked, from [`Self::begin`] until this is dropped.
+pub(crate) struct Blocked(Arc<ClientEntry>);
+
+impl Listed<'_> {
+    pub(crate) fn may_block(&self) -> Blocked {
+        Blocked(Arc::clone(&self.entry))
+    }
+}
+
+impl Blocked {
+    /// Call this when its command has found nothing, and has its place among the waiters.
+    pub(crate) fn begin(&self) {
+        self.0.is_blocked.store(true, Ordering::Relaxed);
+    }
+}
+
+impl Drop for Blocked {
+    fn drop(&mut self) {
+        self.0.is_blocked.store(false, Ordering::Relaxed);
     }
 }
 
@@ -76,6 +100,7 @@ impl ClientEntry {
         let state = self.state().clone();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
         let flags = match (state.queued, state.channels + state.patterns) {
+            _ if self.is_blocked.load(Ordering::Relaxed) => "b",
             (Some(_), _) => "x",
             (None, 0) => "N",
             (None, _) => "P",
@@ -192,6 +217,10 @@ impl ClientFilter {
 }
 
 impl Clients {
+    pub(crate) fn blocked(&self) -> usize {
+        self.all().values().filter(|client| client.is_blocked.load(Ordering::Relaxed)).count()
+    }
+
     fn all(&self) -> MutexGuard<'_, BTreeMap<u64, Arc<ClientEntry>>> {
         self.all.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -217,6 +246,7 @@ impl Clients {
             local_address,
             began: now,
             state: Mutex::new(state),
+            is_blocked: AtomicBool::new(false),
             killed: CancellationToken::new(),
         };
         let entry = Arc::new(entry);

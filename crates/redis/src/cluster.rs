@@ -114,6 +114,10 @@ impl Cluster {
         self.node.applied_index()
     }
 
+    pub(crate) fn term(&self) -> u64 {
+        self.node.term()
+    }
+
     /// Waits until `wanted` other servers have every write committed so far. Returns how many are known to have them.
     pub(crate) async fn wait_for_copies(&self, wanted: usize, timeout: Duration) -> usize {
         self.node.wait_for_copies(wanted, timeout).await

@@ -1,7 +1,9 @@
 //! One client connection, which handles its requests in order.
 
+mod blocking;
 mod client;
 mod commands;
+mod deliveries;
 mod dispatch;
 mod handshake;
 mod measured;
@@ -25,6 +27,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::time::timeout;
 use tracing::info;
 
+use self::deliveries::Deliveries;
 use self::queued::Queued;
 use crate::clients::Listed;
 use crate::draft::KeyState;
@@ -71,6 +74,7 @@ pub(crate) struct Connection<'a> {
     messages: Messages,
     /// How the client has reached this server.
     route: ClientRoute,
+    deliveries: Deliveries,
     is_closing: bool,
     requests: Requests,
     out: BytesMut,
@@ -79,7 +83,7 @@ pub(crate) struct Connection<'a> {
 /// Why a connection ends without the client having closed it.
 enum ConnectionEnd {
     Broken(io::Error),
-    /// The outcome of a write is unknown. Closing the connection tells the client so.
+    /// A request gets no reply, for example because its outcome is unknown. Closing the connection tells the client so.
     Unknown,
 }
 
@@ -118,6 +122,7 @@ impl<'a> Connection<'a> {
             channels: 0,
             messages: Messages::default(),
             route,
+            deliveries: Deliveries::default(),
             is_closing: false,
             requests: Requests::default(),
             out: BytesMut::new(),
@@ -128,6 +133,12 @@ impl<'a> Connection<'a> {
     pub(crate) async fn serve(mut self, mut io: Io) -> io::Result<()> {
         let end = self.handle_requests(&mut io).await;
         self.unsubscribe_from_all();
+        let (shared, mut deliveries) = (self.shared, std::mem::take(&mut self.deliveries));
+        drop(self);
+        // A client with TLS may end without saying so.
+        deliveries.is_broken |=
+            matches!(&end, Err(ConnectionEnd::Broken(error)) if error.kind() != io::ErrorKind::UnexpectedEof);
+        deliveries.end(shared, io).await;
         match end {
             Ok(()) | Err(ConnectionEnd::Unknown) => Ok(()),
             Err(ConnectionEnd::Broken(error)) => Err(error),
@@ -154,9 +165,10 @@ impl<'a> Connection<'a> {
                 };
                 tokio::select! {
                     read = read => match read {
-                        Ok(read) => if read? == 0 { return Ok(()) },
+                        Ok(read) => if read? == 0 { return Ok(()) } else { self.deliveries.settle(self.shared) },
                         Err(_) => return Err(self.give_way_within_command(io).await.into()),
                     },
+                    () = self.deliveries.acknowledged() => self.deliveries.settle_first(self.shared),
                     reason = self.accepted.distrusted() => {
                         info!(address = %self.address, reason, "closing a Redis connection");
                         return Ok(());

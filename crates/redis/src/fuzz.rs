@@ -2,6 +2,8 @@
 
 use bytes::BytesMut;
 
+use crate::collection::Type;
+use crate::dump::{Item, Reader};
 use crate::reply::{Reply, Version};
 use crate::request::{Request, Requests};
 use crate::script::round_trip;
@@ -46,4 +48,23 @@ pub fn message_pack(bytes: &[u8]) {
 /// A format of `struct`, a line feed, and the data to unpack.
 pub fn structs(bytes: &[u8]) {
     round_trip("struct", bytes);
+}
+
+/// A message between servers.
+pub fn forwarded(bytes: &[u8]) {
+    crate::relay::fuzz(bytes);
+}
+
+/// A dump file. Each of its values is encoded, or has a reason why not.
+pub fn dump(bytes: &[u8]) {
+    for item in Reader::new(bytes).into_iter().flatten() {
+        if let Ok(Item::Key { value: Ok(value), .. }) = item {
+            let name = value.type_name();
+            let encoded = value.encode(usize::MAX).ok().filter(|_| name != "string");
+            assert!(
+                encoded.is_none_or(|(value, _)| Type::of(&value).name() == name),
+                "the value keeps its type"
+            );
+        }
+    }
 }

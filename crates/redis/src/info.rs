@@ -81,7 +81,7 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
             vec![
                 format!("connected_clients:{clients}"),
                 format!("maxclients:{}", shared.acceptor.connections_max()),
-                "blocked_clients:0".to_owned(),
+                format!("blocked_clients:{}", shared.clients.blocked()),
                 format!("pubsub_clients:{subscribers}"),
             ]
         }
@@ -119,6 +119,7 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
                 format!("instantaneous_ops_per_sec:{}", stats.per_second()),
                 format!("rejected_connections:{}", shared.acceptor.rejected_total()),
                 format!("total_error_replies:{}", stats.total_errors()),
+                format!("raftmap_pops_put_back:{}", stats.put_back()),
                 "evicted_keys:0".to_owned(),
                 format!("pubsub_channels:{}", channels.len()),
                 format!("pubsub_patterns:{patterns}"),
@@ -132,6 +133,8 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
             let mut lines = vec![
                 format!("role:{}", if is_ready { "master" } else { "slave" }),
                 format!("connected_slaves:{others}"),
+                // As in Redis, it changes with each failover.
+                format!("master_replid:{:040x}", cluster.term()),
                 format!("master_repl_offset:{}", cluster.revision()),
             ];
             if !is_ready {

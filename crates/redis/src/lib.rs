@@ -1,5 +1,5 @@
 //! The Redis protocol on a replicated map. Unmodified Redis clients can use strings, counters, hashes, sets, sorted
-//! sets, expiry, transactions and scripts. A failover loses no acknowledged write.
+//! sets, lists, streams, expiry, transactions and scripts. A failover loses no acknowledged write.
 //!
 //! Commands run on this server, on a snapshot of its state. Their changes become one transaction of the map, with the
 //! condition that the keys they have read are still the same. If they are not, the commands run again. Applying an entry
@@ -16,9 +16,12 @@
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
 //! | `shared` | the state that all connections share |
-//! | `run` | runs consecutive commands in one step |
+//! | `run` | runs commands in steps that many clients share, and lets blocked ones wait |
+//! | `relay` | forwards them to the leader |
+//! | `timers`, `upkeep` | later work: expiring fields, large removals, receipts |
 //! | `command` | the table of commands, and those on keys, which change a `draft` |
-//! | `collection` | how hashes, sets and sorted sets are stored |
+//! | `collection` | how all types but strings are stored |
+//! | `dump` | reads the dump files of Redis, and encodes values for imports |
 //! | `databases`, `map`, `source` | which map of the cluster a database is, and how it is read and written |
 //! | `scan` | keys in order: `SCAN`, `KEYS`, `DBSIZE` |
 //! | `pubsub` | published messages and keyspace notifications |
@@ -27,18 +30,21 @@
 //! | `clients` | the connected clients |
 //! | `cluster` | whether this server can serve requests, and which server is the primary |
 //! | `sentinel`, `primary_names`, `slots` | how clients with Sentinels, or in cluster mode, find the primary |
-//! | `number`, `decimal`, `glob` | floating-point numbers, decimal sums, patterns |
+//! | `number`, `decimal`, `glob`, `codec` | floating-point numbers, decimal sums, patterns, byte strings |
 //!
-//! This is not a cache: nothing is evicted, and each write is synced on a majority. Lists and streams are not supported.
+//! This is not a cache: nothing is evicted, and each write is synced on a majority.
 
 mod clients;
 mod cluster;
+mod codec;
 mod collection;
 mod command;
 mod connection;
 mod databases;
 mod decimal;
 mod draft;
+#[doc(hidden)]
+pub mod dump;
 #[doc(hidden)]
 pub mod fuzz;
 mod glob;
@@ -48,7 +54,9 @@ mod map;
 mod number;
 mod primary_names;
 mod pubsub;
+mod receipts;
 mod refusal;
+mod relay;
 mod reply;
 mod request;
 mod run;
@@ -60,6 +68,8 @@ mod shared;
 mod slots;
 mod source;
 mod stats;
+mod timers;
+mod upkeep;
 
 use std::io;
 use std::net::SocketAddr;
@@ -81,6 +91,8 @@ pub use self::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, enc
 use self::connection::Connection;
 use self::databases::Databases;
 use self::pubsub::Broker;
+use self::receipts::Receipts;
+use self::relay::Relay;
 use self::run::Runner;
 use self::scan::Cursors;
 use self::script::Scripts;
@@ -108,7 +120,20 @@ impl RedisPort {
     /// # Errors
     /// If the address of the listener cannot be determined.
     pub fn open(listener: TcpListener, acceptor: ConnectionAcceptor, node: &Node) -> io::Result<Self> {
-        Self::open_for(Purpose::Data, listener, acceptor, node)
+        Self::open_for(Purpose::Data, false, listener, acceptor, node)
+    }
+
+    /// Like [`Self::open`]. Each pop also writes a receipt, with which its item returns if it does not reach the client,
+    /// even if this server dies. So an item can be delivered twice.
+    ///
+    /// # Errors
+    /// If the address of the listener cannot be determined.
+    pub fn open_with_receipts(
+        listener: TcpListener,
+        acceptor: ConnectionAcceptor,
+        node: &Node,
+    ) -> io::Result<Self> {
+        Self::open_for(Purpose::Data, true, listener, acceptor, node)
     }
 
     /// Opens a port on `listener` that only tells Redis clients where the primary is, as Sentinels do. `redis_port` is the
@@ -122,11 +147,12 @@ impl RedisPort {
         node: &Node,
         redis_port: u16,
     ) -> io::Result<Self> {
-        Self::open_for(Purpose::Sentinel { redis_port }, listener, acceptor, node)
+        Self::open_for(Purpose::Sentinel { redis_port }, false, listener, acceptor, node)
     }
 
     fn open_for(
         purpose: Purpose,
+        has_receipts: bool,
         listener: TcpListener,
         acceptor: ConnectionAcceptor,
         node: &Node,
@@ -134,9 +160,12 @@ impl RedisPort {
         let address = listener.local_addr()?;
         let drain_timeout = acceptor.drain_timeout();
         let stop = CancellationToken::new();
+        let databases = Databases::new(node, acceptor.request_timeout());
         let shared = Arc::new(Shared {
             purpose,
-            databases: Databases::new(node, acceptor.request_timeout()),
+            receipts: has_receipts.then(|| Receipts::start(databases.clone())),
+            databases,
+            relay: Relay::default(),
             runner: Runner::new(),
             cluster: Cluster::new(node.clone()),
             clients: Clients::default(),
@@ -154,6 +183,9 @@ impl RedisPort {
             serve(Arc::clone(&served), socket, address)
         })?;
         if purpose == Purpose::Data {
+            port.run_while_open(relay::accept(Arc::clone(&shared), node.clone()));
+            port.run_while_open(relay::follow_leader(Arc::clone(&shared), node.clone()));
+            port.run_while_open(upkeep::run_timers(Arc::clone(&shared)));
             let shared = Arc::clone(&shared);
             port.run_while_open(
                 async move { shared.broker.run(&shared.databases.default_map().client).await },

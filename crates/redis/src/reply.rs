@@ -37,6 +37,8 @@ pub(crate) enum Reply {
     Map(Vec<(Self, Self)>),
     /// An array of pairs. In version 2, a flat array.
     Pairs(Vec<(Self, Self)>),
+    /// A map. In version 2, an array of pairs.
+    Keyed(Vec<(Self, Self)>),
     /// A message that the client did not request. In version 2, an array.
     Push(Vec<Self>),
     /// Several consecutive replies.
@@ -61,6 +63,19 @@ impl Reply {
         Self::Integer(i64::try_from(count).unwrap_or(i64::MAX))
     }
 
+    pub(crate) fn unsigned(number: u64) -> Self {
+        Self::Integer(i64::try_from(number).unwrap_or(i64::MAX))
+    }
+
+    /// A map with these names.
+    pub(crate) fn named(pairs: impl IntoIterator<Item = (&'static str, Self)>) -> Self {
+        Self::Map(pairs.into_iter().map(|(name, value)| (Self::text(name), value)).collect())
+    }
+
+    pub(crate) fn is_null(&self) -> bool {
+        matches!(self, Self::Null | Self::NullArray)
+    }
+
     /// The approximate size in bytes.
     pub(crate) fn bytes(&self) -> usize {
         const OWN_BYTES: usize = 16;
@@ -69,7 +84,7 @@ impl Reply {
             Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Multiple(all) => {
                 all.iter().map(Self::bytes).sum()
             }
-            Self::Map(pairs) | Self::Pairs(pairs) => {
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) => {
                 pairs.iter().map(|(one, other)| one.bytes() + other.bytes()).sum()
             }
             _ => 0,
@@ -105,14 +120,16 @@ impl Reply {
                 all.iter().for_each(|reply| reply.put(out, version));
             }
             Self::Multiple(all) => all.iter().for_each(|reply| reply.put(out, version)),
-            Self::Map(pairs) | Self::Pairs(pairs) => {
-                let is_map = matches!(self, Self::Map(_));
-                match is_version_three {
-                    true => put_length(out, if is_map { b'%' } else { b'*' }, pairs.len()),
-                    false => put_length(out, b'*', 2 * pairs.len()),
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) => {
+                let is_nested =
+                    matches!((self, is_version_three), (Self::Pairs(_), true) | (Self::Keyed(_), false));
+                match (is_nested, is_version_three) {
+                    (true, _) => put_length(out, b'*', pairs.len()),
+                    (false, true) => put_length(out, b'%', pairs.len()),
+                    (false, false) => put_length(out, b'*', 2 * pairs.len()),
                 }
                 for (key, value) in pairs {
-                    if is_version_three && !is_map {
+                    if is_nested {
                         put_length(out, b'*', 2);
                     }
                     key.put(out, version);

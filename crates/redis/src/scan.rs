@@ -8,7 +8,7 @@ use raftmap::users::MapRights;
 use raftmap_client::{Client, Entry, Scan};
 use xxhash_rust::xxh3::xxh3_64;
 
-use crate::collection::Kind;
+use crate::collection::Type;
 use crate::command::{Outcome, is};
 use crate::glob::{matches, prefix};
 use crate::map::{Map, MapError};
@@ -16,6 +16,7 @@ use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::request::integer;
 use crate::source::DATABASES;
+use crate::timers::is_timer;
 
 /// The maximum number of cached cursors, and the maximum size of their keys. Any other cursor needs a search.
 const CURSORS_MAX: usize = 1 << 18;
@@ -87,12 +88,12 @@ impl KeyFilter {
     }
 
     fn selects_name(&self, key: &[u8]) -> bool {
-        self.pattern.as_ref().is_none_or(|pattern| matches(pattern, key))
+        !is_timer(key) && self.pattern.as_ref().is_none_or(|pattern| matches(pattern, key))
     }
 
     /// Whether it selects a key with this name and type.
-    pub(crate) fn selects(&self, key: &[u8], kind: Option<Kind>) -> bool {
-        self.selects_name(key) && self.kind.as_ref().is_none_or(|name| name == Kind::name(kind))
+    pub(crate) fn selects(&self, key: &[u8], kind: Type) -> bool {
+        self.selects_name(key) && self.kind.as_ref().is_none_or(|name| name == kind.name())
     }
 
     /// A scan of all keys that can match, without their values.
@@ -206,7 +207,8 @@ pub(crate) async fn random_key(
         let mut pages = scan.keys_only().await?;
         while let Some(page) = pages.next_page().await? {
             let last = page.entries.last().map(|entry| next_key(&entry.key));
-            let readable = page.entries.into_iter().filter(|entry| rights.read().contains(&entry.key));
+            let readable =
+                page.entries.into_iter().filter(|entry| KeyFilter::default().is_match(entry, rights));
             if let Some(entry) = fastrand::choice(readable.collect::<Vec<_>>()) {
                 cursors.positions().random_positions[map.database] = last.unwrap_or_default();
                 return Ok(Some(entry.key));

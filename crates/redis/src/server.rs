@@ -54,7 +54,7 @@ impl Server {
             ("role", Reply::text(if is_ready { "master" } else { "replica" })),
             ("modules", Reply::Array(Vec::new())),
         ];
-        Reply::Map(pairs.into_iter().map(|(name, value)| (Reply::text(name), value)).collect())
+        Reply::named(pairs)
     }
 
     pub(crate) fn address(&self) -> SocketAddr {

@@ -10,6 +10,8 @@ use crate::cluster::Cluster;
 use crate::databases::Databases;
 use crate::key_count::KeyCount;
 use crate::pubsub::Broker;
+use crate::receipts::Receipts;
+use crate::relay::Relay;
 use crate::run::Runner;
 use crate::scan::Cursors;
 use crate::script::Scripts;
@@ -31,6 +33,9 @@ pub(crate) struct Shared {
     pub(crate) purpose: Purpose,
     pub(crate) databases: Databases,
     pub(crate) runner: Runner,
+    pub(crate) relay: Relay,
+    /// `None`: pops write no receipts.
+    pub(crate) receipts: Option<Receipts>,
     pub(crate) cluster: Cluster,
     pub(crate) clients: Clients,
     pub(crate) stats: Stats,

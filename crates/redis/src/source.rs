@@ -4,9 +4,7 @@ use std::ops::Deref;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use raftmap::state::{
-    ElementView, ElementsId, Engine, LEVEL_OF_ELEMENTS, MapId, MapName, Record, StateError,
-};
+use raftmap::state::{ElementView, ElementsId, Engine, MapId, MapName, Record, StateError};
 
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::request::integer;
@@ -33,8 +31,8 @@ pub(crate) type Pairs<'a> = Box<dyn Iterator<Item = (Bytes, Bytes)> + 'a>;
 /// Reads that cannot fail, so that commands need not handle a broken disk. A failed read finds nothing; the caller of
 /// the commands then discards their results.
 pub(crate) trait Source: Send + Sync {
-    /// Whether all servers of the cluster can store elements.
-    fn supports_elements(&self) -> bool;
+    /// The feature level of the cluster.
+    fn level(&self) -> u8;
 
     fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)>;
 
@@ -67,8 +65,8 @@ impl<V> ViewSource<V> {
 }
 
 impl<E: Engine, V: Deref<Target = ElementView<E>> + Send + Sync> Source for ViewSource<V> {
-    fn supports_elements(&self) -> bool {
-        self.view.level() >= LEVEL_OF_ELEMENTS
+    fn level(&self) -> u8 {
+        self.view.level()
     }
 
     fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {

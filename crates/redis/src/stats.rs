@@ -24,6 +24,8 @@ pub(crate) struct Stats {
     commands: HashMap<&'static str, CommandStats, RandomState>,
     errors: Mutex<BTreeMap<String, u64>>,
     rate: Mutex<Rate>,
+    /// The pops that were undone, because their items did not reach a client.
+    put_back: AtomicU64,
 }
 
 /// The number of commands per second, over the last interval.
@@ -53,13 +55,21 @@ impl Default for Stats {
     fn default() -> Self {
         let commands = COMMANDS.iter().map(|command| (command.name, CommandStats::default())).collect();
         let rate = Rate { since: Instant::now(), total: 0, per_second: 0 };
-        Self { commands, errors: Mutex::default(), rate: Mutex::new(rate) }
+        Self { commands, errors: Mutex::default(), rate: Mutex::new(rate), put_back: AtomicU64::new(0) }
     }
 }
 
 impl Stats {
     fn errors(&self) -> MutexGuard<'_, BTreeMap<String, u64>> {
         self.errors.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn count_put_back(&self) {
+        self.put_back.fetch_add(1, Ordering::Relaxed);
+    }
+
+    pub(crate) fn put_back(&self) -> u64 {
+        self.put_back.load(Ordering::Relaxed)
     }
 
     /// Counts calls of a command that took this long together.

@@ -19,6 +19,7 @@
 //! | 10 | value files; history in tables of its own; deletions of many keys in steps |
 //! | 11 | after an election, each lease has its whole time to live |
 //! | 12 | records; guarded writes; forwarded changes of members |
+//! | 13 | nothing in the log; the Redis port has lists, streams and fields that expire, and forwards commands |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -62,5 +63,8 @@ pub const LEVEL_OF_WHOLE_LEASES: u8 = 11;
 /// The lowest level with replicated attributes of members, and with replicated users.
 pub const LEVEL_OF_RECORDS: u8 = 12;
 
+/// The lowest level with lists, streams and fields that expire. Earlier servers would take them for strings.
+pub const LEVEL_OF_QUEUES: u8 = 13;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 12;
+pub const LEVEL: u8 = 13;

@@ -1,5 +1,5 @@
 //! Tests real servers with fault injection. Servers are killed, paused, isolated and slowed down, lose power, and get a
-//! wrong time. Meanwhile, client processes read, write, watch, share a lock, and increment a counter with Redis
+//! wrong time. Meanwhile, client processes read, write, watch, share a lock, and use a counter and queues with Redis
 //! commands. [`raftmap_lincheck`] checks their history. Optionally, etcd's Go client uses the etcd port.
 //!
 //! [`torture`] runs rounds of faults. [`soak`] runs a constant load for a long time, and measures the servers'
@@ -18,7 +18,9 @@ mod namespaces;
 pub mod neighbors;
 mod nemesis;
 mod processes;
+mod queues;
 mod redis_counters;
+mod redis_session;
 mod rig;
 mod shim;
 mod soak;

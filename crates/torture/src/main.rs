@@ -292,6 +292,7 @@ fn print_report(report: &Report) {
     println!("states shown to watchers {} · wrong 0", report.watched);
     println!("writes under a lock {} · overwritten 0", report.under_lock);
     println!("numbers counted by Redis clients {} · lost 0 · doubled 0", report.by_redis);
+    println!("items queued by Redis clients {} · lost 0 · out of turn 0", report.queued);
     if let Some(etcd) = &report.etcd {
         println!("etcd's clients: {etcd} · wrong 0");
     }

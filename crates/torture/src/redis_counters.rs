@@ -1,39 +1,20 @@
-//! Redis clients that increment a counter with `INCR`, a Lua script, or `WATCH` and `MULTI`. They never retry, so each
-//! response must be correct.
+//! Redis clients that increment a counter with `INCR`, a Lua script, or `WATCH` and `MULTI`.
 
 use std::collections::BTreeSet;
-use std::fs;
-use std::io;
-use std::path::{Path, PathBuf};
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::sleep;
-use std::time::Duration;
+use std::path::Path;
 
-use fastrand::Rng;
 use raftmap_client::Client;
-use redis::{Connection, RedisError, RedisResult};
+use redis::{Connection, RedisError};
 use tokio::task::JoinSet;
 
 use crate::counters::read_final_value;
 use crate::error::Failure;
-
-/// The additional arguments of the servers.
-pub(crate) const SERVE_ARGUMENTS: [&str; 2] = ["--redis-listen", "127.0.0.1:0"];
+use crate::redis_session::{Session, Sessions};
 
 const WORKERS: u64 = 4;
-/// The timeout of a command, which is longer than the faults of a round.
-const COMMAND_TIMEOUT: Duration = Duration::from_secs(10);
-/// The delay before another connection, and after a rejected command.
-const RETRY_DELAY: Duration = Duration::from_millis(20);
-/// The number of commands on one connection.
-const COMMANDS_PER_CONNECTION: u32 = 50;
 
 const SCRIPT: &str =
     "local next = (redis.call('GET', KEYS[1]) or 0) + 1 redis.call('SET', KEYS[1], next) return next";
-
-/// Error codes of commands that were not applied, since there is no leader or no free space.
-const NOT_APPLIED: [&str; 2] = ["LOADING", "OOM"];
 
 /// The results of one worker.
 #[derive(Debug, Default)]
@@ -42,91 +23,45 @@ struct Results {
     numbers: Vec<u64>,
     /// The number of commands without a response.
     unknown: u64,
-    /// Responses that no server should send.
-    unexpected: Vec<String>,
 }
 
 pub(crate) struct RedisCounters {
     client: Client,
     key: String,
-    stop: Stop,
-    workers: JoinSet<Results>,
-}
-
-/// Stops the workers on drop. Otherwise a run that ends early would wait for their threads forever.
-struct Stop(Arc<AtomicBool>);
-
-impl Drop for Stop {
-    fn drop(&mut self) {
-        self.0.store(true, Ordering::Relaxed);
-    }
+    sessions: Sessions,
+    workers: JoinSet<Result<Results, String>>,
 }
 
 impl RedisCounters {
     /// Starts the workers. `folder` contains the servers' directories.
     pub(crate) fn start(client: &Client, folder: &Path, prefix: &str, seed: u64) -> Self {
-        let (key, stop) = (format!("{prefix}redis"), Arc::new(AtomicBool::new(false)));
+        let (key, mut sessions) = (format!("{prefix}redis"), Sessions::new(folder, seed));
         let mut workers = JoinSet::new();
-        for number in 0..WORKERS {
-            let (key, stop, folder) = (key.clone(), Arc::clone(&stop), folder.to_owned());
-            let rng = Rng::with_seed(seed.wrapping_add(number));
-            workers.spawn_blocking(move || count(&folder, &key, &stop, rng));
+        for _ in 0..WORKERS {
+            let (key, session) = (key.clone(), sessions.open());
+            workers.spawn_blocking(move || count(session, &key));
         }
-        Self { client: client.clone(), key, stop: Stop(stop), workers }
+        Self { client: client.clone(), key, sessions, workers }
     }
 
     /// Returns the number of increments if none is missing.
     pub(crate) async fn finish(self) -> Result<u64, Failure> {
-        drop(self.stop);
-        let results = self.workers.join_all().await;
-        check(&results, read_final_value(&self.client, &self.key).await?).map_err(Failure::Redis)
+        drop(self.sessions);
+        let results: Result<Vec<_>, _> = self.workers.join_all().await.into_iter().collect();
+        let final_value = read_final_value(&self.client, &self.key).await?;
+        results.and_then(|results| check(&results, final_value)).map_err(Failure::Redis)
     }
 }
 
-fn count(folder: &Path, key: &str, stop: &AtomicBool, mut rng: Rng) -> Results {
+fn count(mut session: Session, key: &str) -> Result<Results, String> {
     let mut results = Results::default();
-    while !stop.load(Ordering::Relaxed) {
-        // A server that is down does not accept the connection, or resets it.
-        if let Ok(mut redis) = connect(folder, &mut rng) {
-            count_at(&mut redis, key, stop, &mut rng, &mut results);
-        }
-        sleep(RETRY_DELAY);
+    while session.goes_on() {
+        let method = session.rng.u8(..3);
+        let call = session.call(|redis| add_one(redis, key, method))?;
+        results.numbers.extend(call.done().copied().flatten());
+        results.unknown += u64::from(call.is_unknown());
     }
-    results
-}
-
-/// Increments the counter at one server until the connection is lost.
-fn count_at(redis: &mut Connection, key: &str, stop: &AtomicBool, rng: &mut Rng, results: &mut Results) {
-    for _ in 0..COMMANDS_PER_CONNECTION {
-        if stop.load(Ordering::Relaxed) {
-            return;
-        }
-        match add_one(redis, key, rng.u8(..3)) {
-            Ok(number) => results.numbers.extend(number),
-            Err(error) if error.code().is_some_and(|code| NOT_APPLIED.contains(&code)) => sleep(RETRY_DELAY),
-            Err(error) if error.code().is_some() => results.unexpected.push(error.to_string()),
-            Err(_) => {
-                results.unknown += 1;
-                return;
-            }
-        }
-    }
-}
-
-/// Connects to a random server at the address in its `ready` file.
-fn connect(folder: &Path, rng: &mut Rng) -> RedisResult<Connection> {
-    let is_ready = |path: &PathBuf| path.is_file();
-    let servers =
-        fs::read_dir(folder)?.filter_map(|entry| Some(entry.ok()?.path().join("ready"))).filter(is_ready);
-    let servers: Vec<PathBuf> = servers.collect();
-    let server = rng.choice(&servers).ok_or(io::Error::from(io::ErrorKind::NotFound))?;
-    let ready: serde_json::Value = serde_json::from_slice(&fs::read(server)?).map_err(io::Error::other)?;
-    let address = ready["redis"].as_str().unwrap_or_default();
-    let redis =
-        redis::Client::open(format!("redis://{address}"))?.get_connection_with_timeout(COMMAND_TIMEOUT)?;
-    redis.set_read_timeout(Some(COMMAND_TIMEOUT))?;
-    redis.set_write_timeout(Some(COMMAND_TIMEOUT))?;
-    Ok(redis)
+    Ok(results)
 }
 
 /// Increments the counter, and returns the new value. Returns `None` if another worker changed the counter at the same
@@ -146,9 +81,6 @@ fn add_one(redis: &mut Connection, key: &str, method: u8) -> Result<Option<u64>,
 
 /// Checks that each value was returned once, and that the last value is the number of increments.
 fn check(results: &[Results], final_value: u64) -> Result<u64, String> {
-    if let Some(response) = results.iter().flat_map(|results| &results.unexpected).next() {
-        return Err(format!("an unexpected response: {response}"));
-    }
     let (mut known, mut numbers) = (0, BTreeSet::new());
     for number in results.iter().flat_map(|results| &results.numbers) {
         known += 1;
@@ -168,7 +100,7 @@ mod tests {
     use super::*;
 
     fn results(numbers: &[u64], unknown: u64) -> Results {
-        Results { numbers: numbers.to_vec(), unknown, unexpected: Vec::new() }
+        Results { numbers: numbers.to_vec(), unknown }
     }
 
     #[test]
@@ -184,8 +116,5 @@ mod tests {
         assert_eq!(lost, Err("3 to 3 were counted, but the count is 2".to_owned()));
         let duplicate = check(&[results(&[1, 2], 0), results(&[2], 0)], 3);
         assert_eq!(duplicate, Err("two clients received the number 2".to_owned()));
-        let mut with_error = results(&[1], 0);
-        with_error.unexpected.push("ERR".to_owned());
-        assert_eq!(check(&[with_error], 1), Err("an unexpected response: ERR".to_owned()));
     }
 }

@@ -27,7 +27,9 @@ use crate::members::Operator;
 use crate::namespaces::Namespaces;
 use crate::nemesis::{Class, Fault, pick};
 use crate::processes::{wait_for_exit, wait_until_connected};
-use crate::redis_counters::{self, RedisCounters};
+use crate::queues::Queues;
+use crate::redis_counters::RedisCounters;
+use crate::redis_session;
 use crate::rig::Rig;
 use crate::shim::Shim;
 use crate::supported::SupportedFaults;
@@ -76,6 +78,12 @@ pub struct Settings {
     pub keys: u32,
 }
 
+impl Settings {
+    fn has_receipts(&self) -> bool {
+        self.seed % 4 >= 2
+    }
+}
+
 /// The result of a run.
 #[derive(Debug, Default, Serialize)]
 pub struct Report {
@@ -92,6 +100,8 @@ pub struct Report {
     pub under_lock: u64,
     /// The number of increments by Redis clients.
     pub by_redis: u64,
+    /// The number of acknowledged items of lists and entries of streams.
+    pub queued: u64,
     /// The totals of the histories of etcd's clients, if they took part.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub etcd: Option<Summary>,
@@ -201,7 +211,8 @@ impl<'a> Run<'a> {
         // both cases.
         arguments.extend(["--cores", if settings.seed.is_multiple_of(2) { "2" } else { "4" }]);
         if !settings.namespaces {
-            arguments.extend(redis_counters::SERVE_ARGUMENTS);
+            arguments.extend(redis_session::SERVE_ARGUMENTS);
+            arguments.extend(settings.has_receipts().then_some("--redis-receipts"));
         }
         let mut rig = create_rig(settings, supported, &arguments)?;
         rig.etcd_ports = settings.etcd_program.is_some().then(EtcdPorts::default);
@@ -224,8 +235,13 @@ impl<'a> Run<'a> {
         let counters_prefix = format!("{round:06}-");
         let counters = Counters::start(&shared_client, &counters_prefix, seed);
         // Without TLS, the Redis port is open only on loopback, which other network namespaces cannot reach.
-        let redis_counters = (!self.settings.namespaces)
-            .then(|| RedisCounters::start(&shared_client, &self.settings.folder, &counters_prefix, seed));
+        let redis_clients = (!self.settings.namespaces).then(|| {
+            let (folder, has_receipts) = (&self.settings.folder, self.settings.has_receipts());
+            (
+                RedisCounters::start(&shared_client, folder, &counters_prefix, seed),
+                Queues::start(folder, &counters_prefix, !seed, has_receipts),
+            )
+        });
         if let (Some(program), Some(ports)) = (&self.settings.etcd_program, &self.rig.etcd_ports) {
             self.etcd_clients =
                 Some(EtcdClients::start(program, &self.settings.folder, ports, &prefix, seed).await?);
@@ -255,8 +271,10 @@ impl<'a> Run<'a> {
             wait_for_exit(client).await?;
         }
         self.report.under_lock += counters.finish().await?;
-        if let Some(counters) = redis_counters {
-            self.report.by_redis += counters.finish().await?;
+        if let Some((counters, queues)) = redis_clients {
+            let (counted, queued) = tokio::join!(counters.finish(), queues.finish());
+            self.report.queued += queued?;
+            self.report.by_redis += counted?;
         }
         let etcd_line = self.finish_etcd_clients(faults).await?;
         self.agree().await?;

@@ -10,6 +10,7 @@ use clap::{Args, ValueEnum};
 use data_encoding::BASE64;
 use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
+use raftmap_redis::dump::is_timer_of_key;
 use raftmap_state::MapName;
 use serde_json::{Map, Value, json};
 
@@ -47,7 +48,7 @@ Examples:
 /// cannot contain binary data without --base64. If an entry has that, the export starts again with JSON lines, or exits with code 2 if
 /// --format is set.
 ///
-/// A Redis hash of up to 1 MiB is one entry. Larger hashes, and sets and sorted sets with more than 128 members or 8 KiB, need JSON
+/// A Redis hash of up to 1 MiB is one entry. Larger hashes, streams, and other collections above 128 elements or 8 KiB need JSON
 /// lines: their entry is followed by lines with `elements_base64` and no key.
 ///
 /// A file is written as FILE.partial, readable only by its owner, and renamed when it is complete and synced to disk. If the server
@@ -260,7 +261,7 @@ async fn export_range(
             page.map_err(|error| Stop::Retry(format!("the export was interrupted: {}", error.cause())))?;
         let Some(page) = page else { break };
         written.revision = page.revision;
-        for entry in &page.entries {
+        for entry in page.entries.iter().filter(|entry| !is_timer_of_key(&entry.key, &entry.value)) {
             line.clear();
             lines.write(entry, written.keys == 0, &mut line).map_err(Stop::Unsupported)?;
             sink.write(&line)?;

@@ -5,7 +5,7 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use bytes::Bytes;
 use futures::future::try_join_all;
 use raftmap_client::{Client, Error, Expected, Operation};
-use raftmap_state::validate::RequestLimits;
+use raftmap_redis::dump::timer_of;
 
 use super::lines::{Line, LineError};
 use super::progress::{Witness, Written};
@@ -22,6 +22,9 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
 /// The time to live of a temporary key, so that an interrupted import does not leave it behind.
 const TEMPORARY_TTL: Duration = Duration::from_secs(3600);
+
+/// A temporary key is only longer than its final key up to about this size, because the cluster limits keys.
+const SHORT_KEY_BYTES: usize = 200;
 
 /// The requests in flight.
 pub(super) struct InFlight {
@@ -159,7 +162,7 @@ async fn put_alone(client: &Client, line: &Line) -> Result<bool, Failure> {
 async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
     // The temporary key begins with the final key, because permissions are granted by prefix.
     let suffix = format!("\0import {:016x}", fastrand::u64(..));
-    let prefix_bytes = line.key.len().min(RequestLimits::default().key_bytes_max - suffix.len());
+    let prefix_bytes = line.key.len().min(line.key.len().saturating_sub(suffix.len()).max(SHORT_KEY_BYTES));
     let temporary = Bytes::from([&line.key[..prefix_bytes], suffix.as_bytes()].concat());
     let mut expected = Expected::Absent;
     for (nth, part) in line.elements.iter().enumerate() {
@@ -170,6 +173,9 @@ async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) 
         } else {
             let key = line.key.clone();
             txn = txn.then(Operation::rename(temporary.clone(), key.clone()));
+            if let Some((timer, value)) = timer_of(&key, &line.value) {
+                txn = txn.then(Operation::put(timer, value));
+            }
             txn = txn.then(match ttl {
                 Some(ttl) => Operation::extend(key, ttl),
                 None => Operation::persist(key),

@@ -1,12 +1,13 @@
-//! What the cluster can store. Servers of earlier versions lack named maps, sets, large collections and etcd's map.
+//! What the cluster can store. Servers of earlier versions lack named maps, sets, large collections, lists and etcd's map.
 
 use std::time::{Duration, Instant};
 
-use raftmap_client::Client;
+use raftmap_client::{Client, Code, Expected};
 use raftmap_redis::Kind;
-use raftmap_state::{LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_VERSIONS};
+use raftmap_redis::dump::needs_queues;
+use raftmap_state::validate::{KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
+use raftmap_state::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_VERSIONS};
 
-use super::lines::Line;
 use crate::exit::Failure;
 
 /// How long to wait for a higher feature level, and the pause between two checks. A cluster raises it shortly after its
@@ -17,15 +18,48 @@ const RAISE_PAUSE: Duration = Duration::from_millis(50);
 /// The features that all servers of a cluster support.
 #[derive(Clone, Copy)]
 pub(super) struct Features {
-    pub(super) has_maps: bool,
-    /// Sets, sorted sets, and hashes above 1 MiB.
-    pub(super) has_collections: bool,
+    pub(super) level: u8,
 }
 
 impl Features {
     pub(super) async fn of(client: &Client) -> Result<Self, Failure> {
-        let level = level(client, LEVEL_OF_ELEMENTS).await?;
-        Ok(Self { has_maps: level >= LEVEL_OF_MAPS, has_collections: level >= LEVEL_OF_ELEMENTS })
+        Ok(Self { level: level(client, LEVEL_OF_QUEUES).await? })
+    }
+
+    pub(super) fn has_maps(self) -> bool {
+        self.level >= LEVEL_OF_MAPS
+    }
+}
+
+/// The largest keys and values that a cluster accepts.
+#[derive(Clone, Copy)]
+pub(super) struct Limits {
+    pub(super) key_bytes_max: usize,
+    pub(super) value_bytes_max: usize,
+}
+
+impl Limits {
+    /// Servers name their limits only when they refuse a request. An empty key makes sure that they do.
+    pub(super) async fn of(client: &Client) -> Result<Self, Failure> {
+        let limit = async |key_bytes: usize, value_bytes: usize| {
+            let expected = Expected::Value(vec![0; value_bytes].into());
+            match client.txn().when(vec![b'k'; key_bytes], expected).when("", Expected::Absent).await {
+                Err(error) if error.cause().code == Some(Code::TOO_LARGE) => {
+                    Ok(usize::try_from(error.cause().limit).ok())
+                }
+                Err(error) if error.cause().code != Some(Code::INVALID) => Err(Failure::of_read(error)),
+                _ => Ok(None),
+            }
+        };
+        let key_bytes_max = limit(KEY_BYTES_CEILING + 1, 0).await?.unwrap_or(KEY_BYTES_CEILING);
+        let mut fitting = RequestLimits::default().value_bytes_max;
+        while fitting < VALUE_BYTES_CEILING {
+            if let Some(limit) = limit(1, fitting + 1).await? {
+                return Ok(Self { key_bytes_max, value_bytes_max: limit.min(fitting) });
+            }
+            fitting *= 2;
+        }
+        Ok(Self { key_bytes_max, value_bytes_max: VALUE_BYTES_CEILING })
     }
 }
 
@@ -56,23 +90,30 @@ pub(super) async fn check_versions(client: &Client) -> Result<(), Failure> {
     }
 }
 
-/// Whether a line needs [`Features::has_collections`].
-pub(super) fn needs_collections(line: &Line) -> bool {
-    !line.elements.is_empty() || matches!(Kind::of(&line.value), Some(Kind::Set | Kind::SortedSet))
+/// The feature level that a key with this value needs.
+pub(super) fn level_of(value: &[u8], has_elements: bool) -> u8 {
+    match Kind::of(value) {
+        _ if needs_queues(value) => LEVEL_OF_QUEUES,
+        Some(Kind::Set | Kind::SortedSet) => LEVEL_OF_ELEMENTS,
+        _ if has_elements => LEVEL_OF_ELEMENTS,
+        _ => LEVEL_FIRST,
+    }
 }
 
-/// Fails if the cluster lacks what an import needs. `collection` is the number of a line with [`needs_collections`].
-pub(super) async fn check(client: &Client, needs_maps: bool, collection: Option<u64>) -> Result<(), Failure> {
-    if !needs_maps && collection.is_none() {
-        return Ok(());
-    }
-    let features = Features::of(client).await?;
-    let lacking = match collection {
-        _ if needs_maps && !features.has_maps => "named maps".to_owned(),
-        Some(number) if !features.has_collections => {
-            format!("sets, sorted sets and hashes above 1 MiB, such as that of line {number}")
+/// Fails if the cluster lacks what an import needs. `needed` is the highest [`level_of`], with the number of its line.
+pub(super) async fn check(
+    client: &Client,
+    needs_maps: bool,
+    (needed, number): (u8, u64),
+) -> Result<(), Failure> {
+    let wanted = needed.max(if needs_maps { LEVEL_OF_MAPS } else { LEVEL_FIRST });
+    let lacking = match if wanted > LEVEL_FIRST { level(client, wanted).await? } else { wanted } {
+        level if level >= wanted => return Ok(()),
+        ..LEVEL_OF_MAPS if needs_maps => "named maps".to_owned(),
+        _ if needed == LEVEL_OF_QUEUES => {
+            format!("lists, streams and fields that expire, such as that of line {number}")
         }
-        _ => return Ok(()),
+        _ => format!("sets, sorted sets and hashes above 1 MiB, such as that of line {number}"),
     };
     Err(Failure::Failed(format!(
         "the cluster does not support {lacking}\nUpgrade all its servers, and run the import again."

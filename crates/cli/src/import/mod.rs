@@ -18,8 +18,10 @@ mod input_format;
 mod last_lines;
 mod left_out;
 pub(super) mod lines;
+mod numbered_lines;
 mod progress;
-mod redis_value;
+mod redis_copy;
+mod redis_values;
 mod running_redis;
 mod source;
 mod tabs;
@@ -36,12 +38,14 @@ use raftmap_state::MapName;
 use serde_json::json;
 
 use self::batches::{Batches, InFlight, bytes_of, write_batch};
-use self::features::Features;
+use self::features::{Features, Limits};
 use self::hashed::Hashed;
 use self::input_format::InputFormat;
 use self::last_lines::LastLines;
+use self::left_out::LeftOut;
 use self::lines::{Format, Line, Lines};
 use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
+use self::redis_copy::{Databases, RedisCopy};
 use self::source::Source;
 use super::connect::{ConnectArgs, block_on_all_cores};
 use super::exit::{self, Failure};
@@ -85,10 +89,10 @@ Examples:
 /// file is recognized, or if it can be both, rejected: then choose --format tsv or sheet. A JSON line has `key`, `key_base64` or `key_hex`, the same for `value`, and optionally `expires_at_ms` (Unix time). Entries
 /// that have expired by this machine's clock are skipped.
 ///
-/// --from-redis first copies all keys to temporary files. Database 0 goes to the default map, database 1 to the map redis-1, and so on. With
-/// --map, or a database in the address, only one database is imported. Lists and streams are left out, and so is what is too large;
-/// standard error says how many. Until all servers of the cluster are upgraded, so are sets, sorted sets, hashes above 1 MiB and the
-/// other databases. What changes in Redis meanwhile can be missing: stop the writers first.
+/// --from-redis first copies all keys to temporary files, in a Redis Cluster from all primaries. What changes in Redis meanwhile can be
+/// missing: stop the writers first. From a server or a dump, database 0 goes to the default map, database 1 to the map redis-1, and so on.
+/// With --map, or a database in the address, only one database is imported. The last line counts what is left out: values of modules,
+/// what exceeds the cluster's limits, and what servers that are not upgraded yet cannot store.
 ///
 /// --from-etcd first copies all keys to temporary files, and then writes them to the map etcd, which must be empty. Keys keep their
 /// revisions, versions and leases; earlier values, users and roles are not imported. Stop etcd's writers first: standard error says if
@@ -152,7 +156,6 @@ pub(crate) struct Import {
 struct Counts {
     lines: u64,
     keys: u64,
-    left_out: u64,
     /// Keys that an earlier run had written.
     skipped: u64,
     /// Keys that this run has written, or skipped because they have expired.
@@ -182,13 +185,20 @@ impl Import {
             let message = "only etcd clients and --from-etcd write to the map etcd: choose another --map";
             return Err(Failure::Usage(format!("{message}\nNothing was written.")));
         }
-        let sources = match &self.from_redis {
-            Some(address) => {
-                let features =
-                    || self.connect.block_on(async { Features::of(&self.connect.client().await?).await });
-                Source::of_redis(address, self.connect.map()?.is_empty(), features)?
-            }
-            None => vec![Source::open(self.path(), self.format, self.empty_values)?],
+        let new_copy = || {
+            let databases = if self.connect.map()?.is_empty() { Databases::All } else { Databases::First };
+            self.connect.block_on(async {
+                let client = self.connect.client().await?;
+                Ok(RedisCopy::new(
+                    Features::of(&client).await?,
+                    Limits::of(&client.map("")).await?,
+                    databases,
+                ))
+            })
+        };
+        let (sources, left_out) = match &self.from_redis {
+            Some(address) => Source::of_redis(address, new_copy)?,
+            None => Source::open(self.path(), self.format, self.empty_values, new_copy)?,
         };
         let (began, mut counts) = (Instant::now(), Counts::default());
         for source in sources {
@@ -199,20 +209,18 @@ impl Import {
         if counts.lines == 0 {
             note!("raftmap: {} has no entries", self.path().display());
         }
-        self.report(&counts, began.elapsed().as_secs_f64()).map_err(Failure::after_a_write)
+        self.report(&counts, &left_out, began.elapsed().as_secs_f64()).map_err(Failure::after_a_write)
     }
 
     /// Writes the lines of one source, and adds to `total`.
-    fn import(
-        &self,
-        Source { mut file, format, left_out, map }: Source,
-        total: &mut Counts,
-    ) -> Result<(), Failure> {
-        let mut content = Hashed::new(&file);
-        let mut collection = None;
+    fn import(&self, source: Source, total: &mut Counts) -> Result<(), Failure> {
+        let (map, Source { mut file, format, database }) = (source.map(), source);
+        let (mut content, mut needed) = (Hashed::new(&file), (0, 0));
         let lines = Lines::new(&mut content, format).inspect(|line| {
-            let needing = line.as_ref().ok().filter(|line| features::needs_collections(line));
-            collection = collection.or(needing.map(|line| line.number));
+            let level = line
+                .as_ref()
+                .map(|line| (features::level_of(&line.value, !line.elements.is_empty()), line.number));
+            needed = level.ok().filter(|(level, _)| *level > needed.0).unwrap_or(needed);
         });
         let last_lines = LastLines::read(lines, fastrand::u64(..)).map_err(|error| self.malformed(&error))?;
         let content = content.digest();
@@ -222,8 +230,8 @@ impl Import {
             let client = self.connect.client().await?;
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
-            features::check(&client, !self.connect.map()?.is_empty(), collection).await?;
-            let mut progress = self.progress(&ImportIdentity::new(content, format, &members))?;
+            features::check(&client, !self.connect.map()?.is_empty(), needed).await?;
+            let mut progress = self.progress(&ImportIdentity::new(content, format, &members), database)?;
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;
             }
@@ -243,7 +251,6 @@ impl Import {
         }
         total.lines += last_lines.lines();
         total.keys += last_lines.keys();
-        total.left_out += left_out;
         total.skipped += counts.skipped;
         total.done += counts.done;
         total.expired += counts.expired;
@@ -255,16 +262,19 @@ impl Import {
     }
 
     /// Opens the progress file. There is none for pipes, nor if its folder is not writable and no other file was given.
-    fn progress(&self, identity: &ImportIdentity) -> Result<Option<Progress>, Failure> {
+    fn progress(&self, identity: &ImportIdentity, database: usize) -> Result<Option<Progress>, Failure> {
         if self.progress.is_none() && !std::fs::metadata(self.path()).is_ok_and(|metadata| metadata.is_file())
         {
             return Ok(None);
         }
-        let path = self.progress.clone().unwrap_or_else(|| {
+        let mut path = self.progress.clone().unwrap_or_else(|| {
             let mut name = self.path().as_os_str().to_owned();
             name.push(".progress");
             name.into()
         });
+        if database > 0 {
+            path.add_extension(database.to_string());
+        }
         match Progress::open(&path, identity, self.restart) {
             Err(ProgressError::Io("open", path, error))
                 if self.progress.is_none() && is_not_writable(&error) =>
@@ -343,8 +353,8 @@ impl Import {
         if check.is_complete() { Ok(counts) } else { Err(Stop::Changed(String::new())) }
     }
 
-    fn report(&self, counts: &Counts, seconds: f64) -> Result<(), Failure> {
-        let Counts { lines, keys, left_out, skipped, done, expired } = *counts;
+    fn report(&self, counts: &Counts, left_out: &LeftOut, seconds: f64) -> Result<(), Failure> {
+        let Counts { lines, keys, skipped, done, expired } = *counts;
         let written = done - expired;
         let map = self.connect.map()?;
         if self.json {
@@ -355,7 +365,7 @@ impl Import {
                 "written": written,
                 "skipped": skipped,
                 "expired": expired,
-                "left_out": left_out,
+                "left_out": left_out.keys(),
                 "seconds": seconds,
             }));
         }
@@ -366,13 +376,12 @@ impl Import {
             (lines - keys, "line", "overridden by later lines"),
             (skipped, "key", "skipped (already imported)"),
             (expired, "key", "skipped (expired)"),
-            (left_out, "key", "left out"),
         ] {
             if count > 0 {
                 text.push_str(&format!("; {} {why}", counted(count, what)));
             }
         }
-        output::line(&text)
+        output::line(&(text + &left_out.summary()))
     }
 
     fn failure(&self, stop: Stop) -> Failure {

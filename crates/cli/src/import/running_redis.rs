@@ -1,17 +1,15 @@
 //! Copies the keys of a running Redis server to JSON lines.
 
-use std::io::{self, Write};
+use std::io;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use indicatif::ProgressBar;
 use raftmap_client::look_up_within;
-use raftmap_redis::DATABASES;
-use raftmap_state::validate::RequestLimits;
+use raftmap_redis::dump::Value as RedisValue;
 use redis::{Connection, ConnectionAddr, ConnectionInfo, IntoConnectionInfo, RedisError, RedisResult, Value};
 
-use super::features::Features;
-use super::left_out::LeftOut;
-use super::redis_value::RedisValue;
+use super::redis_copy::RedisCopy;
+use super::redis_values;
 use crate::text::has_line_end;
 
 /// The environment variable that `redis-cli` uses.
@@ -22,10 +20,11 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 const BATCH_KEYS: usize = 64;
 
 /// The maximum number of databases to try, in case the server accepts `SELECT` with any number.
-const DATABASES_MAX: usize = 1024;
-
-/// The reason for leaving out what only later versions can store.
-const NEEDS_UPGRADE: &str = "(upgrade all servers of the cluster first)";
+const DATABASES_MAX: u64 = 1024;
+/// The number of slots of a Redis Cluster.
+const SLOTS: u32 = 16_384;
+/// How many fields to ask for their expiry times at once.
+const BATCH_FIELDS: usize = 1000;
 
 /// Why not all keys could be read.
 #[derive(Debug, thiserror::Error)]
@@ -34,6 +33,10 @@ pub(super) enum ReadError {
     Redis(#[from] RedisError),
     #[error("{0}\nThe password ends in a line break: remove it, unless it is a part of it.")]
     PasswordWithLineEnd(RedisError),
+    #[error("the Redis Cluster has no primary for some slots, or has moved one: wait until it is stable")]
+    Unstable,
+    #[error("{0}, a primary of its Redis Cluster: {1}")]
+    OfPrimary(String, Box<Self>),
     #[error("cannot write a temporary file: {0}")]
     Write(#[from] io::Error),
 }
@@ -83,201 +86,211 @@ pub(super) fn connect(address: ConnectionInfo) -> Result<Connection, ReadError> 
     Ok(redis)
 }
 
-/// A connection to a running Redis server.
-pub(super) struct RunningRedis {
-    redis: Connection,
-    /// What the cluster can store.
-    features: Features,
-    pub(super) left_out: LeftOut,
+/// Copies the keys of a server; in a Redis Cluster, those of all primaries. With `is_alone`, it only looks at the database
+/// of the address.
+pub(super) fn copy(
+    mut redis: Connection,
+    address: &ConnectionInfo,
+    is_alone: bool,
+    copy: &mut RedisCopy,
+    bar: &ProgressBar,
+) -> Result<(), ReadError> {
+    let Some(primaries) = primaries(&mut redis, address)? else {
+        return RunningRedis::new(redis, copy, bar).copy_databases(if is_alone { 1 } else { DATABASES_MAX });
+    };
+    for primary in &primaries {
+        let info = address.clone().set_addr(primary.clone());
+        let copied =
+            connect(info).and_then(|redis| RunningRedis::new(redis, copy, bar).copy_databases(DATABASES_MAX));
+        copied.map_err(|error| ReadError::OfPrimary(primary.to_string(), Box::new(error)))?;
+    }
+    (self::primaries(&mut redis, address)? == Some(primaries)).then_some(()).ok_or(ReadError::Unstable)
 }
 
-impl RunningRedis {
-    pub(super) fn new(redis: Connection, features: Features) -> Self {
-        Self { redis, features, left_out: LeftOut::default() }
+/// The primaries of the server's Redis Cluster, if it is in one.
+fn primaries(
+    redis: &mut Connection,
+    address: &ConnectionInfo,
+) -> Result<Option<Vec<ConnectionAddr>>, ReadError> {
+    // Unlike `INFO`, this needs no permission. Servers before version 6 lack it.
+    let is_cluster = match redis::cmd("HELLO").query::<Vec<Value>>(redis) {
+        Ok(hello) => hello.contains(&Value::BulkString(b"cluster".to_vec())),
+        Err(_) => {
+            redis::cmd("INFO").query::<String>(redis).is_ok_and(|info| info.contains("cluster_enabled:1"))
+        }
+    };
+    if !is_cluster {
+        return Ok(None);
+    }
+    let slots: Vec<Vec<Value>> = redis::cmd("CLUSTER").arg("SLOTS").query(redis)?;
+    let (mut primaries, mut covered) = (Vec::new(), 0);
+    for range in slots {
+        let [first, last, Value::Array(primary), ..] = &range[..] else { return Err(ReadError::Unstable) };
+        let [host, port, ..] = &primary[..] else { return Err(ReadError::Unstable) };
+        covered += parse::<u32>(last)? + 1 - parse::<u32>(first)?;
+        let mut found = address.addr().clone();
+        if let ConnectionAddr::Tcp(own_host, own_port)
+        | ConnectionAddr::TcpTls { host: own_host, port: own_port, .. } = &mut found
+        {
+            // A server that knows no address for itself names none.
+            *own_host = parse::<Option<String>>(host)?
+                .filter(|host| !host.is_empty())
+                .unwrap_or_else(|| own_host.clone());
+            *own_port = parse(port)?;
+        } else {
+            found = ConnectionAddr::Tcp(parse(host)?, parse(port)?);
+        }
+        primaries.push(found);
+    }
+    primaries.sort_by_cached_key(ToString::to_string);
+    primaries.dedup();
+    (covered == SLOTS).then_some(Some(primaries)).ok_or(ReadError::Unstable)
+}
+
+fn parse<T: redis::FromRedisValue>(value: &Value) -> RedisResult<T> {
+    Ok(redis::from_redis_value_ref(value)?)
+}
+
+/// Parts of the errors of `SELECT`.
+const NO_MORE_DATABASES: [&str; 3] = ["out of range", "invalid DB index", "cluster mode"];
+
+/// A connection to a running Redis server.
+struct RunningRedis<'a> {
+    redis: Connection,
+    copy: &'a mut RedisCopy,
+    bar: &'a ProgressBar,
+    database: u64,
+    /// False once it is known that the server has no expiry times of fields.
+    may_expire_fields: bool,
+}
+
+impl<'a> RunningRedis<'a> {
+    fn new(mut redis: Connection, copy: &'a mut RedisCopy, bar: &'a ProgressBar) -> Self {
+        // Only Redis counts them.
+        let info = redis::cmd("INFO").arg("keyspace").query::<String>(&mut redis).unwrap_or_default();
+        let mut counts = info.split("subexpiry=").skip(1).peekable();
+        let may_expire_fields = counts.peek().is_none() || counts.any(|count| !count.starts_with('0'));
+        Self { redis, copy, bar, database: 0, may_expire_fields }
     }
 
-    /// Whether the server says that fields of its hashes have expiry times.
-    pub(super) fn has_expiring_fields(&mut self) -> bool {
-        let info = redis::cmd("INFO").arg("keyspace").query::<String>(&mut self.redis);
-        info.is_ok_and(|info| counts_expiring_fields(&info))
-    }
-
-    /// Selects the next database after `last` that has keys, and returns its number.
-    pub(super) fn select_next(&mut self, last: usize) -> Result<Option<usize>, ReadError> {
-        for database in last + 1..DATABASES_MAX {
+    /// Copies the selected database as number 0, and those after it up to `end`.
+    fn copy_databases(mut self, end: u64) -> Result<(), ReadError> {
+        // Servers before version 7 have no functions. All primaries of a cluster have the same.
+        let libraries = redis::cmd("FUNCTION").arg("LIST").query::<Vec<Value>>(&mut self.redis);
+        let counted = &mut self.copy.left_out.libraries;
+        *counted = libraries.map_or(0, |all| all.len() as u64).max(*counted);
+        self.copy_database()?;
+        for database in 1..end {
             match redis::cmd("SELECT").arg(database).exec(&mut self.redis) {
-                Err(error) if error.code() == Some("NOPERM") => {
+                Err(error) if NO_MORE_DATABASES.iter().any(|text| error.to_string().contains(text)) => break,
+                Err(error) if matches!(error.code(), Some("NOPERM" | "ERR")) => {
                     note!("raftmap: this user of Redis may not use SELECT, so only database 0 is imported");
+                    self.copy.left_out.has_unread_databases = true;
                     break;
                 }
-                // The server has no more databases.
-                Err(error) if error.code().is_some() => break,
                 selected => selected?,
             }
-            if redis::cmd("DBSIZE").query::<u64>(&mut self.redis)? == 0 {
-                continue;
-            }
-            let why = match database {
-                DATABASES.. => format!("of database {database}"),
-                _ if self.features.has_maps => return Ok(Some(database)),
-                _ => format!("of database {database} {NEEDS_UPGRADE}"),
-            };
-            self.scan(|this, keys| {
-                keys.iter().for_each(|key| this.left_out.add(&why, key));
-                Ok(())
-            })?;
+            self.database = database;
+            self.copy_database()?;
         }
-        Ok(None)
-    }
-
-    /// Copies all keys of the selected database that the map can store.
-    pub(super) fn copy(&mut self, output: &mut impl Write, bar: &ProgressBar) -> Result<(), ReadError> {
-        bar.set_length(redis::cmd("DBSIZE").query(&mut self.redis)?);
-        self.scan(|this, keys| {
-            // Keys whose type changed since it was queried are read again.
-            let mut remaining = keys.to_vec();
-            while !remaining.is_empty() {
-                let known = this.with_types(remaining)?;
-                remaining = this.copy_keys(known, output)?;
-            }
-            bar.inc(keys.len() as u64);
-            Ok(())
-        })?;
-        bar.finish_and_clear();
         Ok(())
     }
 
-    fn scan(
-        &mut self,
-        mut each: impl FnMut(&mut Self, &[Vec<u8>]) -> Result<(), ReadError>,
-    ) -> Result<(), ReadError> {
+    fn copy_database(&mut self) -> Result<(), ReadError> {
+        self.bar.inc_length(redis::cmd("DBSIZE").query(&mut self.redis)?);
         let mut cursor = 0;
         loop {
-            let keys: Vec<Vec<u8>>;
+            let mut keys: Vec<Vec<u8>>;
             (cursor, keys) =
                 redis::cmd("SCAN").arg::<u64>(cursor).arg("COUNT").arg(BATCH_KEYS).query(&mut self.redis)?;
-            keys.chunks(BATCH_KEYS).try_for_each(|keys| each(self, keys))?;
+            self.bar.inc(keys.len() as u64);
+            keys.retain(|key| self.copy.accepts(self.database, key));
+            // Keys whose type changed since it was queried are read again.
+            while !keys.is_empty() {
+                let batch = keys.split_off(keys.len().saturating_sub(BATCH_KEYS));
+                keys.extend(self.copy_keys(batch)?);
+            }
             if cursor == 0 {
                 return Ok(());
             }
         }
     }
 
-    /// The keys that can be stored, with their types.
-    fn with_types(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<(Vec<u8>, String)>, ReadError> {
-        let mut commands = redis::pipe();
-        for key in &keys {
-            commands.cmd("TYPE").arg(key);
-        }
-        let kinds: Vec<String> = commands.query(&mut self.redis)?;
-        // A key of type `none` has expired since it was listed.
-        Ok(keys
-            .into_iter()
-            .zip(kinds)
-            .filter(|(key, kind)| kind != "none" && self.accepts(key, kind))
-            .collect())
-    }
-
-    /// Whether the cluster can store a key with this name and type. If not, records the key as left out.
-    fn accepts(&mut self, key: &[u8], kind: &str) -> bool {
-        if matches!(kind, "set" | "zset") && !self.features.has_collections {
-            self.left_out.add(&format!("of type {kind} {NEEDS_UPGRADE}"), key);
-            return false;
-        }
-        self.left_out.accepts(key, kind)
-    }
-
     /// Copies these keys. Returns those whose type has changed.
-    fn copy_keys(
-        &mut self,
-        keys: Vec<(Vec<u8>, String)>,
-        output: &mut impl Write,
-    ) -> Result<Vec<Vec<u8>>, ReadError> {
-        if keys.is_empty() {
+    fn copy_keys(&mut self, keys: Vec<Vec<u8>>) -> Result<Vec<Vec<u8>>, ReadError> {
+        let (mut types, mut reads, mut read) = (redis::pipe(), redis::pipe(), Vec::new());
+        keys.iter().for_each(|key| _ = types.cmd("TYPE").arg(key));
+        for (key, kind) in keys.into_iter().zip(types.query::<Vec<String>>(&mut self.redis)?) {
+            match redis_values::command(&key, &kind, self.copy.limits.value_bytes_max) {
+                // In a transaction, so that the value and its expiry time belong together. In a Redis Cluster, that can
+                // only have one key.
+                Some(command) => {
+                    reads.cmd("MULTI").add_command(command).cmd("PTTL").arg(&key).cmd("EXEC");
+                    read.push((key, kind));
+                }
+                // It has expired since it was listed.
+                None if kind == "none" => {}
+                None => self.copy.left_out.add(&format!("of type {kind}"), &key),
+            }
+        }
+        if read.is_empty() {
             return Ok(Vec::new());
         }
-        let mut commands = redis::pipe();
-        for (key, kind) in &keys {
-            match &kind[..] {
-                "hash" => commands.cmd("HGETALL").arg(key),
-                "set" => commands.cmd("SMEMBERS").arg(key),
-                "zset" => commands.cmd("ZRANGE").arg(key).arg(0).arg(-1).arg("WITHSCORES"),
-                // One byte more than the map can store, to detect larger values.
-                _ => commands.cmd("GETRANGE").arg(key).arg(0).arg(RequestLimits::default().value_bytes_max),
-            };
-            commands.cmd("PTTL").arg(key);
-        }
-        // In one transaction, so that the value and its expiry time belong together.
-        let replies: Vec<RedisResult<Value>> = commands.atomic().ignore_errors().query(&mut self.redis)?;
-        let mut replies = replies.into_iter();
-        let mut changed = Vec::new();
-        for (key, kind) in keys {
-            let (Some(value), Some(left_ms)) = (replies.next(), replies.next()) else { break };
-            let value = match value {
+        let (replies, mut changed) =
+            (reads.ignore_errors().query::<Vec<RedisResult<Value>>>(&mut self.redis)?, Vec::new());
+        let (now_ms, mut replies) = (now_ms(), replies.into_iter());
+        for (key, kind) in read {
+            let transaction =
+                replies.by_ref().take(4).collect::<RedisResult<Vec<_>>>()?.pop().unwrap_or(Value::Nil);
+            let (value, left_ms): (RedisResult<Value>, i64) =
+                redis::from_redis_value(transaction).map_err(RedisError::from)?;
+            let mut value = match value {
+                // The key does not exist any more.
+                _ if left_ms == -2 => continue,
                 Err(error) if error.code() == Some("WRONGTYPE") => {
                     changed.push(key);
                     continue;
                 }
-                value => value_of(value?, &kind).map_err(RedisError::from)?,
+                value => redis_values::parse(value?, &kind).map_err(RedisError::from)?,
             };
-            let left_ms: i64 = redis::from_redis_value(left_ms?).map_err(RedisError::from)?;
-            // The key does not exist any more.
-            if left_ms == -2 {
-                continue;
-            }
-            let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-            let now_ms = u64::try_from(now.as_millis()).unwrap_or(u64::MAX);
-            let expires_at_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
-            let lines = value.lines(&key, expires_at_ms, &mut self.left_out);
-            // Further lines have elements.
-            if lines.len() > 1 && !self.features.has_collections {
-                self.left_out.add(&format!("with a hash above 1 MiB {NEEDS_UPGRADE}"), &key);
-                continue;
-            }
-            for line in lines {
-                writeln!(output, "{line}")?;
+            if self.add_expiry_times(&key, &mut value)? {
+                let expires_at_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
+                self.copy.add((self.database, 0), &key, value, expires_at_ms)?;
             }
         }
         Ok(changed)
     }
-}
 
-fn counts_expiring_fields(keyspace: &str) -> bool {
-    keyspace.split("subexpiry=").skip(1).any(|count| !count.starts_with('0'))
-}
-
-fn value_of(value: Value, kind: &str) -> Result<RedisValue, redis::ParsingError> {
-    match kind {
-        "hash" => redis::from_redis_value(value).map(RedisValue::Hash),
-        "set" => redis::from_redis_value(value).map(RedisValue::Set),
-        "zset" => redis::from_redis_value(value).map(RedisValue::SortedSet),
-        _ => redis::from_redis_value(value).map(RedisValue::String),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_keyspace_tells_of_fields_that_expire() {
-        let without = "# Keyspace\r\ndb0:keys=1,expires=0,avg_ttl=0,subexpiry=0\r\n";
-        assert!(!counts_expiring_fields(without));
-        assert!(counts_expiring_fields(&format!("{without}db1:keys=1,expires=0,avg_ttl=0,subexpiry=10\r\n")));
-    }
-
-    #[test]
-    fn a_url_can_name_a_database() {
-        for address in [
-            "redis://host/0",
-            "host:6379/3",
-            "rediss://ann:secret@host:6380/3",
-            "unix:///run/redis?user=a&db=2",
-        ] {
-            assert!(names_database(address), "{address}");
+    /// Reads when the fields of a hash expire. Returns whether anything is left of the value.
+    fn add_expiry_times(&mut self, key: &[u8], value: &mut RedisValue) -> Result<bool, ReadError> {
+        let RedisValue::Hash(fields) = value else { return Ok(true) };
+        let mut left_ms = Vec::new();
+        for batch in fields.chunks(BATCH_FIELDS).take_while(|_| self.may_expire_fields) {
+            let names: Vec<&[u8]> = batch.iter().map(|(name, ..)| &name[..]).collect();
+            match redis::cmd("HPTTL")
+                .arg(key)
+                .arg("FIELDS")
+                .arg(names.len())
+                .arg(names)
+                .query::<Vec<i64>>(&mut self.redis)
+            {
+                Err(error) if error.to_string().contains("unknown command") => break,
+                found => left_ms.extend(found?),
+            }
         }
-        for address in ["host:6379", "redis://host:6379", "redis://host:6379/", "unix:///run/7"] {
-            assert!(!names_database(address), "{address}");
-        }
+        self.may_expire_fields &= fields.is_empty() || !left_ms.is_empty();
+        let (now_ms, mut left_ms) = (now_ms(), left_ms.into_iter());
+        fields.retain_mut(|(.., time_ms)| {
+            let left_ms = left_ms.next().unwrap_or(-1);
+            *time_ms = u64::try_from(left_ms).ok().map(|left_ms| now_ms.saturating_add(left_ms));
+            // It has expired or was deleted meanwhile.
+            left_ms != -2
+        });
+        Ok(!fields.is_empty())
     }
+}
+
+fn now_ms() -> u64 {
+    u64::try_from(SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis())
+        .unwrap_or(u64::MAX)
 }

@@ -11,17 +11,20 @@ use std::time::{SystemTime, UNIX_EPOCH};
 
 use flate2::read::MultiGzDecoder;
 use raftmap::text::{self, Utf16};
+use raftmap_redis::dump::is_dump;
 use raftmap_redis::map_of_database;
 
 use super::detect::{detect_format, is_array, is_env, is_on_several_lines, unusable};
-use super::features::Features;
 use super::foreign::csv::Table;
-use super::foreign::{Conversion, rdb};
+use super::foreign::error::ForeignError;
+use super::foreign::{Conversion, rdb, redis};
 use super::input_format::InputFormat;
-use super::left_out::{FIELDS_DO_NOT_EXPIRE, LeftOut};
+use super::left_out::LeftOut;
 use super::lines::Format;
+use super::numbered_lines::temporary;
 use super::progress::progress_bar;
-use super::running_redis::{self, ReadError, RunningRedis};
+use super::redis_copy::{Databases, RedisCopy};
+use super::running_redis::{self, ReadError};
 use super::tabs;
 use crate::exit::Failure;
 
@@ -34,19 +37,26 @@ const GZIP: &[u8] = b"\x1f\x8b";
 pub(super) struct Source {
     pub(super) file: File,
     pub(super) format: Format,
-    /// The number of keys that are missing because the map cannot store them.
-    pub(super) left_out: u64,
-    /// The map for the lines, if it is not the one that the user has chosen.
-    pub(super) map: Option<String>,
+    /// The database of Redis whose map gets the lines; 0 for the map that the user has chosen.
+    pub(super) database: usize,
 }
 
+/// All sources of an import, and the keys that are missing in them because the map cannot store them.
+pub(super) type Sources = (Vec<Source>, LeftOut);
+
 impl Source {
+    /// The map for the lines, if it is not the one that the user has chosen.
+    pub(super) fn map(&self) -> Option<String> {
+        (self.database > 0).then(|| map_of_database(self.database))
+    }
+
     /// Opens a file, or standard input for `-`. `allows_empty_values` accepts lists of keys from other programs.
     pub(super) fn open(
         path: &Path,
         format: Option<InputFormat>,
         allows_empty_values: bool,
-    ) -> Result<Self, Failure> {
+        new_copy: impl FnOnce() -> Result<RedisCopy, Failure>,
+    ) -> Result<Sources, Failure> {
         let failed = |error: io::Error| Failure::io("read", path, &error);
         let refused = |reason: &dyn std::fmt::Display, punctuation: char| {
             Failure::Usage(format!("{}{punctuation} {reason}\nNothing was written.", path.display()))
@@ -54,7 +64,7 @@ impl Source {
         let mut file = open_uncompressed(path).map_err(failed)?;
         let mut head = head_of(&mut file).map_err(failed)?;
         file.rewind().map_err(failed)?;
-        let is_rdb = format.map_or(rdb::is_dump(&head), |format| format == InputFormat::Rdb);
+        let is_rdb = format.map_or(is_dump(&head), |format| format == InputFormat::Rdb);
         if is_rdb {
             rdb::check(BufReader::new(&file)).map_err(|error| refused(&error, ':'))?;
             file.rewind().map_err(failed)?;
@@ -94,72 +104,64 @@ impl Source {
         };
         if is_native {
             let format = if input == InputFormat::Tsv { Format::Tsv } else { Format::Jsonl };
-            return Ok(Self { file, format, left_out: 0, map: None });
+            return Ok((vec![Self { file, format, database: 0 }], LeftOut::default()));
         }
-        let conversion = Conversion {
-            format: input,
-            head: &head,
-            written_at_ms: written_at_ms(path),
-            allows_empty_values,
-        };
+        let invalid = |error: ForeignError| refused(&error, if error.has_line() { ',' } else { ':' });
+        if matches!(input, InputFormat::Rdb | InputFormat::RedisDump) {
+            let (mut copy, lines) = (new_copy()?, BufReader::new(&file));
+            let converted = if is_rdb {
+                rdb::convert(lines, &mut copy)
+            } else {
+                redis::convert_dump(lines, written_at_ms(path), &mut copy)
+            };
+            return converted.map_err(invalid).and_then(|()| Self::of_databases(copy).map_err(failed));
+        }
         let mut converted = BufWriter::new(temporary().map_err(failed)?);
-        let left_out = conversion
+        Conversion { format: input, head: &head, allows_empty_values }
             .run(BufReader::new(&file), &mut converted)
-            .map_err(|error| refused(&error, if error.has_line() { ',' } else { ':' }))?;
-        Self::of_copy(converted, &left_out).map_err(failed)
+            .map_err(invalid)?;
+        Ok((vec![Self::of_copy(converted, 0).map_err(failed)?], LeftOut::default()))
     }
 
     /// The lines that were copied from another store.
-    fn of_copy(copy: BufWriter<File>, left_out: &LeftOut) -> io::Result<Self> {
-        left_out.lines().for_each(|line| note!("raftmap: {line}"));
+    fn of_copy(copy: BufWriter<File>, database: usize) -> io::Result<Self> {
         let mut file = copy.into_inner().map_err(io::IntoInnerError::into_error)?;
         file.rewind()?;
-        Ok(Self { file, format: Format::Jsonl, left_out: left_out.keys(), map: None })
+        Ok(Self { file, format: Format::Jsonl, database })
     }
 
-    /// Copies the keys of a running Redis server. If the address names a database, copies only that one. Otherwise
-    /// copies database 0 and, with `all_databases`, every other database that has keys.
-    /// It leaves out what the `features` of the cluster do not allow.
+    pub(super) fn of_databases(
+        RedisCopy { databases, files, left_out, .. }: RedisCopy,
+    ) -> io::Result<Sources> {
+        left_out.lines().for_each(|line| note!("raftmap: {line}"));
+        let number =
+            |database| usize::try_from(database).ok().filter(|_| databases == Databases::All).unwrap_or(0);
+        let sources =
+            files.into_iter().map(|(database, lines)| Self::of_copy(lines.output, number(database)));
+        Ok((sources.collect::<io::Result<_>>()?, left_out))
+    }
+
+    /// Copies the keys of a running Redis server. If the address names a database, copies only that one.
     pub(super) fn of_redis(
         address: &str,
-        all_databases: bool,
-        features: impl FnOnce() -> Result<Features, Failure>,
-    ) -> Result<Vec<Self>, Failure> {
+        new_copy: impl FnOnce() -> Result<RedisCopy, Failure>,
+    ) -> Result<Sources, Failure> {
         // The address may contain a password, so the message does not repeat it.
         let unusable =
             |error| Failure::Usage(format!("--from-redis is not the address of a Redis server: {error}"));
         let info = running_redis::address_of(address).map_err(unusable)?;
-        let server = info.addr().to_string();
         let unreadable = |error: ReadError| {
-            Failure::Failed(format!("cannot read Redis at {server}: {error}\nNothing was written."))
+            Failure::Failed(format!("cannot read Redis at {}: {error}\nNothing was written.", info.addr()))
         };
-        let connection = running_redis::connect(info).map_err(unreadable)?;
-        let mut redis = RunningRedis::new(connection, features()?);
-        let mut copy_all = || {
-            if redis.has_expiring_fields() {
-                note!("raftmap: {FIELDS_DO_NOT_EXPIRE}");
-            }
-            let (mut sources, mut next) = (Vec::new(), Some(0));
-            while let Some(database) = next {
-                let mut copy = BufWriter::new(temporary()?);
-                redis.copy(&mut copy, &progress_bar(0, 0))?;
-                next = if running_redis::names_database(address) {
-                    None
-                } else {
-                    redis.select_next(database)?
-                };
-                while let Some(other) = next.take_if(|_| !all_databases) {
-                    note!(
-                        "raftmap: database {other} has keys, too; without --map and RAFTMAP_MAP, all databases are imported"
-                    );
-                    next = redis.select_next(other)?;
-                }
-                let source = Self::of_copy(copy, &std::mem::take(&mut redis.left_out))?;
-                sources.push(Self { map: (database > 0).then(|| map_of_database(database)), ..source });
-            }
-            Ok(sources)
-        };
-        copy_all().map_err(unreadable)
+        let redis = running_redis::connect(info.clone()).map_err(unreadable)?;
+        let (mut copy, bar) = (new_copy()?, progress_bar(0, 0));
+        if copy.databases == Databases::First || running_redis::names_database(address) {
+            copy.databases = Databases::Only(0);
+        }
+        let copied =
+            running_redis::copy(redis, &info, running_redis::names_database(address), &mut copy, &bar);
+        bar.finish_and_clear();
+        copied.and_then(|()| Ok(Self::of_databases(copy)?)).map_err(unreadable)
     }
 }
 
@@ -267,12 +269,6 @@ fn with_line_feeds(mut file: &File) -> io::Result<File> {
     }
     copy.rewind()?;
     Ok(copy)
-}
-
-/// Creates an unnamed temporary file, which is deleted when the process exits.
-fn temporary() -> io::Result<File> {
-    let explained = |error: io::Error| io::Error::new(error.kind(), format!("no temporary file: {error}"));
-    tempfile::tempfile().map_err(explained)
 }
 
 fn head_of(input: &mut impl Read) -> io::Result<Vec<u8>> {

@@ -96,6 +96,9 @@ pub(crate) struct Serve {
     /// Where to tell Redis clients which server is the primary, as a Sentinel does; few libraries need it besides --redis-listen
     #[arg(long, value_name = "IP:PORT", requires = "redis_listen", help_heading = "Addresses")]
     redis_sentinel_listen: Option<SocketAddr>,
+    /// Put an item back that a Redis client has popped but may not have received, even if this server dies; it can then be delivered twice
+    #[arg(long, requires = "redis_listen", help_heading = "Addresses")]
+    redis_receipts: bool,
     /// Where to serve etcd clients, by gRPC and JSON: in plain text on loopback or with --insecure, otherwise with TLS [default: off]
     #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
     etcd_listen: Option<SocketAddr>,
@@ -347,7 +350,8 @@ impl Server {
         let redis = match redis_listener {
             Some(listener) => {
                 let acceptor = acceptor(&listener).map_err(unusable)?;
-                Some(RedisPort::open(listener, acceptor, &node).map_err(unusable)?)
+                let open = if serve.redis_receipts { RedisPort::open_with_receipts } else { RedisPort::open };
+                Some(open(listener, acceptor, &node).map_err(unusable)?)
             }
             None => None,
         };

@@ -38,9 +38,8 @@ fn dumps_of_redis_are_imported() {
         "SET color \"{text}\"\nSET 17 18\nSET soon 1 PX 3600000\nHSET ann age 30\nRPUSH tasks 1\nSAVE\n"
     ));
     let imported = run(one.command(["import"]).arg(one.folder.path().join("dump.rdb")));
-    assert!(imported.err.contains("left out 1 key of type list, such as tasks"), "{imported:?}");
     let summary = imported.text();
-    assert!(summary.starts_with("imported 4 keys") && summary.ends_with("; 1 key left out\n"), "{summary}");
+    assert!(summary.starts_with("imported 5 keys") && !summary.contains("left out"), "{summary}");
     assert_eq!((one.run("get color").text(), one.run("get 17").text()), (text, "18".to_owned()));
     assert!(one.run("get soon --json").json()["expires_at_ms"].is_u64());
 }
@@ -151,13 +150,13 @@ fn what_an_import_does_not_keep_is_reported() {
             "more keys",
         ),
         ("app.properties", "k=x #fff\n".to_owned(), "a # after a space starts a comment"),
-        ("dump.json", dumped(3), "only with --map redis-3"),
-        ("dump.json", dumped(0) + &dumped(1), "left out 1 key of database 1"),
+        ("dump.json", dumped(0) + &dumped(1) + &dumped(16), "left out 1 key of database 16"),
     ] {
         let imported = run(one.command(["import"]).arg(one.file(name, content)));
         assert!(imported.code == Some(0) && imported.err.contains(note), "{note}: {imported:?}");
     }
     assert_eq!(one.run("get k").text(), "0", "database 1 did not replace the key");
+    assert_eq!(one.run("get k --map redis-1").text(), "1");
     let lines = run_with(&mut one.command(["import", "-", "--format", "etcd"]), b"k\nblue\n");
     assert!(lines.err.contains("has no leases"), "{lines:?}");
     let twice = run(one.command(["import"]).arg(one.file("a.csv", "key,value,value\nk,1,2\n"))).failure(2);

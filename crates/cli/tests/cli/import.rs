@@ -363,14 +363,10 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
     let address = format!("unix://{}", redis.1.display());
     let import = || run(&mut one.command(["import", "--from-redis", &address]));
     let printed = import();
-    let left_out = [
-        "raftmap: left out 2 keys of type list, such as ",
-        "raftmap: left out 1 key whose value is too large, such as big",
-    ];
-    assert!(left_out.into_iter().all(|line| printed.err.contains(line)), "{}", printed.err);
+    assert!(printed.err.contains("left out 1 key whose value is too large, such as big"), "{}", printed.err);
     let text = printed.text();
-    assert!(text.starts_with("imported 1005 keys from 1005 lines"), "{text}");
-    assert!(text.ends_with("; 3 keys left out\n"), "{text}");
+    assert!(text.starts_with("imported 1007 keys from 1007 lines"), "{text}");
+    assert!(text.ends_with("; 1 key left out: 1 whose value is too large\n"), "{text}");
     let end = one.run("get code --json").json()["expires_at_ms"].as_u64().unwrap();
     let left = Duration::from_millis(end).saturating_sub(UNIX_EPOCH.elapsed().unwrap());
     assert!((Duration::from_secs(3000)..=Duration::from_secs(3600)).contains(&left), "{left:?}");
@@ -384,6 +380,38 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
     drop(redis);
     let error = import().failure(1);
     assert!(error.contains("cannot read Redis at ") && error.contains("Nothing was written"), "{error}");
+}
+
+#[test]
+fn lists_and_streams_arrive_whole_from_redis_its_dump_and_an_export() {
+    let start = || OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
+    let first = start();
+    let Some(redis) = RealRedis::start(first.folder.path()) else { return };
+    redis.run(
+        "EVAL \"for n = 1, 3000 do redis.call('RPUSH', 'long', n) redis.call('XADD', 'events', n .. '-1', 'n', n) end\" 0\n\
+         RPUSH short a b\nXGROUP CREATE events mail 0\nXREADGROUP GROUP mail ann COUNT 2 STREAMS events >\n\
+         XGROUP CREATE empty mail $ MKSTREAM\nSAVE\n",
+    );
+    let check = |one: &OneServer| {
+        for (line, expected) in [
+            ("lrange short 0 -1", "a b"),
+            ("lrange long 2998 5000", "2999 3000"),
+            ("xrevrange events + - count 1", "3000-1 n 3000"),
+            ("xpending events mail", "2 1-1 2-1 ann 2"),
+            ("xpending empty mail", "0"),
+        ] {
+            assert_eq!(redis_reply(one, line).replace('\n', " ").trim(), expected, "{line}");
+        }
+    };
+    run(&mut first.command(["import", "--from-redis", &format!("unix://{}", redis.1.display())])).text();
+    check(&first);
+    let exported = first.folder.path().join("export.jsonl");
+    run(first.command(["export", "--out"]).arg(&exported)).text();
+    for file in [first.folder.path().join("dump.rdb"), exported] {
+        let other = start();
+        run(other.command(["import"]).arg(file)).text();
+        check(&other);
+    }
 }
 
 /// What the Redis port of a server replies to a command, as `redis-cli` prints it.
@@ -420,7 +448,7 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
     redis.run(&format!("SET a 0\nSELECT 3\nSET a 3\nSADD s 2 1\nEVAL \"{fill}\" 0\nEXPIRE z 3600\n"));
     let address = format!("unix://{}", redis.1.display());
     let only_one = run(&mut one.command(["import", "--from-redis", &address, "--map", "one"]));
-    assert!(only_one.err.contains("database 3 has keys, too"), "{only_one:?}");
+    assert!(only_one.err.contains("left out 4 keys of database 3"), "{only_one:?}");
     assert_eq!(one.run("map list").text(), "one\n");
     let text = run(&mut one.command(["import", "--from-redis", &address])).text();
     assert!(text.starts_with("imported 5 keys"), "{text}");
@@ -471,9 +499,14 @@ fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
         one.command(["import", "--from-redis", &format!("unix://{}{query}", redis.1.display())])
     };
     let note = run(import("").args(["--map", "one"])).err;
-    assert!(note.contains("database 1 has keys") && note.contains("database 2 has keys"), "{note}");
-    let note = run(import("?user=app").env("REDISCLI_AUTH", "secret")).err;
-    assert!(note.contains("may not use SELECT"), "{note}");
+    assert!(note.contains("1 key of database 1") && note.contains("1 key of database 2"), "{note}");
+    redis.run(
+        "FUNCTION LOAD \"#!lua name=tools\\nredis.register_function('one', function() return 1 end)\"\n",
+    );
+    let partial = run(import("?user=app").env("REDISCLI_AUTH", "secret"));
+    assert!(partial.err.contains("may not use SELECT"), "{}", partial.err);
+    let last = partial.text();
+    assert!(last.ends_with("; libraries of functions left out: 1; other databases left out\n"), "{last}");
     let error = run(import("?user=app").env("REDISCLI_AUTH", "secret\n")).failure(1);
     assert!(error.contains("ends in a line break"), "{error}");
 }

@@ -42,6 +42,7 @@ mod ports;
 mod redis;
 mod redis_databases;
 mod redis_pipelines;
+mod redis_queues;
 mod renewals;
 mod retries;
 mod scans;

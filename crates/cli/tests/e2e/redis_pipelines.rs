@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use redis::{Connection, Pipeline, Value};
+use redis::{Connection, Pipeline, RedisResult, Value};
+use tokio_util::task::AbortOnDropHandle;
 
 use crate::redis::{ARGUMENTS, Redis};
 use crate::redis_databases::{ask, connect};
 use crate::support::{World, soon};
 
 /// Runs `test` on a thread that may block, with the Redis addresses of all servers, the leader's first.
-async fn with_addresses<T: Send + 'static>(
+pub(crate) async fn with_addresses<T: Send + 'static>(
     world: &World,
     test: impl FnOnce(Vec<String>) -> T + Send + 'static,
 ) -> T {
@@ -37,7 +38,7 @@ fn pipeline(lines: &str) -> Pipeline {
     pipeline
 }
 
-fn text(reply: Value) -> String {
+pub(crate) fn text(reply: Value) -> String {
     match reply {
         Value::Array(replies) => format!("[{}]", replies.into_iter().map(text).collect::<Vec<_>>().join(" ")),
         Value::ServerError(error) => error.code().to_owned(),
@@ -47,7 +48,7 @@ fn text(reply: Value) -> String {
 }
 
 /// Sends the commands at once, and returns their replies. An error is returned as its code.
-fn send(client: &mut Connection, lines: &str) -> Vec<String> {
+pub(crate) fn send(client: &mut Connection, lines: &str) -> Vec<String> {
     pipeline(lines).query::<Vec<Value>>(client).unwrap().into_iter().map(text).collect()
 }
 
@@ -109,6 +110,10 @@ async fn a_command_that_fails_does_not_affect_its_neighbours() {
         for (lines, expected) in cases {
             assert_eq!(send(&mut client, &lines).join(" "), expected, "{lines:.80}");
         }
+        let trap = "KEYS = nil getmetatable(_G).__newindex = function() while true do end end return 1";
+        for _ in 0..2 {
+            assert_eq!(redis::cmd("EVAL").arg((trap, 1, "n")).query::<u8>(&mut client).unwrap(), 1);
+        }
         let settings = "EVAL return(cjson.encode_number_precision()..cjson.encode_number_precision(3)) 0";
         assert_eq!(
             send(&mut client, &[settings; 2].join(", ")),
@@ -153,26 +158,50 @@ async fn the_clients_of_one_key_share_log_entries_and_lose_no_change() {
     assert_eq!(with_addresses(&world, |servers| increment(&servers, 6)).await, (641..=760).collect());
 }
 
+const SLOW_SCRIPT: &str = "redis.call('incr', KEYS[1]) local began = os.clock() \
+                           while os.clock() - began < 0.3 do end return redis.call('incr', KEYS[2])";
+
+fn run_slow_script(client: &mut Connection) -> RedisResult<u64> {
+    redis::cmd("EVAL").arg((SLOW_SCRIPT, 2, "n", "runs")).query(client)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_slow_script_gets_its_turn_beside_increments_at_any_server() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "30000"]].concat()).await;
+    with_addresses(&world, |servers| {
+        for (busy, slow) in [(0, 0), (0, 1), (1, 0), (1, 2)] {
+            let (mut busy, mut slow) = (connect(&servers[busy], 0), connect(&servers[slow], 0));
+            let is_over = AtomicBool::new(false);
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    while !is_over.load(Ordering::Relaxed) {
+                        send(&mut busy, "INCR n");
+                    }
+                });
+                let ran = run_slow_script(&mut slow);
+                is_over.store(true, Ordering::Relaxed);
+                ran.unwrap();
+            });
+        }
+        assert_eq!(ask::<u64>(&mut connect(&servers[0], 0), "GET runs"), 4);
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_keeps_conflicting_is_refused_after_the_request_timeout() {
     let world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "1000"]].concat()).await;
+    // Clients of other ports use no lanes.
+    let client = world.client_among(&world.ids()).await;
+    let _busy = AbortOnDropHandle::new(tokio::spawn(async move {
+        loop {
+            drop(client.put("n", "0").await);
+        }
+    }));
     with_addresses(&world, |servers| {
-        let script = "redis.call('incr', KEYS[1]) local began = os.clock() \
-                      while os.clock() - began < 0.3 do end return redis.call('incr', KEYS[2])";
-        let (mut busy, mut slow) = (connect(&servers[0], 0), connect(&servers[1], 0));
-        let (is_over, mut runs) = (AtomicBool::new(false), 0);
-        let error = std::thread::scope(|scope| {
-            scope.spawn(|| {
-                while !is_over.load(Ordering::Relaxed) {
-                    send(&mut busy, "INCR n");
-                }
-            });
-            // The script succeeds if the other client pauses.
-            let mut run = || redis::cmd("EVAL").arg(script).arg(2).arg("n").arg("runs").exec(&mut slow);
-            let error = (0..10).find_map(|_| run().inspect(|()| runs += 1).err());
-            is_over.store(true, Ordering::Relaxed);
-            error.unwrap()
-        });
+        let (mut slow, mut runs) = (connect(&servers[1], 0), 0);
+        // The script succeeds if the other client pauses.
+        let error = (0..10).find_map(|_| run_slow_script(&mut slow).inspect(|_| runs += 1).err()).unwrap();
         assert!(error.to_string().contains("others are still writing the same keys"), "{error}");
         assert_eq!(ask::<u64>(&mut slow, "INCRBY runs 0"), runs);
     })

@@ -48,7 +48,7 @@ pub use self::etcd_urls::EtcdListen;
 #[doc(hidden)]
 pub use self::redis_servers::RedisServer;
 #[doc(hidden)]
-pub use self::state_view::StateView;
+pub use self::state_view::{KeyChanges, StateView};
 #[doc(hidden)]
 pub use self::versioned::{VersionedView, VersionedWatch};
 pub use crate::VERSION;

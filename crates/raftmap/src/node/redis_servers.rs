@@ -5,10 +5,11 @@ use std::time::Duration;
 
 use raftmap_raft::{LogIndex, NodeId, RoleName};
 use raftmap_replica::ReplicaStatus;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::{Instant, sleep};
 
 use super::{Node, POLL_INTERVAL};
+use crate::peers::Link;
 
 /// A server with a Redis port that clients on other machines can use.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -40,6 +41,21 @@ impl Node {
         let mut all: Vec<RedisServer> = others.chain([own]).collect();
         all.sort_by_key(|server| server.id);
         all
+    }
+
+    /// Opens a link to another server, which needs feature level 13.
+    ///
+    /// # Errors
+    /// Fails with the reason why there is none.
+    #[doc(hidden)]
+    pub async fn open_link(&self, to: NodeId) -> Result<Link, String> {
+        self.shared.peers.open_link(to).await
+    }
+
+    /// The links that other servers open from now on.
+    #[doc(hidden)]
+    pub fn accept_links(&self) -> mpsc::Receiver<Link> {
+        self.shared.peers.accept_links()
     }
 
     /// The last log entry that this server has applied.

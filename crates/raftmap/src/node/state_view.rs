@@ -3,9 +3,11 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use raftmap_state::{DiskEngine, ElementView, StateError};
+use bytes::Bytes;
+use raftmap_state::{DiskEngine, ElementView, KeyRange, MapName, Scan, StateError, Watch, Watcher};
 
 use super::Node;
+use super::watches::Interest;
 use crate::api::{Call, Failure, ReadOptions};
 use crate::runtime::StateHandle;
 
@@ -33,7 +35,45 @@ impl StateView {
     }
 }
 
+/// Signals changes of some keys, in whichever map. It can also signal without one.
+pub struct KeyChanges(Interest);
+
+impl KeyChanges {
+    /// Waits for a change that this server has applied since the last call, or since it began to watch.
+    pub async fn next(&self) {
+        self.0.signal.raised().await;
+    }
+}
+
 impl Node {
+    /// Starts to watch keys.
+    #[doc(hidden)]
+    pub fn key_changes(&self, map: MapName, keys: &[Bytes]) -> KeyChanges {
+        let range = |key: &Bytes| KeyRange { start: key.clone(), end: [key, &[0][..]].concat().into() };
+        let watcher = Watcher::new(Watch { ranges: keys.iter().map(range).collect(), ..Watch::default() });
+        let ranges = watcher.map(|watcher| watcher.in_map(map).qualified_ranges()).unwrap_or_default();
+        KeyChanges(self.shared.watches.register(ranges, &self.shared.state))
+    }
+
+    /// The first keys in a range, as far as this server has applied the log.
+    ///
+    /// # Errors
+    /// Fails if the node has stopped.
+    #[doc(hidden)]
+    pub async fn first_keys(&self, map: MapName, range: KeyRange, limit: u32) -> Result<Vec<Bytes>, Failure> {
+        let (state, scan) = (
+            self.shared.state.get(),
+            Scan { start: range.start, end: range.end, limit, reverse: false, keys_only: true },
+        );
+        let page = self.blocking(move || state.reader.scan_map(&map, &scan)?.next_page(u64::MAX)).await?;
+        Ok(page
+            .map_err(|error| self.state_failed(error))?
+            .records
+            .into_iter()
+            .map(|record| record.key)
+            .collect())
+    }
+
     /// Waits until the state can be read with these options, and opens a view of it.
     ///
     /// # Errors

@@ -83,7 +83,7 @@ pub(super) async fn dial(net: &Net, peer: &Peer, rpc: Rpc) -> Result<PeerConnect
     let broken = |reason: String| HandshakeError::Broken(reason);
     let known = match rpc {
         Rpc::Stream => peer.address(),
-        Rpc::Snapshot => peer.address_for_snapshots(),
+        Rpc::Snapshot | Rpc::Link => peer.address_for_snapshots(),
     };
     let Some(dialed) = known else { return Err(broken("its address is not known yet".to_owned())) };
     // An address may belong to another server, so each attempt starts with the next address until the peer is found.

@@ -26,6 +26,8 @@ pub(super) enum Rpc {
     Stream,
     /// A snapshot of the called server.
     Snapshot,
+    /// A [link](super::links). Its frames are no messages of protobuf.
+    Link,
 }
 
 impl Rpc {
@@ -33,6 +35,7 @@ impl Rpc {
         match self {
             Self::Stream => "/raftmap.peer.v1.Peer/Stream",
             Self::Snapshot => "/raftmap.peer.v1.Peer/Snapshot",
+            Self::Link => "/raftmap/link",
         }
     }
 
@@ -41,7 +44,7 @@ impl Rpc {
         let kind = request.headers().get(CONTENT_TYPE);
         let grpc = kind.is_some_and(|kind| kind == GRPC || kind == GRPC_PROTO);
         let path = request.uri().path();
-        let rpc = [Self::Stream, Self::Snapshot].into_iter().find(|rpc| rpc.path() == path);
+        let rpc = [Self::Stream, Self::Snapshot, Self::Link].into_iter().find(|rpc| rpc.path() == path);
         rpc.filter(|_| grpc && request.method() == Method::POST)
     }
 }

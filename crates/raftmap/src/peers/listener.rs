@@ -17,7 +17,7 @@ use super::security::{Protocol, Secured};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::snapshots;
 use super::stream_end::CLOSE_TIMEOUT;
-use super::{joining, meters};
+use super::{joining, links, meters};
 use crate::listen;
 use crate::tls::renewal::Trust;
 
@@ -46,6 +46,7 @@ async fn serve_connection<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, socket: TcpS
             match connected.rpc {
                 Rpc::Stream => drop(run_session(&net, &*sink, &peer, connected).await),
                 Rpc::Snapshot => snapshots::serve(&net, &peer, connected).await,
+                Rpc::Link => links::accept(&net, connected),
             }
             return;
         }

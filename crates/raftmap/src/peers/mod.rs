@@ -7,7 +7,7 @@
 //! ```
 //!
 //! Frames are sent as gRPC messages over HTTP/2 in three cases: to servers of earlier versions, without TLS, and for
-//! snapshots.
+//! snapshots and links.
 //!
 //! | module | task |
 //! |---|---|
@@ -17,6 +17,7 @@
 //! | `session` | sends and receives batches over a connection |
 //! | `peer` | holds the state of each peer: its queue (`Outbox`), and which connection is the active one |
 //! | `snapshots` | copies the state of a server to another one, over a separate connection |
+//! | `links`, `link_ends` | carry the bytes of other protocols, over a separate connection |
 //! | `pending_handshakes` | limits connections that have not identified themselves |
 //! | `frames` | sends and receives frames, directly over TLS or through `grpc` |
 //! | `assembler`, `buffers` | divide received bytes into frames, and reuse the memory of long ones |
@@ -42,6 +43,8 @@ mod grpc;
 mod hello;
 mod joining;
 mod limits;
+mod link_ends;
+mod links;
 mod listener;
 mod meters;
 mod net;
@@ -58,7 +61,7 @@ use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, RwLock};
+use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
 use raftmap_raft::{GroupId, LogIndex, NodeId};
@@ -66,7 +69,7 @@ use raftmap_replica::PeerBatch;
 use raftmap_state::{DiskOptions, Member, SnapshotHeader};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::time::timeout;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
@@ -81,6 +84,8 @@ pub use self::events::{PeerEvent, PeerInfo, PeerSink, Refusal, Room, SinkClosed}
 pub use self::hello::PROTOCOL;
 pub use self::joining::{DescribeCluster, ask_for_cluster};
 pub use self::limits::PeerLimits;
+#[doc(hidden)]
+pub use self::link_ends::{Link, LinkReader, LinkWriter};
 pub use self::peer::{DisconnectReason, PeerStatus};
 pub use self::security::{PeerCheck, Security, SecurityError};
 pub use self::snapshots::{CopyStatus, FetchError, HeldSnapshot, SnapshotSource};
@@ -166,6 +171,7 @@ impl Peers {
             limits,
             peers: RwLock::default(),
             describe_cluster: OnceLock::new(),
+            links: Mutex::default(),
             stop: CancellationToken::new(),
             cut: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -196,6 +202,14 @@ impl Peers {
     /// Only the first call counts.
     pub(crate) fn describe_cluster_with(&self, describe: DescribeCluster) {
         self.net.describe_cluster.get_or_init(|| describe);
+    }
+
+    pub(crate) fn accept_links(&self) -> mpsc::Receiver<Link> {
+        links::listen(&self.net)
+    }
+
+    pub(crate) async fn open_link(&self, to: NodeId) -> Result<Link, String> {
+        links::open(&self.net, to).await
     }
 
     /// Sets whether new connections announce this server as damaged.

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, OnceLock, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
 use raftmap_raft::NodeId;
 use raftmap_state::{LEVEL, Member};
+use tokio::sync::mpsc;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -13,6 +14,7 @@ use super::events::{PeerEvent, PeerSink, SinkClosed};
 use super::hello::{Hello, PROTOCOL, PeerRejected};
 use super::joining::DescribeCluster;
 use super::limits::PeerLimits;
+use super::link_ends::Link;
 use super::peer::Peer;
 use super::pending_handshakes::PendingHandshakes;
 use super::security::Security;
@@ -35,6 +37,8 @@ pub(super) struct Net {
     /// Known servers, and unknown ones that have connected.
     pub(super) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     pub(super) describe_cluster: OnceLock<DescribeCluster>,
+    /// Takes the links that other servers open.
+    pub(super) links: Mutex<Option<mpsc::Sender<Link>>>,
     pub(super) pending_handshakes: PendingHandshakes,
     pub(super) source: Arc<dyn SnapshotSource>,
     /// Snapshots that are being sent, or kept for a receiver to resume.

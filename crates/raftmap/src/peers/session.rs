@@ -106,7 +106,7 @@ impl Net {
     }
 
     /// Checks the hello of a server that has connected. Unknown servers may exchange messages, but only members get
-    /// snapshots.
+    /// snapshots and links.
     pub(super) async fn check_caller(
         &self,
         hello: &Hello,
@@ -117,7 +117,7 @@ impl Net {
         let id = hello.member.node_id;
         let peer = self.check(hello, proof, Direction::Accepted).and_then(|()| self.caller(id));
         let known_address = peer.map_err(|rejected| rejected.to_string())?.address();
-        if rpc == Rpc::Snapshot && known_address.is_none() {
+        if rpc != Rpc::Stream && known_address.is_none() {
             return Err(PeerRejected::Unknown(id).to_string());
         }
         self.security.check_holder(trust, source, known_address.as_ref().unwrap_or(&hello.peer_address)).await

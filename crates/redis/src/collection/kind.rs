@@ -1,4 +1,6 @@
-//! The types of collections, and how the value of a key shows its type.
+//! The types of keys, and how the value of a key shows its type.
+
+use bytes::BufMut;
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -11,8 +13,20 @@ pub enum Kind {
     SortedSet,
 }
 
-/// The size of the header with which the value of a collection begins.
-pub(super) const HEADER_BYTES: usize = 16;
+/// The type of a key.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Type {
+    String,
+    Collection(Kind),
+    List,
+    Stream,
+}
+
+/// The size of the header with which every value but a string begins.
+pub(crate) const HEADER_BYTES: usize = 16;
+
+/// The due time of a key with rows that wait for their removal.
+pub(super) const DUE_NOW: u64 = 1;
 
 /// Where the elements are.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,40 +35,76 @@ pub(super) enum Layout {
     Inline,
     /// In separate rows. The value holds the number of elements.
     Rows,
+    /// In separate rows. The value holds the number of elements, the due time, and what else its type needs.
+    Extended,
 }
 
-const HEADERS: [(&[u8; HEADER_BYTES], Kind, Layout); 6] = [
-    (b"\0raftmap hash 1\0", Kind::Hash, Layout::Inline),
-    (b"\0raftmap hash 2\0", Kind::Hash, Layout::Rows),
-    (b"\0raftmap set  1\0", Kind::Set, Layout::Inline),
-    (b"\0raftmap set  2\0", Kind::Set, Layout::Rows),
-    (b"\0raftmap zset 1\0", Kind::SortedSet, Layout::Inline),
-    (b"\0raftmap zset 2\0", Kind::SortedSet, Layout::Rows),
+const HEADERS: [(&[u8; HEADER_BYTES], Type, Layout); 11] = [
+    (b"\0raftmap hash 1\0", Type::Collection(Kind::Hash), Layout::Inline),
+    (b"\0raftmap hash 2\0", Type::Collection(Kind::Hash), Layout::Rows),
+    (b"\0raftmap hash 3\0", Type::Collection(Kind::Hash), Layout::Extended),
+    (b"\0raftmap set  1\0", Type::Collection(Kind::Set), Layout::Inline),
+    (b"\0raftmap set  2\0", Type::Collection(Kind::Set), Layout::Rows),
+    (b"\0raftmap zset 1\0", Type::Collection(Kind::SortedSet), Layout::Inline),
+    (b"\0raftmap zset 2\0", Type::Collection(Kind::SortedSet), Layout::Rows),
+    (b"\0raftmap zset 3\0", Type::Collection(Kind::SortedSet), Layout::Extended),
+    (b"\0raftmap list 1\0", Type::List, Layout::Inline),
+    (b"\0raftmap list 3\0", Type::List, Layout::Extended),
+    (b"\0raftmap strm 3\0", Type::Stream, Layout::Extended),
 ];
 
-pub(super) fn parse_header(value: &[u8]) -> Option<(Kind, Layout)> {
+pub(super) fn parse_header(value: &[u8]) -> Option<(Type, Layout)> {
     let header = value.first_chunk().filter(|header| header[0] == 0)?;
     HEADERS.iter().find(|(known, ..)| *known == header).map(|(_, kind, layout)| (*kind, *layout))
 }
 
+/// When the key with this value next needs a [timer](crate::timers), in cluster time.
+pub(crate) fn due_ms(value: &[u8]) -> Option<u64> {
+    parse_header(value).filter(|(_, layout)| *layout == Layout::Extended)?;
+    let due_ms = value.get(HEADER_BYTES + size_of::<u64>()..)?.first_chunk()?;
+    Some(u64::from_le_bytes(*due_ms)).filter(|due_ms| *due_ms > 0)
+}
+
+/// Whether only clusters at [`raftmap::state::LEVEL_OF_QUEUES`] can store this value.
+pub fn needs_queues(value: &[u8]) -> bool {
+    matches!(parse_header(value), Some((Type::List, _) | (_, Layout::Extended)))
+}
+
 impl Kind {
-    /// The type of a value; `None` for a string.
+    /// The type of a value; `None` unless it is a hash, a set or a sorted set.
     pub fn of(value: &[u8]) -> Option<Self> {
-        parse_header(value).map(|(kind, _)| kind)
+        if let Type::Collection(kind) = Type::of(value) { Some(kind) } else { None }
+    }
+}
+
+impl Type {
+    pub(crate) fn of(value: &[u8]) -> Self {
+        parse_header(value).map_or(Self::String, |(kind, _)| kind)
     }
 
-    /// The name that `TYPE` returns; `None` is a string.
-    pub(crate) fn name(kind: Option<Self>) -> &'static str {
-        match kind {
-            None => "string",
-            Some(Self::Hash) => "hash",
-            Some(Self::Set) => "set",
-            Some(Self::SortedSet) => "zset",
+    /// The name that `TYPE` returns.
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Self::String => "string",
+            Self::Collection(Kind::Hash) => "hash",
+            Self::Collection(Kind::Set) => "set",
+            Self::Collection(Kind::SortedSet) => "zset",
+            Self::List => "list",
+            Self::Stream => "stream",
         }
     }
 
-    pub(super) fn header(self, layout: Layout) -> &'static [u8; HEADER_BYTES] {
+    /// Starts a value.
+    pub(super) fn header(self, layout: Layout) -> Vec<u8> {
         let found = HEADERS.iter().find(|header| (header.1, header.2) == (self, layout));
-        found.expect("each type has both layouts").0
+        found.expect("the type has this layout").0.to_vec()
+    }
+
+    /// Starts a value of the layout [`Layout::Extended`].
+    pub(super) fn extended_header(self, len: usize, due_ms: Option<u64>) -> Vec<u8> {
+        let mut out = self.header(Layout::Extended);
+        out.put_u64_le(len as u64);
+        out.put_u64_le(due_ms.unwrap_or(0));
+        out
     }
 }

@@ -1,42 +1,48 @@
-//! Hashes, sets and sorted sets. Each is a map of names to values: a set's values are empty, a sorted set's are scores.
+//! How all keys but strings are stored; `docs/format.md` describes the encodings. Lists and streams have their own
+//! modules.
 //!
-//! A small collection is one value of the map. Above a size limit, it is converted to one row per element (`large`),
-//! and is never converted back.
-//! `docs/format.md` describes both encodings.
+//! Hashes, sets and sorted sets are a [`Collection`]: a map of names to values. A set's values are empty, a sorted set's
+//! are scores. A small one is one value of the map. Above a size limit, it is converted to one row per element
+//! (`large`), and is never converted back.
 
+mod field_expiry;
+mod hidden;
 mod kind;
 mod large;
+mod list;
 mod random;
 mod ranks;
 mod rows;
 mod score;
 mod sorted;
+mod stream;
+mod structure;
 
-use std::sync::Arc;
-
-use bytes::{Buf, BufMut, Bytes, BytesMut};
+use bytes::Bytes;
 use indexmap::IndexMap;
-use raftmap::state::{ElementChanges, ElementsId, WHOLE_HASH_BYTES_MAX};
+use raftmap::state::{ElementChanges, WHOLE_HASH_BYTES_MAX};
 
-pub use self::kind::Kind;
-use self::kind::{HEADER_BYTES, Layout, parse_header};
+pub(crate) use self::kind::{HEADER_BYTES, Type, due_ms};
+pub use self::kind::{Kind, needs_queues};
+use self::kind::{Layout, parse_header};
 use self::large::Large;
-pub(crate) use self::ranks::LAST_POSITION;
-use self::rows::Rows;
+pub(crate) use self::list::List;
+pub(crate) use self::ranks::{LAST_POSITION, Ranks};
+pub(crate) use self::rows::{Encoded, REMOVED_MAX};
+use self::rows::{Rows, Stored};
 pub use self::score::{SORTED_MEMBER_BYTES_MAX, encode_score};
 pub(crate) use self::score::{after_score, decode_score, position};
+pub(crate) use self::stream::{Consumer, Entry, Group, Pending, Stream, Trim};
+pub(crate) use self::structure::Structure;
+use crate::codec::{LENGTH_BYTES, put_bytes, take_bytes};
 use crate::refusal::{Refusal, WRONG_TYPE};
-use crate::source::{Pairs, Source};
+use crate::source::Pairs;
 
 /// The limits of a small collection. Each change rewrites it as a whole.
 const SMALL_LEN_MAX: usize = 128;
 const SMALL_BYTES_MAX: usize = 8 << 10;
 /// The size of the two lengths of an element in a small collection.
-const LENGTHS_BYTES: usize = 2 * size_of::<u32>();
-
-const NO_ELEMENTS: Refusal = Refusal::new(
-    "ERR the key has the value of a large collection, but it was copied without its elements: delete it",
-);
+const LENGTHS_BYTES: usize = 2 * LENGTH_BYTES;
 
 pub(crate) struct Collection {
     kind: Kind,
@@ -44,7 +50,7 @@ pub(crate) struct Collection {
     /// Whether it may be converted to rows. This is false, for example, while the cluster has servers of an earlier
     /// version.
     may_use_rows: bool,
-    /// Whether an element has changed since [`Self::take_is_changed`].
+    /// Whether an element has changed since [`Structure::take_is_changed`].
     is_changed: bool,
 }
 
@@ -60,48 +66,25 @@ struct Small {
     bytes: usize,
 }
 
-/// How a collection is written.
-pub(crate) enum Encoded {
-    Value(Bytes),
-    /// `is_new`: the changes are all the elements, so they replace those that the key has.
-    Rows {
-        value: Bytes,
-        changes: ElementChanges,
-        is_new: bool,
-    },
-}
-
 impl Collection {
     pub(crate) fn new(kind: Kind, may_use_rows: bool) -> Self {
         Self { kind, form: Form::Small(Small::default()), may_use_rows, is_changed: false }
     }
 
     /// Decodes the value of a key.
-    pub(crate) fn decode(
-        value: &Bytes,
-        elements: Option<ElementsId>,
-        source: &Arc<dyn Source>,
-        may_use_rows: bool,
-    ) -> Result<Self, Refusal> {
-        let (kind, layout) = parse_header(value).ok_or(WRONG_TYPE)?;
+    fn decode(value: &Bytes, stored: Stored<'_>, may_use_rows: bool) -> Result<Self, Refusal> {
+        let Some((Type::Collection(kind), layout)) = parse_header(value) else { return Err(WRONG_TYPE) };
         let mut rest = value.slice(HEADER_BYTES..);
         let form = match layout {
             Layout::Inline => {
-                let mut small = Small { elements: IndexMap::new(), bytes: rest.len() };
+                let mut small = Small { elements: IndexMap::default(), bytes: rest.len() };
                 while !rest.is_empty() {
-                    let (name, value) = take(&mut rest).zip(take(&mut rest)).ok_or(WRONG_TYPE)?;
+                    let (name, value) = take_bytes(&mut rest).zip(take_bytes(&mut rest)).ok_or(WRONG_TYPE)?;
                     small.elements.insert(name, value);
                 }
                 Form::Small(small)
             }
-            Layout::Rows => {
-                let len =
-                    rest.try_get_u64_le().ok().and_then(|len| usize::try_from(len).ok()).ok_or(WRONG_TYPE)?;
-                Form::Large(Large {
-                    len,
-                    rows: Rows::stored(Arc::clone(source), elements.ok_or(NO_ELEMENTS)?),
-                })
-            }
+            _ => Form::Large(Large::decode(kind, layout, rest, Rows::stored(stored)?).ok_or(WRONG_TYPE)?),
         };
         Ok(Self { form, ..Self::new(kind, may_use_rows) })
     }
@@ -110,20 +93,16 @@ impl Collection {
     pub(crate) fn encode(&mut self) -> Encoded {
         match &mut self.form {
             Form::Small(small) => {
-                let mut out = BytesMut::with_capacity(HEADER_BYTES + small.bytes);
-                out.put_slice(self.kind.header(Layout::Inline));
-                for part in small.elements.iter().flat_map(|(name, value)| [name, value]) {
-                    // A request is far smaller than `u32::MAX`.
-                    out.put_u32_le(u32::try_from(part.len()).unwrap_or(u32::MAX));
-                    out.put_slice(part);
-                }
-                Encoded::Value(out.freeze())
+                let mut out = Type::Collection(self.kind).header(Layout::Inline);
+                out.reserve(small.bytes);
+                small
+                    .elements
+                    .iter()
+                    .flat_map(|(name, value)| [name, value])
+                    .for_each(|part| put_bytes(&mut out, part));
+                Encoded::Value(out.into())
             }
-            Form::Large(large) => {
-                let value =
-                    [&self.kind.header(Layout::Rows)[..], &(large.len as u64).to_le_bytes()].concat().into();
-                Encoded::Rows { value, is_new: !large.rows.is_stored(), changes: large.rows.take_changes() }
-            }
+            Form::Large(large) => large.encode(self.kind),
         }
     }
 
@@ -132,21 +111,11 @@ impl Collection {
     }
 
     /// About the memory for its elements; of a large one, for those that have changed.
-    pub(crate) fn held_bytes(&self) -> usize {
+    fn held_bytes(&self) -> usize {
         match &self.form {
             Form::Small(small) => small.bytes + small.elements.len() * size_of::<(Bytes, Bytes)>(),
             Form::Large(large) => large.rows.held_bytes(),
         }
-    }
-
-    /// Whether its elements are rows that belong to its key.
-    pub(crate) fn has_stored_rows(&self) -> bool {
-        matches!(&self.form, Form::Large(large) if large.rows.is_stored())
-    }
-
-    /// Whether an element has changed since the last call.
-    pub(crate) fn take_is_changed(&mut self) -> bool {
-        std::mem::take(&mut self.is_changed)
     }
 
     pub(crate) fn len(&self) -> usize {
@@ -169,14 +138,34 @@ impl Collection {
 
     /// Sets an element. Returns whether it is new.
     pub(crate) fn set(&mut self, name: Bytes, value: Bytes) -> bool {
-        let previous = match &mut self.form {
-            Form::Small(small) => small.set(self.kind, name, value.clone()),
-            Form::Large(large) => large.replace(self.kind, &name, Some(&value)),
+        self.set_with(name, |_| Some(value)).is_none()
+    }
+
+    /// Sets an element to what `new` returns for its present value, if anything. Returns that value.
+    pub(crate) fn set_with(
+        &mut self,
+        name: Bytes,
+        new: impl FnOnce(Option<&Bytes>) -> Option<Bytes>,
+    ) -> Option<Bytes> {
+        let (kind, is_changed) = (self.kind, &mut self.is_changed);
+        let new = |previous: Option<&Bytes>| {
+            let value = new(previous);
+            // As in Redis, setting a field to its value counts as a change for `WATCH`.
+            *is_changed |= value.is_some() && (kind == Kind::Hash || previous != value.as_ref());
+            value
         };
-        // As in Redis, setting a field to its value counts as a change for `WATCH`.
-        self.is_changed |= self.kind == Kind::Hash || previous.as_ref() != Some(&value);
+        let previous = match &mut self.form {
+            Form::Small(small) => {
+                let previous = small.elements.get(&name).cloned();
+                new(previous.as_ref()).into_iter().for_each(|value| small.set(kind, name.clone(), value));
+                previous
+            }
+            Form::Large(large) => {
+                large.change(kind, &name, |previous| new(previous).or_else(|| previous.cloned()))
+            }
+        };
         self.convert_if_large();
-        previous.is_none()
+        previous
     }
 
     /// Removes an element. Returns whether it existed.
@@ -184,7 +173,7 @@ impl Collection {
         self.convert_if_large();
         let previous = match &mut self.form {
             Form::Small(small) => small.remove(name),
-            Form::Large(large) => large.replace(self.kind, name, None),
+            Form::Large(large) => large.change(self.kind, name, |_| None),
         };
         self.is_changed |= previous.is_some();
         previous.is_some()
@@ -196,9 +185,15 @@ impl Collection {
             && self.may_use_rows
             && (small.elements.len() > SMALL_LEN_MAX || small.bytes > SMALL_BYTES_MAX)
         {
-            let mut large = Large { len: 0, rows: Rows::default() };
+            self.convert();
+        }
+    }
+
+    fn convert(&mut self) {
+        if let Form::Small(small) = &self.form {
+            let mut large = Large::default();
             for (name, value) in &small.elements {
-                large.replace(self.kind, name, Some(value));
+                large.change(self.kind, name, |_| Some(value.clone()));
             }
             self.form = Form::Large(large);
         }
@@ -226,7 +221,7 @@ impl Collection {
 }
 
 impl Small {
-    fn set(&mut self, kind: Kind, name: Bytes, value: Bytes) -> Option<Bytes> {
+    fn set(&mut self, kind: Kind, name: Bytes, value: Bytes) {
         let name_bytes = name.len();
         self.bytes += LENGTHS_BYTES + name_bytes + value.len();
         let previous = if kind == Kind::SortedSet {
@@ -236,7 +231,7 @@ impl Small {
         } else {
             self.elements.insert(name, value)
         };
-        previous.inspect(|value| self.bytes -= LENGTHS_BYTES + name_bytes + value.len())
+        self.bytes -= previous.map_or(0, |value| LENGTHS_BYTES + name_bytes + value.len());
     }
 
     fn remove(&mut self, name: &[u8]) -> Option<Bytes> {
@@ -249,12 +244,6 @@ impl Small {
 /// The number of members of a small sorted set before a position.
 fn small_rank(members: &IndexMap<Bytes, Bytes>, position: &[u8]) -> usize {
     members.partition_point(|member, score| score.iter().chain(member).lt(position))
-}
-
-/// Takes a length and that many bytes from the front.
-fn take(rest: &mut Bytes) -> Option<Bytes> {
-    let length = usize::try_from(rest.try_get_u32_le().ok()?).ok()?;
-    (length <= rest.len()).then(|| rest.split_to(length))
 }
 
 /// Encodes a collection as the Redis port stores it, for imports: the value of its key and, if it is large, the changes
@@ -277,10 +266,7 @@ pub fn encode_collection(
         collection.may_use_rows = true;
         collection.convert_if_large();
     }
-    match collection.encode() {
-        Encoded::Value(value) => (value, None),
-        Encoded::Rows { value, changes, .. } => (value, Some(changes)),
-    }
+    collection.encode().into_parts()
 }
 
 /// Encodes a hash with these fields as one value, whatever its size.
@@ -290,6 +276,5 @@ pub fn hash_of(fields: impl IntoIterator<Item = (Bytes, Bytes)>) -> Bytes {
     for (field, value) in fields {
         hash.set(field, value);
     }
-    let (Encoded::Value(value) | Encoded::Rows { value, .. }) = hash.encode();
-    value
+    hash.encode().into_parts().0
 }

@@ -4,6 +4,11 @@
 //! one in 32 of the rows below it. Such a row counts the members from its position up to the next row of its level. So
 //! a rank takes a few short reads, and a change updates one or two rows of each level. Each higher level also has a row
 //! with the empty position, which counts the members before its first one.
+//!
+//! Those reads are most of the cost of a change. So the higher levels of a busy set stay in memory between drafts.
+
+use std::collections::BTreeMap;
+use std::ops::Bound::{Excluded, Included, Unbounded};
 
 use bytes::{Buf, Bytes};
 
@@ -16,8 +21,32 @@ const BITS_PER_LEVEL: u32 = 5;
 /// The first byte of the rows of level 0. The rows of fields come before it.
 const FIRST_PREFIX: u8 = 1;
 
+/// Loading the higher levels takes about as long as one change without them for each so many members.
+const MEMBERS_PER_CHANGE: usize = 1024;
+/// For a larger set, that would stall its clients.
+const LOADED_LEN_MAX: usize = 4 << 20;
+/// The memory for a loaded row, besides its position.
+const ROW_BYTES: usize = 96;
+
 /// Sorts after all positions, because no score has this encoding.
 pub(crate) const LAST_POSITION: &[u8] = &[0xff; 8];
+
+/// What is remembered of the ranks of a set at one revision.
+#[derive(Default)]
+pub(crate) struct Ranks {
+    /// The counts of the levels from 1 on, by position.
+    loaded: Option<[BTreeMap<Bytes, Count>; TOP as usize]>,
+    bytes: usize,
+    /// How many changes had to read them from rows.
+    slow_changes: usize,
+    /// The loaded counts that differ from their rows.
+    unwritten: Vec<(u8, Bytes)>,
+}
+
+struct Count {
+    members: usize,
+    is_unwritten: bool,
+}
 
 /// The highest level that has a row for the member with this digest.
 pub(super) fn height(digest: u128) -> u8 {
@@ -33,77 +62,145 @@ fn decode_count(mut value: Bytes) -> usize {
     value.try_get_u64_le().map_or(1, |count| usize::try_from(count).unwrap_or(usize::MAX))
 }
 
-fn set_count(rows: &mut Rows, level: u8, position: &[u8], count: usize) {
+fn write_count(rows: &mut Rows, level: u8, position: &[u8], count: usize) {
     rows.set(row_name(level, position), Bytes::copy_from_slice(&(count as u64).to_le_bytes()));
 }
 
-/// The positions of a level from `start` (inclusive) to `end` (exclusive), with their counts.
-pub(super) fn level<'a>(
-    rows: &'a Rows,
-    level: u8,
-    (start, end): (&[u8], &[u8]),
-    reverse: bool,
-) -> impl Iterator<Item = (Bytes, usize)> + use<'a> {
-    let rows = rows.range(&row_name(level, start), &row_name(level, end), reverse);
-    rows.map(|(name, count)| (name.slice(1..), decode_count(count)))
-}
-
-/// The last row of a level before `position`.
-fn before(rows: &Rows, at: u8, position: &[u8]) -> (Bytes, usize) {
-    level(rows, at, (&[], position), true).next().unwrap_or_default()
-}
-
-pub(super) fn insert(rows: &mut Rows, position: &[u8], height: u8) {
-    rows.set(row_name(0, position), Bytes::new());
-    for at in 1..=TOP {
-        let (previous, count) = before(rows, at, position);
-        if at > height {
-            set_count(rows, at, &previous, count + 1);
-            continue;
-        }
-        // The new row splits the count of the previous one.
-        let kept = level(rows, at - 1, (&previous, position), false).map(|(_, count)| count).sum();
-        set_count(rows, at, &previous, kept);
-        set_count(rows, at, position, (count + 1).saturating_sub(kept));
+impl Ranks {
+    /// The memory that it takes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Self>() + self.bytes
     }
-}
 
-pub(super) fn remove(rows: &mut Rows, position: &[u8], height: u8) {
-    rows.remove(row_name(0, position));
-    for at in 1..=TOP {
-        let (previous, mut count) = before(rows, at, position);
-        if at <= height {
-            count += rows.get(&row_name(at, position)).map_or(0, decode_count);
-            rows.remove(row_name(at, position));
-        }
-        set_count(rows, at, &previous, count.saturating_sub(1));
+    /// The positions of a level from `start` (inclusive) to `end` (exclusive), with their counts.
+    pub(super) fn level<'a>(
+        &'a self,
+        rows: &'a Rows,
+        level: u8,
+        (start, end): (&[u8], &[u8]),
+        reverse: bool,
+    ) -> Box<dyn Iterator<Item = (Bytes, usize)> + 'a> {
+        let Some(loaded) = self.loaded.as_ref().filter(|_| level > 0 && start < end) else {
+            let rows = rows.range(&row_name(level, start), &row_name(level, end), reverse);
+            return Box::new(rows.map(|(name, count)| (name.slice(1..), decode_count(count))));
+        };
+        let counts = loaded[usize::from(level) - 1].range::<[u8], _>((Included(start), Excluded(end)));
+        let counts = counts.map(|(position, count)| (position.clone(), count.members));
+        if reverse { Box::new(counts.rev()) } else { Box::new(counts) }
     }
-}
 
-/// The number of members before `position`.
-pub(super) fn rank(rows: &Rows, position: &[u8]) -> usize {
-    let (mut start, mut rank) = (Bytes::new(), 0);
-    for at in (1..=TOP).rev() {
-        // The last row before the position can also count members after it, so the level below splits it.
-        let mut last_count = 0;
-        for (next, count) in level(rows, at, (&start.clone(), position), false) {
-            (start, rank, last_count) = (next, rank + last_count, count);
+    /// Call this before each change of a set with `len` members. It loads the levels once that pays.
+    pub(super) fn prepare(&mut self, rows: &Rows, len: usize) {
+        self.slow_changes += 1;
+        if self.loaded.is_some() || len > LOADED_LEN_MAX || self.slow_changes <= 2 + len / MEMBERS_PER_CHANGE
+        {
+            return;
         }
+        let mut bytes = 0;
+        let loaded = [1, 2, 3].map(|level| {
+            let counts = self.level(rows, level, (&[], LAST_POSITION), false).map(|(position, members)| {
+                bytes += ROW_BYTES + position.len();
+                // A copy, since a slice would keep a whole block in memory.
+                (Bytes::copy_from_slice(&position), Count { members, is_unwritten: false })
+            });
+            counts.collect()
+        });
+        (self.loaded, self.bytes) = (Some(loaded), bytes);
     }
-    rank + level(rows, 0, (&start, position), false).count()
-}
 
-/// The position of the member with this rank, which must exist.
-pub(super) fn position_at(rows: &Rows, mut rank: usize) -> Bytes {
-    let mut start = Bytes::new();
-    for at in (0..=TOP).rev() {
-        for (next, count) in level(rows, at, (&start.clone(), LAST_POSITION), false) {
-            start = next;
-            if rank < count {
-                break;
+    /// Writes the counts that have changed in memory.
+    pub(super) fn write(&mut self, rows: &mut Rows) {
+        let Some(loaded) = &mut self.loaded else { return };
+        for (level, position) in self.unwritten.drain(..) {
+            if let Some(count) = loaded[usize::from(level) - 1].get_mut(&position) {
+                count.is_unwritten = false;
+                write_count(rows, level, &position, count.members);
             }
-            rank -= count;
         }
     }
-    start
+
+    /// The last row of a level before `position`.
+    fn before(&self, rows: &Rows, level: u8, position: &[u8]) -> (Bytes, usize) {
+        self.level(rows, level, (&[], position), true).next().unwrap_or_default()
+    }
+
+    fn set_count(&mut self, rows: &mut Rows, level: u8, position: &[u8], members: usize) {
+        let Some(loaded) = &mut self.loaded else { return write_count(rows, level, position, members) };
+        let position = Bytes::copy_from_slice(position);
+        self.unwritten.push((level, position.clone()));
+        let bytes = ROW_BYTES + position.len();
+        let before = loaded[usize::from(level) - 1].insert(position, Count { members, is_unwritten: true });
+        self.bytes += if before.is_none() { bytes } else { 0 };
+    }
+
+    /// Adds to the count of the last row of a level before `position`.
+    fn add(&mut self, rows: &mut Rows, level: u8, position: &[u8], change: isize) {
+        let before = self.loaded.as_mut().and_then(|loaded| {
+            loaded[usize::from(level) - 1].range_mut::<[u8], _>((Unbounded, Excluded(position))).next_back()
+        });
+        let Some((previous, count)) = before else {
+            let (previous, count) = self.before(rows, level, position);
+            return self.set_count(rows, level, &previous, count.saturating_add_signed(change));
+        };
+        count.members = count.members.saturating_add_signed(change);
+        if !std::mem::replace(&mut count.is_unwritten, true) {
+            self.unwritten.push((level, previous.clone()));
+        }
+    }
+
+    pub(super) fn insert(&mut self, rows: &mut Rows, position: &[u8], height: u8) {
+        rows.set(row_name(0, position), Bytes::new());
+        for at in 1..=height {
+            // The new row splits the count of the previous one.
+            let (previous, count) = self.before(rows, at, position);
+            let kept = self.level(rows, at - 1, (&previous, position), false).map(|(_, count)| count).sum();
+            self.set_count(rows, at, &previous, kept);
+            self.set_count(rows, at, position, (count + 1).saturating_sub(kept));
+        }
+        (height + 1..=TOP).for_each(|at| self.add(rows, at, position, 1));
+    }
+
+    pub(super) fn remove(&mut self, rows: &mut Rows, position: &[u8], height: u8) {
+        rows.remove(row_name(0, position));
+        for at in 1..=height {
+            let count = match &mut self.loaded {
+                Some(loaded) => {
+                    self.bytes = self.bytes.saturating_sub(ROW_BYTES + position.len());
+                    loaded[usize::from(at) - 1].remove(position).map(|count| count.members)
+                }
+                None => rows.get(&row_name(at, position)).map(decode_count),
+            };
+            rows.remove(row_name(at, position));
+            self.add(rows, at, position, count.unwrap_or(0).cast_signed() - 1);
+        }
+        (height + 1..=TOP).for_each(|at| self.add(rows, at, position, -1));
+    }
+
+    /// The number of members before `position`.
+    pub(super) fn rank(&self, rows: &Rows, position: &[u8]) -> usize {
+        let (mut start, mut rank) = (Bytes::new(), 0);
+        for at in (1..=TOP).rev() {
+            // The last row before the position can also count members after it, so the level below splits it.
+            let mut last_count = 0;
+            for (next, count) in self.level(rows, at, (&start.clone(), position), false) {
+                (start, rank, last_count) = (next, rank + last_count, count);
+            }
+        }
+        rank + self.level(rows, 0, (&start, position), false).count()
+    }
+
+    /// The position of the member with this rank, which must exist.
+    pub(super) fn position_at(&self, rows: &Rows, mut rank: usize) -> Bytes {
+        let mut start = Bytes::new();
+        for at in (0..=TOP).rev() {
+            for (next, count) in self.level(rows, at, (&start.clone(), LAST_POSITION), false) {
+                start = next;
+                if rank < count {
+                    break;
+                }
+                rank -= count;
+            }
+        }
+        start
+    }
 }

@@ -2,9 +2,9 @@
 
 use bytes::Bytes;
 
-use super::ranks::{self, LAST_POSITION};
+use super::ranks::{LAST_POSITION, Ranks};
 use super::score::{SCORE_BYTES, position};
-use super::{Collection, Form, small_rank};
+use super::{Collection, Form, Kind, small_rank};
 use crate::source::Pairs;
 
 /// Skipping up to this many members is faster than looking up a rank.
@@ -15,13 +15,12 @@ impl Collection {
     pub(crate) fn rank(&self, position: &[u8]) -> usize {
         match &self.form {
             Form::Small(small) => small_rank(&small.elements, position),
-            Form::Large(large) if position == LAST_POSITION => large.len,
-            Form::Large(large) => ranks::rank(&large.rows, position),
+            Form::Large(large) => large.rank(position),
         }
     }
 
     /// The position of the member with this rank; after the last one if there are fewer.
-    fn position_at(&self, rank: usize) -> Bytes {
+    pub(crate) fn position_at(&self, rank: usize) -> Bytes {
         match &self.form {
             _ if rank >= self.len() => Bytes::from_static(LAST_POSITION),
             Form::Small(small) => small
@@ -29,7 +28,7 @@ impl Collection {
                 .get_index(rank)
                 .map(|(member, score)| position(score, member))
                 .unwrap_or_default(),
-            Form::Large(large) => ranks::position_at(&large.rows, rank),
+            Form::Large(large) => large.position_at(rank),
         }
     }
 
@@ -75,11 +74,24 @@ impl Collection {
                 let members = members.iter().map(|(member, score)| (member.clone(), score.clone()));
                 if reverse { Box::new(members.rev().skip(skipped)) } else { Box::new(members.skip(skipped)) }
             }
-            Form::Large(large) => Box::new(
-                ranks::level(&large.rows, 0, (start, end), reverse)
-                    .skip(skipped)
-                    .map(|(mut score, _)| (score.split_off(SCORE_BYTES.min(score.len())), score)),
-            ),
+            Form::Large(large) => Box::new(large.range((start, end), reverse).skip(skipped)),
+        }
+    }
+
+    /// Removes the members of a large set from the position `start` (inclusive) to `end` (exclusive), however many they
+    /// are. Returns their number.
+    pub(crate) fn hide(&mut self, start: Bytes, end: Bytes) -> usize {
+        self.convert();
+        let Form::Large(large) = &mut self.form else { unreachable!("it was converted") };
+        self.is_changed = true;
+        large.hide(start, end)
+    }
+
+    /// What is remembered of its ranks, if it is a large sorted set.
+    pub(crate) fn ranks(&mut self) -> Option<&mut Ranks> {
+        match &mut self.form {
+            Form::Large(large) if self.kind == Kind::SortedSet => Some(&mut large.ranks),
+            _ => None,
         }
     }
 }

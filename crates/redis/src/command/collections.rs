@@ -34,6 +34,41 @@ pub(super) fn collect(elements: impl Iterator<Item = (Bytes, Bytes)>) -> Result<
     elements.map(check).collect()
 }
 
+/// Like [`collect`], for the items of a list.
+pub(super) fn collect_items(items: impl Iterator<Item = Bytes>) -> Result<Vec<Bytes>, Refusal> {
+    Ok(collect(items.map(|item| (item, Bytes::new())))?.into_iter().map(|(item, _)| item).collect())
+}
+
+/// Like [`collect`], for the parts of a reply.
+pub(super) fn collect_replies(replies: impl Iterator<Item = Reply>) -> Result<Vec<Reply>, Refusal> {
+    let mut bytes = 0;
+    let check = |reply: Reply| {
+        bytes += reply.bytes();
+        if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok(reply) }
+    };
+    replies.map(check).collect()
+}
+
+/// Parses the arguments of `LMPOP` and `ZMPOP`: the keys, the end to pop from, and the number of elements.
+pub(super) fn parse_multiple_pop<E>(
+    words: &[Bytes],
+    parse_end: impl FnOnce(&[u8]) -> Result<E, Refusal>,
+) -> Result<(&[Bytes], E, usize), Refusal> {
+    let count = at_least(1, &words[0], "ERR numkeys should be greater than 0")?;
+    let Some((keys, [end, options @ ..])) = words[1..].split_at_checked(count) else { return Err(SYNTAX) };
+    let end = parse_end(end)?;
+    let count = match options {
+        [] => 1,
+        [option, count, rest @ ..] if is(option, "COUNT") => {
+            Some(at_least(1, count, "ERR count should be greater than 0")?)
+                .filter(|_| rest.is_empty())
+                .ok_or(SYNTAX)?
+        }
+        _ => return Err(SYNTAX),
+    };
+    Ok((keys, end, count))
+}
+
 pub(super) fn names(elements: Elements) -> Vec<Reply> {
     elements.into_iter().map(|(name, _)| Reply::Bulk(name)).collect()
 }

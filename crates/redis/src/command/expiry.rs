@@ -30,7 +30,7 @@ impl TimeFormat {
     }
 
     /// Converts a number to milliseconds. Times in the past may be negative. Returns `None` on overflow.
-    fn in_ms(self, number: i64) -> Option<i64> {
+    pub(super) fn in_ms(self, number: i64) -> Option<i64> {
         match self {
             Self::Seconds | Self::UnixSeconds => number.checked_mul(1000),
             Self::Milliseconds | Self::UnixMilliseconds => Some(number),
@@ -38,7 +38,7 @@ impl TimeFormat {
     }
 
     /// Whether the argument is a point in time, not a duration.
-    fn is_absolute(self) -> bool {
+    pub(super) fn is_absolute(self) -> bool {
         matches!(self, Self::UnixSeconds | Self::UnixMilliseconds)
     }
 
@@ -69,7 +69,7 @@ pub(super) fn pexpire_at(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 /// The conditions of `EXPIRE` and similar commands.
 #[derive(Default)]
-struct ExpiryCondition {
+pub(super) struct ExpiryCondition {
     /// The key has no expiry time.
     new: bool,
     /// The key has an expiry time.
@@ -79,7 +79,7 @@ struct ExpiryCondition {
 }
 
 impl ExpiryCondition {
-    fn parse(options: &[Bytes]) -> Result<Self, Refusal> {
+    pub(super) fn parse(options: &[Bytes]) -> Result<Self, Refusal> {
         let mut condition = Self::default();
         for option in options {
             let named = [
@@ -109,7 +109,7 @@ impl ExpiryCondition {
 
     /// Whether the expiry time of a key may change from `before` to `after`, in milliseconds. `None` means that it
     /// never expires.
-    fn allow(&self, before: Option<i64>, after: i64) -> bool {
+    pub(super) fn allow(&self, before: Option<i64>, after: i64) -> bool {
         !(self.new && before.is_some()
             || self.existing && before.is_none()
             || self.later && before.is_none_or(|before| after <= before)

@@ -2,10 +2,11 @@
 
 use bytes::Bytes;
 
-use super::collections::{collect, names, pairs};
+use super::collections::{collect, collect_replies, names, pairs};
 use super::definition::Outcome;
 use super::strings;
 use super::words::{bulk, number, wrong_number};
+use crate::collection::Collection;
 use crate::collection::Kind::Hash;
 use crate::draft::Draft;
 use crate::number::parse_double;
@@ -44,14 +45,11 @@ pub(super) fn get(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn get_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let hash = draft.collection(&words[0], Hash)?;
-    let mut are_present = Vec::with_capacity(words.len());
-    let found =
-        words[1..].iter().map(|field| hash.get(field)).inspect(|value| are_present.push(value.is_some()));
-    let values = collect(found.map(|value| (Bytes::new(), value.unwrap_or_default())))?;
-    let replies =
-        values.into_iter().zip(are_present).map(|((_, value), is_present)| bulk(is_present.then_some(value)));
-    Ok(Reply::Array(replies.collect()))
+    values_of(draft.collection(&words[0], Hash)?, &words[1..]).map(Reply::Array)
+}
+
+pub(super) fn values_of(hash: &Collection, fields: &[Bytes]) -> Result<Vec<Reply>, Refusal> {
+    collect_replies(fields.iter().map(|field| bulk(hash.get(field))))
 }
 
 pub(super) fn get_all(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -82,7 +80,7 @@ pub(super) fn incr_by(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         let before =
             hash.get(&words[1]).map_or(Ok(0), |digits| integer(&digits).ok_or(HASH_NOT_AN_INTEGER))?;
         let sum = before.checked_add(amount).ok_or(OVERFLOW)?;
-        hash.set(words[1].clone(), sum.to_string().into());
+        hash.update(&words[1], sum.to_string().into());
         Ok(Reply::Integer(sum))
     })
 }
@@ -94,7 +92,7 @@ pub(super) fn incr_by_float(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.change(&words[0], Hash, |hash| {
         let before = hash.get(&words[1]).unwrap_or_else(|| "0".into());
         let sum = Bytes::from(strings::sum(&before, &words[2], HASH_NOT_A_FLOAT)?);
-        hash.set(words[1].clone(), sum.clone());
+        hash.update(&words[1], sum.clone());
         Ok(Reply::Bulk(sum))
     })
 }

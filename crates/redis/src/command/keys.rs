@@ -3,8 +3,8 @@
 use bytes::Bytes;
 
 use super::definition::Outcome;
-use super::words::is;
-use crate::collection::Kind;
+use super::words::{is, number};
+use crate::collection::Type;
 use crate::draft::Draft;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
@@ -19,7 +19,7 @@ pub(super) fn exists(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn type_of(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(Reply::Status(draft.kind(&words[0]).map_or("none", Kind::name).into()))
+    Ok(Reply::Status(draft.kind(&words[0]).map_or("none", Type::name).into()))
 }
 
 pub(super) fn rename(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -64,4 +64,18 @@ pub(super) fn copy(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 pub(super) fn publish(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.publish(words[0].clone(), words[1].clone());
     Ok(Reply::Integer(0))
+}
+
+/// `MEMORY USAGE`: about the bytes of a key and its data, which are on disk.
+pub(super) fn memory(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    match words {
+        [usage, _] if is(usage, "USAGE") => {}
+        [usage, _, samples, count] if is(usage, "USAGE") && is(samples, "SAMPLES") => _ = number(count)?,
+        _ => return Err(Refusal::new("ERR only MEMORY USAGE is supported")),
+    }
+    let bytes = match draft.string(&words[1]) {
+        Ok(value) => value.map(|value| value.len()),
+        Err(_) => draft.structure(&words[1], |_| true)?.map(|structure| structure.estimated_bytes()),
+    };
+    Ok(bytes.map_or(Reply::Null, |bytes| Reply::count(bytes.saturating_add(words[1].len()))))
 }

@@ -1,32 +1,40 @@
 //! The supported commands.
 
 mod algebra;
+mod bit_fields;
+mod blocking;
 mod collections;
 mod connection;
 mod definition;
 mod expiry;
+mod field_expiry;
 mod hashes;
 mod key_positions;
 mod keys;
+mod lists;
 mod ranges;
 mod sets;
 mod sorted_sets;
+mod streams;
 mod strings;
 mod table;
 #[cfg(test)]
 mod tests;
+mod wait;
 mod words;
 
 use std::collections::HashMap;
 use std::sync::LazyLock;
 
-use bytes::Bytes;
 use foldhash::fast::RandomState;
 
 pub(crate) use self::connection::ConnectionCommand;
 pub(crate) use self::definition::{Command, Outcome, Run};
 use self::key_positions::Keys;
+pub(crate) use self::streams::resolve_ids;
 pub(crate) use self::table::COMMANDS;
+pub(crate) use self::wait::{Wait, Wanted};
+use self::words::shown;
 pub(crate) use self::words::{is, wrong_number};
 use crate::refusal::Refusal;
 use crate::request::Request;
@@ -54,7 +62,6 @@ pub(crate) fn find(request: &Request) -> Result<&'static Command, Refusal> {
 
 pub(crate) fn unknown(request: &Request) -> Refusal {
     const CHARS_MAX: usize = 128;
-    let shown = |word: &Bytes| String::from_utf8_lossy(word).chars().take(CHARS_MAX).collect::<String>();
     let mut arguments = String::new();
     for word in &request[1..] {
         if arguments.len() >= CHARS_MAX {

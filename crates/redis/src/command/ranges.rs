@@ -6,7 +6,7 @@ use super::collections::{Elements, collect, names, pairs, remove_found};
 use super::definition::Outcome;
 use super::words::{is, number};
 use crate::collection::Kind::SortedSet;
-use crate::collection::{Collection, LAST_POSITION, after_score, encode_score};
+use crate::collection::{Collection, LAST_POSITION, REMOVED_MAX, after_score, encode_score};
 use crate::draft::Draft;
 use crate::number::parse_double;
 use crate::refusal::{Refusal, SYNTAX};
@@ -79,6 +79,25 @@ impl Range {
         }
     }
 
+    /// For a range of ranks, the first one and their number.
+    fn ranks(&self, set: &Collection) -> Option<(i64, i64)> {
+        let Self::Ranks(first, last) = *self else { return None };
+        let len = i64::try_from(set.len()).unwrap_or(i64::MAX);
+        let [first, last] = [first, last].map(|rank| if rank < 0 { rank + len } else { rank });
+        Some((first.max(0), (last.min(len - 1) + 1).saturating_sub(first.max(0)).max(0)))
+    }
+
+    /// The first position (inclusive) and the last one (exclusive), if there are too many members to remove each.
+    fn if_large(&self, set: &Collection) -> Option<(Bytes, Bytes)> {
+        let Some((first, count)) = self.ranks(set) else {
+            let (start, end) = (set.len() > REMOVED_MAX).then(|| self.positions(set))?;
+            let is_large = set.range((&start, &end), false, 0).nth(REMOVED_MAX).is_some();
+            return is_large.then_some((start, end));
+        };
+        let [first, count] = [first, count].map(|number| usize::try_from(number).unwrap_or(0));
+        (count > REMOVED_MAX).then(|| (set.position_at(first), set.position_at(first + count)))
+    }
+
     /// The members of the range. `limit` is the number to skip and the number to return.
     fn members(
         &self,
@@ -86,14 +105,7 @@ impl Range {
         reverse: bool,
         limit: Option<(i64, i64)>,
     ) -> Result<Elements, Refusal> {
-        let (skipped, count) = match *self {
-            Self::Ranks(first, last) => {
-                let len = i64::try_from(set.len()).unwrap_or(i64::MAX);
-                let [first, last] = [first, last].map(|rank| if rank < 0 { rank + len } else { rank });
-                (first.max(0), (last.min(len - 1) + 1).saturating_sub(first.max(0)).max(0))
-            }
-            _ => limit.unwrap_or((0, -1)),
-        };
+        let (skipped, count) = self.ranks(set).or(limit).unwrap_or((0, -1));
         let Ok(skipped) = usize::try_from(skipped) else { return Ok(Vec::new()) };
         let (start, end) = self.positions(set);
         collect(
@@ -169,6 +181,10 @@ pub(super) fn count(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
 
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
     let range = Range::parse(by, &words[1], &words[2])?;
+    let large = range.if_large(draft.collection(&words[0], SortedSet)?);
+    if let Some((start, end)) = large.filter(|_| draft.check_queues().is_ok()) {
+        return draft.change(&words[0], SortedSet, |set| Ok(Reply::count(set.hide(start, end))));
+    }
     let members = range.members(draft.collection(&words[0], SortedSet)?, false, None)?;
     remove_found(draft, &words[0], SortedSet, &members)?;
     Ok(Reply::count(members.len()))

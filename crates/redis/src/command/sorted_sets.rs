@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::collections::{Elements, at_least, collect, pairs, pop_count, remove_found};
+use super::collections::{Elements, collect, pairs, parse_multiple_pop, pop_count, remove_found};
 use super::definition::Outcome;
 use super::words::{is, wrong_number};
 use crate::collection::Kind::SortedSet;
@@ -82,13 +82,15 @@ impl AddOptions {
         draft.change(key, SortedSet, |set| {
             let (mut count, mut last) = (0, None);
             for (member, score) in pairs.iter().skip(1).step_by(2).zip(scores) {
-                let before = set.get(member);
-                last = self.new_score(before.as_deref().map(decode_score), score)?;
-                let Some(score) = last.map(encode_score).filter(|score| before.as_ref() != Some(score))
-                else {
-                    continue;
-                };
-                count += usize::from(set.set(member.clone(), score) || self.counts_changed);
+                let mut new = Ok(None);
+                let before = set.set_with(member.clone(), |before| {
+                    new = self.new_score(before.map(|before| decode_score(before)), score);
+                    new.clone().ok()?.map(encode_score)
+                });
+                last = new?;
+                let is_counted =
+                    |new| before.is_none_or(|before| self.counts_changed && before != encode_score(new));
+                count += usize::from(last.is_some_and(is_counted));
             }
             Ok(if self.increments { last.map_or(Reply::Null, Reply::Double) } else { Reply::count(count) })
         })
@@ -152,22 +154,10 @@ pub(super) fn pop(draft: &mut Draft, words: &[Bytes], highest: bool) -> Outcome 
 
 /// `ZMPOP`: pops from the first of several sorted sets that exists.
 pub(super) fn pop_first(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let count = at_least(1, &words[0], "ERR numkeys should be greater than 0")?;
-    let Some((keys, [end, options @ ..])) = words[1..].split_at_checked(count) else { return Err(SYNTAX) };
-    if !is(end, "MIN") && !is(end, "MAX") {
-        return Err(SYNTAX);
-    }
-    let count = match options {
-        [] => 1,
-        [option, count, rest @ ..] if is(option, "COUNT") => {
-            Some(at_least(1, count, "ERR count should be greater than 0")?)
-                .filter(|_| rest.is_empty())
-                .ok_or(SYNTAX)?
-        }
-        _ => return Err(SYNTAX),
-    };
+    let is_highest = |end: &[u8]| (is(end, "MIN") || is(end, "MAX")).then(|| is(end, "MAX")).ok_or(SYNTAX);
+    let (keys, highest, count) = parse_multiple_pop(words, is_highest)?;
     let Some(key) = keys.iter().find(|key| draft.exists(key)) else { return Ok(Reply::NullArray) };
-    let popped = pairs(SortedSet, pop_end(draft, key, count, is(end, "MAX"))?);
+    let popped = pairs(SortedSet, pop_end(draft, key, count, highest)?);
     let popped = popped.into_iter().map(|(member, score)| Reply::Array(vec![member, score]));
     Ok(Reply::Array(vec![Reply::Bulk(key.clone()), Reply::Array(popped.collect())]))
 }

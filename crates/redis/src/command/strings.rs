@@ -5,7 +5,7 @@ use bytes::{Bytes, BytesMut};
 use super::definition::Outcome;
 use super::expiry::ExpiryOption;
 use super::words::{bulk, is, number};
-use crate::collection::Kind;
+use crate::collection::Type;
 use crate::decimal::{self, SumError};
 use crate::draft::{Draft, Expires};
 use crate::refusal::{
@@ -16,11 +16,11 @@ use crate::reply::{OK, Reply};
 use crate::request::integer;
 
 /// Longer strings are rejected before they use memory. The limit of a server is usually lower.
-const STRING_BYTES_MAX: usize = 8 << 20;
+pub(super) const STRING_BYTES_MAX: usize = 8 << 20;
 
 /// Checks that a value from a client is not in the format of a collection.
-fn string(value: &Bytes) -> Result<Bytes, Refusal> {
-    if Kind::of(value).is_some() { Err(RESERVED) } else { Ok(value.clone()) }
+pub(super) fn string(value: &Bytes) -> Result<Bytes, Refusal> {
+    if Type::of(value) != Type::String { Err(RESERVED) } else { Ok(value.clone()) }
 }
 
 pub(super) fn get(draft: &mut Draft, words: &[Bytes]) -> Outcome {

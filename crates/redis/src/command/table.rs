@@ -3,11 +3,18 @@
 use bytes::Bytes;
 
 use super::algebra::Operator::{Difference, Intersection, Union};
+use super::blocking::{timeout_first, timeout_last};
 use super::connection::ConnectionCommand;
 use super::definition::{Command, Outcome, Run};
+use super::expiry::TimeFormat::{Milliseconds, Seconds, UnixMilliseconds, UnixSeconds};
 use super::key_positions::Keys;
+use super::lists::End::{Left, Right};
 use super::ranges::By;
-use super::{algebra, collections, expiry, hashes, keys, ranges, sets, sorted_sets, strings};
+use super::streams::{claims, entries, groups, info};
+use super::{
+    algebra, bit_fields, blocking, collections, expiry, field_expiry, hashes, keys, lists, ranges, sets,
+    sorted_sets, streams, strings,
+};
 use crate::collection::Kind::{Hash, Set, SortedSet};
 use crate::draft::Draft;
 
@@ -64,6 +71,16 @@ const GROWS: (bool, bool) = (true, true);
 #[rustfmt::skip]
 pub(crate) static COMMANDS: &[Command] = &[
     draft("append", 3, ONE, GROWS, strings::append),
+    draft("bitfield", -2, ONE, GROWS, |d, w| bit_fields::run(d, w, true)),
+    draft("bitfield_ro", -2, ONE, READS, |d, w| bit_fields::run(d, w, false)),
+    draft("blmove", 6, TWO, GROWS, blocking::move_between),
+    ranged("blmpop", -5, Keys::CountedSecond, CHANGES, |d, w| timeout_first(d, w, lists::pop_first)),
+    draft("blpop", -3, Keys::AllButLast, CHANGES, |d, w| timeout_last(d, w, |d, w| lists::pop_any(d, w, Left))),
+    draft("brpop", -3, Keys::AllButLast, CHANGES, |d, w| timeout_last(d, w, |d, w| lists::pop_any(d, w, Right))),
+    draft("brpoplpush", 4, TWO, GROWS, |d, w| timeout_last(d, w, |d, w| lists::move_item(d, w, Right, Left))),
+    ranged("bzmpop", -5, Keys::CountedSecond, CHANGES, |d, w| timeout_first(d, w, sorted_sets::pop_first)),
+    draft("bzpopmax", -3, Keys::AllButLast, CHANGES, |d, w| timeout_last(d, w, |d, w| blocking::pop_member(d, w, true))),
+    draft("bzpopmin", -3, Keys::AllButLast, CHANGES, |d, w| timeout_last(d, w, |d, w| blocking::pop_member(d, w, false))),
     ranged("copy", -3, TWO, GROWS, keys::copy),
     draft("decr", 2, ONE, GROWS, strings::decr),
     draft("decrby", 3, ONE, GROWS, strings::decr_by),
@@ -80,23 +97,49 @@ pub(crate) static COMMANDS: &[Command] = &[
     draft("getset", 3, ONE, GROWS, strings::get_set),
     draft("hdel", -3, ONE, CHANGES, |d, w| collections::remove(d, w, Hash)),
     draft("hexists", 3, ONE, READS, |d, w| collections::contains(d, w, Hash)),
+    draft("hexpire", -6, ONE, GROWS, |d, w| field_expiry::expire(d, w, Seconds, "hexpire")),
+    draft("hexpireat", -6, ONE, GROWS, |d, w| field_expiry::expire(d, w, UnixSeconds, "hexpireat")),
+    draft("hexpiretime", -5, ONE, READS, |d, w| field_expiry::time(d, w, UnixSeconds)),
     draft("hget", 3, ONE, READS, hashes::get),
     ranged("hgetall", 2, ONE, READS, hashes::get_all),
+    draft("hgetdel", -5, ONE, CHANGES, field_expiry::get_del),
+    draft("hgetex", -5, ONE, CHANGES, field_expiry::get_ex),
     draft("hincrby", 4, ONE, GROWS, hashes::incr_by),
     draft("hincrbyfloat", 4, ONE, GROWS, hashes::incr_by_float),
     ranged("hkeys", 2, ONE, READS, hashes::keys),
     draft("hlen", 2, ONE, READS, |d, w| collections::len(d, w, Hash)),
     draft("hmget", -3, ONE, READS, hashes::get_many),
     draft("hmset", -4, ONE, GROWS, hashes::set_many),
+    draft("hpersist", -5, ONE, CHANGES, field_expiry::persist),
+    draft("hpexpire", -6, ONE, GROWS, |d, w| field_expiry::expire(d, w, Milliseconds, "hpexpire")),
+    draft("hpexpireat", -6, ONE, GROWS, |d, w| field_expiry::expire(d, w, UnixMilliseconds, "hpexpireat")),
+    draft("hpexpiretime", -5, ONE, READS, |d, w| field_expiry::time(d, w, UnixMilliseconds)),
+    draft("hpttl", -5, ONE, READS, |d, w| field_expiry::time(d, w, Milliseconds)),
     ranged("hrandfield", -2, ONE, READS, |d, w| collections::random(d, w, Hash)),
     ranged("hscan", -3, ONE, READS, |d, w| collections::scan(d, w, Hash)),
     draft("hset", -4, ONE, GROWS, hashes::set),
+    draft("hsetex", -6, ONE, GROWS, field_expiry::set_ex),
     draft("hsetnx", 4, ONE, GROWS, hashes::set_new),
     draft("hstrlen", 3, ONE, READS, hashes::str_len),
+    draft("httl", -5, ONE, READS, |d, w| field_expiry::time(d, w, Seconds)),
     ranged("hvals", 2, ONE, READS, hashes::values),
     draft("incr", 2, ONE, GROWS, strings::incr),
     draft("incrby", 3, ONE, GROWS, strings::incr_by),
     draft("incrbyfloat", 3, ONE, GROWS, strings::incr_by_float),
+    draft("lindex", 3, ONE, READS, lists::get),
+    ranged("linsert", 5, ONE, GROWS, lists::insert),
+    draft("llen", 2, ONE, READS, lists::len),
+    draft("lmove", 5, TWO, GROWS, lists::move_between),
+    ranged("lmpop", -4, Keys::Counted(0), CHANGES, lists::pop_first),
+    ranged("lpop", -2, ONE, CHANGES, |d, w| lists::pop(d, w, Left)),
+    ranged("lpos", -3, ONE, READS, lists::position),
+    draft("lpush", -3, ONE, GROWS, |d, w| lists::push(d, w, Left)),
+    draft("lpushx", -3, ONE, GROWS, |d, w| lists::push_existing(d, w, Left)),
+    ranged("lrange", 4, ONE, READS, lists::range),
+    ranged("lrem", 4, ONE, CHANGES, lists::remove),
+    draft("lset", 4, ONE, GROWS, lists::set),
+    draft("ltrim", 4, ONE, CHANGES, lists::trim),
+    ranged("memory", -2, Keys::Second, READS, keys::memory),
     draft("mget", -2, Keys::All, READS, strings::get_many),
     draft("mset", -3, Keys::WithValues, GROWS, strings::set_many),
     draft("msetnx", -3, Keys::WithValues, GROWS, strings::set_many_new),
@@ -109,6 +152,10 @@ pub(crate) static COMMANDS: &[Command] = &[
     draft("publish", 3, ONE, CHANGES, keys::publish),
     draft("rename", 3, TWO, CHANGES, keys::rename),
     draft("renamenx", 3, TWO, CHANGES, keys::rename_new),
+    ranged("rpop", -2, ONE, CHANGES, |d, w| lists::pop(d, w, Right)),
+    draft("rpoplpush", 3, TWO, GROWS, |d, w| lists::move_item(d, w, Right, Left)),
+    draft("rpush", -3, ONE, GROWS, |d, w| lists::push(d, w, Right)),
+    draft("rpushx", -3, ONE, GROWS, |d, w| lists::push_existing(d, w, Right)),
     draft("sadd", -3, ONE, GROWS, sets::add),
     draft("scard", 2, ONE, READS, |d, w| collections::len(d, w, Set)),
     ranged("sdiff", -2, Keys::All, READS, |d, w| algebra::of_sets(d, w, Difference)),
@@ -137,6 +184,21 @@ pub(crate) static COMMANDS: &[Command] = &[
     draft("ttl", 2, ONE, READS, expiry::ttl),
     draft("type", 2, ONE, READS, keys::type_of),
     draft("unlink", -2, Keys::All, CHANGES, keys::del),
+    draft("xack", -4, ONE, CHANGES, groups::acknowledge),
+    ranged("xadd", -5, ONE, GROWS, entries::add),
+    ranged("xautoclaim", -6, ONE, CHANGES, claims::claim_idle),
+    draft("xclaim", -6, ONE, CHANGES, claims::claim),
+    draft("xdel", -3, ONE, CHANGES, entries::delete),
+    ranged("xgroup", -2, Keys::Second, CHANGES, groups::manage),
+    ranged("xinfo", -2, Keys::Second, READS, info::info),
+    draft("xlen", 2, ONE, READS, entries::len),
+    ranged("xpending", -3, ONE, READS, groups::pending),
+    ranged("xrange", -4, ONE, READS, |d, w| entries::range(d, w, false)),
+    ranged("xread", -4, Keys::Streams, READS, |d, w| streams::read(d, w, false)),
+    ranged("xreadgroup", -7, Keys::Streams, CHANGES, |d, w| streams::read(d, w, true)),
+    ranged("xrevrange", -4, ONE, READS, |d, w| entries::range(d, w, true)),
+    draft("xsetid", -3, ONE, CHANGES, entries::set_id),
+    ranged("xtrim", -4, ONE, CHANGES, entries::trim),
     draft("zadd", -4, ONE, GROWS, sorted_sets::add),
     draft("zcard", 2, ONE, READS, |d, w| collections::len(d, w, SortedSet)),
     ranged("zcount", 4, ONE, READS, |d, w| ranges::count(d, w, By::Score)),

@@ -21,3 +21,13 @@ pub(super) fn bulk(value: Option<Bytes>) -> Reply {
 pub(crate) fn is(word: &[u8], option: &str) -> bool {
     word.eq_ignore_ascii_case(option.as_bytes())
 }
+
+/// The start of an argument, for an error.
+pub(super) fn shown(word: &[u8]) -> String {
+    const CHARS_MAX: usize = 128;
+    String::from_utf8_lossy(word).chars().take(CHARS_MAX).collect()
+}
+
+pub(super) fn unknown_subcommand(command: &str, word: &[u8]) -> Refusal {
+    Refusal(format!("ERR unknown subcommand '{}'. Try {command} HELP.", shown(word)).into())
+}

@@ -149,7 +149,7 @@ impl Connection<'_> {
         match words {
             [load, source] if is(load, "LOAD") => {
                 script::check(source)?;
-                scripts.add(source).map(Reply::text)
+                scripts.add(source).map(|script| Reply::text(script.hash.clone()))
             }
             [exists, hashes @ ..] if is(exists, "EXISTS") && !hashes.is_empty() => {
                 let is_known = |hash: &Bytes| Reply::bool(scripts.find(hash).is_some());

@@ -84,7 +84,13 @@ impl<'a> Connection<'a> {
                     "publish" => (None, ReplyKind::Publish(words[0].clone())),
                     _ => (Some(self.map), ReplyKind::Single),
                 };
-                Ok(Planned::Unit(map, Unit::of(Task::Command(Step::new(command, words))), finish))
+                let (step, needs_receipt) = (Step::new(command, words), self.shared.receipts.is_some());
+                let wait = step.wait();
+                let unit = Unit { needs_receipt, ..Unit::of(Task::Command(step)) };
+                Ok(match wait {
+                    Some(wait) => Planned::Blocking(unit, wait),
+                    None => Planned::Unit(map, unit, finish),
+                })
             }
             Run::Connection(of) if of.is_script() => {
                 script::call_of(&self.shared.scripts, of, &words, rights).map(|call| {

@@ -17,7 +17,7 @@ const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Once a client has read nothing for this long, its replies and messages count as its memory.
 const COUNTED_AFTER: Duration = Duration::from_secs(1);
 /// How much of a client's requests is read while it does not read its replies.
-const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
+pub(super) const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
 
 impl Connection<'_> {
     pub(super) async fn send(&mut self, io: &mut Io) -> io::Result<()> {
@@ -34,6 +34,7 @@ impl Connection<'_> {
             }
         }
         self.wait_for_client(writer.flush(), &mut reader, out_bytes).await?;
+        self.deliveries.written();
         // The buffer of a large reply would otherwise stay with the connection.
         if out_bytes > READ_BYTES {
             self.out = BytesMut::new();

@@ -11,11 +11,12 @@ use tracing::info;
 use super::measured::Measured;
 use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
-use crate::command;
+use crate::command::{self, Wait};
 use crate::map::{Map, MapError};
 use crate::reply::Reply;
 use crate::request::Request;
-use crate::run::{self, Unit};
+use crate::run::{self, Origin, Unit, UnitResult};
+use crate::upkeep::Undo;
 
 /// Once the buffered replies exceed this size, they are sent before more are added. This limits the memory for a client
 /// that does not read its replies.
@@ -26,6 +27,8 @@ pub(super) enum Planned<'a> {
     Reply(Reply),
     /// A unit to run in a database; `None` if any will do.
     Unit(Option<&'a Map>, Unit, ReplyKind),
+    /// A command that may have to wait.
+    Blocking(Unit, Wait),
 }
 
 /// How the replies to the tasks of a unit become the reply to its request.
@@ -75,6 +78,16 @@ impl<'a> Connection<'a> {
             let waiting = match self.plan(request, found).await {
                 Ok(Planned::Reply(reply)) => Waiting::Reply(Ok(reply)),
                 Err(error) => Waiting::Reply(Err(error)),
+                Ok(Planned::Blocking(unit, wait)) => {
+                    self.flush(&mut pending, &mut measured, io).await?;
+                    self.send(io).await?;
+                    // Boxed, so that the future of other requests is small.
+                    let reply = Box::pin(self.block(unit, wait, io)).await?;
+                    // The time of the wait is not that of a slow request.
+                    measured.restart(&self.accepted, &self.shared.stats);
+                    runs_alone = true;
+                    Waiting::Reply(reply)
+                }
                 Ok(Planned::Unit(map, unit, finish)) => {
                     if map.zip(pending.map).is_some_and(|(map, other)| map.database != other.database) {
                         self.flush(&mut pending, &mut measured, io).await?;
@@ -106,7 +119,7 @@ impl<'a> Connection<'a> {
             return Ok(());
         }
         let map = map.unwrap_or(self.shared.databases.default_map());
-        let (mut units, mut results) = (&units[..], Vec::new().into_iter());
+        let (mut units, mut results) = (&units[..], Vec::<UnitResult>::new().into_iter());
         let mut window = units.len();
         for (name, waiting) in requests {
             let reply = match waiting {
@@ -114,11 +127,22 @@ impl<'a> Connection<'a> {
                 Waiting::Unit(finish) => loop {
                     if let Some(result) = results.next() {
                         break match result {
-                            Ok(replies) => self.finish(finish, replies).await,
+                            Ok(mut replies) => {
+                                if matches!(finish, ReplyKind::Single)
+                                    && let Some(replies) =
+                                        replies.as_mut().filter(|replies| replies.len() > 1)
+                                    && let Some(Reply::Bulk(receipt)) = replies.pop()
+                                {
+                                    self.deliveries.add(map.database, Some(Undo::Receipt(receipt)), io);
+                                }
+                                self.finish(finish, replies).await
+                            }
                             Err(error) => Err(error),
                         };
                     }
-                    results = run::run(self.shared, map, &units[..window.min(units.len())]).await.into_iter();
+                    results = run::run(self.shared, map, &units[..window.min(units.len())], Origin::Client)
+                        .await
+                        .into_iter();
                     units = &units[results.len()..];
                     // Limit the next attempt. If only a few units complete each time, passing all remaining ones would
                     // take quadratic time.

@@ -13,7 +13,7 @@ use crate::command::{Command, ConnectionCommand as Of, Outcome, Run};
 use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply};
-use crate::run::{Step, Task, Unit};
+use crate::run::{self, Origin, Step, Task, Unit};
 use crate::script;
 use crate::source::database_of;
 
@@ -117,7 +117,14 @@ impl<'a> Connection<'a> {
         if !self.watched.is_empty() && self.watched_database != self.map.database {
             return Ok(Err(ONE_DATABASE));
         }
-        let states = self.map.key_states(keys).await?;
+        let (mut states, mut with_expired_fields) = self.map.key_states(keys.clone()).await?;
+        if !with_expired_fields.is_empty() {
+            // Reading them removes those fields.
+            with_expired_fields.insert(0, "exists".into());
+            let unit = Arc::new(Unit::of_request(with_expired_fields).map_err(MapError::Invalid)?);
+            run::run_one(self.shared, self.map, &unit, Origin::Client).await?;
+            (states, _) = self.map.key_states(keys).await?;
+        }
         self.watched_database = self.map.database;
         self.watched.extend(states);
         Ok(Ok(OK))
@@ -144,7 +151,7 @@ impl<'a> Connection<'a> {
             Run::Connection(of) => script::call_of(&self.shared.scripts, of, &words, Arc::clone(&rights))
                 .map_or_else(Task::Refused, |call| Task::Script(Arc::new(call))),
         };
-        let unit = Unit { tasks: steps.into_iter().map(task).collect(), watched };
+        let unit = Unit { tasks: steps.into_iter().map(task).collect(), watched, needs_receipt: false };
         Ok(Planned::Unit(Some(map), unit, ReplyKind::Transaction(others, rights)))
     }
 

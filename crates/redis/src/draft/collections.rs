@@ -1,17 +1,19 @@
-//! The collections of a draft's keys.
+//! The collections, lists and streams of a draft's keys.
 
 use std::sync::LazyLock;
 
 use bytes::Bytes;
-use raftmap::state::{Operation, RenameEntry};
+use raftmap::state::{LEVEL_OF_ELEMENTS, LEVEL_OF_QUEUES, Operation, RenameEntry};
 
 use super::Draft;
+use super::kept_ranks::DraftRanks;
 use super::slot::{Content, Current, Expires, Read};
-use crate::collection::{Collection, Kind};
+use crate::collection::{Collection, Kind, List, Stream, Structure, Type};
 use crate::refusal::{Refusal, WRONG_TYPE};
 
-/// The collection that an absent key is read as.
+/// What an absent key is read as.
 static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, false));
+static EMPTY_LIST: List = List::new();
 
 /// The minimum overhead of an element in a transaction, in addition to its name and value.
 const ELEMENT_BYTES_MIN: usize = 19;
@@ -20,33 +22,79 @@ const ELEMENT_BYTES_MIN: usize = 19;
 const NO_SETS: Refusal =
     Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
 
+const NO_QUEUES: Refusal = Refusal::new(
+    "ERR lists, streams and expiry times of fields cannot be created until all servers of the cluster are upgraded",
+);
+
 impl Draft {
-    /// Whether a collection of this type may be converted to rows.
-    fn may_use_rows(&self, kind: Kind) -> bool {
-        self.source.supports_elements() && !(kind == Kind::Hash && self.keeps_hashes_whole)
+    fn supports_elements(&self) -> bool {
+        self.source.level() >= LEVEL_OF_ELEMENTS
+    }
+
+    /// Checks that all servers know the formats of lists, streams, expiring fields and hidden ranges.
+    pub(crate) fn check_queues(&self) -> Result<(), Refusal> {
+        if self.source.level() >= LEVEL_OF_QUEUES { Ok(()) } else { Err(NO_QUEUES) }
+    }
+
+    /// Checks that all servers know a type.
+    fn check_creation(&self, kind: Type) -> Result<(), Refusal> {
+        match kind {
+            Type::Collection(Kind::Set | Kind::SortedSet) if !self.supports_elements() => Err(NO_SETS),
+            Type::List | Type::Stream => self.check_queues(),
+            Type::String | Type::Collection(_) => Ok(()),
+        }
+    }
+
+    /// Whether a key of this type may be converted to rows.
+    fn may_use_rows(&self, kind: Type) -> bool {
+        self.supports_elements() && !(kind == Type::Collection(Kind::Hash) && self.keeps_hashes_whole)
+    }
+
+    /// Decodes the value of a slot, unless it is absent. It must not be a string.
+    pub(super) fn decode(&mut self, index: usize) -> Result<Option<&mut Structure>, Refusal> {
+        let (key, slot) = self.slots.get_index(index).expect("slots are never removed");
+        if let Some(Current { content: Content::Value(value, elements), expires }) = &slot.now {
+            let mut structure =
+                Structure::decode(value, (&self.source, *elements), self.may_use_rows(Type::of(value)))?;
+            if let (Structure::Collection(set), Some(kept), false) =
+                (&mut structure, &self.kept_ranks, slot.is_replaced)
+                && let Some(ranks) = set.ranks()
+            {
+                *ranks = kept.take(self.database, key, slot.before.revision);
+            }
+            self.slots[index].now =
+                Some(Current { content: Content::Structure(Box::new(structure)), expires: *expires });
+        }
+        Ok(self.slots[index].structure())
+    }
+
+    /// The structure of a key, if that exists. It must have a type that `accepts`.
+    pub(crate) fn structure(
+        &mut self,
+        key: &Bytes,
+        accepts: impl Fn(Type) -> bool,
+    ) -> Result<Option<&Structure>, Refusal> {
+        let index = self.read_index(key, Read::Value);
+        if self.slots[index].now.as_ref().is_some_and(|current| !accepts(current.content.kind())) {
+            return Err(WRONG_TYPE);
+        }
+        Ok(self.decode(index)?.map(|structure| &*structure))
     }
 
     /// Decodes the collection of a key, if it exists. It must have one of these types.
     pub(crate) fn load(&mut self, key: &Bytes, kinds: &[Kind]) -> Result<(), Refusal> {
-        let index = self.read_index(key, Read::Value);
-        let Some(Current { content, .. }) = &self.slots[index].now else { return Ok(()) };
-        let kind = content.kind().filter(|kind| kinds.contains(kind)).ok_or(WRONG_TYPE)?;
-        let may_use_rows = self.may_use_rows(kind);
-        if let Some(Current { content, .. }) = &mut self.slots[index].now
-            && let Content::Value(value, elements) = content
-        {
-            let collection = Collection::decode(value, *elements, &self.source, may_use_rows)?;
-            *content = Content::Collection(Box::new(collection));
-        }
-        Ok(())
+        self.structure(key, |kind| matches!(kind, Type::Collection(kind) if kinds.contains(&kind))).map(drop)
     }
 
     /// The collection of a key after [`Self::load`]; empty if the key is absent.
     pub(crate) fn loaded(&self, key: &Bytes) -> &Collection {
-        match self.slots.get(key).and_then(|slot| slot.now.as_ref()) {
-            Some(Current { content: Content::Collection(collection), .. }) => collection,
-            _ => &EMPTY,
+        if let Some(Current { content: Content::Structure(structure), .. }) =
+            self.slots.get(key).and_then(|slot| slot.now.as_ref())
+            && let Structure::Collection(collection) = &**structure
+        {
+            return collection;
         }
+        &EMPTY
     }
 
     /// The collection of a key; empty if the key is absent.
@@ -55,32 +103,89 @@ impl Draft {
         Ok(self.loaded(key))
     }
 
-    /// Changes or creates the collection of a key, which keeps its expiry time. If `change` returns an error, it must
-    /// not have changed anything. An empty collection is deleted.
+    /// The list of a key; empty if the key is absent.
+    pub(crate) fn list(&mut self, key: &Bytes) -> Result<&List, Refusal> {
+        Ok(match self.structure(key, |kind| kind == Type::List)? {
+            Some(Structure::List(list)) => list,
+            _ => &EMPTY_LIST,
+        })
+    }
+
+    pub(crate) fn stream(&mut self, key: &Bytes) -> Result<Option<&Stream>, Refusal> {
+        Ok(match self.structure(key, |kind| kind == Type::Stream)? {
+            Some(Structure::Stream(stream)) => Some(stream),
+            _ => None,
+        })
+    }
+
+    /// Changes or creates the structure of a key, which keeps its expiry time. If `change` returns an error, it must not
+    /// have changed anything. A key is only created if `change` changes it, and an empty collection or list is deleted.
+    fn change_structure<T>(
+        &mut self,
+        key: &Bytes,
+        kind: Type,
+        change: impl FnOnce(&mut Structure) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        self.structure(key, |found| found == kind)?;
+        let index = self.read_index(key, Read::ValueAndExpiry);
+        let (result, is_changed) = if let Some(structure) = self.slots[index].structure() {
+            (change(structure), structure.take_is_changed())
+        } else {
+            let mut new = match kind {
+                Type::Collection(of) => Structure::Collection(Collection::new(of, self.may_use_rows(kind))),
+                Type::List => Structure::List(List::new()),
+                Type::Stream | Type::String => Structure::Stream(Stream::default()),
+            };
+            let (result, is_changed) = (change(&mut new), new.take_is_changed());
+            if is_changed {
+                self.check_creation(kind)?;
+                self.slots[index].now =
+                    Some(Current { content: Content::Structure(Box::new(new)), expires: Expires::Never });
+            }
+            (result, is_changed)
+        };
+        if is_changed {
+            self.slots[index].changed();
+            self.note_change(key);
+        }
+        result
+    }
+
+    /// See [`Self::change_structure`].
     pub(crate) fn change<T>(
         &mut self,
         key: &Bytes,
         kind: Kind,
         change: impl FnOnce(&mut Collection) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
-        self.load(key, &[kind])?;
-        let may_use_rows = self.may_use_rows(kind);
-        let slot = self.read(key, Read::ValueAndExpiry);
-        let is_refused = slot.now.is_none() && kind != Kind::Hash && !may_use_rows;
-        let (mut collection, expires) = match slot.now.take() {
-            Some(Current { content: Content::Collection(collection), expires }) => (collection, expires),
-            _ => (Box::new(Collection::new(kind, may_use_rows)), Expires::Never),
-        };
-        let result = change(&mut collection);
-        if is_refused && !collection.is_empty() {
-            return Err(NO_SETS);
-        }
-        if collection.take_is_changed() {
-            (slot.is_changed, slot.is_content_changed) = (true, true);
-        }
-        slot.now =
-            (!collection.is_empty()).then_some(Current { content: Content::Collection(collection), expires });
-        result
+        self.change_structure(key, Type::Collection(kind), |structure| match structure {
+            Structure::Collection(collection) => change(collection),
+            _ => Err(WRONG_TYPE),
+        })
+    }
+
+    /// See [`Self::change_structure`].
+    pub(crate) fn change_list<T>(
+        &mut self,
+        key: &Bytes,
+        change: impl FnOnce(&mut List) -> T,
+    ) -> Result<T, Refusal> {
+        self.change_structure(key, Type::List, |structure| match structure {
+            Structure::List(list) => Ok(change(list)),
+            _ => Err(WRONG_TYPE),
+        })
+    }
+
+    /// See [`Self::change_structure`].
+    pub(crate) fn change_stream<T>(
+        &mut self,
+        key: &Bytes,
+        change: impl FnOnce(&mut Stream) -> Result<T, Refusal>,
+    ) -> Result<T, Refusal> {
+        self.change_structure(key, Type::Stream, |structure| match structure {
+            Structure::Stream(stream) => change(stream),
+            _ => Err(WRONG_TYPE),
+        })
     }
 
     /// Counts changes to elements that the request does not contain itself. Fails before they take much time or memory,
@@ -104,15 +209,12 @@ impl Draft {
         kind: Kind,
         elements: impl Iterator<Item = (Bytes, Bytes)>,
     ) -> Result<Collection, Refusal> {
-        let mut collection = Collection::new(kind, self.may_use_rows(kind));
+        let mut collection = Collection::new(kind, self.may_use_rows(Type::Collection(kind)));
         for (name, value) in elements {
-            if kind != Kind::Hash && !self.source.supports_elements() {
-                return Err(NO_SETS);
-            }
+            self.check_creation(Type::Collection(kind))?;
             self.reserve(1, name.len() + value.len())?;
             collection.set(name, value);
         }
-        collection.take_is_changed();
         Ok(collection)
     }
 
@@ -122,23 +224,30 @@ impl Draft {
         if len == 0 {
             self.delete(key);
         } else {
-            let content = Content::Collection(Box::new(collection));
-            self.slot(key).replace(Some(Current { content, expires: Expires::Never }));
+            self.store_structure(key, Structure::Collection(collection), Expires::Never);
         }
         len
+    }
+
+    fn store_structure(&mut self, key: &Bytes, mut structure: Structure, expires: Expires) {
+        structure.take_is_changed();
+        self.slot(key).replace(Some(Current { content: Content::Structure(Box::new(structure)), expires }));
+        self.note_change(key);
     }
 
     /// Replaces the key `to` by a copy of `key`, if that exists.
     pub(crate) fn copy(&mut self, key: &Bytes, to: &Bytes) -> Result<(), Refusal> {
         let Some(expires) = self.expires(key) else { return Ok(()) };
-        let Some(kind) = self.kind(key).flatten() else {
-            let value = self.string(key)?.unwrap_or_default();
-            self.put(to, value, expires);
+        if let Ok(value) = self.string(key) {
+            self.put(to, value.unwrap_or_default(), expires);
             return Ok(());
-        };
-        self.load(key, &[kind])?;
-        let content = Content::Collection(Box::new(self.build(kind, self.loaded(key).iter())?));
-        self.slot(to).replace(Some(Current { content, expires }));
+        }
+        self.structure(key, |_| true)?;
+        if let Some(Current { content: Content::Structure(structure), .. }) = &self.slots[key].now {
+            self.check_creation(structure.kind())?;
+            let copy = structure.copy(|bytes| self.reserve(1, bytes))?;
+            self.store_structure(to, copy, expires);
+        }
         Ok(())
     }
 
@@ -161,6 +270,20 @@ impl Draft {
             let slot = self.slot(key);
             slot.replace(now);
             (slot.is_content_changed, slot.is_expiry_changed) = (!moves_rows, is_expiry_changed);
+            self.note_change(key);
         }
+    }
+}
+
+impl Draft {
+    /// Call this after [`Self::take_transaction`].
+    pub(crate) fn take_ranks(&mut self) -> DraftRanks {
+        let of_slots = self.slots.iter_mut().filter_map(|(key, slot)| {
+            let unchanged = (!slot.is_changed).then_some(slot.before.revision);
+            let Structure::Collection(set) = slot.structure()? else { return None };
+            let ranks = std::mem::take(set.ranks()?);
+            Some(((self.database, Bytes::copy_from_slice(key)), unchanged, ranks))
+        });
+        DraftRanks(of_slots.collect())
     }
 }

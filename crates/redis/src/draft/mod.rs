@@ -2,7 +2,9 @@
 //! other's changes. The result is one transaction, with the condition that the keys they have read are unchanged.
 
 mod collections;
+mod kept_ranks;
 mod slot;
+mod tending;
 
 use std::cell::Cell;
 use std::sync::Arc;
@@ -13,9 +15,10 @@ use indexmap::IndexMap;
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{Operation, PublishEntry, Txn};
 
+pub(crate) use self::kept_ranks::KeptRanks;
 use self::slot::{Content, Current, Read, Slot};
 pub(crate) use self::slot::{Expires, KeyState};
-use crate::collection::Kind;
+use crate::collection::Type;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::reply::REPLY_BYTES_MAX;
 use crate::source::Source;
@@ -42,6 +45,14 @@ pub(crate) struct Draft {
     pub(crate) overdue: Option<Bytes>,
     /// Whether hashes that are one value stay so, however large they are. Rows take more space in a transaction.
     pub(crate) keeps_hashes_whole: bool,
+    /// A hash with more expired fields than one step removes. The draft is then invalid.
+    pub(crate) behind: Option<Bytes>,
+    /// Where the ranks of busy sorted sets are kept between drafts.
+    pub(crate) kept_ranks: Option<Arc<KeptRanks>>,
+    /// The keys whose changes may end the wait of a blocked command; `None` if there is no such command.
+    pub(crate) changed_keys: Option<Vec<Bytes>>,
+    /// Whether the running command has waited. If it finds nothing again, it must change nothing.
+    pub(crate) is_retry: bool,
 }
 
 impl Draft {
@@ -60,13 +71,17 @@ impl Draft {
             string_bytes: 0,
             overdue: None,
             keeps_hashes_whole: false,
+            behind: None,
+            kept_ranks: None,
+            changed_keys: None,
+            is_retry: false,
         }
     }
 
     /// An empty draft of another database, at the same revision.
     pub(crate) fn for_database(&self, database: usize) -> Self {
         let empty = Self::new(Arc::clone(&self.source), database, self.limits, self.now_ms);
-        Self { keeps_hashes_whole: self.keeps_hashes_whole, ..empty }
+        Self { keeps_hashes_whole: self.keeps_hashes_whole, kept_ranks: self.kept_ranks.clone(), ..empty }
     }
 
     /// Combines the drafts of a script for several databases. Only one of them can have used keys, because a transaction
@@ -101,6 +116,17 @@ impl Draft {
         self.slots.len()
     }
 
+    /// The keys that commands have used.
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+        self.slots.keys()
+    }
+
+    fn note_change(&mut self, key: &Bytes) {
+        if let Some(keys) = self.changed_keys.as_mut().filter(|keys| keys.last() != Some(key)) {
+            keys.push(key.clone());
+        }
+    }
+
     /// About the memory for the keys that commands have used, and for their changes. This visits all of them.
     pub(crate) fn held_bytes(&self) -> usize {
         let slots = self.slots.iter().map(|(key, slot)| size_of::<Bytes>() + key.len() + slot.held_bytes());
@@ -121,7 +147,7 @@ impl Draft {
     }
 
     /// The keys that commands have created, with their types.
-    pub(crate) fn created(&self) -> impl Iterator<Item = (&Bytes, Option<Kind>)> {
+    pub(crate) fn created(&self) -> impl Iterator<Item = (&Bytes, Type)> {
         let new = self.slots.iter().filter(|(_, slot)| !slot.existed());
         new.filter_map(|(key, slot)| Some((key, slot.now.as_ref()?.content.kind())))
     }
@@ -135,7 +161,11 @@ impl Draft {
     /// Reads the state of a key, without keeping its value.
     pub(crate) fn read_state(&mut self, key: Bytes) -> Result<(Bytes, KeyState), Refusal> {
         self.check_key(&key)?;
-        let state = self.slot(&key).before;
+        let slot = self.slot(&key);
+        let (state, has_expired_fields) = (slot.before, slot.is_changed);
+        if has_expired_fields {
+            self.behind = Some(key.clone());
+        }
         (self.read_bytes, self.slots) = Default::default();
         Ok((key, state))
     }
@@ -153,7 +183,9 @@ impl Draft {
                 self.overdue = Some(key.clone());
             }
         }
-        self.slots.insert_full(key.clone(), Slot::of(found)).0
+        let index = self.slots.insert_full(key.clone(), Slot::of(found)).0;
+        self.expire_fields(index);
+        index
     }
 
     /// Like [`Self::index`], for a command whose result depends on the key.
@@ -185,8 +217,8 @@ impl Draft {
         self.read(key, Read::Value).now.is_some()
     }
 
-    /// The type of a key, if it exists; `Some(None)` for a string.
-    pub(crate) fn kind(&mut self, key: &Bytes) -> Option<Option<Kind>> {
+    /// The type of a key, if it exists.
+    pub(crate) fn kind(&mut self, key: &Bytes) -> Option<Type> {
         self.read(key, Read::Value).now.as_ref().map(|current| current.content.kind())
     }
 
@@ -194,7 +226,7 @@ impl Draft {
     pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Refusal> {
         match &self.read(key, Read::Value).now {
             None => Ok(None),
-            Some(Current { content: Content::Value(value, _), .. }) if Kind::of(value).is_none() => {
+            Some(Current { content: Content::Value(value, _), .. }) if Type::of(value) == Type::String => {
                 Ok(Some(value.clone()))
             }
             Some(_) => Err(WRONG_TYPE),
@@ -251,6 +283,7 @@ impl Draft {
         let exists = slot.now.is_some();
         if exists {
             slot.replace(None);
+            self.note_change(key);
         }
         exists
     }
@@ -277,6 +310,7 @@ impl Draft {
         for (key, slot) in &mut self.slots {
             slot.flush(key, &mut then);
         }
+        self.move_timers(&mut then);
         then.extend(self.take_messages());
         let conditions = || self.slots.iter().flat_map(|(key, slot)| slot.conditions(key)).collect();
         (!then.is_empty()).then(|| Txn { conditions: conditions(), then, otherwise: Vec::new() })

@@ -2,13 +2,14 @@
 
 use std::num::NonZeroU64;
 
-use bytes::Bytes;
+use bytes::{BufMut, Bytes};
 use raftmap::state::{
     Condition, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, Operation, PutEntry, Record,
 };
 use raftmap_raft::LogIndex;
 
-use crate::collection::{Collection, Encoded, Kind};
+use crate::codec::take_u64;
+use crate::collection::{Encoded, Structure, Type, due_ms};
 
 /// When a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,7 +25,7 @@ pub(crate) enum Expires {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct KeyState {
     /// 0 if the key is absent.
-    revision: LogIndex,
+    pub(super) revision: LogIndex,
     expires_at_ms: Option<NonZeroU64>,
 }
 
@@ -35,6 +36,15 @@ impl KeyState {
             expires_at_ms: record.expires_at_ms,
         })
     }
+
+    pub(crate) fn put(self, out: &mut Vec<u8>) {
+        out.put_u64_le(self.revision.0);
+        out.put_u64_le(self.expires_at_ms.map_or(0, NonZeroU64::get));
+    }
+
+    pub(crate) fn take(rest: &mut Bytes) -> Option<Self> {
+        Some(Self { revision: LogIndex(take_u64(rest)?), expires_at_ms: NonZeroU64::new(take_u64(rest)?) })
+    }
 }
 
 /// A key that exists.
@@ -44,24 +54,30 @@ pub(super) struct Current {
 }
 
 pub(super) enum Content {
-    /// A string, or a collection that no command has used yet.
+    /// A string, or a structure that no command has used yet.
     Value(Bytes, Option<ElementsId>),
-    Collection(Box<Collection>),
+    Structure(Box<Structure>),
 }
 
 impl Content {
-    /// The type; `None` for a string.
-    pub(super) fn kind(&self) -> Option<Kind> {
+    pub(super) fn kind(&self) -> Type {
         match self {
-            Self::Value(value, _) => Kind::of(value),
-            Self::Collection(collection) => Some(collection.kind()),
+            Self::Value(value, _) => Type::of(value),
+            Self::Structure(structure) => structure.kind(),
         }
     }
 
     pub(super) fn has_stored_rows(&self) -> bool {
         match self {
             Self::Value(_, elements) => elements.is_some(),
-            Self::Collection(collection) => collection.has_stored_rows(),
+            Self::Structure(structure) => structure.has_stored_rows(),
+        }
+    }
+
+    fn due_ms(&self) -> Option<u64> {
+        match self {
+            Self::Value(value, _) => due_ms(value),
+            Self::Structure(structure) => structure.due_ms(),
         }
     }
 }
@@ -89,16 +105,40 @@ pub(super) struct Slot {
     /// What has changed since the last [`Self::flush`].
     pub(super) is_content_changed: bool,
     pub(super) is_expiry_changed: bool,
+    /// The time of its stored [timer](crate::timers).
+    pub(super) timer_ms: Option<u64>,
 }
 
 impl Slot {
     pub(super) fn of(found: Option<(Record, Option<ElementsId>)>) -> Self {
         let before = KeyState::of(found.as_ref().map(|(record, _)| record));
+        let timer_ms = found.as_ref().and_then(|(record, _)| due_ms(&record.value));
         let now = found.map(|(record, elements)| Current {
             content: Content::Value(record.value, elements),
             expires: record.expires_at_ms.map_or(Expires::Never, |time_ms| Expires::At(time_ms.get())),
         });
-        Self { before, now, ..Self::default() }
+        Self { before, now, timer_ms, ..Self::default() }
+    }
+
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        self.now.as_ref()?.content.due_ms()
+    }
+
+    /// The decoded value, if a command has used it.
+    pub(super) fn structure(&mut self) -> Option<&mut Structure> {
+        if let Content::Structure(structure) = &mut self.now.as_mut()?.content {
+            Some(structure)
+        } else {
+            None
+        }
+    }
+
+    /// Notes a change of the structure, and deletes the key if nothing is left of that.
+    pub(super) fn changed(&mut self) {
+        (self.is_changed, self.is_content_changed) = (true, true);
+        if self.structure().is_some_and(|structure| structure.is_gone()) {
+            self.now = None;
+        }
     }
 
     pub(super) fn existed(&self) -> bool {
@@ -110,7 +150,7 @@ impl Slot {
         let changed = self.now.as_ref().filter(|_| self.is_changed);
         let content_bytes = changed.map_or(0, |current| match &current.content {
             Content::Value(value, _) => value.len(),
-            Content::Collection(collection) => collection.held_bytes(),
+            Content::Structure(structure) => structure.held_bytes(),
         });
         size_of::<Self>() + content_bytes
     }
@@ -130,7 +170,7 @@ impl Slot {
         let ttl_ms = if let Expires::In(ms) = *expires { NonZeroU64::new(ms) } else { None };
         let encoded = is_content_changed.then(|| match content {
             Content::Value(value, _) => Encoded::Value(value.clone()),
-            Content::Collection(collection) => collection.encode(),
+            Content::Structure(structure) => structure.encode(),
         });
         match encoded {
             None => {}

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 use raftmap::ReadAndWrite;
 use raftmap::api::{Call, Consistency, ReadOptions};
-use raftmap::node::{Node, StateView};
+use raftmap::node::{KeyChanges, Node, StateView};
 use raftmap::state::MapName;
 use raftmap::users::{MapRights, Rights};
 use raftmap_client::{Client, Code};
@@ -19,11 +19,12 @@ use raftmap_raft::LogIndex;
 
 pub(crate) use self::error::MapError;
 pub(crate) use self::write::Committed;
-use crate::collection::Kind;
+use crate::collection::Type;
 use crate::command::Command;
 use crate::draft::{Draft, KeyState};
 use crate::refusal::{NO_PERMISSION, Refusal};
 use crate::source::{Source, ViewSource, map_of_database};
+use crate::timers::{self, is_timer};
 
 /// How many keys are deleted in one request, if the cluster cannot remove all at once.
 const DELETE_BATCH: usize = 1000;
@@ -39,6 +40,12 @@ pub(crate) struct Map {
     last_write: Arc<AtomicU64>,
     /// The time limit for a request to the map.
     pub(crate) timeout: Duration,
+}
+
+struct OutOfDate {
+    /// A key whose expiry time has passed.
+    overdue: Option<Bytes>,
+    with_expired_fields: Vec<Bytes>,
 }
 
 /// The state of this server at one revision.
@@ -80,8 +87,9 @@ impl Map {
     ) -> Result<(), Refusal> {
         let is_channel = command.name == "publish";
         let rights = if is_channel { rights.in_map(&MapName::default()) } else { self.rights(rights) };
-        let may =
-            |key: &Bytes| rights.read().contains(key) && (!command.writes || rights.write().contains(key));
+        let may = |key: &Bytes| {
+            rights.read().contains(key) && (!command.writes || rights.write().contains(key)) && !is_timer(key)
+        };
         if command.keys.of(words).all(may) { Ok(()) } else { Err(NO_PERMISSION) }
     }
 
@@ -113,6 +121,28 @@ impl Map {
         Ok(self.node.read_rows(rows, Instant::now() + self.timeout, read).await?)
     }
 
+    /// Runs `read`, which changes nothing, on a draft with all acknowledged writes.
+    pub(crate) async fn read<T: Send + 'static>(
+        &self,
+        rows: usize,
+        read: impl FnOnce(&mut Draft) -> Result<T, Refusal> + Send + 'static,
+    ) -> Result<T, MapError> {
+        let snapshot = self.snapshot(true).await?;
+        let mut draft = self.draft(&snapshot);
+        let result = self.read_rows(rows, move || read(&mut draft)).await?;
+        snapshot.check().and(result.map_err(MapError::Invalid))
+    }
+
+    pub(crate) fn changes(&self, keys: &[Bytes]) -> KeyChanges {
+        self.node.key_changes(self.name.clone(), keys)
+    }
+
+    /// The names of the first timers whose time has come.
+    pub(crate) async fn due_timers(&self, limit: usize) -> Result<Vec<Bytes>, MapError> {
+        let due = timers::due(self.node.cluster_clock().now_ms());
+        Ok(self.node.first_keys(self.name.clone(), due, u32::try_from(limit).unwrap_or(u32::MAX)).await?)
+    }
+
     /// The current revision. It includes everything acknowledged so far.
     pub(crate) async fn revision(&self) -> Result<u64, MapError> {
         Ok(self.snapshot(true).await?.0.view.revision().0)
@@ -128,35 +158,38 @@ impl Map {
         let snapshot = self.snapshot(true).await?;
         let (source, database, rows) = (Arc::clone(&snapshot.0), self.database, keys.len());
         let read = move || {
-            let kind = |key: &Bytes| source.get(database, key).map(|(record, _)| Kind::of(&record.value));
-            keys.retain(|key| kind(key).is_some_and(|kind| Kind::name(kind) == name));
+            let kind = |key: &Bytes| source.get(database, key).map(|(record, _)| Type::of(&record.value));
+            keys.retain(|key| kind(key).is_some_and(|kind| kind.name() == name));
             keys
         };
         let keys = self.read_rows(rows, read).await?;
         snapshot.check().map(|()| keys)
     }
 
-    /// The current states of keys, and one of them whose expiry time has passed, if any.
-    async fn read_states(
-        &self,
-        keys: Vec<Bytes>,
-    ) -> Result<(Vec<(Bytes, KeyState)>, Option<Bytes>), MapError> {
-        let snapshot = self.snapshot(true).await?;
-        let (mut draft, rows) = (self.draft(&snapshot), keys.len());
-        let read = move || {
-            let states = keys.into_iter().map(|key| draft.read_state(key)).collect::<Result<Vec<_>, _>>();
-            Ok((states?, draft.overdue))
-        };
-        let states = self.read_rows(rows, read).await?.map_err(MapError::Invalid);
-        snapshot.check().and(states)
+    /// The current states of keys, and those of them that are out of date.
+    async fn read_states(&self, keys: Vec<Bytes>) -> Result<(Vec<(Bytes, KeyState)>, OutOfDate), MapError> {
+        self.read(keys.len(), move |draft| {
+            let mut with_expired_fields = Vec::new();
+            let mut read =
+                |key| draft.read_state(key).inspect(|_| with_expired_fields.extend(draft.behind.take()));
+            let states = keys.into_iter().map(&mut read).collect::<Result<_, _>>()?;
+            Ok((states, OutOfDate { overdue: draft.overdue.take(), with_expired_fields }))
+        })
+        .await
     }
 
-    /// The states of keys, for a client that starts to watch them.
-    pub(crate) async fn key_states(&self, keys: Vec<Bytes>) -> Result<Vec<(Bytes, KeyState)>, MapError> {
-        let (states, overdue) = self.read_states(keys.clone()).await?;
-        let Some(overdue) = overdue else { return Ok(states) };
-        self.advance_time(overdue).await?;
-        Ok(self.read_states(keys).await?.0)
+    /// The states of keys, for a client that starts to watch them. Also returns the hashes among them with expired
+    /// fields, whose removal will count as a change.
+    pub(crate) async fn key_states(
+        &self,
+        keys: Vec<Bytes>,
+    ) -> Result<(Vec<(Bytes, KeyState)>, Vec<Bytes>), MapError> {
+        let (mut states, mut out_of_date) = self.read_states(keys.clone()).await?;
+        if let Some(overdue) = out_of_date.overdue {
+            self.advance_time(overdue).await?;
+            (states, out_of_date) = self.read_states(keys).await?;
+        }
+        Ok((states, out_of_date.with_expired_fields))
     }
 
     /// Whether keys still have these states.

@@ -10,6 +10,7 @@ use indexmap::IndexMap;
 use raftmap::ReadAndWrite;
 use raftmap::state::{Expected, LEVEL_FIRST, Operation, Txn, WriteRequest};
 use raftmap_client::{self as client, Code, OperationResult};
+use raftmap_raft::LogIndex;
 use tokio::time::sleep;
 
 use super::{Map, MapError, Snapshot};
@@ -21,8 +22,8 @@ const STARTUP_PAUSE: Duration = Duration::from_millis(50);
 
 /// The outcome of a transaction.
 pub(crate) enum Committed {
-    /// The results of its operations; none if it only had puts.
-    Yes(Vec<OperationResult>),
+    /// Its revision, and the results of its operations; none if it only had puts.
+    Yes(LogIndex, Vec<OperationResult>),
     /// Nothing was applied: a condition did not hold, or an addition found no number or would overflow.
     No,
 }
@@ -90,7 +91,7 @@ impl Map {
     /// Commits a transaction.
     pub(crate) async fn commit(&self, txn: &Txn) -> Result<Committed, MapError> {
         if let Some(ttl_ms) = shared_ttl(txn) {
-            return self.put(&txn.then, ttl_ms).await.map(|()| Committed::Yes(Vec::new()));
+            return self.put(&txn.then, ttl_ms).await.map(|revision| Committed::Yes(revision, Vec::new()));
         }
         let began = Instant::now();
         loop {
@@ -107,7 +108,7 @@ impl Map {
                 Ok(response) => {
                     self.record_write(response.revision);
                     return Ok(if response.succeeded {
-                        Committed::Yes(response.results)
+                        Committed::Yes(LogIndex(response.revision), response.results)
                     } else {
                         Committed::No
                     });
@@ -124,7 +125,7 @@ impl Map {
     }
 
     /// Runs puts as one request, which unlike a transaction neither reads nor returns the previous values.
-    async fn put(&self, puts: &[Operation], ttl_ms: Option<NonZeroU64>) -> Result<(), MapError> {
+    async fn put(&self, puts: &[Operation], ttl_ms: Option<NonZeroU64>) -> Result<LogIndex, MapError> {
         // If a key occurs several times, the last value applies.
         let mut entries = IndexMap::with_capacity_and_hasher(puts.len(), RandomState::default());
         for put in puts {
@@ -134,8 +135,9 @@ impl Map {
         }
         let request = self.client.put_many(entries).timeout(self.timeout);
         let request = if let Some(ms) = ttl_ms { request.ttl(duration(ms)) } else { request };
-        self.record_write(request.await?.revision);
-        Ok(())
+        let revision = request.await?.revision;
+        self.record_write(revision);
+        Ok(LogIndex(revision))
     }
 
     /// Deletes keys without returning their values, which could be too large for a response. Returns how many existed.

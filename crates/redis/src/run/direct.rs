@@ -9,7 +9,7 @@ use bytes::Bytes;
 use raftmap::state::{AddEntry, ExtendEntry, Operation, PutEntry};
 use raftmap_client::OperationResult;
 
-use crate::collection::Kind;
+use crate::collection::Type;
 use crate::command::{Command, is};
 use crate::refusal::{NOT_AN_INTEGER, WRONG_TYPE};
 use crate::reply::{OK, Reply};
@@ -40,7 +40,7 @@ fn ttl_ms(word: &[u8], unit_ms: u64) -> Option<NonZeroU64> {
 }
 
 fn is_string(value: &Bytes) -> bool {
-    Kind::of(value).is_none()
+    Type::of(value) == Type::String
 }
 
 impl Direct {

@@ -1,20 +1,64 @@
-//! The locks and threads that runs compete for.
+//! What runs compete for: lanes, waiters, and the threads of scripts.
 
-use tokio::sync::Semaphore;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
-use super::locks::Locks;
+use tokio::sync::{Semaphore, oneshot};
+
+use super::lanes::Lanes;
+use super::serving::SharedWaiters;
+use super::unit::{Unit, UnitResult};
+use super::watched::WatchedKeys;
+use crate::draft::KeptRanks;
+use crate::source::DATABASES;
 
 /// The maximum number of threads that run scripts. Each uses memory, too.
 const SCRIPT_THREADS_MAX: usize = 32;
 
 /// What the runs of all connections share.
 pub(crate) struct Runner {
-    pub(super) locks: Locks,
+    databases: [OfDatabase; DATABASES],
+    pub(super) kept_ranks: Arc<KeptRanks>,
     pub(super) script_threads: Semaphore,
+}
+
+pub(super) struct OfDatabase {
+    lanes: Mutex<Lanes<Job>>,
+    pub(super) waiters: SharedWaiters,
+    pub(super) watched: WatchedKeys,
+}
+
+/// Consecutive units that wait in a lane.
+pub(super) struct Job {
+    pub(super) units: Vec<Arc<Unit>>,
+    pub(super) results: oneshot::Sender<Vec<UnitResult>>,
+    pub(super) deadline: Instant,
+    pub(super) may_forward: bool,
+    /// Whether its batch was given up once, in favor of another one. That is not repeated, so that it cannot starve.
+    pub(super) has_yielded: bool,
 }
 
 impl Runner {
     pub(crate) fn new() -> Self {
-        Self { locks: Locks::new(), script_threads: Semaphore::new(SCRIPT_THREADS_MAX) }
+        let new = |_| OfDatabase {
+            lanes: Mutex::new(Lanes::new()),
+            waiters: SharedWaiters::new(),
+            watched: WatchedKeys::default(),
+        };
+        Self {
+            databases: std::array::from_fn(new),
+            kept_ranks: Arc::default(),
+            script_threads: Semaphore::new(SCRIPT_THREADS_MAX),
+        }
+    }
+
+    pub(super) fn of(&self, database: usize) -> &OfDatabase {
+        &self.databases[database]
+    }
+}
+
+impl OfDatabase {
+    pub(super) fn lanes(&self) -> MutexGuard<'_, Lanes<Job>> {
+        self.lanes.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

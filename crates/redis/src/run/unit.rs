@@ -3,14 +3,24 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_64_with_seed;
 
 use super::direct::Direct;
-use crate::command::{Command, Outcome};
+use super::lanes::Key;
+use super::waiters::WaiterId;
+use crate::command::{self, Command, Wait};
 use crate::draft::{Draft, KeyState};
 use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
+use crate::request::Request;
 use crate::script::ScriptCall;
+use crate::timers;
+
+/// It is the same at all servers.
+pub(super) fn lane_key(database: usize, key: &[u8]) -> Key {
+    xxh3_64_with_seed(key, database as u64)
+}
 
 /// The replies to the tasks of a unit; `None` if a watched key has changed.
 pub(crate) type UnitResult = Result<Option<Vec<Reply>>, MapError>;
@@ -19,6 +29,8 @@ pub(crate) type UnitResult = Result<Option<Vec<Reply>>, MapError>;
 pub(crate) struct Unit {
     pub(crate) tasks: Vec<Task>,
     pub(crate) watched: Vec<(Bytes, KeyState)>,
+    /// Whether its one command writes a receipt if it pops something. The name of that is then a second reply.
+    pub(crate) needs_receipt: bool,
 }
 
 pub(crate) enum Task {
@@ -26,12 +38,19 @@ pub(crate) enum Task {
     Script(Arc<ScriptCall>),
     /// A script in a transaction that was rejected. The other tasks still run.
     Refused(Refusal),
+    /// Serves the blocked commands of these keys. One of them may be `new`.
+    Wake {
+        keys: Vec<Bytes>,
+        new: Option<WaiterId>,
+    },
+    /// Does what the timer with this name says.
+    Timer(Bytes),
 }
 
 /// A command on keys, with its arguments.
 pub(crate) struct Step {
-    pub(super) command: &'static Command,
-    pub(super) words: Vec<Bytes>,
+    pub(crate) command: &'static Command,
+    pub(crate) words: Vec<Bytes>,
     pub(super) direct: Option<Direct>,
 }
 
@@ -40,17 +59,42 @@ impl Step {
         Self { command, direct: Direct::of(command, &words), words }
     }
 
-    pub(super) fn run(&self, draft: &mut Draft) -> Outcome {
-        self.command.run_on(draft, &self.words)
+    pub(super) fn run(&self, draft: &mut Draft, needs_receipt: bool, replies: &mut Vec<Reply>) {
+        let reply = self.command.run_on(draft, &self.words).unwrap_or_else(|refusal| Reply::Error(refusal.0));
+        let undo = (needs_receipt && draft.check_queues().is_ok()).then(|| self.undo(&reply)).flatten();
+        replies.push(reply);
+        let Some(undo) = undo else { return };
+        let name = timers::new_receipt(draft.now_ms());
+        let request = [&["rpush".into(), name.clone()], &undo[..]].concat();
+        if command::find(&request).and_then(|command| command.run_on(draft, &request[1..])).is_ok() {
+            replies.push(Reply::Bulk(name));
+        }
+    }
+
+    /// See [`Command::wait`].
+    pub(crate) fn wait(&self) -> Option<Wait> {
+        self.command.wait(&self.words)
+    }
+
+    /// See [`Command::undo`].
+    pub(crate) fn undo(&self, reply: &Reply) -> Option<Request> {
+        self.command.undo(&self.words, reply)
     }
 }
 
 impl Unit {
     pub(crate) fn of(task: Task) -> Self {
-        Self { tasks: vec![task], watched: Vec::new() }
+        Self { tasks: vec![task], watched: Vec::new(), needs_receipt: false }
     }
 
-    pub(super) fn steps(&self) -> impl Iterator<Item = &Step> {
+    /// The request must be a command on keys.
+    pub(crate) fn of_request(mut request: Request) -> Result<Self, Refusal> {
+        let command = command::find(&request)?;
+        request.remove(0);
+        Ok(Self::of(Task::Command(Step::new(command, request))))
+    }
+
+    pub(crate) fn steps(&self) -> impl Iterator<Item = &Step> {
         self.tasks.iter().filter_map(|task| if let Task::Command(step) = task { Some(step) } else { None })
     }
 
@@ -61,13 +105,42 @@ impl Unit {
     /// The keys that the client has named. Scripts may use others.
     pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let of_steps = self.steps().flat_map(|step| step.command.keys.of(&step.words));
-        of_steps
-            .chain(self.scripts().flat_map(|call| &call.keys))
-            .chain(self.watched.iter().map(|(key, _)| key))
+        let others = self.tasks.iter().flat_map(|task| match task {
+            Task::Script(call) => &call.keys[..],
+            Task::Wake { keys, .. } => keys,
+            Task::Timer(key) => std::slice::from_ref(key),
+            Task::Command(_) | Task::Refused(_) => &[],
+        });
+        of_steps.chain(others).chain(self.watched.iter().map(|(key, _)| key))
+    }
+
+    /// The keys by which it finds its lane. The runs of a script that names none probably use the same ones.
+    pub(super) fn lane_keys(&self, database: usize) -> impl Iterator<Item = Key> {
+        let unnamed =
+            self.scripts().filter(|call| call.keys.is_empty()).map(|call| call.script.hash.as_bytes());
+        self.keys().map(|key| &key[..]).chain(unnamed).map(move |key| lane_key(database, key))
+    }
+
+    pub(super) fn names_all_keys(&self) -> bool {
+        !self.tasks.iter().any(|task| matches!(task, Task::Script(_) | Task::Timer(_)))
     }
 
     pub(super) fn writes(&self) -> bool {
-        self.steps().any(|step| step.command.writes) || self.scripts().any(|call| call.writes)
+        self.tasks.iter().any(|task| match task {
+            Task::Command(step) => step.command.writes,
+            Task::Script(call) => call.writes,
+            Task::Wake { .. } | Task::Timer(_) => true,
+            Task::Refused(_) => false,
+        })
+    }
+
+    pub(super) fn wakes(&self) -> bool {
+        matches!(self.tasks[..], [Task::Wake { .. }])
+    }
+
+    /// Whether it only wakes commands that have run before.
+    pub(super) fn only_wakes(&self) -> bool {
+        matches!(self.tasks[..], [Task::Wake { new: None, .. }])
     }
 
     pub(super) fn has_scripts(&self) -> bool {
@@ -86,7 +159,11 @@ impl Unit {
         const MANY: usize = 1000;
         let of_step =
             |step: &Step| if step.command.reads_ranges { MANY } else { step.words.len().div_ceil(2) };
-        self.watched.len() + self.steps().map(of_step).sum::<usize>()
+        match self.tasks[..] {
+            [Task::Timer(_)] => MANY,
+            [Task::Wake { ref keys, .. }] => keys.len(),
+            _ => self.watched.len() + self.steps().map(of_step).sum::<usize>(),
+        }
     }
 
     /// The size of its arguments.

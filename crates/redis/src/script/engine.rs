@@ -8,13 +8,14 @@ use bytes::Bytes;
 use mlua::chunk::ChunkMode;
 use mlua::debug::Debug;
 use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use raftmap::users::Rights;
 use tokio::runtime::Handle;
 
-use super::call::Call;
+use super::call::{Call, Script, hash};
 use super::header::Header;
-use super::tables::sequence;
+use super::tables::{build, sequence};
 use super::values::to_reply;
-use super::{MEMORY_BYTES_MAX, bits, hash, host, json, pack, structs};
+use super::{MEMORY_BYTES_MAX, bits, host, json, pack, structs};
 use crate::draft::Draft;
 use crate::map::MapError;
 use crate::refusal::Refusal;
@@ -26,35 +27,39 @@ const CHECK_INTERVAL: u32 = 10_000;
 /// The error that ends a script whose time is used up.
 const TIMED_OUT: &str = "the script has timed out";
 
-/// The maximum number of engines that an interpreter keeps, and the memory that each may use between runs.
-const KEPT_MAX: usize = 8;
-const KEPT_BYTES_MAX: usize = 4 << 20;
+/// The maximum number of engines that a thread keeps, and the memory that each may use between runs.
+const KEPT_MAX: usize = 32;
+const KEPT_BYTES_MAX: usize = 1 << 20;
 
 thread_local! {
-    /// An unused engine, created in advance.
-    static NEXT_ENGINE: RefCell<Option<Lua>> = const { RefCell::new(None) };
+    /// The engines of earlier batches, the latest one last.
+    static KEPT: RefCell<Vec<Loaded>> = const { RefCell::new(Vec::new()) };
 }
 
 /// Runs the scripts of consecutive requests on the current thread, which may block.
 ///
-/// A script never sees what another script or another user has left in an engine. But creating one takes much longer
-/// than most scripts run, so the runs of one script by one user share it.
+/// A script never sees what another script or another user has left in an engine. But creating one and compiling the
+/// script take much longer than most scripts run, so the runs of one script by one user share it. If they have changed a
+/// library or a global variable, the next batch gets a new one.
 pub(crate) struct Interpreter {
     shared: Arc<Shared>,
     runtime: Handle,
-    kept: Vec<Loaded>,
+    engines: Vec<Loaded>,
 }
 
 /// An engine with a compiled script.
 struct Loaded {
-    call: Arc<Call>,
+    of: (Arc<Script>, Arc<Rights>),
     script: Function,
     lua: Lua,
+    /// Whether it has run in this batch.
+    is_used: bool,
 }
 
 impl Interpreter {
     pub(crate) fn new(shared: Arc<Shared>, runtime: Handle) -> Self {
-        Self { shared, runtime, kept: Vec::new() }
+        drop_changed_engines();
+        Self { shared, runtime, engines: KEPT.take() }
     }
 
     /// Runs a script. Returns its reply, and the draft with its changes.
@@ -65,28 +70,43 @@ impl Interpreter {
         };
         let run = || evaluate(&loaded, call).unwrap_or_else(|error| failed(call, &error.to_string()));
         let result = host::with_script(draft, (&self.shared, &self.runtime), call, run)?;
-        if self.kept.len() < KEPT_MAX && loaded.lua.used_memory() <= KEPT_BYTES_MAX {
-            self.kept.push(loaded);
+        let is_small = || loaded.lua.used_memory() <= KEPT_BYTES_MAX;
+        if is_small() || (loaded.lua.gc_collect().is_ok() && is_small()) {
+            self.engines.drain(..(self.engines.len() + 1).saturating_sub(KEPT_MAX));
+            self.engines.push(Loaded { is_used: true, ..loaded });
         }
         Ok(result)
     }
 
-    fn load(&mut self, call: &Arc<Call>) -> Result<Loaded, Refusal> {
-        let is_same =
-            |kept: &Loaded| kept.call.source == call.source && Arc::ptr_eq(&kept.call.rights, &call.rights);
-        if let Some(index) = self.kept.iter().position(is_same) {
-            let loaded = self.kept.swap_remove(index);
+    fn load(&mut self, call: &Call) -> Result<Loaded, Refusal> {
+        let is_same = |Loaded { of: (script, rights), .. }: &Loaded| {
+            Arc::ptr_eq(rights, &call.rights)
+                && (Arc::ptr_eq(script, &call.script) || script.source == call.script.source)
+        };
+        if let Some(index) = self.engines.iter().rposition(is_same) {
+            let loaded = self.engines.remove(index);
             json::reset(&loaded.lua).map_err(no_engine)?;
             return Ok(loaded);
         }
-        let lua = NEXT_ENGINE.take().map_or_else(engine, Ok).map_err(no_engine)?;
-        Ok(Loaded { call: Arc::clone(call), script: compile(&lua, &call.code)?, lua })
+        let (lua, of) = (engine().map_err(no_engine)?, (Arc::clone(&call.script), Arc::clone(&call.rights)));
+        Ok(Loaded { of, script: compile(&lua, &call.script.code)?, lua, is_used: false })
     }
 }
 
-/// Creates the engine for the next script on this thread.
-pub(crate) fn prepare() {
-    NEXT_ENGINE.with_borrow_mut(|next| *next = next.take().or_else(|| engine().ok()));
+impl Drop for Interpreter {
+    fn drop(&mut self) {
+        KEPT.set(std::mem::take(&mut self.engines));
+    }
+}
+
+/// Checks the engines of this thread that have run since the last call. Call it while no client waits for the thread.
+pub(super) fn drop_changed_engines() {
+    let is_as_new =
+        |Loaded { lua, script, .. }: &Loaded| lua.named_registry_value::<Function>("is_as_new")?.call(script);
+    KEPT.with_borrow_mut(|engines| {
+        engines
+            .retain_mut(|loaded| !std::mem::take(&mut loaded.is_used) || is_as_new(loaded).unwrap_or(false));
+    });
 }
 
 /// Raises an error at every following instruction. A single error would not be enough, because the script could catch
@@ -98,7 +118,7 @@ fn raise_timeout(lua: &Lua, _: &Debug<'_>) -> mlua::Result<VmState> {
 
 fn failed(call: &Call, message: &str) -> Reply {
     let first = message.lines().next().unwrap_or_default().trim_start_matches("runtime error: ");
-    Reply::Error(format!("ERR {first} script: {}", hash(&call.source)).into())
+    Reply::Error(format!("ERR {first} script: {}", call.script.hash).into())
 }
 
 pub(super) fn compile(lua: &Lua, code: &[u8]) -> Result<Function, Refusal> {
@@ -146,8 +166,11 @@ fn evaluate(Loaded { lua, script, .. }: &Loaded, call: &Call) -> mlua::Result<Re
     })?;
     let strings = |all: &[Bytes]| sequence(lua, all.iter().map(|word| lua.create_string(word)));
     let globals = lua.globals();
-    globals.raw_set("KEYS", strings(&call.keys)?)?;
-    globals.raw_set("ARGV", strings(&call.arguments)?)?;
+    let bytes = call.keys.iter().chain(&call.arguments).map(|word| size_of_val(word) + word.len()).sum();
+    build(lua, bytes, || {
+        globals.raw_set("KEYS", strings(&call.keys)?)?;
+        globals.raw_set("ARGV", strings(&call.arguments)?)
+    })?;
     let run: Function = lua.named_registry_value("run")?;
     let (is_done, value): (bool, Value) = run.call(script)?;
     if is_done {
@@ -195,7 +218,9 @@ pub(super) fn engine() -> mlua::Result<Lua> {
     let began = Instant::now();
     os.raw_set("clock", lua.create_function(move |_, ()| Ok(began.elapsed().as_secs_f64()))?)?;
     globals.raw_set("os", os)?;
-    let run: Function = lua.load(prelude(&lua)?).set_mode(ChunkMode::Binary).call(())?;
+    let (run, is_as_new): (Function, Function) =
+        lua.load(prelude(&lua)?).set_mode(ChunkMode::Binary).call(())?;
     lua.set_named_registry_value("run", run)?;
+    lua.set_named_registry_value("is_as_new", is_as_new)?;
     Ok(lua)
 }

@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 
 use super::MEMORY_BYTES_MAX;
 use super::call::Call;
+use super::tables::build;
 use super::values::from_reply;
 use crate::command::{self, Command, ConnectionCommand, Run};
 use crate::databases::none_selected;
@@ -104,7 +105,7 @@ pub(super) fn run_command(lua: &Lua, arguments: Arguments) -> mlua::Result<Value
     };
     let reply = outcome.unwrap_or(Ok(Reply::Null)).unwrap_or_else(|refusal| Reply::Error(refusal.0));
     let version = RUNNING.with_borrow(|running| running.as_ref().map_or(Version::Two, |it| it.version));
-    from_reply(lua, &reply, version)
+    build(lua, reply.bytes(), || from_reply(lua, &reply, version))
 }
 
 /// `redis.setresp`.
@@ -191,7 +192,7 @@ impl Running {
             return Err(Refusal("ERR Write commands are not allowed from read-only scripts.".into()));
         }
         self.check_size(words)?;
-        if command.grows && !self.call.allows_oom {
+        if command.grows && !self.call.script.header.allows_oom {
             self.shared.server.check_memory()?;
         }
         let connection_command = match command.run {

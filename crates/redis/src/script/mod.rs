@@ -16,67 +16,55 @@ mod tests;
 mod threads;
 mod values;
 
-use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use aws_lc_rs::digest;
 use bytes::Bytes;
+use indexmap::IndexMap;
 use raftmap::users::Rights;
 
-pub(crate) use self::call::Call as ScriptCall;
-pub(crate) use self::engine::{Interpreter, check, prepare, round_trip};
-use self::header::Header;
+use self::call::hash;
+pub(crate) use self::call::{Call as ScriptCall, Script};
+pub(crate) use self::engine::{Interpreter, check, round_trip};
+use self::tables::MEMORY_BYTES_MAX;
 pub(crate) use self::threads::spawn;
 use crate::command::{ConnectionCommand, wrong_number};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::request::integer;
 
-/// The maximum memory of a script's engine. Its changes, and the arguments of a command, have the same limit.
-const MEMORY_BYTES_MAX: usize = 64 << 20;
-
-/// The maximum number of cached scripts, the maximum size of each, and of all together. Clients send a script again if
-/// it is no longer cached.
+/// The maximum number of cached scripts, and their maximum size together. Clients send a script again if it is no
+/// longer cached.
 const SCRIPTS_MAX: usize = 4096;
-const SCRIPT_BYTES_MAX: usize = 1 << 20;
 const SCRIPTS_BYTES_MAX: usize = 32 << 20;
 
-/// The SHA-1 hash of a script in hexadecimal, which clients use as its name.
-pub(crate) fn hash(source: &[u8]) -> String {
-    let digest = digest::digest(&digest::SHA1_FOR_LEGACY_USE_ONLY, source);
-    let digits = digest.as_ref().iter().flat_map(|byte| [byte >> 4, byte & 0xf]);
-    digits.filter_map(|digit| char::from_digit(digit.into(), 16)).collect()
-}
-
-/// The cached scripts, the latest one last.
+/// The cached scripts by their hashes, the latest one last.
 #[derive(Default)]
-pub(crate) struct Scripts(Mutex<VecDeque<(String, Bytes)>>);
+pub(crate) struct Scripts(Mutex<IndexMap<String, Arc<Script>>>);
 
 impl Scripts {
-    pub(crate) fn add(&self, source: &Bytes) -> Result<String, Refusal> {
-        if source.len() > SCRIPT_BYTES_MAX {
-            return Err(Refusal(format!("ERR a script is limited to {SCRIPT_BYTES_MAX} bytes").into()));
-        }
-        let hash = hash(source);
-        let mut scripts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if !scripts.iter().rev().any(|(known, _)| *known == hash) {
-            scripts.push_back((hash.clone(), Bytes::copy_from_slice(source)));
-            let mut bytes: usize = scripts.iter().map(|(_, source)| source.len()).sum();
-            while scripts.len() > SCRIPTS_MAX || bytes > SCRIPTS_BYTES_MAX {
-                bytes -= scripts.pop_front().map_or(0, |(_, source)| source.len());
-            }
-        }
-        Ok(hash)
+    fn lock(&self) -> MutexGuard<'_, IndexMap<String, Arc<Script>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn find(&self, hash: &[u8]) -> Option<Bytes> {
-        let hash = std::str::from_utf8(hash).ok()?.to_ascii_lowercase();
-        let scripts = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        // Search from the end, because recent scripts are used most.
-        scripts.iter().rev().find(|(known, _)| *known == hash).map(|(_, source)| source.clone())
+    pub(crate) fn add(&self, source: &Bytes) -> Result<Arc<Script>, Refusal> {
+        // SHA-1 has collisions.
+        if let Some(known) = self.find(hash(source).as_bytes()).filter(|known| known.source == source) {
+            return Ok(known);
+        }
+        let (script, mut scripts) = (Arc::new(Script::parse(source)?), self.lock());
+        scripts.entry(script.hash.clone()).or_insert_with(|| Arc::clone(&script));
+        let mut bytes: usize = scripts.values().map(|script| script.source.len()).sum();
+        while scripts.len() > SCRIPTS_MAX || bytes > SCRIPTS_BYTES_MAX {
+            bytes -= scripts.shift_remove_index(0).map_or(0, |(_, script)| script.source.len());
+        }
+        Ok(script)
+    }
+
+    pub(crate) fn find(&self, hash: &[u8]) -> Option<Arc<Script>> {
+        self.lock().get(&std::str::from_utf8(hash).ok()?.to_ascii_lowercase()).cloned()
     }
 
     pub(crate) fn forget_all(&self) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clear();
+        self.lock().clear();
     }
 }
 
@@ -87,11 +75,8 @@ pub(crate) fn call_of(
     words: &[Bytes],
     rights: Arc<Rights>,
 ) -> Result<ScriptCall, Refusal> {
-    let source = match command {
-        ConnectionCommand::Eval | ConnectionCommand::EvalReadOnly => {
-            scripts.add(&words[0])?;
-            words[0].clone()
-        }
+    let script = match command {
+        ConnectionCommand::Eval | ConnectionCommand::EvalReadOnly => scripts.add(&words[0])?,
         _ => {
             let unknown = Refusal("NOSCRIPT No matching script. Please use EVAL.".into());
             scripts.find(&words[0]).ok_or(unknown)?
@@ -104,17 +89,15 @@ pub(crate) fn call_of(
     let (keys, arguments) = rest
         .split_at_checked(count)
         .ok_or(Refusal("ERR Number of keys can't be greater than number of args".into()))?;
-    let (header, code) = Header::parse(&source)?;
+    let header = script.header;
     if header.is_present && !header.is_read_only && !may_write {
         return Err(Refusal("ERR Can not execute a script with write flag using *_ro command.".into()));
     }
     Ok(ScriptCall {
-        source,
-        code,
+        script,
         keys: keys.to_vec(),
         arguments: arguments.to_vec(),
         rights,
         writes: may_write && !header.is_read_only,
-        allows_oom: header.allows_oom,
     })
 }

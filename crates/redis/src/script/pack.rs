@@ -3,7 +3,7 @@
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
 use super::json::BYTES_MAX;
-use super::tables::table;
+use super::tables::{build, table};
 
 /// Tables that are nested more deeply are encoded as nil, as in Redis.
 const ENCODE_DEPTH_MAX: usize = 16;
@@ -23,7 +23,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         let text = text.as_bytes();
         let (mut rest, mut all) = (&text[..], Vec::new());
         while !rest.is_empty() {
-            all.push(decode(lua, &mut rest, 0)?);
+            all.push(build(lua, text.len(), || decode(lua, &mut rest, 0))?);
         }
         Ok(MultiValue::from_iter(all))
     })?;

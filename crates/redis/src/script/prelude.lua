@@ -110,4 +110,34 @@ local function with_line(reason)
     end
     return text
 end
-return function(script) return handled(script, with_line) end
+-- The tables that a script can reach and change, each with its metatable, a copy of it, and its size.
+local next, rawset, rawequal, getmetatable, getfenv = next, rawset, rawequal, getmetatable, getfenv
+local globals, tables = _G, {}
+local function remember(original)
+    if type(original) ~= 'table' or tables[original] then return end
+    local copy, size = {}, 0
+    tables[original] = {getmetatable(original), copy}
+    for name, value in next, original do
+        copy[name], size = value, size + 1
+        remember(value)
+    end
+    tables[original][3] = size
+    remember(getmetatable(original))
+end
+remember(globals)
+remember(getmetatable(''))
+local function is_as_new(script)
+    -- No time limit applies here, so nothing may call a metamethod.
+    rawset(globals, 'KEYS', nil)
+    rawset(globals, 'ARGV', nil)
+    for original, known in next, tables do
+        local copy, size = known[2], 0
+        for name, value in next, original do
+            if not rawequal(copy[name], value) then return false end
+            size = size + 1
+        end
+        if size ~= known[3] or not rawequal(getmetatable(original), known[1]) then return false end
+    end
+    return rawequal(getfenv(script), globals) and rawequal(getfenv(0), globals)
+end
+return function(script) return handled(script, with_line) end, is_as_new

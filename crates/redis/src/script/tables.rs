@@ -2,12 +2,30 @@
 
 use mlua::{Function, IntoLua, Lua, Table};
 
+/// The maximum memory of a script's engine. Its changes, and the arguments of a command, have the same limit.
+pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
+const SMALL_BYTES_MAX: usize = 16 << 10;
+
+/// Creates Lua values from data of this size. `create` must run no Lua code.
+///
+/// Under a memory limit, `mlua` protects each step with a call, which takes longer than the step. So the limit is
+/// lifted for values that cannot reach it.
+pub(super) fn build<T>(lua: &Lua, bytes: usize, create: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
+    if bytes > SMALL_BYTES_MAX || lua.used_memory() > MEMORY_BYTES_MAX / 2 {
+        return create();
+    }
+    lua.set_memory_limit(0)?;
+    let created = create();
+    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    created
+}
+
 /// Creates a Lua list. Adding values one by one keeps few of them on the engine's stack.
 pub(super) fn sequence<T: IntoLua>(
     lua: &Lua,
     values: impl Iterator<Item = mlua::Result<T>>,
 ) -> mlua::Result<Table> {
-    let table = lua.create_table()?;
+    let table = lua.create_table_with_capacity(values.size_hint().0.min(SMALL_BYTES_MAX), 0)?;
     for value in values {
         table.raw_push(value?)?;
     }

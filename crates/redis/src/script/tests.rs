@@ -11,14 +11,15 @@ use super::spawn;
 fn run(code: &str) -> Result<String, String> {
     let (sender, result) = mpsc::channel();
     let code = code.to_owned();
-    spawn(move || {
+    let run = move || {
         let lua = engine().unwrap();
         let run: Function = lua.named_registry_value("run").unwrap();
         let script = compile(&lua, code.as_bytes()).unwrap();
         let (is_done, text): (bool, LuaString) = run.call(script).unwrap();
         let text = text.as_bytes().escape_ascii().to_string().replace("\\\"", "\"").replace("\\'", "'");
-        sender.send(if is_done { Ok(text) } else { Err(text) }).unwrap();
-    });
+        if is_done { Ok(text) } else { Err(text) }
+    };
+    spawn(run, move |result| sender.send(result).unwrap());
     result.recv().unwrap()
 }
 

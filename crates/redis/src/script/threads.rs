@@ -1,23 +1,63 @@
-//! The threads that run scripts.
+//! The threads that run scripts. The one that was idle last runs the next script, since it has the engines for it.
 
-use std::sync::LazyLock;
+use std::sync::mpsc::{self, RecvTimeoutError, Sender};
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::thread::{self, ThreadId};
+use std::time::Duration;
 
-use tokio::runtime::{Builder, Runtime};
+use super::engine::drop_changed_engines;
 
 /// Lua's C code is recursive, and a stack overflow would end the server. It nests up to 200 calls of about 10 KiB, and
 /// `prelude.lua` limits the recursion of patterns. Only the pages that a script uses take memory.
 const STACK_BYTES: usize = 32 << 20;
+/// A thread ends after this time without work, and its engines with it.
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Only its pool of blocking threads is used. The server's own runtime may belong to a program that embeds it, which
-/// then chooses the size of its stacks.
-static POOL: LazyLock<Runtime> = LazyLock::new(|| {
-    let pool =
-        Builder::new_current_thread().thread_name("raftmap-script").thread_stack_size(STACK_BYTES).build();
-    pool.expect("a runtime without I/O and timers needs nothing from the system")
-});
+/// The work of a thread. It returns what is left to do when the thread already counts as idle.
+type Work = Box<dyn FnOnce() -> Box<dyn FnOnce()> + Send>;
 
-/// Calls `run` on a thread that may block, and whose stack is large enough for any script. Tasks that it spawns would
-/// never run, unless it uses the handle of the server's runtime.
-pub(crate) fn spawn(run: impl FnOnce() + Send + 'static) {
-    drop(POOL.spawn_blocking(run));
+fn idle() -> MutexGuard<'static, Vec<(ThreadId, Sender<Work>)>> {
+    static IDLE: Mutex<Vec<(ThreadId, Sender<Work>)>> = Mutex::new(Vec::new());
+    IDLE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Calls `run` on a thread that may block, and whose stack is large enough for any script. Then calls `done` with the
+/// result, unless `run` panics or no thread can be started.
+pub(crate) fn spawn<T: 'static>(
+    run: impl FnOnce() -> T + Send + 'static,
+    done: impl FnOnce(T) + Send + 'static,
+) {
+    let work: Work = Box::new(move || {
+        let result = run();
+        Box::new(move || done(result))
+    });
+    let thread = idle().pop();
+    match thread {
+        Some((_, thread)) => drop(thread.send(work)),
+        None => drop(
+            thread::Builder::new()
+                .name("raftmap-script".to_owned())
+                .stack_size(STACK_BYTES)
+                .spawn(move || serve(work)),
+        ),
+    }
+}
+
+fn serve(mut work: Work) {
+    let ((sender, receiver), id) = (mpsc::channel(), thread::current().id());
+    loop {
+        let done = work();
+        idle().push((id, sender.clone()));
+        done();
+        drop_changed_engines();
+        work = loop {
+            match receiver.recv_timeout(IDLE_TIMEOUT) {
+                Ok(work) => break work,
+                // If it is not listed, its next work is on the way.
+                Err(RecvTimeoutError::Timeout)
+                    if idle().extract_if(.., |(other, _)| *other == id).count() == 0 => {}
+                Err(_) => return,
+            }
+        };
+    }
 }

@@ -39,14 +39,16 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Re
             }
             Ok(Value::Table(lua.create_table_from([("set", set)])?))
         }
-        Reply::Pairs(pairs) if version == Version::Three => {
+        Reply::Pairs(pairs) | Reply::Keyed(pairs)
+            if matches!(reply, Reply::Pairs(_)) == (version == Version::Three) =>
+        {
             let pairs = pairs.iter().map(|(key, value)| all(&mut [key, value].into_iter()));
             Ok(Value::Table(sequence(lua, pairs)?))
         }
         Reply::Array(replies) | Reply::Set(replies) | Reply::Push(replies) | Reply::Multiple(replies) => {
             all(&mut replies.iter())
         }
-        Reply::Map(pairs) if version == Version::Three => {
+        Reply::Map(pairs) | Reply::Keyed(pairs) if version == Version::Three => {
             let (whole, map) = (lua.create_table()?, lua.create_table()?);
             for (key, value) in pairs {
                 map.raw_set(from_reply(lua, key, version)?, from_reply(lua, value, version)?)?;
@@ -54,7 +56,7 @@ pub(super) fn from_reply(lua: &Lua, reply: &Reply, version: Version) -> mlua::Re
             whole.raw_set("map", map)?;
             Ok(Value::Table(whole))
         }
-        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => {
             all(&mut pairs.iter().flat_map(|(key, value)| [key, value]))
         }
     }

@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { readFileSync } from "node:fs";
 import { dirname, join } from "node:path";
 import { test } from "node:test";
+import { Queue, QueueEvents, Worker } from "bullmq";
 import { RedisStore } from "connect-redis";
 import express from "express";
 import session from "express-session";
@@ -163,4 +164,32 @@ test("rate limiters of two servers grant each point once", async (context) => {
     }
   })));
   assert.equal(granted, 200);
+});
+
+test("BullMQ runs every acknowledged job, and tells of it", async (context) => {
+  const cluster = await start(context);
+  const { leader, addresses } = await find(cluster);
+  const connection = { sentinels: addresses, name: "mymaster", failoverDetector: true };
+  const [ran, completed] = [new Set(), new Set()];
+  /** @param {import("bullmq").Job} job */
+  const run = async (job) => {
+    if (job.name === "fails" && job.attemptsMade === 0) throw new Error("the first attempt fails");
+    if (ran.add(job.data).size === 100) await cluster.kill(leader);
+  };
+  const queue = new Queue("jobs", { connection }).on("error", ignore);
+  const worker = new Worker("jobs", run, { connection, concurrency: 8, lockDuration: 5000, stalledInterval: 2000 });
+  const events = new QueueEvents("jobs", { connection, lastEventId: "0-0" }).on("error", ignore);
+  worker.on("error", ignore);
+  events.on("completed", ({ jobId }) => completed.add(jobId));
+  const kinds = Object.entries({ plain: {}, delayed: { delay: 200 }, urgent: { priority: 1 }, fails: {} });
+  try {
+    for (let number = 0; number < 200; number += 1) {
+      const [name, options] = kinds[number % kinds.length];
+      await until("it is added", () => queue.add(name, number, { ...options, attempts: 5, jobId: `job-${number}` }));
+    }
+    await until("all are completed", () => completed.size === 200);
+    assert.equal(ran.size, 200);
+  } finally {
+    await Promise.all([queue.close(), worker.close(true), events.close()]);
+  }
 });

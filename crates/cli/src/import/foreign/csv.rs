@@ -7,7 +7,7 @@ use raftmap::text;
 use serde_json::{Map, Value};
 
 use super::error::{ForeignError, NOT_UTF8};
-use super::output::NumberedLines;
+use crate::import::numbered_lines::NumberedLines;
 use crate::text::read_line;
 
 /// The columns that a table can have. They are the fields of JSON lines.

@@ -6,7 +6,7 @@ use std::io::{BufRead, Write};
 use serde_json::json;
 
 use super::error::{ForeignError, NOT_UTF8};
-use super::output::NumberedLines;
+use crate::import::numbered_lines::NumberedLines;
 use crate::text::read_line;
 
 /// What separates the words of a shell.

@@ -9,7 +9,7 @@ use serde::de::{DeserializeSeed, Deserializer, Error as _, IgnoredAny, MapAccess
 use serde_json::{Map, Value, json};
 
 use super::error::ForeignError;
-use super::output::NumberedLines;
+use crate::import::numbered_lines::NumberedLines;
 
 /// The maximum size of an object of names and values, which is read into memory.
 const OBJECT_BYTES_MAX: u64 = 96 << 20;

@@ -5,9 +5,8 @@ pub(super) mod csv;
 pub(super) mod dotenv;
 pub(super) mod error;
 pub(super) mod json;
-mod output;
 pub(super) mod rdb;
-mod redis;
+pub(super) mod redis;
 
 use std::io::{BufRead, Write};
 
@@ -15,9 +14,8 @@ use raftmap::text;
 
 use self::csv::Table;
 use self::error::ForeignError;
-use self::output::{NumberedLines, entry};
 use super::input_format::InputFormat;
-use super::left_out::LeftOut;
+use super::numbered_lines::{NumberedLines, entry};
 use crate::text::read_line;
 
 /// How to convert a file.
@@ -25,24 +23,17 @@ pub(super) struct Conversion<'a> {
     pub(super) format: InputFormat,
     /// The beginning of the file.
     pub(super) head: &'a [u8],
-    /// When the file was written, in milliseconds since the Unix epoch. Times to live count from then.
-    pub(super) written_at_ms: u64,
     /// Whether the file may consist of keys without values.
     pub(super) allows_empty_values: bool,
 }
 
 impl Conversion<'_> {
-    /// Converts the entries of `input` to JSON lines. Returns those that the map cannot store.
-    pub(super) fn run(
-        &self,
-        mut input: impl BufRead,
-        output: &mut impl Write,
-    ) -> Result<LeftOut, ForeignError> {
+    /// Converts the entries of `input` to JSON lines. Dumps of Redis have their own functions.
+    pub(super) fn run(&self, mut input: impl BufRead, output: &mut impl Write) -> Result<(), ForeignError> {
         let start = input.fill_buf()?;
         let mark = start.len() - text::strip_bom(start).len();
         input.consume(mark);
-        let mut output = NumberedLines { output, number: 1, has_keys: false, has_values: false };
-        let mut left_out = LeftOut::default();
+        let mut output = NumberedLines::new(output);
         let lines = &mut output;
         let is_object = text::strip_bom(self.head).trim_ascii_start().starts_with(b"{");
         match self.format {
@@ -50,20 +41,19 @@ impl Conversion<'_> {
             InputFormat::Sheet => Table::find_tabs(self.head).convert(input, lines)?,
             InputFormat::Env => dotenv::convert(input, lines)?,
             InputFormat::Redis => redis::convert_csv(input, lines)?,
-            InputFormat::RedisDump => redis::convert_dump(input, lines, self.written_at_ms, &mut left_out)?,
-            InputFormat::Rdb => rdb::convert(input, lines, &mut left_out)?,
+            InputFormat::RedisDump | InputFormat::Rdb => unreachable!("dumps have several databases"),
             InputFormat::Etcd if !is_object => of_etcd_lines(input, lines)?,
             InputFormat::Etcd => json::of_etcd(input, lines)?,
             InputFormat::Consul => json::of_consul(input, lines)?,
             InputFormat::Json => json::of_object(input, lines)?,
             InputFormat::Jsonl | InputFormat::Tsv => json::of_entries(input, lines)?,
         }
-        // The map's own exports can consist of keys without values, and RDB files always have the values.
-        let is_own = matches!(self.format, InputFormat::Jsonl | InputFormat::Tsv | InputFormat::Rdb);
+        // The map's own exports can consist of keys without values.
+        let is_own = matches!(self.format, InputFormat::Jsonl | InputFormat::Tsv);
         if output.has_keys && !output.has_values && !is_own && !self.allows_empty_values {
             return Err(ForeignError::NoValues);
         }
-        Ok(left_out)
+        Ok(())
     }
 }
 

@@ -1,28 +1,15 @@
 //! Dump files of Redis (RDB).
 
-use std::cell::{Cell, RefCell};
-use std::io::{BufRead, Read, Write};
-use std::ops::RangeInclusive;
+use std::io::BufRead;
 
 use crc::{CRC_64_REDIS, Crc, Table};
-use rdb::{Filter, RdbDecoder, RdbValue, Type};
+use raftmap_redis::dump::{DumpError, Item, Reader};
 
 use super::error::ForeignError;
-use super::output::NumberedLines;
-use crate::import::left_out::{FIELDS_DO_NOT_EXPIRE, FirstDatabase, LeftOut};
-use crate::import::redis_value::RedisValue;
+use crate::import::redis_copy::RedisCopy;
 
 const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
 const CHECKSUM_BYTES: usize = 8;
-
-/// The encodings of hashes whose fields have expiry times.
-const EXPIRING_FIELDS: RangeInclusive<u8> = 22..=25;
-
-/// Whether a file is a dump of Redis.
-pub(in crate::import) fn is_dump(head: &[u8]) -> bool {
-    let version = head.strip_prefix(b"REDIS").and_then(|rest| rest.get(..4));
-    version.is_some_and(|version| version.iter().all(u8::is_ascii_digit))
-}
 
 /// Checks the checksum at the end of a dump: a damaged file could have other keys and values.
 pub(in crate::import) fn check(mut file: impl BufRead) -> Result<(), ForeignError> {
@@ -54,78 +41,16 @@ pub(in crate::import) fn check(mut file: impl BufRead) -> Result<(), ForeignErro
     }
 }
 
-/// Selects the keys that the map can store, and counts the others. Redis has several databases; the first one that has
-/// keys is imported.
-struct Selection<'a> {
-    database: Cell<u32>,
-    first_database: RefCell<FirstDatabase>,
-    has_expiring_fields: Cell<bool>,
-    encoding: Cell<u8>,
-    left_out: RefCell<&'a mut LeftOut>,
-}
-
-impl Filter for &Selection<'_> {
-    fn matches_db(&self, database: u32) -> bool {
-        self.database.set(database);
-        true
-    }
-
-    fn matches_type(&self, encoding: u8) -> bool {
-        self.encoding.set(encoding);
-        true
-    }
-
-    fn matches_key(&self, key: &[u8]) -> bool {
-        let mut left_out = self.left_out.borrow_mut();
-        if !self.first_database.borrow_mut().accepts(self.database.get(), key, &mut left_out) {
-            return false;
-        }
-        if EXPIRING_FIELDS.contains(&self.encoding.get()) && !self.has_expiring_fields.replace(true) {
-            note!("raftmap: {FIELDS_DO_NOT_EXPIRE}");
-        }
-        let kind = match Type::from_encoding(self.encoding.get()) {
-            Ok(Type::String) => "string",
-            Ok(Type::Hash) => "hash",
-            Ok(Type::List) => "list",
-            Ok(Type::Set) => "set",
-            Ok(Type::SortedSet) => "zset",
-            Ok(Type::Stream) => "stream",
-            Ok(Type::Module) => "module",
-            // An unknown type is selected, so that the decoder reports the error when it reads the value.
-            Err(_) => return true,
-        };
-        left_out.accepts(key, kind)
-    }
-}
-
-pub(super) fn convert(
-    input: impl Read,
-    output: &mut NumberedLines<impl Write>,
-    left_out: &mut LeftOut,
-) -> Result<(), ForeignError> {
-    let unreadable = |error| ForeignError::Unusable(format!("cannot read the dump of Redis: {error}"));
-    let selection = Selection {
-        database: Cell::default(),
-        first_database: RefCell::default(),
-        has_expiring_fields: Cell::default(),
-        encoding: Cell::default(),
-        left_out: RefCell::new(left_out),
-    };
-    for item in RdbDecoder::new(input, &selection).map_err(unreadable)? {
-        let (key, value, expires_at_ms) = match item.map_err(unreadable)? {
-            RdbValue::String { key, value, expiry } => (key, RedisValue::String(value), expiry),
-            RdbValue::Hash { key, values, expiry } => {
-                (key, RedisValue::Hash(values.into_iter().collect()), expiry)
+pub(in crate::import) fn convert(input: impl BufRead, copy: &mut RedisCopy) -> Result<(), ForeignError> {
+    let unreadable = |error: DumpError| ForeignError::Unusable(error.to_string());
+    for item in Reader::new(input).map_err(unreadable)? {
+        match item.map_err(unreadable)? {
+            Item::Functions => copy.left_out.libraries += 1,
+            Item::Key { database, key, .. } if !copy.accepts(database, &key) => {}
+            Item::Key { key, value: Err(kind), .. } => copy.left_out.add(&format!("of type {kind}"), &key),
+            Item::Key { database, key, expires_at_ms, value: Ok(value) } => {
+                copy.add((database, 0), &key, value, expires_at_ms)?
             }
-            RdbValue::Set { key, members, expiry } => (key, RedisValue::Set(members), expiry),
-            RdbValue::SortedSet { key, values, expiry } => {
-                let members = values.into_iter().map(|(score, member)| (member, score));
-                (key, RedisValue::SortedSet(members.collect()), expiry)
-            }
-            _ => continue,
-        };
-        for line in value.lines(&key, expires_at_ms, &mut selection.left_out.borrow_mut()) {
-            output.write(0, &line)?;
         }
     }
     Ok(())

@@ -2,13 +2,14 @@
 
 use std::io::{BufRead, Write};
 
+use bytes::Bytes;
+use raftmap_redis::dump::Value as RedisValue;
 use serde::Deserialize;
 use serde_json::Value;
 
 use super::error::ForeignError;
-use super::output::{NumberedLines, entry};
-use crate::import::left_out::{FirstDatabase, LeftOut};
-use crate::import::redis_value::RedisValue;
+use crate::import::numbered_lines::{NumberedLines, entry};
+use crate::import::redis_copy::RedisCopy;
 use crate::text::read_line;
 
 /// Converts the output of `redis-cli --csv`, which has all elements of a response on one line.
@@ -88,7 +89,7 @@ pub(super) fn redis_fields(line: &[u8]) -> Option<Vec<Vec<u8>>> {
 #[derive(Deserialize)]
 struct Dumped {
     #[serde(default)]
-    db: u32,
+    db: u64,
     key: String,
     /// The time to live in seconds; negative if the key does not expire.
     ttl: i64,
@@ -98,31 +99,33 @@ struct Dumped {
 }
 
 /// Converts the output of redis-dump, which has a JSON object for each key.
-pub(super) fn convert_dump(
+/// Times to live count from `written_at_ms`.
+pub(in crate::import) fn convert_dump(
     mut input: impl BufRead,
-    output: &mut NumberedLines<impl Write>,
     written_at_ms: u64,
-    left_out: &mut LeftOut,
+    copy: &mut RedisCopy,
 ) -> Result<(), ForeignError> {
-    let (mut number, mut first_database) = (0, FirstDatabase::default());
+    let mut number = 0;
     while let Some(line) = read_line(&mut input)? {
         number += 1;
         if line.trim_ascii().is_empty() {
             continue;
         }
         let invalid = |reason: String| ForeignError::Line(number, reason);
-        let dumped: Dumped = serde_json::from_slice(&line)
+        let dumped: Dumped = serde_json::from_slice(raftmap::text::strip_bom(&line))
             .map_err(|error| invalid(format!("not a line of redis-dump: {error}")))?;
         let key = dumped.key.as_bytes();
-        if !first_database.accepts(dumped.db, key, left_out) || !left_out.accepts(key, &dumped.kind) {
+        if !copy.accepts(dumped.db, key) {
+            continue;
+        }
+        if !["string", "hash", "set", "zset", "list"].contains(&&dumped.kind[..]) {
+            copy.left_out.add(&format!("of type {}", dumped.kind), key);
             continue;
         }
         let not_a_value = || invalid(format!("{} is not the value of a {}", dumped.value, dumped.kind));
         let value = value_of(&dumped.kind, &dumped.value).ok_or_else(not_a_value)?;
         let ttl_ms = u64::try_from(dumped.ttl).ok().map(|seconds| seconds.saturating_mul(1000));
-        for line in value.lines(key, ttl_ms.map(|ttl| written_at_ms.saturating_add(ttl)), left_out) {
-            output.write(number, &line)?;
-        }
+        copy.add((dumped.db, number), key, value, ttl_ms.map(|ttl| written_at_ms.saturating_add(ttl)))?;
     }
     Ok(())
 }
@@ -130,15 +133,15 @@ pub(super) fn convert_dump(
 /// Converts the value of a key of this type. A sorted set is a list of pairs of member and score.
 fn value_of(kind: &str, value: &Value) -> Option<RedisValue> {
     let text = |value: &Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
-    let scored = |pair: &Value| Some((text(pair.get(0)?).into_bytes(), text(pair.get(1)?).parse().ok()?));
+    let bytes = |value: &Value| Bytes::from(text(value));
+    let scored = |pair: &Value| Some((bytes(pair.get(0)?), text(pair.get(1)?).parse().ok()?));
     Some(match (kind, value) {
-        ("string", Value::String(text)) => RedisValue::String(text.clone().into_bytes()),
+        ("string", Value::String(_)) => RedisValue::String(bytes(value)),
         ("hash", Value::Object(fields)) => RedisValue::Hash(
-            fields.iter().map(|(field, value)| (field.clone().into(), text(value).into())).collect(),
+            fields.iter().map(|(field, value)| (field.clone().into(), bytes(value), None)).collect(),
         ),
-        ("set", Value::Array(members)) => {
-            RedisValue::Set(members.iter().map(|member| text(member).into()).collect())
-        }
+        ("set", Value::Array(members)) => RedisValue::Set(members.iter().map(bytes).collect()),
+        ("list", Value::Array(items)) => RedisValue::List(items.iter().map(bytes).collect()),
         ("zset", Value::Array(pairs)) => {
             RedisValue::SortedSet(pairs.iter().map(scored).collect::<Option<_>>()?)
         }

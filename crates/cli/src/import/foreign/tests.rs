@@ -2,10 +2,13 @@ use raftmap_redis::{Kind, encode_collection};
 
 use super::redis::redis_fields;
 use super::*;
-use crate::import::lines::{Format, Lines};
+use crate::import::features::{Features, Limits};
+use crate::import::lines::{Format, Line, Lines};
+use crate::import::redis_copy::{Databases, RedisCopy};
+use crate::import::source::Source;
 
 fn conversion(format: InputFormat, head: &[u8]) -> Conversion<'_> {
-    Conversion { format, head, written_at_ms: 1_000, allows_empty_values: false }
+    Conversion { format, head, allows_empty_values: false }
 }
 
 /// Returns the entries of a file with their line numbers.
@@ -198,18 +201,36 @@ fn env_files_are_parsed_like_in_shells_and_dotenv_libraries() {
     }
 }
 
+/// The lines of each database that `convert` copies, and the summary of what it leaves out.
+fn copied(
+    databases: Databases,
+    convert: impl FnOnce(&mut RedisCopy) -> Result<(), ForeignError>,
+) -> (Vec<(usize, Vec<Line>)>, String) {
+    let limits = Limits { key_bytes_max: 4, value_bytes_max: 100 };
+    let mut copy = RedisCopy::new(Features { level: raftmap_state::LEVEL }, limits, databases);
+    convert(&mut copy).unwrap();
+    let (sources, left_out) = Source::of_databases(copy).unwrap();
+    let lines = |source: Source| {
+        (
+            source.database,
+            Lines::new(std::io::BufReader::new(source.file), Format::Jsonl).map(Result::unwrap).collect(),
+        )
+    };
+    (sources.into_iter().map(lines).collect(), left_out.summary())
+}
+
 #[test]
 fn keys_of_redis_dump_expire_when_redis_would_have_deleted_them() {
     let text = r#"{"db":0,"key":"a","ttl":-1,"type":"string","value":"blue","size":4}
 
 {"db":0,"key":"b","ttl":60,"type":"string","value":"red","size":3}
-{"db":0,"key":"c","ttl":-1,"type":"list","value":["1"],"size":1}
+{"db":0,"key":"c","ttl":-1,"type":"graph","value":["1"],"size":1}
 {"db":0,"key":"d","ttl":-1,"type":"hash","value":{"f":"1"},"size":1}
 "#;
-    let mut lines = Vec::new();
-    let left_out = conversion(InputFormat::RedisDump, b"").run(text.as_bytes(), &mut lines).unwrap();
-    assert_eq!(left_out.lines().collect::<Vec<_>>(), ["left out 1 key of type list, such as c"]);
-    let lines: Vec<_> = Lines::new(&lines[..], Format::Jsonl).map(Result::unwrap).collect();
+    let (databases, left_out) =
+        copied(Databases::All, |copy| redis::convert_dump(text.as_bytes(), 1_000, copy));
+    assert_eq!(left_out, "; 1 key left out: 1 of type graph");
+    let lines = &databases[0].1;
     let found: Vec<_> = lines.iter().map(|line| (line.number, &line.value[..], line.expires_at_ms)).collect();
     let (hash, _) = encode_collection(Kind::Hash, [("f".into(), "1".into())]);
     assert_eq!(found, [(1, &b"blue"[..], None), (3, b"red", Some(61_000)), (5, &hash, None)]);
@@ -224,17 +245,17 @@ fn dump(content: &[u8]) -> Vec<u8> {
 }
 
 #[test]
-fn dumps_of_redis_are_read_from_their_first_database() {
+fn the_databases_of_a_dump_go_to_their_maps_or_the_first_to_the_chosen_one() {
     // A string that expires, a string, a set, and a string of another database.
     let dump = dump(
         b"\xfe\x03\xfc\x88\x13\0\0\0\0\0\0\0\x01a\x011\0\x01b\xc0\x0c\x02\x01s\x01\x01m\xfe\x04\0\x01c\x013",
     );
     rdb::check(&dump[..]).unwrap();
-    let mut lines = Vec::new();
-    let left_out = conversion(InputFormat::Rdb, &dump).run(&dump[..], &mut lines).unwrap();
-    let reasons = ["left out 1 key of database 4, such as c"];
-    assert_eq!(left_out.lines().collect::<Vec<_>>(), reasons);
-    let lines: Vec<_> = Lines::new(&lines[..], Format::Jsonl).map(Result::unwrap).collect();
+    let (databases, left_out) = copied(Databases::All, |copy| rdb::convert(&dump[..], copy));
+    assert_eq!((databases[0].0, databases[1].0, &left_out[..]), (3, 4, ""));
+    let (databases, left_out) = copied(Databases::First, |copy| rdb::convert(&dump[..], copy));
+    assert!(left_out.starts_with("; 1 key left out: 1 of database 4"), "{left_out}");
+    let [(0, lines)] = &databases[..] else { panic!("{databases:?}") };
     let found: Vec<_> =
         lines.iter().map(|line| (&line.key[..], &line.value[..], line.expires_at_ms)).collect();
     let (set, _) = encode_collection(Kind::Set, [("m".into(), "".into())]);

@@ -289,7 +289,7 @@ fn a_backup_of_raftmap_restores_a_member_with_its_users() {
     fs::remove_dir_all(member.data_dir()).unwrap();
     let addresses = format!("{},{}", member.peer, member.client);
     raftmap(&format!(
-        "restore all.backup --for-etcd --cluster new --data m0.etcd --id 1 --member 1={addresses}"
+        "restore all.backup --as-etcd --cluster new --data m0.etcd --id 1 --member 1={addresses}"
     ));
     member.start();
     assert!(contents(&member) == expected, "the contents differ");

@@ -37,6 +37,12 @@ impl Prefixes {
         Self { parts: if ranges.is_empty() { Vec::new() } else { vec![ranges.into()] }, is_all }
     }
 
+    /// The ranges of its keys, which may overlap.
+    #[doc(hidden)]
+    pub fn ranges(&self) -> impl Iterator<Item = &KeyRange> {
+        self.parts.iter().flat_map(|part| &part[..])
+    }
+
     pub(super) fn add(&mut self, more: &Self) {
         self.parts.extend(more.parts.iter().cloned());
         self.is_all |= more.is_all;

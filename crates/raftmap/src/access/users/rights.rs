@@ -65,6 +65,14 @@ impl Rights {
         Self { etcd: MapRights::new(read, write), ..Self::none() }
     }
 
+    /// Rights in some maps only: for each, the keys to read and those to write.
+    #[doc(hidden)]
+    pub fn of_maps(maps: Vec<(MapName, Prefixes, Prefixes)>) -> Self {
+        let mut maps: BTreeMap<_, _> =
+            maps.into_iter().map(|(map, read, write)| (map, MapRights::new(read, write))).collect();
+        Self::new(maps.remove(&MapName::default()).unwrap_or_default(), maps, MapRights::default(), false)
+    }
+
     /// Adds the rights of `more`.
     #[doc(hidden)]
     pub fn add(&mut self, more: &Self) {

@@ -78,6 +78,7 @@ const FILES: &[File] = &files![
     "main.js",
     "map-chooser.js",
     "map.js",
+    "queues.js",
     "route.js",
     "series.js",
     "sign-in.js",

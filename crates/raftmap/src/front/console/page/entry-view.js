@@ -1,4 +1,4 @@
-// Shows a key: its value as text, JSON, hex or base64, its revision and expiry, and the available actions.
+// Shows a key: its value as text, JSON, items, hex or base64, its revision and expiry, and the available actions.
 
 import { encode, hexDump, isEqual, keyLabel, textOf, toBase64 } from './bytes.js';
 import { button, byId, el, setText, toast } from './dom.js';
@@ -8,12 +8,15 @@ import { Failure } from './failure.js';
 import { dayAndClock, grouped, size, span } from './format.js';
 import { indented, indentedText, isJson } from './json.js';
 import { get } from './map.js';
+import { firstLines, queueOf } from './queues.js';
 
-const FORMS = { text: 'Text', json: 'JSON', hex: 'Hex', base64: 'Base64' };
+const FORMS = { items: 'Items', text: 'Text', json: 'JSON', hex: 'Hex', base64: 'Base64' };
 /** How much of a value is shown at first. */
 const SHOWN_BYTES = 64 << 10;
 /** Longer JSON is not colored, since each colored part needs an element. */
 const COLOURED_BYTES = 128 << 10;
+
+const ITEMS_TIMEOUT_MS = 10_000;
 
 /** Longer keys are shown in a smaller font. */
 const LONG_KEY = 80;
@@ -95,12 +98,14 @@ function draw(entry) {
   const forms = ['hex', 'base64'];
   if (text !== null) forms.unshift('text');
   if (text !== null && isJson(text)) forms.unshift('json');
+  const queue = queueOf(entry.value);
+  if (queue) forms.unshift('items');
   const form = forms.includes(formChosen) ? formChosen : forms[0];
   const facts = el('dl', { class: 'entry-facts' },
     entry.map ? fact('Map', entry.map) : null,
     fact('Revision', grouped(entry.revision)),
-    fact('Size', size(entry.value.length)),
-    fact('Content', text === null ? 'binary' : forms[0] === 'json' ? 'JSON' : 'text'),
+    queue ? fact('Length', grouped(queue.length)) : fact('Size', size(entry.value.length)),
+    fact('Content', queue ? `Redis ${queue.type}` : text === null ? 'binary' : forms[0] === 'json' ? 'JSON' : 'text'),
     fact('Expires', '', 'entry-expiry'));
   const actions = el('div', { class: 'buttons' },
     button('Edit', edit, 'primary'),
@@ -132,7 +137,27 @@ function choose(form) {
   drawValue(shown, form);
 }
 
-function drawValue({ value }, form, count = SHOWN_BYTES) {
+async function drawItems(entry) {
+  const place = el('div', {}, el('p', { class: 'note' }, 'Loading'));
+  byId('value').replaceChildren(place);
+  try {
+    const lines = await firstLines(entry, { isStale: isStale(), signal: AbortSignal.timeout(ITEMS_TIMEOUT_MS) });
+    const { length } = queueOf(entry.value);
+    const text = length === 0 ? el('span', { class: 'faint' }, 'empty') : lines.join('\n');
+    place.replaceChildren(el('pre', { class: 'value', tabindex: 0, role: 'region', 'aria-label': 'Value as Items' }, text));
+    if (lines.length < length) place.append(el('p', { class: 'note' }, `${grouped(lines.length)} of ${grouped(length)}. A Redis client can read all.`));
+  } catch (failure) {
+    if (!(failure instanceof Failure)) throw failure;
+    place.replaceChildren(failurePanel(failure, { actions: [button('Try again', () => drawItems(entry))] }));
+  }
+}
+
+function drawValue(entry, form, count = SHOWN_BYTES) {
+  if (form === 'items') {
+    drawItems(entry);
+    return;
+  }
+  const { value } = entry;
   const isCut = value.length > count;
   const kind = form === 'hex' ? 'value rows' : 'value';
   const pre = el('pre', { class: kind, tabindex: 0, role: 'region', 'aria-label': `Value as ${FORMS[form]}` });
@@ -144,7 +169,7 @@ function drawValue({ value }, form, count = SHOWN_BYTES) {
   else if (form === 'json' && !isCut) pre.append(...indented(textOf(value)).map(part));
   else pre.append(new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes, { stream: isCut }));
   const more = isCut && el('p', { class: 'note' }, `The first ${size(count)} of ${size(value.length)}. `,
-    button('Show all', () => drawValue({ value }, form, Infinity)));
+    button('Show all', () => drawValue(entry, form, Infinity)));
   byId('value').replaceChildren(pre, ...(more ? [more] : []));
 }
 
@@ -167,7 +192,8 @@ function drawExpiry() {
 
 async function copy({ value }) {
   const form = byId('entry').querySelector('input[name=form]:checked').value;
-  const written = form === 'json' ? indentedText(textOf(value)) : encode(value, form);
+  const items = byId('value').querySelector('pre')?.textContent ?? '';
+  const written = form === 'items' ? items : form === 'json' ? indentedText(textOf(value)) : encode(value, form);
   try {
     await navigator.clipboard.writeText(written);
     toast(`Copied the value as ${FORMS[form]}.`);

@@ -1,5 +1,7 @@
 //! Runs commands on a real state machine in memory, without a cluster.
 
+mod queues;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -35,7 +37,7 @@ fn text(reply: &Reply) -> String {
         Reply::Array(all) | Reply::Set(all) | Reply::Push(all) | Reply::Multiple(all) => {
             join(&mut all.iter())
         }
-        Reply::Map(pairs) | Reply::Pairs(pairs) => {
+        Reply::Map(pairs) | Reply::Pairs(pairs) | Reply::Keyed(pairs) => {
             join(&mut pairs.iter().flat_map(|(one, other)| [one, other]))
         }
     }
@@ -409,31 +411,29 @@ fn a_large_collection_whose_new_expiry_time_passes_is_not_lost_during_a_rename()
     database.check("EXISTS a b -> 0");
 }
 
-#[test]
-fn removing_many_members_reads_few_rows_for_each() {
-    /// Counts the rows that ranges return.
-    struct Counting(Arc<dyn Source>, AtomicUsize);
+/// Counts the rows that ranges return.
+struct Counting(Arc<dyn Source>, AtomicUsize);
 
-    impl Source for Counting {
-        fn supports_elements(&self) -> bool {
-            true
-        }
-
-        fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
-            self.0.get(database, key)
-        }
-
-        fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {
-            self.0.element(id, name)
-        }
-
-        fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
-            Box::new(
-                self.0.elements(id, range, reverse).inspect(|_| _ = self.1.fetch_add(1, Ordering::Relaxed)),
-            )
-        }
+impl Source for Counting {
+    fn level(&self) -> u8 {
+        LEVEL
     }
 
+    fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
+        self.0.get(database, key)
+    }
+
+    fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {
+        self.0.element(id, name)
+    }
+
+    fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
+        Box::new(self.0.elements(id, range, reverse).inspect(|_| _ = self.1.fetch_add(1, Ordering::Relaxed)))
+    }
+}
+
+#[test]
+fn removing_many_members_reads_few_rows_for_each() {
     let mut database = Database::new();
     database.run(&format!("ZADD z {}", words(4000, |nth| format!("{nth} {nth}"))));
     for line in

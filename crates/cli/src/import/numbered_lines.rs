@@ -1,5 +1,6 @@
 //! Writes converted entries as JSON lines.
 
+use std::fs::File;
 use std::io::{self, Write};
 
 use data_encoding::BASE64;
@@ -8,12 +9,16 @@ use serde_json::{Value, json};
 /// Writes each entry at its given line number, after empty lines if necessary.
 pub(super) struct NumberedLines<W> {
     pub(super) output: W,
-    pub(super) number: u64,
+    number: u64,
     pub(super) has_keys: bool,
     pub(super) has_values: bool,
 }
 
 impl<W: Write> NumberedLines<W> {
+    pub(super) fn new(output: W) -> Self {
+        Self { output, number: 1, has_keys: false, has_values: false }
+    }
+
     /// Writes an entry at line `number`, or at the next line if that is higher.
     pub(super) fn write(&mut self, number: u64, entry: &Value) -> io::Result<()> {
         while self.number < number {
@@ -31,4 +36,10 @@ impl<W: Write> NumberedLines<W> {
 
 pub(super) fn entry(key: &[u8], value: &[u8]) -> Value {
     json!({ "key_base64": BASE64.encode(key), "value_base64": BASE64.encode(value) })
+}
+
+/// Creates an unnamed temporary file, which is deleted when the process exits.
+pub(super) fn temporary() -> io::Result<File> {
+    let explained = |error: io::Error| io::Error::new(error.kind(), format!("no temporary file: {error}"));
+    tempfile::tempfile().map_err(explained)
 }

@@ -1,0 +1,205 @@
+//! Redis commands that wait for items, and units that followers forward.
+
+use std::fs;
+use std::thread::sleep;
+use std::time::{Duration, Instant};
+
+use raftmap::users::Token;
+use redis::{Connection, Value};
+use tokio::io::AsyncWriteExt;
+use tokio::net::TcpStream;
+
+use crate::redis::{ARGUMENTS, Redis};
+use crate::redis_databases::{ask, connect};
+use crate::redis_pipelines::{send, text, with_addresses};
+use crate::support::{TEST_TIMEOUT, World};
+
+/// Waits until the reply to a command contains `expected`.
+#[track_caller]
+fn wait_for(server: &str, line: &str, expected: &str) {
+    let (began, mut client) = (Instant::now(), connect(server, 0));
+    while !send(&mut client, line)[0].contains(expected) {
+        assert!(began.elapsed() < TEST_TIMEOUT, "{line}: {:?}", send(&mut client, line));
+        sleep(Duration::from_millis(20));
+    }
+}
+
+/// Returns a client that is blocked in a command.
+fn block(server: &str, line: &str) -> Connection {
+    block_in(0, server, line)
+}
+
+fn block_in(database: u8, server: &str, line: &str) -> Connection {
+    let mut client = connect(server, database);
+    let id: u64 = ask(&mut client, "CLIENT ID");
+    client.send_packed_command(format!("{line}\r\n").as_bytes()).unwrap();
+    wait_for(server, &format!("CLIENT LIST ID {id}"), "flags=b");
+    client
+}
+
+fn reply(client: &mut Connection) -> String {
+    text(client.recv_response().unwrap())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiters_are_served_in_order_of_arrival_and_share_the_log_entry_of_the_push() {
+    let world = World::start_with(&ARGUMENTS).await;
+    let (mut waiters, mut producer) = with_addresses(&world, |servers| {
+        let lines = ["BLPOP other jobs 0", "BLMOVE jobs next LEFT LEFT 0", "BLPOP next 0", "BLPOP jobs 0"];
+        (lines.map(|line| block(&servers[0], line)), connect(&servers[0], 0))
+    })
+    .await;
+    with_addresses(&world, move |_| {
+        // No waiter is served within a transaction.
+        assert_eq!(
+            send(&mut producer, "MULTI, RPUSH jobs a b c d, LLEN jobs, INCR pushes, EXEC")[4],
+            "[4 4 1]"
+        );
+        assert_eq!(waiters.each_mut().map(reply), ["[jobs a]", "b", "[next b]", "[jobs c]"]);
+        assert_eq!(send(&mut producer, "LRANGE jobs 0 -1, EXISTS next"), ["[d]", "0"]);
+    })
+    .await;
+    let client = world.client_among(&world.ids()).await;
+    let revision = async |key: &'static str| client.get(key).await.unwrap().unwrap().revision;
+    assert_eq!(revision("jobs").await, revision("pushes").await);
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn each_kind_of_waiter_is_woken_by_any_server_or_times_out() {
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        for (database, waits, fills) in [(0, 0, 1), (1, 1, 0), (9, 1, 2)] {
+            let mut producer = connect(&servers[fills], database);
+            send(&mut producer, "XGROUP CREATE g group $ MKSTREAM");
+            for (wait, fill, expected) in [
+                ("BRPOP l 0", "LPUSH l a", "[l a]"),
+                ("BLPOP r 0", "LPUSH x a, RENAME x r", "[r a]"),
+                ("BZPOPMIN z 0", "ZADD z 7 a", "[z a 7]"),
+                ("XREAD BLOCK 0 STREAMS s 0", "XADD s 1-1 f v", "[[s [[1-1 [f v]]]]]"),
+                ("XREADGROUP GROUP group c BLOCK 0 STREAMS g >", "XADD g 1-1 f v", "[[g [[1-1 [f v]]]]]"),
+                ("XREADGROUP GROUP group c BLOCK 0 STREAMS g >", "XGROUP DESTROY g group", "NOGROUP"),
+            ] {
+                let mut waiter = block_in(database, &servers[waits], wait);
+                send(&mut producer, fill);
+                assert_eq!(reply(&mut waiter), expected);
+            }
+            assert_eq!(send(&mut producer, "BLPOP none 0.05, XREAD BLOCK 50 STREAMS none $"), ["nil", "nil"]);
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_that_is_gone_takes_no_item() {
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        for (nth, server) in servers.iter().enumerate() {
+            // The push races with the end of the connections.
+            let waiters: Vec<_> = (0..20).map(|_| block(server, &format!("BLPOP jobs{nth} 0"))).collect();
+            let mut producer = connect(&servers[0], 0);
+            drop(waiters);
+            send(&mut producer, &format!("RPUSH jobs{nth} a b c"));
+            wait_for(server, "INFO clients", "blocked_clients:0");
+            wait_for(server, &format!("LLEN jobs{nth}"), "3");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn waiters_of_followers_move_to_the_next_leader() {
+    let mut world = World::start_with(&ARGUMENTS).await;
+    let (mut waiters, other) = with_addresses(&world, |servers| {
+        ([1, 2].map(|nth| block(&servers[nth], "BLPOP jobs 0")), servers[1].clone())
+    })
+    .await;
+    let leader = world.leader().await.unwrap();
+    world.stop(leader).await.unwrap();
+    world.agree(&world.others(&[leader])).await;
+    tokio::task::block_in_place(|| {
+        send(&mut connect(&other, 0), "RPUSH jobs a b");
+        let mut replies = waiters.each_mut().map(reply);
+        replies.sort();
+        assert_eq!(replies, ["[jobs a]", "[jobs b]"]);
+    });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn with_receipts_an_item_returns_unless_it_has_arrived() {
+    let mut world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let leader = world.leader().await.unwrap();
+    let other = Redis::address_of(&world, world.others(&[leader])[0]).unwrap();
+    let (first, _client) = with_addresses(&world, |servers| {
+        let mut client = connect(&servers[0], 0);
+        send(&mut client, "RPUSH jobs arrived reset unconfirmed");
+        // Its receipt is larger than a value.
+        let large = "x".repeat(1 << 20);
+        assert!(send(&mut client, &format!("RPUSH large {large}, LPOP large")) == ["1", &large]);
+        // The next request confirms the reply.
+        assert_eq!(send(&mut client, "BLPOP jobs 0"), ["[jobs arrived]"]);
+        assert_eq!(send(&mut client, "KEYS *, DBSIZE"), ["[jobs]", "1"], "Redis clients see no receipts");
+        (servers[0].clone(), client)
+    })
+    .await;
+    let mut resetting = TcpStream::connect(&first).await.unwrap();
+    resetting.write_all(b"LPOP jobs\r\n").await.unwrap();
+    resetting.readable().await.unwrap();
+    // With a reply that it has not read, this resets the connection.
+    drop(resetting);
+    let _client = with_addresses(&world, |servers| {
+        wait_for(&servers[0], "INFO stats", "raftmap_pops_put_back:1");
+        let mut client = connect(&servers[0], 0);
+        assert_eq!(send(&mut client, "RPOP jobs"), ["unconfirmed"]);
+        client
+    })
+    .await;
+    world.kill(leader).unwrap();
+    world.start(leader).await.unwrap();
+    world.agree(&world.ids()).await;
+    with_addresses(&world, move |_| wait_for(&other, "LRANGE jobs 0 -1", "[reset unconfirmed]")).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_forwarded_script_has_the_permissions_of_its_user() {
+    let (till, admin) = (Token::generate("till").unwrap(), Token::generate("admin").unwrap());
+    let mut world = World::create(|plan| {
+        let users = plan.folder.join("users.toml");
+        let text = format!(
+            "[roles.shop]\nread = [\"orders/\"]\nwrite = [\"orders/\"]\n[roles.all]\nread = [\"\"]\nwrite = [\"\"]\n\
+             [users.till]\nroles = [\"shop\"]\ntokens = [\"{}\"]\n[users.admin]\nroles = [\"all\"]\ntokens = [\"{}\"]\n",
+            till.hash(),
+            admin.hash()
+        );
+        fs::write(&users, text).unwrap();
+        plan.serve_arguments.extend([&ARGUMENTS[..], &["--client-auth", "optional", "--users"]].concat().iter().map(Into::into));
+        plan.serve_arguments.push(users.into());
+    })
+    .await;
+    world.start_all().await.unwrap();
+    let servers: Vec<_> = world.ids().into_iter().map(|id| Redis::address_of(&world, id).unwrap()).collect();
+    // Each run is slow enough to conflict with those of other servers, which makes followers forward the key.
+    let script = "redis.call('incr', KEYS[1]) for _ = 1, 100000 do end return redis.pcall('set', 'prices/tea', ARGV[1])";
+    let work = |server: &String, token: &Token, is_allowed: bool| {
+        let mut client = connect(server, 0);
+        redis::cmd("AUTH").arg(token.secret_text()).exec(&mut client).unwrap();
+        let mut done = 0;
+        while done < 50 {
+            match redis::cmd("EVAL").arg((script, 1, "orders/count", "0")).query::<Value>(&mut client) {
+                Err(error) if error.code() == Some("LOADING") => continue,
+                Err(error) => assert!(!is_allowed && error.to_string().contains("ermission"), "{error}"),
+                Ok(reply) => assert!(is_allowed, "{reply:?}"),
+            }
+            done += 1;
+        }
+        client
+    };
+    tokio::task::block_in_place(|| {
+        std::thread::scope(|scope| {
+            for server in &servers {
+                scope.spawn(|| work(server, &till, false));
+                scope.spawn(|| work(server, &admin, true));
+            }
+        });
+        assert_eq!(ask::<u64>(&mut work(&servers[0], &admin, true), "GET orders/count"), 350);
+    });
+}

@@ -1,0 +1,43 @@
+//! Links: streams of bytes between two servers, for the ports of other protocols. Each has its own connection, so that
+//! it cannot delay Raft's messages.
+
+use std::sync::PoisonError;
+
+use raftmap_raft::NodeId;
+use tokio::sync::mpsc;
+use tokio::time::timeout;
+
+use super::dialer::dial;
+use super::grpc::Rpc;
+use super::link_ends::{Link, LinkReader, LinkWriter};
+use super::net::Net;
+use super::session::PeerConnection;
+
+/// How many links may wait for their port.
+const BACKLOG: usize = 16;
+
+fn link(net: &Net, PeerConnection { connection, reader, writer, trust, .. }: PeerConnection) -> Link {
+    (
+        LinkReader { frames: reader, trust, stop: net.stop.clone(), _connection: connection },
+        LinkWriter(writer),
+    )
+}
+
+/// Passes a link to the port that takes them. Without one, it is closed.
+pub(super) fn accept(net: &Net, connected: PeerConnection) {
+    if let Some(links) = &*net.links.lock().unwrap_or_else(PoisonError::into_inner) {
+        let _closed = links.try_send(link(net, connected));
+    }
+}
+
+pub(super) fn listen(net: &Net) -> mpsc::Receiver<Link> {
+    let (sender, links) = mpsc::channel(BACKLOG);
+    *net.links.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
+    links
+}
+
+pub(super) async fn open(net: &Net, to: NodeId) -> Result<Link, String> {
+    let peer = net.peer(to).ok_or("its address is not known yet")?;
+    let dialed = timeout(net.limits.handshake_timeout, dial(net, &peer, Rpc::Link)).await;
+    Ok(link(net, dialed.map_err(|_| "it does not respond")?.map_err(|error| error.to_string())?))
+}

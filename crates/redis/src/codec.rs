@@ -1,0 +1,59 @@
+//! Byte strings with their lengths, as they are stored and sent between servers.
+
+use bytes::{Buf, BufMut, Bytes};
+
+/// The size of a length.
+pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
+
+pub(crate) fn put_len(out: &mut Vec<u8>, len: usize) {
+    // Requests and replies are far smaller than `u32::MAX`.
+    out.put_u32_le(u32::try_from(len).unwrap_or(u32::MAX));
+}
+
+pub(crate) fn put_bytes(out: &mut Vec<u8>, bytes: &[u8]) {
+    put_len(out, bytes.len());
+    out.put_slice(bytes);
+}
+
+/// Adds the number of `all`, and each of them.
+pub(crate) fn put_all(out: &mut Vec<u8>, all: &[Bytes]) {
+    put_len(out, all.len());
+    all.iter().for_each(|bytes| put_bytes(out, bytes));
+}
+
+pub(crate) fn take_len(rest: &mut Bytes) -> Option<usize> {
+    usize::try_from(rest.try_get_u32_le().ok()?).ok()
+}
+
+pub(crate) fn take_u64(rest: &mut Bytes) -> Option<u64> {
+    rest.try_get_u64_le().ok()
+}
+
+pub(crate) fn take_count(rest: &mut Bytes) -> Option<usize> {
+    usize::try_from(take_u64(rest)?).ok()
+}
+
+pub(crate) fn take_bytes(rest: &mut Bytes) -> Option<Bytes> {
+    let len = take_len(rest)?;
+    (len <= rest.len()).then(|| rest.split_to(len))
+}
+
+/// Takes a number, and then so many things with `take`.
+pub(crate) fn take_each<T>(
+    rest: &mut Bytes,
+    mut take: impl FnMut(&mut Bytes) -> Option<T>,
+) -> Option<Vec<T>> {
+    (0..take_len(rest)?).map(|_| take(rest)).collect()
+}
+
+pub(crate) fn take_all(rest: &mut Bytes) -> Option<Vec<Bytes>> {
+    take_each(rest, take_bytes)
+}
+
+/// Encodes byte strings as one value.
+pub(crate) fn encode_all(all: &[Bytes]) -> Bytes {
+    let mut out =
+        Vec::with_capacity(all.iter().map(|bytes| LENGTH_BYTES + bytes.len()).sum::<usize>() + LENGTH_BYTES);
+    put_all(&mut out, all);
+    out.into()
+}

@@ -1,0 +1,154 @@
+//! The decoded value of any key but a string.
+
+use bytes::Bytes;
+
+use super::kind::Type;
+use super::list::List;
+use super::rows::{Encoded, Rows, Stored};
+use super::stream::Stream;
+use super::{Collection, Form};
+use crate::dump::StreamId;
+use crate::refusal::{Refusal, WRONG_TYPE};
+
+/// How many elements stand for all, when their size is estimated.
+const SAMPLES: usize = 16;
+
+pub(crate) enum Structure {
+    Collection(Collection),
+    List(List),
+    Stream(Stream),
+}
+
+impl Structure {
+    /// For `may_use_rows`, see [`Collection::new`].
+    pub(crate) fn decode(value: &Bytes, stored: Stored<'_>, may_use_rows: bool) -> Result<Self, Refusal> {
+        match Type::of(value) {
+            Type::String => Err(WRONG_TYPE),
+            Type::Collection(_) => Collection::decode(value, stored, may_use_rows).map(Self::Collection),
+            Type::List => List::decode(value, stored).map(Self::List),
+            Type::Stream => Stream::decode(value, stored).map(Self::Stream),
+        }
+    }
+
+    pub(crate) fn encode(&mut self) -> Encoded {
+        match self {
+            Self::Collection(collection) => collection.encode(),
+            Self::List(list) => list.encode(),
+            Self::Stream(stream) => stream.encode(),
+        }
+    }
+
+    pub(crate) fn kind(&self) -> Type {
+        match self {
+            Self::Collection(collection) => Type::Collection(collection.kind),
+            Self::List(_) => Type::List,
+            Self::Stream(_) => Type::Stream,
+        }
+    }
+
+    fn rows(&self) -> Option<&Rows> {
+        match self {
+            Self::Collection(Collection { form: Form::Large(large), .. }) => Some(&large.rows),
+            Self::Collection(_) => None,
+            Self::List(list) => list.rows(),
+            Self::Stream(stream) => Some(&stream.rows),
+        }
+    }
+
+    /// Whether its elements are rows that belong to its key.
+    pub(crate) fn has_stored_rows(&self) -> bool {
+        self.rows().is_some_and(Rows::is_stored)
+    }
+
+    /// About the memory for its elements; of a large one, for those that have changed.
+    pub(crate) fn held_bytes(&self) -> usize {
+        match self {
+            Self::Collection(collection) => collection.held_bytes(),
+            Self::List(list) => list.held_bytes(),
+            Self::Stream(stream) => stream.rows.held_bytes(),
+        }
+    }
+
+    /// About the size of all its elements.
+    pub(crate) fn estimated_bytes(&self) -> usize {
+        let (len, sizes): (usize, Box<dyn Iterator<Item = usize>>) = match self {
+            Self::Collection(all) => {
+                (all.len(), Box::new(all.iter().map(|(name, value)| name.len() + value.len())))
+            }
+            Self::List(list) => {
+                (list.len(), Box::new(list.range(0..list.len(), false).map(|item| item.len())))
+            }
+            Self::Stream(stream) => {
+                let entries = stream.range(0..=StreamId::MAX, false);
+                (stream.head().len, Box::new(entries.map(|(_, fields)| fields.iter().map(Bytes::len).sum())))
+            }
+        };
+        sizes.take(SAMPLES).sum::<usize>().saturating_mul(len) / len.clamp(1, SAMPLES)
+    }
+
+    /// Whether its key is to be deleted.
+    pub(crate) fn is_gone(&self) -> bool {
+        match self {
+            Self::Collection(collection) => collection.is_empty(),
+            Self::List(list) => list.len() == 0,
+            Self::Stream(_) => false,
+        }
+    }
+
+    /// Whether it has changed since the last call.
+    pub(crate) fn take_is_changed(&mut self) -> bool {
+        match self {
+            Self::Collection(collection) => std::mem::take(&mut collection.is_changed),
+            Self::List(list) => list.take_is_changed(),
+            Self::Stream(stream) => stream.take_is_changed(),
+        }
+    }
+
+    /// When it next needs [`Self::tend`].
+    pub(crate) fn due_ms(&self) -> Option<u64> {
+        match self {
+            Self::Collection(Collection { form: Form::Large(large), .. }) => large.due_ms(),
+            _ => self.rows()?.due_ms(),
+        }
+    }
+
+    /// Removes some fields that have expired, or some rows of removed elements.
+    pub(crate) fn tend(&mut self, now_ms: u64) {
+        match self {
+            Self::Collection(Collection { form: Form::Large(large), .. }) if large.expiring > 0 => {
+                large.expire(now_ms)
+            }
+            Self::Collection(Collection { form: Form::Large(large), .. }) => large.sweep_hidden(),
+            Self::Collection(_) => {}
+            Self::List(list) => list.sweep(),
+            Self::Stream(stream) => stream.rows.sweep(),
+        }
+    }
+
+    /// A copy for another key. `reserve` gets the size of each element, and may refuse it.
+    pub(crate) fn copy(
+        &self,
+        mut reserve: impl FnMut(usize) -> Result<(), Refusal>,
+    ) -> Result<Self, Refusal> {
+        Ok(match self {
+            Self::Collection(all) => {
+                let mut copy = Collection::new(all.kind, all.may_use_rows);
+                for (name, value) in all.iter() {
+                    reserve(name.len() + value.len())?;
+                    copy.set(name.clone(), value);
+                    all.expiry(&name).into_iter().for_each(|time_ms| copy.set_expiry(&name, Some(time_ms)));
+                }
+                Self::Collection(copy)
+            }
+            Self::List(list) => {
+                let mut copy = List::new();
+                for item in list.range(0..list.len(), false) {
+                    reserve(item.len())?;
+                    copy.push(false, item);
+                }
+                Self::List(copy)
+            }
+            Self::Stream(stream) => Self::Stream(stream.copy(reserve)?),
+        })
+    }
+}

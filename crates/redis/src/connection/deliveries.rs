@@ -1,0 +1,113 @@
+//! Follows popped elements on their way to the client, and puts them back if they do not arrive.
+//!
+//! Without a receipt, they count as delivered once they are written to the connection. With one, that takes a further
+//! request, an orderly close, or a time in which TCP would have given up without an acknowledgment.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use raftmap::front::Io;
+use socket2::{SockRef, TcpKeepalive};
+use tokio::time::{Instant, sleep};
+
+use crate::shared::Shared;
+use crate::upkeep::Undo;
+
+/// A client that has waited for items is probed after so long a silence, and then in this interval.
+const PROBE_AFTER: Duration = Duration::from_secs(10);
+const PROBE_INTERVAL: Duration = Duration::from_secs(2);
+/// A connection with receipts breaks if what it has sent is not acknowledged within this time.
+const ACKNOWLEDGE_TIMEOUT: Duration = Duration::from_secs(5);
+/// So a reply has arrived after this one, which is well below [`crate::timers::RECEIPT_MS`].
+const ACKNOWLEDGED_AFTER: Duration = Duration::from_secs(6);
+/// A client that has closed its connection before a reply arrives resets it within this time.
+const RESET_WITHIN: Duration = Duration::from_millis(500);
+
+#[derive(Default)]
+pub(super) struct Deliveries {
+    /// With their databases.
+    unsent: Vec<(usize, Undo)>,
+    /// The receipts of replies that are written, each with the time by which that must have arrived.
+    sent: VecDeque<(usize, Bytes, Instant)>,
+    /// Whether the connection has failed.
+    pub(super) is_broken: bool,
+    probes_often: bool,
+    has_timeout: bool,
+}
+
+fn socket(io: &Io) -> SockRef<'_> {
+    match io {
+        Io::Left(socket) => socket.into(),
+        Io::Right(tls) => tls.get_ref().0.into(),
+    }
+}
+
+/// Without a time, it never ends.
+pub(super) async fn sleep_until(time: Option<Instant>) {
+    match time {
+        Some(time) => tokio::time::sleep_until(time).await,
+        None => std::future::pending().await,
+    }
+}
+
+impl Deliveries {
+    /// A blocked client sends nothing, so only probes show that it is gone.
+    pub(super) fn probe_often(&mut self, io: &Io) {
+        let probes = TcpKeepalive::new().with_time(PROBE_AFTER).with_interval(PROBE_INTERVAL);
+        self.probes_often = self.probes_often || socket(io).set_tcp_keepalive(&probes).is_ok();
+    }
+
+    /// Call this before the reply is added to the output.
+    pub(super) fn add(&mut self, database: usize, undo: Option<Undo>, io: &Io) {
+        #[cfg(target_os = "linux")]
+        if matches!(undo, Some(Undo::Receipt(_))) && !self.has_timeout {
+            self.has_timeout = socket(io).set_tcp_user_timeout(Some(ACKNOWLEDGE_TIMEOUT)).is_ok();
+        }
+        self.unsent.extend(undo.map(|undo| (database, undo)));
+    }
+
+    /// Call this when all output is written.
+    pub(super) fn written(&mut self) {
+        for (database, undo) in self.unsent.drain(..) {
+            if let Undo::Receipt(receipt) = undo {
+                self.sent.push_back((database, receipt, Instant::now() + ACKNOWLEDGED_AFTER));
+            }
+        }
+    }
+
+    /// Waits until a written reply must have arrived. Then call [`Self::settle_first`].
+    pub(super) fn acknowledged(&self) -> impl Future<Output = ()> + use<> {
+        sleep_until(self.sent.front().map(|(.., time)| *time))
+    }
+
+    pub(super) fn settle_first(&mut self, shared: &Shared) {
+        if let Some(((database, receipt, _), receipts)) = self.sent.pop_front().zip(shared.receipts.as_ref())
+        {
+            receipts.settle(database, receipt);
+        }
+    }
+
+    /// Call this when all written replies have arrived.
+    pub(super) fn settle(&mut self, shared: &Shared) {
+        (0..self.sent.len()).for_each(|_| self.settle_first(shared));
+    }
+
+    /// Closes the connection, and puts back what may not have arrived.
+    pub(super) async fn end(mut self, shared: &Arc<Shared>, io: Io) {
+        if !self.sent.is_empty() && !self.is_broken {
+            // The client sees the end at once.
+            let _broken = socket(&io).shutdown(std::net::Shutdown::Write);
+            sleep(RESET_WITHIN).await;
+            if matches!(socket(&io).take_error(), Ok(None)) {
+                self.settle(shared);
+            }
+        }
+        drop(io);
+        let sent = self.sent.into_iter().map(|(database, receipt, _)| (database, Undo::Receipt(receipt)));
+        for (database, undo) in sent.chain(self.unsent).rev() {
+            undo.run(shared, shared.databases.get(database)).await;
+        }
+    }
+}

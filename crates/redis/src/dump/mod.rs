@@ -1,0 +1,30 @@
+//! Reads the dump files (RDB) of Redis and Valkey.
+//!
+//! A file is a header of nine bytes, a sequence of records, and an end marker. A record starts with one byte:
+//! either the type of a value, followed by its key and the value, or an opcode that selects a database, sets
+//! the expiry time of the next key, and so on. Records do not state their size, so an unknown type or opcode
+//! is an error. An unknown version number is not.
+//!
+//! [`Reader`] holds one value in memory at a time. It does not trust lengths: memory grows in proportion to
+//! the bytes that it has read. It stops at the end marker and does not verify the checksum after it.
+
+mod encode;
+mod error;
+mod hashes;
+mod input;
+mod packed;
+mod reader;
+mod skip;
+mod streams;
+#[cfg(test)]
+mod tests;
+mod value;
+
+pub use self::error::DumpError;
+pub use self::reader::{Item, Reader, is_dump};
+pub(crate) use self::value::STREAM_NAME_BYTES_MAX;
+pub use self::value::{
+    ConsumerValue, GroupValue, PendingValue, StreamId, StreamValue, Value, parse_stream_id,
+};
+pub use crate::collection::needs_queues;
+pub use crate::timers::{is_timer_of_key, timer_of};

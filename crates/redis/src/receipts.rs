@@ -1,0 +1,46 @@
+//! Deletes the [receipts](crate::timers) of items that have reached their clients.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::sync::mpsc;
+use tokio::time::{Instant, sleep};
+
+use crate::databases::Databases;
+use crate::map::MapError;
+use crate::timers::RECEIPT_MS;
+
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How many are deleted at once.
+const BATCH_MAX: usize = 256;
+
+pub(crate) struct Receipts(mpsc::UnboundedSender<(usize, Bytes)>);
+
+impl Receipts {
+    /// Needs a tokio runtime. Its task ends when this is dropped, after the last deletion.
+    pub(crate) fn start(databases: Databases) -> Self {
+        let (sender, mut settled) = mpsc::unbounded_channel::<(usize, Bytes)>();
+        tokio::spawn(async move {
+            let mut batch = Vec::new();
+            while settled.recv_many(&mut batch, BATCH_MAX).await > 0 {
+                let deadline = Instant::now() + Duration::from_millis(RECEIPT_MS);
+                batch.sort_unstable();
+                for same in batch.chunk_by(|one, other| one.0 == other.0) {
+                    let delete = || databases.get(same[0].0).delete(same.iter().map(|(_, key)| key));
+                    while matches!(delete().await, Err(MapError::Refused(_) | MapError::Unknown(_)))
+                        && Instant::now() < deadline
+                    {
+                        sleep(RETRY_PAUSE).await;
+                    }
+                }
+                batch.clear();
+            }
+        });
+        Self(sender)
+    }
+
+    pub(crate) fn settle(&self, database: usize, receipt: Bytes) {
+        // The task ends earlier only with its runtime.
+        drop(self.0.send((database, receipt)));
+    }
+}

@@ -1,0 +1,108 @@
+//! Runs what followers forward.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use foldhash::HashMap;
+use raftmap::node::Node;
+use raftmap::peers::{LinkReader, LinkWriter};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+
+use super::messages::{ToFollower, ToLeader};
+use super::transport::{Inbox, Outbox};
+use super::units::Receiver;
+use crate::command::{Wait, Wanted};
+use crate::run::{self, Origin, Unit};
+use crate::shared::Shared;
+use crate::upkeep::Undo;
+
+/// How long a link stays open after its port. A server that shuts down hands its leadership over meanwhile.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Accepts links, as long as the port is open.
+pub(crate) async fn accept(shared: Arc<Shared>, node: Node) {
+    let mut links = node.accept_links();
+    while let Some((reader, writer)) = links.recv().await {
+        tokio::spawn(serve(Arc::clone(&shared), reader, writer));
+    }
+}
+
+struct Accepted {
+    shared: Arc<Shared>,
+    outbox: Outbox,
+    /// What makes each blocked command leave, by the number of its request.
+    waiting: Mutex<HashMap<u64, CancellationToken>>,
+    ended: CancellationToken,
+}
+
+async fn serve(shared: Arc<Shared>, reader: LinkReader, writer: LinkWriter) {
+    let (outbox, write) = Outbox::new(writer);
+    shared.relay.followers.lock().unwrap_or_else(PoisonError::into_inner).push(outbox.clone());
+    shared.relay.announce_busy(std::iter::empty());
+    let accepted =
+        Arc::new(Accepted { shared, outbox, waiting: Mutex::default(), ended: CancellationToken::new() });
+    let _ends = accepted.ended.drop_guard_ref();
+    let stopped = async {
+        accepted.shared.stop.cancelled().await;
+        sleep(DRAIN_TIMEOUT).await;
+    };
+    tokio::select! {
+        _ = accepted.read(Inbox::new(reader)) => {}
+        () = write => {}
+        () = stopped => {}
+    }
+}
+
+impl Accepted {
+    /// Ends with the link, or at a message that no follower sends.
+    async fn read(self: &Arc<Self>, mut inbox: Inbox) -> Option<()> {
+        let mut receiver = Receiver::default();
+        loop {
+            let (number, message) = ToLeader::decode(inbox.next().await?, &mut receiver)?;
+            let (this, mut waiting) =
+                (Arc::clone(self), self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+            match message {
+                ToLeader::Run(database, units) => drop(tokio::spawn(async move {
+                    let results =
+                        run::run(&this.shared, this.shared.databases.get(database), &units, Origin::Server)
+                            .await;
+                    this.outbox.send(ToFollower::Done(number, results).encode());
+                })),
+                ToLeader::Wait(database, unit) => {
+                    let wait = unit.steps().next()?.wait().filter(|wait| wait.wanted != Wanted::Entry)?;
+                    let leave = waiting.entry(number).insert_entry(self.ended.child_token()).get().clone();
+                    this.wait(number, database, &unit, &wait, leave);
+                }
+                ToLeader::Leave => waiting.get(&number).into_iter().for_each(CancellationToken::cancel),
+            }
+        }
+    }
+
+    fn wait(
+        self: Arc<Self>,
+        number: u64,
+        database: usize,
+        unit: &Arc<Unit>,
+        wait: &Wait,
+        leave: CancellationToken,
+    ) {
+        // It gets its place now, in the order of the messages.
+        let result = run::wait_here(&self.shared, database, unit, wait, leave.clone(), || ());
+        let (unit, limit) = (Arc::clone(unit), wait.timeout.unwrap_or(Duration::MAX));
+        tokio::spawn(async move {
+            let mut result = pin!(result);
+            // The follower ends the wait earlier, unless it has stalled.
+            let in_time = timeout(limit, &mut result).await;
+            leave.cancel();
+            let result = if let Ok(result) = in_time { result } else { result.await };
+            self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
+            if !self.outbox.send(ToFollower::Done(number, vec![result.clone()]).encode())
+                && let Some(undo) = result.ok().flatten().and_then(|replies| Undo::of(&unit, &replies))
+            {
+                undo.run(&self.shared, self.shared.databases.get(database)).await;
+            }
+        });
+    }
+}

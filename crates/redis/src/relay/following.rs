@@ -1,0 +1,93 @@
+//! Opens a link to each new leader.
+
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftmap::ReadAndWrite;
+use raftmap::node::{Node, NodeId};
+use raftmap::state::LEVEL_OF_QUEUES;
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::CancellationToken;
+use tracing::debug;
+
+use super::link::Link;
+use super::messages::ToFollower;
+use super::transport::{Inbox, Outbox};
+use crate::shared::Shared;
+
+/// The pauses between attempts to connect. A leader without a Redis port never accepts.
+const PAUSE_MIN: Duration = Duration::from_millis(50);
+const PAUSE_MAX: Duration = Duration::from_secs(5);
+/// How long a former leader may take to answer what it has been sent.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Keeps a link to the leader, as long as the port is open.
+pub(crate) async fn follow_leader(shared: Arc<Shared>, node: Node) {
+    let mut leaders = node.leader();
+    let mut pause = PAUSE_MIN;
+    loop {
+        let leader = leaders.borrow_and_update().filter(|leader| *leader != node.identity().node());
+        let ended = CancellationToken::new();
+        let _ends = ended.drop_guard_ref();
+        let linked = async {
+            let Some(leader) = leader else { return std::future::pending().await };
+            if node.feature_level() >= LEVEL_OF_QUEUES && connect(&shared, &node, leader, &ended).await {
+                ended.cancelled().await;
+                shared.relay.link.send_replace(None);
+                pause = PAUSE_MIN;
+            }
+            sleep(pause).await;
+            pause = (pause * 2).min(PAUSE_MAX);
+        };
+        tokio::select! {
+            () = linked => {}
+            changed = leaders.wait_for(|now| now.filter(|now| *now != node.identity().node()) != leader) => {
+                if changed.is_err() {
+                    return;
+                }
+                pause = PAUSE_MIN;
+            }
+        }
+        shared.relay.link.send_if_modified(|link| link.take().is_some());
+    }
+}
+
+/// Opens a link, which lasts until shortly after `ended`, or cancels that if it fails. Returns whether it has.
+async fn connect(shared: &Arc<Shared>, node: &Node, leader: NodeId, ended: &CancellationToken) -> bool {
+    let Ok((reader, writer)) =
+        node.open_link(leader).await.inspect_err(|reason| debug!(reason, "no link to the leader"))
+    else {
+        return false;
+    };
+    let (mut inbox, (outbox, write)) = (Inbox::new(reader), Outbox::new(writer));
+    if inbox.next().await.is_none() {
+        return false;
+    }
+    let link = Arc::new(Link::new(outbox));
+    shared.relay.link.send_replace(Some(Arc::clone(&link)));
+    let (shared, ended) = (Arc::clone(shared), ended.clone());
+    tokio::spawn(async move {
+        let mut running = pin!(async {
+            tokio::select! {
+                () = read(&link, &shared, inbox) => {}
+                () = write => {}
+            }
+        });
+        if ended.run_until_cancelled(&mut running).await.is_none() {
+            let _late = timeout(DRAIN_TIMEOUT, running).await;
+        }
+        link.close();
+        ended.cancel();
+    });
+    true
+}
+
+async fn read(link: &Link, shared: &Shared, mut inbox: Inbox) {
+    while let Some(message) = inbox.next().await.and_then(ToFollower::decode) {
+        match message {
+            ToFollower::Done(number, results) => link.answer(number, results),
+            ToFollower::Busy(keys) => shared.relay.note_busy(keys.into_iter()),
+        }
+    }
+}

@@ -1,0 +1,97 @@
+//! A follower's link to its leader.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use foldhash::HashMap;
+use tokio::sync::oneshot;
+use tokio_util::sync::CancellationToken;
+
+use super::messages::ToLeader;
+use super::transport::Outbox;
+use super::units::Sender;
+use crate::map::MapError;
+use crate::run::{Unit, UnitResult};
+
+pub(crate) struct Link {
+    outbox: Outbox,
+    requests: Mutex<Requests>,
+}
+
+#[derive(Default)]
+struct Requests {
+    sender: Sender,
+    last_number: u64,
+    unanswered: HashMap<u64, oneshot::Sender<Vec<UnitResult>>>,
+    is_closed: bool,
+}
+
+type Answer = oneshot::Receiver<Vec<UnitResult>>;
+
+fn lost() -> UnitResult {
+    Err(MapError::Unknown("the link to the leader was lost".to_owned()))
+}
+
+/// Ends the wait of a request on drop.
+struct Leaving<'a>(&'a Link, u64);
+
+impl Drop for Leaving<'_> {
+    fn drop(&mut self) {
+        let mut requests = self.0.requests();
+        if requests.unanswered.contains_key(&self.1) {
+            self.0.outbox.send(ToLeader::Leave.encode(self.1, &mut requests.sender));
+        }
+    }
+}
+
+impl Link {
+    pub(super) fn new(outbox: Outbox) -> Self {
+        Self { outbox, requests: Mutex::default() }
+    }
+
+    fn requests(&self) -> MutexGuard<'_, Requests> {
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// `None`: it was not sent.
+    fn request(&self, message: &ToLeader) -> Option<(u64, Answer)> {
+        let mut requests = self.requests();
+        requests.last_number += 1;
+        let (number, (sender, answer)) = (requests.last_number, oneshot::channel());
+        (!requests.is_closed && self.outbox.send(message.encode(number, &mut requests.sender))).then(|| {
+            requests.unanswered.insert(number, sender);
+            (number, answer)
+        })
+    }
+
+    /// Lets the leader do what [`crate::run::run`] does. `None`: nothing was sent.
+    pub(crate) async fn run(&self, database: usize, units: &[Arc<Unit>]) -> Option<Vec<UnitResult>> {
+        let (_, answer) = self.request(&ToLeader::Run(database, units.to_vec()))?;
+        Some(answer.await.ok().filter(|results| results.len() <= units.len()).unwrap_or_else(|| vec![lost()]))
+    }
+
+    /// Lets the leader do what [`crate::run::wait_here`] does. `None`: nothing was sent.
+    pub(crate) async fn wait(
+        &self,
+        database: usize,
+        unit: &Arc<Unit>,
+        leave: &CancellationToken,
+    ) -> Option<UnitResult> {
+        let (number, mut answer) = self.request(&ToLeader::Wait(database, Arc::clone(unit)))?;
+        let leaving = Leaving(self, number);
+        let early = leave.run_until_cancelled(&mut answer).await;
+        drop(leaving);
+        let answer = if let Some(answer) = early { answer } else { answer.await };
+        Some(answer.ok().and_then(|mut results| results.pop()).unwrap_or_else(lost))
+    }
+
+    /// Passes on the answer to a request.
+    pub(super) fn answer(&self, number: u64, results: Vec<UnitResult>) {
+        // The client may have disconnected.
+        drop(self.requests().unanswered.remove(&number).map(|to| to.send(results)));
+    }
+
+    /// The outcome of all unanswered requests is then unknown.
+    pub(super) fn close(&self) {
+        *self.requests() = Requests { is_closed: true, ..Requests::default() };
+    }
+}

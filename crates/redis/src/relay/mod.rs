@@ -1,0 +1,100 @@
+//! Forwards units to the leader, so that all that use a busy key share its lane there.
+//!
+//! A follower forwards blocking commands, and units with a key that has had a conflict within the last second. It never
+//! repeats a forwarded unit: if the answer is lost, the client's connection is closed. Without a link to the leader, it
+//! runs all units itself.
+//!
+//! | module | task |
+//! |---|---|
+//! | `following`, `link` | the follower's end |
+//! | `accepted` | the leader's end |
+//! | `messages`, `units`, `results` | their encodings |
+//! | `transport` | sends and receives messages |
+
+mod accepted;
+mod following;
+mod link;
+mod messages;
+mod results;
+mod transport;
+mod units;
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use foldhash::HashMap;
+use tokio::sync::watch;
+
+pub(crate) use self::accepted::accept;
+pub(crate) use self::following::follow_leader;
+use self::link::Link;
+use self::messages::ToFollower;
+pub(crate) use self::messages::fuzz;
+use self::transport::Outbox;
+use crate::run::Key;
+
+/// How long a key counts as busy after its last use.
+const BUSY_FOR: Duration = Duration::from_secs(1);
+
+#[derive(Default)]
+pub(crate) struct Relay {
+    link: watch::Sender<Option<Arc<Link>>>,
+    busy: Mutex<Busy>,
+    has_busy: AtomicBool,
+    followers: Mutex<Vec<Outbox>>,
+}
+
+#[derive(Default)]
+struct Busy {
+    until: HashMap<Key, Instant>,
+    /// When keys that are no longer busy are removed next.
+    sweep_at: Option<Instant>,
+}
+
+impl Relay {
+    /// The link to the leader, if that is another server, and takes units.
+    pub(crate) fn link(&self) -> Option<Arc<Link>> {
+        self.link.borrow().clone()
+    }
+
+    /// Signals when [`Self::link`] changes.
+    pub(crate) fn links(&self) -> watch::Receiver<Option<Arc<Link>>> {
+        self.link.subscribe()
+    }
+
+    /// The link to the leader, if one of these keys is busy.
+    pub(crate) fn link_for(&self, mut keys: impl Iterator<Item = Key>) -> Option<Arc<Link>> {
+        if !self.has_busy.load(Ordering::Relaxed) {
+            return None;
+        }
+        let (mut busy, now) = (self.busy.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        if busy.sweep_at.is_none_or(|sweep_at| sweep_at <= now) {
+            busy.until.retain(|_, until| *until > now);
+            busy.sweep_at = Some(now + BUSY_FOR);
+            self.has_busy.store(!busy.until.is_empty(), Ordering::Relaxed);
+        }
+        let key = keys.find(|key| busy.until.contains_key(key))?;
+        busy.until.insert(key, now + BUSY_FOR);
+        self.link()
+    }
+
+    pub(crate) fn note_busy(&self, keys: impl Iterator<Item = Key>) {
+        let (mut busy, now) = (self.busy.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
+        if busy.sweep_at.is_some_and(|sweep_at| sweep_at + BUSY_FOR <= now) {
+            // No client has written for a while, so that nothing was removed.
+            *busy = Busy::default();
+        }
+        busy.sweep_at.get_or_insert(now + BUSY_FOR);
+        busy.until.extend(keys.map(|key| (key, now + BUSY_FOR)));
+        self.has_busy.store(!busy.until.is_empty(), Ordering::Relaxed);
+    }
+
+    /// Asks the followers to forward all writes of these keys. Their direct commands never conflict themselves, but can
+    /// make a lane starve.
+    pub(crate) fn announce_busy(&self, keys: impl Iterator<Item = Key>) {
+        let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        let message = ToFollower::Busy(keys.collect()).encode();
+        followers.retain(|follower| follower.send(message.clone()));
+    }
+}

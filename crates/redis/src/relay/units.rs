@@ -1,0 +1,161 @@
+//! The encoding of units.
+//!
+//! The follower checks the permissions for commands. A script finds its keys while it runs, so it is sent with the
+//! rights of its user. Both are sent once, and then named by their slots in tables that the two ends keep alike.
+
+use std::sync::Arc;
+
+use bytes::{Buf, BufMut, Bytes};
+use raftmap::state::{KeyRange, MapName};
+use raftmap::users::{Prefixes, Rights};
+
+use super::results::take_text;
+use crate::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each};
+use crate::command::{self, Run};
+use crate::draft::KeyState;
+use crate::refusal::Refusal;
+use crate::run::{Step, Task, Unit};
+use crate::script::{Script, ScriptCall};
+use crate::source::{DATABASES, map_of_database};
+
+const COMMAND: u8 = 0;
+const SCRIPT: u8 = 1;
+const REFUSED: u8 = 2;
+
+const SLOTS: u8 = 64;
+/// This bit of a slot's number says that its new content follows.
+const IS_NEW: u8 = 0x80;
+
+struct Table<T> {
+    slots: Vec<Arc<T>>,
+    /// The slot that is filled next.
+    next: u8,
+}
+
+impl<T> Default for Table<T> {
+    fn default() -> Self {
+        Self { slots: Vec::new(), next: 0 }
+    }
+}
+
+impl<T> Table<T> {
+    fn fill(&mut self, content: Arc<T>) {
+        match self.slots.get_mut(usize::from(self.next)) {
+            Some(slot) => *slot = content,
+            None => self.slots.push(content),
+        }
+        self.next = (self.next + 1) % SLOTS;
+    }
+
+    fn put(&mut self, out: &mut Vec<u8>, content: &Arc<T>, put: impl FnOnce(&mut Vec<u8>, &T)) {
+        if let Some((slot, _)) = (0..).zip(&self.slots).find(|(_, known)| Arc::ptr_eq(known, content)) {
+            return out.put_u8(slot);
+        }
+        out.put_u8(IS_NEW);
+        put(out, content);
+        self.fill(Arc::clone(content));
+    }
+
+    fn take(&mut self, rest: &mut Bytes, take: impl FnOnce(&mut Bytes) -> Option<T>) -> Option<Arc<T>> {
+        match rest.try_get_u8().ok()? {
+            IS_NEW => take(rest).map(Arc::new).inspect(|content| self.fill(Arc::clone(content))),
+            slot => self.slots.get(usize::from(slot)).cloned(),
+        }
+    }
+}
+
+fn maps() -> impl Iterator<Item = MapName> {
+    (0..DATABASES).filter_map(|database| MapName::new(&map_of_database(database)).ok())
+}
+
+fn put_rights(out: &mut Vec<u8>, rights: &Rights) {
+    for keys in maps().map(|map| rights.in_map(&map)).flat_map(|rights| [rights.read(), rights.write()]) {
+        put_len(out, keys.ranges().count());
+        keys.ranges().flat_map(|range| [&range.start, &range.end]).for_each(|key| put_bytes(out, key));
+    }
+}
+
+fn take_rights(rest: &mut Bytes) -> Option<Rights> {
+    // Copies, since slices would keep the whole message.
+    let key = |rest: &mut Bytes| take_bytes(rest).map(|key| Bytes::copy_from_slice(&key));
+    let mut keys = || {
+        take_each(rest, |rest| Some(KeyRange { start: key(rest)?, end: key(rest)? })).map(Prefixes::of_ranges)
+    };
+    maps().map(|map| Some((map, keys()?, keys()?))).collect::<Option<Vec<_>>>().map(Rights::of_maps)
+}
+
+#[derive(Default)]
+pub(super) struct Sender {
+    scripts: Table<Script>,
+    rights: Table<Rights>,
+}
+
+impl Sender {
+    /// The unit must be that of a client.
+    pub(super) fn put(&mut self, out: &mut Vec<u8>, unit: &Unit) {
+        out.put_u8(unit.needs_receipt.into());
+        put_len(out, unit.watched.len());
+        for (key, state) in &unit.watched {
+            put_bytes(out, key);
+            state.put(out);
+        }
+        put_len(out, unit.tasks.len());
+        for task in &unit.tasks {
+            match task {
+                Task::Command(step) => {
+                    out.put_u8(COMMAND);
+                    put_len(out, 1 + step.words.len());
+                    put_bytes(out, step.command.name.as_bytes());
+                    step.words.iter().for_each(|word| put_bytes(out, word));
+                }
+                Task::Script(call) => {
+                    out.extend([SCRIPT, call.writes.into()]);
+                    self.scripts.put(out, &call.script, |out, script| put_bytes(out, &script.source));
+                    self.rights.put(out, &call.rights, put_rights);
+                    put_all(out, &call.keys);
+                    put_all(out, &call.arguments);
+                }
+                Task::Refused(refusal) => {
+                    out.put_u8(REFUSED);
+                    put_bytes(out, refusal.0.as_bytes());
+                }
+                Task::Wake { .. } | Task::Timer(_) => unreachable!("a server runs its own tasks itself"),
+            }
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Receiver {
+    scripts: Table<Script>,
+    rights: Table<Rights>,
+}
+
+impl Receiver {
+    pub(super) fn take(&mut self, rest: &mut Bytes) -> Option<Unit> {
+        let needs_receipt = rest.try_get_u8().ok()? == 1;
+        let watched = take_each(rest, |rest| take_bytes(rest).zip(KeyState::take(rest)))?;
+        Some(Unit { tasks: take_each(rest, |rest| self.take_task(rest))?, watched, needs_receipt })
+    }
+
+    fn take_task(&mut self, rest: &mut Bytes) -> Option<Task> {
+        match rest.try_get_u8().ok()? {
+            COMMAND => {
+                let mut request = take_all(rest).filter(|request| !request.is_empty())?;
+                let command =
+                    command::find(&request).ok().filter(|command| matches!(command.run, Run::Draft(_)))?;
+                request.remove(0);
+                Some(Task::Command(Step::new(command, request)))
+            }
+            SCRIPT => Some(Task::Script(Arc::new(ScriptCall {
+                writes: rest.try_get_u8().ok()? == 1,
+                script: self.scripts.take(rest, |rest| Script::parse(&take_bytes(rest)?).ok())?,
+                rights: self.rights.take(rest, take_rights)?,
+                keys: take_all(rest)?,
+                arguments: take_all(rest)?,
+            }))),
+            REFUSED => Some(Task::Refused(Refusal(take_text(rest)?.into()))),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,136 @@
+//! Serves blocked commands on a draft, right after the unit that has brought what they wait for. So a push and its pop
+//! share a log entry.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use tokio::sync::{Notify, oneshot};
+
+use super::unit::{Unit, UnitResult};
+use super::waiters::{WaiterId, Waiters};
+use crate::command::Wanted;
+use crate::draft::Draft;
+use crate::map::MapError;
+use crate::reply::Reply;
+
+/// One draft serves at most so many waiters, with replies of about this size. The change of their key wakes the others.
+const SERVED_MAX: usize = 1024;
+const BYTES_MAX: usize = 1 << 20;
+
+pub(super) struct Waiter {
+    /// It has one command.
+    pub(super) unit: Arc<Unit>,
+    /// Dropping it tells the client that nothing was taken.
+    pub(super) result: oneshot::Sender<UnitResult>,
+    /// Makes it look at its keys again.
+    pub(super) missed: Arc<Notify>,
+}
+
+#[derive(Clone)]
+pub(super) struct SharedWaiters(Arc<Mutex<Waiters<Waiter>>>);
+
+impl SharedWaiters {
+    pub(super) fn new() -> Self {
+        Self(Arc::new(Mutex::new(Waiters::new())))
+    }
+
+    pub(super) fn lock(&self) -> MutexGuard<'_, Waiters<Waiter>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn release(&self, id: WaiterId) {
+        self.lock().release(id).inspect(|waiter| waiter.missed.notify_one());
+    }
+}
+
+/// The waiters that a draft has served. If it is dropped, they go on waiting in their places.
+pub(super) struct Serving {
+    waiters: SharedWaiters,
+    served: Vec<(WaiterId, Vec<Reply>)>,
+    bytes: usize,
+}
+
+impl Serving {
+    pub(super) fn new(waiters: SharedWaiters) -> Self {
+        Self { waiters, served: Vec::new(), bytes: 0 }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.served.is_empty()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.served.len() >= SERVED_MAX || self.bytes >= BYTES_MAX
+    }
+
+    /// Runs the command of a claimed waiter. Returns whether that has a result.
+    fn run(&mut self, draft: &mut Draft, id: WaiterId, unit: &Unit) -> bool {
+        let mut replies = Vec::new();
+        unit.steps().for_each(|step| step.run(draft, unit.needs_receipt, &mut replies));
+        if replies.iter().all(Reply::is_null) {
+            self.waiters.release(id);
+            return false;
+        }
+        self.bytes += replies.iter().map(Reply::bytes).sum::<usize>();
+        self.served.push((id, replies));
+        true
+    }
+
+    /// Serves the waiters of `keys`, and then those of all keys that have changed, as long as they find something.
+    pub(super) fn serve(&mut self, draft: &mut Draft, keys: &[Bytes]) {
+        let mut keys = keys.to_vec();
+        draft.is_retry = true;
+        loop {
+            keys.extend(draft.changed_keys.iter_mut().flat_map(std::mem::take));
+            if keys.is_empty() {
+                break;
+            }
+            keys.drain(..).for_each(|key| self.serve_key(draft, &key));
+        }
+        draft.is_retry = false;
+    }
+
+    fn serve_key(&mut self, draft: &mut Draft, key: &Bytes) {
+        let all = self.waiters.lock().wanted_at(key);
+        for wanted in all {
+            let mut last = 0;
+            // A group also ends the wait when it is gone.
+            while !self.is_full() && !matches!(wanted, Wanted::Element(kind) if draft.kind(key) != Some(kind))
+            {
+                let next = self
+                    .waiters
+                    .lock()
+                    .claim_next(key, &wanted, last)
+                    .map(|(id, it)| (id, Arc::clone(&it.unit)));
+                let Some((id, _)) = next.filter(|(id, unit)| self.run(draft, *id, unit)) else { break };
+                last = id;
+            }
+        }
+    }
+
+    /// Runs the command of a new waiter, after all earlier ones have had their turn. That reveals its errors.
+    pub(super) fn try_first(&mut self, draft: &mut Draft, id: WaiterId) {
+        let unit =
+            (!self.is_full()).then(|| self.waiters.lock().claim(id).map(|waiter| Arc::clone(&waiter.unit)));
+        if unit.flatten().is_some_and(|unit| self.run(draft, id, &unit)) {
+            self.serve(draft, &[]);
+        }
+    }
+
+    /// Gives the waiters their replies, or the error of the draft's transaction.
+    pub(super) fn finish(mut self, error: Option<&MapError>) {
+        for (id, replies) in std::mem::take(&mut self.served) {
+            let waiter = self.waiters.lock().remove(id);
+            // It is only gone if its server is cut off.
+            drop(waiter.map(|waiter| {
+                waiter.result.send(error.map_or(Ok(Some(replies)), |error| Err(error.clone())))
+            }));
+        }
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.served.iter().for_each(|(id, _)| self.waiters.release(*id));
+    }
+}

@@ -1,0 +1,90 @@
+//! Runs the [timers](crate::timers) that are due, and puts back items that were not delivered.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+use tracing::warn;
+
+use crate::map::{Map, MapError};
+use crate::reply::Reply;
+use crate::run::{self, Origin, Task, Unit};
+use crate::shared::Shared;
+
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// How many timers are run at once.
+const BATCH_MAX: usize = 256;
+
+/// Runs as long as the port. Only the leader does this, unless it has no Redis port.
+pub(crate) async fn run_timers(shared: Arc<Shared>) {
+    loop {
+        sleep(CHECK_INTERVAL).await;
+        let mut is_busy = true;
+        while is_busy && shared.cluster.is_ready() && shared.relay.link().is_none() {
+            is_busy = false;
+            for map in shared.databases.iter() {
+                is_busy |= fire(&shared, map, map.due_timers(BATCH_MAX).await.unwrap_or_default()).await;
+            }
+        }
+    }
+}
+
+/// Runs some timers now. Returns whether any has succeeded.
+pub(crate) async fn fire(shared: &Arc<Shared>, map: &Map, timers: Vec<Bytes>) -> bool {
+    let units: Vec<_> = timers.into_iter().map(|key| Arc::new(Unit::of(Task::Timer(key)))).collect();
+    let (mut rest, mut has_succeeded) = (&units[..], false);
+    while !rest.is_empty() {
+        for result in run::run(shared, map, rest, Origin::Server).await {
+            (rest, has_succeeded) = (&rest[1..], has_succeeded || result.is_ok());
+            match result.ok().flatten().as_deref() {
+                Some([Reply::Integer(1)]) => shared.stats.count_put_back(),
+                Some([Reply::Error(error)]) => {
+                    warn!(%error, "an item that was popped, but not delivered, cannot be put back")
+                }
+                _ => {}
+            }
+        }
+    }
+    has_succeeded
+}
+
+/// What brings popped elements back.
+pub(crate) enum Undo {
+    Receipt(Bytes),
+    Request(Vec<Bytes>),
+}
+
+impl Undo {
+    /// For the replies to a unit with one command. If the unit needs a receipt, that follows the command's reply.
+    pub(crate) fn of(unit: &Unit, replies: &[Reply]) -> Option<Self> {
+        match replies {
+            [_, Reply::Bulk(receipt)] => Some(Self::Receipt(receipt.clone())),
+            [reply] => unit.steps().next()?.undo(reply).map(Self::Request),
+            _ => None,
+        }
+    }
+
+    /// Puts the elements back, because they cannot be delivered.
+    pub(crate) async fn run(self, shared: &Arc<Shared>, map: &Map) {
+        let request = match self {
+            Self::Receipt(receipt) => {
+                fire(shared, map, vec![receipt]).await;
+                return;
+            }
+            Self::Request(request) => request,
+        };
+        let Ok(unit) = Unit::of_request(request).map(Arc::new) else { return };
+        let deadline = Instant::now() + map.timeout;
+        loop {
+            match run::run_one(shared, map, &unit, Origin::Client).await {
+                Err(MapError::Refused(_)) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+                Ok(Some(replies)) if !matches!(replies[..], [Reply::Error(_)]) => {
+                    return shared.stats.count_put_back();
+                }
+                failed => return warn!(?failed, "an item that was popped, but not delivered, may be lost"),
+            }
+        }
+    }
+}

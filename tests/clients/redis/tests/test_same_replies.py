@@ -1,0 +1,101 @@
+"""Random commands get the same replies as from Redis 8, at the sizes where layouts change.
+
+REDIS_SERVER names the program. SEEDS is the number of runs of each test (1).
+"""
+
+from __future__ import annotations
+
+import os
+import socket
+import subprocess
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+from ports import address
+from random_commands import Command, Commands
+from servers import PATIENCE, Servers, free_ports, until
+
+REDIS = os.environ.get("REDIS_SERVER")
+pytestmark = pytest.mark.skipif(not REDIS, reason="REDIS_SERVER is not set")
+
+#: What follows these names depends on a clock, or on Redis' memory layout.
+INCOMPARABLE = (b"$idle", b"$inactive", b"$radix-tree-keys", b"$radix-tree-nodes")
+CONTENTS = {
+    "lists": [["LRANGE", f"list{n}", "0", "-1"] for n in (1, 2, 3)],
+    "sorted_sets": [["ZRANGE", f"zset{n}", "0", "-1", "WITHSCORES"] for n in (1, 2, 3)],
+    "streams": [["XRANGE", f"stream{n}", "-", "+"] for n in (1, 2, 3)],
+    "hashes": [["HLEN", f"hash{n}"] for n in (1, 2, 3)],
+    "bits": [["GET", "bits"]],
+}
+Reply = bytes | list["Reply"]
+
+
+class Connection:
+    """Keeps the type of each reply, which libraries drop."""
+
+    def __init__(self, address: tuple[str, int]) -> None:
+        self.file = socket.create_connection(address, timeout=PATIENCE).makefile("rwb")
+
+    def send(self, commands: list[Command]) -> None:
+        for words in commands:
+            self.file.write(f"*{len(words)}\r\n{''.join(f'${len(word)}{CRLF}{word}{CRLF}' for word in words)}".encode())
+        self.file.flush()
+
+    def read(self) -> Reply:
+        line = self.file.readline().rstrip()
+        kind, rest = line[:1], line[1:]
+        if kind in b"*%~" and rest != b"-1":
+            return [kind, *(self.read() for _ in range(int(rest) * (2 if kind == b"%" else 1)))]
+        return kind + self.file.read(int(rest) + 2)[:-2] if kind == b"$" and rest != b"-1" else line
+
+
+CRLF = "\r\n"
+
+
+def comparable(reply: Reply, command: Command) -> Reply:
+    if isinstance(reply, bytes):
+        return reply
+    if command[0] == "XPENDING" and len(command) > 3 and len(reply) == 5 and isinstance(reply[1], bytes):
+        return reply[:3] + reply[4:]
+    return [comparable(part, command) for n, part in enumerate(reply) if reply[n - 1] not in INCOMPARABLE]
+
+
+@pytest.fixture(scope="module")
+def both(tmp_path_factory: pytest.TempPathFactory) -> Iterator[list[tuple[str, int]]]:
+    folder: Path = tmp_path_factory.mktemp("both")
+    [port] = free_ports(1)
+    options = ["--bind", "127.0.0.1", "--port", str(port), "--save", "", "--hz", "500", "--logfile", "log"]
+    with subprocess.Popen([str(REDIS), *options], cwd=folder) as redis:
+        try:
+            until("Redis", lambda: (folder / "log").exists() and "Ready to accept" in (folder / "log").read_text())
+            servers = Servers(folder / "servers", 1, options=("--redis-listen", "127.0.0.1:0"))
+            yield [("127.0.0.1", port), address(servers, 1)]
+            servers.stop()
+        finally:
+            redis.kill()
+
+
+@pytest.mark.parametrize("seed", range(int(os.environ.get("SEEDS", "1"))))
+@pytest.mark.parametrize("size", [3, 40, 400])
+@pytest.mark.parametrize("kind", CONTENTS)
+def test_random_commands(both: list[tuple[str, int]], kind: str, size: int, seed: int) -> None:
+    commands, (redis, raftmap) = Commands(seed * 1000 + size, size), map(Connection, both)
+    next_command, history = getattr(commands, f"of_{kind}"), []
+
+    def compare(pipeline: list[Command]) -> None:
+        redis.send(pipeline)
+        raftmap.send(pipeline)
+        for command in pipeline:
+            history.append(" ".join(command)[:150])
+            expected, actual = comparable(redis.read(), command), comparable(raftmap.read(), command)
+            assert actual == expected, "\n".join(history[-20:])
+
+    for connection in (redis, raftmap):
+        connection.send([["HELLO", str(2 + (seed + size) % 2)]])
+        connection.read()
+    compare([["FLUSHDB"], ["SET", "string", "text"]])
+    for _ in range(150):
+        # The commands of a pipeline see the unwritten changes of those before.
+        compare([next_command() for _ in range(commands.random.choice([1, 3, 30]))])
+    compare(CONTENTS[kind])
