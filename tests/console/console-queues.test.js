@@ -14,7 +14,7 @@ const FILL = "redis.call('del', 'short', 'long', 'events') redis.call('rpush', '
   + "redis.call('linsert', 'long', 'after', 3000, 'between') redis.call('xtrim', 'events', 'maxlen', 1000) return 1";
 
 test('lists and streams show their first items', async (context) => {
-  const cluster = await Cluster.start(context, () => ['--client-auth', 'optional', '--redis-listen', '127.0.0.1:0']);
+  const cluster = await Cluster.start(context, () => ['--client-auth', 'none', '--redis-listen', '127.0.0.1:0']);
   const { redis } = JSON.parse(await readFile(cluster.file('ready-1'), 'utf8'));
   await until('the keys are written', async () => {
     const socket = connect(Number(redis.split(':')[1]), '127.0.0.1');

@@ -45,7 +45,7 @@ pub(crate) const BIT: Refusal = Refusal::new("ERR bit is not an integer or out o
 pub(crate) const HASH_NOT_AN_INTEGER: Refusal = Refusal::new("ERR hash value is not an integer");
 pub(crate) const HASH_NOT_A_FLOAT: Refusal = Refusal::new("ERR hash value is not a float");
 pub(crate) const RESERVED: Refusal =
-    Refusal::new("ERR a string must not begin as the hashes and sets of this server do");
+    Refusal::new("ERR a string must not begin as the collections of this server do");
 /// Nothing is being loaded: the code is `LOADING` because clients retry after it.
 pub(crate) const KEYS_ARE_BUSY: Refusal = Refusal::new("LOADING others are still writing the same keys");
 pub(crate) const NO_PERMISSION: Refusal = Refusal::new("NOPERM No permissions to access a key");

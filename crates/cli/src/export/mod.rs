@@ -48,7 +48,7 @@ Examples:
 /// cannot contain binary data without --base64. If an entry has that, the export starts again with JSON lines, or exits with code 2 if
 /// --format is set.
 ///
-/// A Redis hash of up to 1 MiB is one entry. Larger hashes, streams, and other collections above 128 elements or 8 KiB need JSON
+/// A Redis hash of up to 1 MiB without expiring fields is one entry. Other hashes, streams, and other collections above 128 elements or 8 KiB need JSON
 /// lines: their entry is followed by lines with `elements_base64` and no key.
 ///
 /// A file is written as FILE.partial, readable only by its owner, and renamed when it is complete and synced to disk. If the server

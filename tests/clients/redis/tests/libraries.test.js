@@ -146,24 +146,27 @@ test("a lock of Redlock excludes", async (context) => {
 test("rate limiters of two servers grant each point once", async (context) => {
   const cluster = await start(context);
   const { leader, addresses } = await find(cluster);
-  const limiters = addresses.slice(1).map(({ port }) => {
-    const storeClient = new Redis(port).on("error", ignore);
-    context.after(() => storeClient.disconnect());
-    return new RateLimiterRedis({ storeClient, points: 200, duration: 3600 });
-  });
-  let granted = 0;
-  await Promise.all(limiters.map((limiter) => together(async () => {
-    try {
-      for (;;) {
-        await limiter.consume("user");
-        granted += 1;
-        if (granted === 100) await cluster.kill(leader);
+  const clients = addresses.slice(1).map(({ port }) => new Redis(port, { maxRetriesPerRequest: 0 }).on("error", ignore));
+  context.after(() => clients.forEach((client) => client.disconnect()));
+  /** @type {number[]} */
+  const granted = [];
+  // The key is busy, so calls are forwarded. Those that the leader has when it dies may use up a point.
+  let unknown = 0;
+  await Promise.all(clients.map((storeClient) => together(async () => {
+    const limiter = new RateLimiterRedis({ storeClient, points: 200, duration: 3600 });
+    for (;;) {
+      await until("it is connected", () => storeClient.ping());
+      try {
+        if (granted.push((await limiter.consume("user")).consumedPoints) === 100) await cluster.kill(leader);
+      } catch (refusal) {
+        if (refusal instanceof RateLimiterRes) return;
+        unknown += 1;
       }
-    } catch (refusal) {
-      if (!(refusal instanceof RateLimiterRes)) throw refusal;
     }
   })));
-  assert.equal(granted, 200);
+  assert.equal(new Set(granted).size, granted.length);
+  assert.ok(granted.length <= 200 && granted.length + unknown >= 200, `${granted.length} granted, ${unknown} unknown`);
+  assert.ok(unknown <= 10, "each caller loses one call at most");
 });
 
 test("BullMQ runs every acknowledged job, and tells of it", async (context) => {

@@ -21,6 +21,8 @@ pytestmark = pytest.mark.skipif(not REDIS, reason="REDIS_SERVER is not set")
 
 #: What follows these names depends on a clock, or on Redis' memory layout.
 INCOMPARABLE = (b"$idle", b"$inactive", b"$radix-tree-keys", b"$radix-tree-nodes")
+#: The fields of XINFO for the idempotent XADD of Redis 8.6, which the port does not have.
+NEWER = (b"$idmp-duration", b"$idmp-maxsize", b"$pids-tracked", b"$iids-tracked", b"$iids-added", b"$iids-duplicates")
 CONTENTS = {
     "lists": [["LRANGE", f"list{n}", "0", "-1"] for n in (1, 2, 3)],
     "sorted_sets": [["ZRANGE", f"zset{n}", "0", "-1", "WITHSCORES"] for n in (1, 2, 3)],
@@ -58,7 +60,8 @@ def comparable(reply: Reply, command: Command) -> Reply:
         return reply
     if command[0] == "XPENDING" and len(command) > 3 and len(reply) == 5 and isinstance(reply[1], bytes):
         return reply[:3] + reply[4:]
-    return [comparable(part, command) for n, part in enumerate(reply) if reply[n - 1] not in INCOMPARABLE]
+    kept = (part for n, part in enumerate(reply) if part not in NEWER and reply[n - 1] not in INCOMPARABLE + NEWER)
+    return [comparable(part, command) for part in kept]
 
 
 @pytest.fixture(scope="module")
