@@ -9,7 +9,7 @@ use tokio::task::JoinSet;
 
 use crate::counters::read_final_value;
 use crate::error::Failure;
-use crate::redis_session::{Session, Sessions};
+use crate::redis_session::{Session, Sessions, transaction};
 
 const WORKERS: u64 = 4;
 
@@ -73,7 +73,7 @@ fn add_one(redis: &mut Connection, key: &str, method: u8) -> Result<Option<u64>,
         _ => {
             redis::cmd("WATCH").arg(key).exec(redis)?;
             let next = redis::cmd("GET").arg(key).query::<Option<u64>>(redis)?.unwrap_or(0) + 1;
-            let set: Option<(String,)> = redis::pipe().atomic().cmd("SET").arg(key).arg(next).query(redis)?;
+            let set: Option<(String,)> = transaction(redis, redis::pipe().cmd("SET").arg(key).arg(next))?;
             Ok(set.map(|_| next))
         }
     }

@@ -9,7 +9,7 @@ use std::thread::sleep;
 use std::time::{Duration, Instant};
 
 use fastrand::Rng;
-use redis::{Connection, RedisResult};
+use redis::{Connection, ConnectionLike, FromRedisValue, Pipeline, RedisResult, Value, cmd};
 
 /// The additional arguments of the servers.
 pub(crate) const SERVE_ARGUMENTS: [&str; 2] = ["--redis-listen", "127.0.0.1:0"];
@@ -134,6 +134,14 @@ impl Session {
         }
         Err("no server answers".to_owned())
     }
+}
+
+/// Runs `commands` between MULTI and EXEC. The library's own transactions hide the error with which EXEC is refused.
+pub(crate) fn transaction<T: FromRedisValue>(redis: &mut Connection, commands: &Pipeline) -> RedisResult<T> {
+    let [multi, exec] = ["MULTI", "EXEC"].map(|name| cmd(name).get_packed_command());
+    let request = [multi, commands.get_packed_pipeline(), exec].concat();
+    let mut replies = redis.req_packed_commands(&request, 0, commands.len() + 2)?.into_iter();
+    Ok(redis::from_redis_value(replies.try_fold(Value::Nil, |_, reply| reply.extract_error())?)?)
 }
 
 pub(crate) fn connect(server: &redis::Client) -> RedisResult<Connection> {

@@ -11,7 +11,7 @@ use std::time::{Duration, Instant};
 use redis::{Connection, RedisResult, cmd};
 
 use super::steps::{BLOCK_MS, item, repeat};
-use crate::redis_session::{Call, Outcome, RETRY_DELAY, Session};
+use crate::redis_session::{Call, Outcome, RETRY_DELAY, Session, transaction};
 
 /// How long receipts may take to bring items back.
 const RECEIPTS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -34,8 +34,8 @@ pub(super) fn run(
     let set = format!("{key}-committed");
     let push = |session: &mut Session, number| {
         let mut both = redis::pipe();
-        both.atomic().cmd("RPUSH").arg(key).arg(item(number)).cmd("SADD").arg(&set).arg(number);
-        Ok((number, session.call(|redis| both.exec(redis))?))
+        both.cmd("RPUSH").arg(key).arg(item(number)).cmd("SADD").arg(&set).arg(number);
+        Ok((number, session.call(|redis| transaction(redis, &both))?))
     };
     let (pushes, pops) = thread::scope(|scope| {
         let pushes = scope.spawn(|| repeat(&mut producers, push));
@@ -44,9 +44,9 @@ pub(super) fn run(
     });
     let mut history = History { pushes: pushes?.into_iter().collect(), pops: pops?, ..History::default() };
     let (mut both, began) = (redis::pipe(), Instant::now());
-    both.atomic().cmd("LRANGE").arg(key).arg(0).arg(-1).cmd("SMEMBERS").arg(&set);
+    both.cmd("LRANGE").arg(key).arg(0).arg(-1).cmd("SMEMBERS").arg(&set);
     loop {
-        (history.stored, history.committed) = consumers[0].read(|redis| both.query(redis))?;
+        (history.stored, history.committed) = consumers[0].read(|redis| transaction(redis, &both))?;
         if !has_receipts || history.vanished().is_empty() || began.elapsed() > RECEIPTS_TIMEOUT {
             history.check(has_receipts).map_err(|reason| format!("{key}: {reason}"))?;
             return Ok(history.pushes.values().filter_map(Call::done).count());

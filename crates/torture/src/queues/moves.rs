@@ -6,14 +6,14 @@ use std::sync::{Mutex, PoisonError};
 use redis::cmd;
 
 use super::steps::{BLOCK_MS, item, repeat};
-use crate::redis_session::Session;
+use crate::redis_session::{Session, transaction};
 
 pub(super) fn run(key: &str, mut sessions: [Session; 2]) -> Result<usize, String> {
     let (lists, acknowledged) = ([format!("{key}-a"), format!("{key}-b")], Mutex::new(BTreeSet::new()));
     let acknowledged = || acknowledged.lock().unwrap_or_else(PoisonError::into_inner);
     let mut read = redis::pipe();
     for list in &lists {
-        read.atomic().cmd("LRANGE").arg(list).arg(0).arg(-1);
+        read.cmd("LRANGE").arg(list).arg(0).arg(-1);
     }
     let check = |expected: BTreeSet<u64>, lists: &[Vec<u64>; 2]| {
         let mut found = BTreeSet::new();
@@ -29,7 +29,7 @@ pub(super) fn run(key: &str, mut sessions: [Session; 2]) -> Result<usize, String
             0 => {
                 let expected = acknowledged().clone();
                 session
-                    .call(|redis| read.query(redis))?
+                    .call(|redis| transaction(redis, &read))?
                     .done()
                     .map_or(Ok(()), |lists| check(expected, lists))?;
             }
@@ -47,5 +47,5 @@ pub(super) fn run(key: &str, mut sessions: [Session; 2]) -> Result<usize, String
     })?;
     let expected = acknowledged().clone();
     let count = expected.len();
-    check(expected, &sessions[0].read(|redis| read.query(redis))?).map(|()| count)
+    check(expected, &sessions[0].read(|redis| transaction(redis, &read))?).map(|()| count)
 }

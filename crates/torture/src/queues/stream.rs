@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use redis::cmd;
 
 use super::steps::{BLOCK_MS, item, repeat};
-use crate::redis_session::{Call, Session};
+use crate::redis_session::{Call, Session, transaction};
 
 /// IDs with the numbers of their entries.
 type Entries = Vec<(String, (String, u64))>;
@@ -35,9 +35,9 @@ pub(super) fn run(key: &str, mut sessions: [Session; 2]) -> Result<usize, String
         Ok(Step::Read(ids, acknowledge.transpose()?))
     })?;
     let mut read = redis::pipe();
-    read.atomic().cmd("XRANGE").arg((key, "-", "+")).cmd("XPENDING").arg((key, "group", "-", "+", 1_000_000));
+    read.cmd("XRANGE").arg((key, "-", "+")).cmd("XPENDING").arg((key, "group", "-", "+", 1_000_000));
     let (entries, pending): (Entries, Vec<(String, String, u64, u64)>) =
-        sessions[0].read(|redis| read.query(redis))?;
+        sessions[0].read(|redis| transaction(redis, &read))?;
     let pending = pending.into_iter().map(|(id, ..)| id).collect();
     check_ids(&steps, &entries)
         .and_then(|count| check_group(&steps, &pending).map(|()| count))

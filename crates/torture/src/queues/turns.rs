@@ -3,7 +3,7 @@
 
 use std::thread::sleep;
 
-use redis::{Connection, FromRedisValue, InfoDict, RedisResult, Value, cmd};
+use redis::{Client, Connection, FromRedisValue, InfoDict, RedisResult, cmd};
 
 use super::steps::repeat;
 use crate::redis_session::{RETRY_DELAY, Session, connect};
@@ -21,16 +21,19 @@ pub(super) fn run(key: &str, session: Session) -> Result<usize, String> {
 }
 
 /// The term, if the server is the leader. Other servers pass their waiters on again whenever a link breaks.
-fn term_as_leader(redis: &mut Connection) -> RedisResult<Option<String>> {
+fn term_as_leader(server: &Client, redis: &mut Connection) -> RedisResult<Option<String>> {
     let info: InfoDict = cmd("INFO").query(redis)?;
-    let role: Vec<Value> = cmd("ROLE").query(redis)?;
-    Ok(info.get("master_replid").filter(|_| role.first() == Some(&Value::BulkString(b"master".to_vec()))))
+    // ROLE would not tell: each server that takes writes is a "master".
+    let leader: Vec<String> = cmd("SENTINEL").arg(("GET-MASTER-ADDR-BY-NAME", "mymaster")).query(redis)?;
+    Ok(info
+        .get("master_replid")
+        .filter(|_| leader.join(":") == server.get_connection_info().addr().to_string()))
 }
 
 fn trial(session: &mut Session, key: &str) -> RedisResult<Result<usize, String>> {
     let server = session.server()?;
     let (mut observer, mut waiters) = (connect(&server)?, Vec::new());
-    let term = term_as_leader(&mut observer)?;
+    let term = term_as_leader(&server, &mut observer)?;
     for _ in 0..WAITERS {
         let mut waiter = connect(&server)?;
         let id: u64 = cmd("CLIENT").arg("ID").query(&mut waiter)?;
@@ -56,7 +59,7 @@ fn trial(session: &mut Session, key: &str) -> RedisResult<Result<usize, String>>
             reply => items.push(<(String, usize)>::from_redis_value(reply?)?.1),
         }
     }
-    if !items.is_sorted() && term.is_some() && term == term_as_leader(&mut observer)? {
+    if !items.is_sorted() && term.is_some() && term == term_as_leader(&server, &mut observer)? {
         return Ok(Err(format!(
             "the clients got the items {items:?}, in the order in which they have blocked"
         )));
