@@ -148,11 +148,10 @@ impl Budget {
         self.wiped.contains(&id)
     }
 
-    /// Records that a wiped server has joined with its new disk. It stays damaged if that disk has unnoticed damage.
+    /// Records that a wiped server has joined with its new disk. It counts as damaged until it is marked as intact:
+    /// its state may have been lost meanwhile.
     pub(crate) fn joined(&mut self, id: NodeId) {
-        if self.wiped.remove(&id) && !self.unnoticed.contains(&id) {
-            self.damaged.remove(&id);
-        }
+        self.wiped.remove(&id);
     }
 
     /// The servers with damaged disks.
