@@ -159,6 +159,28 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
     with_addresses(&world, move |_| wait_for(&other, "LRANGE jobs 0 -1", "[reset unconfirmed]")).await;
 }
 
+/// Celery drops a job that it cannot note as unacknowledged, and closes its connections.
+#[tokio::test(flavor = "multi_thread")]
+async fn with_receipts_an_item_returns_if_its_client_closes_after_a_failover() {
+    let mut world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let leader = world.leader().await.unwrap();
+    let others = world.others(&[leader]);
+    let other = Redis::address_of(&world, others[0]).unwrap();
+    let address = other.clone();
+    let client = with_addresses(&world, move |_| {
+        let mut client = connect(&address, 0);
+        assert_eq!(send(&mut client, "RPUSH jobs dropped"), ["1"]);
+        assert_eq!(send(&mut client, "BLPOP jobs 0"), ["[jobs dropped]"]);
+        client
+    })
+    .await;
+    world.kill(leader).unwrap();
+    world.agree(&others).await;
+    drop(client);
+    world.start(leader).await.unwrap();
+    with_addresses(&world, move |_| wait_for(&other, "LRANGE jobs 0 -1", "[dropped]")).await;
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_forwarded_script_has_the_permissions_of_its_user() {
     let (till, admin) = (Token::generate("till").unwrap(), Token::generate("admin").unwrap());

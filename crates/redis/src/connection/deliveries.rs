@@ -1,7 +1,8 @@
 //! Follows popped elements on their way to the client, and puts them back if they do not arrive.
 //!
 //! Without a receipt, they count as delivered once they are written to the connection. With one, that takes a further
-//! request, an orderly close, or a time in which TCP would have given up without an acknowledgment.
+//! request, an orderly close, or a time in which TCP would have given up without an acknowledgment. A close does not
+//! count after a loss of the leader: a client that could not record what it has got may have dropped it.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -33,6 +34,8 @@ pub(super) struct Deliveries {
     sent: VecDeque<(usize, Bytes, Instant)>,
     /// Whether the connection has failed.
     pub(super) is_broken: bool,
+    /// The term of the last reply with a receipt.
+    term: u64,
     probes_often: bool,
     has_timeout: bool,
 }
@@ -69,9 +72,10 @@ impl Deliveries {
     }
 
     /// Call this when all output is written.
-    pub(super) fn written(&mut self) {
+    pub(super) fn written(&mut self, shared: &Shared) {
         for (database, undo) in self.unsent.drain(..) {
             if let Undo::Receipt(receipt) = undo {
+                self.term = shared.cluster.term();
                 self.sent.push_back((database, receipt, Instant::now() + ACKNOWLEDGED_AFTER));
             }
         }
@@ -100,7 +104,8 @@ impl Deliveries {
             // The client sees the end at once.
             let _broken = socket(&io).shutdown(std::net::Shutdown::Write);
             sleep(RESET_WITHIN).await;
-            if matches!(socket(&io).take_error(), Ok(None)) {
+            let has_same_leader = shared.cluster.is_ready() && shared.cluster.term() == self.term;
+            if has_same_leader && matches!(socket(&io).take_error(), Ok(None)) {
                 self.settle(shared);
             }
         }

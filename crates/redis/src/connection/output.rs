@@ -34,7 +34,7 @@ impl Connection<'_> {
             }
         }
         self.wait_for_client(writer.flush(), &mut reader, out_bytes).await?;
-        self.deliveries.written();
+        self.deliveries.written(self.shared);
         // The buffer of a large reply would otherwise stay with the connection.
         if out_bytes > READ_BYTES {
             self.out = BytesMut::new();
