@@ -4,6 +4,8 @@
 //
 // It prints "connected" when the clients run, and stops them when its standard input closes. Each line of input
 // replaces the endpoints. Use a test cluster: the program compacts its history, and must be its only writer.
+//
+// With -pods, it runs a constant load instead, and checks the results itself: see pods.go.
 package main
 
 import (
@@ -25,15 +27,17 @@ func main() {
 	prefix := flag.String("prefix", "torture/", "prefix of all keys; no key may have it yet")
 	path := flag.String("history", "", "file to write")
 	seed := flag.Uint64("seed", 0, "seed of the random calls")
+	pods := flag.Bool("pods", false, "update and watch pods, without a history")
 	flag.Parse()
+	if *pods && *endpoints != "" {
+		runPods(strings.Split(*endpoints, ","))
+		return
+	}
 	if *endpoints == "" || *prefix == "" || *path == "" {
 		flag.Usage()
 		os.Exit(2)
 	}
-	if err := torture(*endpoints, *prefix, *path, *seed); err != nil {
-		fmt.Fprintln(os.Stderr, err)
-		os.Exit(1)
-	}
+	must(torture(*endpoints, *prefix, *path, *seed))
 }
 
 func torture(endpoints, prefix, path string, seed uint64) error {

@@ -54,6 +54,9 @@ pub enum Failure {
     /// A client was harmed by others, or the server needed too much memory.
     #[error("beside misbehaving clients: {0}")]
     Neighbors(String),
+    /// Under constant load, a resource or a latency keeps growing, or nothing succeeds.
+    #[error("{0}")]
+    Soak(String),
     /// The data of the servers differs.
     #[error("{0}")]
     Differs(String),
@@ -69,7 +72,7 @@ impl Failure {
     /// Whether the servers caused the failure, not the machine or this program.
     pub fn is_broken_guarantee(&self) -> bool {
         match self {
-            Self::Cluster(_) | Self::Unexpected { .. } | Self::History { .. } => true,
+            Self::Cluster(_) | Self::Unexpected { .. } | Self::History { .. } | Self::Soak(_) => true,
             Self::Watch(_) | Self::Lock(_) | Self::Redis(_) | Self::Etcd { .. } | Self::Neighbors(_) => true,
             Self::Differs(_) | Self::Lost { .. } | Self::WrongExit { .. } | Self::Members(_) => true,
             Self::Machine { .. } | Self::Client(_) | Self::Unsupported(_) => false,

@@ -53,7 +53,7 @@ impl EtcdPorts {
         self.0.remove(&id);
     }
 
-    fn endpoints(&self) -> String {
+    pub(crate) fn endpoints(&self) -> String {
         self.0.values().map(SocketAddr::to_string).collect::<Vec<_>>().join(",")
     }
 }

@@ -34,6 +34,6 @@ pub use error::Failure;
 pub use etcd_clients::build_etcd_program;
 pub use nemesis::Class;
 pub use shim::{Shim, SystemFault};
-pub use soak::{SoakReport, Usage, soak};
+pub use soak::{SoakReport, SoakSettings, Usage, soak};
 pub use supported::SupportedFaults;
 pub use torture::{Report, Settings, torture};

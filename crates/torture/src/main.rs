@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::{Parser, Subcommand, ValueEnum};
 use raftmap_torture::neighbors::{self, NeighborsReport};
 use raftmap_torture::{
-    Class, ClientArguments, Failure, Report, Settings, SoakReport, SupportedFaults, build_etcd_program,
-    run_client, soak, torture,
+    Class, ClientArguments, Failure, Report, Settings, SoakReport, SoakSettings, SupportedFaults,
+    build_etcd_program, run_client, soak, torture,
 };
 
 const EXAMPLES: &str = "\
@@ -24,6 +24,8 @@ Examples:
     raftmap-torture --rounds 50 --etcd
   Half an hour at half of the maximum load with a fault every ten seconds, to see whether memory or disk use grows:
     raftmap-torture --soak 30
+  A long ordinary day on all three ports, which begins with an upgrade:
+    raftmap-torture --soak 90 --etcd --rate 3000 --fault-seconds 60 --upgrade-from old/raftmap --plot day.svg
   Ten minutes of clients that stall, cancel and flood, beside well-behaved ones:
     raftmap-torture --neighbors 600";
 
@@ -61,10 +63,26 @@ struct RunArguments {
     #[arg(long, value_name = "MINUTES")]
     minutes: Option<u64>,
 
-    /// Instead of rounds, run half of the maximum load for this time, in minutes, with a fault every ten seconds, and report the
-    /// servers' memory, disk use and open files
+    /// Instead of rounds, run puts, a job queue and, with --etcd, updates of pods for this time, in minutes, with regular faults. Report
+    /// the servers' memory, disk use, open files and latencies; in runs of an hour or more, they must not grow
     #[arg(long, value_name = "MINUTES", conflicts_with_all = ["rounds", "minutes", "always", "clients", "workers", "keys"])]
     soak: Option<u64>,
+
+    /// Puts per second during --soak [default: half of the maximum]
+    #[arg(long, value_name = "PER_SECOND", requires = "soak", value_parser = clap::value_parser!(u64).range(1..))]
+    rate: Option<u64>,
+
+    /// Time from one fault to the next during --soak
+    #[arg(long, value_name = "SECONDS", requires = "soak", default_value_t = 10)]
+    fault_seconds: u64,
+
+    /// Begin --soak with this server program, and upgrade one server after the other
+    #[arg(long, value_name = "FILE", requires = "soak")]
+    upgrade_from: Option<PathBuf>,
+
+    /// SVG file in which to draw the measurements of --soak
+    #[arg(long, value_name = "FILE", requires = "soak")]
+    plot: Option<PathBuf>,
 
     /// Instead of faults, run stalled, cancelling, flooding and greedy clients for this time, in seconds, on all ports; well-behaved
     /// ones must see no error and, in runs of over a minute, at most three times the 99th percentile of as much honest load
@@ -85,7 +103,7 @@ struct RunArguments {
 
     /// Also run etcd's Go client against the servers' etcd ports, and check its history; requires `go` or --etcd-program. The ports
     /// are on loopback, so this excludes --namespaces
-    #[arg(long, conflicts_with_all = ["namespaces", "soak"])]
+    #[arg(long, conflicts_with = "namespaces")]
     etcd: bool,
 
     /// The program in crates/torture/etcd, already built [default: build it with `go`]
@@ -230,9 +248,16 @@ fn run(arguments: &RunArguments) -> Result<bool> {
         }
         Ok(match arguments.soak {
             None => torture(&settings, &supported, print_line).await.map(RunReport::Torture),
-            Some(minutes) => soak(&settings, &supported, Duration::from_secs(60 * minutes), print_line)
-                .await
-                .map(RunReport::Soak),
+            Some(minutes) => {
+                let soak_settings = SoakSettings {
+                    time: Duration::from_secs(60 * minutes),
+                    fault_interval: Duration::from_secs(arguments.fault_seconds),
+                    rate: arguments.rate,
+                    upgrade_from: arguments.upgrade_from.clone(),
+                    plot: arguments.plot.clone(),
+                };
+                soak(&settings, &soak_settings, &supported, print_line).await.map(RunReport::Soak)
+            }
         })
     })?;
     match result {
@@ -333,6 +358,13 @@ fn print_soak(report: &SoakReport) {
         report.failed,
         report.keys_read
     );
+    println!("jobs run {} · lost 0", report.jobs);
+    if report.updates > 0 {
+        println!("updates of pods, each with its event {} · lost 0", report.updates);
+    }
+    for trend in &report.trends {
+        println!("{trend}");
+    }
     println!("faults:");
     for (class, count) in &report.faults {
         println!("{count:>12}  {class}");

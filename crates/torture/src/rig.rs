@@ -72,6 +72,13 @@ impl Rig {
 
     /// Injects a fault. Returns the affected servers.
     pub(crate) async fn inject(&mut self, fault: &Fault) -> Result<Vec<NodeId>, Failure> {
+        let ids = self.targets(fault).await?;
+        self.inject_at(fault, &ids).await?;
+        Ok(ids)
+    }
+
+    /// The servers that a fault would affect.
+    pub(crate) async fn targets(&mut self, fault: &Fault) -> Result<Vec<NodeId>, Failure> {
         let present = self.present();
         let ids = match fault.target {
             Target::Leader => vec![self.leader().await?.or(present.first().copied()).unwrap_or_default()],
@@ -80,18 +87,21 @@ impl Rig {
             }
             Target::All => present.clone(),
         };
-        let ids: Vec<NodeId> = ids.into_iter().filter(|id| present.contains(id)).collect();
+        Ok(ids.into_iter().filter(|id| present.contains(id)).collect())
+    }
+
+    pub(crate) async fn inject_at(&mut self, fault: &Fault, ids: &[NodeId]) -> Result<(), Failure> {
         if fault.class == Class::Power {
-            self.block_syncs(fault, &ids).await?;
+            self.block_syncs(fault, ids).await?;
         }
-        for id in &ids {
+        for id in ids {
             self.inject_one(fault, *id)?;
         }
         if fault.class == Class::Power {
-            let cut = |volumes: &Volumes| volumes.cut_power(&ids);
+            let cut = |volumes: &Volumes| volumes.cut_power(ids);
             self.volumes.as_ref().map_or(Ok(()), cut).map_err(machine_error("cut the power of a server"))?;
         }
-        Ok(ids)
+        Ok(())
     }
 
     /// Servers that are running, or that will be started again.
