@@ -201,7 +201,7 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
-          # No CPU limit: a throttled leader looks like a failed one. Memory: 521 MiB with ten million keys (docs/performance.md), and up
+          # No CPU limit: a throttled leader looks like a failed one. Memory: 520 MiB with ten million keys (docs/planning.md), and up
           # to 256 MiB more during an attack (docs/security.md).
           resources:
             requests: {cpu: "1", memory: 512Mi}

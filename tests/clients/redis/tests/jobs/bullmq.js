@@ -1,9 +1,9 @@
-// For bench/queues: `bullmq.js PORT JOBS WORKERS CONCURRENCY` runs jobs while it adds them, and prints their rate.
+// For bench/all: `bullmq.js HOST:PORT JOBS WORKERS CONCURRENCY` runs jobs while it adds them, and prints their rate.
 
 import { Queue, Worker } from "bullmq";
 
-const [port, total, workers, concurrency] = process.argv.slice(2).map(Number);
-const [name, connection] = [`bench-${process.pid}`, { host: "127.0.0.1", port }];
+const [total, workers, concurrency] = process.argv.slice(3).map(Number);
+const [name, connection] = [`bench-${process.pid}`, { url: `redis://${process.argv[2]}` }];
 const queue = new Queue(name, { connection, defaultJobOptions: { removeOnComplete: 1000 } });
 let [added, completed, began] = [0, 0, 0];
 

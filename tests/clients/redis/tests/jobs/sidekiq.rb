@@ -1,4 +1,4 @@
-# For bench/queues: with REDIS_URL and JOBS, `sidekiq -r ./sidekiq.rb` runs jobs while it adds them, and prints their rate.
+# For bench/all: with REDIS_URL and JOBS, `sidekiq -r ./sidekiq.rb` runs jobs while it adds them, and prints their rate.
 
 TOTAL = Integer(ENV.fetch("JOBS"))
 FINISHED = Thread::Queue.new

@@ -1,13 +1,13 @@
-// For bench/queues: `transactions.js PORT COUNT` writes jobs and adds them to one queue, with 64 clients, and prints their rate.
+// For bench/all: `transactions.js HOST:PORT COUNT` writes jobs and adds them to one queue, with 64 clients, and prints their rate.
 
 import { Redis } from "ioredis";
 
-const [port, total] = process.argv.slice(2).map(Number);
+const [address, total] = [process.argv[2], Number(process.argv[3])];
 const began = performance.now();
 let next = 0;
 
 async function write() {
-  const client = new Redis(port);
+  const client = new Redis(`redis://${address}`);
   for (let job = next++; job < total; job = next++) {
     await client.multi().hset(`job:${job}`, "state", "waiting").zadd("queue", job, job).exec();
   }

@@ -1,4 +1,4 @@
-// For bench/queues: `asynq PORT JOBS` runs jobs while it adds them, and prints their rate.
+// For bench/all: `asynq HOST:PORT JOBS` runs jobs while it adds them, and prints their rate.
 package main
 
 import (
@@ -20,7 +20,7 @@ func check(err error) {
 }
 
 func main() {
-	store := asynq.RedisClientOpt{Addr: "127.0.0.1:" + os.Args[1]}
+	store := asynq.RedisClientOpt{Addr: os.Args[1]}
 	total, err := strconv.ParseInt(os.Args[2], 10, 64)
 	check(err)
 	finished := make(chan bool, total)

@@ -1,0 +1,96 @@
+"""The machines of the servers: this one, or others over SSH."""
+
+import shlex
+import socket
+import subprocess
+from dataclasses import dataclass
+from pathlib import Path
+
+from .commands import TOOLS, Failure, Word, run
+
+DESCRIBE = """
+model=$(sed -n 's/^model name.*: //p' /proc/cpuinfo | head -n 1)
+gib=$(awk '/^MemTotal/ { printf "%.0f", $2 / 1048576 }' /proc/meminfo)
+system=$(df --output=fstype . | tail -n 1)
+echo "$(nproc) cores of ${model:-$(uname -m)}, $gib GiB, Linux $(uname -r | cut -d . -f 1,2), $system"
+"""
+
+
+@dataclass(frozen=True)
+class Host:
+    """A folder on a machine, with the programs in bin/ and the servers' files in data/."""
+
+    address: str
+    #: Runs the script that follows it.
+    shell: tuple[str, ...]
+    folder: str
+
+    @staticmethod
+    def local(folder: str) -> "Host":
+        return Host("127.0.0.1", ("sh", "-c"), folder)
+
+    @staticmethod
+    def remote(login: str, ssh: str, folder: str) -> "Host":
+        name = login.rpartition("@")[2]
+        try:
+            return Host(socket.gethostbyname(name), (*shlex.split(ssh), login), folder)
+        except OSError as error:
+            raise Failure(f"{name} has no IPv4 address: {error}") from error
+
+    def command(self, script: str) -> list[str]:
+        folder = shlex.quote(self.folder)
+        return [*self.shell, f"mkdir -p {folder} && cd {folder} || exit\n{script}"]
+
+    def run(self, script: str) -> str:
+        return run(*self.command(script))
+
+    def describe(self) -> str:
+        return self.run(DESCRIBE).strip()
+
+    def install(self, raftmap: Path) -> None:
+        """Copies the three servers' programs, and the libraries that came with Redis."""
+        files = {"bin/raftmap": raftmap} | {name: TOOLS / name for name in ("bin/etcd", "bin/redis-server")}
+        for word in run("ldd", TOOLS / "bin/redis-server").split():
+            if word.startswith(str(TOOLS)):
+                files[f"lib/{Path(word).name}"] = Path(word)
+        self.run("rm -rf bin lib data && mkdir bin lib")
+        for name, source in files.items():
+            with source.open("rb") as content:
+                if subprocess.run(self.command(f"cat >{name} && chmod +x {name}"), stdin=content).returncode != 0:
+                    raise Failure(f"cannot copy {source} to {self.address}:{self.folder}")
+        self.run("bin/raftmap --version && bin/etcd --version && bin/redis-server --version")
+
+
+class Server:
+    """A process on a host. It is killed when its pipe from here closes, so it never outlives the run."""
+
+    def __init__(self, host: Host, log: str, words: list[Word]) -> None:
+        self.host, self.log = host, log
+        script = f"{shlex.join(map(str, words))} >>{log} 2>&1 & echo $!; read _; kill -9 $!; wait"
+        self.shell = subprocess.Popen(
+            host.command(f'ulimit -n "$(ulimit -Hn)"; {script}'),
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            start_new_session=True,
+        )
+        line = self.shell.stdout.readline() if self.shell.stdout else b""
+        if not line:
+            raise Failure(f"cannot start {words[0]} on {host.address}")
+        self.pid = int(line)
+
+    def kill(self) -> None:
+        if self.shell.returncode is None:
+            self.shell.communicate()
+
+    def pause(self) -> None:
+        self.host.run(f"kill -STOP {self.pid}")
+
+    def memory_mib(self) -> float:
+        """Without mapped files, which the kernel can drop."""
+        return int(self.host.run(f"grep RssAnon /proc/{self.pid}/status").split()[1]) / 1024
+
+    def cpu_seconds(self) -> float:
+        stat, hertz = self.host.run(f"cat /proc/{self.pid}/stat; getconf CLK_TCK").splitlines()
+        # User and system time follow the name, which may contain spaces.
+        return sum(map(int, stat.rpartition(")")[2].split()[11:13])) / int(hertz)

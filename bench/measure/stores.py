@@ -1,0 +1,195 @@
+"""Clusters of each store. All sync every write, and none uses TLS."""
+
+import json
+import re
+import shlex
+import time
+from abc import ABC, abstractmethod
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import Any
+
+from .commands import TOOLS, Failure, Word, run
+from .hosts import Host, Server
+
+START_SECONDS = 120
+
+
+class Store(ABC):
+    """Server `n` runs on host `n`. Its ports are 21801 and 21802 plus 1,000 times `n`, so hosts can be one machine."""
+
+    size = 3
+    #: The API, as `raftmap bench --store` names it.
+    api: str
+
+    def __init__(self, hosts: list[Host], raftmap: Path) -> None:
+        self.hosts, self.raftmap = hosts[: self.size], raftmap
+        self.servers: dict[int, Server] = {}
+
+    @abstractmethod
+    def command(self, n: int) -> list[Word]:
+        """The command line of a server."""
+
+    @abstractmethod
+    def leader(self) -> int:
+        """The server that takes writes."""
+
+    def create(self, n: int) -> None:
+        self.hosts[n].run(f"rm -rf data/{n} data/{n}.log && mkdir -p data/{n}")
+
+    def port(self, n: int, last_digit: int) -> str:
+        return f"{self.hosts[n].address}:{21800 + 1000 * n + last_digit}"
+
+    def address(self, n: int) -> str:
+        """Where clients connect."""
+        return self.port(n, 1)
+
+    def endpoints(self) -> str:
+        if self.api == "redis":
+            return self.address(self.leader())
+        return ",".join(self.address(n) for n in range(self.size))
+
+    def bench(self, *options: Word) -> Any:
+        """Runs `raftmap bench`, and returns its report."""
+        target = ["--insecure"] if self.api == "raftmap" else ["--store", self.api]
+        return json.loads(
+            run(self.raftmap, "bench", "--json", "--endpoints", self.endpoints(), *target, *options) or "0"
+        )
+
+    def etcdctl(self, *words: Word) -> str:
+        return run(TOOLS / "bin/etcdctl", "--endpoints", self.endpoints(), "--command-timeout", "300s", *words)
+
+    def start(self) -> None:
+        """Starts the servers that do not run, and waits until a write succeeds."""
+        for n, host in enumerate(self.hosts):
+            if n not in self.servers:
+                self.servers[n] = Server(host, f"data/{n}.log", self.command(n))
+        began = time.monotonic()
+        while True:
+            try:
+                self.bench("--fill", "--keys", 1)
+                return
+            except Failure as failure:
+                if (waited := time.monotonic() - began) > START_SECONDS:
+                    self.check_servers()
+                    raise Failure(f"no write succeeded within {START_SECONDS} s: {failure}") from failure
+                time.sleep(0.02 + waited / 50)
+
+    def check_servers(self) -> None:
+        for n, server in self.servers.items():
+            if log := server.host.run(f"[ -e /proc/{server.pid}/exe ] || {{ echo; tail -n 5 {server.log}; }}"):
+                raise Failure(f"server {n} on {server.host.address} has exited:{log}")
+
+    def kill(self, *numbers: int) -> None:
+        for n in numbers or list(self.servers):
+            self.servers.pop(n).kill()
+
+    @contextmanager
+    def running(self) -> Iterator["Store"]:
+        """A new, empty cluster. After a failure, its files stay for a look at the logs."""
+        for n in range(self.size):
+            self.create(n)
+        try:
+            self.start()
+            yield self
+            # Fewer servers would be faster.
+            self.check_servers()
+        finally:
+            self.kill()
+        for host in self.hosts:
+            # Otherwise the next store would wait for this one's unwritten pages.
+            host.run("rm -rf data && sync --file-system .")
+
+    def memory_mib(self) -> float:
+        """Of the largest server."""
+        return max(server.memory_mib() for server in self.servers.values())
+
+    def disk_mib(self) -> float:
+        """Of the largest server. A file that disappears meanwhile is no error."""
+        return max(int(host.run(f"du -sm data/{n} || true").split()[0]) for n, host in enumerate(self.hosts))
+
+    def cpu_seconds(self) -> float:
+        """Of all servers."""
+        return sum(server.cpu_seconds() for server in self.servers.values())
+
+
+class Raftmap(Store):
+    api = "raftmap"
+
+    def create(self, n: int) -> None:
+        super().create(n)
+        members = [f"--member={m + 1}={self.port(m, 2)},{self.port(m, 1)}" for m in range(self.size)]
+        self.hosts[n].run(f"bin/raftmap init --cluster bench --data data/{n} --id {n + 1} {shlex.join(members)}")
+
+    def command(self, n: int) -> list[Word]:
+        other = [] if self.api == "raftmap" else [f"--{self.api}-listen", self.address(n)]
+        return ["bin/raftmap", "serve", "--data", f"data/{n}", "--insecure", *other]
+
+    def address(self, n: int) -> str:
+        return self.port(n, 1 if self.api == "raftmap" else 3)
+
+    def leader(self) -> int:
+        endpoints = ",".join(self.port(n, 1) for n in range(self.size))
+        status = run(self.raftmap, "status", "--insecure", "--endpoints", endpoints)
+        if found := re.search(r"^server (\d) leads", status, re.MULTILINE):
+            return int(found[1]) - 1
+        raise Failure(f"no server leads: {status}")
+
+
+class EtcdPort(Raftmap):
+    api = "etcd"
+
+
+class RedisPort(Raftmap):
+    api = "redis"
+
+
+class Etcd(Store):
+    api = "etcd"
+
+    def command(self, n: int) -> list[Word]:
+        members = ",".join(f"n{m}=http://{self.port(m, 2)}" for m in range(self.size))
+        client, peer = f"http://{self.address(n)}", f"http://{self.port(n, 2)}"
+        return [
+            *("bin/etcd", "--name", f"n{n}", "--data-dir", f"data/{n}", "--initial-cluster", members),
+            *("--listen-client-urls", client, "--advertise-client-urls", client),
+            *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
+            # The timeout of raftmap. The default of etcd would double its pause after a failure.
+            *("--election-timeout", 500, "--heartbeat-interval", 100),
+            # Otherwise it logs each request that takes over 100 ms.
+            *("--quota-backend-bytes", 8 << 30, "--log-level", "error"),
+        ]
+
+    def leader(self) -> int:
+        for n, member in enumerate(json.loads(self.etcdctl("endpoint", "status", "--write-out", "json"))):
+            if member["Status"].get("leader") == member["Status"]["header"]["member_id"]:
+                return n
+        raise Failure("no server leads")
+
+
+class Redis(Store):
+    """A primary and a replica."""
+
+    size = 2
+    api = "redis"
+
+    def command(self, n: int) -> list[Word]:
+        address, port = self.address(n).split(":")
+        return [
+            *("bin/redis-server", "--bind", address, "--port", port, "--protected-mode", "no", "--dir", f"data/{n}"),
+            *("--appendonly", "yes", "--appendfsync", "always", "--save", "", "--repl-diskless-sync-delay", 0),
+            *(["--replicaof", *self.address(0).split(":")] if n > 0 else []),
+        ]
+
+    def leader(self) -> int:
+        return 0
+
+
+STORES: dict[str, type[Store]] = {
+    "raftmap": Raftmap,
+    "etcd-port": EtcdPort,
+    "redis-port": RedisPort,
+    "etcd": Etcd,
+    "redis": Redis,
+}

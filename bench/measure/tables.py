@@ -1,0 +1,153 @@
+"""The tables of the manual, in Markdown."""
+
+import re
+from dataclasses import dataclass
+from pathlib import Path
+from statistics import median
+
+from .commands import Failure
+from .results import Results
+
+
+@dataclass(frozen=True)
+class Row:
+    name: str
+    label: str
+    #: More is better only for rates.
+    unit: str = "/s"
+
+
+OWN = (
+    Row("put-64", "Rust client: puts, 64 clients"),
+    Row("put-256", "puts, 256 clients"),
+    Row("get-64", "gets, 64 clients"),
+    Row("get-256", "gets, 256 clients"),
+    Row("single-put-64", "single calls on one key: puts, 64 clients"),
+    Row("single-put-256", "puts, 256 clients"),
+    Row("single-get-64", "gets, 64 clients"),
+    Row("single-get-256", "gets, 256 clients"),
+    Row("one-put", "put of a lone client, median", " ms"),
+    Row("put-cpu", "CPU time of all servers per put, 256 clients", " µs"),
+    Row("lock", "owners of a lock that 64 clients want"),
+    Row("watchers", "a put reaches the last of 10,000 watchers", " ms"),
+)
+ETCD = (
+    Row("put-256-bytes", "puts of 256 B"),
+    Row("put-4096-bytes", "puts of 4 KiB"),
+    Row("put-16384-bytes", "puts of 16 KiB"),
+    Row("get-256-bytes", "gets of 256 B"),
+    Row("get-4096-bytes", "gets of 4 KiB"),
+    Row("creates", "Kubernetes: creates"),
+    Row("updates", "updates, each with its event"),
+    Row("event-p50", "from update to event at 1,000/s, median", " ms"),
+    Row("event-p99", "the same, 99th percentile", " ms"),
+    Row("watch-memory", "memory during the updates", " MiB"),
+    Row("list", "list of all pods, in pages of 500", " s"),
+    Row("delete", "delete of all pods in one request", " s"),
+    Row("leader-killed", "pause of writes: leader killed", " ms"),
+    Row("leader-paused", "leader stops responding", " ms"),
+)
+REDIS = (
+    Row("put-1-of-128", "`SET`"),
+    Row("put-16-of-128", "`SET`, 16 at a time"),
+    Row("put-1-of-4096", "`SET` of 4 KiB"),
+    Row("get-1-of-128", "`GET`"),
+    Row("get-16-of-128", "`GET`, 16 at a time"),
+    Row("get-1-of-4096", "`GET` of 4 KiB"),
+    Row("own-key", "busy key: script on it and on another key"),
+    Row("follower", "the same at a follower; Redis: at its primary"),
+    Row("undeclared-key", "script that does not declare it"),
+    Row("transaction", "transaction with `HSET` and `ZADD`"),
+    Row("zadd", "`ZADD`, 4 clients, 100 at a time"),
+    Row("bullmq", "jobs: BullMQ, a worker for 32 at once"),
+    Row("bullmq-16", "BullMQ, 16 workers"),
+    Row("sidekiq", "Sidekiq, 10 threads"),
+    Row("asynq", "asynq, 32 at once"),
+)
+LARGE = (
+    Row("large-fill", "writing all keys, in batches", " s"),
+    Row("large-disk", "disk space then", " MiB"),
+    Row("large-gets", "gets"),
+    Row("large-puts", "puts"),
+    Row("large-p99", "their 99th percentile", " ms"),
+    Row("large-memory", "memory then", " MiB"),
+    Row("large-restart", "all servers killed: until two have synced a write", " s"),
+)
+#: For the README: the row, raftmap's store and the peer.
+HEADLINES = (
+    (Row("put-256", "own Rust client: puts of 128 B"), "raftmap", "etcd"),
+    (Row("get-256", "linearizable gets"), "raftmap", "etcd"),
+    (Row("put-4096-bytes", "etcd client: puts of 4 KiB"), "etcd-port", "etcd"),
+    (Row("updates", "Kubernetes updates with 10,000 watches"), "etcd-port", "etcd"),
+    (Row("leader-killed", "pause of writes when the leader is killed", " ms"), "etcd-port", "etcd"),
+    (Row("put-1-of-128", "Redis client: `SET`, synced on two servers"), "redis-port", "redis"),
+    (Row("get-1-of-128", "`GET`"), "redis-port", "redis"),
+    (Row("bullmq", "BullMQ jobs"), "redis-port", "redis"),
+)
+
+
+def number(value: float, digits: int) -> str:
+    """With this many significant digits, since runs differ by more than that."""
+    rounded = float(f"{value:.{digits}g}")
+    return f"{rounded:,.0f}" if rounded >= 10 ** (digits - 1) else f"{rounded:#.{digits}g}"
+
+
+def cell(results: Results, store: str, row: Row) -> str:
+    value = results.median(store, row.name)
+    return "" if value is None else number(value, 3 if value >= 100 else 2) + row.unit
+
+
+def factors(results: Results, ours: str, peer: str, row: Row) -> list[float]:
+    return results.ratios(ours, peer, row.name) if row.unit == "/s" else results.ratios(peer, ours, row.name)
+
+
+def table(head: list[str], rows: list[list[str]]) -> str:
+    lines = [f"| {' | '.join(cells)} |" for cells in (head, *rows)]
+    return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]]) if rows else ""
+
+
+def comparison(results: Results, ours: str, peer: str, rows: tuple[Row, ...]) -> str:
+    lines = []
+    for row in rows:
+        if each := factors(results, ours, peer, row):
+            factor = f"{number(median(each), 2)} ({number(min(each), 2)}\u2013{number(max(each), 2)})"
+            lines.append([row.label, cell(results, ours, row), cell(results, peer, row), factor])
+    return table(["", "raftmap", results.setup[peer], "Factor"], lines)
+
+
+def large(results: Results) -> str:
+    stores = ("raftmap", "etcd", "redis")
+    rows = [[row.label, *(cell(results, store, row) for store in stores)] for row in LARGE]
+    return table(["", "raftmap", results.setup["etcd"], results.setup["redis"]], [row for row in rows if row[1]])
+
+
+def headlines(results: Results) -> str:
+    rows = [
+        [row.label, cell(results, ours, row), f"{results.setup[peer]}: {cell(results, peer, row)}"]
+        for row, ours, peer in HEADLINES
+        if results.values(ours, row.name)
+    ]
+    return table(["", "raftmap", "Peer"], rows)
+
+
+def sections(results: Results) -> dict[str, str]:
+    """By the name of their place in a page."""
+    return {
+        "setup": f"- **Machine:** {results.setup['machines']}.\n- **Build:** {results.setup['build']}.",
+        "own": comparison(results, "raftmap", "etcd", OWN),
+        "etcd": comparison(results, "etcd-port", "etcd", ETCD),
+        "redis": comparison(results, "redis-port", "redis", REDIS),
+        "large": large(results),
+    }
+
+
+def publish(page: Path, parts: dict[str, str]) -> None:
+    """Replaces what stands between `<!-- bench/all: NAME -->` and `<!-- end -->`."""
+    text = page.read_text()
+    for name, part in parts.items():
+        start = f"<!-- bench/all: {name} -->"
+        found = re.search(f"{start}.*?<!-- end -->", text, re.DOTALL)
+        if not found:
+            raise Failure(f"{page} has no line {start}")
+        text = text.replace(found[0], f"{start}\n\n{part}\n\n<!-- end -->")
+    page.write_text(text)
