@@ -63,7 +63,7 @@ impl Limits {
     }
 }
 
-/// The cluster's feature level. Waits for `wanted` if the server that responds supports it.
+/// The cluster's feature level. Waits for `wanted`, or for the highest that the responding server supports.
 async fn level(client: &Client, wanted: u8) -> Result<u8, Failure> {
     let began = Instant::now();
     loop {
@@ -71,7 +71,7 @@ async fn level(client: &Client, wanted: u8) -> Result<u8, Failure> {
         let own = status.members.iter().find(|member| member.id == status.responded_by);
         let level =
             own.and_then(|own| own.feature_level).map_or(0, |level| level.try_into().unwrap_or(u8::MAX));
-        let may_rise = level < wanted && own.is_some_and(|own| own.feature_level_max >= Some(wanted.into()));
+        let may_rise = level < wanted && own.is_some_and(|own| own.feature_level_max > Some(level.into()));
         if !may_rise || began.elapsed() >= RAISE_TIMEOUT {
             return Ok(level);
         }
