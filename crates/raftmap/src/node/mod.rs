@@ -162,6 +162,9 @@ impl Node {
     /// ones `timeout` to finish. Then its threads stop.
     pub async fn shut_down(&self, timeout: Duration) {
         self.hand_over(None).await;
+        // Followers close their links once they have the answers to what they have forwarded.
+        let _timed_out =
+            tokio::time::timeout(timeout.min(LINKS_TIMEOUT), self.shared.peers.links_ended()).await;
         self.shared.shut_down.store(true, Ordering::Relaxed);
         self.shared.watches.end();
         self.shared.inbox.event(Event::ShutDown);
@@ -188,5 +191,7 @@ impl Node {
     }
 }
 
+/// How long a stalled server can delay the shutdown of another.
+const LINKS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Interval of checks whether an operation has finished.
 const POLL_INTERVAL: Duration = Duration::from_millis(5);

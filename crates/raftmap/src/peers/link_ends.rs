@@ -1,6 +1,7 @@
 //! Sends and receives the bytes of a [link](super::links). A frame has a count of padding bytes, these, and a part.
 
 use bytes::Bytes;
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::connection::{Connection, FRAME_BYTES_MIN};
@@ -20,6 +21,7 @@ pub struct LinkReader {
     pub(super) trust: Trust,
     pub(super) stop: CancellationToken,
     pub(super) _connection: Connection,
+    pub(super) _open: watch::Receiver<()>,
 }
 
 /// Sends the bytes of a link.

@@ -18,7 +18,13 @@ const BACKLOG: usize = 16;
 
 fn link(net: &Net, PeerConnection { connection, reader, writer, trust, .. }: PeerConnection) -> Link {
     (
-        LinkReader { frames: reader, trust, stop: net.stop.clone(), _connection: connection },
+        LinkReader {
+            frames: reader,
+            trust,
+            stop: net.stop.clone(),
+            _connection: connection,
+            _open: net.open_links.subscribe(),
+        },
         LinkWriter(writer),
     )
 }

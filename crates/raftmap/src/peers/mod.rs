@@ -172,6 +172,7 @@ impl Peers {
             peers: RwLock::default(),
             describe_cluster: OnceLock::new(),
             links: Mutex::default(),
+            open_links: watch::Sender::default(),
             stop: CancellationToken::new(),
             cut: CancellationToken::new(),
             tasks: TaskTracker::new(),
@@ -206,6 +207,11 @@ impl Peers {
 
     pub(crate) fn accept_links(&self) -> mpsc::Receiver<Link> {
         links::listen(&self.net)
+    }
+
+    /// Waits until no link is open.
+    pub(crate) async fn links_ended(&self) {
+        self.net.open_links.closed().await;
     }
 
     pub(crate) async fn open_link(&self, to: NodeId) -> Result<Link, String> {

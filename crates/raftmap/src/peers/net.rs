@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
 use raftmap_raft::NodeId;
 use raftmap_state::{LEVEL, Member};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -39,6 +39,8 @@ pub(super) struct Net {
     pub(super) describe_cluster: OnceLock<DescribeCluster>,
     /// Takes the links that other servers open.
     pub(super) links: Mutex<Option<mpsc::Sender<Link>>>,
+    /// Each open link has a receiver.
+    pub(super) open_links: watch::Sender<()>,
     pub(super) pending_handshakes: PendingHandshakes,
     pub(super) source: Arc<dyn SnapshotSource>,
     /// Snapshots that are being sent, or kept for a receiver to resume.

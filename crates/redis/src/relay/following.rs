@@ -75,7 +75,10 @@ async fn connect(shared: &Arc<Shared>, node: &Node, leader: NodeId, ended: &Canc
             }
         });
         if ended.run_until_cancelled(&mut running).await.is_none() {
-            let _late = timeout(DRAIN_TIMEOUT, running).await;
+            link.drain();
+            if !link.is_drained() {
+                let _late = timeout(DRAIN_TIMEOUT, running).await;
+            }
         }
         link.close();
         ended.cancel();
@@ -84,7 +87,9 @@ async fn connect(shared: &Arc<Shared>, node: &Node, leader: NodeId, ended: &Canc
 }
 
 async fn read(link: &Link, shared: &Shared, mut inbox: Inbox) {
-    while let Some(message) = inbox.next().await.and_then(ToFollower::decode) {
+    while !link.is_drained()
+        && let Some(message) = inbox.next().await.and_then(ToFollower::decode)
+    {
         match message {
             ToFollower::Done(number, results) => link.answer(number, results),
             ToFollower::Busy(keys) => shared.relay.note_busy(keys.into_iter()),

@@ -90,6 +90,16 @@ impl Link {
         drop(self.requests().unanswered.remove(&number).map(|to| to.send(results)));
     }
 
+    /// Sends no further request.
+    pub(super) fn drain(&self) {
+        self.requests().is_closed = true;
+    }
+
+    pub(super) fn is_drained(&self) -> bool {
+        let requests = self.requests();
+        requests.is_closed && requests.unanswered.is_empty()
+    }
+
     /// The outcome of all unanswered requests is then unknown.
     pub(super) fn close(&self) {
         *self.requests() = Requests { is_closed: true, ..Requests::default() };
