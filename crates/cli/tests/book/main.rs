@@ -55,7 +55,7 @@ use std::path::PathBuf;
 const SKIPPED_PAGES: [&str; 5] = ["deploy.md", "javascript.md", "kubernetes.md", "python.md", "testing.md"];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
-const NORUN_BLOCKS: usize = 5;
+const NORUN_BLOCKS: usize = 6;
 
 /// The repository.
 fn root() -> PathBuf {
