@@ -57,7 +57,8 @@ fn check(book: &[String], page: &Page, target: &str) -> Result<(), &'static str>
     if !docs().join(&name).exists() {
         return Err("there is no such file");
     }
-    if book.contains(&page.name) && !book.contains(&name) {
+    // The site has copies of the pictures.
+    if book.contains(&page.name) && !book.contains(&name) && !name.starts_with("pictures/") {
         return Err("it is not a page of the book");
     }
     if fragment.is_empty() {
