@@ -36,6 +36,7 @@ impl StateView {
 }
 
 /// Signals changes of some keys, in whichever map. It can also signal without one.
+#[doc(hidden)]
 pub struct KeyChanges(Interest);
 
 impl KeyChanges {
