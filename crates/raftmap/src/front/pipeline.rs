@@ -52,6 +52,7 @@ use super::meters::{GaugeGuard, Kind};
 use super::sizes::Counted;
 use super::{convert, status};
 use crate::api::{Checked, Code, Failure, MapsView, ReadAndWrite, WriteInput};
+use crate::runtime::after_batch;
 use crate::users::Rights;
 
 /// Time after which a client may retry a request that was refused because the stream was full.
@@ -159,7 +160,7 @@ impl<N: ReadAndWrite> StreamTask<N> {
                     self.writes_in_flight -= 1;
                     self.finish_write(written);
                 }
-                _ = written.recv_many(&mut finished, RESULTS_MAX) => {
+                _ = after_batch(written.recv_many(&mut finished, RESULTS_MAX)) => {
                     self.writes_in_flight -= finished.len();
                     finished.drain(..).for_each(|written| self.finish_write(written));
                 }

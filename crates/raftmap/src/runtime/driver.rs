@@ -25,6 +25,7 @@ use super::notices::log_notice;
 use super::snapshots::SnapshotFetcher;
 use super::state::StateSlot;
 use super::traces::Traces;
+use super::wakes;
 use super::workers::{FetchRequest, LogQueues, StateJob, StateObserver, StateQueue};
 use crate::observe::memory_bytes;
 use crate::observe::traces::Tracer;
@@ -138,7 +139,7 @@ impl Driver {
                 self.tick();
             }
             self.handles.term.store(self.replica.term().0, Ordering::Relaxed);
-            self.carry_out()?;
+            wakes::together(|| self.carry_out())?;
             if !self.committed.is_empty() {
                 // Lets the peer connections send first, if they share this thread.
                 tokio::task::yield_now().await;

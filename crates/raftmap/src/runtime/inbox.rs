@@ -18,6 +18,7 @@ use tokio::sync::oneshot;
 use tokio::task::yield_now;
 
 use super::clocks::Clocks;
+use super::wakes::after_batch;
 use crate::peers::{PeerEvent, PeerSink, SinkClosed};
 
 /// An item for the driver.
@@ -297,7 +298,7 @@ impl Relay {
 
     /// Runs until all replies are completed or dropped.
     async fn run(mut self) {
-        while let Some((reply, response)) = self.0.recv().await {
+        while let Some((reply, response)) = after_batch(self.0.recv()).await {
             reply.send(response);
             self.deliver_all();
         }

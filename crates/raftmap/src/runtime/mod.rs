@@ -31,6 +31,7 @@ mod snapshots;
 mod state;
 mod state_dirs;
 mod traces;
+mod wakes;
 mod workers;
 
 pub(crate) use addresses::AddressBook;
@@ -47,4 +48,5 @@ pub(crate) use scrub::ScrubThread;
 pub(crate) use snapshots::{SnapshotFetcher, StateSource};
 pub(crate) use state::{StateHandle, StateSlot};
 pub(crate) use state_dirs::StateDirs;
+pub(crate) use wakes::after_batch;
 pub(crate) use workers::{FetchWorker, LogQueues, LogThread, StateKeeper, StateObserver, StateQueue};
