@@ -334,7 +334,7 @@ impl<E: Engine> StateMachine<E> {
         if entries.is_empty() {
             return Ok(());
         }
-        let level_before = self.applied.level;
+        let (level_before, users_before) = (self.applied.level, self.users_version());
         let (engine, mut buffers) = (self.engine.clone(), std::mem::take(&mut self.buffers));
         let mut overlay = Overlay::new(&engine, snapshot, &mut buffers);
         let mut changes = Vec::with_capacity(if self.keeps_changes { entries.len() } else { 0 });
@@ -367,10 +367,10 @@ impl<E: Engine> StateMachine<E> {
             self.recheck_awaited()?;
         }
         self.buffers = buffers;
-        if records_member || self.applied.level > level_before {
-            // This happens only once per member and level. A restarting server must know the members before it applies
-            // the log again; otherwise, a wiped server could vote under a known ID meanwhile. A raised level must be
-            // durable, so that older versions refuse to open this state.
+        if records_member || self.applied.level > level_before || self.users_version() > users_before {
+            // These changes are rare. A restarting server must know the members before it applies the log again;
+            // otherwise, a wiped server could vote under a known ID meanwhile. It must know the users, since it serves
+            // stale reads meanwhile. A raised level must be durable, so that older versions refuse to open this state.
             self.engine.persist()?;
         }
         Ok(())

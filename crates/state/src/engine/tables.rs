@@ -10,6 +10,7 @@
 //! - A read at a sequence number sees everything registered before it, if concurrent merges know the number (their
 //!   *watermark*).
 //! - Versions are registered under a lock that readers also take, so a read may wait for the disk.
+//! - A read with a key or a bound above 65,535 bytes causes a panic.
 //! - An error during an iteration is reported when the row is taken from its guard.
 //! - A merge does not remove the tables that it replaced; the next merge does. Without writes there is none, so
 //!   [`Tables::remove_replaced`] does it.
@@ -21,6 +22,7 @@
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::io;
+use std::ops::Bound::{Excluded, Included};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -46,6 +48,8 @@ use super::write_behind::WriteBehind;
 use crate::format::layout::{self, Owner, Part};
 use crate::space::DiskSpace;
 
+/// No stored key is longer, but a client may ask for one.
+const KEY_BYTES_MAX: usize = u16::MAX as usize;
 /// With this many runs, tables are merged even if the disk is nearly full: more runs would soon make the tree
 /// unreadable.
 const RUNS_TO_FORCE_MERGE: usize = 64;
@@ -433,7 +437,7 @@ impl TablesView {
 
     /// Returns the value of `key`.
     pub(super) fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        if self.is_empty() {
+        if self.is_empty() || key.len() > KEY_BYTES_MAX {
             return Ok(None);
         }
         let tree = if layout::is_history(key) { &self.tables.history.tree } else { &self.tables.tree };
@@ -452,7 +456,11 @@ impl TablesView {
             Part::Rows => &self.tables.tree,
             Part::History => &self.tables.history.tree,
         };
-        tree.range(start..end, self.at, None).map(|guard| {
+        // No key lies between a longer bound and its beginning.
+        let start =
+            if start.len() > KEY_BYTES_MAX { Excluded(&start[..KEY_BYTES_MAX]) } else { Included(start) };
+        let end = if end.len() > KEY_BYTES_MAX { Included(&end[..KEY_BYTES_MAX]) } else { Excluded(end) };
+        tree.range::<&[u8], _>((start, end), self.at, None).map(|guard| {
             let (key, value): (Slice, Slice) =
                 guard.into_inner().map_err(|error| EngineError::new("read a range", error))?;
             Ok((Bytes::copy_from_slice(&key), Bytes::from_owner(value)))
@@ -525,6 +533,22 @@ fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn reads_take_keys_that_are_too_long_to_be_stored() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = Tables::open(directory.path(), DiskOptions::default(), Arc::default()).unwrap();
+        let [longest, long, longer] = [0, 1, 2].map(|more| vec![b'k'; KEY_BYTES_MAX + more]);
+        let mut rows = tables.ingest();
+        for key in [&b"a"[..], &longest, b"x"] {
+            rows.add(key, Some(b"1")).unwrap();
+        }
+        rows.finish().unwrap();
+        let view = tables.view();
+        assert_eq!([&longest, &long].map(|key| view.get(key).unwrap().is_some()), [true, false]);
+        let count = |start: &[u8], end: &[u8]| view.range(Part::Rows, start, end).map(Result::unwrap).count();
+        assert_eq!([count(b"a", &long), count(&long, b"z"), count(&long, &longer)], [2, 1, 0]);
+    }
 
     #[test]
     fn replaced_tables_are_not_deleted_under_the_lock_of_readers() {
