@@ -16,6 +16,10 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// How many timers are run at once.
 const BATCH_MAX: usize = 256;
+/// Elements are put back in parts of this size, since a pop can take more than one command can write.
+const PART_BYTES: usize = 512 << 10;
+/// What an argument takes in a transaction, besides its bytes.
+const WORD_BYTES: usize = 64;
 
 /// Runs as long as the port. Only the leader does this, unless it has no Redis port.
 pub(crate) async fn run_timers(shared: Arc<Shared>) {
@@ -68,23 +72,70 @@ impl Undo {
 
     /// Puts the elements back, because they cannot be delivered.
     pub(crate) async fn run(self, shared: &Arc<Shared>, map: &Map) {
-        let request = match self {
-            Self::Receipt(receipt) => {
-                fire(shared, map, vec![receipt]).await;
-                return;
-            }
-            Self::Request(request) => request,
-        };
-        let Ok(unit) = Unit::of_request(request).map(Arc::new) else { return };
-        let deadline = Instant::now() + map.timeout;
-        loop {
-            match run::run_one(shared, map, &unit, Origin::Client).await {
-                Err(MapError::Refused(_)) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
-                Ok(Some(replies)) if !matches!(replies[..], [Reply::Error(_)]) => {
-                    return shared.stats.count_put_back();
+        match self {
+            Self::Receipt(receipt) => drop(fire(shared, map, vec![receipt]).await),
+            Self::Request(request) => {
+                let mut has_all = true;
+                for part in parts(&request) {
+                    has_all &= put_back(shared, map, part).await;
                 }
-                failed => return warn!(?failed, "an item that was popped, but not delivered, may be lost"),
+                if has_all {
+                    shared.stats.count_put_back();
+                }
             }
         }
+    }
+}
+
+/// Splits `LPUSH key …`, `RPUSH key …` or `ZADD key NX …`.
+fn parts(request: &[Bytes]) -> Vec<Vec<Bytes>> {
+    let element_words = if request[0] == "zadd" { 2 } else { 1 };
+    let (head, elements) = request.split_at(1 + element_words);
+    let (mut parts, mut bytes) = (Vec::<Vec<Bytes>>::new(), 0);
+    for element in elements.chunks(element_words) {
+        let added = element.iter().map(|word| WORD_BYTES + word.len()).sum::<usize>();
+        bytes += added;
+        match parts.last_mut() {
+            Some(part) if bytes <= PART_BYTES => part.extend_from_slice(element),
+            _ => {
+                parts.push([head, element].concat());
+                bytes = added;
+            }
+        }
+    }
+    parts
+}
+
+/// Returns whether it has succeeded.
+async fn put_back(shared: &Arc<Shared>, map: &Map, request: Vec<Bytes>) -> bool {
+    let Ok(unit) = Unit::of_request(request).map(Arc::new) else { return false };
+    let deadline = Instant::now() + map.timeout;
+    loop {
+        match run::run_one(shared, map, &unit, Origin::Client).await {
+            Err(MapError::Refused(_)) if Instant::now() < deadline => sleep(RETRY_PAUSE).await,
+            Ok(Some(replies)) if !matches!(replies[..], [Reply::Error(_)]) => return true,
+            failed => {
+                warn!(?failed, "an item that was popped, but not delivered, may be lost");
+                return false;
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_large_request_is_split_between_elements_and_in_order() {
+        let split = |line: &str| {
+            let word =
+                |word: &str| Bytes::from(word.repeat(if word.len() == 1 { PART_BYTES / 3 } else { 1 }));
+            let parts = parts(&line.split(' ').map(word).collect::<Vec<_>>());
+            let initials = |part: &Vec<Bytes>| part.iter().map(|word| char::from(word[0])).collect();
+            parts.iter().map(initials).collect::<Vec<String>>()
+        };
+        assert_eq!(split("lpush key a b c d e"), ["lkab", "lkcd", "lke"]);
+        assert_eq!(split("zadd key NX 10 a 20 b 30 c"), ["zkN1a2b", "zkN3c"]);
     }
 }

@@ -225,3 +225,30 @@ async fn a_forwarded_script_has_the_permissions_of_its_user() {
         assert_eq!(ask::<u64>(&mut work(&servers[0], &admin, true), "GET orders/count"), 350);
     });
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn too_long_names_and_too_many_gaps_are_errors_of_their_commands() {
+    let mut world = World::start_with(&ARGUMENTS).await;
+    // Only then do reads reach the tables on disk.
+    for id in world.ids() {
+        world.stop(id).await.unwrap();
+        world.start(id).await.unwrap();
+    }
+    with_addresses(&world, |servers| {
+        let (mut client, long) = (connect(&servers[0], 0), "k".repeat(70_000));
+        let mut error = |line: &str| {
+            let mut command = redis::Cmd::new();
+            line.split(' ').for_each(|word| _ = command.arg(word));
+            command.exec(&mut client).err().map(|error| error.to_string()).unwrap_or_default()
+        };
+        assert_eq!(error("XADD s * a b"), "");
+        assert!(error(&format!("BLPOP {long} 1")).contains("the key has 70000 bytes"));
+        assert!(error(&format!("XPENDING s {long}")).contains("NOGROUP"));
+        for _ in 0..10 {
+            assert_eq!(error(&format!("RPUSH l{}", " a b".repeat(10_000))), "");
+        }
+        let refusal = error("LREM l 0 a");
+        assert!(refusal.contains("limit"), "{refusal}");
+    })
+    .await;
+}

@@ -18,6 +18,7 @@ use super::execute::{Executed, Failed, execute};
 use super::lanes::Worker;
 use super::serving::Serving;
 use super::unit::{Step, Task, Unit, UnitResult, lane_key};
+use crate::collection::Type;
 use crate::draft::Draft;
 use crate::map::{Committed, Map, MapError, Snapshot};
 use crate::refusal::{KEYS_ARE_BUSY, Refusal};
@@ -259,8 +260,10 @@ impl<'a> Run<'a> {
     /// A hash takes up to three times as much space in rows as in one value. So a transaction that is too large with
     /// rows gets another attempt without them.
     fn after_refusal(&mut self, txn: &Txn, error: MapError) -> Attempt {
-        // The value of a large collection only grows with the ranges of rows that wait for their removal.
-        let is_backlog = |operation: &Operation| matches!(operation, Operation::Elements(entry) if entry.value.len() > BACKLOG_BYTES);
+        // The value of a large collection only grows with the ranges of rows that wait for their removal. That of a list
+        // grows with its gaps, where no wait helps.
+        let has_backlog = |value: &[u8]| value.len() > BACKLOG_BYTES && Type::of(value) != Type::List;
+        let is_backlog = |operation: &Operation| matches!(operation, Operation::Elements(entry) if has_backlog(&entry.value));
         if txn.then.iter().any(is_backlog) {
             return Err(MapError::Refused(Refusal::new(
                 "LOADING the space of removed elements is still being freed",

@@ -14,12 +14,15 @@ use crate::command::wait::{LARGE_TIMEOUT, NEGATIVE_TIMEOUT, Wait, Wanted};
 use crate::command::words::{is, number, shown};
 use crate::draft::Draft;
 use crate::dump::StreamId;
-use crate::refusal::{Refusal, SYNTAX};
-use crate::reply::Reply;
+use crate::refusal::{Refusal, SYNTAX, reply_too_large};
+use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::request::integer;
 
 /// A group delivers at most this many entries at once, because each is a change in the transaction.
 const DELIVERED_MAX: usize = 10_000;
+/// Once a command has delivered this much, the rest waits for the next one. An error would come too late for the groups
+/// of its earlier keys, which have moved on.
+const DELIVERED_BYTES_MAX: usize = REPLY_BYTES_MAX / 4;
 
 /// The arguments of both commands.
 pub(in crate::command) struct Read<'a> {
@@ -144,10 +147,10 @@ impl<'a> Read<'a> {
         group: &mut Group,
         consumer: &Bytes,
         time: (u64, bool),
-    ) -> Result<Vec<Reply>, Refusal> {
+    ) -> Vec<Reply> {
         let ((now_ms, is_retry), mut delivered) = (time, Vec::new());
         let entries = stream.range(ids::following(group.last_id), false).take(self.count.min(DELIVERED_MAX));
-        let replies = collect_replies(entries.inspect(|(id, _)| delivered.push(*id)).map(ids::entry_reply))?;
+        let replies = take_some(entries.inspect(|(id, _)| delivered.push(*id)).map(ids::entry_reply));
         if !delivered.is_empty() || !is_retry {
             let is_active = !delivered.is_empty() && self.needs_acknowledgment;
             stream.see_consumer(group, consumer, now_ms, is_active.then_some(now_ms));
@@ -161,7 +164,7 @@ impl<'a> Read<'a> {
                 );
             }
         }
-        Ok(replies)
+        replies
     }
 
     /// Delivers the pending entries of a consumer again.
@@ -171,7 +174,7 @@ impl<'a> Read<'a> {
         group: &mut Group,
         consumer: &Bytes,
         (start, now_ms): (StreamId, u64),
-    ) -> Result<Vec<Reply>, Refusal> {
+    ) -> Vec<Reply> {
         let mut repeated = Vec::new();
         let reply = |pending: Pending| match stream.get(pending.id) {
             None => Reply::Array(vec![ids::reply(pending.id), Reply::NullArray]),
@@ -186,11 +189,23 @@ impl<'a> Read<'a> {
             }
         };
         let pending = stream.pending_range(group, Some(consumer), ids::following(start), false);
-        let replies = collect_replies(pending.take(self.count.min(DELIVERED_MAX)).map(reply))?;
+        let replies = take_some(pending.take(self.count.min(DELIVERED_MAX)).map(reply));
         stream.see_consumer(group, consumer, now_ms, None);
         repeated.iter().for_each(|pending| stream.deliver(group, pending));
-        Ok(replies)
+        replies
     }
+}
+
+/// Takes entries until they reach [`DELIVERED_BYTES_MAX`]. It leaves none that it has seen.
+fn take_some(mut entries: impl Iterator<Item = Reply>) -> Vec<Reply> {
+    let (mut taken, mut bytes) = (Vec::new(), 0);
+    while bytes < DELIVERED_BYTES_MAX
+        && let Some(entry) = entries.next()
+    {
+        bytes += entry.bytes();
+        taken.push(entry);
+    }
+    taken
 }
 
 pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bool) -> Outcome {
@@ -201,7 +216,7 @@ pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bo
         .zip(read.ids)
         .map(|(key, id)| read.start(draft, key, id))
         .collect::<Result<Vec<_>, _>>()?;
-    let mut found = Vec::new();
+    let (mut found, mut bytes) = (Vec::new(), 0);
     for (key, start) in read.keys.iter().zip(starts) {
         let entries = match read.group {
             None => {
@@ -211,13 +226,22 @@ pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bo
                     .map(|(stream, start)| stream.range(ids::following(start), false));
                 collect_replies(entries.into_iter().flatten().take(read.count).map(ids::entry_reply))?
             }
-            Some((name, consumer)) => change_group(draft, key, name, |stream, group| match start {
-                None => read.deliver(stream, group, consumer, (now_ms, is_retry)),
-                Some(start) => read.repeat(stream, group, consumer, (start, now_ms)),
+            Some((name, consumer)) => change_group(draft, key, name, |stream, group| {
+                Ok(match start {
+                    None => read.deliver(stream, group, consumer, (now_ms, is_retry)),
+                    Some(start) => read.repeat(stream, group, consumer, (start, now_ms)),
+                })
             })?,
         };
+        bytes += entries.iter().map(Reply::bytes).sum::<usize>();
         if !entries.is_empty() || (has_group && start.is_some()) {
             found.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
+        }
+        if has_group && bytes >= DELIVERED_BYTES_MAX {
+            break;
+        }
+        if bytes > REPLY_BYTES_MAX {
+            return Err(reply_too_large());
         }
     }
     Ok(if found.is_empty() { Reply::NullArray } else { Reply::Keyed(found) })

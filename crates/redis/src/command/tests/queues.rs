@@ -167,3 +167,15 @@ fn a_key_that_cannot_be_tended_gets_no_new_timer() {
     draft.tend(&"copy".into());
     assert_eq!(draft.take_transaction(), None);
 }
+
+#[test]
+fn one_read_of_several_streams_is_bounded_and_drops_no_entry() {
+    let (mut database, value) = (Database::new(), "v".repeat(1 << 19));
+    for (key, count) in [("a", 1), ("b", 140), ("c", 1)] {
+        database.run(&format!("XGROUP CREATE {key} g 0 MKSTREAM"));
+        (0..count).for_each(|_| drop(database.run(&format!("XADD {key} * field {value}"))));
+    }
+    database.check("XREAD COUNT 100 STREAMS b b 0 0 -> ERR the reply is too large...");
+    let read = || database.run("XREADGROUP GROUP g c NOACK STREAMS a b c > > >").matches("field").count();
+    assert_eq!(std::iter::repeat_with(read).take(6).collect::<Vec<_>>(), [33, 32, 32, 32, 13, 0]);
+}
