@@ -250,10 +250,12 @@ impl Plan<'_> {
             Change::Grant { role, permission } => self.grant(role, permission.as_ref())?,
             Change::Revoke { role, key, range_end } => {
                 let mut role = accounts.role(role)?;
-                let found =
-                    role.key_permission.iter().position(|it| (&it.key, &it.range_end) == (key, range_end));
-                role.key_permission
-                    .remove(found.ok_or(refused("etcdserver: permission is not granted to the role"))?);
+                // A role from etcd can have the same range more than once.
+                let revoked =
+                    role.key_permission.extract_if(.., |it| (&it.key, &it.range_end) == (key, range_end));
+                if revoked.count() == 0 {
+                    return Err(refused("etcdserver: permission is not granted to the role"));
+                }
                 self.set(role_record(&role));
             }
         }

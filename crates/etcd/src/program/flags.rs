@@ -40,7 +40,7 @@ const REFUSED: [(&str, Refusal); 7] = [
         "force-new-cluster?",
         Refusal {
             off: "false",
-            instead: "start without it, run `etcdctl snapshot save`, and restore that with `etcdutl snapshot restore`",
+            instead: "run `raftmap recover DATA-DIR/member/raftmap`, and restore its backup with `raftmap restore --as-etcd`",
         },
     ),
     (

@@ -60,7 +60,7 @@ impl Server {
         );
         settings.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         if !settings.without_effect.is_empty() {
-            tracing::info!("these flags have no effect: {}", settings.without_effect.join(", "));
+            tracing::warn!("these flags have no effect: {}", settings.without_effect.join(", "));
         }
         // These come first, so that a mistake is reported before the data is touched.
         let (client_tls, security) = (tls.for_clients(data_dir, listen)?, tls.for_peers(data_dir, listen)?);

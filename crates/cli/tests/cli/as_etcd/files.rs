@@ -259,16 +259,62 @@ fn the_last_member_gives_a_snapshot_for_a_new_cluster() {
     start_all(&mut members);
     members[0].put("kept", "");
     assert!(members[0].has("kept"));
-    members.iter_mut().for_each(Member::stop);
-    let [last, _] = &mut members;
-    last.spawn();
-    wait_until("it listens", || last.curl("/livez", &[]).is_ok());
+    let [last, other] = &mut members;
+    other.stop();
+    wait_until("it has no leader", || last.curl("/readyz", &["--fail"]).is_err());
     save(last, "last.db", &[]);
     last.stop();
     last.flags = format!("--initial-cluster {}={}", last.name, last.peer_url());
     restore(last, "last.db");
     last.start();
     assert!(last.has("kept"));
+}
+
+#[test]
+fn after_a_crash_the_last_member_keeps_its_users_and_gives_no_snapshot_that_lacks_writes() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster::<2>(folder.path(), "http");
+    start_all(&mut members);
+    let crash = |members: &mut [Member; 2]| {
+        members.iter().for_each(|member| member.signal(Signal::KILL));
+        members.iter_mut().for_each(|member| assert_eq!(member.exit_code(), None));
+        members[0].spawn();
+        wait_until("it listens", || members[0].curl("/livez", &[]).is_ok());
+    };
+    members[0].put("kept", "");
+    crash(&mut members);
+    members[0].refuses("", "maintenance/snapshot", &json!({}), "raftmap recover");
+
+    members[1].start();
+    members[0].wait_for_log(READY);
+    enable_users(&members[0]);
+    crash(&mut members);
+    let stale_read = json!({ "key": base64("kept"), "serializable": true });
+    members[0].refuses("", "kv/range", &stale_read, "user name is empty");
+}
+
+#[test]
+fn a_revocation_removes_a_range_that_etcd_has_granted_twice() {
+    if !has_programs() {
+        return;
+    }
+    let folder = tempfile::tempdir().unwrap();
+    let [mut member] = cluster(folder.path(), "http");
+    member.is_real = true;
+    member.start();
+    member.call("auth/role/add", &json!({ "name": "shop" }));
+    let (key, end) = (base64("a"), base64("b"));
+    for (kind, end) in [("READ", ""), ("READ", &end), ("READWRITE", &end)] {
+        let permission = json!({ "permType": kind, "key": key, "range_end": end });
+        member.call("auth/role/grant", &json!({ "name": "shop", "perm": permission }));
+    }
+    member.stop();
+    member.is_real = false;
+    member.start();
+    let count = || member.call("auth/role/get", &json!({ "role": "shop" }))["perm"].as_array().unwrap().len();
+    assert_eq!(count(), 3);
+    member.call("auth/role/revoke", &json!({ "role": "shop", "key": key, "range_end": end }));
+    assert_eq!(count(), 1);
 }
 
 #[test]
