@@ -88,6 +88,8 @@ def latency(store: Store, scale: Scale) -> Figures:
     """Doubles the rate of puts until the store falls behind."""
     figures: Figures = {}
     store.bench(*clients(store, 256), "--warm-up-seconds", scale.warm_up, "--seconds", 1)
+    # The disk is busy for a while after that burst, which would count against the lowest rate.
+    store.bench(*clients(store, 256), "--rate", RATES[0], *scale.first())
     for rate in RATES:
         puts = store.bench(*clients(store, 256), "--rate", rate, *scale.next())["puts"]
         if puts["per_second"] < 0.95 * rate:

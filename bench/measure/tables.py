@@ -132,8 +132,11 @@ def headlines(results: Results) -> str:
 
 def sections(results: Results) -> dict[str, str]:
     """By the name of their place in a page."""
+    setup = f"- **Machine:** {results.setup['machines']}.\n- **Build:** {results.setup['build']}."
+    if results.setup["scale"] == "quick":
+        setup += "\n- **Quick run:** short, and with fewer keys, watches and jobs than the rows say. Do not compare it."
     return {
-        "setup": f"- **Machine:** {results.setup['machines']}.\n- **Build:** {results.setup['build']}.",
+        "setup": setup,
         "own": comparison(results, "raftmap", "etcd", OWN),
         "etcd": comparison(results, "etcd-port", "etcd", ETCD),
         "redis": comparison(results, "redis-port", "redis", REDIS),
