@@ -34,7 +34,7 @@ fn draw(series: &[Series], backend: SVGBackend<'_>) -> Result<(), DrawingAreaErr
             .margin(12)
             .x_label_area_size(36)
             .y_label_area_size(48)
-            .build_cartesian_2d(0.0..end, 0.0..top * 1.4)?;
+            .build_cartesian_2d(0.0..end, 0.0..top * 1.6)?;
         let label = |y: &f64| format!("{:.0}", if is_logarithmic { 10_f64.powf(*y) } else { *y });
         let mut mesh = chart.configure_mesh();
         mesh.x_desc("minutes").x_label_formatter(&|x| format!("{x}")).y_labels(6).y_label_formatter(&label);
