@@ -81,6 +81,7 @@ impl Reply {
         const OWN_BYTES: usize = 16;
         let content = match self {
             Self::Bulk(bytes) => bytes.len(),
+            Self::Status(text) | Self::Error(text) => text.len(),
             Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Multiple(all) => {
                 all.iter().map(Self::bytes).sum()
             }

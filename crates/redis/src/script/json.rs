@@ -20,7 +20,11 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let encode = lua.create_function(move |lua, value: Value| {
         let settings = of_encode.borrow();
         let mut writer = Writer { out: Vec::new(), settings: &settings };
-        writer.put(&value, 0)?;
+        // `Table::metatable` panics if Lua refuses memory. The writer creates no values, only references.
+        let limit = lua.set_memory_limit(0)?;
+        let written = writer.put(&value, 0);
+        lua.set_memory_limit(limit)?;
+        written?;
         lua.create_string(writer.out)
     })?;
     let of_decode = Rc::clone(&settings);

@@ -3,7 +3,7 @@
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
 use super::json::BYTES_MAX;
-use super::tables::{build, table};
+use super::tables::{build, push_result, table};
 
 /// Tables that are nested more deeply are encoded as nil, as in Redis.
 const ENCODE_DEPTH_MAX: usize = 16;
@@ -23,7 +23,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         let text = text.as_bytes();
         let (mut rest, mut all) = (&text[..], Vec::new());
         while !rest.is_empty() {
-            all.push(build(lua, text.len(), || decode(lua, &mut rest, 0))?);
+            push_result(&mut all, build(lua, text.len(), || decode(lua, &mut rest, 0))?)?;
         }
         Ok(MultiValue::from_iter(all))
     })?;
@@ -51,7 +51,7 @@ fn unpack_some(lua: &Lua, text: &[u8], limit: i64, offset: i64) -> mlua::Result<
     };
     let mut all = vec![Value::Nil];
     while !rest.is_empty() && all.len() <= limit {
-        all.push(decode(lua, &mut rest, 0)?);
+        push_result(&mut all, decode(lua, &mut rest, 0)?)?;
     }
     let next = i64::try_from(text.len() - rest.len()).unwrap_or(i64::MAX);
     #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]

@@ -3,7 +3,7 @@
 use mlua::{Lua, MultiValue, Table, Value};
 
 use super::MEMORY_BYTES_MAX;
-use super::tables::table;
+use super::tables::{push_result, table};
 
 /// One element of a format.
 enum Part {
@@ -237,7 +237,7 @@ fn unpacked(lua: &Lua, format: &[u8], data: &[u8], from: usize) -> mlua::Result<
                 (Value::String(lua.create_string(&rest[..end])?), end + 1)
             }
         };
-        values.push(value);
+        push_result(&mut values, value)?;
         offset += taken;
     }
     #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]

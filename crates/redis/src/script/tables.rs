@@ -40,3 +40,13 @@ pub(super) fn table<const N: usize>(lua: &Lua, functions: [(&str, Function); N])
     }
     Ok(table)
 }
+
+/// Adds a result of a function. The script's limit of memory does not cover these, and Lua takes no more anyway.
+pub(super) fn push_result(results: &mut Vec<mlua::Value>, value: mlua::Value) -> mlua::Result<()> {
+    const RESULTS_MAX: usize = 8000;
+    if results.len() >= RESULTS_MAX {
+        return Err(mlua::Error::runtime("too many results to unpack"));
+    }
+    results.push(value);
+    Ok(())
+}

@@ -184,3 +184,23 @@ fn a_struct_is_limited_while_it_is_packed() {
         struct.pack(('c0'):rep(200), unpack(all))";
     assert_errors(&[(code, "too much to be packed")]);
 }
+
+#[test]
+fn the_number_of_results_is_limited() {
+    assert_errors(&[
+        ("cmsgpack.unpack(('a'):rep(9000))", "too many results to unpack"),
+        ("cmsgpack.unpack_limit(('a'):rep(9000), 9000)", "too many results to unpack"),
+        ("struct.unpack(('b'):rep(9000), ('a'):rep(9000))", "too many results to unpack"),
+    ]);
+}
+
+#[test]
+fn encoding_at_the_limit_of_memory_does_not_panic() {
+    let code = "collectgarbage('stop')
+        local empty, nested, filler = setmetatable({}, {}), {}, nil
+        for i = 1, 900 do nested = {empty, nested} end
+        cjson.encode(1)
+        while collectgarbage('count') < 65532 do filler = {filler} end
+        return cjson.encode(nested)";
+    assert_errors(&[(code, "not enough memory")]);
+}

@@ -69,10 +69,7 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
         Value::String(text) => Reply::Bulk(Bytes::copy_from_slice(&text.as_bytes())),
         _ => Reply::Null,
     };
-    *bytes += reply.bytes();
-    if *bytes > REPLY_BYTES_MAX {
-        return Err(mlua::Error::runtime(format!("the reply is limited to {REPLY_BYTES_MAX} bytes")));
-    }
+    let reply = counted(reply, bytes)?;
     Ok(match value {
         Value::Boolean(true) => Reply::Integer(1),
         Value::Integer(number) => Reply::Integer(*number),
@@ -81,10 +78,10 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
         Value::Table(_) if depth >= DEPTH_MAX => Reply::Error("ERR reached lua stack limit".into()),
         Value::Table(table) => {
             if let Ok(Some(error)) = table.raw_get::<Option<mlua::LuaString>>("err") {
-                return Ok(Reply::Error(error.to_string_lossy().into()));
+                return counted(Reply::Error(error.to_string_lossy().into()), bytes);
             }
             if let Ok(Some(status)) = table.raw_get::<Option<mlua::LuaString>>("ok") {
-                return Ok(Reply::Status(status.to_string_lossy().into()));
+                return counted(Reply::Status(status.to_string_lossy().into()), bytes);
             }
             if let Ok(Some(number)) = table.raw_get::<Option<f64>>("double") {
                 return Ok(Reply::Double(number));
@@ -113,6 +110,14 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
     })
 }
 
+fn counted(reply: Reply, bytes: &mut usize) -> mlua::Result<Reply> {
+    *bytes += reply.bytes();
+    if *bytes > REPLY_BYTES_MAX {
+        return Err(mlua::Error::runtime(format!("the reply is limited to {REPLY_BYTES_MAX} bytes")));
+    }
+    Ok(reply)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -127,6 +132,15 @@ mod tests {
                 .unwrap();
             assert!(to_reply(&tree, 0, &mut 0).is_ok());
             assert!(to_reply(&tree, 0, &mut (REPLY_BYTES_MAX - 4096)).is_err(), "{leaf}");
+        }
+    }
+
+    #[test]
+    fn so_does_the_text_of_an_error_or_a_status() {
+        let lua = Lua::new();
+        for field in ["err", "ok"] {
+            let table: Value = lua.load(format!("return {{{field} = ('x'):rep(5000)}}")).eval().unwrap();
+            assert!(to_reply(&table, 0, &mut (REPLY_BYTES_MAX - 4096)).is_err(), "{field}");
         }
     }
 }

@@ -21,7 +21,8 @@ pub(in crate::import) fn check(mut file: impl BufRead) -> Result<(), ForeignErro
         if bytes.is_empty() {
             break;
         }
-        is_append_only_file |= end.is_empty() && bytes.windows(12).any(|part| part == b"aof-preamble");
+        is_append_only_file |=
+            end.is_empty() && bytes.windows(14).any(|part| part == b"aof-preamble\xc0\x01");
         checksum.update(bytes);
         end.extend_from_slice(&bytes[bytes.len().saturating_sub(CHECKSUM_BYTES)..]);
         end.drain(..end.len().saturating_sub(CHECKSUM_BYTES));

@@ -272,4 +272,5 @@ fn damaged_dumps_are_rejected() {
     let mut with_changes = [b"REDIS0011\xfa\x0caof-preamble\xc0\x01\xff".to_vec(), vec![7; 8]].concat();
     with_changes.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
     assert!(error(&with_changes).contains("append-only file"));
+    assert!(error(b"REDIS0009\xfa\x0caof-preamble\xc0\x00\xfe\0\0\x01a").contains("damaged or incomplete"));
 }

@@ -18,8 +18,11 @@ use crate::refusal::{Refusal, SYNTAX, reply_too_large};
 use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::request::integer;
 
-/// A group delivers at most this many entries at once, because each is a change in the transaction.
+/// A command delivers at most this many entries of groups, because each is a change in the transaction.
 const DELIVERED_MAX: usize = 10_000;
+/// It delivers fewer if their rows would take more space than this. Each entry has two, with the name of the consumer.
+const ROWS_BYTES_MAX: usize = 2 << 20;
+const ROW_BYTES: usize = 48;
 /// Once a command has delivered this much, the rest waits for the next one. An error would come too late for the groups
 /// of its earlier keys, which have moved on.
 const DELIVERED_BYTES_MAX: usize = REPLY_BYTES_MAX / 4;
@@ -149,7 +152,7 @@ impl<'a> Read<'a> {
         time: (u64, bool),
     ) -> Vec<Reply> {
         let ((now_ms, is_retry), mut delivered) = (time, Vec::new());
-        let entries = stream.range(ids::following(group.last_id), false).take(self.count.min(DELIVERED_MAX));
+        let entries = stream.range(ids::following(group.last_id), false).take(self.count);
         let replies = take_some(entries.inspect(|(id, _)| delivered.push(*id)).map(ids::entry_reply));
         if !delivered.is_empty() || !is_retry {
             let is_active = !delivered.is_empty() && self.needs_acknowledgment;
@@ -189,7 +192,7 @@ impl<'a> Read<'a> {
             }
         };
         let pending = stream.pending_range(group, Some(consumer), ids::following(start), false);
-        let replies = take_some(pending.take(self.count.min(DELIVERED_MAX)).map(reply));
+        let replies = take_some(pending.take(self.count).map(reply));
         stream.see_consumer(group, consumer, now_ms, None);
         repeated.iter().for_each(|pending| stream.deliver(group, pending));
         replies
@@ -209,7 +212,7 @@ fn take_some(mut entries: impl Iterator<Item = Reply>) -> Vec<Reply> {
 }
 
 pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bool) -> Outcome {
-    let (read, now_ms, is_retry) = (Read::parse(words, has_group)?, draft.now_ms(), draft.is_retry);
+    let (mut read, now_ms, is_retry) = (Read::parse(words, has_group)?, draft.now_ms(), draft.is_retry);
     let starts = read
         .keys
         .iter()
@@ -217,7 +220,10 @@ pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bo
         .map(|(key, id)| read.start(draft, key, id))
         .collect::<Result<Vec<_>, _>>()?;
     let (mut found, mut bytes) = (Vec::new(), 0);
+    let fitting = |(_, consumer): (_, &Bytes)| ROWS_BYTES_MAX / (2 * (ROW_BYTES + consumer.len()));
+    let mut entries_left = read.group.map_or(usize::MAX, |group| fitting(group).min(DELIVERED_MAX));
     for (key, start) in read.keys.iter().zip(starts) {
+        read.count = read.count.min(entries_left);
         let entries = match read.group {
             None => {
                 let entries = draft
@@ -234,10 +240,11 @@ pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bo
             })?,
         };
         bytes += entries.iter().map(Reply::bytes).sum::<usize>();
+        entries_left -= entries.len();
         if !entries.is_empty() || (has_group && start.is_some()) {
             found.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
         }
-        if has_group && bytes >= DELIVERED_BYTES_MAX {
+        if has_group && (bytes >= DELIVERED_BYTES_MAX || entries_left == 0) {
             break;
         }
         if bytes > REPLY_BYTES_MAX {

@@ -179,3 +179,17 @@ fn one_read_of_several_streams_is_bounded_and_drops_no_entry() {
     let read = || database.run("XREADGROUP GROUP g c NOACK STREAMS a b c > > >").matches("field").count();
     assert_eq!(std::iter::repeat_with(read).take(6).collect::<Vec<_>>(), [33, 32, 32, 32, 13, 0]);
 }
+
+#[test]
+fn a_read_of_a_long_backlog_fits_into_one_write() {
+    let (mut database, consumer) = (Database::new(), "c".repeat(1000));
+    for key in ["a", "b", "c"] {
+        database.run(&format!("XGROUP CREATE {key} g 0 MKSTREAM"));
+        database.run_all(&vec![format!("XADD {key} * field value"); 900]);
+    }
+    let line = format!("XREADGROUP GROUP g {consumer} STREAMS a b c > > >");
+    let write = WriteRequest::Txn(database.transaction(&[&line]).unwrap());
+    assert!(RequestLimits::default().check_write(&write, None).is_ok());
+    let read = || database.run(&line).matches("field").count();
+    assert_eq!(std::iter::repeat_with(read).take(4).collect::<Vec<_>>(), [1000, 1000, 700, 0]);
+}
