@@ -122,11 +122,6 @@ impl Shared {
         *self.ready.borrow()
     }
 
-    pub(crate) fn has_been_ready(&self) -> bool {
-        // It begins as false, and only its clones mark values as seen.
-        self.ready.has_changed().unwrap_or(false)
-    }
-
     /// The header of a response at this revision.
     pub(crate) fn header(&self, revision: i64) -> ResponseHeader {
         let identity = self.node.identity();

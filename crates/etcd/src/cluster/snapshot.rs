@@ -22,7 +22,7 @@ use crate::auth::accounts::Accounts;
 use crate::call::Call;
 use crate::database::{Entries, Snapshot, Users};
 use crate::error::{self, Error, Status};
-use crate::shared::{ETCD_VERSION, Shared};
+use crate::shared::ETCD_VERSION;
 use crate::wire::key_value;
 
 const PIECE_BYTES: usize = 256 << 10;
@@ -37,7 +37,11 @@ pub(crate) async fn save(
     let maps = call.shared.node.read_maps(call.shared.read_options(is_local), call.node_call()).await?;
     call.check_admin()?;
     if is_local {
-        check_restart(&call.shared).await?;
+        if !call.shared.node.has_replayed_log().await? {
+            let reason = "this member has no leader, and a snapshot would lack writes from before its restart: start \
+                          the other members, or stop this one and run `raftmap recover DATA-DIR/member/raftmap`";
+            return Err(Error { status: Status::FailedPrecondition, ..Error::invalid(reason) });
+        }
         tracing::warn!("there is no leader: the snapshot may lack the latest writes");
     }
     if let Some(other) = maps.iter().find(|map| **map != MapName::versioned()) {
@@ -75,17 +79,6 @@ pub(crate) async fn save(
             None => writer.await.unwrap_or(Err(error::STOPPED)).map(|()| None),
         }
     }))
-}
-
-/// After a crash, the map is as it was last flushed, which can be days ago. Only a leader lets it apply the log again.
-async fn check_restart(shared: &Shared) -> Result<(), Error> {
-    let raft = shared.node.replica_status().await?.raft;
-    if shared.has_been_ready() || raft.applied >= raft.last.index {
-        return Ok(());
-    }
-    let reason = "this member has had no leader since its start, so a snapshot would lack the writes in its log: \
-                  start the other members, or stop this one and run `raftmap recover DATA-DIR/member/raftmap`";
-    Err(Error { status: Status::FailedPrecondition, ..Error::invalid(reason) })
 }
 
 /// Passes the file to `send` in pieces, each with the number of bytes that follow it besides the hash. `check` says

@@ -192,7 +192,7 @@ mod tests {
             ("--auto-tls true", "after `=`"),
             ("--auto-tls=yes", "true or false"),
             ("grpc-proxy start", "etcd's own program"),
-            ("--force-new-cluster", "etcdutl snapshot restore"),
+            ("--force-new-cluster", "raftmap recover"),
             ("--proxy=on", "--proxy is not supported"),
         ] {
             let error = of(arguments).and_then(|given| given.check_effects()).unwrap_err();

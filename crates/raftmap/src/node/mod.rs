@@ -56,6 +56,7 @@ pub use crate::access::tls::identity::cluster_id;
 pub use crate::data_dir::{InitFailure, init, init_joining};
 pub use crate::runtime::{ClusterClock, NodeError};
 pub use raftmap_log::{RestoredFrom, ServerAddresses};
+use raftmap_raft::LogIndex;
 pub use raftmap_raft::NodeId;
 pub use raftmap_replica::CompactionConfig;
 
@@ -87,6 +88,8 @@ struct Shared {
     versioned: Versioned,
     failstop: Failstop,
     started_at: Instant,
+    /// The end of the log at that time.
+    last_at_start: LogIndex,
     meters: Arc<Meters>,
     cluster_clock: ClusterClock,
     watches: Arc<Watches>,

@@ -115,6 +115,7 @@ fn connect(
         versioned: Versioned::new(config.etcd_history),
         failstop,
         started_at: Instant::now(),
+        last_at_start: replica.status().raft.last.index,
         meters,
         cluster_clock: ClusterClock::new(),
         watches: Watches::new(worker.machine().reader().changed_keys()),

@@ -149,6 +149,10 @@ impl Member {
     }
 
     pub(super) fn stop(&mut self) {
+        if self.is_real {
+            // etcd is ready before it handles signals. Until then, it would not shut down cleanly.
+            self.wait_for_log("notifying init daemon");
+        }
         self.signal(Signal::TERM);
         let code = self.exit_code();
         assert!(self.is_real || code == Some(0), "{code:?}");

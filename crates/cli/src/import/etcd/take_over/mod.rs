@@ -222,7 +222,7 @@ fn report(mirror: &Mirror<'_>, began: Instant, read_only: ReadOnly, as_json: boo
         "took over {keys} and {leases} at revision {} in {seconds:.2} s; the map etcd is at revision {revision}\n\
          etcd has been read-only {duration}, and stays so: it rejects writes with \"corrupt cluster\", but its data is \
          intact.\n\
-         Next, restart all its clients with raftmap's etcd port as their endpoint.\n\
+         Next, restart all its clients with raftmap's etcd port as their endpoint. Leases run there from now on.\n\
          To undo this before they write there, run {UNDO} on etcd.",
         mirror.revision()
     ))
