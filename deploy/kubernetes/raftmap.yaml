@@ -201,8 +201,8 @@ spec:
             periodSeconds: 5
             timeoutSeconds: 3
             failureThreshold: 2
-          # No CPU limit: a throttled leader looks like a failed one. Memory: 520 MiB with ten million keys (docs/planning.md), and up
-          # to 256 MiB more during an attack (docs/security.md).
+          # No CPU limit: a throttled leader looks like a failed one. Memory: for ten million small keys (docs/planning.md), and for
+          # what an attack can add (docs/security.md).
           resources:
             requests: {cpu: "1", memory: 512Mi}
             limits: {memory: 1Gi}
