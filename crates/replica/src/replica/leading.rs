@@ -76,6 +76,10 @@ impl Replica {
             return self.refuse(ctx, self.no_leader());
         }
         match members::remove(id, self.raft.membership(), &self.view) {
+            // The change that is not applied yet may be an earlier attempt of this removal.
+            Err(_) if self.view.applied < self.raft.membership_index() => {
+                self.refuse(ctx, Reason::Members(ChangeRefusal::Busy));
+            }
             Err(reason) => self.refuse(ctx, reason),
             Ok(Removal::Done) => self.respond(ctx, Ok(Answer::Done)),
             Ok(Removal::Change(next)) => self.change_members(ctx, next),

@@ -72,6 +72,27 @@ fn a_removal_ends_once_the_server_is_no_longer_a_member() {
 }
 
 #[test]
+fn a_repeated_removal_is_not_called_unknown_while_the_leader_applies_the_first() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.elect();
+    let removed = others(&cluster, leader)[0];
+    cluster.nodes.get_mut(&leader).unwrap().slow_state = true;
+    remove(&mut cluster, leader, removed);
+    cluster.settle();
+    let early = remove(&mut cluster, leader, removed);
+    cluster.settle();
+    assert_eq!(cluster.failure_of(early).reason, Reason::Members(ChangeRefusal::Busy));
+
+    let server = cluster.nodes.get_mut(&leader).unwrap();
+    server.slow_state = false;
+    server.finish_apply();
+    cluster.settle();
+    let late = remove(&mut cluster, leader, removed);
+    cluster.settle();
+    assert_eq!(*cluster.completion_of(late), Completion::Answered(Answer::Done));
+}
+
+#[test]
 fn a_new_server_is_a_learner_until_it_has_caught_up_and_replaces_another() {
     let mut cluster = Cluster::new(3);
     let leader = cluster.elect();
