@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use http::HeaderMap;
 use raftmap::ReadAndWrite;
 use raftmap::api::{Code, Failure};
-use raftmap::front::HttpCall;
+use raftmap::front::{Directory, HttpCall};
 use raftmap::node::VersionedView;
 use raftmap::state::versioned::{Outcome, Request};
 use raftmap::state::{Records, RecordsChange, StateError};
@@ -58,8 +58,9 @@ impl Call {
     }
 
     /// Whether there are replicated users, and this server has now applied all their changes.
-    async fn is_up_to_date(&self) -> bool {
-        self.shared.users.is_some() && self.shared.is_ready() && self.latest_records().await.is_ok()
+    pub(crate) async fn is_up_to_date(&self) -> bool {
+        let Some(users) = &self.shared.users else { return false };
+        users.catch_up(self.node_call()).await
     }
 
     /// Whether a call that failed so, without any effect, can have another result with the current users.

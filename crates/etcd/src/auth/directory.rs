@@ -6,11 +6,12 @@ use std::num::NonZeroUsize;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
-use raftmap::Node;
-use raftmap::api::{Code, Failure, FailureOutcome, by_deadline};
+use futures::future::BoxFuture;
+use raftmap::api::{Call, Code, Failure, FailureOutcome, by_deadline};
 use raftmap::front::{Directory, Login};
 use raftmap::state::Records;
 use raftmap::users::Rights;
+use raftmap::{Node, ReadAndWrite};
 use raftmap_raft::LogIndex;
 use rustls::pki_types::CertificateDer;
 use tokio::sync::Semaphore;
@@ -125,6 +126,11 @@ impl Directory for ReplicatedUsers {
             (None, None) => Ok(Arc::new(Rights::none())),
             (_, Some(_)) => Err(invalid_token()),
         }
+    }
+
+    fn catch_up(&self, call: Call) -> BoxFuture<'_, bool> {
+        let is_ready = *self.node.readiness().borrow();
+        Box::pin(async move { is_ready && self.node.confirm_read(call).await.is_ok() })
     }
 }
 

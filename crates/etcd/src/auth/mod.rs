@@ -30,7 +30,7 @@ pub(crate) async fn identify(call: &mut Call, headers: &HeaderMap) -> Result<(),
     let identified = identify_now(call, token);
     // This server may not have applied yet what made the token valid, or unnecessary.
     let may_be_outdated = identified.is_err() || (token.is_some() && call.http.login().is_none());
-    if may_be_outdated && Box::pin(call.users_have_changed(call.guard())).await {
+    if may_be_outdated && call.is_up_to_date().await {
         return identify_now(call, token);
     }
     identified

@@ -7,6 +7,7 @@ use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+use std::time::Instant;
 
 use http::{HeaderMap, header};
 use raftmap_state::{KeyRange, MapName, Scan, SessionId};
@@ -15,7 +16,7 @@ use tokio::sync::watch;
 
 use super::directory::{Directory, Login};
 use super::sessions::Owner;
-use crate::api::{Code, Failure};
+use crate::api::{Call, Code, Failure};
 use crate::tls::identity::{ClusterName, Identity, IdentityError, Role};
 use crate::users::{Rights, Token, TokenHash, Users};
 
@@ -158,7 +159,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails if the header is malformed, or if the token is unknown or revoked.
-    pub(super) fn of_request(&self, path: &str, headers: &HeaderMap) -> Result<Self, Failure> {
+    fn of_request(&self, path: &str, headers: &HeaderMap) -> Result<Self, Failure> {
         if path.starts_with(HEALTH_SERVICE) {
             return Ok(self.clone());
         }
@@ -175,6 +176,24 @@ impl Caller {
             return refused("invalid authorization header: send exactly one, with `Bearer TOKEN`".to_owned());
         };
         self.with_token(text)
+    }
+
+    /// Like [`Self::of_request`]. Before a directory refuses a token, it catches up with the server that issued it.
+    pub(super) async fn identify(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        deadline: Instant,
+    ) -> Result<Self, Failure> {
+        let caller = self.of_request(path, headers);
+        let is_refused = |caller: &Self| caller.login().is_some() && caller.rights().is_err();
+        if let Authentication::InDirectory(directory, _) = &self.0.authentication
+            && caller.as_ref().map_or(true, is_refused)
+            && directory.catch_up(Call { request_id: String::new(), deadline, trace: None }).await
+        {
+            return self.of_request(path, headers);
+        }
+        caller
     }
 
     /// Identifies the caller by a token. Without a users file, tokens are ignored.

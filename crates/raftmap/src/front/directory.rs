@@ -3,9 +3,10 @@
 use std::fmt::Debug;
 use std::sync::Arc;
 
+use futures::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 
-use crate::api::Failure;
+use crate::api::{Call, Failure};
 use crate::users::Rights;
 
 /// A user that has proved its name.
@@ -33,4 +34,7 @@ pub trait Directory: Debug + Send + Sync + 'static {
     /// # Errors
     /// Fails if the caller may do nothing at all.
     fn rights(&self, login: Option<&Login>) -> Result<Arc<Rights>, Failure>;
+
+    /// Waits until this server knows all users and tokens that others have confirmed. `false`: it cannot find out.
+    fn catch_up(&self, call: Call) -> BoxFuture<'_, bool>;
 }

@@ -116,7 +116,7 @@ impl<D: Dispatcher> Gate<D> {
             if !is_allowed {
                 return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers"));
             }
-            caller = caller.of_request(call_path(&parts.uri), &parts.headers)?;
+            caller = caller.identify(call_path(&parts.uri), &parts.headers, deadline).await?;
             self.check(&parts, protocol, &caller, &mut body, &share).await
         };
         let checked = {

@@ -1,10 +1,14 @@
 //! Users and roles in the log.
 
+use std::io::{self, Write};
+use std::net::TcpStream;
+use std::path::Path;
+
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::member::{Member, base64, cluster, start_all};
-use crate::support::{raftmap, run};
+use crate::support::{TEST_TIMEOUT, raftmap, run};
 
 const DENIED: &str = "etcdserver: permission denied";
 
@@ -34,15 +38,50 @@ pub(super) fn key(key: &str) -> Value {
     json!({ "key": base64(key) })
 }
 
-#[test]
-fn a_change_of_rights_holds_at_once_at_a_member_that_lags() {
-    let folder = tempfile::tempdir().unwrap();
-    let mut members = cluster::<3>(folder.path(), "http");
+/// Starts a cluster. The leader comes first.
+fn start_three(folder: &Path) -> [Member; 3] {
+    let mut members = cluster(folder, "http");
     members.iter_mut().for_each(|member| member.flags += " --bcrypt-cost 4");
     start_all(&mut members);
     members
         .sort_by_cached_key(|member| member.call("maintenance/status", &json!({}))["leader"] != member.id());
-    let [leader, other, lagging] = &members;
+    members
+}
+
+fn own_put() -> Value {
+    json!({ "entries": [{ "key": base64("a"), "value": base64("b") }] })
+}
+
+#[test]
+fn a_new_token_works_at_once_at_a_member_that_lags() {
+    let folder = tempfile::tempdir().unwrap();
+    let [leader, _other, lagging] = &start_three(folder.path());
+    enable_users(leader);
+    for (path, put) in [("/v3/kv/put", key("a")), ("/raftmap.v1.Map/Put", own_put())] {
+        lagging.refuses("", "auth/user/list", &json!({}), "user name is empty");
+        lagging.signal(Signal::STOP);
+        // The first login after `auth/enable` stores the key that signs tokens.
+        let (root, put) = (log_in(leader, "root", "root"), put.to_string());
+        let mut client = TcpStream::connect(lagging.client).unwrap();
+        client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+        let headers = format!(
+            "Host: {}\r\nConnection: close\r\nAuthorization: Bearer {root}\r\nContent-Type: application/json",
+            lagging.client
+        );
+        write!(client, "POST {path} HTTP/1.1\r\n{headers}\r\nContent-Length: {}\r\n\r\n{put}", put.len())
+            .unwrap();
+        lagging.signal(Signal::CONT);
+        let response = io::read_to_string(client).unwrap();
+        assert!(response.contains("revision"), "{path}: {response}");
+        leader.call_as(&root, "auth/disable", &json!({})).unwrap();
+        leader.call("auth/enable", &json!({}));
+    }
+}
+
+#[test]
+fn a_change_of_rights_holds_at_once_at_a_member_that_lags() {
+    let folder = tempfile::tempdir().unwrap();
+    let [leader, other, lagging] = &start_three(folder.path());
     enable_users(other);
     let (root, till) = (log_in(leader, "root", "root"), log_in(other, "till", "till"));
     let revoked = json!({ "role": "shop", "key": base64("orders/"), "range_end": base64("orders0") });
@@ -94,9 +133,8 @@ fn the_same_users_hold_for_leases_and_for_the_own_api() {
         let options = ["--header", &format!("Authorization: Bearer {token}"), "--json", &request.to_string()];
         member.curl(&format!("/raftmap.v1.{method}"), &options).unwrap()
     };
-    let put = json!({ "entries": [{ "key": base64("a"), "value": base64("b") }] });
-    assert!(own(&till, "Map/Put", put.clone()).contains("permission_denied"));
-    assert!(own(&root, "Map/Put", put).contains("revision"));
+    assert!(own(&till, "Map/Put", own_put()).contains("permission_denied"));
+    assert!(own(&root, "Map/Put", own_put()).contains("revision"));
     member.refuses(&root, "maintenance/snapshot", &json!({}), "use `raftmap backup`");
     let endpoint = member.client.to_string();
     let error = run(raftmap().args(["get", "a", "--insecure", "--endpoints", &endpoint])).failure(1);
