@@ -42,6 +42,9 @@ pub(crate) async fn change(call: &Call, change: Change) -> Result<Changed, Error
     let plan = Accounts(&*for_admin(call).await?).plan(&change)?;
     if !plan.is_empty() {
         call.change_records(plan).await?;
+        // A follower has not applied it yet, and would serve stale reads with the old users, also after a crash. The
+        // change stands even if this fails.
+        call.is_up_to_date().await;
     }
     Ok(Changed { header: call.shared.current_header()?.into() })
 }

@@ -281,16 +281,26 @@ fn after_a_crash_the_last_member_keeps_its_users_and_gives_no_snapshot_that_lack
         members[0].spawn();
         wait_until("it listens", || members[0].curl("/livez", &[]).is_ok());
     };
-    members[0].put("kept", "");
-    crash(&mut members);
-    members[0].refuses("", "maintenance/snapshot", &json!({}), "raftmap recover");
+    let stale_read = |key: &str| json!({ "key": base64(key), "serializable": true });
+    // A new cluster flushes when it records its members, which can come after the first write.
+    let mut attempt = 0;
+    wait_until("a write is only in the log", || {
+        attempt += 1;
+        let key = attempt.to_string();
+        members[0].put(&key, "");
+        crash(&mut members);
+        let is_missing = members[0].call("kv/range", &stale_read(&key))["kvs"].is_null();
+        if is_missing {
+            members[0].refuses("", "maintenance/snapshot", &json!({}), "raftmap recover");
+        }
+        members[1].start();
+        members[0].wait_for_log(READY);
+        is_missing
+    });
 
-    members[1].start();
-    members[0].wait_for_log(READY);
     enable_users(&members[0]);
     crash(&mut members);
-    let stale_read = json!({ "key": base64("kept"), "serializable": true });
-    members[0].refuses("", "kv/range", &stale_read, "user name is empty");
+    members[0].refuses("", "kv/range", &stale_read("1"), "user name is empty");
 }
 
 #[test]
