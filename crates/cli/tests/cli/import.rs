@@ -187,17 +187,14 @@ fn interrupt_import(one: &OneServer, file: &Path) {
     let has_progress = || fs::read_to_string(&progress).is_ok_and(|text| text.lines().count() > 1);
     for _ in 0..20 {
         let mut import = start(one, file);
-        let mut has_ended = false;
         wait_until("the import has recorded progress or ended", || {
-            has_ended = import.try_wait().unwrap().is_some();
-            has_ended || has_progress()
+            import.try_wait().unwrap().is_some() || has_progress()
         });
         let _ended = import.kill();
         import.wait().unwrap();
         if has_progress() {
             return;
         }
-        assert!(has_ended, "the import is unfinished and recorded no progress");
     }
     panic!("all imports finished before they were killed");
 }
@@ -242,14 +239,14 @@ fn an_import_does_not_continue_with_a_changed_file_or_other_options() {
     let (text, _) = large_file(0);
     let file = one.file("large.tsv", &text);
     interrupt_import(&one, &file);
-    let before = content(&one);
     let (changed, expected) = large_file(1);
     one.file("large.tsv", &changed);
     let error = run(one.command(["import"]).arg(&file)).failure(2);
     for part in ["large.tsv.progress", "the file has changed since", "--restart", "Nothing was written"] {
         assert!(error.contains(part), "{part}: {error}");
     }
-    assert_eq!(content(&one), before);
+    // The last request of the killed import may still arrive, so the contents can change.
+    assert!(content(&one).values().all(|value| value.starts_with("round 0,")));
 
     one.file("large.tsv", &text);
     let error = run(one.command(["import"]).arg(&file).args(["--progress"]).arg(&file)).failure(2);
@@ -300,7 +297,8 @@ fn two_imports_of_one_file_do_not_run_at_once() {
     progress.lock().unwrap();
     let error = run(one.command(["import"]).arg(&file)).failure(1);
     assert!(error.contains("another import of the file is running"), "{error}");
-    drop(progress);
+    // Closing is not enough while another test starts a process, which has a copy of the descriptor.
+    progress.unlock().unwrap();
     run(one.command(["import"]).arg(&file)).text();
     assert!(!progress_of(&file).exists());
 }

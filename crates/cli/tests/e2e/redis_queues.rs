@@ -1,6 +1,8 @@
 //! Redis commands that wait for items, and units that followers forward.
 
 use std::fs;
+use std::io::Write;
+use std::net::Shutdown;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -95,9 +97,12 @@ async fn a_client_that_is_gone_takes_no_item() {
     with_addresses(&world, |servers| {
         for (nth, server) in servers.iter().enumerate() {
             // The push races with the end of the connections.
-            let waiters: Vec<_> = (0..20).map(|_| block(server, &format!("BLPOP jobs{nth} 0"))).collect();
+            let waiters = [server; 20].map(|server| std::net::TcpStream::connect(server).unwrap());
+            waiters.iter().for_each(|mut waiter| write!(waiter, "BLPOP jobs{nth} 0\r\n").unwrap());
+            wait_for(server, "INFO clients", "blocked_clients:20");
             let mut producer = connect(&servers[0], 0);
-            drop(waiters);
+            // Closing is not enough while another test starts a process, which has copies of the descriptors.
+            waiters.iter().for_each(|waiter| waiter.shutdown(Shutdown::Both).unwrap());
             send(&mut producer, &format!("RPUSH jobs{nth} a b c"));
             wait_for(server, "INFO clients", "blocked_clients:0");
             wait_for(server, &format!("LLEN jobs{nth}"), "3");
@@ -129,8 +134,9 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
     let mut world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
     let leader = world.leader().await.unwrap();
     let other = Redis::address_of(&world, world.others(&[leader])[0]).unwrap();
-    let (first, _client) = with_addresses(&world, |servers| {
-        let mut client = connect(&servers[0], 0);
+    let first = Redis::address_of(&world, leader).unwrap();
+    let _client = tokio::task::block_in_place(|| {
+        let mut client = connect(&first, 0);
         send(&mut client, "RPUSH jobs arrived reset unconfirmed");
         // Its receipt is larger than a value.
         let large = "x".repeat(1 << 20);
@@ -138,21 +144,19 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
         // The next request confirms the reply.
         assert_eq!(send(&mut client, "BLPOP jobs 0"), ["[jobs arrived]"]);
         assert_eq!(send(&mut client, "KEYS *, DBSIZE"), ["[jobs]", "1"], "Redis clients see no receipts");
-        (servers[0].clone(), client)
-    })
-    .await;
+        client
+    });
     let mut resetting = TcpStream::connect(&first).await.unwrap();
     resetting.write_all(b"LPOP jobs\r\n").await.unwrap();
     resetting.readable().await.unwrap();
     // With a reply that it has not read, this resets the connection.
     drop(resetting);
-    let _client = with_addresses(&world, |servers| {
-        wait_for(&servers[0], "INFO stats", "raftmap_pops_put_back:1");
-        let mut client = connect(&servers[0], 0);
+    let _client = tokio::task::block_in_place(|| {
+        wait_for(&first, "INFO stats", "raftmap_pops_put_back:1");
+        let mut client = connect(&first, 0);
         assert_eq!(send(&mut client, "RPOP jobs"), ["unconfirmed"]);
         client
-    })
-    .await;
+    });
     world.kill(leader).unwrap();
     world.start(leader).await.unwrap();
     world.agree(&world.ids()).await;

@@ -25,6 +25,8 @@ fn add(at: &Member, new: &Member, is_learner: bool) -> Value {
 fn a_cluster_grows_and_shrinks_by_calls_at_any_member() {
     let folder = tempfile::tempdir().unwrap();
     let [mut a, mut b, mut c] = ["a", "b", "c"].map(|name| Member::new(folder.path(), name, "http"));
+    // A short stall must not change the leader.
+    [&mut a, &mut b, &mut c].into_iter().for_each(|member| member.flags += "--election-timeout 5000");
     a.start();
     let id_b = add(&a, &b, false);
     a.put("before b has started", "");
