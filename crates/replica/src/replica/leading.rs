@@ -75,9 +75,10 @@ impl Replica {
         if !self.raft.is_leader() {
             return self.refuse(ctx, self.no_leader());
         }
-        match members::remove(id, self.raft.membership(), &self.view) {
-            // The change that is not applied yet may be an earlier attempt of this removal.
-            Err(_) if self.view.applied < self.raft.membership_index() => {
+        let membership = self.raft.membership();
+        match members::remove(id, membership, &self.view) {
+            // The change that is under way may be an earlier attempt of this removal.
+            Err(_) if membership.is_joint() || self.view.applied < self.raft.membership_index() => {
                 self.refuse(ctx, Reason::Members(ChangeRefusal::Busy));
             }
             Err(reason) => self.refuse(ctx, reason),
