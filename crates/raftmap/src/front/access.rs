@@ -178,7 +178,7 @@ impl Caller {
         self.with_token(text)
     }
 
-    /// Like [`Self::of_request`]. Before a directory refuses a token, it catches up with the server that issued it.
+    /// Like [`Self::of_request`]. A directory that refuses the caller or ignores its token may lag, so it catches up.
     pub(super) async fn identify(
         &self,
         path: &str,
@@ -186,9 +186,13 @@ impl Caller {
         deadline: Instant,
     ) -> Result<Self, Failure> {
         let caller = self.of_request(path, headers);
-        let is_refused = |caller: &Self| caller.login().is_some() && caller.rights().is_err();
+        let is_settled = |caller: &Self| {
+            caller.rights().is_ok()
+                && (caller.login().is_some() || !headers.contains_key(header::AUTHORIZATION))
+        };
         if let Authentication::InDirectory(directory, _) = &self.0.authentication
-            && caller.as_ref().map_or(true, is_refused)
+            && !path.starts_with(HEALTH_SERVICE)
+            && !caller.as_ref().is_ok_and(is_settled)
             && directory.catch_up(Call { request_id: String::new(), deadline, trace: None }).await
         {
             return self.of_request(path, headers);

@@ -41,7 +41,8 @@ pub(super) fn key(key: &str) -> Value {
 /// Starts a cluster. The leader comes first.
 fn start_three(folder: &Path) -> [Member; 3] {
     let mut members = cluster(folder, "http");
-    members.iter_mut().for_each(|member| member.flags += " --bcrypt-cost 4");
+    // A member that is paused must keep its leader.
+    members.iter_mut().for_each(|member| member.flags += " --bcrypt-cost 4 --election-timeout 5000");
     start_all(&mut members);
     members
         .sort_by_cached_key(|member| member.call("maintenance/status", &json!({}))["leader"] != member.id());
@@ -57,9 +58,16 @@ fn a_new_token_works_at_once_at_a_member_that_lags() {
     let folder = tempfile::tempdir().unwrap();
     let [leader, _other, lagging] = &start_three(folder.path());
     enable_users(leader);
-    for (path, put) in [("/v3/kv/put", key("a")), ("/raftmap.v1.Map/Put", own_put())] {
-        lagging.refuses("", "auth/user/list", &json!({}), "user name is empty");
+    let calls = [("/v3/kv/put", key("a")), ("/raftmap.v1.Map/Put", own_put())];
+    for ((path, put), misses_enabling) in calls.iter().flat_map(|call| [(call, false), (call, true)]) {
+        lagging.call_as(&log_in(leader, "root", "root"), "auth/disable", &json!({})).unwrap();
+        if !misses_enabling {
+            lagging.call("auth/enable", &json!({}));
+        }
         lagging.signal(Signal::STOP);
+        if misses_enabling {
+            leader.call("auth/enable", &json!({}));
+        }
         // The first login after `auth/enable` stores the key that signs tokens.
         let (root, put) = (log_in(leader, "root", "root"), put.to_string());
         let mut client = TcpStream::connect(lagging.client).unwrap();
@@ -72,9 +80,7 @@ fn a_new_token_works_at_once_at_a_member_that_lags() {
             .unwrap();
         lagging.signal(Signal::CONT);
         let response = io::read_to_string(client).unwrap();
-        assert!(response.contains("revision"), "{path}: {response}");
-        leader.call_as(&root, "auth/disable", &json!({})).unwrap();
-        leader.call("auth/enable", &json!({}));
+        assert!(response.contains("revision"), "{path}, {misses_enabling}: {response}");
     }
 }
 
