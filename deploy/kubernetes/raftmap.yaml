@@ -148,7 +148,7 @@ spec:
         seccompProfile: {type: RuntimeDefault}
       initContainers:
         - name: init
-          image: &image raftmap:0.2.0
+          image: &image raftmap:0.3.0
           command: [sh, /init/init.sh]
           env:
             - {name: DATA, value: /data/node}
