@@ -47,7 +47,7 @@ def arguments() -> Namespace:
     names = list(dict.fromkeys(measurement.name.partition("/")[0] for measurement in MEASUREMENTS))
     parser = ArgumentParser(
         prog="bench/all",
-        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in under an hour after "
+        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about an hour after "
         "the build. The servers need 20 GB of disk, 12 GiB of memory, and ports 21801 to 23803. They run without TLS "
         "or passwords: use --hosts only in a private network.",
     )
@@ -107,6 +107,7 @@ def prepare(options: Namespace, hosts: list[Host], raftmap: Path, file: Path) ->
         "machines": f"three for the servers, with {servers}; clients on {here}" if options.hosts else servers,
         "hosts": " ".join(f"{host.address}:{host.folder}" for host in hosts),
         "scale": "quick" if options.quick else "full",
+        "faults": str((QUICK if options.quick else FULL).faults),
         "etcd": f"etcd {version('etcd')}",
         "redis": f"Redis {version('redis-server')}",
     }

@@ -4,6 +4,7 @@ import json
 import time
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor, wait
+from statistics import median
 from typing import Any
 
 from .commands import Failure, Word, run, timed
@@ -60,7 +61,10 @@ def kubernetes(store: Store, scale: Scale) -> Figures:
             figures["watch-memory"] = max(figures["watch-memory"], store.memory_mib())
         figures["updates"] = events_of(updates.result())["per_second"]
 
-    figures["leader-killed"] = pause_ms(store, store.kill)
-    figures["leader-paused"] = pause_ms(store, lambda leader: store.servers[leader].pause())
+    def median_pause_ms(fault: Callable[[int], None]) -> float:
+        return median(pause_ms(store, fault) for _ in range(scale.faults))
+
+    figures["leader-killed"] = median_pause_ms(store.kill)
+    figures["leader-paused"] = median_pause_ms(lambda leader: store.servers[leader].pause())
     figures["delete"] = timed(lambda: store.etcdctl("del", "--prefix", "/registry/pods/"))
     return figures

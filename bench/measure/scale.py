@@ -16,6 +16,8 @@ class Scale:
     warm_up: int
     #: Divides the numbers of keys, watches and jobs.
     divisor: int
+    #: How often a round repeats each fault of the leader. Election timeouts are random, so one says little.
+    faults: int
 
     def first(self) -> list[Word]:
         """The options of the first `raftmap bench` on a cluster."""
@@ -25,5 +27,5 @@ class Scale:
         return ["--warm-up-seconds", min(self.warm_up, 1), "--seconds", self.seconds]
 
 
-FULL = Scale(rounds=3, seconds=4, warm_up=5, divisor=1)
-QUICK = Scale(rounds=1, seconds=1, warm_up=0, divisor=50)
+FULL = Scale(rounds=3, seconds=4, warm_up=5, divisor=1, faults=5)
+QUICK = Scale(rounds=1, seconds=1, warm_up=0, divisor=50, faults=1)

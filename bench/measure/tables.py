@@ -101,6 +101,12 @@ def factors(results: Results, ours: str, peer: str, row: Row) -> list[float]:
     return results.ratios(ours, peer, row.name) if row.unit == "/s" else results.ratios(peer, ours, row.name)
 
 
+def factor_of_medians(results: Results, ours: str, peer: str, row: Row) -> float:
+    """The median of the rounds' factors could contradict the two cells beside it."""
+    ratio = median(results.values(ours, row.name)) / median(results.values(peer, row.name))
+    return ratio if row.unit == "/s" else 1 / ratio
+
+
 def table(head: list[str], rows: list[list[str]]) -> str:
     lines = [f"| {' | '.join(cells)} |" for cells in (head, *rows)]
     return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]]) if rows else ""
@@ -110,7 +116,8 @@ def comparison(results: Results, ours: str, peer: str, rows: tuple[Row, ...]) ->
     lines = []
     for row in rows:
         if each := factors(results, ours, peer, row):
-            factor = f"{number(median(each), 2)} ({number(min(each), 2)}\u2013{number(max(each), 2)})"
+            overall = factor_of_medians(results, ours, peer, row)
+            factor = f"{number(overall, 2)} ({number(min(each), 2)}\u2013{number(max(each), 2)})"
             lines.append([row.label, cell(results, ours, row), cell(results, peer, row), factor])
     return table(["", "raftmap", results.setup[peer], "Factor"], lines)
 
@@ -127,12 +134,13 @@ def headlines(results: Results) -> str:
         for row, ours, peer in HEADLINES
         if results.values(ours, row.name)
     ]
-    return table(["", "raftmap", "Peer"], rows)
+    return table(["", "raftmap", "Peer"], rows) + f"\n\nBuild: {results.setup['build']}."
 
 
 def sections(results: Results) -> dict[str, str]:
     """By the name of their place in a page."""
     setup = f"- **Machine:** {results.setup['machines']}.\n- **Build:** {results.setup['build']}."
+    setup += f"\n- **Faults of the leader:** {results.setup['faults']} of each kind in a round."
     if results.setup["scale"] == "quick":
         setup += "\n- **Quick run:** short, and with fewer keys, watches and jobs than the rows say. Do not compare it."
     return {
