@@ -117,13 +117,7 @@ mod tests {
     #[test]
     fn a_process_sees_a_wrong_time_until_the_fault_ends() {
         let folder = tempfile::tempdir().unwrap();
-        let shim = match Shim::build(folder.path()) {
-            Err(error) if error.kind() == io::ErrorKind::NotFound => {
-                eprintln!("SKIPPED: there is no C compiler `cc`");
-                return;
-            }
-            built => built.unwrap(),
-        };
+        let shim = Shim::build(folder.path()).expect("`cc` compiles the shim");
         let now = || {
             let mut date = Command::new("date");
             date.arg("+%s");

@@ -57,12 +57,8 @@ struct RealEtcd {
 }
 
 impl RealEtcd {
-    /// Restores [`FILE`] in `folder`, which must be at `revision`, and serves it. `None` if etcd is not installed.
-    fn restore(folder: &Path, revision: i64) -> Option<Self> {
-        if !is_installed("etcd") || !is_installed("etcdctl") {
-            println!("SKIPPED: there is no etcd or no etcdctl");
-            return None;
-        }
+    /// Restores [`FILE`] in `folder`, which must be at `revision`, and serves it.
+    fn restore(folder: &Path, revision: i64) -> Self {
         let tool = if is_installed("etcdutl") { "etcdutl" } else { "etcdctl" };
         let snapshot =
             |arguments: &[&str]| run(program(tool).arg("snapshot").args(arguments).current_dir(folder));
@@ -83,7 +79,7 @@ impl RealEtcd {
             assert_eq!(etcd.process.try_wait().unwrap(), None, "etcd has exited");
             TcpStream::connect(&etcd.address).is_ok() && etcd.etcdctl("endpoint health").code == Some(0)
         });
-        Some(etcd)
+        etcd
     }
 
     /// Runs a command whose arguments contain no spaces.
@@ -98,8 +94,8 @@ impl Drop for RealEtcd {
     }
 }
 
-#[test]
-fn etcd_restores_keys_with_their_revisions_versions_and_leases() {
+/// Exports keys of all kinds, and checks the summary and the file.
+fn export_all_kinds() -> (OneServer, EtcdClient) {
     let (server, source) = server_with_etcd_port(&[]);
     // These need some 700 leaves, and a branch has up to 123 children. Later revisions have earlier keys.
     for first in (0..11_000).step_by(1000).rev() {
@@ -130,7 +126,21 @@ fn etcd_restores_keys_with_their_revisions_versions_and_leases() {
     let file = fs::metadata(server.folder.path().join(FILE)).unwrap();
     assert_eq!((file.mode() & 0o777, Some(file.len())), (0o600, summary["bytes"].as_u64()));
 
-    let Some(etcd) = RealEtcd::restore(server.folder.path(), revision) else { return };
+    (server, source)
+}
+
+#[test]
+fn an_export_counts_keys_and_leases_and_its_file_is_private() {
+    export_all_kinds();
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn etcd_restores_keys_with_their_revisions_versions_and_leases() {
+    let (server, source) = export_all_kinds();
+    let expected = source.all();
+    let revision = expected.header.revision + REVISION_GAP;
+    let etcd = RealEtcd::restore(server.folder.path(), revision);
     let client = EtcdClient::connect(&etcd.address);
     let restored = client.all();
     assert_eq!(restored.header.revision, revision);
@@ -154,11 +164,18 @@ fn etcd_restores_keys_with_their_revisions_versions_and_leases() {
 }
 
 #[test]
-fn etcd_restores_an_empty_map() {
+fn an_empty_map_is_exported() {
     let (server, source) = server_with_etcd_port(&[]);
     let text = run(&mut export(&server, &source.address)).text();
     assert!(text.starts_with("snapshot.db: revision 1, 0 keys, 0 leases, "), "{text}");
-    let Some(etcd) = RealEtcd::restore(server.folder.path(), 1 + REVISION_GAP) else { return };
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn etcd_restores_an_empty_map() {
+    let (server, source) = server_with_etcd_port(&[]);
+    run(&mut export(&server, &source.address)).text();
+    let etcd = RealEtcd::restore(server.folder.path(), 1 + REVISION_GAP);
     let client = EtcdClient::connect(&etcd.address);
     assert_eq!(client.all().count, 0);
     assert_eq!(client.put("first", "", 0), 2 + REVISION_GAP);
@@ -174,8 +191,8 @@ fn a_snapshot_can_be_written_to_standard_output() {
     assert!(piped.out == fs::read(server.folder.path().join(FILE)).unwrap(), "the snapshots differ");
 }
 
-#[test]
-fn changes_during_an_export_are_reported_and_keys_of_expired_leases_left_out() {
+/// Exports revision 4, while a key changes and a lease ends.
+fn export_during_changes() -> (OneServer, Ended) {
     let (server, source) = server_with_etcd_port(&[]);
     source.grant(7, 600);
     source.put("leased", "", 7);
@@ -184,10 +201,22 @@ fn changes_during_an_export_are_reported_and_keys_of_expired_leases_left_out() {
         source.put("key", "after", 0);
         source.revoke(7);
     });
+    (server, ended)
+}
+
+#[test]
+fn changes_during_an_export_are_reported_and_keys_of_expired_leases_left_out() {
+    let (_server, ended) = export_during_changes();
     assert!(ended.err.contains("changes after revision 4 are missing"), "{ended:?}");
     let summary = ended.json();
     assert!(summary["keys"] == 2 && summary["expired"] == 1 && summary["changed"] == true, "{summary}");
-    let Some(etcd) = RealEtcd::restore(server.folder.path(), 4 + REVISION_GAP) else { return };
+}
+
+#[test]
+#[ignore = "needs etcd"]
+fn etcd_restores_no_change_from_during_the_export() {
+    let (server, _) = export_during_changes();
+    let etcd = RealEtcd::restore(server.folder.path(), 4 + REVISION_GAP);
     assert_eq!(etcd.etcdctl("get --from-key key").text(), "key\nbefore\n");
 }
 

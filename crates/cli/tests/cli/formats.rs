@@ -30,9 +30,10 @@ fn files_of_other_programs_are_recognized() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn dumps_of_redis_are_imported() {
     let one = OneServer::start();
-    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    let redis = RealRedis::start(one.folder.path());
     let text = "blue ".repeat(100);
     redis.run(&format!(
         "SET color \"{text}\"\nSET 17 18\nSET soon 1 PX 3600000\nHSET ann age 30\nRPUSH tasks 1\nSAVE\n"

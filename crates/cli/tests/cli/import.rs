@@ -11,7 +11,7 @@ use std::time::{Duration, Instant, UNIX_EPOCH};
 
 use raftmap::node;
 
-use crate::support::{OneServer, SERVER, raftmap, run, run_with, wait_until, write};
+use crate::support::{OneServer, SERVER, TEST_TIMEOUT, raftmap, run, run_with, wait_until, write};
 
 /// The number of keys in the large file. Each occurs three times, with three values, in three different orders.
 const KEYS: usize = 12_000;
@@ -315,11 +315,11 @@ fn an_import_starts_again_with_a_corrected_file() {
     assert_eq!(content(&one).len(), 201);
 }
 
-/// A Redis server on a socket, which is stopped on drop. `None` if it is not installed.
+/// A Redis server on a socket, which is stopped on drop.
 pub(crate) struct RealRedis(Child, PathBuf);
 
 impl RealRedis {
-    pub(crate) fn start(folder: &Path) -> Option<Self> {
+    pub(crate) fn start(folder: &Path) -> Self {
         let socket = folder.join("redis");
         // The Debian package with the tools contains the server under another name. The program selects its role by the
         // name it is called by.
@@ -328,12 +328,9 @@ impl RealRedis {
             command.arg0("redis-server").args(["--port", "0", "--save", "", "--dir"]).arg(folder);
             command.arg("--unixsocket").arg(&socket).stdout(Stdio::null()).spawn().ok()
         });
-        let Some(program) = program else {
-            println!("SKIPPED: there is no redis-server");
-            return None;
-        };
+        let program = program.expect("redis-server must be on the PATH");
         wait_until("Redis listens", || socket.exists());
-        Some(Self(program, socket))
+        Self(program, socket)
     }
 
     pub(crate) fn run(&self, commands: &str) {
@@ -351,9 +348,10 @@ impl Drop for RealRedis {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
     let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
-    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    let redis = RealRedis::start(one.folder.path());
     redis.run(
         "SET greeting hello\nSET code 1 PX 3600000\nSET \"\\xff\" \"\\x00\"\nHSET ann age 30 town Rome\nSETRANGE big 1048576 x\n\
          RPUSH tasks 1\nRPUSH more-tasks 1\nZADD ranking 1 ann\nEVAL \"for n = 1, 1000 do redis.call('SET', 'many:' .. n, n) end\" 0\n",
@@ -381,10 +379,11 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn lists_and_streams_arrive_whole_from_redis_its_dump_and_an_export() {
     let start = || OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
     let first = start();
-    let Some(redis) = RealRedis::start(first.folder.path()) else { return };
+    let redis = RealRedis::start(first.folder.path());
     redis.run(
         "EVAL \"for n = 1, 3000 do redis.call('RPUSH', 'long', n) redis.call('XADD', 'events', n .. '-1', 'n', n) end\" 0\n\
          RPUSH short a b\nXGROUP CREATE events mail 0\nXREADGROUP GROUP mail ann COUNT 2 STREAMS events >\n\
@@ -412,12 +411,25 @@ fn lists_and_streams_arrive_whole_from_redis_its_dump_and_an_export() {
     }
 }
 
-/// What the Redis port of a server replies to a command, as `redis-cli` prints it.
+/// What the Redis port of a server replies to a command, with each value in a line.
 fn redis_reply(one: &OneServer, line: &str) -> String {
+    redis_reply_in(one, 0, line)
+}
+
+fn redis_reply_in(one: &OneServer, database: u8, line: &str) -> String {
     let ready = fs::read(one.cluster.data_dir(SERVER).with_file_name("ready")).unwrap();
     let ready: serde_json::Value = serde_json::from_slice(&ready).unwrap();
-    let (_, port) = ready["redis"].as_str().unwrap().rsplit_once(':').unwrap();
-    run(Command::new("redis-cli").args(["-p", port]).args(line.split(' '))).text()
+    let url = format!("redis://{}/{database}", ready["redis"].as_str().unwrap());
+    let mut client = redis::Client::open(url).unwrap().get_connection_with_timeout(TEST_TIMEOUT).unwrap();
+    client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    lines_of(redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(&mut client).unwrap())
+}
+
+fn lines_of(reply: redis::Value) -> String {
+    match reply {
+        redis::Value::Array(replies) => replies.into_iter().map(lines_of).collect(),
+        reply => redis::from_redis_value::<Option<String>>(reply).unwrap().unwrap_or_default() + "\n",
+    }
 }
 
 #[test]
@@ -438,9 +450,10 @@ fn a_hash_with_elements_is_exported_as_one_entry_in_every_format() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported() {
     let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
-    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    let redis = RealRedis::start(one.folder.path());
     let fill =
         "for n = 1, 3000 do redis.call('ZADD', 'z', -n, n) redis.call('HSET', 'h', n, ('x'):rep(500)) end";
     redis.run(&format!("SET a 0\nSELECT 3\nSET a 3\nSADD s 2 1\nEVAL \"{fill}\" 0\nEXPIRE z 3600\n"));
@@ -467,19 +480,20 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
             "zrange z 9 9",
             "dbsize",
         ];
-        let replies = commands.map(|line| redis_reply(&one, &format!("-n {database} {line}"))).concat();
+        let replies = commands.map(|line| redis_reply_in(&one, database, line)).concat();
         assert_eq!(replies, "3\n1\n2\n3000\n500\n-1\n2000\n2991\n4\n", "{database}");
-        assert_ne!(redis_reply(&one, &format!("-n {database} ttl z")), "-1\n");
+        assert_ne!(redis_reply_in(&one, database, "ttl z"), "-1\n");
     }
-    redis_reply(&one, "-n 3 del z");
+    redis_reply_in(&one, 3, "del z");
     let refused = one.run("export --map redis-3 --format csv --base64");
     assert!(refused.err.contains("large Redis collection"), "{refused:?}");
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn a_hash_of_up_to_1_mib_is_imported_as_one_value() {
     let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
-    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    let redis = RealRedis::start(one.folder.path());
     redis.run("EVAL \"for n = 1, 129 do redis.call('HSET', 'h', n, ('x'):rep(500)) end\" 0\n");
     run(&mut one.command(["import", "--from-redis", &format!("unix://{}", redis.1.display())])).text();
     // Only a hash in one value is scanned in one page.
@@ -489,9 +503,10 @@ fn a_hash_of_up_to_1_mib_is_imported_as_one_value() {
 }
 
 #[test]
+#[ignore = "needs Redis"]
 fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
     let one = OneServer::start();
-    let Some(redis) = RealRedis::start(one.folder.path()) else { return };
+    let redis = RealRedis::start(one.folder.path());
     redis.run("SET a 1\nSELECT 1\nSET b 1\nSELECT 2\nSET c 1\nACL SETUSER app on >secret ~* +@all -select\n");
     let import = |query: &str| {
         one.command(["import", "--from-redis", &format!("unix://{}{query}", redis.1.display())])

@@ -1,7 +1,6 @@
 //! `raftmap lock`: a command runs only while the lock is held.
 
 use std::fs;
-use std::io;
 use std::process::Stdio;
 
 use raftmap_torture::{Shim, SystemFault};
@@ -31,13 +30,7 @@ fn a_command_runs_under_a_lock_and_its_exit_code_is_returned() {
 #[test]
 fn a_command_is_stopped_if_its_lock_expired_while_the_machine_was_suspended() {
     let one = OneServer::start();
-    let shim = match Shim::build(&one.folder.path().join("shim")) {
-        Err(error) if error.kind() == io::ErrorKind::NotFound => {
-            eprintln!("SKIPPED: there is no C compiler `cc`");
-            return;
-        }
-        built => built.unwrap(),
-    };
+    let shim = Shim::build(&one.folder.path().join("shim")).expect("`cc` compiles the shim");
     let runs = one.folder.path().join("runs");
     // The command ignores SIGTERM, and the pipe for the messages of `raftmap` is full.
     let script = format!("trap '' TERM; echo yes > {}; while :; do sleep 0.05; done", runs.display());

@@ -3,7 +3,7 @@
 use std::io;
 use std::net::UdpSocket;
 use std::path::Path;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
 use raftmap::local_cluster::free_loopback_addresses;
 use rustix::process::{Pid, Signal, kill_process};
@@ -11,15 +11,9 @@ use rustix::process::{Pid, Signal, kill_process};
 use crate::serve::Serving;
 use crate::support::{raftmap, run, wait_exit, wait_until, write};
 
-/// A name server that never responds. `None` without root privileges.
-fn silent_name_server(address: &str) -> Option<UdpSocket> {
-    match UdpSocket::bind((address, 53)) {
-        Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
-            eprintln!("SKIPPED: only root can bind port 53");
-            None
-        }
-        bound => Some(bound.unwrap()),
-    }
+/// A name server that never responds.
+fn silent_name_server(address: &str) -> UdpSocket {
+    UdpSocket::bind((address, 53)).expect("root can bind port 53")
 }
 
 /// Runs `command` with only that name server. The system would wait for it for minutes.
@@ -40,9 +34,10 @@ fn with_name_server(address: &str, folder: &Path, command: &Command) -> Command 
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_command_finishes_in_time() {
     const SERVER: &str = "127.0.0.91";
-    let Some(_silent) = silent_name_server(SERVER) else { return };
+    let _silent = silent_name_server(SERVER);
     let folder = tempfile::tempdir().unwrap();
     let mut get = raftmap();
     get.args([
@@ -54,14 +49,18 @@ fn a_command_finishes_in_time() {
         "--timeout-ms",
         "1000",
     ]);
-    let mut child = with_name_server(SERVER, folder.path(), &get).spawn().unwrap();
+    let mut child = with_name_server(SERVER, folder.path(), &get).stderr(Stdio::piped()).spawn().unwrap();
     assert_eq!(wait_exit(&mut child).code(), Some(1));
+    // `unshare` has the same exit code if it lacks the privilege.
+    let error = io::read_to_string(child.stderr.unwrap()).unwrap();
+    assert!(error.contains(".example"), "{error}");
 }
 
 #[test]
+#[ignore = "needs root"]
 fn a_server_starts_and_stops_in_time() {
     const SERVER: &str = "127.0.0.92";
-    let Some(_silent) = silent_name_server(SERVER) else { return };
+    let _silent = silent_name_server(SERVER);
     let folder = tempfile::tempdir().unwrap();
     let (data, ready) = (folder.path().join("data"), folder.path().join("ready"));
     let [peers, clients] = free_loopback_addresses(2).unwrap().try_into().unwrap();

@@ -68,7 +68,10 @@ impl Ended {
 
 /// Runs `command` without input.
 pub(crate) fn run(command: &mut Command) -> Ended {
-    Ended::new(command.stdin(Stdio::null()).output().unwrap())
+    let output = command.stdin(Stdio::null()).output();
+    Ended::new(
+        output.unwrap_or_else(|error| panic!("cannot run {}: {error}", command.get_program().display())),
+    )
 }
 
 /// Runs `command` with `input` on standard input.

@@ -47,7 +47,8 @@ fn a_failed_command_is_reported_and_does_not_end_the_watch() {
     let one = OneServer::start();
     one.run("put a 1").text();
     one.run("put b 2").text();
-    let error = run(&mut one.command(["watch", "--limit", "2", "--", "sh", "-c", "grep -q b"])).failure(1);
+    let only_b = "case $(cat) in *b*) ;; *) exit 1 ;; esac";
+    let error = run(&mut one.command(["watch", "--limit", "2", "--", "sh", "-c", only_b])).failure(1);
     assert!(error.contains("sh failed (exit status: 1) for: put\ta\t1"), "{error}");
     assert!(!error.contains("put\tb"), "{error}");
 }

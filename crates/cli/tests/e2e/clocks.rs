@@ -1,6 +1,5 @@
 //! Servers whose wall clocks are changed while they run.
 
-use std::io::ErrorKind;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use raftmap_client::Client;
@@ -31,13 +30,7 @@ async fn wait_for_short_ttl_to_expire(client: &Client) {
 #[tokio::test(flavor = "multi_thread")]
 async fn keys_expire_in_time_with_wrong_clocks() {
     let mut world = World::create(|plan| plan.serve_arguments.extend(ARGUMENTS.map(Into::into))).await;
-    let shim = match Shim::build(&world.path("faults")) {
-        Err(error) if error.kind() == ErrorKind::NotFound => {
-            eprintln!("SKIPPED: wrong clocks are not tested, as there is no C compiler `cc`: {error}");
-            return;
-        }
-        built => built.unwrap(),
-    };
+    let shim = Shim::build(&world.path("faults")).expect("`cc` compiles the shim");
     let name = |id: raftmap_raft::NodeId| id.to_string();
     world.start_changed(&world.ids(), |id, command| shim.preload(&name(id), command).unwrap()).await;
     let leader = world.leader().await.unwrap();

@@ -1,6 +1,5 @@
 //! Disks that report errors: a preloaded library makes system calls of the real server fail.
 
-use std::io::ErrorKind;
 use std::process::Command;
 use std::time::Duration;
 
@@ -28,22 +27,15 @@ struct Faulty {
 }
 
 impl Faulty {
-    /// `None` if there is no C compiler.
-    async fn start() -> Option<Self> {
+    async fn start() -> Self {
         // Long enough that a leader without followers still writes to its disk.
         let slow_elections = ["--election-timeout-ms", "2000"].map(Into::into);
         let world = World::create(|plan| plan.serve_arguments.extend(slow_elections)).await;
-        let shim = match Shim::build(&world.path("faults")) {
-            Err(error) if error.kind() == ErrorKind::NotFound => {
-                eprintln!("SKIPPED: disk errors are not tested, as there is no C compiler `cc`: {error}");
-                return None;
-            }
-            built => built.unwrap(),
-        };
+        let shim = Shim::build(&world.path("faults")).expect("`cc` compiles the shim");
         let mut faulty = Self { world, shim };
         faulty.start_servers(&faulty.world.ids()).await;
         faulty.world.leader().await.unwrap();
-        Some(faulty)
+        faulty
     }
 
     async fn start_servers(&mut self, ids: &[NodeId]) {
@@ -73,7 +65,7 @@ impl Faulty {
 /// Scenarios 21 and 48: the leader's disk fails under load.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_failed_disk_exits_and_no_acknowledged_write_is_lost() {
-    let Some(mut faulty) = Faulty::start().await else { return };
+    let mut faulty = Faulty::start().await;
     let load = Load::start(&faulty.world, 4).await;
     for (fault, message) in FAULTS {
         load.more(100).await;
@@ -89,7 +81,7 @@ async fn a_leader_with_a_failed_disk_exits_and_no_acknowledged_write_is_lost() {
 /// Scenarios 21 and 48: a write that only the leader has received is not acknowledged if its disk fails.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged() {
-    let Some(mut faulty) = Faulty::start().await else { return };
+    let mut faulty = Faulty::start().await;
     for (fault, message) in FAULTS {
         let leader = faulty.world.leader().await.unwrap();
         let at_leader = faulty.world.client_among(&[leader]).await;
@@ -112,7 +104,7 @@ async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged(
 /// Scenarios 21 and 48: a follower acknowledges only what is on its disk.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_that_a_follower_could_not_persist_is_not_acknowledged() {
-    let Some(mut faulty) = Faulty::start().await else { return };
+    let mut faulty = Faulty::start().await;
     for (fault, message) in FAULTS {
         let leader = faulty.world.agree(&faulty.world.ids()).await;
         let [failing, absent] = faulty.world.others(&[leader]).try_into().unwrap();

@@ -18,16 +18,12 @@ const SHORT: Duration = Duration::from_millis(300);
 pub(crate) struct Disk(PathBuf);
 
 impl Disk {
-    pub(crate) fn mount(folder: &Path, mib: u64) -> Result<Self, String> {
+    pub(crate) fn mount(folder: &Path, mib: u64) -> Self {
         let size = format!("size={mib}m");
         let mut mount = Command::new("mount");
-        let mount = mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(folder).output();
-        let output = mount.map_err(|error| error.to_string())?;
-        if output.status.success() {
-            Ok(Self(folder.to_owned()))
-        } else {
-            Err(String::from_utf8_lossy(&output.stderr).trim().to_owned())
-        }
+        let output = mount.args(["-t", "tmpfs", "-o", &size, "tmpfs"]).arg(folder).output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        Self(folder.to_owned())
     }
 }
 
@@ -49,9 +45,6 @@ async fn fill_and_empty(disk_mib: u64, reserve_mib: u64, value_bytes: usize, nth
         plan.serve_arguments.extend(["--space-reserve-mib", &reserve].map(Into::into));
     })
     .await;
-    if let Some(Err(reason)) = &disk {
-        return eprintln!("skipped: this test needs root, to mount a file system: {reason}");
-    }
     world.start_all().await.unwrap();
     let keys = fill(&world.client().await.unwrap(), value_bytes).await;
     let filled_mib = (keys * value_bytes) as u64 >> 20;
@@ -116,22 +109,26 @@ fn random(bytes: usize) -> Vec<u8> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_small_disk_full_of_small_values_accepts_writes_after_deletes() {
     fill_and_empty(300, 64, 500, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_small_disk_full_of_large_values_accepts_writes_after_deletes() {
     fill_and_empty(400, 100, 900_000, 1).await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_disk_accepts_writes_after_deletes() {
     fill_and_empty(1_000, 128, 100_000, 1).await;
 }
 
 /// The new data fits only once the space of the deleted keys is freed.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_disk_accepts_writes_after_half_of_the_keys_are_deleted() {
     fill_and_empty(900, 64, 50_000, 2).await;
 }

@@ -220,8 +220,9 @@ async fn reads_work_with_http_get() {
     assert!(String::from_utf8_lossy(&body).contains("MQ=="));
 }
 
-/// The example of the README. Skipped where curl is not installed.
+/// The example of the README.
 #[tokio::test]
+#[ignore = "needs curl"]
 async fn reads_work_with_curl_and_json() {
     let server = TestServer::open().await;
     server.json("Put", r#"{"entries":[{"key":"YQ==","value":"MQ=="}]}"#).await;
@@ -237,11 +238,7 @@ async fn reads_work_with_curl_and_json() {
         .arg(format!("https://{}/raftmap.v1.Map/Get", server.address()))
         .stdin(Stdio::null())
         .output();
-    let output = match soon(curl).await {
-        Ok(output) => output,
-        Err(error) if error.kind() == std::io::ErrorKind::NotFound => return,
-        Err(error) => panic!("{error}"),
-    };
+    let output = soon(curl).await.expect("curl must be on the PATH");
     assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
     let response: serde_json::Value = serde_json::from_slice(&output.stdout).unwrap();
     assert_eq!(response["results"][0]["entry"]["value"], "MQ==");

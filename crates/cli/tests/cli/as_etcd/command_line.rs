@@ -2,13 +2,14 @@
 
 use std::fs;
 use std::os::unix::fs::symlink;
-use std::os::unix::net::UnixDatagram;
+use std::os::unix::net::{UnixDatagram, UnixStream};
 
 use raftmap::local_cluster::free_loopback_addresses;
 use serde_json::json;
 
+use super::http;
 use super::member::{Member, READY, base64};
-use crate::support::{TEST_TIMEOUT, is_installed, program, raftmap, run, write};
+use crate::support::{TEST_TIMEOUT, program, raftmap, run, write};
 
 #[test]
 fn under_the_name_etcd_it_reads_variables_and_tells_systemd_when_it_is_ready() {
@@ -66,7 +67,10 @@ fn a_configuration_file_sets_sockets_metrics_limits_and_the_log() {
     member.flags = "--config-file etcd.yaml".to_owned();
     member.start();
     assert!(folder.path().join("of-file.etcd").exists() && member.log().contains(" INFO "));
-    let by_socket = member.curl("/health", &["--unix-socket", "etcd.sock"]).unwrap();
+    let socket = UnixStream::connect(folder.path().join("etcd.sock")).unwrap();
+    socket.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+    let (_, by_socket) =
+        http::exchange(socket, &http::request(member.client, "GET /health", "", "")).unwrap();
     assert!(by_socket.contains(r#""health":"true""#), "{by_socket}");
 
     let put = |bytes: usize| json!({ "key": base64("k"), "value": base64(&"v".repeat(bytes)) });
@@ -76,9 +80,9 @@ fn a_configuration_file_sets_sockets_metrics_limits_and_the_log() {
     member.refuses("", "kv/txn", &json!({ "success": [range, range, range] }), "too many operations");
 
     member.client = metrics;
-    assert_eq!(member.curl("/readyz", &[]).unwrap(), "ok\n");
+    assert_eq!(member.get("/readyz").unwrap().1, "ok\n");
     member.refuses("", "kv/range", &json!({ "key": base64("k") }), "not found");
-    let page = member.curl("/metrics", &[]).unwrap();
+    let page = member.get("/metrics").unwrap().1;
     for line in [
         "etcd_server_has_leader ",
         "etcd_server_quota_backend_bytes ",
@@ -110,10 +114,8 @@ fn a_mistake_is_reported_before_any_data_exists() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn every_flag_of_the_installed_etcd_is_known() {
-    if !is_installed("etcd") {
-        return println!("SKIPPED: there is no etcd");
-    }
     let help = run(program("etcd").arg("--help"));
     let help = help.err + &String::from_utf8_lossy(&help.out);
     let flags: Vec<_> = help

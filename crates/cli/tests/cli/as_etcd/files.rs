@@ -1,20 +1,17 @@
-//! Moves between etcd and raftmap by snapshots. These tests need `etcd`, `etcdctl`, `etcdutl` and `strace`.
+//! Moves between etcd and raftmap by snapshots. The tests that need etcd run `etcd`, `etcdctl` and `etcdutl`.
 
+use std::collections::BTreeMap;
 use std::fs;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use rustix::process::Signal;
 use serde_json::{Value, json};
+use xxhash_rust::xxh3::xxh3_64;
 
 use super::member::{Member, READY, base64, cluster, start_all};
 use super::users::{enable_users, key, log_in};
 use crate::etcd_client::{EtcdClient, server_with_etcd_port};
-use crate::support::{is_installed, program, run, wait_until};
-
-fn has_programs() -> bool {
-    let missing = ["etcd", "etcdctl", "etcdutl", "strace"].into_iter().find(|name| !is_installed(name));
-    missing.inspect(|name| println!("SKIPPED: there is no {name}")).is_none()
-}
+use crate::support::{program, run, wait_until};
 
 fn save(from: &Member, file: &str, options: &[&str]) {
     run(program("etcdctl")
@@ -39,12 +36,13 @@ fn restore(member: &Member, file: &str) {
     run(etcdutl.args(member.flags.split_whitespace()).current_dir(&member.folder)).text();
 }
 
-/// The names and checksums of all files.
-fn fingerprint(folder: &Path) -> String {
-    run(program("sh")
-        .args(["-c", "find . -type f -exec cksum {} + | sort; find . | sort"])
-        .current_dir(folder))
-    .text()
+/// All paths in a folder, with the checksums of the files.
+fn fingerprint(path: &Path) -> BTreeMap<PathBuf, Option<u64>> {
+    if !path.is_dir() {
+        return [(path.to_owned(), Some(xxh3_64(&fs::read(path).unwrap())))].into();
+    }
+    let below = fs::read_dir(path).unwrap().flat_map(|entry| fingerprint(&entry.unwrap().path()));
+    below.chain([(path.to_owned(), None)]).collect()
 }
 
 /// Keys with their versions, leases, users and roles, as `root` sees them.
@@ -106,10 +104,8 @@ fn is_killed_in_conversion(member: &mut Member, call: &str, nth: u32) -> bool {
 }
 
 #[test]
+#[ignore = "needs etcd and strace"]
 fn from_etcd_and_back_with_a_kill_at_each_step() {
-    if !has_programs() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let [mut member] = cluster(folder.path(), "http");
     member.is_real = true;
@@ -172,10 +168,8 @@ fn assert_refused_untouched(member: &mut Member, expected: &str) {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_used_directory_is_converted_only_if_it_has_every_write() {
-    if !has_programs() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster::<2>(folder.path(), "http");
     members.iter_mut().for_each(|member| member.is_real = true);
@@ -210,11 +204,9 @@ fn a_used_directory_is_converted_only_if_it_has_every_write() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_restored_cluster_rejects_old_members_and_those_of_another_snapshot() {
     const OTHER: &str = "or from another backup";
-    if !has_programs() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster::<3>(folder.path(), "http");
     start_all(&mut members);
@@ -250,10 +242,8 @@ fn a_restored_cluster_rejects_old_members_and_those_of_another_snapshot() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn the_last_member_gives_a_snapshot_for_a_new_cluster() {
-    if !has_programs() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster::<2>(folder.path(), "http");
     start_all(&mut members);
@@ -261,7 +251,7 @@ fn the_last_member_gives_a_snapshot_for_a_new_cluster() {
     assert!(members[0].has("kept"));
     let [last, other] = &mut members;
     other.stop();
-    wait_until("it has no leader", || last.curl("/readyz", &["--fail"]).is_err());
+    wait_until("it has no leader", || last.get("/readyz").unwrap().0 == 503);
     save(last, "last.db", &[]);
     last.stop();
     last.flags = format!("--initial-cluster {}={}", last.name, last.peer_url());
@@ -279,7 +269,7 @@ fn after_a_crash_the_last_member_keeps_its_users_and_gives_no_snapshot_that_lack
         members.iter().for_each(|member| member.signal(Signal::KILL));
         members.iter_mut().for_each(|member| assert_eq!(member.exit_code(), None));
         members[0].spawn();
-        wait_until("it listens", || members[0].curl("/livez", &[]).is_ok());
+        wait_until("it listens", || members[0].get("/livez").is_ok());
     };
     let stale_read = |key: &str| json!({ "key": base64(key), "serializable": true });
     // A new cluster flushes when it records its members, which can come after the first write.
@@ -304,10 +294,8 @@ fn after_a_crash_the_last_member_keeps_its_users_and_gives_no_snapshot_that_lack
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_revocation_removes_a_range_that_etcd_has_granted_twice() {
-    if !has_programs() {
-        return;
-    }
     let folder = tempfile::tempdir().unwrap();
     let [mut member] = cluster(folder.path(), "http");
     member.is_real = true;
@@ -353,10 +341,8 @@ fn a_backup_of_raftmap_restores_a_member_with_its_users() {
 }
 
 #[test]
+#[ignore = "needs etcd"]
 fn a_take_over_leaves_etcd_read_only_until_its_alarm_is_disarmed() {
-    if !has_programs() {
-        return;
-    }
     let ((server, target), folder) = (server_with_etcd_port(&[]), tempfile::tempdir().unwrap());
     let mut etcd = Member::new(folder.path(), "etcd", "http");
     etcd.is_real = true;

@@ -4,15 +4,20 @@ use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
 
 use data_encoding::BASE64;
 use raftmap::local_cluster::free_loopback_addresses;
 use rustix::process::{Pid, Signal, kill_process};
+use rustls::ClientConfig;
 use serde_json::{Value, json};
 
-use crate::support::{program, run, wait_exit, wait_until};
+use super::http;
+use crate::support::{program, wait_exit, wait_until};
 
 pub(super) const READY: &str = "ready to serve client requests";
+/// How the error of a call begins if its connection has failed.
+pub(super) const NO_RESPONSE: &str = "no response";
 
 /// It is killed on drop.
 pub(super) struct Member {
@@ -26,8 +31,8 @@ pub(super) struct Member {
     pub(super) is_real: bool,
     /// Further flags, which come last.
     pub(super) flags: String,
-    /// Further options for `curl`.
-    pub(super) curl_options: String,
+    /// How the test connects, if the scheme is `https`.
+    pub(super) tls: Option<Arc<ClientConfig>>,
     process: Option<Child>,
 }
 
@@ -57,7 +62,6 @@ pub(super) fn base64(text: &str) -> String {
 impl Member {
     pub(super) fn new(folder: &Path, name: &str, scheme: &'static str) -> Self {
         let [client, peer] = free_loopback_addresses(2).unwrap().try_into().unwrap();
-        let (flags, curl_options) = Default::default();
         Self {
             name: name.to_owned(),
             folder: folder.to_owned(),
@@ -65,8 +69,8 @@ impl Member {
             peer,
             scheme,
             is_real: false,
-            flags,
-            curl_options,
+            flags: String::new(),
+            tls: None,
             process: None,
         }
     }
@@ -158,22 +162,29 @@ impl Member {
         assert!(self.is_real || code == Some(0), "{code:?}");
     }
 
-    /// The body of a response, or why there is none.
-    pub(super) fn curl(&self, path: &str, options: &[&str]) -> Result<String, String> {
-        let mut curl = program("curl");
-        curl.args(["--silent", "--show-error", "--max-time", "60"])
-            .args(self.curl_options.split_whitespace())
-            .args(options);
-        let ended = run(curl.arg(format!("{}{path}", self.client_url())).current_dir(&self.folder));
-        if ended.code == Some(0) { Ok(ended.text()) } else { Err(ended.err) }
+    /// The status and the body of the response, or why there is none.
+    pub(super) fn http(
+        &self,
+        method_and_path: &str,
+        headers: &str,
+        body: &str,
+    ) -> Result<(u16, String), String> {
+        let request = http::request(self.client, method_and_path, headers, body);
+        http::send(self.client, self.tls.clone(), &request).map_err(|error| format!("{NO_RESPONSE}: {error}"))
+    }
+
+    pub(super) fn get(&self, path: &str) -> Result<(u16, String), String> {
+        self.http(&format!("GET {path}"), "", "")
     }
 
     /// The response to a call with a token, which may be empty, or the text of its error.
     pub(super) fn call_as(&self, token: &str, method: &str, request: &Value) -> Result<Value, String> {
-        let text = self.curl(
-            &format!("/v3/{method}"),
-            &["--header", &format!("Authorization: {token}"), "--data", &request.to_string()],
-        )?;
+        // What `curl --data` sends, as in etcd's manual.
+        let mut headers = "Content-Type: application/x-www-form-urlencoded\r\n".to_owned();
+        if !token.is_empty() {
+            headers += &format!("Authorization: {token}\r\n");
+        }
+        let (_, text) = self.http(&format!("POST /v3/{method}"), &headers, &request.to_string())?;
         let response: Value = serde_json::from_str(&text).map_err(|_| text.clone())?;
         if response.get("code").is_some() || response.get("error").is_some() {
             Err(text)

@@ -48,7 +48,7 @@ fn a_cluster_grows_and_shrinks_by_calls_at_any_member() {
     c.spawn_to_join(&[&a, &b]);
     c.wait_for_log(READY);
     assert_eq!((&listed(&a, &id_c)["name"], &listed(&a, &id_c)["isLearner"]), (&json!("c"), &json!(true)));
-    assert!(c.curl("/readyz", &[]).unwrap().contains("[-]non_learner"));
+    assert!(c.get("/readyz").unwrap().1.contains("[-]non_learner"));
     wait_until("c is promoted", || b.call_as("", "cluster/member/promote", &of_c).is_ok());
     b.refuses("", "cluster/member/promote", &of_c, "can only promote a learner member");
 

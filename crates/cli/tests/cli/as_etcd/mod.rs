@@ -1,7 +1,8 @@
-//! The program in place of etcd. Calls go to the JSON gateway by `curl`; `tests/clients/etcd/upstream` uses etcd's clients.
+//! The program in place of etcd. Calls go to the JSON gateway; `tests/clients/etcd/upstream` uses etcd's clients.
 
 mod command_line;
 mod files;
+mod http;
 mod member;
 mod members;
 mod trust;

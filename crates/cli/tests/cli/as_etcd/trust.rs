@@ -1,14 +1,20 @@
 //! etcd's kind of trust, with certificates as installers make them.
 
 use std::path::Path;
+use std::sync::Arc;
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateRevocationListParams, DnType, IsCa, Issuer, KeyIdMethod,
     KeyPair, RevokedCertParams,
 };
+use rustls::crypto::CryptoProvider;
+use rustls::crypto::aws_lc_rs::{ALL_CIPHER_SUITES, cipher_suite, default_provider};
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer};
+use rustls::{ClientConfig, RootCertStore, SupportedCipherSuite};
 use serde_json::json;
 
-use super::member::{Member, READY, cluster, start_all};
+use super::member::{Member, NO_RESPONSE, READY, cluster, start_all};
 use super::users::{enable_users, key, log_in};
 use crate::support::{raftmap, run, wait_until, write};
 
@@ -70,8 +76,18 @@ impl<'a> Authority<'a> {
 const FLAGS: &str = " --cert-file all.pem --key-file all.key --trusted-ca-file ca.pem --client-cert-auth \
     --peer-cert-file all.pem --peer-key-file all.key --peer-trusted-ca-file ca.pem --bcrypt-cost 4";
 
-fn presenting(name: &str) -> String {
-    format!("--cacert ca.pem --cert {name}.pem --key {name}.key")
+/// A client that trusts the file `ca`, and presents the certificate `name` from the same folder.
+fn client(ca: &Path, name: Option<&str>, suites: &[SupportedCipherSuite]) -> Arc<ClientConfig> {
+    let mut roots = RootCertStore::empty();
+    roots.add(CertificateDer::from_pem_file(ca).unwrap()).unwrap();
+    let provider = CryptoProvider { cipher_suites: suites.to_vec(), ..default_provider() };
+    let versions: Vec<_> = suites.iter().map(SupportedCipherSuite::version).collect();
+    let builder = ClientConfig::builder_with_provider(provider.into()).with_protocol_versions(&versions);
+    let builder = builder.unwrap().with_root_certificates(roots);
+    let Some(name) = name else { return builder.with_no_client_auth().into() };
+    let certificate = CertificateDer::from_pem_file(ca.with_file_name(format!("{name}.pem"))).unwrap();
+    let key = PrivateKeyDer::from_pem_file(ca.with_file_name(format!("{name}.key"))).unwrap();
+    builder.with_client_auth_cert(vec![certificate], key).unwrap().into()
 }
 
 /// The hosts of members, and the address from which they connect.
@@ -92,11 +108,13 @@ fn one_certificate_serves_all_members_and_the_name_of_a_client_is_its_user() {
         authority.sign(name, &[]);
     }
     authority.revoke("nobody");
+    let ca = folder.path().join("ca.pem");
+    let presenting = |name| client(&ca, Some(name), ALL_CIPHER_SUITES);
     for member in &mut members {
         member.flags += &format!(
             "{FLAGS} --client-crl-file revoked.crl --cipher-suites TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384"
         );
-        member.curl_options = presenting("root");
+        member.tls = Some(presenting("root"));
     }
     start_all(&mut members);
     let [a, b] = &mut members;
@@ -133,20 +151,23 @@ fn one_certificate_serves_all_members_and_the_name_of_a_client_is_its_user() {
     assert!(run(backup.current_dir(folder.path())).failure(1).contains("DENIED"));
     run(backup.env("RAFTMAP_TOKEN", log_in(a, "root", "root"))).text();
 
-    let mut put_with = |options: String, name: &str| {
-        b.curl_options = options;
+    let mut put_with = |tls: Arc<ClientConfig>, name: &str| {
+        b.tls = Some(tls);
         b.call_as("", "kv/put", &key(name)).map(drop)
     };
-    let by_tls_1_2 = |cipher| format!("{} --tls-max 1.2 --ciphers ECDHE-ECDSA-{cipher}", presenting("till"));
-    assert_eq!(put_with(by_tls_1_2("AES256-GCM-SHA384"), "orders/1"), Ok(()));
+    let by_tls_1_2 = |suite| client(&ca, Some("till"), &[suite]);
+    assert_eq!(
+        put_with(by_tls_1_2(cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_256_GCM_SHA384), "orders/1"),
+        Ok(())
+    );
     assert!(put_with(presenting("till"), "prices/1").unwrap_err().contains("permission denied"));
-    for refused in [
-        by_tls_1_2("AES128-GCM-SHA256"),
-        "--cacert ca.pem".to_owned(),
-        presenting("nobody"),
-        presenting("ca"),
+    for (what, refused) in [
+        ("another cipher", by_tls_1_2(cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256)),
+        ("no certificate", client(&ca, None, ALL_CIPHER_SUITES)),
+        ("a revoked certificate", presenting("nobody")),
+        ("the certificate of the CA", presenting("ca")),
     ] {
-        assert!(put_with(refused.clone(), "orders/1").unwrap_err().starts_with("curl:"), "{refused}");
+        assert!(put_with(refused, "orders/1").unwrap_err().starts_with(NO_RESPONSE), "{what}");
     }
     authority.revoke("till");
     wait_until("the new list is loaded", || put_with(presenting("till"), "orders/1").is_err());
@@ -187,7 +208,7 @@ fn automatic_certificates_encrypt_and_are_said_to_authenticate_nobody() {
     members.iter_mut().for_each(|member| member.flags += " --auto-tls --peer-auto-tls");
     start_all(&mut members);
     let [a, _] = &mut members;
-    a.curl_options = "--cacert m0.etcd/fixtures/client/cert.pem".to_owned();
+    a.tls = Some(client(&a.data_dir().join("fixtures/client/cert.pem"), None, ALL_CIPHER_SUITES));
     assert_eq!(a.call("cluster/member/list", &json!({}))["members"].as_array().unwrap().len(), 2);
     assert!(a.log().contains("peers are not authenticated"));
 }

@@ -136,8 +136,8 @@ fn the_same_users_hold_for_leases_and_for_the_own_api() {
     member.refuses(&till, "lease/revoke", &json!({ "ID": 2 }), DENIED);
 
     let own = |token: &str, method: &str, request: Value| {
-        let options = ["--header", &format!("Authorization: Bearer {token}"), "--json", &request.to_string()];
-        member.curl(&format!("/raftmap.v1.{method}"), &options).unwrap()
+        let headers = format!("Authorization: Bearer {token}\r\nContent-Type: application/json\r\n");
+        member.http(&format!("POST /raftmap.v1.{method}"), &headers, &request.to_string()).unwrap().1
     };
     assert!(own(&till, "Map/Put", own_put()).contains("permission_denied"));
     assert!(own(&root, "Map/Put", own_put()).contains("revision"));

@@ -14,7 +14,7 @@ const ONLY: NodeId = NodeId(1);
 const DISK_MIB: u64 = 400;
 
 /// Bind the disk first, so that it is unmounted after the server has stopped.
-async fn on_a_small_disk(arguments: &[&str]) -> Option<(Disk, World, Etcd)> {
+async fn on_a_small_disk(arguments: &[&str]) -> (Disk, World, Etcd) {
     let mut disk = None;
     let mut world = World::create_with(1, |plan| {
         disk = Some(Disk::mount(&plan.folder, DISK_MIB));
@@ -22,15 +22,15 @@ async fn on_a_small_disk(arguments: &[&str]) -> Option<(Disk, World, Etcd)> {
         plan.serve_arguments.extend(arguments.map(Into::into));
     })
     .await;
-    let disk = disk?.inspect_err(|reason| eprintln!("skipped: this test needs root: {reason}")).ok()?;
     world.form().await;
     let etcd = Etcd::connect(&world, ONLY).await;
-    Some((disk, world, etcd))
+    (disk.expect("`create_with` calls the closure"), world, etcd)
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn the_oldest_history_makes_room_for_writes() {
-    let Some((_disk, world, etcd)) = on_a_small_disk(&[]).await else { return };
+    let (_disk, world, etcd) = on_a_small_disk(&[]).await;
     let value = "v".repeat(1 << 20);
     for nth in 0..DISK_MIB {
         until("room", async || etcd.kv().put(put(&format!("job/{}", nth % 3), &value)).await.ok()).await;
@@ -40,8 +40,9 @@ async fn the_oldest_history_makes_room_for_writes() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn a_history_that_must_be_kept_is_named() {
-    let Some((_disk, world, etcd)) = on_a_small_disk(&["--etcd-keep-history"]).await else { return };
+    let (_disk, world, etcd) = on_a_small_disk(&["--etcd-keep-history"]).await;
     let value = "v".repeat(1 << 20);
     let run = |arguments: &[&str]| {
         let mut command = Command::new(env!("CARGO_BIN_EXE_raftmap"));
@@ -71,8 +72,9 @@ async fn a_history_that_must_be_kept_is_named() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
 async fn deleting_all_keys_makes_room_for_others() {
-    let Some((_disk, _world, etcd)) = on_a_small_disk(&[]).await else { return };
+    let (_disk, _world, etcd) = on_a_small_disk(&[]).await;
     let value = "v".repeat(1 << 20);
     let mut count = 0;
     while etcd.kv().put(put(&format!("job/{count}"), &value)).await.is_ok() {
