@@ -407,6 +407,8 @@ mod tests {
         transactions: AtomicUsize,
         /// Whether it withholds its responses to renewals.
         withholds_renewals: watch::Sender<bool>,
+        /// How long the first transaction waits for the lock.
+        free_after: Duration,
     }
 
     impl Server {
@@ -429,6 +431,9 @@ mod tests {
         fn ask(&self, request: Request, _: Instant) -> LocalAnswer<'_, Response> {
             let Request::Txn(txn) = request else { return never() };
             let is_first = self.transactions.fetch_add(1, Ordering::Relaxed) == 0;
+            if is_first {
+                suspend(self.free_after);
+            }
             let mut withholds_renewals = self.withholds_renewals.subscribe();
             let results = vec![OperationResult::default(); txn.then.len()];
             let answer = TxnResponse { revision: 7, succeeded: true, results, ..TxnResponse::default() };
@@ -502,6 +507,25 @@ mod tests {
         .expect("the renewal task ends");
         assert_eq!(server.transactions.load(Ordering::Relaxed), 2);
         assert!(lock.is_lost());
+    }
+
+    #[tokio::test]
+    async fn a_lock_is_renewed_for_longer_than_its_lease_time() {
+        let lock = locked(&Arc::default(), HOUR).await;
+        let mut lease = lock.lease.clone();
+        for _ in 0..2 * RENEWALS {
+            suspend(HOUR / RENEWALS);
+            tokio::time::timeout(LONG, lease.changed()).await.unwrap().unwrap();
+            assert!(!lock.is_lost());
+        }
+    }
+
+    #[tokio::test]
+    async fn a_client_can_wait_for_a_lock_longer_than_its_lease_time() {
+        let server = Arc::new(Server { free_after: 2 * HOUR, ..Server::default() });
+        let lock = locked(&server, HOUR).await;
+        assert!(!lock.is_lost());
+        assert_eq!(server.transactions.load(Ordering::Relaxed), 2, "it is renewed at once");
     }
 
     #[tokio::test]

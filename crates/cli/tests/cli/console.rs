@@ -3,7 +3,6 @@
 use std::fs;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::process::{Child, ChildStdout, Command, Stdio};
 use std::time::Duration;
@@ -157,8 +156,8 @@ fn the_browser_opens_the_console_through_a_private_file() {
         "#!/bin/sh\n(stat -c %a \"$1\"; echo \"$1\"; cat \"$1\") >{0}.part && mv {0}.part {0}\n",
         seen.display()
     );
-    let browser = write(&bin, "xdg-open", script);
-    fs::set_permissions(&browser, fs::Permissions::from_mode(0o700)).unwrap();
+    // A file cannot run while it is open for writing, and processes that other tests start would inherit it that way.
+    run(Command::new("install").arg(write(&bin, "script", script)).arg(bin.join("xdg-open"))).text();
     let mut command = one.command(["console"]);
     let path = format!("{}:{}", bin.display(), std::env::var("PATH").unwrap());
     command.env("PATH", path).env("DISPLAY", ":0").env("TMPDIR", &temporary);

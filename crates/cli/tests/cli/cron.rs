@@ -12,9 +12,9 @@ use crate::support::{OneServer, run, wait_exit, wait_until};
 
 /// Starts a shell under a lock. The shell runs `first`, writes its PID to `file`, and runs `script`. Returns the
 /// `raftmap lock` process and the shell's PID.
-fn start(one: &OneServer, file: &Path, first: &str, script: &str) -> (Child, Pid) {
+fn start(one: &OneServer, ttl_ms: &str, file: &Path, first: &str, script: &str) -> (Child, Pid) {
     let script = format!("{first}; echo $$ > {0}.new && mv {0}.new {0}; {script}", file.display());
-    let mut lock = one.command(["lock", "l", "--ttl-ms", "2000", "--"]);
+    let mut lock = one.command(["lock", "l", "--ttl-ms", ttl_ms, "--"]);
     // A shell cannot catch signals that are ignored when it starts, as they are in the background of some shells.
     lock.args(["env", "--default-signal", "sh", "-c", &script]);
     let lock = lock.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
@@ -34,7 +34,7 @@ fn signals_reach_the_command() {
     for signal in ["USR1", "USR2", "ALRM", "HUP", "INT", "QUIT"] {
         let file = one.folder.path().join(signal);
         let trap = format!("trap 'exit 7' {signal}");
-        let (mut lock, _) = start(&one, &file, &trap, "while :; do sleep 0.05; done");
+        let (mut lock, _) = start(&one, "600000", &file, &trap, "while :; do sleep 0.05; done");
         let kill = format!("kill -{signal} {}", lock.id());
         run(Command::new("sh").args(["-c", &kill])).text();
         assert_eq!(wait_exit(&mut lock).code(), Some(7), "{signal}");
@@ -52,7 +52,7 @@ fn no_command_keeps_running_without_its_lock() {
             "sh -c 'echo $$ > {0}.new && mv {0}.new {0}; while :; do sleep 0.05; done'; true",
             child.display()
         );
-        let (mut lock, command) = start(&one, &file, ":", &script);
+        let (mut lock, command) = start(&one, "2000", &file, ":", &script);
         wait_until("its child runs", || child.exists());
         let child: i32 = fs::read_to_string(&child).unwrap().trim().parse().unwrap();
         kill_process(Pid::from_child(&lock), signal).unwrap();

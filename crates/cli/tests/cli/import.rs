@@ -7,10 +7,11 @@ use std::os::unix::fs::PermissionsExt;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use raftmap::node;
 
+use crate::gate::Gate;
 use crate::support::{OneServer, SERVER, TEST_TIMEOUT, raftmap, run, run_with, wait_until, write};
 
 /// The number of keys in the large file. Each occurs three times, with three values, in three different orders.
@@ -144,68 +145,39 @@ fn an_unreadable_file_is_reported_by_name() {
 #[test]
 fn a_killed_and_repeated_import_results_in_exactly_the_file() {
     const ROUNDS: usize = 10;
-    let one = OneServer::start();
-    let (text, _) = large_file(0);
-    let file = one.file("large.tsv", &text);
-    let began = Instant::now();
-    run(one.command(["import"]).arg(&file)).text();
-    let mut import_time = began.elapsed();
-
-    let mut interrupted = 0;
-    for round in 1..=ROUNDS {
+    let (gate, one) = Gate::with_server();
+    for round in 0..ROUNDS {
         let (text, expected) = large_file(round);
         let file = one.file("large.tsv", &text);
-        let mut import = one.command(["import"]);
-        let mut import = import.arg(&file).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
-        std::thread::sleep(import_time.mul_f64(fastrand::f64()).max(Duration::from_millis(1)));
-        import.kill().unwrap();
-        if import.wait().unwrap().success() {
-            // The import was faster than the previous ones, since the machine was less busy.
-            import_time /= 2;
-        } else {
-            interrupted += 1;
-        }
-
+        let all_bytes: usize = expected.iter().map(|(key, value)| key.len() + value.len()).sum();
+        gate.kill_when(one.command(["import"]).arg(&file), |sent_bytes| {
+            sent_bytes > all_bytes * round / (ROUNDS - 1)
+        });
         run(one.command(["import"]).arg(&file)).text();
         assert!(content(&one) == expected, "round {round}");
     }
-    assert!(interrupted > 0, "all {ROUNDS} imports ended before they were killed");
 }
 
 fn progress_of(file: &Path) -> PathBuf {
     file.with_extension("tsv.progress")
 }
 
-fn start(one: &OneServer, file: &Path) -> Child {
-    let mut import = one.command(["import", "--in-flight", "1"]);
-    import.arg(file).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap()
-}
-
 /// Starts an import, and kills it once it has recorded its progress.
-fn interrupt_import(one: &OneServer, file: &Path) {
-    let progress = progress_of(file);
-    let has_progress = || fs::read_to_string(&progress).is_ok_and(|text| text.lines().count() > 1);
-    for _ in 0..20 {
-        let mut import = start(one, file);
-        wait_until("the import has recorded progress or ended", || {
-            import.try_wait().unwrap().is_some() || has_progress()
-        });
-        let _ended = import.kill();
-        import.wait().unwrap();
-        if has_progress() {
-            return;
-        }
-    }
-    panic!("all imports finished before they were killed");
+fn interrupt_import(gate: &Gate, one: &OneServer, file: &Path) {
+    gate.kill_when(one.command(["import", "--in-flight", "1"]).arg(file), |_| {
+        // An import records its progress every 200 ms. With this delay, it has then sent at most 20 of 188 requests.
+        std::thread::sleep(Duration::from_millis(10));
+        fs::read_to_string(progress_of(file)).is_ok_and(|text| text.lines().count() > 1)
+    });
 }
 
 /// Repeated imports continue from the recorded progress, and do not write earlier lines again.
 #[test]
 fn a_killed_import_continues_where_it_stopped() {
-    let one = OneServer::start();
+    let (gate, one) = Gate::with_server();
     let (text, expected) = large_file(0);
     let file = one.file("large.tsv", &text);
-    interrupt_import(&one, &file);
+    interrupt_import(&gate, &one, &file);
     assert_eq!(fs::metadata(progress_of(&file)).unwrap().permissions().mode() & 0o777, 0o600);
     let before: BTreeMap<String, u64> = revisions(&one);
 
@@ -235,10 +207,10 @@ fn revisions(one: &OneServer) -> BTreeMap<String, u64> {
 
 #[test]
 fn an_import_does_not_continue_with_a_changed_file_or_other_options() {
-    let one = OneServer::start();
+    let (gate, one) = Gate::with_server();
     let (text, _) = large_file(0);
     let file = one.file("large.tsv", &text);
-    interrupt_import(&one, &file);
+    interrupt_import(&gate, &one, &file);
     let (changed, expected) = large_file(1);
     one.file("large.tsv", &changed);
     let error = run(one.command(["import"]).arg(&file)).failure(2);
@@ -261,10 +233,10 @@ fn an_import_does_not_continue_with_a_changed_file_or_other_options() {
 
 #[test]
 fn an_import_does_not_continue_at_another_cluster_or_after_data_loss() {
-    let mut one = OneServer::start();
+    let (gate, mut one) = Gate::with_server();
     let (text, expected) = large_file(0);
     let file = one.file("large.tsv", &text);
-    interrupt_import(&one, &file);
+    interrupt_import(&gate, &one, &file);
 
     let other = OneServer::start();
     let error = run(other.command(["import"]).arg(&file)).failure(2);

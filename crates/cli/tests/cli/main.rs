@@ -15,6 +15,7 @@ mod export;
 mod features;
 mod formats;
 mod forms;
+mod gate;
 mod help;
 mod import;
 mod live;

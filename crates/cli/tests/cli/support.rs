@@ -133,10 +133,14 @@ impl OneServer {
 
     /// Starts the server with additional arguments for `serve`.
     pub(crate) fn start_with(arguments: &[&str]) -> Self {
+        Self::start_planned(|plan| plan.serve_arguments.extend(arguments.iter().map(Into::into)))
+    }
+
+    pub(crate) fn start_planned(change: impl FnOnce(&mut LocalPlan)) -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
         let folder = tempfile::tempdir().unwrap();
         let mut plan = LocalPlan::new(env!("CARGO_BIN_EXE_raftmap"), folder.path().join("c"), 1).unwrap();
-        plan.serve_arguments.extend(arguments.iter().map(Into::into));
+        change(&mut plan);
         let mut cluster = plan.create().unwrap();
         runtime.block_on(cluster.start_all()).unwrap();
         Self { cluster, folder }

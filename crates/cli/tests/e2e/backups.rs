@@ -52,7 +52,7 @@ fn restore(world: &World, id: NodeId, file: &Path) -> Command {
 
 /// Three servers of a new cluster that is restored from a file.
 async fn restored(file: &Path) -> World {
-    let mut world = World::create(|plan| plan.cluster = "new".parse().unwrap()).await;
+    let mut world = World::create_for_failover(3, |plan| plan.cluster = "new".parse().unwrap()).await;
     for id in world.ids() {
         fs::remove_dir_all(world.data_dir(id)).unwrap();
         run(restore(&world, id, file), 0).await;
@@ -72,7 +72,7 @@ fn number(json: &str, field: &str) -> u64 {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_backup_under_load_has_every_write_that_was_acknowledged_before_it_began() {
     let (folder, file) = temp_file("under-load");
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let client = world.client().await.unwrap();
     // Large enough that a backup takes a while.
     for n in 0..40 {
@@ -257,7 +257,7 @@ async fn servers_restored_from_different_backups_reject_each_other_with_the_reas
 
 #[tokio::test(flavor = "multi_thread")]
 async fn check_reports_a_damaged_directory() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let load = Load::start(&world, 2).await;
     load.more(100).await;
     load.stop().await;

@@ -46,7 +46,7 @@ fn snapshot_requests(world: &World, id: NodeId, mark: usize) -> usize {
 /// The leaders keep the log for the server, even after a change of leader, and compact it soon afterwards.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_restarts_while_clients_write_needs_no_snapshot() {
-    let mut world = World::start_with(SHORT_LOG_SLOW_SNAPSHOTS).await;
+    let mut world = World::start_for_failover(SHORT_LOG_SLOW_SNAPSHOTS).await;
     let client = world.client().await.unwrap();
     let leader = world.agree(&world.ids()).await;
     let [offline, other] = world.others(&[leader])[..] else { unreachable!() };

@@ -13,7 +13,7 @@ const SHORT: Duration = Duration::from_secs(1);
 
 #[tokio::test(flavor = "multi_thread")]
 async fn killing_any_one_server_loses_nothing() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let load = Load::start(&world, 4).await;
     let leader = world.leader().await.unwrap();
     let followers = world.others(&[leader]);
@@ -80,7 +80,7 @@ async fn a_server_that_missed_writes_is_not_elected_by_one_that_has_them() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_requests_fail_with_a_clear_error() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let leader = world.leader().await.unwrap();
     let followers = world.others(&[leader]);
     let client = world.client_among(&[leader]).await;
@@ -142,7 +142,7 @@ async fn without_a_majority_requests_fail_with_a_clear_error() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_acknowledged_write_is_lost_when_all_servers_are_killed() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let load = Load::start(&world, 8).await;
     for _ in 0..8 {
         load.more(150).await;

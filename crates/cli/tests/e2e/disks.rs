@@ -12,8 +12,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 use crate::support::load::{must_get, must_put};
 use crate::support::segments::{BLOCK_BYTES, Block, blocks, last_batch};
-use crate::support::world::TEST_TIMEOUT;
-use crate::support::{Load, World, until};
+use crate::support::{Load, TEST_TIMEOUT, World, until};
 
 /// Larger than [`SMALL_BATCH_BLOCKS_MAX`] blocks.
 const LARGE_VALUE_BYTES: usize = 40_000;
@@ -99,7 +98,7 @@ fn tear(world: &World, id: NodeId, reached: impl Fn(usize) -> bool) {
 /// leader repairs it.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_flipped_bit_anywhere_in_the_log_is_reported_and_repaired() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let seed = fastrand::u64(..);
     eprintln!("seed {seed}");
     let mut rng = fastrand::Rng::with_seed(seed);
@@ -129,7 +128,7 @@ async fn a_flipped_bit_anywhere_in_the_log_is_reported_and_repaired() {
 /// A server that may have lost acknowledged entries does not vote until a leader has sent them again.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_damaged_server_does_not_vote_until_it_has_recovered() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let load = Load::start(&world, 4).await;
     load.more(200).await;
     let ledger = load.stop().await;
@@ -251,7 +250,7 @@ async fn a_leader_and_a_damaged_server_are_not_a_majority() {
 /// the same ID.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_wiped_server_is_rejected_under_its_old_id_and_both_sides_know_why() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     // One entry for each term with a leader, and one for each server that the leader has connected to.
     until("all members to be recorded", async || {
         let status = world.status(world.leader().await.unwrap()).await?;
@@ -294,7 +293,7 @@ async fn a_wiped_server_is_rejected_under_its_old_id_and_both_sides_know_why() {
 /// Without its hard state, a server does not know its last vote. It does not start, and explains what to do.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_with_an_unreadable_hard_state_does_not_start_and_explains_what_to_do() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let client = world.client().await.unwrap();
     let id = world.ids()[0];
     world.kill(id).unwrap();

@@ -33,7 +33,7 @@ async fn expect_exit(world: &mut World, id: NodeId, mark: usize) -> String {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_with_wiped_disks_never_form_a_majority() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let client = world.client().await.unwrap();
     must_put(&client, "k", "v").await;
     world.agree(&world.ids()).await;
@@ -68,7 +68,7 @@ async fn servers_with_wiped_disks_never_form_a_majority() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_new_cluster_needs_all_initial_members_once() {
-    let mut world = World::create(|_| {}).await;
+    let mut world = World::create_for_failover(3, |_| {}).await;
     let [first, second, last] = world.ids().try_into().unwrap();
     for id in [first, second] {
         world.start(id).await.unwrap();

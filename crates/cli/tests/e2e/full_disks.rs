@@ -135,7 +135,7 @@ async fn a_disk_accepts_writes_after_half_of_the_keys_are_deleted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_leader_with_a_full_disk_gives_way_and_says_so() {
-    let mut world = World::create(|_| {}).await;
+    let mut world = World::create_for_failover(3, |_| {}).await;
     let ids = world.ids();
     // The others hardly ever begin an election.
     for id in &ids[1..] {

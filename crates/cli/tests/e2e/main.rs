@@ -17,6 +17,10 @@
 //!
 //! Every test has its own cluster, in its own folder. Tests wait up to a minute for expected events. A failed test prints
 //! the last log lines of its servers.
+//!
+//! While a test starts a process, that process has copies of the descriptors of all tests. So closing one may take effect
+//! late. If the next step depends on it, call `shutdown` or `unlock`, which act on all copies. Tests that listen twice
+//! on one port belong in a test program that starts no processes.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 mod access;

@@ -73,7 +73,7 @@ async fn a_cluster_grows_and_shrinks_under_load_and_no_call_fails() {
 /// joined later. The others find each other after a restart, although no initial member is left as their only contact.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_dead_server_is_replaced_and_does_not_come_back() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let operator = operator(&world).await;
     let load = Load::start(&world, 2).await;
     load.more(50).await;
@@ -100,7 +100,7 @@ async fn a_dead_server_is_replaced_and_does_not_come_back() {
 /// Scenario 28 and following: a change that would lose the quorum is rejected with a reason, and has no effect.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_change_that_would_lose_the_quorum_is_refused() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let operator = operator(&world).await;
     let leader = world.leader().await.unwrap();
     let [dead, other] = world.others(&[leader])[..] else { unreachable!() };

@@ -11,6 +11,7 @@ use tokio::task::JoinHandle;
 use tokio::time::sleep;
 
 use crate::support::load::{must_get, must_put};
+use crate::support::world::STEADY_LEADER;
 use crate::support::{Load, TEST_TIMEOUT, World, soon};
 
 /// The timeout of a request to a server that may never respond.
@@ -146,7 +147,7 @@ async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
 /// Scenario 42.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_paused_leader_serves_no_stale_reads_when_it_resumes() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     for round in 0..6 {
         let key = format!("paused/{round}");
         let old = world.leader().await.unwrap();
@@ -198,7 +199,7 @@ async fn assert_no_stale_read(reads: Vec<JoinHandle<Result<Option<Entry>, Error>
 /// report.
 #[tokio::test(flavor = "multi_thread")]
 async fn calls_to_a_paused_leader_continue_at_the_next_one() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let addresses: Vec<_> = world.ids().iter().map(|id| world.client_address(*id)).collect();
     let builder = Client::builder(addresses, world.tls(CLIENT).unwrap());
     // Attempts do not time out during the test.
@@ -252,11 +253,16 @@ async fn no_write_is_lost_and_no_read_is_stale_under_network_faults() {
 /// Scenario 6: with pre-votes, an isolated server does not increase the term.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_server_does_not_disturb_the_others() {
-    let (world, network) = World::start_with_network().await;
+    let (mut world, network) = World::create_with_network().await;
+    world.start_changed(&world.ids(), |_, command| _ = command.args(STEADY_LEADER)).await;
     let client = world.client().await.unwrap();
     must_put(&client, "k", "before").await;
     let leader = world.agree(&world.ids()).await;
     let isolated = world.others(&[leader])[0];
+    // Only this server has a short election timeout.
+    world.stop(isolated).await.unwrap();
+    world.start(isolated).await.unwrap();
+    world.agree(&world.ids()).await;
     let term = world.status_when(leader, "reachable", |_| true).await.term;
     let mark = world.log_mark(isolated);
     for id in world.others(&[isolated]) {

@@ -37,6 +37,11 @@ impl Redis {
         Ok(Self(BufReader::new(TcpStream::connect(address).await?)))
     }
 
+    /// Ends the connection, even if another process has inherited its descriptor.
+    pub(crate) async fn close(mut self) {
+        self.0.shutdown().await.unwrap();
+    }
+
     fn address(&self) -> String {
         self.0.get_ref().peer_addr().unwrap().to_string()
     }
@@ -48,7 +53,7 @@ impl Redis {
         if first.starts_with('$') && first != "$-1" { self.line().await } else { Ok(first) }
     }
 
-    async fn line(&mut self) -> io::Result<String> {
+    pub(crate) async fn line(&mut self) -> io::Result<String> {
         let mut line = String::new();
         match soon("a reply", self.0.read_line(&mut line)).await {
             Ok(0) => Err(io::ErrorKind::UnexpectedEof.into()),
@@ -106,7 +111,7 @@ async fn count(mut client: Redis, shared: Arc<Counting>) -> Results {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_counter_matches_its_responses_when_leaders_are_killed() {
     const CLIENTS: u64 = 4;
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let shared = Arc::new(Counting::default());
     let mut counting = tokio::task::JoinSet::new();
     for _ in 0..4 {
@@ -148,7 +153,7 @@ async fn a_counter_matches_its_responses_when_leaders_are_killed() {
 #[tokio::test(flavor = "multi_thread")]
 async fn subscribers_get_each_message_once_and_in_order_when_leaders_are_killed() {
     const MESSAGES: u32 = 300;
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let leader = world.leader().await.unwrap();
     let others: Vec<NodeId> = world.ids().into_iter().filter(|id| *id != leader).collect();
     let mut by_name = Redis::connect(&world, others[0]).await.unwrap();
@@ -484,7 +489,11 @@ async fn stalled_handshakes_are_limited() {
     world.wait_for_log(id, 0, "handshakes: the limit of 128 connections from one address").await;
 
     let ca = fs::read(world.certs_dir().join("ca.pem")).unwrap();
-    drop(stalled);
+    for mut socket in stalled {
+        // The server has closed those beyond the limit.
+        let _closed = socket.shutdown().await;
+        let _reset = soon("the end of the handshake", socket.read_to_end(&mut Vec::new())).await;
+    }
     let served =
         tokio::task::spawn_blocking(move || redis::cmd("PING").exec(&mut connect_tls(port, "", &ca)?));
     soon("the client", served).await.unwrap().unwrap();

@@ -192,7 +192,7 @@ async fn a_slow_script_gets_its_turn_beside_increments_at_any_server() {
 async fn a_command_that_keeps_conflicting_is_refused_after_the_request_timeout() {
     let world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "1000"]].concat()).await;
     // Clients of other ports use no lanes.
-    let client = world.client_among(&world.ids()).await;
+    let client = world.warm_client_among(&world.ids()).await;
     let _busy = AbortOnDropHandle::new(tokio::spawn(async move {
         loop {
             drop(client.put("n", "0").await);
@@ -200,8 +200,13 @@ async fn a_command_that_keeps_conflicting_is_refused_after_the_request_timeout()
     }));
     with_addresses(&world, |servers| {
         let (mut slow, mut runs) = (connect(&servers[1], 0), 0);
-        // The script succeeds if the other client pauses.
-        let error = (0..10).find_map(|_| run_slow_script(&mut slow).inspect(|_| runs += 1).err()).unwrap();
+        // The script succeeds if the other client pauses. `with_addresses` limits the time.
+        let error = loop {
+            match run_slow_script(&mut slow) {
+                Ok(_) => runs += 1,
+                Err(error) => break error,
+            }
+        };
         assert!(error.to_string().contains("others are still writing the same keys"), "{error}");
         assert_eq!(ask::<u64>(&mut slow, "INCRBY runs 0"), runs);
     })
@@ -210,7 +215,7 @@ async fn a_command_that_keeps_conflicting_is_refused_after_the_request_timeout()
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_hash_larger_than_a_value_survives_a_failover_and_is_deleted_with_its_key() {
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
         let field = |nth| format!("HSET h f{nth} {}", "v".repeat(1000));
         let lines: Vec<String> = (0..3000).map(field).chain(["RENAME h large".to_owned()]).collect();

@@ -131,7 +131,7 @@ async fn waiters_of_followers_move_to_the_next_leader() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn with_receipts_an_item_returns_unless_it_has_arrived() {
-    let mut world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
     let leader = world.leader().await.unwrap();
     let other = Redis::address_of(&world, world.others(&[leader])[0]).unwrap();
     let first = Redis::address_of(&world, leader).unwrap();
@@ -149,7 +149,7 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
     let mut resetting = TcpStream::connect(&first).await.unwrap();
     resetting.write_all(b"LPOP jobs\r\n").await.unwrap();
     resetting.readable().await.unwrap();
-    // With a reply that it has not read, this resets the connection.
+    // With a reply that it has not read, this resets the connection, once no process has a copy of it.
     drop(resetting);
     let _client = tokio::task::block_in_place(|| {
         wait_for(&first, "INFO stats", "raftmap_pops_put_back:1");
@@ -166,21 +166,19 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
 /// Celery drops a job that it cannot note as unacknowledged, and closes its connections.
 #[tokio::test(flavor = "multi_thread")]
 async fn with_receipts_an_item_returns_if_its_client_closes_after_a_failover() {
-    let mut world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
     let leader = world.leader().await.unwrap();
     let others = world.others(&[leader]);
     let other = Redis::address_of(&world, others[0]).unwrap();
-    let address = other.clone();
-    let client = with_addresses(&world, move |_| {
-        let mut client = connect(&address, 0);
-        assert_eq!(send(&mut client, "RPUSH jobs dropped"), ["1"]);
-        assert_eq!(send(&mut client, "BLPOP jobs 0"), ["[jobs dropped]"]);
-        client
-    })
-    .await;
+    let mut client = Redis::connect(&world, others[0]).await.unwrap();
+    assert_eq!(client.ask("RPUSH jobs dropped").await.unwrap(), ":1");
+    assert_eq!(client.ask("BLPOP jobs 0").await.unwrap(), "*2");
+    for expected in ["$4", "jobs", "$7", "dropped"] {
+        assert_eq!(client.line().await.unwrap(), expected);
+    }
     world.kill(leader).unwrap();
     world.agree(&others).await;
-    drop(client);
+    client.close().await;
     world.start(leader).await.unwrap();
     with_addresses(&world, move |_| wait_for(&other, "LRANGE jobs 0 -1", "[dropped]")).await;
 }
@@ -232,7 +230,7 @@ async fn a_forwarded_script_has_the_permissions_of_its_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_long_names_and_too_many_gaps_are_errors_of_their_commands() {
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     // Only then do reads reach the tables on disk.
     for id in world.ids() {
         world.stop(id).await.unwrap();

@@ -66,7 +66,7 @@ async fn change_and_wait_for_reload(world: &World, change: impl FnOnce()) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_ca_is_replaced_under_load_without_a_failed_call() {
-    let world = World::start().await;
+    let world = World::start_for_failover(&[]).await;
     let next_ca = NewCa::of(&world);
     let certs = world.certs_dir();
     let (old_ca, new_ca) = (fs::read(certs.join("ca.pem")).unwrap(), next_ca.read("ca.pem"));

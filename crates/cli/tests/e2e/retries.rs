@@ -96,7 +96,7 @@ async fn a_write_whose_response_was_lost_is_applied_once() {
 /// Scenario 45: sessions are replicated, and survive a failover and restarts.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_write_whose_response_was_lost_with_its_leader_is_applied_once() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let lossy = Lossy::to(&world).await;
     for value in 0..ROUNDS {
         let leader = world.leader().await.unwrap();

@@ -10,9 +10,8 @@ use raftmap_client::Client;
 use raftmap_raft::NodeId;
 use tokio::time::{Instant, sleep};
 
-use crate::support::World;
 use crate::support::load::{Load, must_get, must_put};
-use crate::support::world::{POLL, TEST_TIMEOUT, until};
+use crate::support::{POLL, TEST_TIMEOUT, World, until};
 
 const KEYS: u32 = 24;
 

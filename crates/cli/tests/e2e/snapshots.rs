@@ -2,15 +2,13 @@
 
 use std::fs;
 use std::path::Path;
-use std::time::Duration;
 
 use raftmap::local_cluster::bytes_below;
 use raftmap_client::Client;
 use raftmap_raft::NodeId;
-use tokio::time::sleep;
 
 use crate::support::load::{must_get, must_put};
-use crate::support::{Load, World};
+use crate::support::{Load, World, until};
 
 /// Logs that are compacted as soon as possible.
 const SHORT_LOG: &[&str] = &["--log-mib", "1"];
@@ -69,20 +67,39 @@ async fn a_server_that_was_offline_during_compactions_recovers_by_a_snapshot() {
     );
 }
 
-/// After a crash at any moment, the server has either the old state or the new one.
+/// What a server does to get a snapshot.
+enum Step {
+    Request,
+    Copy,
+    Install,
+}
+
+/// After a crash at any step, the server has either the old state or the new one.
 #[tokio::test(flavor = "multi_thread")]
 async fn a_server_that_is_killed_during_a_snapshot_installs_it_later() {
-    let mut world = World::start_with(SHORT_LOG_WITHOUT_RETENTION).await;
+    // The transfer lasts long enough to be seen.
+    let slowly = ["--snapshot-mib-per-second", "4"];
+    let mut world = World::start_with(&[SHORT_LOG_WITHOUT_RETENTION, &slowly].concat()).await;
     let client = world.client().await.unwrap();
     let leader = world.agree(&world.ids()).await;
     let offline = world.others(&[leader])[0];
-    for round in 0..6 {
+    for _ in 0..2 {
         world.kill(offline).unwrap();
-        write(&client, "meanwhile", 3).await;
-        for attempt in 0..4 {
+        write(&client, "meanwhile", 6).await;
+        let written = must_put(&client, "last", "").await;
+        for step in [Step::Request, Step::Copy, Step::Install] {
+            let mark = world.log_mark(offline);
             world.spawn(offline, |_| {}).unwrap();
-            // Fixed delays instead of conditions, since each one hits another moment.
-            sleep(Duration::from_millis(30 + 45 * (round + 6 * attempt))).await;
+            until("a step of the snapshot, or its end", async || {
+                let status = world.status(offline).await?;
+                let has_begun = match step {
+                    Step::Request => world.log_since(offline, mark).contains("requesting a snapshot"),
+                    Step::Copy => status.copied_bytes > 0,
+                    Step::Install => world.log_since(offline, mark).contains("installing a snapshot"),
+                };
+                (has_begun || status.applied_index >= written).then_some(())
+            })
+            .await;
             world.kill(offline).unwrap();
         }
         world.start(offline).await.unwrap();

@@ -14,7 +14,7 @@ fn threads(pid: u32) -> Vec<String> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_with_any_number_of_cores_work_together_and_lose_nothing() {
-    let mut world = World::create(|_| {}).await;
+    let mut world = World::create_for_failover(3, |_| {}).await;
     let ids = world.ids();
     let cores = |id| if id == ids[0] { "3" } else { "4" };
     let set_cores = |id, command: &mut std::process::Command| {

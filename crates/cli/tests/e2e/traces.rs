@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use connectrpc::Protocol;
 use connectrpc::client::{CallOptions, ClientConfig, Http2Connection, SharedHttp2Connection};
-use raftmap::local_cluster::CLIENT;
+use raftmap::local_cluster::{CLIENT, free_loopback_addresses};
 use raftmap::tls::config::{Credentials, TlsFiles};
 use raftmap_proto::v1;
 use raftmap_raft::NodeId;
@@ -68,10 +68,7 @@ impl Collected {
         let to = format!("http://{}", listener.local_addr().unwrap());
         let spans = Spans::default();
         tokio::spawn(collect(listener, Arc::clone(&spans)));
-        // A new leader would send other spans.
-        let slow_elections = ["--election-timeout-ms", "5000"];
-        let traced = ["--traces-to", &to, "--traces-ratio", ratio];
-        let world = World::start_with(&[&slow_elections[..], &traced].concat()).await;
+        let world = World::start_with(&["--traces-to", &to, "--traces-ratio", ratio]).await;
         Self { world, spans }
     }
 
@@ -217,7 +214,7 @@ async fn a_write_is_traced_through_leader_log_and_followers() {
 /// Without a collector, requests are not delayed.
 #[tokio::test(flavor = "multi_thread")]
 async fn servers_work_without_their_collector() {
-    let nowhere = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
+    let nowhere = free_loopback_addresses(1).unwrap()[0];
     let to = format!("http://{nowhere}");
     let mut world = World::start_with(&["--traces-to", &to, "--traces-ratio", "1"]).await;
     let leader = world.agree(&world.ids()).await;

@@ -8,7 +8,7 @@ use raftmap_client::{ChangeKind, Changes, Client, Expected, Operation, Watching}
 use raftmap_state::LEVEL;
 
 use crate::support::load::must_put;
-use crate::support::{TEST_TIMEOUT, World};
+use crate::support::{TEST_TIMEOUT, World, until};
 
 /// The copy of the map that a watcher maintains.
 #[derive(Default)]
@@ -50,7 +50,7 @@ async fn scan(client: &Client) -> BTreeMap<Bytes, Bytes> {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_watcher_misses_nothing_when_servers_are_killed() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let client = world.client().await.unwrap();
     must_put(&client, "watched/0", "before").await;
     let mut watching = client.watch().prefix("watched/").await.unwrap();
@@ -75,7 +75,7 @@ async fn a_watcher_misses_nothing_when_servers_are_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_killed_server_has_the_changes_that_it_applies_again() {
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let client = world.client().await.unwrap();
     let id = world.ids()[0];
     world
@@ -182,7 +182,7 @@ async fn waiting_for_a_key_ends_when_it_changes() {
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_has_one_holder_at_a_time_when_the_leader_is_killed() {
     const HOLDERS: u32 = 12;
-    let mut world = World::start().await;
+    let mut world = World::start_for_failover(&[]).await;
     let client = world.client().await.unwrap();
     must_put(&client, "number", "0").await;
     let mut holders = tokio::task::JoinSet::new();
@@ -213,18 +213,26 @@ async fn a_lock_has_one_holder_at_a_time_when_the_leader_is_killed() {
     assert_eq!(numbers, (0..HOLDERS).collect::<Vec<_>>(), "tokens rise with each holder");
 }
 
+async fn until_waiting(world: &World, transactions: usize) {
+    let leader = world.leader().await.unwrap();
+    until("the transactions to wait", async || {
+        (world.metric(leader, "raftmap_transactions_waiting").await? >= transactions as u64).then_some(())
+    })
+    .await;
+}
+
+/// The client's own tests cover a wait that is longer than the TTL, with a simulated clock.
 #[tokio::test(flavor = "multi_thread")]
-async fn a_client_can_wait_for_a_lock_longer_than_its_ttl() {
-    const TTL: Duration = Duration::from_secs(3);
+async fn a_waiting_client_gets_the_lock_when_it_is_released() {
     let world = World::start().await;
     let client = world.client().await.unwrap();
-    let first = client.lock("lock").ttl(TTL).acquire().await.unwrap();
+    let lock = || client.lock("lock").ttl(10 * TEST_TIMEOUT).wait(TEST_TIMEOUT).acquire();
+    let first = lock().await.unwrap();
     let release = async {
-        tokio::time::sleep(2 * TTL).await;
+        until_waiting(&world, 1).await;
         first.release().await.unwrap();
     };
-    let next = client.lock("lock").ttl(TTL).wait(TEST_TIMEOUT).acquire();
-    let (next, ()) = tokio::join!(next, release);
+    let (next, ()) = tokio::join!(lock(), release);
     assert!(!next.expect("the lock was released").is_lost());
 }
 
@@ -246,7 +254,7 @@ async fn a_thousand_waiting_calls_do_not_block_others() {
             client.txn().when("job", Expected::Present).then(read).wait(TEST_TIMEOUT).await
         });
     }
-    tokio::time::sleep(Duration::from_secs(1)).await;
+    until_waiting(&world, EACH).await;
     let last = must_put(&client, "job", "1").await;
     for response in waiting.join_all().await {
         assert!(response.unwrap().succeeded);
@@ -258,11 +266,14 @@ async fn a_thousand_waiting_calls_do_not_block_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_cannot_renew_its_lock_is_notified() {
-    let mut world = World::start().await;
+    let mut world = World::create_with(1, |_| {}).await;
+    world.form().await;
     let client = world.client().await.unwrap();
     let lock = client.lock("lock").ttl(Duration::from_secs(6)).acquire().await.unwrap();
-    let held = tokio::time::timeout(Duration::from_secs(8), lock.lost()).await;
-    assert!(held.is_err(), "the lock must be renewed while the servers run");
+    let expiry = async || client.get("lock").await.unwrap().expect("the lock is held").expires_at_ms;
+    let first = expiry().await;
+    until("a renewal", async || (expiry().await > first).then_some(())).await;
+    assert!(!lock.is_lost(), "the lock must be renewed while the server runs");
     world.kill_all().unwrap();
     tokio::time::timeout(TEST_TIMEOUT, lock.lost()).await.expect("the lock expires");
     assert!(lock.is_lost());

@@ -8,7 +8,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 use xxhash_rust::xxh3::xxh3_64;
 
-use super::member::{Member, READY, base64, cluster, start_all};
+use super::member::{Member, READY, base64, cluster, cluster_for_failover, start_all};
 use super::users::{enable_users, key, log_in};
 use crate::etcd_client::{EtcdClient, server_with_etcd_port};
 use crate::support::{program, run, wait_until};
@@ -245,7 +245,7 @@ fn a_restored_cluster_rejects_old_members_and_those_of_another_snapshot() {
 #[ignore = "needs etcd"]
 fn the_last_member_gives_a_snapshot_for_a_new_cluster() {
     let folder = tempfile::tempdir().unwrap();
-    let mut members = cluster::<2>(folder.path(), "http");
+    let mut members = cluster_for_failover::<2>(folder.path());
     start_all(&mut members);
     members[0].put("kept", "");
     assert!(members[0].has("kept"));
@@ -263,7 +263,7 @@ fn the_last_member_gives_a_snapshot_for_a_new_cluster() {
 #[test]
 fn after_a_crash_the_last_member_keeps_its_users_and_gives_no_snapshot_that_lacks_writes() {
     let folder = tempfile::tempdir().unwrap();
-    let mut members = cluster::<2>(folder.path(), "http");
+    let mut members = cluster_for_failover::<2>(folder.path());
     start_all(&mut members);
     let crash = |members: &mut [Member; 2]| {
         members.iter().for_each(|member| member.signal(Signal::KILL));

@@ -19,6 +19,9 @@ pub(super) const READY: &str = "ready to serve client requests";
 /// How the error of a call begins if its connection has failed.
 pub(super) const NO_RESPONSE: &str = "no response";
 
+/// With this timeout, a busy machine does not change the leader. Unlike in etcd, the first election does not wait for it.
+const WITH_STEADY_LEADER: [&str; 3] = ["etcd", "--election-timeout", "5000"];
+
 /// It is killed on drop.
 pub(super) struct Member {
     pub(super) name: String,
@@ -42,6 +45,13 @@ pub(super) fn cluster<const N: usize>(folder: &Path, scheme: &'static str) -> [M
         std::array::from_fn(|index| Member::new(folder, &format!("m{index}"), scheme));
     let flags = initial_cluster(&members.each_ref());
     members.iter_mut().for_each(|member| member.flags.clone_from(&flags));
+    members
+}
+
+/// Members with etcd's election timeout, for a test that waits for an election, or for a leader to step down.
+pub(super) fn cluster_for_failover<const N: usize>(folder: &Path) -> [Member; N] {
+    let mut members = cluster(folder, "http");
+    members.iter_mut().for_each(|member| member.flags += " --election-timeout 1000");
     members
 }
 
@@ -95,7 +105,7 @@ impl Member {
              --initial-advertise-peer-urls {peer} {more}"
         );
         command
-            .args((!self.is_real).then_some("etcd"))
+            .args(if self.is_real { &[][..] } else { &WITH_STEADY_LEADER })
             .args(flags.split_whitespace())
             .current_dir(&self.folder);
         command

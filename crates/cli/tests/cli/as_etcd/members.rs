@@ -5,7 +5,7 @@ use std::fs;
 use rustix::process::Signal;
 use serde_json::{Value, json};
 
-use super::member::{Member, READY, cluster, initial_cluster, start_all};
+use super::member::{Member, READY, cluster, cluster_for_failover, initial_cluster, start_all};
 use crate::support::{program, raftmap, run, wait_until};
 
 fn listed(at: &Member, id: &Value) -> Value {
@@ -25,8 +25,6 @@ fn add(at: &Member, new: &Member, is_learner: bool) -> Value {
 fn a_cluster_grows_and_shrinks_by_calls_at_any_member() {
     let folder = tempfile::tempdir().unwrap();
     let [mut a, mut b, mut c] = ["a", "b", "c"].map(|name| Member::new(folder.path(), name, "http"));
-    // A short stall must not change the leader.
-    [&mut a, &mut b, &mut c].into_iter().for_each(|member| member.flags += "--election-timeout 5000");
     a.start();
     let id_b = add(&a, &b, false);
     a.put("before b has started", "");
@@ -116,7 +114,7 @@ fn copy(member: &Member, from: &str, to: &str) {
 fn an_earlier_copy_of_a_directory_does_not_vote_away_a_write() {
     const WAITS: &str = "the data directory is a copy";
     let folder = tempfile::tempdir().unwrap();
-    let mut members = cluster::<3>(folder.path(), "http");
+    let mut members = cluster_for_failover::<3>(folder.path());
     start_all(&mut members);
     let [a, b, c] = &mut members;
     wait_until("b knows the other voters", || {
@@ -160,14 +158,13 @@ fn an_earlier_copy_of_a_directory_does_not_vote_away_a_write() {
 fn a_copy_waits_if_the_others_have_no_majority_without_it() {
     let folder = tempfile::tempdir().unwrap();
     let mut members = cluster::<2>(folder.path(), "http");
-    // So long, the other one still believes in a leader.
-    members.iter_mut().for_each(|member| member.flags += " --election-timeout 5000");
     start_all(&mut members);
     let [_, moved] = &mut members;
     let origin = moved.data_dir().join("member/raftmap.origin");
     wait_until("it knows the other", || {
         fs::read_to_string(&origin).is_ok_and(|text| text.lines().count() == 2)
     });
+    // Until its election timeout, the other one still believes in a leader.
     moved.signal(Signal::KILL);
     moved.exit_code();
     copy(moved, "member", "moved");

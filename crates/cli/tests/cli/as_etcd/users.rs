@@ -41,8 +41,7 @@ pub(super) fn key(key: &str) -> Value {
 /// Starts a cluster. The leader comes first.
 fn start_three(folder: &Path) -> [Member; 3] {
     let mut members = cluster(folder, "http");
-    // A member that is paused must keep its leader.
-    members.iter_mut().for_each(|member| member.flags += " --bcrypt-cost 4 --election-timeout 5000");
+    members.iter_mut().for_each(|member| member.flags += " --bcrypt-cost 4");
     start_all(&mut members);
     members
         .sort_by_cached_key(|member| member.call("maintenance/status", &json!({}))["leader"] != member.id());

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use raftmap_etcd_proto::etcdserverpb::{PutRequest, RangeRequest};
+use raftmap_etcd_proto::etcdserverpb::{LeaseTimeToLiveRequest, PutRequest, RangeRequest};
 
 use super::ARGUMENTS;
 use super::client::{Etcd, error_of, prefix, put, watch_prefix};
@@ -12,7 +12,7 @@ use crate::support::{World, until};
 
 #[tokio::test(flavor = "multi_thread")]
 async fn no_write_fails_or_is_applied_twice_when_the_leader_is_killed() {
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let mut revision = 1;
     for _ in 0..3 {
         let leader = world.agree(&world.ids()).await;
@@ -54,7 +54,7 @@ async fn no_write_fails_or_is_applied_twice_when_the_leader_is_killed() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn without_a_majority_only_serializable_reads_and_tolerant_watches_continue() {
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let ids = world.ids();
     let etcd = Etcd::connect(&world, ids[0]).await;
     etcd.put("k/a", "1").await;
@@ -78,13 +78,17 @@ async fn without_a_majority_only_serializable_reads_and_tolerant_watches_continu
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lease_outlasts_a_frozen_leader_by_its_whole_time_to_live() {
     const TTL: i64 = 6;
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let leader = world.agree(&world.ids()).await;
     let etcd = Etcd::connect(&world, world.others(&[leader])[0]).await;
     let lease = etcd.grant(TTL).await;
     etcd.kv().put(PutRequest { lease, ..put("k/held", "") }).await.unwrap();
     // Time passes with a leader, and does not count as an interruption.
-    tokio::time::sleep(Duration::from_secs(2)).await;
+    until("the lease to age", async || {
+        let left = etcd.leases().lease_time_to_live(LeaseTimeToLiveRequest { id: lease, keys: false }).await;
+        (left.ok()?.view().ttl < TTL - 2).then_some(())
+    })
+    .await;
     etcd.put("other", "").await;
     let frozen_at = Instant::now();
     world.pause(leader).unwrap();

@@ -94,7 +94,7 @@ async fn what_is_not_supported_is_refused_by_name() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn members_and_health_follow_the_cluster() {
-    let mut world = World::start_with(&ARGUMENTS).await;
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
     let (ids, leader) = (world.ids(), world.leader().await.unwrap());
     let etcd = Etcd::connect(&world, ids[0]).await;
     let expected: Vec<_> =

@@ -9,7 +9,8 @@ use raftmap_client::{Client, Error};
 use tokio::sync::watch;
 use tokio::task::JoinSet;
 
-use super::world::{TEST_TIMEOUT, World, soon};
+use super::wait::{TEST_TIMEOUT, soon};
+use super::world::World;
 
 /// The timeout of a write or read.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20);

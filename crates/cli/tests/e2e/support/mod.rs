@@ -2,7 +2,10 @@
 
 pub(crate) mod load;
 pub(crate) mod segments;
+#[path = "../../../../raftmap/tests/embedded/wait.rs"]
+mod wait;
 pub(crate) mod world;
 
 pub(crate) use load::Load;
-pub(crate) use world::{TEST_TIMEOUT, World, soon, until};
+pub(crate) use wait::{POLL, TEST_TIMEOUT, soon, until};
+pub(crate) use world::World;

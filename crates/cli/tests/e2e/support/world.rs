@@ -5,7 +5,6 @@ use std::ops::{Deref, DerefMut};
 use std::path::PathBuf;
 use std::process::Command;
 use std::thread::panicking;
-use std::time::Duration;
 
 use raftmap::local_cluster::{CLIENT, LocalCluster, LocalPlan, Network};
 use raftmap_client::{Client, MemberStatus};
@@ -14,41 +13,23 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::sync::{Semaphore, SemaphorePermit};
-use tokio::time::{Instant, sleep};
 
 use super::load::{Ledger, must_put};
-
-/// The time limit for expected events. No test measures it, so it is long.
-pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// The interval at which conditions are checked.
-pub(crate) const POLL: Duration = Duration::from_millis(20);
+use super::wait::{TEST_TIMEOUT, until};
 
 /// How much of each server's log a failed test prints.
 const PRINTED_LINES: usize = 40;
 
+/// With this timeout, a busy machine does not change the leader. The first election does not wait for it.
+pub(crate) const STEADY_LEADER: [&str; 2] = ["--election-timeout-ms", "10000"];
+
 /// The maximum number of concurrent clusters. More of them would be too slow.
 static TURNS: Semaphore = Semaphore::const_new(3);
 
-/// The result of `future`, which must complete within [`TEST_TIMEOUT`].
-pub(crate) async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
-    let result = tokio::time::timeout(TEST_TIMEOUT, future).await;
-    result.unwrap_or_else(|_| panic!("waited {TEST_TIMEOUT:?} for {what}"))
-}
-
-/// Repeats a call until it succeeds, for at most [`TEST_TIMEOUT`].
-pub(crate) async fn until<T>(what: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
-    let deadline = Instant::now() + TEST_TIMEOUT;
-    loop {
-        if let Some(found) = probe().await {
-            return found;
-        }
-        assert!(Instant::now() < deadline, "waited {TEST_TIMEOUT:?} for {what}");
-        sleep(POLL).await;
-    }
-}
-
 /// Three servers and their folder. Drop kills the servers and removes the folder.
+///
+/// Their leader is [steady](STEADY_LEADER). A test that waits for an election, or for a leader to step down, uses a
+/// function that is `for_failover`.
 pub(crate) struct World {
     cluster: LocalCluster,
     folder: TempDir,
@@ -96,12 +77,27 @@ impl World {
         world
     }
 
-    /// Three servers that are ready, and whose network the test controls.
-    pub(crate) async fn start_with_network() -> (Self, Network) {
-        let mut network = None;
-        let mut world = Self::create(|plan| network = Some(Network::between(plan).unwrap())).await;
+    /// Like [`Self::start_with`], with the program's own election timeout.
+    pub(crate) async fn start_for_failover(arguments: &[&str]) -> Self {
+        let arguments = arguments.iter().map(Into::into);
+        let mut world = Self::create_for_failover(3, |plan| plan.serve_arguments.extend(arguments)).await;
         world.form().await;
-        (world, network.expect("`create` calls the closure"))
+        world
+    }
+
+    /// Three servers for failover that are ready, and whose network the test controls.
+    pub(crate) async fn start_with_network() -> (Self, Network) {
+        let (mut world, network) = Self::create_with_network().await;
+        world.form().await;
+        (world, network)
+    }
+
+    /// The same servers before their start.
+    pub(crate) async fn create_with_network() -> (Self, Network) {
+        let mut network = None;
+        let world =
+            Self::create_for_failover(3, |plan| network = Some(Network::between(plan).unwrap())).await;
+        (world, network.expect("the closure was called"))
     }
 
     /// Starts the servers of a new cluster, and waits until all are ready. That is later than the first election: the
@@ -120,6 +116,17 @@ impl World {
 
     /// This many servers that have not been started. Waits until this test may use a cluster.
     pub(crate) async fn create_with(servers: u8, change: impl FnOnce(&mut LocalPlan)) -> Self {
+        Self::create_for_failover(servers, |plan| {
+            change(plan);
+            if !plan.serve_arguments.contains(&STEADY_LEADER[0].into()) {
+                plan.serve_arguments.extend(STEADY_LEADER.map(Into::into));
+            }
+        })
+        .await
+    }
+
+    /// Like [`Self::create_with`], with the program's own election timeout.
+    pub(crate) async fn create_for_failover(servers: u8, change: impl FnOnce(&mut LocalPlan)) -> Self {
         let turn = TURNS.acquire().await.unwrap();
         // The system's folder for temporary files is often in memory, not on a disk.
         let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();

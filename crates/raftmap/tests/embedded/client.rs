@@ -1,7 +1,5 @@
 //! The client of an embedded node supports all calls without a network connection.
 
-#![allow(clippy::unwrap_used)]
-
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
@@ -9,13 +7,15 @@ use std::time::{Duration, Instant};
 use futures::TryStreamExt;
 use raftmap::api::{Call, Code as ServerCode, WatchInput};
 use raftmap::client::{Client, Code, Error, Expected, Operation, Swap};
-use raftmap::local_cluster::free_loopback_addresses;
-use raftmap::node::{self, NodeId, ServerAddresses};
+use raftmap::node::NodeId;
 use raftmap::state::{Watch, WatchFrom};
-use raftmap::{Node, NodeConfig, ReadAndWrite};
+use raftmap::{Node, ReadAndWrite};
 use raftmap_raft::LogIndex;
 use tempfile::TempDir;
 use tokio::time::timeout;
+
+use crate::start::start_nodes;
+use crate::wait::until;
 
 /// A deadline that only a failed test reaches.
 const LONG: Duration = Duration::from_secs(60);
@@ -29,19 +29,7 @@ struct Cluster {
 impl Cluster {
     async fn start(count: usize) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        let ports = free_loopback_addresses(count).unwrap();
-        let member = |at: usize| ServerAddresses {
-            node: NodeId(at as u64 + 1),
-            peer_address: ports[at].to_string(),
-            client_address: ports[at].to_string(),
-        };
-        let members: Vec<_> = (0..count).map(member).collect();
-        let mut nodes = Vec::new();
-        for (member, port) in members.iter().zip(&ports) {
-            let data_dir = folder.path().join(member.node.to_string());
-            node::init(&data_dir, &"embedded".parse().unwrap(), member.node, members.clone()).unwrap();
-            nodes.push(Node::start(NodeConfig::new(data_dir, *port, None)).await.unwrap());
-        }
+        let nodes = start_nodes(folder.path(), count, |_| {}).await;
         let cluster = Self { nodes, _folder: folder };
         // Waits for a leader.
         cluster.nodes[0].client().put("first", "write").timeout(LONG).await.unwrap();
@@ -205,20 +193,13 @@ async fn a_watch_continues_once_its_server_has_caught_up() {
 async fn a_watch_is_never_silently_stale() {
     let mut cluster = Cluster::start(3).await;
     let mirror = cluster.nodes[0].client().mirror("").await.unwrap();
-    tokio::time::sleep(Duration::from_millis(4500)).await;
-    let becomes_fresh = async {
-        while mirror.age() > Duration::from_secs(3) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(LONG, becomes_fresh).await.expect("an up-to-date server must report that nothing has changed");
+    for _ in 0..2 {
+        let began = Instant::now();
+        until("a report that nothing has changed", async || (began.elapsed() > mirror.age()).then_some(()))
+            .await;
+    }
     drop(cluster.nodes.split_off(1));
-    let becomes_stale = async {
-        while mirror.age() < Duration::from_secs(4) {
-            tokio::time::sleep(Duration::from_millis(10)).await;
-        }
-    };
-    timeout(LONG, becomes_stale).await.expect("without a majority, the mirror must become stale");
+    until("a stale mirror without a majority", async || (mirror.age().as_secs() >= 4).then_some(())).await;
 }
 
 /// The call must fail immediately, although its deadline is in an hour.

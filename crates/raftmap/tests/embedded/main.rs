@@ -1,0 +1,7 @@
+//! Nodes in this process. No test starts another process, which would inherit their sockets.
+#![expect(clippy::unwrap_used, reason = "a test")]
+
+mod client;
+mod nodes;
+mod start;
+mod wait;
