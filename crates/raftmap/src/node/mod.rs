@@ -161,6 +161,14 @@ impl Node {
         }
     }
 
+    /// Makes this server lag, for tests: it still logs and acknowledges new entries, but applies none of them until the
+    /// result is dropped. A shutdown waits for that, too.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn hold_applying(&self) -> impl Send + use<> {
+        self.shared.inbox.hold_applying()
+    }
+
     /// Shuts the node down gracefully: it transfers leadership if possible, refuses new requests, and gives running
     /// ones `timeout` to finish. Then its threads stop.
     pub async fn shut_down(&self, timeout: Duration) {

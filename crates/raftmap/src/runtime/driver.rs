@@ -233,6 +233,7 @@ impl Driver {
             }
             Inbound::Peer(event) => self.peer_event(now, event),
             Inbound::Status(reply) => self.status_requests.push(reply),
+            Inbound::HoldApplying(released) => self.handles.state_jobs.send(StateJob::Hold(released)),
             Inbound::Stop => self.stopping = true,
         }
     }

@@ -33,6 +33,8 @@ pub(crate) enum Inbound {
     Event(Event),
     Peer(PeerEvent),
     Status(oneshot::Sender<ReplicaStatus>),
+    /// No entry is applied until the sender is dropped.
+    HoldApplying(oneshot::Receiver<()>),
     Stop,
 }
 
@@ -123,6 +125,12 @@ impl Inbox {
         let (reply, status) = oneshot::channel();
         self.send(Inbound::Status(reply));
         status
+    }
+
+    pub(crate) fn hold_applying(&self) -> oneshot::Sender<()> {
+        let (hold, released) = oneshot::channel();
+        self.send(Inbound::HoldApplying(released));
+        hold
     }
 
     pub(crate) fn stop(&self) {

@@ -15,6 +15,7 @@ use raftmap_log::{Disk, Log, LogReader};
 use raftmap_raft::{Entry, FetchPurpose, GroupId, LogIndex, StateId, Write};
 use raftmap_replica::{Event, StateWorker};
 use raftmap_state::{Awaited, DiskEngine, DiskOptions, DiskSpace, StateError, StateMachine};
+use tokio::sync::oneshot;
 
 use super::failstop::{Failstop, NodeError};
 use super::inbox::Inbox;
@@ -171,6 +172,8 @@ pub(crate) enum StateJob {
     Persist,
     /// Replaces the state machine with this one.
     Install(StateId),
+    /// Delays all later jobs until the sender is dropped.
+    Hold(oneshot::Receiver<()>),
 }
 
 /// Passes work from the replica's driver to the state machine. The driver applies small batches itself if that
@@ -259,6 +262,7 @@ impl SharedState {
                 StateJob::Unsubscribe(number) => keeper.worker.unsubscribe(number),
                 StateJob::Persist => keeper.persist()?,
                 StateJob::Install(state) => keeper.install(state)?,
+                StateJob::Hold(released) => _ = released.blocking_recv(),
             }
             drop(keeper);
             self.waiting.fetch_sub(1, Ordering::AcqRel);

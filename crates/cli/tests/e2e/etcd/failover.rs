@@ -1,13 +1,15 @@
-//! Clients whose server keeps running while others fail.
+//! Clients while servers fail or stop.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Instant;
 
 use raftmap_etcd_proto::etcdserverpb::{LeaseTimeToLiveRequest, PutRequest, RangeRequest};
+use raftmap_raft::NodeId;
+use serde_json::json;
 
 use super::ARGUMENTS;
-use super::client::{Etcd, error_of, prefix, put, watch_prefix};
+use super::client::{Etcd, address_of, error_of, one_server, post, prefix, put, watch_prefix};
 use crate::support::{World, until};
 
 #[tokio::test(flavor = "multi_thread")]
@@ -97,4 +99,48 @@ async fn a_lease_outlasts_a_frozen_leader_by_its_whole_time_to_live() {
     })
     .await;
     assert!(frozen_at.elapsed().as_secs().cast_signed() >= TTL, "{:?}", frozen_at.elapsed());
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn members_and_health_follow_the_cluster() {
+    let mut world = World::start_for_failover(&ARGUMENTS).await;
+    let (ids, leader) = (world.ids(), world.leader().await.unwrap());
+    let etcd = Etcd::connect(&world, ids[0]).await;
+    let expected: Vec<_> =
+        ids.iter().map(|id| json!([format!("http://{}", address_of(&world, *id))])).collect();
+    let lists_all = async || {
+        let (_, list) = post(&etcd, "/v3/cluster/member/list", "").await;
+        list["members"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(|member| &member["clientURLs"])
+            .eq(&expected)
+            .then_some(())
+    };
+    until("the URLs of all members", lists_all).await;
+    assert_eq!(post(&etcd, "/v3/maintenance/status", "{}").await.1["leader"], json!(leader.to_string()));
+    assert!(etcd.http("GET /version", "", "").await.1.contains(r#""etcdserver":"3.7."#));
+    assert_eq!(etcd.http("GET /health", "", "").await.0, 200);
+
+    ids[1..].iter().for_each(|id| world.kill(*id).unwrap());
+    let unhealthy =
+        async || Some(etcd.http("GET /health", "", "").await).filter(|(status, _)| *status == 503);
+    assert!(until("the health check to fail", unhealthy).await.1.contains(r#""health":"false""#));
+    assert_eq!(etcd.http("GET /health?serializable=true", "", "").await.0, 200);
+    assert!(lists_all().await.is_some(), "clients are to try the others again");
+    assert_eq!(
+        post(&etcd, "/v3/lease/keepalive", r#"{"ID": 7}"#).await.0,
+        503,
+        "200 would mean a lost lease"
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_shuts_down_ends_its_watches() {
+    let (mut world, etcd) = one_server(&[]).await;
+    let mut running = etcd.watches().await;
+    running.create(watch_prefix("k/", 0)).await;
+    let (stopped, ended) = tokio::join!(world.stop(NodeId(1)), running.try_next());
+    assert_eq!((stopped.unwrap().code(), &*error_of(ended)), (Some(0), "etcdserver: server stopped"));
 }

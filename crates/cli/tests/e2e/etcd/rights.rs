@@ -10,8 +10,7 @@ use raftmap_etcd_proto::etcdserverpb::{
 };
 use raftmap_etcd_proto::v3lockpb::LockRequest;
 
-use super::client::{bytes, end_of, error_of, one_server, prefix, put, txn, watch_prefix};
-use super::lists::stream;
+use super::client::{bytes, end_of, error_of, one_server, prefix, put, stream, txn, watch_prefix};
 use crate::support::until;
 
 const DENIED: &str = "etcdserver: permission denied";

@@ -2,8 +2,11 @@
 
 use std::fs;
 
+use futures::future::join_all;
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
+use raftmap_etcd_proto::etcdserverpb::response_op::Response;
 use raftmap_etcd_proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest};
+use raftmap_etcd_proto::mvccpb::KeyValue;
 use raftmap_raft::NodeId;
 
 use super::client::{Etcd, Watches, bytes, end_of, one_server, prefix, put, watch_prefix};
@@ -166,4 +169,47 @@ async fn metrics_describe_the_map() {
     for name in ["raftmap_value_bytes", "raftmap_etcd_history_bytes"] {
         until(name, async || (world.metric(ONLY, name).await? >> 20 == 2).then_some(())).await;
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn long_responses_are_complete_and_take_little_memory() {
+    const KEYS: usize = 640;
+    const LISTS: usize = 12;
+    let (mut world, _) = one_server(&[]).await;
+    // With huge pages, each thread of the server adds several MiB, whatever it holds.
+    world.kill(NodeId(1)).unwrap();
+    world.start_changed(&[NodeId(1)], |_, command| _ = command.env("MIMALLOC_ALLOW_THP", "0")).await;
+    let etcd = Etcd::connect(&world, NodeId(1)).await;
+    until("a leader", async || etcd.kv().range(prefix("k/")).await.ok()).await;
+    let value = |nth: usize| format!("{nth:064}").repeat(512);
+    for first in (0..KEYS).step_by(32) {
+        let puts =
+            (first..first + 32).map(|nth| Request::RequestPut(put(&format!("k/{nth:04}"), &value(nth))));
+        etcd.all(puts).await.unwrap();
+    }
+    let is_complete =
+        |rows: &[KeyValue]| rows.iter().map(|row| &row.value[..]).eq((0..KEYS).map(|nth| bytes(&value(nth))));
+    assert!(is_complete(&etcd.range(prefix("k/")).await.kvs));
+
+    // Together they have 240 MiB.
+    let process = Process::of(&mut world);
+    let before_mib = process.take_peak_mib();
+    let lists = join_all((0..LISTS).map(|_| etcd.range(prefix("k/")))).await;
+    assert!(lists.iter().all(|list| list.kvs.len() == KEYS && list.count == 640));
+    let grown_mib = process.take_peak_mib().saturating_sub(before_mib);
+    assert!(grown_mib < 120, "the memory grew by {grown_mib} MiB");
+
+    let delete = DeleteRangeRequest { key: bytes("k/"), range_end: end_of("k/"), prev_kv: true };
+    let done =
+        etcd.all([Request::RequestDeleteRange(delete), Request::RequestPut(put("l", "1"))]).await.unwrap();
+    let Some(Response::ResponseDeleteRange(deleted)) = &done.responses[0].response else {
+        panic!("no delete")
+    };
+    assert!(is_complete(&deleted.prev_kvs) && done.responses.len() == 2);
+
+    let request = r#"{"key": "ay8=", "range_end": "azA=", "revision": 21, "limit": 20}"#;
+    let (status, text) = etcd.http("POST /v3/kv/range", "", request).await;
+    let page: serde_json::Value = serde_json::from_str(&text).unwrap();
+    assert_eq!((status, page["kvs"].as_array().unwrap().len()), (200, 20));
+    assert_eq!((&page["more"], &page["count"]), (&true.into(), &"640".into()));
 }

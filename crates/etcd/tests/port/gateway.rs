@@ -1,21 +1,16 @@
-//! The JSON gateway, health checks, and calls that raftmap does not have.
+//! The JSON gateway, and calls that raftmap does not have.
 
 use serde_json::{Value, json};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
 
-use super::ARGUMENTS;
-use super::client::{Etcd, address_of, one_server};
-use crate::support::{World, soon, until};
-
-async fn post(etcd: &Etcd, path: &str, body: &str) -> (u16, Value) {
-    let (status, text) = etcd.http(&format!("POST {path}"), "", body).await;
-    (status, serde_json::from_str(&text).unwrap())
-}
+use crate::client::post;
+use crate::cluster::one_server;
+use crate::support::soon;
 
 #[tokio::test(flavor = "multi_thread")]
 async fn json_has_the_names_and_numbers_of_etcd() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     // "YQ==" is "a", and "Yg==" is "b".
     let (status, lease) = post(&etcd, "/v3/lease/grant", r#"{"ID": 7, "TTL": "600"}"#).await;
     assert_eq!((status, &lease["ID"], &lease["TTL"]), (200, &json!("7"), &json!("600")));
@@ -50,7 +45,7 @@ async fn json_has_the_names_and_numbers_of_etcd() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn what_is_not_supported_is_refused_by_name() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let put = r#"{"key": "YQ=="}"#;
     let misspelt =
         r#"{"compares": [{"key": "YQ==", "version": 1}], "success": [{"request_put": {"key": "YQ=="}}]}"#;
@@ -90,39 +85,4 @@ async fn what_is_not_supported_is_refused_by_name() {
     assert!(response.contains("field 15 of etcdserverpb.PutRequest is not supported"), "{response}");
 
     assert_eq!(etcd.put("a", "1").await, 2, "none of them has changed anything");
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn members_and_health_follow_the_cluster() {
-    let mut world = World::start_for_failover(&ARGUMENTS).await;
-    let (ids, leader) = (world.ids(), world.leader().await.unwrap());
-    let etcd = Etcd::connect(&world, ids[0]).await;
-    let expected: Vec<_> =
-        ids.iter().map(|id| json!([format!("http://{}", address_of(&world, *id))])).collect();
-    let lists_all = async || {
-        let (_, list) = post(&etcd, "/v3/cluster/member/list", "").await;
-        list["members"]
-            .as_array()
-            .unwrap()
-            .iter()
-            .map(|member| &member["clientURLs"])
-            .eq(&expected)
-            .then_some(())
-    };
-    until("the URLs of all members", lists_all).await;
-    assert_eq!(post(&etcd, "/v3/maintenance/status", "{}").await.1["leader"], json!(leader.to_string()));
-    assert!(etcd.http("GET /version", "", "").await.1.contains(r#""etcdserver":"3.7."#));
-    assert_eq!(etcd.http("GET /health", "", "").await.0, 200);
-
-    ids[1..].iter().for_each(|id| world.kill(*id).unwrap());
-    let unhealthy =
-        async || Some(etcd.http("GET /health", "", "").await).filter(|(status, _)| *status == 503);
-    assert!(until("the health check to fail", unhealthy).await.1.contains(r#""health":"false""#));
-    assert_eq!(etcd.http("GET /health?serializable=true", "", "").await.0, 200);
-    assert!(lists_all().await.is_some(), "clients are to try the others again");
-    assert_eq!(
-        post(&etcd, "/v3/lease/keepalive", r#"{"ID": 7}"#).await.0,
-        503,
-        "200 would mean a lost lease"
-    );
 }

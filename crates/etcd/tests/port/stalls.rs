@@ -10,7 +10,8 @@ use raftmap_etcd_proto::etcdserverpb::{
 };
 use tokio::net::TcpStream;
 
-use super::client::{Etcd, bytes, end_of, one_server, watch_prefix};
+use crate::client::{Etcd, bytes, end_of, watch_prefix};
+use crate::cluster::one_server;
 use crate::support::soon;
 
 /// Sends messages on a new stream, and then takes only 1,000 bytes of responses. The stream lives as long as the result.
@@ -33,7 +34,7 @@ async fn stall(etcd: &Etcd, method: &str, messages: &[impl Message]) -> (SendStr
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_renewals_do_not_block_writes() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let renewals = vec![LeaseKeepAliveRequest { id: etcd.grant(600).await }; 20_000];
     let _stalled = stall(&etcd, "Lease/LeaseKeepAlive", &renewals).await;
     // More writes than one session can have in flight.
@@ -45,7 +46,7 @@ async fn unread_renewals_do_not_block_writes() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn unread_events_do_not_block_renewals_or_other_watches() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let value = "v".repeat(1 << 20);
     for nth in 0..17 {
         etcd.put(&format!("large/{nth}"), &value).await;

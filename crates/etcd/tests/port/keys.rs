@@ -1,19 +1,14 @@
 //! Ranges and transactions.
 
-use std::fs;
-
-use futures::future::join_all;
 use raftmap_etcd_proto::etcdserverpb::compare::{CompareTarget, TargetUnion};
 use raftmap_etcd_proto::etcdserverpb::range_request::{SortOrder, SortTarget};
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
 use raftmap_etcd_proto::etcdserverpb::response_op::Response;
 use raftmap_etcd_proto::etcdserverpb::{Compare, DeleteRangeRequest, PutRequest, RangeRequest, TxnRequest};
 use raftmap_etcd_proto::mvccpb::KeyValue;
-use raftmap_raft::NodeId;
 
-use super::ARGUMENTS;
-use super::client::{Etcd, bytes, end_of, error_of, one_server, prefix, put, txn};
-use crate::support::{World, until};
+use crate::client::{bytes, end_of, error_of, prefix, put, txn};
+use crate::cluster::{Cluster, one_server, one_server_with, port_config};
 
 fn shown(rows: &[KeyValue]) -> String {
     let show = |row: &KeyValue| format!("{}={}", row.key.escape_ascii(), row.value.escape_ascii());
@@ -23,8 +18,8 @@ fn shown(rows: &[KeyValue]) -> String {
 /// On a follower, which responds to a write before it has applied it.
 #[tokio::test(flavor = "multi_thread")]
 async fn each_part_of_a_transaction_sees_the_parts_before_it_and_no_others() {
-    let world = World::start_with(&ARGUMENTS).await;
-    let etcd = Etcd::connect(&world, world.others(&[world.leader().await.unwrap()])[0]).await;
+    let cluster = Cluster::of_three().await;
+    let etcd = &cluster.clients[1];
     for round in 0..50 {
         let before = etcd.all([put("k/a", "1"), put("k/b", "1")].map(Request::RequestPut)).await.unwrap();
         let before = before.header.revision;
@@ -50,7 +45,7 @@ async fn each_part_of_a_transaction_sees_the_parts_before_it_and_no_others() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn pages_at_one_revision_ignore_later_changes_until_it_is_compacted() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     for (key, value) in [("k/a", "3"), ("k/b", "1"), ("k/c", "2")] {
         etcd.put(key, value).await;
     }
@@ -77,7 +72,7 @@ async fn pages_at_one_revision_ignore_later_changes_until_it_is_compacted() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn invalid_requests_change_nothing() {
-    let (_world, etcd) = one_server(&["--operations-max", "4"]).await;
+    let (_cluster, etcd) = one_server_with(|node| node.limits.operations_max = 4, port_config()).await;
     let set = |key| Request::RequestPut(put(key, "1"));
     let delete = |key, end| {
         Request::RequestDeleteRange(DeleteRangeRequest {
@@ -126,58 +121,10 @@ async fn invalid_requests_change_nothing() {
     assert_eq!(etcd.put("a", &"v".repeat(3 << 19)).await, 2, "etcd accepts values of 1.5 MiB");
 }
 
-fn peak_memory_mib(world: &mut World) -> u64 {
-    let status = fs::read_to_string(format!("/proc/{}/status", world.pid(NodeId(1)).unwrap())).unwrap();
-    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap();
-    line.trim().trim_end_matches(" kB").parse::<u64>().unwrap() >> 10
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn long_responses_are_complete_and_take_little_memory() {
-    const KEYS: usize = 640;
-    const LISTS: usize = 12;
-    let (mut world, _) = one_server(&[]).await;
-    // With huge pages, each thread of the server adds several MiB, whatever it holds.
-    world.kill(NodeId(1)).unwrap();
-    world.start_changed(&[NodeId(1)], |_, command| _ = command.env("MIMALLOC_ALLOW_THP", "0")).await;
-    let etcd = Etcd::connect(&world, NodeId(1)).await;
-    until("a leader", async || etcd.kv().range(prefix("k/")).await.ok()).await;
-    let value = |nth: usize| format!("{nth:064}").repeat(512);
-    for first in (0..KEYS).step_by(32) {
-        let puts =
-            (first..first + 32).map(|nth| Request::RequestPut(put(&format!("k/{nth:04}"), &value(nth))));
-        etcd.all(puts).await.unwrap();
-    }
-    let is_complete =
-        |rows: &[KeyValue]| rows.iter().map(|row| &row.value[..]).eq((0..KEYS).map(|nth| bytes(&value(nth))));
-    assert!(is_complete(&etcd.range(prefix("k/")).await.kvs));
-
-    // Together they have 240 MiB.
-    let before_mib = peak_memory_mib(&mut world);
-    let lists = join_all((0..LISTS).map(|_| etcd.range(prefix("k/")))).await;
-    assert!(lists.iter().all(|list| list.kvs.len() == KEYS && list.count == 640));
-    let grown_mib = peak_memory_mib(&mut world) - before_mib;
-    assert!(grown_mib < 120, "the memory grew by {grown_mib} MiB");
-
-    let delete = DeleteRangeRequest { key: bytes("k/"), range_end: end_of("k/"), prev_kv: true };
-    let done =
-        etcd.all([Request::RequestDeleteRange(delete), Request::RequestPut(put("l", "1"))]).await.unwrap();
-    let Some(Response::ResponseDeleteRange(deleted)) = &done.responses[0].response else {
-        panic!("no delete")
-    };
-    assert!(is_complete(&deleted.prev_kvs) && done.responses.len() == 2);
-
-    let request = r#"{"key": "ay8=", "range_end": "azA=", "revision": 21, "limit": 20}"#;
-    let (status, text) = etcd.http("POST /v3/kv/range", "", request).await;
-    let page: serde_json::Value = serde_json::from_str(&text).unwrap();
-    assert_eq!((status, page["kvs"].as_array().unwrap().len()), (200, 20));
-    assert_eq!((&page["more"], &page["count"]), (&true.into(), &"640".into()));
-}
-
 #[tokio::test(flavor = "multi_thread")]
 async fn a_transaction_has_only_as_many_ranges_as_in_etcd() {
     const TOO_MANY: &str = "etcdserver: too many operations in txn request";
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let compare = Compare { key: bytes("k/"), range_end: end_of("k/"), ..Compare::default() };
     let with = |compares, reads| TxnRequest {
         compare: vec![compare.clone(); compares],

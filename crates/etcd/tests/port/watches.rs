@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use raftmap::front::ClientPortConfig;
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
 use raftmap_etcd_proto::etcdserverpb::watch_create_request::FilterType;
 use raftmap_etcd_proto::etcdserverpb::watch_request::RequestUnion;
@@ -9,16 +10,16 @@ use raftmap_etcd_proto::etcdserverpb::{
     DeleteRangeRequest, WatchCancelRequest, WatchCreateRequest, WatchProgressRequest,
 };
 use raftmap_etcd_proto::mvccpb::event::EventType;
-use raftmap_raft::NodeId;
 
-use super::client::{bytes, end_of, error_of, one_server, put, watch_prefix};
+use crate::client::{bytes, end_of, put, watch_prefix};
+use crate::cluster::{one_server, one_server_with, port_config};
 
 const PROGRESS: RequestUnion = RequestUnion::ProgressRequest(WatchProgressRequest {});
 
 #[tokio::test(flavor = "multi_thread")]
 async fn progress_comes_after_all_events_of_all_watches_on_the_stream() {
     const KEYS: i64 = 100;
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     // The history is long enough for several pages.
     let value = "v".repeat(8 << 10);
     for nth in 0..2 * KEYS {
@@ -49,7 +50,7 @@ async fn progress_comes_after_all_events_of_all_watches_on_the_stream() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn watches_filter_cancel_and_report_their_progress() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let mut watches = etcd.watches().await;
     let filters = vec![FilterType::NOPUT.into()];
     let deletions =
@@ -88,7 +89,7 @@ async fn watches_filter_cancel_and_report_their_progress() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_revision_is_split_only_for_a_client_that_joins_fragments() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let value = "v".repeat(600 << 10);
     etcd.all(["k/a", "k/b", "k/c"].map(|key| Request::RequestPut(put(key, &value)))).await.unwrap();
     for (fragment, expected) in [(false, vec![(3, false)]), (true, vec![(1, true), (1, true), (1, false)])] {
@@ -103,7 +104,7 @@ async fn a_revision_is_split_only_for_a_client_that_joins_fragments() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn compaction_ends_only_watches_that_start_before_it() {
-    let (mut world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let mut running = etcd.watches().await;
     running.create(watch_prefix("k/", 0)).await;
     etcd.put("other", "1").await;
@@ -119,14 +120,12 @@ async fn compaction_ends_only_watches_that_start_before_it() {
     for watches in [&mut running, &mut late] {
         assert_eq!(watches.next().await.events[0].kv.mod_revision, revision);
     }
-
-    let (stopped, ended) = tokio::join!(world.stop(NodeId(1)), running.try_next());
-    assert_eq!((stopped.unwrap().code(), &*error_of(ended)), (Some(0), "etcdserver: server stopped"));
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_bad_or_waiting_request_ends_no_other_watch_of_its_stream() {
-    let (_world, etcd) = one_server(&["--watches-max", "2"]).await;
+    let (_cluster, etcd) =
+        one_server_with(|_| {}, ClientPortConfig { map_watches_max: 2, ..port_config() }).await;
     let (mut watches, mut other) = (etcd.watches().await, etcd.watches().await);
     watches.create(watch_prefix("k/", 0)).await;
     let huge = WatchCreateRequest { key: vec![b'k'; 1 << 20].into(), ..Default::default() };

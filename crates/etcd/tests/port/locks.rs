@@ -8,7 +8,8 @@ use raftmap_etcd_proto::etcdserverpb::{
 use raftmap_etcd_proto::v3electionpb::{CampaignRequest, LeaderRequest, ProclaimRequest, ResignRequest};
 use raftmap_etcd_proto::v3lockpb::{LockRequest, UnlockRequest};
 
-use super::client::{Etcd, bytes, error_of, one_server, prefix, put, watch_prefix};
+use crate::client::{Etcd, bytes, error_of, prefix, put, watch_prefix};
+use crate::cluster::one_server;
 use crate::support::{soon, until};
 
 async fn until_queued(etcd: &Etcd, name: &str, count: i64) {
@@ -17,7 +18,7 @@ async fn until_queued(etcd: &Etcd, name: &str, count: i64) {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_keys_of_a_lease_end_together_after_its_last_renewal() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let id = etcd.grant(5).await;
     let puts = ["k/a", "k/b"].map(|key| PutRequest { lease: id, ..put(key, "1") });
     for request in puts {
@@ -46,7 +47,7 @@ async fn the_keys_of_a_lease_end_together_after_its_last_renewal() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_lock_passes_over_clients_that_have_left_or_lost_their_lease() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let lock = |lease| {
         let locks = etcd.locks();
         tokio::spawn(
@@ -74,7 +75,7 @@ async fn a_lock_passes_over_clients_that_have_left_or_lost_their_lease() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn observers_see_each_leader_and_each_of_its_values() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let name = LeaderRequest { name: bytes("e") };
     assert_eq!(error_of(etcd.elections().leader(name.clone()).await), "election: no leader");
     let campaign = |lease, value| {
@@ -102,7 +103,7 @@ async fn observers_see_each_leader_and_each_of_its_values() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_failed_campaign_does_not_end_the_leadership_of_its_lease() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let campaign = CampaignRequest { name: bytes("e"), lease: etcd.grant(600).await, value: bytes("ann") };
     etcd.elections().campaign(campaign.clone()).await.unwrap();
     let too_large = CampaignRequest { value: vec![0; (4 << 20) - 1].into(), ..campaign };

@@ -1,14 +1,13 @@
 //! Long lists as a Kubernetes API server reads them: in pages, or as a stream. And the compaction that ends them.
 
-use connectrpc::{ConnectError, ErrorCode};
+use connectrpc::ErrorCode;
 use raftmap_etcd_proto::etcdserverpb::range_request::SortOrder;
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
 use raftmap_etcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, RangeResponse};
-use raftmap_raft::NodeId;
 
-use super::ARGUMENTS;
-use super::client::{Etcd, bytes, error_of, one_server, prefix, put};
-use crate::support::{World, soon};
+use crate::client::{Etcd, bytes, error_of, prefix, put, stream};
+use crate::cluster::{Cluster, one_server};
+use crate::support::soon;
 
 fn key(nth: usize) -> String {
     format!("pods/{nth:04}")
@@ -25,14 +24,6 @@ async fn delete(etcd: &Etcd, nth: usize) {
     etcd.kv().delete_range(request).await.unwrap();
 }
 
-pub(super) async fn stream(etcd: &Etcd, request: RangeRequest) -> Result<Vec<RangeResponse>, ConnectError> {
-    let (mut messages, mut parts) = (etcd.kv().range_stream(request).await?, Vec::new());
-    while let Some(message) = soon("a part", messages.message()).await? {
-        parts.push((*message.to_owned_message().range_response).clone());
-    }
-    Ok(parts)
-}
-
 fn merged(mut parts: Vec<RangeResponse>) -> RangeResponse {
     let last = parts.pop().unwrap();
     assert!(parts.iter().all(|part| part.header.is_unset() && !part.more && part.count == 0));
@@ -41,11 +32,8 @@ fn merged(mut parts: Vec<RangeResponse>) -> RangeResponse {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn each_page_counts_the_rest_of_its_own_list_at_any_server() {
-    let world = World::start_with(&ARGUMENTS).await;
-    let mut servers = Vec::new();
-    for id in 1..=3 {
-        servers.push(Etcd::connect(&world, NodeId(id)).await);
-    }
+    let cluster = Cluster::of_three().await;
+    let servers = &cluster.clients;
     let old = fill(&servers[0], 100, "").await;
     delete(&servers[0], 90).await;
     // Three lists that differ only in their revisions or in their ends, and pages that are read again.
@@ -65,7 +53,7 @@ async fn each_page_counts_the_rest_of_its_own_list_at_any_server() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn the_parts_of_a_stream_add_up_to_the_range() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     let old = fill(&etcd, 300, &"v".repeat(4096)).await;
     delete(&etcd, 7).await;
     etcd.put(&key(8), "new").await;
@@ -97,7 +85,7 @@ async fn the_parts_of_a_stream_add_up_to_the_range() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_stream_outlasts_the_physical_compaction_of_its_revision() {
-    let (_world, etcd) = one_server(&[]).await;
+    let (_cluster, etcd) = one_server().await;
     // More than the connection buffers.
     let (value, mut revision) = ("v".repeat(1 << 20), 0);
     for nth in 0..40 {
