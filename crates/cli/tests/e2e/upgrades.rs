@@ -75,7 +75,7 @@ impl World {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a released program: .ci/upgrade"]
 async fn a_cluster_is_upgraded_one_server_at_a_time_and_fails_no_call() {
-    let mut world = World::create(|plan| plan.program = old_binary()).await;
+    let mut world = World::create_for_failover(3, |plan| plan.program = old_binary()).await;
     world.start_all().await.unwrap();
     let last = world.leader().await.unwrap();
     let [first, second]: [NodeId; 2] = world.others(&[last]).try_into().unwrap();
@@ -154,7 +154,7 @@ async fn an_import_from_redis_copies_what_released_servers_can_store() {
         ask::<redis::Value>(&mut redis, line);
     }
 
-    let mut target = World::create(|plan| plan.program = old_binary()).await;
+    let mut target = World::create_for_failover(3, |plan| plan.program = old_binary()).await;
     target.start_all().await.unwrap();
     let has_level = |status: &MemberStatus| status.feature_level_understood > 0;
     let level =

@@ -46,7 +46,7 @@ async fn all_revisions_survive_a_crash_of_all_servers_during_the_raise() {
     if !String::from_utf8(help).unwrap().contains(ARGUMENTS[0]) {
         return println!("this release has no etcd port");
     }
-    let mut world = World::create(|plan| {
+    let mut world = World::create_for_failover(3, |plan| {
         plan.program = old_binary();
         plan.serve_arguments.extend(ARGUMENTS.map(Into::into));
     })
