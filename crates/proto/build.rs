@@ -5,14 +5,15 @@ use std::fmt::Write;
 use std::path::{Path, PathBuf};
 use std::{env, fs};
 
+use buffa_codegen::generated::descriptor::FileDescriptorSet;
 use buffa_codegen::{BytesRepr, CodeGenConfig};
 use protox::prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
-/// The files for which code is generated.
+/// The files for which the public code is generated.
 const FILES: [&str; 5] = [
     "map.proto",
     "cluster.proto",
-    "peer.proto",
+    "peer_0_2.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
 ];
@@ -27,10 +28,12 @@ const DESCRIBED: [&str; 5] = [
 ];
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let protos = Path::new("proto");
-    println!("cargo:rerun-if-changed={}", protos.display());
+    let folders = ["proto", "released"];
+    for folder in folders {
+        println!("cargo:rerun-if-changed={folder}");
+    }
 
-    let mut compiler = protox::Compiler::new([protos])?;
+    let mut compiler = protox::Compiler::new(folders)?;
     compiler.include_source_info(true).include_imports(true).open_files(FILES)?.open_files(DESCRIBED)?;
     let out = PathBuf::from(env::var("OUT_DIR")?);
     describe(&compiler.descriptor_pool(), &out)?;
@@ -45,7 +48,22 @@ fn main() -> Result<(), Box<dyn Error>> {
         .include_file("_connectrpc.rs")
         .emit_rerun_directives(false)
         .compile()?;
-    Ok(())
+    generate_peer_messages(&out)
+}
+
+/// Writes `live_peer.rs` to `out`. Servers frame these messages themselves, so they need no services, views or JSON.
+fn generate_peer_messages(out: &Path) -> Result<(), Box<dyn Error>> {
+    const FILE: &str = "peer.proto";
+    let set = protox::Compiler::new(["proto"])?.open_file(FILE)?.encode_file_descriptor_set();
+    let set: FileDescriptorSet = buffa_codegen::tooling_decode_options()?.decode_from_slice(&set)?;
+    let mut config = messages();
+    config.generate_json = false;
+    config.generate_views = false;
+    config.generate_with_setters = false;
+    config.file_per_package = true;
+    let files = buffa_codegen::generate(&set.file, &[FILE.to_owned()], &config)?;
+    let [file] = &files[..] else { return Err(format!("{FILE} must generate exactly one file").into()) };
+    Ok(fs::write(out.join("live_peer.rs"), &file.content)?)
 }
 
 /// Settings for generated messages: bytes are slices of the input buffer, variants are not boxed, and unknown fields
