@@ -160,6 +160,7 @@ fn receive_while_campaigning(core: &mut Core, from: NodeId, body: Body) -> Optio
         | Body::VoteReply(_)
         | Body::AppendReply(_)
         | Body::HeartbeatReply(_)
+        | Body::Subscribe
         | Body::ReadIndex(_)
         | Body::ReadIndexReply(_) => None,
     }

@@ -61,7 +61,7 @@ impl Follower {
     pub(crate) fn new(core: &mut Core, leader: Option<NodeId>) -> Self {
         core.outbox.event(Event::Following { term: core.term(), leader });
         // IDs start at a random number, so that a late reply to a request from before a restart or role change
-        // matches no new request (scenario 42). From the lower half, they never reach the ID of subscriptions.
+        // matches no new request (scenario 42). From the lower half, they never reach `u64::MAX`.
         let reads = Reads { next_id: core.random_u64() >> 1, ..Reads::default() };
         let timeout = core.random_timeout();
         Self {
@@ -177,6 +177,7 @@ impl Follower {
             | Body::VoteReply(_)
             | Body::AppendReply(_)
             | Body::HeartbeatReply(_)
+            | Body::Subscribe
             | Body::ReadIndex(_) => {}
         }
         None
@@ -222,7 +223,7 @@ impl Follower {
         // The leader sends heartbeats anyway, so a subscription needs no wake-up of its own.
         if core.is_watched && self.subscribe_in == 0 {
             self.subscribe_in = core.config.heartbeat_ticks;
-            core.send(from, Free::ReadIndex(ReadIndex::SUBSCRIBE));
+            core.send(from, Free::Subscribe);
         }
     }
 

@@ -15,8 +15,8 @@ use crate::ids::{Ctx, LogIndex, NodeId, Term};
 use crate::io::{Action, Event, FailReason, FetchPurpose, Outcome, StepDownReason, TransferFailure};
 use crate::log_view::Cached;
 use crate::message::{
-    Append, AppendReply, AppendResult, Body, Heartbeat, HeartbeatReply, ReadIndex, ReadIndexReply,
-    SnapshotOffer, VoteReply,
+    Append, AppendReply, AppendResult, Body, Heartbeat, HeartbeatReply, ReadIndexReply, SnapshotOffer,
+    VoteReply,
 };
 use crate::outbox::Free;
 use crate::progress::{Progress, Window};
@@ -318,7 +318,7 @@ impl Leader {
             }
             Body::AppendReply(reply) => self.append_reply(core, from, reply),
             Body::HeartbeatReply(reply) => self.heartbeat_reply(core, from, reply),
-            Body::ReadIndex(ReadIndex::SUBSCRIBE) => {
+            Body::Subscribe => {
                 if let Some(progress) = self.progress.get_mut(&from) {
                     progress.subscription_ticks =
                         core.config.heartbeat_ticks.saturating_mul(SUBSCRIPTION_HEARTBEATS);

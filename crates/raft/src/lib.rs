@@ -63,6 +63,7 @@ mod progress;
 mod quorum;
 mod raft;
 mod reads;
+mod released;
 mod status;
 mod terms;
 mod write;
@@ -76,10 +77,17 @@ pub use io::{
 };
 pub use membership::{Membership, MembershipError};
 pub use message::{
-    Append, AppendReply, AppendResult, Body, Conflict, Heartbeat, HeartbeatReply, Message, MessageError,
-    ReadIndex, ReadIndexReply, Repair, SnapshotOffer, VoteReply, VoteRequest,
+    Append, AppendReply, AppendResult, Conflict, Heartbeat, HeartbeatReply, MessageError, ReadIndex,
+    ReadIndexReply, Repair, SnapshotOffer, VoteReply, VoteRequest,
 };
 pub use raft::Raft;
+#[expect(deprecated)]
+pub use released::{Body, Message};
 pub use status::{FollowerStatus, RoleName, Status};
 pub use terms::TermRun;
 pub use write::{Base, Write};
+
+/// The messages that [`Raft`] uses. No stable crate exposes them, so they can grow.
+pub mod live {
+    pub use crate::message::{Body, Message};
+}

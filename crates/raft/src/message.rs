@@ -34,6 +34,9 @@ pub enum Body {
     /// Asks the leader for an index to read at.
     ReadIndex(ReadIndex),
     ReadIndexReply(ReadIndexReply),
+    /// The sender has watchers, and asks the leader for each new commit index. It repeats this about once per
+    /// heartbeat interval, or the subscription lapses.
+    Subscribe,
     /// Asks the receiver to start an election at once, for a leadership transfer (dissertation, section 3.10).
     TimeoutNow,
 }
@@ -141,16 +144,8 @@ pub struct HeartbeatReply {
 /// Asks the leader for an index to read at.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadIndex {
-    /// Unique among all requests of this follower, also across restarts (scenario 42). `u64::MAX` is reserved for
-    /// subscriptions.
+    /// Unique among all requests of this follower, also across restarts (scenario 42). Below `u64::MAX`.
     pub id: u64,
-}
-
-impl ReadIndex {
-    /// Not a read: the sender has watchers, and asks for each new commit index. It repeats this about once per
-    /// heartbeat interval, or the subscription lapses. A leader of an earlier version answers it as a read, and the
-    /// follower ignores that reply.
-    pub(crate) const SUBSCRIBE: Self = Self { id: u64::MAX };
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -25,6 +25,7 @@ pub(crate) enum Free {
     HeartbeatReply(HeartbeatReply),
     ReadIndex(ReadIndex),
     ReadIndexReply(ReadIndexReply),
+    Subscribe,
     TimeoutNow,
 }
 
@@ -76,6 +77,7 @@ impl Outbox {
             Free::HeartbeatReply(reply) => Body::HeartbeatReply(reply),
             Free::ReadIndex(read) => Body::ReadIndex(read),
             Free::ReadIndexReply(reply) => Body::ReadIndexReply(reply),
+            Free::Subscribe => Body::Subscribe,
             Free::TimeoutNow => Body::TimeoutNow,
         };
         self.actions.push(Action::Send { to, message: Message { term, body } });

@@ -6,7 +6,8 @@
 //! raises the level is sent only to servers that support the new one, whichever leader proposed it and in whatever
 //! term.
 
-use raftmap_raft::{Body as MessageBody, Message, Payload};
+use raftmap_raft::Payload;
+use raftmap_raft::live::{Body as MessageBody, Message};
 use raftmap_state::{Body, Command, LEVEL_FIRST, LEVEL_OF_RANDOM_SESSIONS};
 
 /// The level that a command requires. Commands that [`body_at`] converts for older levels require only the first.

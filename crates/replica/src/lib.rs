@@ -40,7 +40,7 @@
 //! | `health.rs`, `digests.rs` | whether this server's state is valid, and what it may be used for |
 //! | `peers.rs`, `levels.rs` | which servers are refused, and which features the others support |
 //! | `formation.rs` | when a new server may vote, and when a new cluster forms |
-//! | `members.rs`, `member_call.rs` | which membership a request to add or remove a server leads to, and how followers forward it |
+//! | `members.rs`, `member_call.rs` | which membership a request to add or remove a server leads to |
 //! | `limits.rs` | which requests are refused for lack of memory or disk space |
 //! | `requests.rs` | what is known about a request when it ends |
 //! | `batches.rs` | when the next batch is proposed |
@@ -83,6 +83,7 @@ mod pacing;
 mod peer;
 mod peers;
 mod recent;
+mod released;
 mod replica;
 mod requests;
 mod retention;
@@ -104,11 +105,18 @@ pub use fitness::{GaveWay, Unfit};
 pub use formation::{FormationMessage, FormationWait, JoinState, Joined, is_alone};
 pub use health::StateHealth;
 pub use member_call::MemberCall;
-pub use peer::{Forward, ForwardReply, PeerBatch, PeerMessage};
+pub use peer::{Forward, ForwardReply};
 pub use peers::RefusalKind;
+#[expect(deprecated)]
+pub use released::{PeerBatch, PeerMessage};
 pub use replica::Replica;
 pub use start::{FoundState, StartError, member_of, restore};
 pub use state_worker::StateWorker;
 pub use status::{ReplicaStatus, Unready};
 pub use ticks::Ticks;
 pub use view::StateView;
+
+/// The messages that a [`Replica`] uses. No stable crate exposes them, so they can grow.
+pub mod live {
+    pub use crate::peer::{ForwardedCall, PeerBatch, PeerMessage};
+}

@@ -1,16 +1,14 @@
 //! Messages between replicas.
 
 use bytes::Bytes;
-use raftmap_raft::{LogIndex, Message};
+use raftmap_raft::LogIndex;
+use raftmap_raft::live::Message;
 use raftmap_state::Answer;
 
 use crate::digests::StateDigest;
 use crate::failure::Failure;
 use crate::formation::FormationMessage;
-
-/// The sequence number of the question whether a follower has room, and of its answer. No command has it, so earlier
-/// versions ignore both.
-pub(crate) const ROOM_QUESTION: u64 = 0;
+use crate::member_call::MemberCall;
 
 /// All messages of one replica to another at one moment, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -36,7 +34,9 @@ pub enum PeerMessage {
     Raft(Message),
     /// Forwards a command from a follower to the leader. Never forwarded again.
     Forward(Forward),
-    /// The leader's response to a [`Forward`].
+    /// Forwards a change of members in the same way. Boxed, so that frequent messages stay small.
+    MemberCall(Box<ForwardedCall>),
+    /// The leader's response to a [`Forward`] or a [`ForwardedCall`].
     ForwardReply(ForwardReply),
     /// Tells the leader that the client of a waiting [`Forward`] is gone. Only for servers that support waits.
     GiveUp {
@@ -44,6 +44,20 @@ pub enum PeerMessage {
     },
     /// The sender's view of the cluster's formation, which replaces earlier ones.
     Formation(FormationMessage),
+    /// A leader with a full or slow disk asks whether a follower has the disk space to lead.
+    AskRoom,
+    /// The reply to [`Self::AskRoom`]. A follower without room does not reply.
+    HasRoom,
+}
+
+/// A change of members that a follower forwards to the leader.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForwardedCall {
+    /// As in [`Forward`], and from the same counter.
+    pub sequence: u64,
+    /// How much longer the client waits, in milliseconds.
+    pub timeout_ms: u64,
+    pub call: MemberCall,
 }
 
 /// A command that a follower forwards to the leader.

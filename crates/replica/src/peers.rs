@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use raftmap_raft::{LogIndex, Membership, Message, NodeId, Term};
+use raftmap_raft::live::Message;
+use raftmap_raft::{LogIndex, Membership, NodeId, Term};
 use raftmap_state::{LEVEL_FIRST, Member};
 
 use crate::levels::needed_level;
@@ -298,7 +299,8 @@ fn objection_to_level(id: NodeId, level: u8, needed: u8) -> Option<Objection> {
 
 #[cfg(test)]
 mod tests {
-    use raftmap_raft::{Append, Body as MessageBody, Entry, LogIndex, LogPosition, Payload, Term};
+    use raftmap_raft::live::Body as MessageBody;
+    use raftmap_raft::{Append, Entry, LogIndex, LogPosition, Payload, Term};
     use raftmap_state::{Body, Command};
 
     use super::*;

@@ -9,9 +9,10 @@ mod serving;
 mod succession;
 mod waiting;
 
+use raftmap_raft::live::Body;
 use raftmap_raft::{
-    Action, AppendReply, AppendResult, Body, Ctx, Event as RaftEvent, Input, LogIndex, LogPosition, NodeId,
-    Raft, Restored,
+    Action, AppendReply, AppendResult, Ctx, Event as RaftEvent, Input, LogIndex, LogPosition, NodeId, Raft,
+    Restored,
 };
 use raftmap_state::{Condition, MapName, Outcome};
 
@@ -34,7 +35,7 @@ use crate::leader::LeaderWatch;
 use crate::limits::Limits;
 use crate::outbox::Outbox;
 use crate::pacing::Pacing;
-use crate::peer::{Forward, ForwardReply, PeerBatch, PeerMessage, ROOM_QUESTION};
+use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
 use crate::peers::{Delivery, Peers, RefusalKind};
 use crate::requests::{Queue, Requests};
 use crate::retention::Retention;
@@ -419,12 +420,9 @@ impl Replica {
                     }
                 },
                 PeerMessage::Formation(message) => self.receive_formation(from, message),
-                PeerMessage::Forward(Forward { sequence: ROOM_QUESTION, .. }) => {
-                    self.answer_room_question(from)
-                }
-                PeerMessage::ForwardReply(ForwardReply { sequence: ROOM_QUESTION, result: Ok(_) }) => {
-                    self.follower_has_room(now, from);
-                }
+                PeerMessage::AskRoom => self.answer_room_question(from),
+                PeerMessage::HasRoom => self.follower_has_room(now, from),
+                PeerMessage::MemberCall(call) => self.admit_forwarded_call(now, from, *call),
                 PeerMessage::Forward(forward) => self.admit_forwarded(now, from, forward),
                 PeerMessage::ForwardReply(ForwardReply { sequence, result }) => {
                     if let Some(ctx) = self.requests.forwarded_as(from, sequence) {

@@ -1,7 +1,8 @@
 //! Compares the times of a cluster with real time. Once the wall clocks are correct, cluster time must be correct, too.
 
-use raftmap_raft::{Body, Message, NodeId, Term};
-use raftmap_replica::{PeerBatch, PeerMessage};
+use raftmap_raft::live::{Body, Message};
+use raftmap_raft::{NodeId, Term};
+use raftmap_replica::live::{PeerBatch, PeerMessage};
 
 use crate::oracle::Checked;
 use crate::server::START_WALL_MS;

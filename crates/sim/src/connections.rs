@@ -78,7 +78,7 @@ impl World {
         Ok(())
     }
 
-    pub(crate) fn send(&mut self, from: NodeId, to: NodeId, batch: raftmap_replica::PeerBatch) {
+    pub(crate) fn send(&mut self, from: NodeId, to: NodeId, batch: raftmap_replica::live::PeerBatch) {
         self.record_sent_time(from, &batch);
         for (at, packet) in self.network.send(&mut self.rng, self.now, (from, to), batch) {
             let delay = at - self.now;

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
-use raftmap_raft::{AppendResult, Body, Ctx, Event as RaftEvent, LogIndex, NodeId, Term, VoteRequest};
-use raftmap_replica::{Effect, Event, Notice, Now, PeerMessage, Unfit};
+use raftmap_raft::live::Body;
+use raftmap_raft::{AppendResult, Ctx, Event as RaftEvent, LogIndex, NodeId, Term, VoteRequest};
+use raftmap_replica::live::PeerMessage;
+use raftmap_replica::{Effect, Event, Notice, Now, Unfit};
 use raftmap_state::Answer;
 
 use crate::clients::Reply;

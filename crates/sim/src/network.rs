@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use fastrand::Rng;
 use raftmap_raft::NodeId;
-use raftmap_replica::{PeerBatch, PeerMessage};
+use raftmap_replica::live::{PeerBatch, PeerMessage};
 
 use crate::plan::Spread;
 use crate::time::Time;

@@ -7,7 +7,8 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
-use raftmap_replica::{Event, PeerBatch, PeerMessage, StateDigest, StateHealth};
+use raftmap_replica::live::{PeerBatch, PeerMessage};
+use raftmap_replica::{Event, StateDigest, StateHealth};
 use raftmap_state::{Body, Command, Engine, LEVEL_OF_SCANS, Snapshot, Write, WriteRequest};
 
 use crate::events::SimEvent;

@@ -20,6 +20,7 @@
 //! | 11 | after an election, each lease has its whole time to live |
 //! | 12 | records; guarded writes; forwarded changes of members |
 //! | 13 | nothing in the log; the Redis port has lists, streams and fields that expire, and forwards commands |
+//! | 14 | nothing in the log; peer messages for subscriptions, disk space and changes of members |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -66,5 +67,9 @@ pub const LEVEL_OF_RECORDS: u8 = 12;
 /// The lowest level with lists, streams and fields that expire. Earlier servers would take them for strings.
 pub const LEVEL_OF_QUEUES: u8 = 13;
 
+/// The lowest level with peer messages of their own for subscriptions, disk space and changes of members.
+#[doc(hidden)]
+pub const LEVEL_OF_PEER_VARIANTS: u8 = 14;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 13;
+pub const LEVEL: u8 = 14;

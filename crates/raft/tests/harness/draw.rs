@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use raftmap_raft::live::{Body, Message};
 use raftmap_raft::{
-    Action, Append, AppendReply, AppendResult, Base, Body, ChangeRefusal, Conflict, DamageId, Entry, Event,
-    FailReason, FetchPurpose, HardState, HeartbeatReply, LogIndex, LogPosition, Membership, Message, NodeId,
-    Outcome, Payload, Status, StepDownReason, TransferFailure, Write,
+    Action, Append, AppendReply, AppendResult, Base, ChangeRefusal, Conflict, DamageId, Entry, Event,
+    FailReason, FetchPurpose, HardState, HeartbeatReply, LogIndex, LogPosition, Membership, NodeId, Outcome,
+    Payload, Status, StepDownReason, TransferFailure, Write,
 };
 
 /// Printed lines, which are kept only if `on` is set.
@@ -88,7 +89,7 @@ pub(crate) fn name(body: &Body) -> &'static str {
         Body::AppendReply(_) => "append reply",
         Body::Heartbeat(_) => "heartbeat",
         Body::HeartbeatReply(_) => "heartbeat reply",
-        Body::ReadIndex(read) if read.id == u64::MAX => "subscribe",
+        Body::Subscribe => "subscribe",
         Body::ReadIndex(_) => "read index",
         Body::ReadIndexReply(_) => "read index reply",
         Body::TimeoutNow => "timeout now",
@@ -127,7 +128,7 @@ pub(crate) fn message(message: &Message) -> String {
             format!("round {round}{lacks}{}", damaged(*damage))
         }
         // IDs of read requests are random, so they are not printed.
-        Body::ReadIndex(_) | Body::TimeoutNow => String::new(),
+        Body::ReadIndex(_) | Body::Subscribe | Body::TimeoutNow => String::new(),
         Body::ReadIndexReply(reply) => format!("read at {}", reply.index),
     };
     format!("t{} {} {content}", message.term, name(&message.body)).trim_end().to_owned()

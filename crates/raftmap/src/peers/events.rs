@@ -4,24 +4,19 @@ use std::future::Future;
 use std::net::SocketAddr;
 
 use raftmap_raft::NodeId;
-use raftmap_replica::{PeerBatch, RefusalKind};
+use raftmap_replica::RefusalKind;
+use raftmap_replica::live::PeerBatch;
 use raftmap_state::Member;
-use tokio::sync::{OwnedSemaphorePermit, mpsc};
+use tokio::sync::OwnedSemaphorePermit;
 
 /// Receives events of the peer connections, for the replica.
-pub trait PeerSink: Send + Sync + 'static {
+pub(crate) trait PeerSink: Send + Sync + 'static {
     /// Delivers `event`, and waits while there is no room. Meanwhile, nothing more is read from the peer, which slows
     /// it down. Events must stay in order. If the future is dropped before it is ready, the event was not delivered.
     ///
     /// # Errors
     /// Fails if the receiver was dropped.
     fn deliver(&self, event: PeerEvent) -> impl Future<Output = Result<(), SinkClosed>> + Send;
-}
-
-impl<E: From<PeerEvent> + Send + 'static> PeerSink for mpsc::Sender<E> {
-    async fn deliver(&self, event: PeerEvent) -> Result<(), SinkClosed> {
-        self.send(event.into()).await.map_err(|_| SinkClosed)
-    }
 }
 
 /// The receiver of events was dropped, because the node is stopping.
@@ -31,7 +26,7 @@ pub struct SinkClosed;
 
 /// An event of the peer connections.
 #[derive(Debug)]
-pub enum PeerEvent {
+pub(crate) enum PeerEvent {
     /// A peer has connected and identified itself.
     Connected {
         /// The peer, as its data directory identifies it. Its certificate also proves the ID.

@@ -4,7 +4,7 @@
 //! directory's identity, and which server the sender expects here. A server that does not match receives the reason, so
 //! that the operators of both sides see the same message.
 
-use raftmap_proto::peer;
+use raftmap_proto::live::peer;
 use raftmap_raft::{GroupId, NodeId};
 use raftmap_state::{LEVEL_FIRST, Member};
 use rustls::pki_types::CertificateDer;

@@ -25,6 +25,7 @@
 //! | `stream_end` | defines the statuses and errors with which a stream ends |
 //! | `wire` | converts batches to the messages of `peer.proto` |
 //! | `net`, `limits`, `events` | hold what all tasks share: state, settings, and the events for the replica |
+//! | `released` | adapts the interface of version 0.2.0, which nodes do not use |
 //! | `meters` | counts connections, frames and snapshots |
 //!
 //! A connection delivers messages in order and at most once. Those in flight when it breaks are lost; Raft compensates
@@ -50,6 +51,7 @@ mod meters;
 mod net;
 mod peer;
 mod pending_handshakes;
+mod released;
 mod security;
 mod session;
 mod snapshots;
@@ -65,7 +67,7 @@ use std::sync::{Arc, Mutex, OnceLock, RwLock};
 use std::time::Duration;
 
 use raftmap_raft::{GroupId, LogIndex, NodeId};
-use raftmap_replica::PeerBatch;
+use raftmap_replica::live::PeerBatch;
 use raftmap_state::{DiskOptions, Member, SnapshotHeader};
 use tokio::net::TcpListener;
 use tokio::runtime::Handle;
@@ -80,25 +82,23 @@ use self::peer::{Located, Peer};
 use self::pending_handshakes::PendingHandshakes;
 use self::snapshots::{CopyStatusSender, Fetch, FetchTarget, Pacer, SnapshotCache};
 
-pub use self::events::{PeerEvent, PeerInfo, PeerSink, Refusal, Room, SinkClosed};
+pub use self::events::{PeerInfo, Refusal, Room, SinkClosed};
 pub use self::hello::PROTOCOL;
 pub use self::joining::{DescribeCluster, ask_for_cluster};
 pub use self::limits::PeerLimits;
 #[doc(hidden)]
 pub use self::link_ends::{Link, LinkReader, LinkWriter};
 pub use self::peer::{DisconnectReason, PeerStatus};
+#[expect(deprecated)]
+pub use self::released::{PeerEvent, PeerSink, Transport};
 pub use self::security::{PeerCheck, Security, SecurityError};
 pub use self::snapshots::{CopyStatus, FetchError, HeldSnapshot, SnapshotSource};
 #[doc(hidden)]
 pub use self::wire::fuzz_frame;
 
-/// Sends batches to the other servers: over sockets, or in tests by other means.
-pub trait Transport: Send + Sync {
-    /// Sends `batch` to a peer without waiting. If the queue is full, the batch is dropped and counted.
-    fn send(&self, to: NodeId, batch: PeerBatch);
-
-    /// Closes the connection to a peer and sends it the reason, for the operators of both sides.
-    fn refuse(&self, peer: NodeId, refusal: Refusal);
+/// The events that a node uses. They are private, so they can grow.
+pub(crate) mod live {
+    pub(crate) use super::events::{PeerEvent, PeerSink};
 }
 
 /// The identity of this server, and the addresses of the others.
@@ -137,10 +137,10 @@ impl Peers {
     /// Accepts peers on `listener` and connects to those with a higher ID, until it is dropped. `sink` receives events,
     /// and `source` provides snapshots for peers. Call it within a tokio runtime, after the metrics recorder is
     /// installed.
-    pub fn start(
+    pub(crate) fn start_live(
         config: PeersConfig,
         listener: TcpListener,
-        sink: impl PeerSink,
+        sink: impl live::PeerSink,
         source: impl SnapshotSource,
     ) -> Self {
         let PeersConfig {
@@ -193,6 +193,20 @@ impl Peers {
         let this = Self { net, dial: Box::new(dial), accept: Box::new(accept) };
         this.locate(members);
         this
+    }
+
+    /// Sends `batch` to a peer without waiting. If the queue is full, the batch is dropped and counted.
+    pub(crate) fn send_live(&self, to: NodeId, batch: PeerBatch) {
+        if let Some(peer) = self.net.peer(to) {
+            peer.send(batch);
+        }
+    }
+
+    /// Closes the connection to a peer and sends it the reason, for the operators of both sides.
+    pub(crate) fn refuse_peer(&self, peer: NodeId, refusal: Refusal) {
+        if let Some(peer) = self.net.peer(peer) {
+            peer.refuse(refusal);
+        }
     }
 
     /// Accepts peers on a further listener. Call it within the same runtime.
@@ -299,19 +313,5 @@ impl Peers {
 impl Drop for Peers {
     fn drop(&mut self) {
         self.net.cut();
-    }
-}
-
-impl Transport for Peers {
-    fn send(&self, to: NodeId, batch: PeerBatch) {
-        if let Some(peer) = self.net.peer(to) {
-            peer.send(batch);
-        }
-    }
-
-    fn refuse(&self, peer: NodeId, refusal: Refusal) {
-        if let Some(peer) = self.net.peer(peer) {
-            peer.refuse(refusal);
-        }
     }
 }

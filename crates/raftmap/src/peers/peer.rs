@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use raftmap_raft::NodeId;
-use raftmap_replica::{PeerBatch, PeerMessage};
+use raftmap_replica::live::{PeerBatch, PeerMessage};
 use raftmap_state::Member;
 use tokio::sync::{MutexGuard as ActiveGuard, Notify, Semaphore, watch};
 use tokio::time::timeout;

@@ -202,7 +202,7 @@ pub(super) async fn run_session(
     // New servers report themselves as damaged, too.
     info!(peer = %peer.id, %address, version = info.version, level, may_vote = !damaged, "connected");
 
-    let session = Session { net, sink, peer, outbox: &outbox };
+    let session = Session { net, sink, peer, level, outbox: &outbox };
     let ended = session.run(&mut reader, &mut writer, &replaced, &mut trust).await;
     peer.close();
     // Fails only if the sink was dropped, which then needs no events.
@@ -245,6 +245,8 @@ struct Session<'a, S> {
     net: &'a Net,
     sink: &'a S,
     peer: &'a Peer,
+    /// The highest feature level that the peer supports.
+    level: u8,
     outbox: &'a Outbox,
 }
 
@@ -362,7 +364,7 @@ impl<S: PeerSink> Session<'_, S> {
                 }
                 Outgoing::End => return writer.end(Status::Ok).await,
             };
-            match Frame::Batch(batch).encode(frame_bytes_max) {
+            match Frame::Batch(batch).encode_for(self.level, frame_bytes_max) {
                 Ok(frame) => {
                     self.peer.meters.sent(frame.len());
                     writer.send(frame).await?;

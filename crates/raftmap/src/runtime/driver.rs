@@ -29,7 +29,8 @@ use super::wakes;
 use super::workers::{FetchRequest, LogQueues, StateJob, StateObserver, StateQueue};
 use crate::observe::memory_bytes;
 use crate::observe::traces::Tracer;
-use crate::peers::{PeerEvent, PeerInfo, Peers, Refusal, Transport};
+use crate::peers::live::PeerEvent;
+use crate::peers::{PeerInfo, Peers, Refusal};
 
 /// Maximum number of events that are processed before their effects are carried out. What is processed together shares
 /// a batch.
@@ -288,9 +289,9 @@ impl Driver {
                     self.handles.state_jobs.send(StateJob::Subscribe(number, awaited));
                 }
                 Effect::Unsubscribe { number } => self.handles.state_jobs.unsubscribe(number),
-                Effect::Send { to, batch } => self.handles.peers.send(to, batch),
+                Effect::Send { to, batch } => self.handles.peers.send_live(to, batch),
                 Effect::RefusePeer { peer, reason, kind } => {
-                    self.handles.peers.refuse(peer, Refusal { reason, kind });
+                    self.handles.peers.refuse_peer(peer, Refusal { reason, kind });
                 }
                 Effect::StoreFormation(record) => self.handles.formation.store(record)?,
                 Effect::UpdateAddresses { member_addresses, removed, index } => {

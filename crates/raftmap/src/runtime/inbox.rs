@@ -19,7 +19,8 @@ use tokio::task::yield_now;
 
 use super::clocks::Clocks;
 use super::wakes::after_batch;
-use crate::peers::{PeerEvent, PeerSink, SinkClosed};
+use crate::peers::SinkClosed;
+use crate::peers::live::{PeerEvent, PeerSink};
 
 /// An item for the driver.
 #[derive(Debug)]

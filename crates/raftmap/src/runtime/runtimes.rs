@@ -12,7 +12,8 @@ use tokio::runtime::{Builder, Handle};
 use tokio::sync::oneshot::{self, Sender};
 
 use super::failstop::NodeError;
-use crate::peers::{PeerSink, Peers, PeersConfig, SnapshotSource};
+use crate::peers::live::PeerSink;
+use crate::peers::{Peers, PeersConfig, SnapshotSource};
 
 /// How the work for a write is divided between threads.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -70,7 +71,7 @@ impl Runtimes {
         source: impl SnapshotSource,
     ) -> io::Result<Peers> {
         let _inside = self.peers.handle.enter();
-        Ok(Peers::start(config, bind(address)?, sink, source))
+        Ok(Peers::start_live(config, bind(address)?, sink, source))
     }
 
     /// Accepts other servers on a further address.

@@ -7,7 +7,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::time::SystemTime;
 
 use raftmap_raft::{Ctx, Entry, LogIndex, Payload, Term, Write, WriteId};
-use raftmap_replica::{Effect, Event, PeerMessage, RequestKind};
+use raftmap_replica::live::PeerMessage;
+use raftmap_replica::{Effect, Event, RequestKind};
 use raftmap_state::{Command, TraceContext};
 
 use crate::observe::traces::{Attribute, Span, Tracer};

@@ -1,6 +1,7 @@
 //! Connections between servers, with real sockets and certificates.
 
 #![allow(clippy::unwrap_used, reason = "a test that cannot continue fails")]
+#![expect(deprecated, reason = "the released interface is the only public way to connections without a node")]
 
 mod direct;
 mod exchange;
@@ -15,3 +16,4 @@ mod snapshot_refusals;
 mod snapshots;
 mod states;
 mod tap;
+mod versions;

@@ -22,7 +22,7 @@ impl Replica {
             return self.refuse(ctx, reason);
         }
         match (self.cluster().reachable_leader().filter(|_| !self.raft.is_leader()), call) {
-            (Some(leader), call) => self.forward_encoded(now, ctx, leader, call.encode(), 0),
+            (Some(leader), call) => self.forward_call(now, ctx, leader, call),
             (None, MemberCall::Add(member_address)) => self.add_member(now, ctx, member_address),
             (None, MemberCall::Remove(id)) => self.remove_member(ctx, id),
             (None, MemberCall::Promote(id)) => self.promote_member(ctx, id),

@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Ctx, FailReason, Input, LogIndex, NodeId, Outcome};
+use raftmap_state::validate::check_member_address;
 use raftmap_state::{
     Answer, Body, Command, DecodedCommand, LEVEL_OF_RECORDS, LEVEL_OF_TRACES, NewSession, TraceContext,
 };
@@ -11,7 +12,7 @@ use crate::event::{Effect, Now, Request, RequestKind};
 use crate::failure::{Failure, Reason};
 use crate::levels::{body_at, level_of};
 use crate::member_call::MemberCall;
-use crate::peer::{Forward, ForwardReply, PeerMessage};
+use crate::peer::{Forward, ForwardReply, ForwardedCall, PeerMessage};
 use crate::requests::{Origin, Stage, is_renewal};
 
 impl Replica {
@@ -92,10 +93,6 @@ impl Replica {
             return;
         }
         let deadline_ms = now.monotonic_ms.saturating_add(timeout_ms);
-        if let Some(call) = MemberCall::decode(&command).filter(|_| self.leads_member(from)) {
-            let ctx = self.requests.insert_own(Origin::Peer { node: from, sequence }, deadline_ms);
-            return self.call_members(now, ctx, call);
-        }
         // A copy, so that a waiting command does not keep the whole message in memory.
         let command = if wait_ms > 0 { Bytes::copy_from_slice(&command) } else { command };
         match self.check_forwarded(from, command) {
@@ -110,11 +107,30 @@ impl Replica {
                     _ => self.admit_wait(ctx, body, trace, now.monotonic_ms.saturating_add(wait_ms)),
                 }
             }
-            Err(reason) => {
-                let result = Err(Failure::not_applied(reason, self.raft.leader()));
-                self.outbox.send(from, PeerMessage::ForwardReply(ForwardReply { sequence, result }));
-            }
+            Err(reason) => self.refuse_forwarded(from, sequence, reason),
         }
+    }
+
+    /// Starts a change of members that another server forwarded, or refuses it if this server is not the leader.
+    pub(super) fn admit_forwarded_call(&mut self, now: Now, from: NodeId, forwarded: ForwardedCall) {
+        let ForwardedCall { sequence, timeout_ms, call } = forwarded;
+        if !self.peers.is_new_forward(from, sequence) {
+            return;
+        }
+        if !self.leads_member(from) {
+            return self.refuse_forwarded(from, sequence, self.no_leader());
+        }
+        if matches!(&call, MemberCall::Add(address) if check_member_address(address).is_err()) {
+            return self.refuse_forwarded(from, sequence, Reason::Unsupported);
+        }
+        let deadline_ms = now.monotonic_ms.saturating_add(timeout_ms);
+        let ctx = self.requests.insert_own(Origin::Peer { node: from, sequence }, deadline_ms);
+        self.call_members(now, ctx, call);
+    }
+
+    fn refuse_forwarded(&mut self, from: NodeId, sequence: u64, reason: Reason) {
+        let result = Err(Failure::not_applied(reason, self.raft.leader()));
+        self.outbox.send(from, PeerMessage::ForwardReply(ForwardReply { sequence, result }));
     }
 
     /// Whether the cluster has the feature level that a command needs.
@@ -272,21 +288,18 @@ impl Replica {
         wait_ms: u64,
     ) {
         let command = Command { stamped_time_ms: None, trace: self.supported_trace(trace), body };
-        self.forward_encoded(now, ctx, leader, command.encode_guarded(self.requests.guard(ctx)), wait_ms);
-    }
-
-    pub(super) fn forward_encoded(
-        &mut self,
-        now: Now,
-        ctx: Ctx,
-        leader: NodeId,
-        command: Bytes,
-        wait_ms: u64,
-    ) {
+        let command = command.encode_guarded(self.requests.guard(ctx));
         let timeout_ms = self.requests.remaining_ms(ctx, now.monotonic_ms);
         let sequence = self.requests.forward(ctx, leader);
         let forward = Forward { sequence, timeout_ms, wait_ms, command };
         self.outbox.send(leader, PeerMessage::Forward(forward));
+    }
+
+    pub(super) fn forward_call(&mut self, now: Now, ctx: Ctx, leader: NodeId, call: MemberCall) {
+        let timeout_ms = self.requests.remaining_ms(ctx, now.monotonic_ms);
+        let sequence = self.requests.forward(ctx, leader);
+        let forwarded = ForwardedCall { sequence, timeout_ms, call };
+        self.outbox.send(leader, PeerMessage::MemberCall(Box::new(forwarded)));
     }
 
     /// Drops the trace context if the cluster's feature level does not allow it in the log.

@@ -1,13 +1,11 @@
 //! Transfers of leadership: on request, and from a leader whose disk is [unfit](crate::fitness).
 
-use bytes::Bytes;
 use raftmap_raft::{FollowerStatus, Input, LogIndex, NodeId};
-use raftmap_state::Answer;
 
 use super::Replica;
 use crate::event::{Notice, Now};
 use crate::fitness::GaveWay;
-use crate::peer::{Forward, ForwardReply, PeerMessage, ROOM_QUESTION};
+use crate::peer::PeerMessage;
 
 /// How long the status shows why this server gave way.
 const SHOWN_MS: u64 = 600_000;
@@ -46,9 +44,7 @@ impl Replica {
         self.fitness.compare(self.raft.durable(), now.monotonic_ms);
         if self.fitness.asks(self.limits.is_space_low(), self.raft.commit(), now.monotonic_ms) {
             for (follower, _) in self.possible_leaders() {
-                let question =
-                    Forward { sequence: ROOM_QUESTION, timeout_ms: 0, wait_ms: 0, command: Bytes::new() };
-                self.outbox.send(follower, PeerMessage::Forward(question));
+                self.outbox.send(follower, PeerMessage::AskRoom);
             }
         }
     }
@@ -56,8 +52,7 @@ impl Replica {
     /// A follower without room does not answer.
     pub(super) fn answer_room_question(&mut self, from: NodeId) {
         if self.limits.has_room_to_lead() && self.health().is_usable() {
-            let reply = ForwardReply { sequence: ROOM_QUESTION, result: Ok(Answer::Done) };
-            self.outbox.send(from, PeerMessage::ForwardReply(reply));
+            self.outbox.send(from, PeerMessage::HasRoom);
         }
     }
 

@@ -1,7 +1,8 @@
 //! Wrong wall clocks: keys expire after the right time, and clients see real time again once the clocks are right.
 
 use raftmap_raft::NodeId;
-use raftmap_replica::{Event, Notice, PeerBatch};
+use raftmap_replica::live::PeerBatch;
+use raftmap_replica::{Event, Notice};
 use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record};
 
 use crate::common::{Cluster, Completion, put_with_ttl};

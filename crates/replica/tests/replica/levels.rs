@@ -6,9 +6,8 @@ use std::num::NonZeroU64;
 use crate::common::{self, Cluster, Completion, member, member_address};
 use bytes::Bytes;
 use raftmap_raft::{NodeId, Payload};
-use raftmap_replica::{
-    Event, Forward, ForwardReply, Notice, PeerBatch, PeerMessage, Reason, ReplicaConfig, RequestKind,
-};
+use raftmap_replica::live::{PeerBatch, PeerMessage};
+use raftmap_replica::{Event, Forward, ForwardReply, Notice, Reason, ReplicaConfig, RequestKind};
 use raftmap_state::{
     AddEntry, Answer, Body, Command, LEVEL, LEVEL_FIRST, MapName, Operation, SessionId, TraceContext, Txn,
     Write, WriteRequest,

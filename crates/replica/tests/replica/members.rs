@@ -2,8 +2,8 @@
 
 use crate::common::{Cluster, Completion, ELECTION_TICKS, TICK_MS, connected, member, member_address};
 use raftmap_raft::{ChangeRefusal, Ctx, Membership, NodeId};
-use raftmap_replica::{Event, Reason, RequestKind};
-use raftmap_state::{Answer, Member, MemberAddress};
+use raftmap_replica::{Event, MemberCall, Reason, RequestKind};
+use raftmap_state::{Answer, LEVEL, Member, MemberAddress};
 
 fn others(cluster: &Cluster, leader: u64) -> Vec<u64> {
     cluster.nodes.keys().copied().filter(|id| *id != leader).collect()
@@ -239,4 +239,31 @@ fn a_removed_leader_transfers_leadership_before_it_exits() {
     let put = cluster.put(successor, "a", "1");
     cluster.settle();
     assert!(matches!(cluster.completion_of(put), Completion::Answered(_)));
+}
+
+#[test]
+fn a_forwarded_change_is_carried_out_once_and_only_by_the_leader() {
+    let mut cluster = Cluster::new(3);
+    let leader = cluster.elect();
+    cluster.until("all have the level", |cluster| {
+        cluster.nodes.values().all(|server| server.replica.status().level == LEVEL)
+    });
+    let (follower, third) = (leader % 3 + 1, (leader + 1) % 3 + 1);
+    let add = |address| RequestKind::Members(MemberCall::Add(address));
+    let before = cluster.nodes[&leader].log.len();
+
+    let invalid = MemberAddress { peer_address: String::new(), ..member_address(4, None) };
+    let invalid = cluster.request(follower, 60_000, add(invalid));
+    cluster.settle();
+    assert_eq!(cluster.failure_of(invalid).reason, Reason::Unsupported);
+
+    let moved = MemberAddress { peer_address: "moved:1".into(), ..member_address(third, None) };
+    let moved = cluster.request(follower, 60_000, add(moved));
+    let (from, _, batch) = cluster.sent_by(follower).pop_front().unwrap();
+    for to in [third, leader, leader] {
+        cluster.event(to, Event::Peer { from, batch: batch.clone() });
+    }
+    cluster.settle();
+    assert!(matches!(cluster.completion_of(moved), Completion::Answered(_)));
+    assert_eq!(cluster.nodes[&leader].log.len(), before + 1);
 }

@@ -7,9 +7,8 @@ use crate::common::{
 };
 use bytes::Bytes;
 use raftmap_raft::{Config, LogIndex, NodeId, Outcome, Term};
-use raftmap_replica::{
-    Effect, Event, Forward, ForwardReply, PeerBatch, PeerMessage, Reason, ReplicaConfig, RequestKind,
-};
+use raftmap_replica::live::{PeerBatch, PeerMessage};
+use raftmap_replica::{Effect, Event, Forward, ForwardReply, Reason, ReplicaConfig, RequestKind};
 use raftmap_state::{Answer, Delete, DiskSpace, Put, PutAnswer, PutEntry, WriteRequest};
 
 fn read_value(cluster: &Cluster, ctx: raftmap_raft::Ctx) -> Option<&[u8]> {

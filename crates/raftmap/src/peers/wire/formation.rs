@@ -1,7 +1,7 @@
 //! Messages for the formation of a cluster.
 
 use raftmap_log::FormationRecord;
-use raftmap_proto::peer;
+use raftmap_proto::live::peer;
 use raftmap_replica::FormationMessage;
 
 use super::fields::{WireError, node, u128_from_wire, u128_into_wire};

@@ -1,18 +1,17 @@
-//! Commands that a follower forwards, and their results.
+//! Commands and changes of members that a follower forwards, and their results.
 
 use buffa::EnumValue;
-use bytes::Buf;
-use raftmap_proto::peer;
-use raftmap_proto::peer::forward_failure::{Outcome as WireOutcome, Reason as Wire};
+use raftmap_proto::live::peer;
+use raftmap_proto::live::peer::forward_failure::{Outcome as WireOutcome, Reason as Wire};
+use raftmap_proto::live::peer::member_call::Change;
 use raftmap_raft::{ChangeRefusal, NodeId, Outcome};
-use raftmap_replica::{Failure, Forward, ForwardReply, Reason};
+use raftmap_replica::live::ForwardedCall;
+use raftmap_replica::{Failure, Forward, ForwardReply, MemberCall, Reason};
 use raftmap_state::limits::{ANSWER_BASE_BYTES, answer_bytes};
-use raftmap_state::{decode_result, encode_result};
+use raftmap_state::{MemberAddress, decode_result, encode_result};
 
 use super::fields::{WireError, index, node};
-
-/// The first byte of a refusal that is not the state machine's. An encoded result has its version there.
-const OF_MEMBERS: u8 = 0xff;
+use super::old_forms;
 
 /// The size of the result in a reply.
 pub(super) fn content_bytes(reply: &ForwardReply) -> usize {
@@ -31,10 +30,48 @@ pub(super) fn from_wire(forward: peer::Forward) -> Forward {
     Forward { sequence, timeout_ms, wait_ms, command }
 }
 
-pub(super) fn reply_into_wire(reply: ForwardReply) -> peer::ForwardReply {
+/// The size of the addresses in a change of members.
+pub(super) fn call_content_bytes(call: &MemberCall) -> usize {
+    let MemberCall::Add(address) = call else { return 0 };
+    address.peer_address.len() + address.client_address.len()
+}
+
+pub(super) fn call_into_wire(forwarded: ForwardedCall) -> peer::MemberCall {
+    let ForwardedCall { sequence, timeout_ms, call } = forwarded;
+    let change = match call {
+        MemberCall::Add(address) => Change::Add(peer::MemberAddress {
+            node_id: address.node_id.0,
+            peer_address: address.peer_address,
+            client_address: address.client_address,
+            replaces: address.replaces.map_or(0, |id| id.0),
+        }),
+        MemberCall::Remove(id) => Change::Remove(id.0),
+        MemberCall::Promote(id) => Change::Promote(id.0),
+    };
+    peer::MemberCall { sequence, timeout_ms, change: Some(change) }
+}
+
+/// Decodes a change of members. Its IDs and addresses come from a client, so wrong ones must not end the connection:
+/// the leader refuses them.
+pub(super) fn call_from_wire(call: peer::MemberCall) -> Result<ForwardedCall, WireError> {
+    let peer::MemberCall { sequence, timeout_ms, change } = call;
+    let call = match change.ok_or(WireError::Variant("a change of members"))? {
+        Change::Add(address) => MemberCall::Add(MemberAddress {
+            node_id: NodeId(address.node_id),
+            peer_address: address.peer_address,
+            client_address: address.client_address,
+            replaces: (address.replaces > 0).then_some(NodeId(address.replaces)),
+        }),
+        Change::Remove(id) => MemberCall::Remove(NodeId(id)),
+        Change::Promote(id) => MemberCall::Promote(NodeId(id)),
+    };
+    Ok(ForwardedCall { sequence, timeout_ms, call })
+}
+
+pub(super) fn reply_into_wire(reply: ForwardReply, level: u8) -> peer::ForwardReply {
     let result = match reply.result {
         Ok(answer) => peer::forward_reply::Result::Answer(encode_result(&Ok(answer))),
-        Err(failure) => peer::forward_reply::Result::Failure(failure_into_wire(&failure)),
+        Err(failure) => peer::forward_reply::Result::Failure(failure_into_wire(&failure, level)),
     };
     peer::ForwardReply { sequence: reply.sequence, result: Some(result) }
 }
@@ -49,15 +86,16 @@ pub(super) fn reply_from_wire(reply: peer::ForwardReply) -> Result<ForwardReply,
     Ok(ForwardReply { sequence: reply.sequence, result })
 }
 
-fn failure_into_wire(failure: &Failure) -> peer::ForwardFailure {
+fn failure_into_wire(failure: &Failure, level: u8) -> peer::ForwardFailure {
     let outcome = match failure.outcome {
         Outcome::NotApplied => WireOutcome::NotApplied,
         Outcome::Unknown => WireOutcome::Unknown,
     };
+    let reason = reason_into_wire(failure.reason);
     peer::ForwardFailure {
         outcome: outcome.into(),
         leader: failure.leader.map(|leader| leader.0),
-        reason: Some(reason_into_wire(failure.reason)),
+        reason: Some(if old_forms::are_needed(level) { old_forms::downgrade_reason(reason) } else { reason }),
     }
 }
 
@@ -69,7 +107,7 @@ fn failure_from_wire(failure: peer::ForwardFailure) -> Result<Failure, WireError
     };
     let reason = failure.reason.ok_or(WireError::Variant("the reason of a failure"))?;
     Ok(Failure {
-        reason: reason_from_wire(reason)?,
+        reason: reason_from_wire(old_forms::upgrade_reason(reason)?)?,
         outcome,
         leader: failure.leader.map(|leader| node("the leader's id", leader)).transpose()?,
     })
@@ -95,16 +133,16 @@ fn reason_into_wire(reason: Reason) -> Wire {
             Wire::DiskFull(peer::DiskFull { free_bytes, reserve_bytes })
         }
         Reason::New => unreachable!("only reads fail with this reason, and they are not forwarded"),
-        Reason::Members(ChangeRefusal::InvalidMembership) => of_members(1, 0, 0),
-        Reason::Members(ChangeRefusal::NothingToChange) => of_members(2, 0, 0),
-        Reason::Members(ChangeRefusal::Busy) => of_members(3, 0, 0),
-        Reason::Members(ChangeRefusal::NotCaughtUp { id }) => of_members(4, id.0, 0),
+        Reason::Members(ChangeRefusal::InvalidMembership) => Wire::InvalidMembership(peer::Nothing {}),
+        Reason::Members(ChangeRefusal::NothingToChange) => Wire::NothingToChange(peer::Nothing {}),
+        Reason::Members(ChangeRefusal::Busy) => Wire::ChangeInProgress(peer::Nothing {}),
+        Reason::Members(ChangeRefusal::NotCaughtUp { id }) => Wire::NotCaughtUp(id.0),
         Reason::Members(ChangeRefusal::NoQuorum { available, voters }) => {
-            of_members(5, available as u64, voters as u64)
+            Wire::TooFewVoters(peer::TooFewVoters { available: available as u64, voters: voters as u64 })
         }
-        Reason::MemberRemoved { id } => of_members(6, id.0, 0),
-        Reason::VotesAlready { id } => of_members(7, id.0, 0),
-        Reason::NotAMember { id } => of_members(8, id.0, 0),
+        Reason::MemberRemoved { id } => Wire::MemberRemoved(id.0),
+        Reason::VotesAlready { id } => Wire::VotesAlready(id.0),
+        Reason::NotAMember { id } => Wire::NotAMember(id.0),
         Reason::ShuttingDown => Wire::ShuttingDown(peer::Nothing {}),
         Reason::Unsupported => Wire::Unsupported(peer::Nothing {}),
         Reason::Refused(refusal) => Wire::Refused(encode_result(&Err(refusal))),
@@ -132,37 +170,20 @@ fn reason_from_wire(reason: Wire) -> Result<Reason, WireError> {
         Wire::StatesDiffer(_) => Reason::StatesDiffer,
         Wire::ShuttingDown(_) => Reason::ShuttingDown,
         Wire::Unsupported(_) => Reason::Unsupported,
-        Wire::Refused(bytes) if bytes.first() == Some(&OF_MEMBERS) => members_reason(&bytes[1..])?,
+        Wire::InvalidMembership(_) => Reason::Members(ChangeRefusal::InvalidMembership),
+        Wire::NothingToChange(_) => Reason::Members(ChangeRefusal::NothingToChange),
+        Wire::ChangeInProgress(_) => Reason::Members(ChangeRefusal::Busy),
+        Wire::NotCaughtUp(id) => Reason::Members(ChangeRefusal::NotCaughtUp { id: NodeId(id) }),
+        Wire::TooFewVoters(peer::TooFewVoters { available, voters }) => {
+            Reason::Members(ChangeRefusal::NoQuorum { available: count(available)?, voters: count(voters)? })
+        }
+        Wire::MemberRemoved(id) => Reason::MemberRemoved { id: NodeId(id) },
+        Wire::VotesAlready(id) => Reason::VotesAlready { id: NodeId(id) },
+        Wire::NotAMember(id) => Reason::NotAMember { id: NodeId(id) },
         Wire::Refused(bytes) => match decode_result(bytes)? {
             Err(refusal) => Reason::Refused(refusal),
             Ok(_) => return Err(WireError::Kind("a refusal")),
         },
-    })
-}
-
-/// The refusal of a change of members. Only servers that forward such changes receive it.
-fn of_members(kind: u8, first: u64, second: u64) -> Wire {
-    Wire::Refused([&[OF_MEMBERS, kind][..], &first.to_le_bytes(), &second.to_le_bytes()].concat().into())
-}
-
-fn members_reason(mut bytes: &[u8]) -> Result<Reason, WireError> {
-    const WRONG: WireError = WireError::Kind("a refused change of members");
-    let (Ok(kind), Ok(first), Ok(second)) =
-        (bytes.try_get_u8(), bytes.try_get_u64_le(), bytes.try_get_u64_le())
-    else {
-        return Err(WRONG);
-    };
-    let id = NodeId(first);
-    Ok(match kind {
-        1 => Reason::Members(ChangeRefusal::InvalidMembership),
-        2 => Reason::Members(ChangeRefusal::NothingToChange),
-        3 => Reason::Members(ChangeRefusal::Busy),
-        4 => Reason::Members(ChangeRefusal::NotCaughtUp { id }),
-        5 => Reason::Members(ChangeRefusal::NoQuorum { available: count(first)?, voters: count(second)? }),
-        6 => Reason::MemberRemoved { id },
-        7 => Reason::VotesAlready { id },
-        8 => Reason::NotAMember { id },
-        _ => return Err(WRONG),
     })
 }
 

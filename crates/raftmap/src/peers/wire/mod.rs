@@ -6,6 +6,7 @@
 pub(super) mod fields;
 mod formation;
 mod forward;
+pub(super) mod old_forms;
 mod snapshot;
 #[cfg(test)]
 mod tests;
@@ -13,14 +14,17 @@ mod tests;
 use buffa::{DecodeOptions, Message as _, SizeCache};
 use bytes::{BufMut, Bytes};
 use connectrpc::envelope::HEADER_SIZE;
-use raftmap_proto::peer;
-use raftmap_proto::peer::raft_message::Body as WireBody;
+use raftmap_proto::live::peer;
+use raftmap_proto::live::peer::raft_message::Body as WireBody;
+use raftmap_raft::live::{Body, Message};
 use raftmap_raft::{
-    Append, AppendReply, AppendResult, Body, Conflict, DamageId, Entry, GroupId, Heartbeat, HeartbeatReply,
-    LogIndex, LogPosition, Message, NodeId, Payload, ReadIndex, ReadIndexReply, Repair, SnapshotOffer,
-    VoteReply, VoteRequest,
+    Append, AppendReply, AppendResult, Conflict, DamageId, Entry, GroupId, Heartbeat, HeartbeatReply,
+    LogIndex, LogPosition, NodeId, Payload, ReadIndex, ReadIndexReply, Repair, SnapshotOffer, VoteReply,
+    VoteRequest,
 };
-use raftmap_replica::{PeerBatch, PeerMessage, RefusalKind, StateDigest};
+use raftmap_replica::live::{PeerBatch, PeerMessage};
+use raftmap_replica::{RefusalKind, StateDigest};
+use raftmap_state::{LEVEL, LEVEL_FIRST};
 
 use self::fields::{
     REASON_BYTES_MAX, WireError, index, number, printable, term, u128_from_wire, u128_into_wire,
@@ -56,12 +60,18 @@ pub(super) struct TooLarge {
 }
 
 impl Frame {
-    /// Encodes the frame as a gRPC message with its prefix. This copies payloads once.
+    /// Encodes the frame for a server of any version.
     pub(super) fn encode(self, bytes_max: usize) -> Result<Bytes, TooLarge> {
+        self.encode_for(LEVEL_FIRST, bytes_max)
+    }
+
+    /// Encodes the frame as a gRPC message with its prefix, for a server that supports this feature level. This copies
+    /// payloads once.
+    pub(super) fn encode_for(self, level: u8, bytes_max: usize) -> Result<Bytes, TooLarge> {
         let frame = match self {
             Self::Hello(hello) => peer::peer_frame::Frame::Hello(hello.into_wire()),
             Self::Refusal(refusal) => peer::peer_frame::Frame::Refusal(refusal_into_wire(refusal)),
-            Self::Batch(batch) => peer::peer_frame::Frame::Batch(batch_into_wire(batch)),
+            Self::Batch(batch) => peer::peer_frame::Frame::Batch(batch_into_wire(batch, level)),
             Self::Snapshot(frame) => snapshot::into_wire(frame),
         };
         let frame = peer::PeerFrame { frame: Some(frame) };
@@ -105,7 +115,7 @@ pub fn fuzz_frame(bytes: &[u8]) {
     const BYTES_MAX: usize = 1 << 20;
     let Ok(frame) = Frame::decode(Bytes::copy_from_slice(bytes), BYTES_MAX) else { return };
     // Omitted defaults may be written explicitly, so a frame may grow.
-    let written = frame.clone().encode(4 * BYTES_MAX).map(|written| written.slice(HEADER_SIZE..));
+    let written = frame.clone().encode_for(LEVEL, 4 * BYTES_MAX).map(|written| written.slice(HEADER_SIZE..));
     let again = written.map(|written| Frame::decode(written, 4 * BYTES_MAX));
     assert_eq!(again, Ok(Ok(frame)), "a frame that decodes does not survive its encoding");
 }
@@ -118,7 +128,8 @@ pub(super) fn message_bytes(message: &PeerMessage) -> usize {
             PeerMessage::Raft(message) => raft_content_bytes(message),
             PeerMessage::Forward(forward) => forward.command.len(),
             PeerMessage::ForwardReply(reply) => forward::content_bytes(reply),
-            PeerMessage::GiveUp { .. } => 0,
+            PeerMessage::MemberCall(forwarded) => forward::call_content_bytes(&forwarded.call),
+            PeerMessage::GiveUp { .. } | PeerMessage::AskRoom | PeerMessage::HasRoom => 0,
             PeerMessage::Formation(message) => formation::content_bytes(message),
         }
 }
@@ -152,10 +163,10 @@ fn refusal_from_wire(refusal: &peer::Refusal) -> Refusal {
     Refusal { reason: printable(&refusal.reason), kind }
 }
 
-fn batch_into_wire(batch: PeerBatch) -> peer::Batch {
+fn batch_into_wire(batch: PeerBatch, level: u8) -> peer::Batch {
     let mut formation = None;
     let messages = batch.messages.into_iter();
-    let messages = messages.filter_map(|message| message_into_wire(message, &mut formation)).collect();
+    let messages = messages.filter_map(|message| message_into_wire(message, level, &mut formation)).collect();
     peer::Batch {
         group_id: GroupId::DEFAULT.0,
         clock_ms: batch.clock_ms,
@@ -203,13 +214,18 @@ fn digest_from_wire(digest: &peer::StateDigest) -> Result<StateDigest, WireError
 /// the connection at an unknown message, but ignore an unknown field of a batch.
 fn message_into_wire(
     message: PeerMessage,
+    level: u8,
     formation: &mut Option<peer::Formation>,
 ) -> Option<peer::PeerMessage> {
     use peer::peer_message::Message as Kind;
+    let message = if old_forms::are_needed(level) { old_forms::downgrade(message) } else { message };
     let message = match message {
         PeerMessage::Raft(message) => Kind::Raft(raft_into_wire(message)),
         PeerMessage::Forward(forward) => Kind::Forward(forward::into_wire(forward)),
-        PeerMessage::ForwardReply(reply) => Kind::ForwardReply(forward::reply_into_wire(reply)),
+        PeerMessage::ForwardReply(reply) => Kind::ForwardReply(forward::reply_into_wire(reply, level)),
+        PeerMessage::MemberCall(forwarded) => Kind::MemberCall(forward::call_into_wire(*forwarded)),
+        PeerMessage::AskRoom => Kind::AskRoom(peer::AskRoom {}),
+        PeerMessage::HasRoom => Kind::HasRoom(peer::HasRoom {}),
         PeerMessage::GiveUp { sequence } => Kind::GiveUp(peer::GiveUp { sequence }),
         PeerMessage::Formation(message) => {
             *formation = Some(formation::into_wire(message));
@@ -221,12 +237,15 @@ fn message_into_wire(
 
 fn message_from_wire(message: peer::PeerMessage) -> Result<PeerMessage, WireError> {
     use peer::peer_message::Message as Kind;
-    Ok(match message.message.ok_or(WireError::Variant("a message"))? {
+    Ok(old_forms::upgrade(match message.message.ok_or(WireError::Variant("a message"))? {
         Kind::Raft(message) => PeerMessage::Raft(raft_from_wire(message)?),
         Kind::Forward(forward) => PeerMessage::Forward(forward::from_wire(forward)),
         Kind::ForwardReply(reply) => PeerMessage::ForwardReply(forward::reply_from_wire(reply)?),
         Kind::GiveUp(peer::GiveUp { sequence }) => PeerMessage::GiveUp { sequence },
-    })
+        Kind::MemberCall(call) => PeerMessage::MemberCall(Box::new(forward::call_from_wire(call)?)),
+        Kind::AskRoom(peer::AskRoom {}) => PeerMessage::AskRoom,
+        Kind::HasRoom(peer::HasRoom {}) => PeerMessage::HasRoom,
+    }))
 }
 
 fn raft_into_wire(message: Message) -> peer::RaftMessage {
@@ -264,6 +283,7 @@ fn raft_into_wire(message: Message) -> peer::RaftMessage {
         Body::ReadIndexReply(ReadIndexReply { id, index }) => {
             WireBody::ReadIndexReply(peer::ReadIndexReply { id, index: index.0 })
         }
+        Body::Subscribe => WireBody::Subscribe(peer::Subscribe {}),
         Body::TimeoutNow => WireBody::TimeoutNow(peer::TimeoutNow {}),
         Body::SnapshotOffer(SnapshotOffer { base, round }) => WireBody::SnapshotOffer(peer::SnapshotOffer {
             base_index: base.index.0,
@@ -307,6 +327,7 @@ fn raft_from_wire(message: peer::RaftMessage) -> Result<Message, WireError> {
         WireBody::ReadIndexReply(peer::ReadIndexReply { id, index: read }) => {
             Body::ReadIndexReply(ReadIndexReply { id, index: index("a read index", read)? })
         }
+        WireBody::Subscribe(peer::Subscribe {}) => Body::Subscribe,
         WireBody::TimeoutNow(peer::TimeoutNow {}) => Body::TimeoutNow,
         WireBody::SnapshotOffer(offer) => Body::SnapshotOffer(SnapshotOffer {
             base: position(offer.base_term, offer.base_index)?,

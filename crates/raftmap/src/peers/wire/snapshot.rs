@@ -1,9 +1,9 @@
 //! Encodes and decodes the frames of snapshot connections with `peer.proto`.
 
 use bytes::Bytes;
-use raftmap_proto::peer;
-use raftmap_proto::peer::peer_frame::Frame as Wire;
-use raftmap_proto::peer::snapshot_denied::Reason;
+use raftmap_proto::live::peer;
+use raftmap_proto::live::peer::peer_frame::Frame as Wire;
+use raftmap_proto::live::peer::snapshot_denied::Reason;
 use raftmap_raft::{GroupId, LogIndex};
 
 use super::fields::{WireError, index};

@@ -2,15 +2,17 @@ use proptest::collection::vec;
 use proptest::option;
 use proptest::prelude::*;
 use raftmap_log::FormationRecord;
+use raftmap_raft::live::{Body, Message};
 use raftmap_raft::{
-    Append, AppendReply, AppendResult, Body, Conflict, DamageId, Entry, Heartbeat, HeartbeatReply,
-    LogPosition, Membership, Message, MessageError, Outcome, Payload, ReadIndex, ReadIndexReply, Repair,
+    Append, AppendReply, AppendResult, ChangeRefusal, Conflict, DamageId, Entry, Heartbeat, HeartbeatReply,
+    LogPosition, Membership, MessageError, Outcome, Payload, ReadIndex, ReadIndexReply, Repair,
     SnapshotOffer, Term, VoteReply, VoteRequest,
 };
-use raftmap_replica::{Failure, FormationMessage, Forward, ForwardReply, Reason, StateDigest};
+use raftmap_replica::live::ForwardedCall;
+use raftmap_replica::{Failure, FormationMessage, Forward, ForwardReply, MemberCall, Reason, StateDigest};
 use raftmap_state::{
-    Answer, DeleteAnswer, Member, OperationResult, PutAnswer, Record, Refusal, SessionId, SessionOpened,
-    TxnAnswer,
+    Answer, DeleteAnswer, Member, MemberAddress, OperationResult, PutAnswer, Record, Refusal, SessionId,
+    SessionOpened, TxnAnswer,
 };
 
 use super::fields::NUMBER_END;
@@ -19,7 +21,7 @@ use super::*;
 const BYTES_MAX: usize = 8 << 20;
 
 fn round_trip(frame: Frame) -> Result<Frame, WireError> {
-    let bytes = frame.encode(BYTES_MAX).unwrap();
+    let bytes = frame.encode_for(LEVEL, BYTES_MAX).unwrap();
     Frame::decode(bytes.slice(HEADER_SIZE..), BYTES_MAX)
 }
 
@@ -98,6 +100,7 @@ fn raft_message() -> impl Strategy<Value = Message> {
         ),
         any::<u64>().prop_map(|id| Body::ReadIndex(ReadIndex { id })),
         (any::<u64>(), index()).prop_map(|(id, index)| Body::ReadIndexReply(ReadIndexReply { id, index })),
+        Just(Body::Subscribe),
         Just(Body::TimeoutNow),
         (position(), round).prop_map(|(base, round)| Body::SnapshotOffer(SnapshotOffer { base, round })),
     ];
@@ -181,6 +184,27 @@ fn reason() -> impl Strategy<Value = Reason> {
         Just(Reason::ShuttingDown),
         Just(Reason::Unsupported),
         refusal().prop_map(Reason::Refused),
+        Just(Reason::Members(ChangeRefusal::InvalidMembership)),
+        Just(Reason::Members(ChangeRefusal::NothingToChange)),
+        Just(Reason::Members(ChangeRefusal::Busy)),
+        node_id().prop_map(|id| Reason::Members(ChangeRefusal::NotCaughtUp { id })),
+        (count(), count())
+            .prop_map(|(available, voters)| Reason::Members(ChangeRefusal::NoQuorum { available, voters })),
+        node_id().prop_map(|id| Reason::MemberRemoved { id }),
+        node_id().prop_map(|id| Reason::VotesAlready { id }),
+        node_id().prop_map(|id| Reason::NotAMember { id }),
+    ]
+}
+
+fn member_call() -> impl Strategy<Value = MemberCall> {
+    let address = "[a-z0-9:.]{1,100}";
+    let add = |(node_id, peer_address, client_address, replaces)| {
+        MemberCall::Add(MemberAddress { node_id, peer_address, client_address, replaces })
+    };
+    prop_oneof![
+        (node_id(), address, address, option::of(node_id())).prop_map(add),
+        node_id().prop_map(MemberCall::Remove),
+        node_id().prop_map(MemberCall::Promote),
     ]
 }
 
@@ -201,6 +225,10 @@ fn message() -> impl Strategy<Value = PeerMessage> {
             PeerMessage::Forward(Forward { sequence, timeout_ms, wait_ms, command })
         }),
         1 => any::<u64>().prop_map(|sequence| PeerMessage::GiveUp { sequence }),
+        1 => prop_oneof![Just(PeerMessage::AskRoom), Just(PeerMessage::HasRoom)],
+        1 => (any::<u64>(), any::<u64>(), member_call()).prop_map(|(sequence, timeout_ms, call)| {
+            PeerMessage::MemberCall(Box::new(ForwardedCall { sequence, timeout_ms, call }))
+        }),
         2 => (any::<u64>(), result).prop_map(|(sequence, result)| {
             PeerMessage::ForwardReply(ForwardReply { sequence, result })
         }),
@@ -270,6 +298,12 @@ proptest! {
     }
 
     #[test]
+    fn every_batch_round_trips_for_earlier_servers(batch in batch(), level in LEVEL_FIRST..LEVEL) {
+        let bytes = Frame::Batch(batch.clone()).encode_for(level, BYTES_MAX).unwrap();
+        prop_assert_eq!(Frame::decode(bytes.slice(HEADER_SIZE..), BYTES_MAX), Ok(Frame::Batch(batch)));
+    }
+
+    #[test]
     fn every_snapshot_frame_round_trips(frame in snapshot_frame()) {
         prop_assert_eq!(round_trip(Frame::Snapshot(frame.clone())), Ok(Frame::Snapshot(frame)));
     }
@@ -283,9 +317,10 @@ proptest! {
     #[test]
     fn corrupted_bytes_are_decoded_or_refused(
         batch in batch(),
+        level in 13..=LEVEL,
         changes in vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {
-        let mut bytes = Frame::Batch(batch).encode(BYTES_MAX).unwrap().slice(HEADER_SIZE..).to_vec();
+        let mut bytes = Frame::Batch(batch).encode_for(level, BYTES_MAX).unwrap().slice(HEADER_SIZE..).to_vec();
         for (at, byte) in changes {
             let at = at.index(bytes.len());
             bytes[at] = byte;
@@ -294,9 +329,9 @@ proptest! {
     }
 
     #[test]
-    fn the_counted_size_is_never_below_the_encoded_size(message in message()) {
+    fn the_counted_size_is_never_below_the_encoded_size(message in message(), level in 13..=LEVEL) {
         let counted = message_bytes(&message);
-        let encoded = message_into_wire(message, &mut None).map_or(0, |wire| wire.encode_to_vec().len());
+        let encoded = message_into_wire(message, level, &mut None).map_or(0, |wire| wire.encode_to_vec().len());
         prop_assert!(encoded <= counted + 8, "counted {counted}, encoded {encoded}");
     }
 }
@@ -322,7 +357,10 @@ fn formation_messages_are_encoded_beside_the_other_messages() {
     for variant in [FormationMessage::New, FormationMessage::Joined] {
         for known in [None, Some(founders.clone())] {
             let batch = batch_of(vec![PeerMessage::Formation(variant(known))]);
-            assert!(batch_into_wire(batch.clone()).messages.is_empty(), "an earlier version would refuse it");
+            assert!(
+                batch_into_wire(batch.clone(), LEVEL).messages.is_empty(),
+                "an earlier version would refuse it"
+            );
             assert_eq!(round_trip(Frame::Batch(batch.clone())), Ok(Frame::Batch(batch)));
         }
     }
@@ -343,7 +381,7 @@ fn payloads_are_slices_of_their_frame() {
     let forward = Forward { sequence: 1, timeout_ms: 2, wait_ms: 3, command: command.clone() };
     let mut batch = append_of(vec![entry(1, Payload::Command(command))]);
     batch.messages.push(PeerMessage::Forward(forward));
-    let bytes = Frame::Batch(batch).encode(BYTES_MAX).unwrap().slice(HEADER_SIZE..);
+    let bytes = Frame::Batch(batch).encode_for(LEVEL, BYTES_MAX).unwrap().slice(HEADER_SIZE..);
     let Frame::Batch(decoded) = Frame::decode(bytes.clone(), BYTES_MAX).unwrap() else { panic!() };
     let [PeerMessage::Raft(message), PeerMessage::Forward(forward)] = &decoded.messages[..] else { panic!() };
     let Body::Append(append) = &message.body else { panic!() };
@@ -383,7 +421,7 @@ fn unset_variants_are_refused() {
         Frame::decode(peer::PeerFrame { frame }.encode_to_bytes(), BYTES_MAX)
     };
     assert_eq!(decode(None), Err(WireError::Variant("the frame")));
-    let mut batch = batch_into_wire(batch_of(Vec::new()));
+    let mut batch = batch_into_wire(batch_of(Vec::new()), LEVEL);
     batch.messages.push(peer::PeerMessage { message: None });
     let refused = decode(Some(peer::peer_frame::Frame::Batch(batch.clone())));
     assert_eq!(refused, Err(WireError::Variant("a message")));
@@ -411,7 +449,7 @@ fn responses_and_refusals_cannot_be_confused() {
 #[test]
 fn the_memory_of_a_decoded_frame_is_limited() {
     let messages = vec![peer::PeerMessage { message: None }; 20_000];
-    let batch = peer::Batch { messages, ..batch_into_wire(batch_of(Vec::new())) };
+    let batch = peer::Batch { messages, ..batch_into_wire(batch_of(Vec::new()), LEVEL) };
     let frame = peer::PeerFrame { frame: Some(peer::peer_frame::Frame::Batch(batch)) };
     let bytes = frame.encode_to_bytes();
     assert!(bytes.len() < 1 << 16, "empty messages are short");
@@ -425,7 +463,7 @@ fn the_memory_of_a_decoded_frame_is_limited() {
 #[test]
 fn no_frame_is_shorter_than_the_minimum() {
     let batch = PeerBatch { clock_ms: 1, ..batch_of(Vec::new()) };
-    let bytes = Frame::Batch(batch).encode(BYTES_MAX).unwrap();
+    let bytes = Frame::Batch(batch).encode_for(LEVEL, BYTES_MAX).unwrap();
     assert!(bytes.len() >= crate::peers::connection::FRAME_BYTES_MIN, "{} bytes", bytes.len());
 }
 

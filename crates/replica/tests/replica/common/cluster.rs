@@ -3,7 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use raftmap_raft::{Config, Ctx, HardState, LogIndex, Membership, NodeId, Restored, Term};
-use raftmap_replica::{Event, JoinState, LogSize, Now, PeerBatch, Replica, ReplicaConfig, StateView};
+use raftmap_replica::live::PeerBatch;
+use raftmap_replica::{Event, JoinState, LogSize, Now, Replica, ReplicaConfig, StateView};
 use raftmap_state::{LEVEL, Member};
 
 use super::{Completion, ELECTION_TICKS, Server, TICK_MS, member};
