@@ -489,9 +489,11 @@ async fn stalled_handshakes_are_limited() {
     world.wait_for_log(id, 0, "handshakes: the limit of 128 connections from one address").await;
 
     let ca = fs::read(world.certs_dir().join("ca.pem")).unwrap();
-    for mut socket in stalled {
+    for socket in &mut stalled {
         // The server has closed those beyond the limit.
         let _closed = socket.shutdown().await;
+    }
+    for socket in &mut stalled {
         let _reset = soon("the end of the handshake", socket.read_to_end(&mut Vec::new())).await;
     }
     let served =

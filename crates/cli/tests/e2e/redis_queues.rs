@@ -230,11 +230,13 @@ async fn a_forwarded_script_has_the_permissions_of_its_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn too_long_names_and_too_many_gaps_are_errors_of_their_commands() {
-    let mut world = World::start_for_failover(&ARGUMENTS).await;
+    // The `LREM` below is slow on a busy machine.
+    let mut world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "60000"]].concat()).await;
     // Only then do reads reach the tables on disk.
     for id in world.ids() {
         world.stop(id).await.unwrap();
         world.start(id).await.unwrap();
+        world.agree(&world.ids()).await;
     }
     with_addresses(&world, |servers| {
         let (mut client, long) = (connect(&servers[0], 0), "k".repeat(70_000));

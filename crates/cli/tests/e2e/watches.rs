@@ -242,10 +242,8 @@ async fn a_thousand_waiting_calls_do_not_block_others() {
     const EACH: usize = 500;
     let world = World::start().await;
     let client = world.client().await.unwrap();
-    let mut watching = Vec::new();
-    for _ in 0..EACH {
-        watching.push(client.watch().prefix("job").timeout(TEST_TIMEOUT).await.unwrap());
-    }
+    let watch = |_| client.watch().prefix("job").timeout(TEST_TIMEOUT).into_future();
+    let mut watching = futures::future::try_join_all((0..EACH).map(watch)).await.unwrap();
     let mut waiting = tokio::task::JoinSet::new();
     for _ in 0..EACH {
         let client = client.clone();
