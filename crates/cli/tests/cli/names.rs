@@ -53,7 +53,7 @@ fn a_command_finishes_in_time() {
     assert_eq!(wait_exit(&mut child).code(), Some(1));
     // `unshare` has the same exit code if it lacks the privilege.
     let error = io::read_to_string(child.stderr.unwrap()).unwrap();
-    assert!(error.contains(".example"), "{error}");
+    assert!(error.contains("no server answered"), "{error}");
 }
 
 #[test]

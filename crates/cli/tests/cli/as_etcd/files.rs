@@ -1,4 +1,5 @@
-//! Moves between etcd and raftmap by snapshots. The tests that need etcd run `etcd`, `etcdctl` and `etcdutl`.
+//! Moves between etcd and raftmap by snapshots. The tests that need etcd run `etcd`, `etcdctl` and `etcdutl`,
+//! version 3.5 or later.
 
 use std::collections::BTreeMap;
 use std::fs;
