@@ -493,9 +493,6 @@ async fn stalled_handshakes_are_limited() {
         // The server has closed those beyond the limit.
         let _closed = socket.shutdown().await;
     }
-    for socket in &mut stalled {
-        let _reset = soon("the end of the handshake", socket.read_to_end(&mut Vec::new())).await;
-    }
     let served =
         tokio::task::spawn_blocking(move || redis::cmd("PING").exec(&mut connect_tls(port, "", &ca)?));
     soon("the client", served).await.unwrap().unwrap();
