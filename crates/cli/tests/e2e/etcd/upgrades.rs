@@ -1,7 +1,6 @@
 //! An upgrade from a release with an etcd port, under writes. `.ci/upgrade` provides the released program.
 
 use std::collections::BTreeMap;
-use std::process::Command;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use raftmap_etcd_proto::etcdserverpb::{DeleteRangeRequest, RangeRequest, WatchCreateRequest};
@@ -42,10 +41,6 @@ async fn list(etcd: &Etcd, revision: i64) -> Result<(i64, Vec<(i64, String)>), c
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs a released program: .ci/upgrade"]
 async fn all_revisions_survive_a_crash_of_all_servers_during_the_raise() {
-    let help = Command::new(old_binary()).args(["serve", "--help"]).output().unwrap().stdout;
-    if !String::from_utf8(help).unwrap().contains(ARGUMENTS[0]) {
-        return println!("this release has no etcd port");
-    }
     let mut world = World::create_for_failover(3, |plan| {
         plan.program = old_binary();
         plan.serve_arguments.extend(ARGUMENTS.map(Into::into));
