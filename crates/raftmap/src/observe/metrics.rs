@@ -158,7 +158,7 @@ pub const MORE_METRICS: &[Metric] = &[
     counter(
         "raftmap_front_stalled_total",
         &[],
-        "Stalled clients that gave way, because others needed what they held",
+        "Stalled clients whose calls were cancelled, because others needed what they held",
     ),
     gauge("raftmap_etcd_revision", &[], "Revision of the keys of etcd clients"),
     gauge("raftmap_etcd_compacted_revision", &[], "Oldest revision that they can read"),
