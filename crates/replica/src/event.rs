@@ -262,13 +262,30 @@ pub enum Effect {
     Stop {
         /// An explanation for the operator.
         reason: String,
-        /// If the server lost its data: an unused ID for its replacement.
-        replace_by: Option<NodeId>,
+        kind: StopKind,
     },
     /// Update what the state may be used for. Everything is allowed at the start.
     Serve(Serves),
     /// Report something to the operator.
     Notice(Notice),
+}
+
+/// Why a server must not take part in the cluster.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StopKind {
+    /// It was removed from the cluster.
+    Removed,
+    /// The cluster knows it with another data directory.
+    DataLost {
+        /// An unused ID for its replacement.
+        unused_id: NodeId,
+    },
+    /// Its version or its settings do not fit the cluster.
+    Refused,
+    /// Its state machine is corrupted, and no connected server has a copy.
+    StateUnreadable,
+    /// Its state machine has applied entries that are not in the cluster's log.
+    StateOfOtherLog,
 }
 
 /// What this server's state may be used for.

@@ -99,7 +99,7 @@ pub use clock::ClockStatus;
 pub use compaction::{CompactionConfig, LogSize};
 pub use config::ReplicaConfig;
 pub use digests::{DigestKind, StateDigest};
-pub use event::{Effect, Event, Notice, Now, Request, RequestKind, Serves};
+pub use event::{Effect, Event, Notice, Now, Request, RequestKind, Serves, StopKind};
 pub use failure::{Failure, Reason};
 pub use fitness::{GaveWay, Unfit};
 pub use formation::{FormationMessage, FormationWait, JoinState, Joined, is_alone};

@@ -23,7 +23,7 @@ use crate::compaction::{Compaction, LogSize};
 use crate::config::ReplicaConfig;
 use crate::copying::Copying;
 use crate::digests::StateDigest;
-use crate::event::{Effect, Event, Notice, Now, Serves};
+use crate::event::{Effect, Event, Notice, Now, Serves, StopKind};
 use crate::failure::{Failure, Reason};
 use crate::fitness::{Fitness, GaveWay};
 use crate::formation::{Formation, Joined};
@@ -499,7 +499,7 @@ impl Replica {
     fn integrity_scan_failed(&mut self, index: LogIndex, reason: String) {
         match self.state.integrity_scan_failed(index, reason, Cluster::of(&self.raft, &self.peers)) {
             Ok(notices) => self.handle_state_notices(notices),
-            Err(reason) => self.outbox.effect(Effect::Stop { reason, replace_by: None }),
+            Err(reason) => self.outbox.effect(Effect::Stop { reason, kind: StopKind::StateUnreadable }),
         }
     }
 
@@ -622,7 +622,7 @@ impl Replica {
                  there: they do not belong together; replace this server by one with a new ID and an empty \
                  data directory"
             );
-            self.outbox.effect(Effect::Stop { reason, replace_by: None });
+            self.outbox.effect(Effect::Stop { reason, kind: StopKind::StateOfOtherLog });
         }
     }
 }

@@ -203,7 +203,7 @@ impl World {
                 }
                 Ok(())
             }
-            Effect::Stop { reason, replace_by: _ } => self.check_permanent_exit(id, &reason),
+            Effect::Stop { reason, kind: _ } => self.check_permanent_exit(id, &reason),
             Effect::Notice(notice) => self.handle_notice(id, &notice),
         }
     }

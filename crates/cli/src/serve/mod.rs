@@ -21,7 +21,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use raftmap::backup::{OutFile, OutFileError};
 use raftmap::front::{ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
-use raftmap::node::{EtcdListen, Node, NodeConfig, NodeError};
+use raftmap::node::{EtcdListen, Node, NodeConfig, NodeStop, StopCause};
 use raftmap::observe::audit::Audit;
 use raftmap::observe::http::{Observation, Readiness, upkeep};
 use raftmap::observe::logs::{self, LogFormat};
@@ -167,10 +167,10 @@ impl Serve {
         let (id, node) = (server.id, server.node.clone());
         tokio::select! {
             Ok(Err(error)) = announced => return Err(error.into()),
-            reason = node.failed() => {
+            NodeStop { cause, error: reason, .. } = node.stopped() => {
                 // If the cluster has rejected this server, its data is intact. So it closes its connections gracefully,
                 // and its last messages arrive.
-                if matches!(reason, NodeError::Expelled(_) | NodeError::DataLost { .. }) {
+                if matches!(cause, StopCause::Removed | StopCause::Refused) {
                     server.close(self.timing.shutdown_timeout()).await;
                 }
                 return Err(Failure::ServerStopped { id, reason });

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use raftmap::api::{Code, Failure, FailureOutcome};
-use raftmap::node::{NodeError, NodeId};
+use raftmap::node::{NodeId, StopCause};
 use raftmap::state::{MemberAddress, Records, RecordsChange};
 use raftmap_etcd_proto::etcdserverpb::{
     Member, MemberAddRequest, MemberAddResponse, MemberRemoveResponse, MemberUpdateRequest,
@@ -140,10 +140,10 @@ pub(crate) async fn remove(call: &Call, id: u64) -> Result<Changed, Error> {
         Ok(result) => result.map_err(refusal)?,
         // The leader may close the connection before its response is sent.
         Err(failure) if failure.outcome == FailureOutcome::Unknown => {
-            let Ok(NodeError::Expelled(_)) = tokio::time::timeout(OWN_REMOVAL_WAIT, node.failed()).await
-            else {
+            let stop = tokio::time::timeout(OWN_REMOVAL_WAIT, node.stopped()).await;
+            if !stop.is_ok_and(|stop| stop.cause == StopCause::Removed) {
                 return Err(failure.into());
-            };
+            }
         }
         Err(failure) => return Err(failure.into()),
     }

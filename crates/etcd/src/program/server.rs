@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use futures::future::join_all;
 use raftmap::front::{Admission, ClientPortConfig, HttpPort, SharedPort};
-use raftmap::node::{EtcdTrust, NodeError};
+use raftmap::node::{EtcdTrust, NodeError, StopCause};
 use raftmap::state::validate::KEY_BYTES_CEILING;
 use raftmap::{Node, NodeConfig, ReadAndWrite, peers};
 
@@ -142,15 +142,16 @@ impl Server {
 
     /// Waits until the server cannot go on.
     pub async fn stopped(&self) -> Stopped {
-        match self.shared.node.failed().await {
-            NodeError::Expelled(reason) if reason.contains("removed") => {
+        let stop = self.shared.node.stopped().await;
+        match stop.error {
+            _ if stop.cause == StopCause::Removed => {
                 tracing::warn!(
                     error = "the member has been permanently removed from the cluster",
                     "this member stops"
                 );
                 Stopped::Removed
             }
-            NodeError::Expelled(reason) => Stopped::Refused(reason),
+            NodeError::Expelled(reason) if stop.cause == StopCause::Refused => Stopped::Refused(reason),
             NodeError::DataLost { id, .. } => Stopped::Refused(join::already_bootstrapped(id)),
             error => Stopped::Failed(error),
         }

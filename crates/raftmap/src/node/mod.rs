@@ -54,7 +54,7 @@ pub use self::versioned::{VersionedView, VersionedWatch};
 pub use crate::VERSION;
 pub use crate::access::tls::identity::cluster_id;
 pub use crate::data_dir::{InitFailure, init, init_joining};
-pub use crate::runtime::{ClusterClock, NodeError};
+pub use crate::runtime::{ClusterClock, NodeError, NodeStop, StopCause};
 pub use raftmap_log::{RestoredFrom, ServerAddresses};
 use raftmap_raft::LogIndex;
 pub use raftmap_raft::NodeId;
@@ -144,7 +144,12 @@ impl Node {
 
     /// Waits until the node stops because of an error, and returns it.
     pub async fn failed(&self) -> NodeError {
-        self.shared.failstop.failed().await
+        self.stopped().await.error
+    }
+
+    /// Like [`Self::failed`], and also tells a removal from the cluster from a failure.
+    pub async fn stopped(&self) -> NodeStop {
+        self.shared.failstop.stopped().await
     }
 
     /// Transfers leadership, if this server is the leader: to `to`, or else to the connected server with the most

@@ -17,7 +17,7 @@ use tokio::time::{Sleep, sleep_until};
 
 use super::addresses::AddressBook;
 use super::clocks::{Clocks, ClusterClock};
-use super::failstop::{Failstop, NodeError};
+use super::failstop::{Failstop, NodeError, NodeStop};
 use super::formation::FormationKeeper;
 use super::inbox::{Inbound, InboxReceiver, Reply, Response};
 use super::meters::Meters;
@@ -313,10 +313,11 @@ impl Driver {
                     }
                     log_notice(&notice);
                 }
-                Effect::Stop { reason, replace_by: None } => return Err(NodeError::Expelled(reason)),
-                Effect::Stop { reason, replace_by: Some(new_id) } => {
-                    let (id, addresses) = (self.replica.id(), self.handles.own_addresses.clone());
-                    return Err(NodeError::DataLost { reason, id, new_id, addresses });
+                Effect::Stop { reason, kind } => {
+                    let stop =
+                        NodeStop::of_replica(kind, reason, self.replica.id(), &self.handles.own_addresses);
+                    self.handles.failstop.stop(stop.clone());
+                    return Err(stop.error);
                 }
             }
         }

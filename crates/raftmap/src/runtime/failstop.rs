@@ -11,6 +11,7 @@ use futures::FutureExt;
 use raftmap_client::with_causes;
 use raftmap_log::LogError;
 use raftmap_raft::NodeId;
+use raftmap_replica::StopKind;
 use raftmap_state::StateError;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
@@ -51,7 +52,7 @@ pub enum NodeError {
         /// The error of the operating system.
         source: Arc<std::io::Error>,
     },
-    /// The cluster refuses this server in its current state.
+    /// This server was removed, is refused, or has data that it cannot use. [`StopCause`] tells which.
     #[error("this server cannot take part in the cluster: {0}")]
     Expelled(String),
     /// The cluster knows this server with another data directory.
@@ -83,13 +84,61 @@ impl From<StateError> for NodeError {
     }
 }
 
+/// What a program needs to know to react to the stop of a node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum StopCause {
+    /// It was removed from the cluster. Do not start it again.
+    Removed,
+    /// The cluster refuses it, for example because it knows it with another data directory.
+    Refused,
+    /// Its disk failed, its data is unusable, or an invariant is violated.
+    Failed,
+}
+
+/// Why a running node stopped.
+#[derive(Clone, Debug)]
+#[non_exhaustive]
+pub struct NodeStop {
+    /// For decisions.
+    pub cause: StopCause,
+    /// For the operator.
+    pub error: NodeError,
+    /// Whether the files of the state machine may be damaged.
+    is_state_suspect: bool,
+}
+
+impl NodeStop {
+    /// A stop that the replica of server `id` has decided. `addresses` are those of that server.
+    pub(crate) fn of_replica(kind: StopKind, reason: String, id: NodeId, addresses: &str) -> Self {
+        let cause = match kind {
+            StopKind::Removed => StopCause::Removed,
+            StopKind::DataLost { .. } | StopKind::Refused => StopCause::Refused,
+            StopKind::StateUnreadable | StopKind::StateOfOtherLog => StopCause::Failed,
+        };
+        let error = match kind {
+            StopKind::DataLost { unused_id } => {
+                NodeError::DataLost { reason, id, new_id: unused_id, addresses: addresses.to_owned() }
+            }
+            _ => NodeError::Expelled(reason),
+        };
+        Self { cause, error, is_state_suspect: kind == StopKind::StateUnreadable }
+    }
+
+    /// A stop after an error of the disk or of this program.
+    fn of_error(error: NodeError) -> Self {
+        let is_state_suspect = matches!(error, NodeError::State(_) | NodeError::Panicked { .. });
+        Self { cause: StopCause::Failed, error, is_state_suspect }
+    }
+}
+
 /// Time limit for marking the state machine as suspect while the node stops.
 const SUSPECT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Stops a node. Clones share their state.
 #[derive(Clone, Debug)]
 pub(crate) struct Failstop {
-    reason: Arc<watch::Sender<Option<NodeError>>>,
+    reason: Arc<watch::Sender<Option<NodeStop>>>,
     states: StateDirs,
 }
 
@@ -98,17 +147,22 @@ impl Failstop {
         Self { reason: Arc::new(watch::Sender::new(None)), states }
     }
 
-    /// Stops the node. Only the first error is kept. If the state machine's files may be damaged, the next start
-    /// verifies them all: otherwise, it could hit the same damage again.
+    /// Stops the node because of an error.
     pub(crate) fn fail(&self, error: NodeError) {
-        if !self.has_failed() && matches!(error, NodeError::State(_) | NodeError::Panicked { .. }) {
+        self.stop(NodeStop::of_error(error));
+    }
+
+    /// Stops the node. Only the first reason is kept. If the state machine's files may be damaged, the next start
+    /// verifies them all: otherwise, it could hit the same damage again.
+    pub(crate) fn stop(&self, stop: NodeStop) {
+        if !self.has_failed() && stop.is_state_suspect {
             self.suspect_state();
         }
         self.reason.send_if_modified(|reason| {
             let first = reason.is_none();
             if first {
-                tracing::error!(%error, "fatal error: this server stops");
-                *reason = Some(error);
+                tracing::error!(error = %stop.error, "fatal error: this server stops");
+                *reason = Some(stop);
             }
             first
         });
@@ -133,11 +187,11 @@ impl Failstop {
 
     /// The error that stopped the node, if any.
     pub(crate) fn reason(&self) -> Option<NodeError> {
-        self.reason.borrow().clone()
+        self.reason.borrow().as_ref().map(|stop| stop.error.clone())
     }
 
     /// Waits until the node has failed.
-    pub(crate) async fn failed(&self) -> NodeError {
+    pub(crate) async fn stopped(&self) -> NodeStop {
         let mut receiver = self.reason.subscribe();
         let reason = receiver.wait_for(Option::is_some).await;
         let reason = reason.expect("the sender lives in self");
@@ -195,6 +249,28 @@ fn message_of(panic: &(dyn Any + Send)) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn the_cause_of_a_stop_does_not_depend_on_its_text() {
+        for (kind, cause, is_suspect) in [
+            (StopKind::Removed, StopCause::Removed, false),
+            (StopKind::Refused, StopCause::Refused, false),
+            (StopKind::DataLost { unused_id: NodeId(4) }, StopCause::Refused, false),
+            (StopKind::StateUnreadable, StopCause::Failed, true),
+            (StopKind::StateOfOtherLog, StopCause::Failed, false),
+        ] {
+            let folder = tempfile::tempdir().unwrap();
+            let failstop = Failstop::new(StateDirs::new(folder.path()));
+            failstop.stop(NodeStop::of_replica(kind, "a file was removed".to_owned(), NodeId(1), "a:1,a:2"));
+            failstop.fail(StateError::Stopped.into());
+            let stop = failstop.stopped().await;
+            assert_eq!((stop.cause, failstop.states.is_suspect().unwrap()), (cause, is_suspect), "{kind:?}");
+            match kind {
+                StopKind::DataLost { .. } => assert!(stop.error.to_string().contains("replace 1 4=a:1,a:2")),
+                _ => assert!(matches!(stop.error, NodeError::Expelled(_)), "{stop:?}"),
+            }
+        }
+    }
 
     #[test]
     fn only_errors_that_the_state_machine_may_have_caused_make_it_suspect() {

@@ -4,7 +4,7 @@ use raftmap_raft::{Input, LogIndex, NodeId};
 use raftmap_state::Member;
 
 use super::Replica;
-use crate::event::{Effect, Notice};
+use crate::event::{Effect, Notice, StopKind};
 use crate::formation::FormationMessage;
 use crate::peer::PeerMessage;
 use crate::peers::Objection;
@@ -63,11 +63,12 @@ impl Replica {
     }
 
     fn stop(&mut self, reason: String, kind: RefusalKind) {
-        let replace_by = match kind {
-            RefusalKind::DataLost { unused_id, .. } => Some(unused_id),
-            RefusalKind::Temporary | RefusalKind::Removed => None,
+        let kind = match kind {
+            RefusalKind::DataLost { unused_id, .. } => StopKind::DataLost { unused_id },
+            RefusalKind::Removed => StopKind::Removed,
+            RefusalKind::Temporary => StopKind::Refused,
         };
-        self.outbox.effect(Effect::Stop { reason, replace_by });
+        self.outbox.effect(Effect::Stop { reason, kind });
     }
 
     // Formation of a new cluster.

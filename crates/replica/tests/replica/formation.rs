@@ -2,7 +2,7 @@
 //! one with the data.
 
 use raftmap_raft::{LogIndex, NodeId};
-use raftmap_replica::{Event, Joined, Notice, Reason, RequestKind};
+use raftmap_replica::{Event, Joined, Notice, Reason, RequestKind, StopKind};
 use raftmap_state::{Answer, LEVEL, SessionId};
 
 use crate::common::{Cluster, Completion, Server, member_address};
@@ -72,7 +72,7 @@ fn servers_that_lose_their_disks_exit_and_never_form_a_majority() {
         let server = &cluster.nodes[&wiped];
         let reason = server.stopped.as_ref().expect("it exits");
         assert!(reason.contains("another data directory"), "{reason}");
-        assert_eq!(server.replace_by, Some(NodeId(4)));
+        assert_eq!(server.stop_kind, Some(StopKind::DataLost { unused_id: NodeId(4) }));
         assert_eq!(server.log, []);
     }
     assert_eq!(cluster.leader(), None);
@@ -150,7 +150,7 @@ fn a_server_that_formed_a_new_cluster_alone_exits_once_refused() {
     assert_eq!(cluster.nodes[&1].stopped, None);
     cluster.connect_both_ways(1, 2);
     cluster.settle();
-    assert_eq!(cluster.nodes[&1].replace_by, Some(NodeId(3)));
+    assert_eq!(cluster.nodes[&1].stop_kind, Some(StopKind::DataLost { unused_id: NodeId(3) }));
     assert_eq!(cluster.nodes[&2].stopped, None);
 }
 

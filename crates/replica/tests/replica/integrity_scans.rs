@@ -5,7 +5,7 @@ use crate::common::{self, Cluster, Completion, states_differ};
 use bytes::Bytes;
 use raftmap_raft::{Base, Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_replica::{
-    DigestKind, Event, Notice, ReplicaConfig, RequestKind, StateDigest, StateHealth, StateWorker,
+    DigestKind, Event, Notice, ReplicaConfig, RequestKind, StateDigest, StateHealth, StateWorker, StopKind,
 };
 use raftmap_state::{Answer, Body, Command, LEVEL_OF_SCANS, MemoryEngine, StateMachine};
 
@@ -153,6 +153,7 @@ fn a_single_server_with_unreadable_rows_exits_with_advice() {
     );
     cluster.settle();
     let stopped = cluster.nodes[&leader].stopped.clone().expect("the server exits");
+    assert_eq!(cluster.nodes[&leader].stop_kind, Some(StopKind::StateUnreadable));
     assert!(stopped.contains("restore a backup") && stopped.contains("a checksum is wrong"), "{stopped}");
 }
 
@@ -175,6 +176,7 @@ fn the_last_valid_state_is_kept() {
     );
     cluster.settle();
     let stopped = cluster.nodes[&leader].stopped.clone().expect("the server exits");
+    assert_eq!(cluster.nodes[&leader].stop_kind, Some(StopKind::StateUnreadable));
     assert!(stopped.contains("no server with a copy is connected"), "{stopped}");
     assert!(!cluster.nodes[&leader].bases.last().is_some_and(Base::is_state_invalid));
 }

@@ -2,7 +2,7 @@
 
 use crate::common::{Cluster, Completion, ELECTION_TICKS, TICK_MS, connected, member, member_address};
 use raftmap_raft::{ChangeRefusal, Ctx, Membership, NodeId};
-use raftmap_replica::{Event, MemberCall, Reason, RequestKind};
+use raftmap_replica::{Event, MemberCall, Reason, RequestKind, StopKind};
 use raftmap_state::{Answer, LEVEL, Member, MemberAddress};
 
 fn others(cluster: &Cluster, leader: u64) -> Vec<u64> {
@@ -66,6 +66,7 @@ fn a_removal_ends_once_the_server_is_no_longer_a_member() {
     }
     let stopped = cluster.nodes[&removed].stopped.clone().expect("a removed server exits with a reason");
     assert!(stopped.contains("was removed"), "{stopped}");
+    assert_eq!(cluster.nodes[&removed].stop_kind, Some(StopKind::Removed));
     let again = cluster.request(leader, 10_000, RequestKind::AddMember(member_address(removed, None)));
     cluster.settle();
     assert_eq!(cluster.failure_of(again).reason, Reason::MemberRemoved { id: NodeId(removed) });

@@ -8,7 +8,7 @@ use crate::common::{
 use bytes::Bytes;
 use raftmap_raft::{Config, LogIndex, NodeId, Outcome, Term};
 use raftmap_replica::live::{PeerBatch, PeerMessage};
-use raftmap_replica::{Effect, Event, Forward, ForwardReply, Reason, ReplicaConfig, RequestKind};
+use raftmap_replica::{Effect, Event, Forward, ForwardReply, Reason, ReplicaConfig, RequestKind, StopKind};
 use raftmap_state::{Answer, Delete, DiskSpace, Put, PutAnswer, PutEntry, WriteRequest};
 
 fn read_value(cluster: &Cluster, ctx: raftmap_raft::Ctx) -> Option<&[u8]> {
@@ -566,6 +566,7 @@ fn a_server_with_a_foreign_state_exits_once_its_log_is_repaired() {
         cluster.elect();
         cluster.until("server 3 is repaired", |cluster| !cluster.nodes[&3].replica.status().raft.damaged);
         let stopped = &cluster.nodes[&3].stopped;
+        assert_eq!(cluster.nodes[&3].stop_kind, exits.then_some(StopKind::StateOfOtherLog));
         assert_eq!(
             stopped.as_ref().is_some_and(|reason| reason.contains("do not belong together")),
             exits,

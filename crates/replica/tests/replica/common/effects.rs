@@ -87,9 +87,9 @@ impl Cluster {
                 Effect::UpdateAddresses { member_addresses, removed: _, index: _ } => {
                     server.member_addresses = member_addresses
                 }
-                Effect::Stop { reason, replace_by } => {
+                Effect::Stop { reason, kind } => {
                     server.stopped = Some(reason);
-                    server.replace_by = replace_by;
+                    server.stop_kind = Some(kind);
                 }
                 Effect::Notice(notice) => server.notices.push(notice),
             }

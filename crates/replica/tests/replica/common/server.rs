@@ -9,7 +9,7 @@ use raftmap_raft::{
     TermRun, Write, WriteId,
 };
 use raftmap_replica::{
-    Event, LogSize, Notice, Replica, ReplicaConfig, Serves, StateHealth, StateView, StateWorker,
+    Event, LogSize, Notice, Replica, ReplicaConfig, Serves, StateHealth, StateView, StateWorker, StopKind,
 };
 use raftmap_state::{
     Body, Command, Engine, MemberAddress, MemoryEngine, Snapshot as _, StateMachine, WriteRequest,
@@ -33,7 +33,7 @@ pub(crate) struct Server {
     pub(crate) notices: Vec<Notice>,
     pub(crate) refused: Vec<(NodeId, String)>,
     pub(crate) stopped: Option<String>,
-    pub(crate) replace_by: Option<NodeId>,
+    pub(crate) stop_kind: Option<StopKind>,
     /// The stored data directories with which the cluster formed.
     pub(crate) founders: Option<FormationRecord>,
     /// The latest known addresses of the servers.
@@ -88,7 +88,7 @@ impl Server {
             notices: Vec::new(),
             refused: Vec::new(),
             stopped: None,
-            replace_by: None,
+            stop_kind: None,
             founders: None,
             member_addresses: Vec::new(),
             misapplies: false,
