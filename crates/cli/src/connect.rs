@@ -119,7 +119,7 @@ impl ConnectArgs {
 
     async fn connected(&self) -> Result<Client, Failure> {
         let builder = Client::builder(self.endpoints()?.to_vec(), self.security()?);
-        Ok(builder.timeout(self.timeout()).connect().await?)
+        Ok(builder.timeout(self.timeout()).connect_or_explain().await?)
     }
 
     /// Runs a command's requests. If no server responded, the failure includes the status of each server.

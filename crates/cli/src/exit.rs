@@ -10,7 +10,7 @@ use raftmap::local_cluster::LocalClusterError;
 use raftmap::node::{InitFailure, NodeError, StartFailure};
 use raftmap::observe::write_last_line;
 use raftmap::tls::certs::CertsError;
-use raftmap_client::{Cause, Code, Error, SetupError};
+use raftmap_client::{AccessRefusal, Cause, Code, Error, SetupError, SetupFailure};
 
 /// The exit code of a server that stopped because it cannot continue.
 const SERVER_STOPPED: u8 = 5;
@@ -231,35 +231,36 @@ impl From<SetupError> for Failure {
         match error {
             SetupError::NoEndpoint | SetupError::BadEndpoint { .. } => Self::Usage(message),
             SetupError::Tls(_) => Self::Failed(message),
-            SetupError::Unreachable(reason) => refusal(&reason).unwrap_or_else(|| {
-                Self::Failed(format!(
-                    "{message}\nCheck that the servers are running, that these are their client ports, and that the \
-                     certificate belongs to their cluster. Use --insecure if they were started with it, and only \
-                     then: otherwise they require TLS."
-                ))
-            }),
+            SetupError::Unreachable(_) => Self::Failed(format!(
+                "{message}\nCheck that the servers are running, that these are their client ports, and that the \
+                 certificate belongs to their cluster. Use --insecure if they were started with it, and only \
+                 then: otherwise they require TLS."
+            )),
         }
     }
 }
 
-/// If a server rejected the client, returns a failure that says so instead of "no server answered". `reason` contains
-/// the code in the format of [`Cause`].
-pub(super) fn refusal(reason: &str) -> Option<Failure> {
-    let has_code = |code: Code| reason.contains(&format!("({code:?}"));
-    let message = match () {
-        () if has_code(Code::DENIED) => format!("access denied: {reason}"),
-        () if reason.contains("'s clock") => {
-            format!(
-                "authentication failed: {reason}\nRenew the certificate with `raftmap certs`, or correct the clock."
-            )
+impl From<SetupFailure> for Failure {
+    fn from(failure: SetupFailure) -> Self {
+        match (failure.error, failure.refusal) {
+            (SetupError::Unreachable(reason), Some(refusal)) => refused(refusal, &reason),
+            (error, _) => error.into(),
         }
-        () if has_code(Code::UNAUTHENTICATED) => format!(
+    }
+}
+
+/// A failure that says that access was refused, instead of "no server answered".
+pub(super) fn refused(refusal: AccessRefusal, reason: &str) -> Failure {
+    Failure::Failed(match refusal {
+        AccessRefusal::Denied => format!("access denied: {reason}"),
+        AccessRefusal::CertificateDates => format!(
+            "authentication failed: {reason}\nRenew the certificate with `raftmap certs`, or correct the clock."
+        ),
+        AccessRefusal::Unauthenticated => format!(
             "authentication failed: {reason}\nCheck that the certificate or token belongs to this cluster and is \
              still valid."
         ),
-        () => return None,
-    };
-    Some(Failure::Failed(message))
+    })
 }
 
 impl From<StartFailure> for Failure {
@@ -337,7 +338,9 @@ mod tests {
     fn a_rejected_client_gets_the_reason() {
         let failure = |code| {
             let cause = Cause { reason: "because".to_owned(), code, ..Cause::default() };
-            Failure::from(SetupError::Unreachable(format!("{cause}; connection refused"))).to_string()
+            // Only the code counts, whatever the text says.
+            let error = SetupError::Unreachable(format!("{cause}; the proxy's clock (DENIED)"));
+            Failure::from(SetupFailure { error, refusal: AccessRefusal::of(&cause) }).to_string()
         };
         assert!(failure(None).starts_with("no server answered: because"));
         assert!(failure(Some(Code::DENIED)).starts_with("access denied: because (DENIED)"));

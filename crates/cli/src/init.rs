@@ -147,7 +147,7 @@ impl Init {
         if own.node != id {
             return Err(Failure::Usage(format!("--member names server {}, but --id is {id}", own.node)));
         }
-        let client = Client::builder(self.join.clone(), self.security()?).connect().await?;
+        let client = Client::builder(self.join.clone(), self.security()?).connect_or_explain().await?;
         let known = client.cluster_members().await?;
         let initial_members: Vec<_> = known.initial_members.iter().map(to_founding_member).collect();
         let is_contact = |member: &&Member| member.id != id.0 && !member.peer_address.is_empty();

@@ -46,7 +46,7 @@ impl Request for Status {
         to.refuse_map()?;
         let (endpoints, security) = (to.options().endpoints()?, to.options().security()?);
         let timeout = to.options().timeout().min(TIMEOUT_MAX);
-        let view = survey::ask(endpoints, &security, timeout).await;
+        let (view, refusal) = survey::ask_with_refusal(endpoints, &security, timeout).await;
         let report = Report::new(&view);
         if self.json {
             let json = serde_json::to_value(&report)
@@ -58,7 +58,7 @@ impl Request for Status {
         match view.leader {
             Some(_) => Ok(()),
             None if view.members.is_empty() => {
-                let refusal = view.silent.iter().find_map(|(_, reason)| exit::refusal(reason));
+                let refusal = refusal.map(|(refusal, reason)| exit::refused(refusal, &reason));
                 Err(refusal.unwrap_or_else(|| Failure::Failed("no server answered".to_owned())))
             }
             None if explain::is_forming(&view) => {

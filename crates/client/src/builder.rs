@@ -6,7 +6,7 @@ use std::time::Duration;
 use tokio::time::Instant;
 
 use crate::client::Client;
-use crate::error::{Cause, SetupError};
+use crate::error::{AccessRefusal, Cause, SetupError, SetupFailure};
 use crate::network::{Cluster, Config, Endpoint, Security};
 use crate::retry::Failed;
 use crate::servers::Servers;
@@ -93,28 +93,35 @@ impl Builder {
     /// # Panics
     /// Outside of a tokio runtime with I/O and time enabled.
     pub async fn connect(self) -> Result<Client, SetupError> {
+        self.connect_or_explain().await.map_err(|failure| failure.error)
+    }
+
+    /// Like [`Self::connect`], and also tells whether access was refused.
+    #[doc(hidden)]
+    pub async fn connect_or_explain(self) -> Result<Client, SetupFailure> {
         let is_secured = matches!(self.security, Security::Tls(_));
         let seeds = Endpoint::parse_all(&self.endpoints, is_secured)?;
         let Self { discover, idle_timeout, .. } = self;
         let config = Config { seeds, secured: self.security.secured()?, discover, idle_timeout };
         let timeouts = Timeouts::new(self.timeout, self.attempt_timeout);
         let cluster = Arc::new(Cluster::new(config));
-        reach(&cluster, timeouts.call)
-            .await
-            .map_err(|reason| SetupError::Unreachable(validity::of_client(reason, &self.security)))?;
+        reach(&cluster, timeouts.call).await.map_err(|(reason, refusal)| SetupFailure {
+            error: SetupError::Unreachable(validity::of_client(reason, &self.security)),
+            refusal,
+        })?;
         Ok(Client::new(Servers::of_cluster(cluster), timeouts))
     }
 }
 
 /// Retries until a server responds, all failures are permanent, or `timeout` has passed.
-async fn reach(cluster: &Arc<Cluster>, timeout: Duration) -> Result<(), String> {
+async fn reach(cluster: &Arc<Cluster>, timeout: Duration) -> Result<(), (String, Option<AccessRefusal>)> {
     const PAUSE_MAX: Duration = Duration::from_millis(800);
     let mut pause = Duration::from_millis(100);
     let deadline = Instant::now() + timeout;
-    let mut last = format!("no answer within {timeout:?}");
+    let mut last = (format!("no answer within {timeout:?}"), None);
     while let Ok(reached) = tokio::time::timeout_at(deadline, cluster.reach()).await {
         let Err(failures) = reached else { return Ok(()) };
-        last = join_causes(&failures);
+        last = (join_causes(&failures), failures.iter().filter_map(Failed::refusal).min());
         // A server that is still starting may respond soon. A rejection will not change.
         if failures.iter().all(Failed::is_final) {
             break;

@@ -99,6 +99,43 @@ pub enum SetupError {
     Unreachable(String),
 }
 
+/// Why a server and a client do not accept each other. The most specific reason sorts first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum AccessRefusal {
+    /// The client lacks a permission.
+    Denied,
+    /// A certificate has expired, or is not valid yet.
+    CertificateDates,
+    /// A certificate or token is invalid for another reason.
+    Unauthenticated,
+}
+
+impl AccessRefusal {
+    /// The refusal that the code of `cause` stands for, if any.
+    pub fn of(cause: &Cause) -> Option<Self> {
+        match cause.code? {
+            Code::DENIED => Some(Self::Denied),
+            Code::UNAUTHENTICATED => Some(Self::Unauthenticated),
+            _ => None,
+        }
+    }
+}
+
+/// A [`SetupError`], with what that has only as text.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SetupFailure {
+    /// The error.
+    pub error: SetupError,
+    /// Set if access was refused at any server.
+    pub refusal: Option<AccessRefusal>,
+}
+
+impl From<SetupError> for SetupFailure {
+    fn from(error: SetupError) -> Self {
+        Self { error, refusal: None }
+    }
+}
+
 /// Formats an error and its sources on one line. Sources that the error's own text already contains are left out.
 #[doc(hidden)]
 pub fn with_causes(error: &dyn std::error::Error) -> String {

@@ -102,7 +102,7 @@ pub use client::Client;
 pub use clock::Moment;
 pub use entry::Entry;
 #[doc(hidden)]
-pub use error::with_causes;
+pub use error::{AccessRefusal, SetupFailure, with_causes};
 pub use error::{Cause, Error, SetupError};
 pub use local_service::{LocalAnswer, LocalMessages, LocalService};
 pub use lock::{Lock, LockRequest};

@@ -6,7 +6,7 @@ use buffa::EnumValue;
 use raftmap_proto::v1::Failure;
 use raftmap_proto::v1::failure::{Code, Outcome};
 
-use crate::error::{Cause, Error};
+use crate::error::{AccessRefusal, Cause, Error};
 use crate::validity;
 
 /// The longest pause before an attempt, unless a server requests a longer one.
@@ -42,6 +42,8 @@ pub(crate) struct Failed {
     pub(crate) retry_after: Duration,
     /// Whether the server responded that it ran out of time: it is slow, not gone.
     pub(crate) needs_more_time: bool,
+    /// Whether a certificate has expired, or is not valid yet.
+    pub(crate) has_invalid_dates: bool,
 }
 
 impl Failed {
@@ -52,6 +54,7 @@ impl Failed {
             cause: Box::new(Cause { reason, server: server.to_owned(), ..Cause::default() }),
             leader: None,
             retry_after: Duration::ZERO,
+            has_invalid_dates: false,
             needs_more_time: false,
         }
     }
@@ -63,9 +66,20 @@ impl Failed {
 
     /// The connection failed because one side rejected the other's certificate.
     pub(crate) fn certificate_rejected(server: &str, reason: impl Into<String>) -> Self {
-        let mut failed = Self::not_sent(server, validity::of_server(reason.into()));
+        let reason: String = reason.into();
+        let has_invalid_dates = validity::is_about_dates(&reason);
+        let mut failed = Self { has_invalid_dates, ..Self::not_sent(server, validity::of_server(reason)) };
         failed.cause.code = Some(Code::UNAUTHENTICATED);
         failed
+    }
+
+    /// Why access was refused, if it was.
+    pub(crate) fn refusal(&self) -> Option<AccessRefusal> {
+        if self.has_invalid_dates {
+            Some(AccessRefusal::CertificateDates)
+        } else {
+            AccessRefusal::of(&self.cause)
+        }
     }
 
     /// The request was sent, and the connection was lost before the response arrived.
@@ -100,6 +114,7 @@ impl Failed {
             leader: Some(failure.leader)
                 .filter(|leader| !leader.is_empty() && !leader.eq_ignore_ascii_case(server)),
             retry_after: Duration::from_millis(failure.retry_after_ms.into()).min(RETRY_AFTER_MAX),
+            has_invalid_dates: false,
             needs_more_time: code == Some(Code::DEADLINE),
         }
     }

@@ -31,6 +31,15 @@ pub fn explain_certificate_dates(error: &str, whose: &str, by: &str) -> Option<S
     Some(format!("{whose} certificate {verb} {}; {by} clock says {}", shown(limit), shown(now)))
 }
 
+/// Whether an error of rustls concerns the dates of either side's certificate. HTTP/2 keeps only its text.
+pub(crate) fn is_about_dates(error: &str) -> bool {
+    error.contains(&expiry_alert()) || explain_certificate_dates(error, "", "").is_some()
+}
+
+fn expiry_alert() -> String {
+    Error::AlertReceived(AlertDescription::CertificateExpired).to_string()
+}
+
 /// Rewrites the error about a server's certificate.
 pub(crate) fn of_server(error: String) -> String {
     explain_certificate_dates(&error, "the server's", "this machine's").unwrap_or(error)
@@ -38,7 +47,7 @@ pub(crate) fn of_server(error: String) -> String {
 
 /// Rewrites the reason why servers rejected the client, if its certificate has expired.
 pub(crate) fn of_client(reason: String, security: &Security) -> String {
-    let alert = Error::AlertReceived(AlertDescription::CertificateExpired).to_string();
+    let alert = expiry_alert();
     let (Some(alert_start), Security::Tls(tls)) = (reason.find(&alert), security) else { return reason };
     let text = match own_certificate_error(tls) {
         Some(error) => explain_certificate_dates(&error, "the client", "this machine's"),

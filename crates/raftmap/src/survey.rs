@@ -5,7 +5,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join_all;
-use raftmap_client::{Client, MemberStatus, Security, SetupError, StatusResponse};
+use raftmap_client::{
+    AccessRefusal, Client, MemberStatus, Security, SetupError, SetupFailure, StatusResponse,
+};
 use raftmap_proto::v1::member::Role;
 use raftmap_proto::v1::member_status::State;
 use raftmap_raft::NodeId;
@@ -102,6 +104,17 @@ impl MemberView {
 /// Requests the status of the servers at `endpoints`, then of those that they report. `timeout` applies to each of
 /// them.
 pub async fn ask(endpoints: &[String], security: &Security, timeout: Duration) -> ClusterView {
+    ask_with_refusal(endpoints, security, timeout).await.0
+}
+
+/// Like [`ask`], and also returns the first refusal of access, with its text.
+#[doc(hidden)]
+pub async fn ask_with_refusal(
+    endpoints: &[String],
+    security: &Security,
+    timeout: Duration,
+) -> (ClusterView, Option<(AccessRefusal, String)>) {
+    let mut first_refusal = None;
     let mut asked: Vec<String> = Vec::new();
     let mut answers = Vec::new();
     let mut silent = Vec::new();
@@ -112,13 +125,22 @@ pub async fn ask(endpoints: &[String], security: &Security, timeout: Duration) -
         for (endpoint, result) in next.iter().zip(round) {
             match result {
                 Ok(answer) => answers.push(answer),
-                Err(reason) => silent.push((endpoint.clone(), reason)),
+                Err(Silence { reason, refusal }) => {
+                    first_refusal = first_refusal.or_else(|| Some((refusal?, reason.clone())));
+                    silent.push((endpoint.clone(), reason));
+                }
             }
         }
         asked.append(&mut next);
         next = unasked(&answers, &asked);
     }
-    combine(&answers, silent)
+    (combine(&answers, silent), first_refusal)
+}
+
+/// Why a server gave no status.
+struct Silence {
+    reason: String,
+    refusal: Option<AccessRefusal>,
 }
 
 /// Monitors a cluster: polls each server independently, over a persistent connection. It stops on drop.
@@ -156,7 +178,7 @@ impl Watch {
             ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
             loop {
                 ticks.tick().await;
-                let answer = poll(&mut client, &endpoint, &security).await;
+                let answer = poll(&mut client, &endpoint, &security).await.map_err(|silence| silence.reason);
                 locked(&responses).insert(endpoint.clone(), answer);
             }
         });
@@ -182,7 +204,7 @@ async fn poll(
     client: &mut Option<Client>,
     endpoint: &str,
     security: &Security,
-) -> Result<StatusResponse, String> {
+) -> Result<StatusResponse, Silence> {
     let connected = match client {
         Some(client) => client,
         None => client.insert(connect(endpoint, security, WATCH_TIMEOUT).await?),
@@ -191,24 +213,27 @@ async fn poll(
 }
 
 #[expect(deprecated, reason = "the public types here contain the messages of the protocol")]
-async fn status_of(client: &Client) -> Result<StatusResponse, String> {
-    client.status().await.map_err(|error| error.cause().to_string())
+async fn status_of(client: &Client) -> Result<StatusResponse, Silence> {
+    client.status().await.map_err(|error| Silence {
+        reason: error.cause().to_string(),
+        refusal: AccessRefusal::of(error.cause()),
+    })
 }
 
 fn locked(responses: &Mutex<Responses>) -> MutexGuard<'_, Responses> {
     responses.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-async fn ask_one(endpoint: &str, security: &Security, timeout: Duration) -> Result<StatusResponse, String> {
+async fn ask_one(endpoint: &str, security: &Security, timeout: Duration) -> Result<StatusResponse, Silence> {
     status_of(&connect(endpoint, security, timeout).await?).await
 }
 
 /// Connects to a single server.
-async fn connect(endpoint: &str, security: &Security, timeout: Duration) -> Result<Client, String> {
+async fn connect(endpoint: &str, security: &Security, timeout: Duration) -> Result<Client, Silence> {
     let builder = Client::builder([endpoint], security.clone()).discover(false).timeout(timeout);
-    builder.connect().await.map_err(|error| match error {
-        SetupError::Unreachable(reason) => reason,
-        error => error.to_string(),
+    builder.connect_or_explain().await.map_err(|SetupFailure { error, refusal }| match error {
+        SetupError::Unreachable(reason) => Silence { reason, refusal },
+        error => Silence { reason: error.to_string(), refusal },
     })
 }
 

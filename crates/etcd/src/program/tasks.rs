@@ -33,15 +33,11 @@ pub(super) async fn watch_peers(shared: Arc<Shared>) {
                         "established TCP streaming connection with remote peer"
                     );
                 }
-            } else if peer.disconnect_reason.is_some_and(|why| why.reason.contains("belongs to cluster"))
-                && foreign.insert(peer.id)
-            {
-                tracing::warn!(
-                    member = member(),
-                    error = "cluster ID mismatch",
-                    "a peer belongs to another cluster"
-                );
             }
+        }
+        for id in shared.node.foreign_peers().into_iter().filter(|id| foreign.insert(*id)) {
+            let member = format!("{:x}", id.0);
+            tracing::warn!(member, error = "cluster ID mismatch", "a peer belongs to another cluster");
         }
         announced.retain(|id| connected.contains_key(id));
         shared.connected_since.send_replace(connected);

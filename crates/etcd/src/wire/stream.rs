@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::{Stream, StreamExt, stream};
-use raftmap::api::{Code, Failure};
+use raftmap::api::{Code, Failure, FailureOutcome};
 use raftmap::front::{EtcdCall, HeldMemory};
 use serde_json::json;
 use tokio::sync::mpsc::{self, Permit, Sender};
@@ -135,7 +135,9 @@ fn end_with(call: &Call, error: Error) -> Error {
     let Some(failure) = &error.failure else { return error };
     call.http.record(EtcdCall::Wait, "etcd stream", Some(failure));
     // Go's client does not resume its watches after "no leader", which is only for those that ask for it.
-    if error.message == error::NO_LEADER.message && !call.requires_leader { error::TIMED_OUT } else { error }
+    let has_no_leader = matches!(failure.code, Code::NoLeader | Code::NoQuorum)
+        && failure.outcome == FailureOutcome::NotApplied;
+    if has_no_leader && !call.requires_leader { error::TIMED_OUT } else { error }
 }
 
 /// The last line of a JSON stream that fails.

@@ -117,6 +117,12 @@ impl Node {
         self.shared.peers.status()
     }
 
+    /// The first few servers that were refused because they belong to another cluster.
+    #[doc(hidden)]
+    pub fn foreign_peers(&self) -> Vec<NodeId> {
+        self.shared.peers.foreign()
+    }
+
     /// The request for a write of the client port, whose rights were checked just now.
     pub(super) fn checked_now(&self, write: Write) -> RequestKind {
         match self.guard() {

@@ -122,10 +122,15 @@ impl ReadAndWrite for Node {
 
     async fn import_etcd(&self, import: Import, call: Call) -> Result<(), Failure> {
         let answer = self.write_versioned(versioned::Request::Import(import), call).await?;
-        answer
-            .result
-            .map(drop)
-            .map_err(|rejection| Failure::not_applied(Code::Invalid, rejection.to_string()))
+        answer.result.map(drop).map_err(|rejection| {
+            // All rejections have the same code, so clients tell them apart by the field.
+            let field = match rejection {
+                versioned::Rejection::InUse => Some("part"),
+                versioned::Rejection::LeaseNotFound => Some("entries.lease"),
+                _ => None,
+            };
+            Failure { field, ..Failure::not_applied(Code::Invalid, rejection.to_string()) }
+        })
     }
 
     async fn submit_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {

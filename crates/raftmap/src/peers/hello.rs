@@ -93,7 +93,7 @@ pub(super) enum PeerRejected {
     /// Its data directory belongs to another cluster.
     #[error(
         "the data directory of server {node} belongs to cluster {theirs:032x}, but this is cluster \
-         {ours:032x}"
+         {ours:032x} (cluster ID mismatch)"
     )]
     OtherCluster {
         /// The other server.

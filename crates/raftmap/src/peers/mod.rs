@@ -170,6 +170,7 @@ impl Peers {
             copy: CopyStatusSender::new(None),
             limits,
             peers: RwLock::default(),
+            foreign: Mutex::default(),
             describe_cluster: OnceLock::new(),
             links: Mutex::default(),
             open_links: watch::Sender::default(),
@@ -288,6 +289,11 @@ impl Peers {
     /// The status of all peers, by ID.
     pub fn status(&self) -> Vec<PeerStatus> {
         self.net.peers().values().map(|peer| peer.status()).collect()
+    }
+
+    /// The first few servers that were refused because they belong to another cluster.
+    pub(crate) fn foreign(&self) -> Vec<NodeId> {
+        self.net.foreign.lock().expect("nothing panics while it holds this lock").iter().copied().collect()
     }
 
     /// How long this server's certificate and its trusted CA certificates remain valid. `None`: it has none.

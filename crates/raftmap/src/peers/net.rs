@@ -1,6 +1,6 @@
 //! The state that all tasks of the peer connections share.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, RwLock, RwLockReadGuard};
 
@@ -36,6 +36,8 @@ pub(super) struct Net {
     pub(super) limits: PeerLimits,
     /// Known servers, and unknown ones that have connected.
     pub(super) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
+    /// The first few servers of other clusters that have sent a hello.
+    pub(super) foreign: Mutex<BTreeSet<NodeId>>,
     pub(super) describe_cluster: OnceLock<DescribeCluster>,
     /// Takes the links that other servers open.
     pub(super) links: Mutex<Option<mpsc::Sender<Link>>>,
@@ -82,6 +84,14 @@ impl Net {
             Some(peer) => Ok(peer),
             None if unknown < self.limits.unknown_peers_max => Ok(self.peer_or_new(id)),
             None => Err(PeerRejected::TooManyUnknown { node: id, limit: self.limits.unknown_peers_max }),
+        }
+    }
+
+    /// Remembers a server of another cluster.
+    pub(super) fn note_foreign(&self, id: NodeId) {
+        let mut foreign = self.foreign.lock().expect("nothing panics while it holds this lock");
+        if foreign.len() < self.limits.unknown_peers_max {
+            foreign.insert(id);
         }
     }
 

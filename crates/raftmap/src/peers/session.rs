@@ -102,7 +102,11 @@ impl Net {
         proof: Proof,
         direction: Direction,
     ) -> Result<(), PeerRejected> {
-        hello.check(&self.hello(hello.member.node_id), proof, direction)
+        hello.check(&self.hello(hello.member.node_id), proof, direction).inspect_err(|rejected| {
+            if let PeerRejected::OtherCluster { node, .. } = rejected {
+                self.note_foreign(*node);
+            }
+        })
     }
 
     /// Checks the hello of a server that has connected. Unknown servers may exchange messages, but only members get

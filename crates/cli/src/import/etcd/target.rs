@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raftmap_client::{Client, Code, Error};
 use raftmap_proto::v1::ImportEtcdRequest;
-use raftmap_state::versioned::{REVISION_GAP, Rejection};
+use raftmap_state::versioned::REVISION_GAP;
 
 use super::copy::Sizes;
 use super::parts::Part;
@@ -83,11 +83,9 @@ impl<'a> Target<'a> {
             () if is_too_large => Failure::Usage(format!(
                 "{cause}\nThe import is incomplete. Start all servers with the default limits, and run it again."
             )),
-            () if is_in_use(&error) || is_rejection(&error, Rejection::LeaseNotFound) => {
-                Failure::Failed(format!(
-                    "the map etcd has changed during the import: a client wrote to it, or a lease expired\n{EMPTY_THE_MAP}"
-                ))
-            }
+            () if is_in_use(&error) || lacks_lease(&error) => Failure::Failed(format!(
+                "the map etcd has changed during the import: a client wrote to it, or a lease expired\n{EMPTY_THE_MAP}"
+            )),
             () if matches!(error, Error::OutcomeUnknown(_)) => {
                 Failure::OutcomeUnknown(format!("{error}\nThe import is incomplete: run it again."))
             }
@@ -115,10 +113,16 @@ pub(super) async fn with_retries<T>(request: impl AsyncFn() -> Result<T, Error>)
 }
 
 fn is_in_use(error: &Error) -> bool {
-    is_rejection(error, Rejection::InUse)
+    is_rejection(error, "part", "the map has other keys")
 }
 
-/// All rejections have the same code, so only the text tells them apart.
-fn is_rejection(error: &Error, rejection: Rejection) -> bool {
-    error.cause().code == Some(Code::INVALID) && error.cause().reason.contains(&rejection.to_string())
+fn lacks_lease(error: &Error) -> bool {
+    is_rejection(error, "entries.lease", "the lease does not exist")
+}
+
+/// Servers up to version 0.2.0 name no field. They send `released_text`, which cannot change any more.
+fn is_rejection(error: &Error, field: &str, released_text: &str) -> bool {
+    let cause = error.cause();
+    let is_of_release = cause.field.is_empty() && cause.reason.starts_with(released_text);
+    cause.code == Some(Code::INVALID) && (cause.field == field || is_of_release)
 }
