@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::BoxFuture;
 use raftmap::api::{Call, Code, Failure, FailureOutcome, by_deadline};
-use raftmap::front::{Directory, Login};
+use raftmap::front::{Authentication, Directory, Login, UserSource};
 use raftmap::state::Records;
 use raftmap::users::Rights;
 use raftmap::{Node, ReadAndWrite};
@@ -96,27 +96,34 @@ fn invalid_token() -> Failure {
 }
 
 impl Directory for ReplicatedUsers {
-    fn of_certificate(&self, certificate: &CertificateDer<'_>) -> Option<Login> {
-        let name = self.settings.by_certificate.then(|| certificate::common_name(certificate))??;
-        Some(Login { name, password_generation: None })
+    fn source(&self) -> Option<UserSource> {
+        Some(UserSource::Log)
     }
 
-    fn of_token(&self, token: &str) -> Result<Option<Login>, Failure> {
+    fn of_connection(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication {
+        let chain = chain.filter(|_| self.settings.by_certificate);
+        match chain.and_then(|chain| certificate::common_name(chain.first()?)) {
+            Some(name) => Authentication::Login(Login { name, password_generation: None }),
+            None => Authentication::Anonymous,
+        }
+    }
+
+    fn of_token(&self, token: &str) -> Result<Option<Authentication>, Failure> {
         let records = self.node.records();
         if !Accounts(&records).is_enabled() {
             return Ok(None);
         }
         let now_ms = self.node.cluster_clock().now_ms();
         let login = records.get(TOKEN_KEY).and_then(|key| self.tokens.check(key, token, now_ms));
-        login.map(Some).ok_or_else(invalid_token)
+        login.map(|login| Some(Authentication::Login(login))).ok_or_else(invalid_token)
     }
 
-    fn rights(&self, login: Option<&Login>) -> Result<Arc<Rights>, Failure> {
+    fn rights(&self, caller: &Authentication) -> Result<Arc<Rights>, Failure> {
         let records = self.node.records();
         if !Accounts(&records).is_enabled() {
             return Ok(Arc::clone(&self.everything));
         }
-        let Some(Login { name, password_generation }) = login else {
+        let Authentication::Login(Login { name, password_generation }) = caller else {
             let reason = "authentication is enabled: log in, or present the certificate of a user";
             return Err(Failure::not_applied(Code::Unauthenticated, reason).in_field(error::USER_FIELD));
         };
@@ -126,6 +133,10 @@ impl Directory for ReplicatedUsers {
             (None, None) => Ok(Arc::new(Rights::none())),
             (_, Some(_)) => Err(invalid_token()),
         }
+    }
+
+    fn admin_requirement(&self, _: &Authentication) -> String {
+        "an operator certificate, here that of a user with the role root".to_owned()
     }
 
     fn catch_up(&self, call: Call) -> BoxFuture<'_, bool> {

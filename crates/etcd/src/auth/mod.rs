@@ -27,19 +27,7 @@ pub(crate) async fn identify(call: &mut Call, headers: &HeaderMap) -> Result<(),
     let value = TOKEN_HEADERS.into_iter().find_map(|name| headers.get(name));
     let token = value.map(|value| value.to_str().unwrap_or_default()).filter(|token| !token.is_empty());
     let token = token.map(|token| token.strip_prefix("Bearer ").unwrap_or(token));
-    let identified = identify_now(call, token);
-    // This server may not have applied yet what made the token valid, or unnecessary.
-    let may_be_outdated = identified.is_err() || (token.is_some() && call.http.login().is_none());
-    if may_be_outdated && call.is_up_to_date().await {
-        return identify_now(call, token);
-    }
-    identified
-}
-
-fn identify_now(call: &mut Call, token: Option<&str>) -> Result<(), Error> {
-    if let Some(token) = token {
-        call.http.authenticate(token)?;
-    }
+    call.http.identify(token).await?;
     match call.http.rights() {
         Ok(_) => Ok(()),
         Err(failure) if call.shared.users.is_some() => Err(failure.into()),

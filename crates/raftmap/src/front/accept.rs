@@ -18,9 +18,10 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 use tracing::{debug, info};
 
-use super::access::{Admits, Caller};
+use super::access::Caller;
 use super::config::{ClientPortConfig, Security};
 use super::connection_limit::{ConnectionLimit, ConnectionPermit, LimitReached};
+use super::directory::Directory;
 use super::handshakes::{HandshakePermit, Handshakes};
 use super::meters::{GaugeGuard, Meters};
 use crate::tls::renewal::Trust;
@@ -87,7 +88,7 @@ impl Counted {
 
 /// Admits the connections of one port. The limits apply to that port alone.
 pub(super) struct Acceptor {
-    admits: Admits,
+    directory: Arc<dyn Directory>,
     handshake_timeout: Duration,
     meters: Arc<Meters>,
     connections: Arc<ConnectionLimit>,
@@ -99,14 +100,14 @@ pub(super) struct Acceptor {
 }
 
 impl Acceptor {
-    pub(super) fn new(admits: Admits, config: &ClientPortConfig, meters: Arc<Meters>) -> Self {
+    pub(super) fn new(directory: Arc<dyn Directory>, config: &ClientPortConfig, meters: Arc<Meters>) -> Self {
         let per_address = config.connections_per_address_max;
         // One address can hold at most half of the handshake permits, so that the others remain for other clients.
         let handshakes_per_address = per_address.min(config.handshakes_max.div_ceil(2));
         let unidentified_max =
             (config.connections_max - config.connections_max / 4).max(config.handshakes_max);
         Self {
-            admits,
+            directory,
             handshake_timeout: config.handshake_timeout,
             meters,
             connections: ConnectionLimit::of_files(config.connections_max, per_address),
@@ -134,7 +135,7 @@ impl Acceptor {
         under_tls: impl FnOnce(T) -> S,
     ) -> io::Result<(Stream<T, S>, Verdict, Counted)> {
         let Security::Tls(tls) = security else {
-            let (caller, trust) = (self.admits.caller(address, None), Trust::without_certificate());
+            let (caller, trust) = (Caller::new(address, &self.directory, None), Trust::without_certificate());
             let admitted = Admitted { caller, trust, without_certificate: None };
             return Ok((Either::Left(socket), Verdict { admitted, exceeded }, counted));
         };
@@ -161,7 +162,7 @@ impl Acceptor {
             self.meters.handshakes_refused.increment(1);
             Caller::without_certificate(address)
         } else {
-            let caller = self.admits.caller(address, chain);
+            let caller = Caller::new(address, &self.directory, chain);
             if let Some(reason) = caller.refusal() {
                 let what = "client certificate rejected: all requests on this connection fail";
                 self.log(address, what, &reason.to_string());

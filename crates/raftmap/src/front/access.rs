@@ -1,96 +1,29 @@
 //! Authenticates callers and decides which calls they may make.
 //!
 //! A connection is authenticated by its certificate; a request can carry a token instead. Either one determines the
-//! rights ([`crate::users`]). Without a users file, a certificate of the cluster gives access to all maps.
+//! rights, which the port's [`Directory`] knows.
 
 use std::fmt;
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, LazyLock, Mutex, PoisonError};
-use std::time::Instant;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use http::{HeaderMap, header};
 use raftmap_state::{KeyRange, MapName, Scan, SessionId};
 use rustls::pki_types::CertificateDer;
-use tokio::sync::watch;
 
-use super::directory::{Directory, Login};
+use super::admission::Admission;
+use super::directory::{Authentication, Directory, Login, UserSource};
 use super::sessions::Owner;
 use crate::api::{Call, Code, Failure};
-use crate::tls::identity::{ClusterName, Identity, IdentityError, Role};
-use crate::users::{Rights, Token, TokenHash, Users};
+use crate::tls::identity::{IdentityError, Role};
+use crate::users::Rights;
 
 /// The service for cluster administration.
 const CLUSTER_SERVICE: &str = "raftmap.v1.Cluster/";
 
 /// The health service, for load balancers. It needs no authentication beyond the TLS handshake.
 const HEALTH_SERVICE: &str = "grpc.health.v1.Health/";
-
-// The most common rights, allocated once, because they are needed for each message.
-static EVERYTHING: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::everything()));
-static ALL_KEYS: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::all_keys()));
-
-/// Which clients the port admits.
-#[derive(Clone, Debug)]
-pub enum Admission {
-    /// Clients with a certificate of this cluster.
-    Certificates(ClusterName),
-    /// All clients, without authentication (`--client-auth none`, `--insecure`).
-    Everyone,
-    /// The users of a users file, each with its own rights, and operators.
-    Users {
-        /// The cluster whose certificates authenticate users, by name. `None`: only tokens do.
-        cluster: Option<ClusterName>,
-        /// The current users.
-        users: watch::Receiver<Arc<Users>>,
-    },
-}
-
-impl Admission {
-    fn users(&self) -> Option<&watch::Receiver<Arc<Users>>> {
-        match self {
-            Self::Users { users, .. } => Some(users),
-            Self::Certificates(_) | Self::Everyone => None,
-        }
-    }
-
-    fn authentication(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication {
-        let cluster = match self {
-            Self::Everyone => return Authentication::NotRequired,
-            Self::Users { cluster: None, .. } => return Authentication::Missing,
-            Self::Users { cluster: Some(_), .. } if chain.is_none() => return Authentication::Missing,
-            Self::Certificates(cluster) | Self::Users { cluster: Some(cluster), .. } => cluster,
-        };
-        match Identity::of_peer(chain, cluster) {
-            Ok(identity) => Authentication::Certificate(identity.role),
-            Err(error) => Authentication::Rejected(error),
-        }
-    }
-}
-
-/// Where the users of a port come from.
-pub(super) enum Admits {
-    Own(Admission),
-    Directory(Arc<dyn Directory>),
-}
-
-impl Admits {
-    /// The caller of a new connection, which has presented `chain`.
-    pub(super) fn caller(&self, address: SocketAddr, chain: Option<&[CertificateDer<'_>]>) -> Caller {
-        match self {
-            Self::Own(admission) => Caller::new(address, admission, chain),
-            Self::Directory(directory) => {
-                let login = chain.and_then(|chain| directory.of_certificate(chain.first()?));
-                Caller::of(
-                    address,
-                    Authentication::InDirectory(Arc::clone(directory), login),
-                    None,
-                    Arc::default(),
-                )
-            }
-        }
-    }
-}
 
 /// The client that makes a request, identified by its connection or by a token in the request. Clones share their
 /// state.
@@ -101,7 +34,7 @@ pub(super) struct Caller(Arc<Inner>);
 struct Inner {
     address: SocketAddr,
     authentication: Authentication,
-    users: Option<watch::Receiver<Arc<Users>>>,
+    directory: Arc<dyn Directory>,
     /// Set once the certificate of the connection is no longer trusted.
     distrusted: Arc<AtomicBool>,
     /// The last used session: the ID that the client knows, and the one that the cluster stores. Cached, since a client
@@ -109,131 +42,98 @@ struct Inner {
     session: Mutex<Option<(SessionId, SessionId)>>,
 }
 
-#[derive(Debug)]
-enum Authentication {
-    /// Authenticated by certificate.
-    Certificate(Role),
-    /// Authenticated by token. The token may have been revoked since.
-    Token { name: String, hash: TokenHash },
-    /// The directory decides, also for callers without a name.
-    InDirectory(Arc<dyn Directory>, Option<Login>),
-    /// The port requires no authentication.
-    NotRequired,
-    /// The client presented neither a certificate nor a token.
-    Missing,
-    /// The certificate is from the right CA, but is not valid here.
-    Rejected(IdentityError),
-}
-
 impl Caller {
+    /// The caller of a new connection, which has presented `chain`.
     pub(super) fn new(
         address: SocketAddr,
-        admission: &Admission,
+        directory: &Arc<dyn Directory>,
         chain: Option<&[CertificateDer<'_>]>,
     ) -> Self {
-        let (authentication, users) = (admission.authentication(chain), admission.users().cloned());
-        Self::of(address, authentication, users, Arc::default())
+        Self::of(address, directory.of_connection(chain), Arc::clone(directory), Arc::default())
     }
 
     fn of(
         address: SocketAddr,
         authentication: Authentication,
-        users: Option<watch::Receiver<Arc<Users>>>,
+        directory: Arc<dyn Directory>,
         distrusted: Arc<AtomicBool>,
     ) -> Self {
-        Self(Arc::new(Inner { address, authentication, users, distrusted, session: Mutex::default() }))
+        Self(Arc::new(Inner { address, authentication, directory, distrusted, session: Mutex::default() }))
     }
 
-    /// A caller without the required certificate. A token cannot replace it.
+    /// A caller without the required certificate. It gets a directory without users, so that no token can replace that.
     pub(super) fn without_certificate(address: SocketAddr) -> Self {
         let authentication = Authentication::Rejected(IdentityError::NoCertificate);
-        Self::of(address, authentication, None, Arc::default())
+        Self::of(address, authentication, Arc::new(Admission::Everyone), Arc::default())
     }
 
-    /// Identifies the caller of `path`: by the token in `headers`, else by the connection. Tokens are ignored where no
-    /// users file exists, so that clients can send them before the servers know them, and where no authentication is
-    /// required.
+    /// [Identifies](Self::identify) the caller of `path` in raftmap's own API.
+    ///
+    /// # Errors
+    /// Fails if the header `authorization` is malformed, or if its token is invalid.
+    pub(super) async fn of_request(
+        &self,
+        path: &str,
+        headers: &HeaderMap,
+        call: impl FnOnce() -> Call,
+    ) -> Result<Self, Failure> {
+        if path.starts_with(HEALTH_SERVICE) || self.0.directory.source().is_none() {
+            return Ok(self.clone());
+        }
+        self.identify(token_in(headers)?, call).await
+    }
+
+    /// Identifies the caller of a request: by its token, else by the connection. If replicated users refuse the caller
+    /// or ignore its token, this server may lag. It then catches up within `call`, and asks once more.
     ///
     /// A wrong token does not affect the connection, because a proxy sends requests of many clients on one. Guessing is
     /// hopeless: tokens have 256 random bits.
     ///
     /// # Errors
-    /// Fails if the header is malformed, or if the token is unknown or revoked.
-    fn of_request(&self, path: &str, headers: &HeaderMap) -> Result<Self, Failure> {
-        if path.starts_with(HEALTH_SERVICE) {
-            return Ok(self.clone());
-        }
-        let mut values = headers.get_all(header::AUTHORIZATION).iter();
-        let has_users =
-            self.0.users.is_some() || matches!(self.0.authentication, Authentication::InDirectory(..));
-        let Some(value) = values.next().filter(|_| has_users) else {
-            return Ok(self.clone());
-        };
-        let refused = |reason: String| Err(Failure::not_applied(Code::Unauthenticated, reason));
-        // With several headers, one may come from a proxy, and must not be mistaken for the caller's own.
-        let only = Some(value).filter(|_| values.next().is_none());
-        let Some(text) = only.and_then(|value| value.to_str().ok()).and_then(bearer) else {
-            return refused("invalid authorization header: send exactly one, with `Bearer TOKEN`".to_owned());
-        };
-        self.with_token(text)
-    }
-
-    /// Like [`Self::of_request`]. A directory that refuses the caller or ignores its token may lag, so it catches up.
+    /// Fails if the token is malformed, unknown or revoked.
     pub(super) async fn identify(
         &self,
-        path: &str,
-        headers: &HeaderMap,
-        deadline: Instant,
+        token: Option<&str>,
+        call: impl FnOnce() -> Call,
     ) -> Result<Self, Failure> {
-        let caller = self.of_request(path, headers);
-        let is_settled = |caller: &Self| {
-            caller.rights().is_ok()
-                && (caller.login().is_some() || !headers.contains_key(header::AUTHORIZATION))
+        let directory = &self.0.directory;
+        let find_holder = || token.map_or(Ok(None), |token| self.holder_of(token));
+        let is_accepted = |holder: &Result<Option<Self>, Failure>| match holder {
+            Ok(Some(holder)) => holder.rights().is_ok(),
+            Ok(None) => token.is_none() && self.rights().is_ok(),
+            Err(_) => false,
         };
-        if let Authentication::InDirectory(directory, _) = &self.0.authentication
-            && !path.starts_with(HEALTH_SERVICE)
-            && !caller.as_ref().is_ok_and(is_settled)
-            && directory.catch_up(Call { request_id: String::new(), deadline, trace: None }).await
+        let mut holder = find_holder();
+        if directory.source() == Some(UserSource::Log)
+            && !is_accepted(&holder)
+            && directory.catch_up(call()).await
         {
-            return self.of_request(path, headers);
+            holder = find_holder();
         }
-        caller
+        Ok(holder?.unwrap_or_else(|| self.clone()))
     }
 
-    /// Identifies the caller by a token. Without a users file, tokens are ignored.
+    /// Like [`Self::identify`], for ports with an [`Admission`], which never lags.
     ///
     /// # Errors
     /// Fails if the token is malformed, unknown or revoked.
-    pub(super) fn with_token(&self, text: &str) -> Result<Self, Failure> {
-        if let Authentication::InDirectory(directory, _) = &self.0.authentication
-            && let login @ Some(_) = directory.of_token(text)?
-        {
-            let authentication = Authentication::InDirectory(Arc::clone(directory), login);
-            return Ok(Self::of(self.0.address, authentication, None, Arc::clone(&self.0.distrusted)));
-        }
-        self.0.users.as_ref().map_or_else(|| Ok(self.clone()), |users| self.authenticate_token(users, text))
+    pub(super) fn with_token(&self, token: &str) -> Result<Self, Failure> {
+        Ok(self.holder_of(token)?.unwrap_or_else(|| self.clone()))
     }
 
-    /// The user of a directory that the caller is, if any.
+    /// `None`: tokens are ignored at present.
+    fn holder_of(&self, token: &str) -> Result<Option<Self>, Failure> {
+        let Inner { address, directory, distrusted, .. } = &*self.0;
+        let holder = directory.of_token(token)?;
+        Ok(holder.map(|holder| Self::of(*address, holder, Arc::clone(directory), Arc::clone(distrusted))))
+    }
+
+    /// The replicated user that the caller is, if any.
     pub(super) fn login(&self) -> Option<&Login> {
         match &self.0.authentication {
-            Authentication::InDirectory(_, login) => login.as_ref(),
+            Authentication::Login(login) => Some(login),
             _ => None,
         }
-    }
-
-    fn authenticate_token(&self, users: &watch::Receiver<Arc<Users>>, token: &str) -> Result<Self, Failure> {
-        let refused = |reason: String| Err(Failure::not_applied(Code::Unauthenticated, reason));
-        let token: Token = match token.parse() {
-            Ok(token) => token,
-            Err(error) => return refused(error.to_string()),
-        };
-        let (name, hash) = (token.name().to_owned(), token.hash());
-        if users.borrow().rights_of_token(&name, &hash).is_none() {
-            return refused(wrong_token(&name));
-        }
-        let authentication = Authentication::Token { name, hash };
-        Ok(Self::of(self.0.address, authentication, Some(users.clone()), Arc::clone(&self.0.distrusted)))
     }
 
     /// The client's port number.
@@ -254,13 +154,10 @@ impl Caller {
         match &self.0.authentication {
             Authentication::Certificate(Role::Client(name))
             | Authentication::Token { name, .. }
-            | Authentication::InDirectory(_, Some(Login { name, .. })) => Owner::Client(name),
+            | Authentication::Login(Login { name, .. }) => Owner::Client(name),
             Authentication::Certificate(Role::Operator(name)) => Owner::Operator(name),
             Authentication::Certificate(Role::Node(_)) => Owner::Server,
-            Authentication::NotRequired
-            | Authentication::Missing
-            | Authentication::Rejected(_)
-            | Authentication::InDirectory(_, None) => Owner::Anonymous,
+            Authentication::Anonymous | Authentication::Rejected(_) => Owner::Anonymous,
         }
     }
 
@@ -275,7 +172,7 @@ impl Caller {
 
     /// Whether the server has a users file, so that callers may have different rights.
     pub(super) fn has_users_file(&self) -> bool {
-        self.0.users.is_some()
+        self.0.directory.source() == Some(UserSource::File)
     }
 
     /// Marks the certificate of the connection as no longer trusted. Its running streams then fail.
@@ -293,33 +190,12 @@ impl Caller {
         if self.0.distrusted.load(Ordering::Relaxed) {
             return unauthenticated("the certificate of this connection is no longer trusted".to_owned());
         }
-        let users = self.0.users.as_ref().map(|users| Arc::clone(&users.borrow()));
-        match (&self.0.authentication, users) {
-            (Authentication::InDirectory(directory, login), _) => directory.rights(login.as_ref()),
-            (Authentication::Rejected(IdentityError::NoCertificate), _) => {
+        match &self.0.authentication {
+            Authentication::Rejected(IdentityError::NoCertificate) => {
                 unauthenticated("this server requires a client certificate".to_owned())
             }
-            (Authentication::Rejected(error), _) => denied(error.to_string()),
-            (Authentication::Missing, _) => unauthenticated(
-                "authentication required: present a client certificate, or send a token in the header \
-                 `authorization: Bearer TOKEN`"
-                    .to_owned(),
-            ),
-            (Authentication::Certificate(Role::Operator(_)), _) => Ok(Arc::clone(&EVERYTHING)),
-            (Authentication::Certificate(_) | Authentication::NotRequired, None) => Ok(Arc::clone(&ALL_KEYS)),
-            // Servers ask each other for the list of members. Their certificates allow no more than that.
-            (Authentication::Certificate(Role::Node(_)), Some(_)) => Ok(Arc::new(Rights::none())),
-            (Authentication::Certificate(Role::Client(name)), Some(users)) => match users.rights_of(name) {
-                Some(rights) => Ok(Arc::clone(rights)),
-                None => denied(format!("{name} is not in this server's users file")),
-            },
-            (Authentication::Token { name, hash }, Some(users)) => match users.rights_of_token(name, hash) {
-                Some(rights) => Ok(Arc::clone(rights)),
-                None => unauthenticated(wrong_token(name)),
-            },
-            (Authentication::NotRequired, Some(_)) | (Authentication::Token { .. }, None) => {
-                unreachable!("a users file requires authentication, and tokens require a users file")
-            }
+            Authentication::Rejected(error) => denied(error.to_string()),
+            caller => self.0.directory.rights(caller),
         }
     }
 
@@ -337,18 +213,8 @@ impl Caller {
         if !side_effects || !path.starts_with(CLUSTER_SERVICE) || rights.admin() {
             return Ok(rights);
         }
-        let detail = match (&self.0.authentication, &self.0.users) {
-            (Authentication::Certificate(role), None) => format!(", not that of {role}"),
-            (Authentication::Certificate(role), Some(_)) => {
-                format!(" or a role with `admin = true`, which {role} does not have")
-            }
-            (Authentication::Token { name, .. }, _) => {
-                format!(" or a role with `admin = true`, which {name} does not have")
-            }
-            (Authentication::InDirectory(..), _) => ", here that of a user with the role root".to_owned(),
-            _ => ", but this server does not request client certificates".to_owned(),
-        };
-        Err(Failure::not_applied(Code::Denied, format!("{path} requires an operator certificate{detail}")))
+        let requirement = self.0.directory.admin_requirement(&self.0.authentication);
+        Err(Failure::not_applied(Code::Denied, format!("{path} requires {requirement}")))
     }
 
     /// Checks that the caller may still read this range.
@@ -379,8 +245,14 @@ impl Caller {
     }
 }
 
-fn wrong_token(name: &str) -> String {
-    format!("the token of {name} is invalid or was revoked")
+/// The token of a request to raftmap's own API, if it has one.
+fn token_in(headers: &HeaderMap) -> Result<Option<&str>, Failure> {
+    let mut values = headers.get_all(header::AUTHORIZATION).iter();
+    let Some(value) = values.next() else { return Ok(None) };
+    // With several headers, one may come from a proxy, and must not be mistaken for the caller's own.
+    let token = value.to_str().ok().and_then(bearer).filter(|_| values.next().is_none());
+    let reason = "invalid authorization header: send exactly one, with `Bearer TOKEN`";
+    token.map(Some).ok_or_else(|| Failure::not_applied(Code::Unauthenticated, reason))
 }
 
 /// Extracts the token from the header `authorization` (RFC 6750, section 2.1).
@@ -394,13 +266,10 @@ impl fmt::Display for Caller {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.0.authentication {
             Authentication::Certificate(role) => write!(f, "{role} at {}", self.0.address),
-            Authentication::Token { name, .. } | Authentication::InDirectory(_, Some(Login { name, .. })) => {
+            Authentication::Token { name, .. } | Authentication::Login(Login { name, .. }) => {
                 write!(f, "user/{name} at {}", self.0.address)
             }
-            Authentication::NotRequired
-            | Authentication::Missing
-            | Authentication::Rejected(_)
-            | Authentication::InDirectory(_, None) => {
+            Authentication::Anonymous | Authentication::Rejected(_) => {
                 write!(f, "{}", self.0.address)
             }
         }
@@ -409,9 +278,17 @@ impl fmt::Display for Caller {
 
 #[cfg(test)]
 mod tests {
+    use std::sync::atomic::AtomicUsize;
+    use std::time::Instant;
+
+    use futures::FutureExt;
+    use futures::future::BoxFuture;
     use raftmap_raft::NodeId;
+    use tokio::sync::watch;
 
     use super::*;
+    use crate::tls::identity::ClusterName;
+    use crate::users::{Token, Users};
 
     const GET: &str = "raftmap.v1.Map/Get";
 
@@ -424,7 +301,17 @@ mod tests {
         authentication: Authentication,
     ) -> Caller {
         let address = ([127, 0, 0, 1], 1).into();
-        Caller::of(address, authentication, users, Arc::default())
+        let admission = match (users, &authentication) {
+            (Some(users), _) => Admission::Users { cluster: None, users },
+            (None, Authentication::Anonymous) => Admission::Everyone,
+            (None, _) => Admission::Certificates("ours".parse().unwrap()),
+        };
+        Caller::of(address, authentication, Arc::new(admission), Arc::default())
+    }
+
+    fn request(connection: &Caller, path: &str, headers: &HeaderMap) -> Result<Caller, Failure> {
+        let call = || Call { request_id: String::new(), deadline: Instant::now(), trace: None };
+        connection.of_request(path, headers, call).now_or_never().unwrap()
     }
 
     fn users(text: &str) -> watch::Sender<Arc<Users>> {
@@ -444,7 +331,7 @@ mod tests {
         for authentication in [
             Authentication::Certificate(Role::Client("c".into())),
             Authentication::Certificate(Role::Node(NodeId(1))),
-            Authentication::NotRequired,
+            Authentication::Anonymous,
         ] {
             assert_eq!(change(authentication).unwrap_err().code, Code::Denied);
         }
@@ -456,7 +343,7 @@ mod tests {
             Authentication::Certificate(Role::Client("c".into())),
             Authentication::Certificate(Role::Operator("o".into())),
             Authentication::Certificate(Role::Node(NodeId(1))),
-            Authentication::NotRequired,
+            Authentication::Anonymous,
         ] {
             let caller = caller(authentication);
             assert!(caller.check("raftmap.v1.Map/Put", true).unwrap().write().contains(b"k"));
@@ -479,7 +366,7 @@ mod tests {
         for authentication in [
             Authentication::Rejected(other),
             Authentication::Rejected(IdentityError::NoCertificate),
-            Authentication::NotRequired,
+            Authentication::Anonymous,
         ] {
             assert!(caller(authentication).check("grpc.health.v1.Health/Check", true).is_ok());
         }
@@ -495,8 +382,7 @@ mod tests {
         assert_eq!(failure.code, Code::Denied);
         assert_eq!(failure.reason, "the certificate is for cluster theirs, this is cluster ours");
 
-        let unauthenticated_caller =
-            Caller::new(([127, 0, 0, 1], 1).into(), &Admission::Certificates(ours), None);
+        let unauthenticated_caller = caller(Admission::Certificates(ours).of_connection(None));
         assert_eq!(
             unauthenticated_caller.check("raftmap.v1.Map/Get", false).unwrap_err().code,
             Code::Unauthenticated
@@ -520,7 +406,7 @@ mod tests {
             *caller_for(Authentication::Certificate(Role::Operator("o".into()))).rights().unwrap(),
             Rights::everything()
         );
-        assert_eq!(caller_for(Authentication::Missing).rights().unwrap_err().code, Code::Unauthenticated);
+        assert_eq!(caller_for(Authentication::Anonymous).rights().unwrap_err().code, Code::Unauthenticated);
     }
 
     #[test]
@@ -530,23 +416,23 @@ mod tests {
             format!("[roles.r]\nread = [\"\"]\n[users.ann]\nroles = [\"r\"]\ntokens = [{tokens}]")
         };
         let sender = users(&text(&format!("\"{}\"", token.hash())));
-        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Missing);
+        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Anonymous);
         let headers = with_token(&format!("bearer {}", token.secret_text()));
-        let ann = connection.of_request(GET, &headers).unwrap();
+        let ann = request(&connection, GET, &headers).unwrap();
         assert!(ann.rights().unwrap().read().contains(b"k"));
         assert_eq!(ann.to_string(), "user/ann at 127.0.0.1:1");
         assert_eq!(ann.check("raftmap.v1.Cluster/Backup", true).unwrap_err().code, Code::Denied);
 
         sender.send_replace(Arc::new(Users::parse(&text("")).unwrap()));
         assert_eq!(ann.rights().unwrap_err().code, Code::Unauthenticated);
-        assert_eq!(connection.of_request(GET, &headers).unwrap_err().code, Code::Unauthenticated);
+        assert_eq!(request(&connection, GET, &headers).unwrap_err().code, Code::Unauthenticated);
     }
 
     #[test]
     fn a_wrong_token_fails_only_its_request_and_is_not_echoed() {
         let right = Token::generate("ann").unwrap();
         let sender = users(&format!("[users.ann]\nroles = []\ntokens = [\"{}\"]", right.hash()));
-        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Missing);
+        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Anonymous);
         let guesses = [
             "Basic YTpi".to_owned(),
             "Bearer raftmap~ann~x".to_owned(),
@@ -554,20 +440,95 @@ mod tests {
             format!("Bearer {}", Token::generate("bob").unwrap().secret_text()),
         ];
         for guess in guesses.iter().cycle().take(100) {
-            let failure = connection.of_request(GET, &with_token(guess)).unwrap_err();
+            let failure = request(&connection, GET, &with_token(guess)).unwrap_err();
             assert_eq!(failure.code, Code::Unauthenticated);
             assert!(!failure.reason.contains(guess), "{failure}");
         }
         let right = with_token(&format!("Bearer {}", right.secret_text()));
-        assert!(connection.of_request(GET, &right).is_ok());
+        assert!(request(&connection, GET, &right).is_ok());
+    }
+
+    /// Replicated users, whose tokens are their names. Without any, authentication is disabled.
+    #[derive(Debug)]
+    struct Lagging {
+        applied: &'static [&'static str],
+        committed: &'static [&'static str],
+        catch_ups: AtomicUsize,
+    }
+
+    impl Lagging {
+        fn users(&self) -> &[&str] {
+            if self.catch_ups.load(Ordering::Relaxed) == 0 { self.applied } else { self.committed }
+        }
+    }
+
+    fn login(name: &str) -> Authentication {
+        Authentication::Login(Login { name: name.to_owned(), password_generation: None })
+    }
+
+    impl Directory for Lagging {
+        fn source(&self) -> Option<UserSource> {
+            Some(UserSource::Log)
+        }
+
+        fn of_connection(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication {
+            chain.map_or(Authentication::Anonymous, |_| login("root"))
+        }
+
+        fn of_token(&self, token: &str) -> Result<Option<Authentication>, Failure> {
+            self.rights(&login(token))?;
+            Ok((!self.users().is_empty()).then(|| login(token)))
+        }
+
+        fn rights(&self, caller: &Authentication) -> Result<Arc<Rights>, Failure> {
+            let is_user =
+                matches!(caller, Authentication::Login(login) if self.users().contains(&&*login.name));
+            let rights = (is_user || self.users().is_empty()).then(|| Arc::new(Rights::everything()));
+            rights.ok_or_else(|| Failure::not_applied(Code::Unauthenticated, "no such user"))
+        }
+
+        fn admin_requirement(&self, _: &Authentication) -> String {
+            String::new()
+        }
+
+        fn catch_up(&self, _: Call) -> BoxFuture<'_, bool> {
+            self.catch_ups.fetch_add(1, Ordering::Relaxed);
+            Box::pin(async { true })
+        }
+    }
+
+    #[test]
+    fn a_server_catches_up_once_before_it_refuses_a_caller_or_ignores_a_token() {
+        let (disabled, root, both): (&[&str], &[&str], &[&str]) = (&[], &["root"], &["root", "ann"]);
+        for case @ (applied, committed, has_certificate, token, expected) in [
+            (both, both, false, Some("ann"), ("ann", 0)),
+            (both, both, true, None, ("root", 0)),
+            (disabled, disabled, false, None, ("anonymous", 0)),
+            (root, both, false, Some("ann"), ("ann", 1)),
+            (disabled, both, false, Some("ann"), ("ann", 1)),
+            (disabled, both, true, Some("ann"), ("ann", 1)),
+            (root, disabled, false, None, ("anonymous", 1)),
+            (root, root, true, Some("ann"), ("refused", 1)),
+            (root, root, false, None, ("refused", 1)),
+        ] {
+            let lagging = Arc::new(Lagging { applied, committed, catch_ups: AtomicUsize::new(0) });
+            let directory: Arc<dyn Directory> = Arc::<Lagging>::clone(&lagging);
+            let connection =
+                Caller::new(([127, 0, 0, 1], 1).into(), &directory, has_certificate.then_some(&[][..]));
+            let headers = token.map(|token| with_token(&format!("Bearer {token}"))).unwrap_or_default();
+            let caller = request(&connection, GET, &headers).ok().filter(|caller| caller.rights().is_ok());
+            let name =
+                caller.as_ref().map_or("refused", |it| it.login().map_or("anonymous", |login| &login.name));
+            assert_eq!((name, lagging.catch_ups.load(Ordering::Relaxed)), expected, "{case:?}");
+        }
     }
 
     #[test]
     fn health_checks_ignore_tokens() {
         let sender = users("");
-        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Missing);
+        let connection = caller_with_users(Some(sender.subscribe()), Authentication::Anonymous);
         let check = "grpc.health.v1.Health/Check";
-        let caller = connection.of_request(check, &with_token("Bearer raftmap~ann~x")).unwrap();
+        let caller = request(&connection, check, &with_token("Bearer raftmap~ann~x")).unwrap();
         assert_eq!(*caller.check(check, true).unwrap(), Rights::none());
     }
 
@@ -581,8 +542,8 @@ mod tests {
 
     #[test]
     fn without_a_users_file_tokens_are_ignored() {
-        let anyone = caller(Authentication::NotRequired);
-        let same = anyone.of_request(GET, &with_token("Bearer nonsense")).unwrap();
+        let anyone = caller(Authentication::Anonymous);
+        let same = request(&anyone, GET, &with_token("Bearer nonsense")).unwrap();
         assert_eq!(*same.rights().unwrap(), Rights::all_keys());
     }
 }

@@ -1,4 +1,4 @@
-//! Users that come from the cluster's log instead of a file.
+//! What a port asks about its callers, wherever the users come from.
 
 use std::fmt::Debug;
 use std::sync::Arc;
@@ -7,9 +7,10 @@ use futures::future::BoxFuture;
 use rustls::pki_types::CertificateDer;
 
 use crate::api::{Call, Failure};
-use crate::users::Rights;
+use crate::tls::identity::{IdentityError, Role};
+use crate::users::{Rights, TokenHash};
 
-/// A user that has proved its name.
+/// A replicated user that has proved its name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Login {
     /// Its name.
@@ -18,23 +19,61 @@ pub struct Login {
     pub password_generation: Option<u64>,
 }
 
-/// Identifies the callers of a [`super::SharedPort`], and knows their rights.
-pub trait Directory: Debug + Send + Sync + 'static {
-    /// The user that a verified certificate names, if any.
-    fn of_certificate(&self, certificate: &CertificateDer<'_>) -> Option<Login>;
+/// What a caller has proved about itself. Its rights can change afterwards.
+#[derive(Debug)]
+pub enum Authentication {
+    /// Nothing.
+    Anonymous,
+    /// It has a certificate of the cluster.
+    Certificate(Role),
+    /// It has a token of the users file.
+    Token {
+        /// The user.
+        name: String,
+        /// Identifies the token.
+        hash: TokenHash,
+    },
+    /// It is a replicated user.
+    Login(Login),
+    /// Its certificate is missing, or not valid here.
+    Rejected(IdentityError),
+}
 
-    /// The user of a token. `None`: tokens are ignored at present.
+/// Where users come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum UserSource {
+    /// This server's users file.
+    File,
+    /// The cluster's log, of which this server may not have applied the end.
+    Log,
+}
+
+/// Identifies the callers of a port, and knows their rights.
+pub trait Directory: Debug + Send + Sync + 'static {
+    /// `None`: there are no users, so tokens mean nothing.
+    fn source(&self) -> Option<UserSource>;
+
+    /// The caller of a connection with this verified chain of certificates.
+    fn of_connection(&self, chain: Option<&[CertificateDer<'_>]>) -> Authentication;
+
+    /// The holder of a token. `None`: tokens are ignored at present.
     ///
     /// # Errors
     /// Fails if the token is invalid.
-    fn of_token(&self, token: &str) -> Result<Option<Login>, Failure>;
+    fn of_token(&self, token: &str) -> Result<Option<Authentication>, Failure>;
 
-    /// The current rights of a user, or of callers without a name.
+    /// The current rights of a caller that was not rejected.
     ///
     /// # Errors
     /// Fails if the caller may do nothing at all.
-    fn rights(&self, login: Option<&Login>) -> Result<Arc<Rights>, Failure>;
+    fn rights(&self, caller: &Authentication) -> Result<Arc<Rights>, Failure>;
 
-    /// Waits until this server knows all users and tokens that others have confirmed. `false`: it cannot find out.
-    fn catch_up(&self, call: Call) -> BoxFuture<'_, bool>;
+    /// What `caller` would need to manage the cluster. It completes the sentence "this call requires".
+    fn admin_requirement(&self, caller: &Authentication) -> String;
+
+    /// For [`UserSource::Log`]: waits until this server knows all users and tokens that others have confirmed. `false`:
+    /// it cannot find out.
+    fn catch_up(&self, _call: Call) -> BoxFuture<'_, bool> {
+        Box::pin(async { false })
+    }
 }

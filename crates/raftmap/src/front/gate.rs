@@ -31,7 +31,7 @@ use super::response_body::{Content, GRPC_STATUS, ResponseBody};
 use super::stall::Stall;
 use super::unary::UnaryCall;
 use super::{body, console, encodings, status, timeouts};
-use crate::api::{Code, Failure, FailureOutcome, by_deadline};
+use crate::api::{Call, Code, Failure, FailureOutcome, by_deadline};
 use crate::users::Rights;
 
 /// What the gate knows about a request that it has admitted. It is an extension of the request.
@@ -116,7 +116,8 @@ impl<D: Dispatcher> Gate<D> {
             if !is_allowed {
                 return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers"));
             }
-            caller = caller.identify(call_path(&parts.uri), &parts.headers, deadline).await?;
+            let call = || Call { request_id: String::new(), deadline, trace: None };
+            caller = caller.of_request(call_path(&parts.uri), &parts.headers, call).await?;
             self.check(&parts, protocol, &caller, &mut body, &share).await
         };
         let checked = {

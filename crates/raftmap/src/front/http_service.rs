@@ -14,7 +14,8 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use super::accept::Acceptor;
-use super::access::{Admission, Admits, Caller};
+use super::access::Caller;
+use super::admission::Admission;
 use super::arrival::Arrival;
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
@@ -94,7 +95,7 @@ impl HttpPort {
     ) -> io::Result<Self> {
         let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
         let handler = ServiceHandler::new(service, &config, &meters, limits);
-        let acceptor = Acceptor::new(Admits::Own(admission), &config, meters);
+        let acceptor = Acceptor::new(Arc::new(admission), &config, meters);
         HttpServer::new(acceptor, config, stop, handler).open(entrance).map(Self)
     }
 
@@ -201,8 +202,16 @@ pub struct HttpCall {
 }
 
 impl HttpCall {
-    /// Authenticates by a token, whose rights replace those of the certificate. Without a users file, tokens are
-    /// ignored.
+    /// Identifies the caller by its token, else by its connection. A server that may lag catches up before it refuses.
+    ///
+    /// # Errors
+    /// Fails if the token is malformed, unknown or revoked.
+    pub async fn identify(&mut self, token: Option<&str>) -> Result<(), Failure> {
+        self.caller = self.caller.identify(token, || self.node_call()).await?;
+        Ok(())
+    }
+
+    /// Like [`Self::identify`], for a port with an [`Admission`], which never lags.
     ///
     /// # Errors
     /// Fails if the token is malformed, unknown or revoked.
@@ -227,7 +236,7 @@ impl HttpCall {
         self.caller.with_token(token)?.rights().map(drop)
     }
 
-    /// The user of a [`super::Directory`] that the caller is, if any.
+    /// The replicated user that the caller is, if any.
     pub fn login(&self) -> Option<&Login> {
         self.caller.login()
     }

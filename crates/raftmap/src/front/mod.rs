@@ -13,7 +13,8 @@
 //! | `sending`, `stall` | notice that a response waits for its client, and end it if others need its memory |
 //! | `other_protocols`, `http_service` | offer the same admission, rights and limits to other protocols: over TCP, and over HTTP |
 //! | `shared_port`, `takeover` | serve such a protocol beside raftmap's own, and hand connections over to it |
-//! | `access`, `directory` | authenticates callers by certificate or token, and decides which calls they may make |
+//! | `directory`, `admission` | what a port asks about its users, and the answers from certificates and a users file |
+//! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
 //! | `authorize` | restricts a caller to the keys that it may read and write |
 //! | `gate` | reads a request's body within limits and deadline, and passes it to `unary` or `connectrpc` |
 //! | `unary` | runs calls with one request and one response |
@@ -37,6 +38,7 @@
 
 mod accept;
 mod access;
+mod admission;
 mod arrival;
 mod authorize;
 mod backup;
@@ -87,12 +89,11 @@ use tokio::net::TcpListener;
 use tokio_util::sync::CancellationToken;
 
 use self::accept::Acceptor;
-use self::access::Admits;
 use self::http_server::HttpServer;
 use self::meters::Meters;
 use crate::api::ReadAndWrite;
 
-pub use self::access::Admission;
+pub use self::admission::Admission;
 pub use self::config::{ClientPortConfig, PipelineLimits, Security};
 #[doc(hidden)]
 pub use self::connection_limit::{OWN_CONNECTIONS, share_open_files};
@@ -103,7 +104,7 @@ pub use self::console::{is_of_this_machine, respond as console_page};
 #[doc(hidden)]
 pub use self::convert::fuzz_request;
 #[doc(hidden)]
-pub use self::directory::{Directory, Login};
+pub use self::directory::{Authentication, Directory, Login, UserSource};
 pub use self::earlier_names::*;
 #[doc(hidden)]
 pub use self::http_server::{Entrance, Listener};
@@ -143,7 +144,7 @@ impl ClientPort {
         let config = Arc::new(config);
         let meters = Arc::new(Meters::new(config.audit.clone()));
         let gate = own_api::gate(node, &config, &meters, &stop);
-        let acceptor = Acceptor::new(Admits::Own(admission), &config, meters);
+        let acceptor = Acceptor::new(Arc::new(admission), &config, meters);
         HttpServer::new(acceptor, config, stop, gate).open(Entrance::tcp(listener, security)).map(Self)
     }
 

@@ -12,7 +12,8 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
 use super::accept::{Acceptor, Admitted, Counted, Verdict, set_socket_options};
-use super::access::{Admission, Admits, Caller};
+use super::access::Caller;
+use super::admission::Admission;
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
 use super::meters::{Kind, Meters};
@@ -66,7 +67,7 @@ impl ConnectionAcceptor {
     pub fn new(security: Security, admission: Admission, config: &ClientPortConfig) -> Self {
         let meters = Arc::new(Meters::new(config.audit.clone()));
         Self {
-            acceptor: Acceptor::new(Admits::Own(admission), config, Arc::clone(&meters)),
+            acceptor: Acceptor::new(Arc::new(admission), config, Arc::clone(&meters)),
             security,
             request_timeout: config.request_timeout,
             drain_timeout: config.drain_timeout,

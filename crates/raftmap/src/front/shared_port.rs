@@ -12,7 +12,7 @@ use hyper::body::Incoming;
 use tokio_util::sync::CancellationToken;
 
 use super::accept::Acceptor;
-use super::access::{Admits, Caller};
+use super::access::Caller;
 use super::config::ClientPortConfig;
 use super::console::is_from_browser;
 use super::directory::Directory;
@@ -46,7 +46,7 @@ impl SharedPort {
         let (meters, config) = (Arc::new(Meters::new(config.audit.clone())), Arc::new(config));
         let other = Arc::new(ServiceHandler::new(service, &config, &meters, node.limits()));
         let own = Arc::new(own_api::gate(node, &config, &meters, &stop));
-        let acceptor = Acceptor::new(Admits::Directory(directory), &config, meters);
+        let acceptor = Acceptor::new(directory, &config, meters);
         let server = HttpServer::new(acceptor, config, stop, ByPath { own, other });
         entrances.into_iter().map(|entrance| server.open(entrance)).collect::<Result<_, _>>().map(Self)
     }
