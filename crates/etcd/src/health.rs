@@ -1,11 +1,12 @@
 //! Health checks, the version and the metrics. They need no token.
 
 use bytes::Bytes;
-use futures::{Stream, stream};
+use futures::{Stream, StreamExt};
 use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use raftmap::ReadAndWrite;
 use raftmap::front::{HeldMemory, HttpCall};
+use raftmap::observe::health::{self, GrpcHealth};
 use raftmap_proto::health::health_check_response::ServingStatus;
 use raftmap_proto::health::{HealthCheckRequest, HealthCheckResponse};
 use raftmap_replica::StateHealth;
@@ -91,15 +92,8 @@ pub(crate) async fn page(shared: &Shared, http: &HttpCall, request: &Parts) -> O
             }
         }
         "/health" => {
-            // With this, etcd does not check for a leader, which is what a liveness probe wants.
-            let reason =
-                if query.contains(&"serializable=true") { None } else { shared.node.unready_reason().await };
-            let is_healthy = reason.is_none();
-            (
-                is_healthy,
-                JSON,
-                json!({ "health": is_healthy.to_string(), "reason": reason.unwrap_or_default() }).to_string(),
-            )
+            let (status, body) = health::page(&request.uri, shared.node.unready_reason()).await;
+            return Some(ReplyBody::whole(status, JSON, body.into()));
         }
         path => {
             let (is_healthy, text) = report(shared, http, checks_at(path)?, &query).await;
@@ -146,18 +140,16 @@ async fn run_check(shared: &Shared, http: &HttpCall, check: &str) -> Result<(), 
     }
 }
 
-fn status_of(is_ready: bool) -> HealthCheckResponse {
-    HealthCheckResponse {
-        status: if is_ready { ServingStatus::SERVING } else { ServingStatus::NOT_SERVING }.into(),
-    }
+fn grpc_health(shared: &Shared) -> GrpcHealth {
+    GrpcHealth::new(&[""], shared.ready.clone(), shared.stop.clone())
 }
 
 /// The standard health check of gRPC, for the server as a whole.
 pub(crate) fn check(call: &Call, request: &HealthCheckRequest) -> Result<HealthCheckResponse, Error> {
-    if !request.service.is_empty() {
-        return Err(Error::new(Status::NotFound, "unknown service"));
+    match grpc_health(&call.shared).check(&request.service) {
+        ServingStatus::SERVICE_UNKNOWN => Err(Error::new(Status::NotFound, "unknown service")),
+        status => Ok(HealthCheckResponse { status: status.into() }),
     }
-    Ok(status_of(call.shared.is_ready()))
 }
 
 /// The result of [`check`], now and after each change.
@@ -165,11 +157,7 @@ pub(crate) fn watch(
     call: &Call,
     request: &HealthCheckRequest,
 ) -> impl Stream<Item = Result<HealthCheckResponse, Error>> + use<> {
-    let is_known = request.service.is_empty();
-    stream::unfold((call.shared.ready.clone(), None), move |(mut ready, last)| async move {
-        let is_news = |is_ready: &bool| last.is_none_or(|last| is_known && last != *is_ready);
-        let is_ready = *ready.wait_for(is_news).await.ok()?;
-        let unknown = HealthCheckResponse { status: ServingStatus::SERVICE_UNKNOWN.into() };
-        Some((Ok(if is_known { status_of(is_ready) } else { unknown }), (ready, Some(is_ready))))
-    })
+    grpc_health(&call.shared)
+        .watch(&request.service)
+        .map(|status| Ok(HealthCheckResponse { status: status.into() }))
 }

@@ -16,6 +16,7 @@ mod out_file;
 pub mod peers;
 mod random;
 mod reach;
+mod repeats;
 mod runtime;
 #[doc(hidden)]
 pub mod survey;

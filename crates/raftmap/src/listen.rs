@@ -1,5 +1,6 @@
 //! The loop that accepts the connections of a port, and the tasks that serve them.
 
+use std::future::ready;
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::{Duration, Instant};
@@ -11,23 +12,26 @@ use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 use tracing::warn;
 
-use crate::observe::logs::Repeats;
+use crate::repeats::Repeats;
 
 /// Pause after a failed `accept`. The process may be out of file descriptors: each further attempt would fail at once,
 /// too.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
 
-/// Passes each connection to `accepted`, with the address of its other end, until `stop` is cancelled.
-pub(crate) async fn accept(
+/// Passes each connection to `accepted`, with the address of its other end, until `stop` is cancelled. Further
+/// connections wait until its future has completed.
+pub(crate) async fn accept<F: Future<Output = ()>>(
     listener: TcpListener,
     stop: &CancellationToken,
-    mut accepted: impl FnMut(TcpStream, SocketAddr),
+    mut accepted: impl FnMut(TcpStream, SocketAddr) -> F,
 ) {
     let failures = Repeats::default();
     while let Some(result) = stop.run_until_cancelled(listener.accept()).await {
         match result {
             // A dual-stack socket reports IPv4 addresses as ::ffff:10.0.0.1.
-            Ok((socket, from)) => accepted(socket, SocketAddr::new(from.ip().to_canonical(), from.port())),
+            Ok((socket, from)) => {
+                accepted(socket, SocketAddr::new(from.ip().to_canonical(), from.port())).await
+            }
             Err(error) => {
                 if let Some(repeats) = failures.log(None, &error.to_string(), Instant::now()) {
                     let port = listener.local_addr().ok().map(|address| address.port());
@@ -61,7 +65,11 @@ impl OpenPort {
         let port = Self { address: listener.local_addr()?, stop: stop.clone(), tasks: TaskTracker::new() };
         let tasks = port.tasks.clone();
         port.tasks.spawn(async move {
-            accept(listener, &stop, move |socket, from| drop(tasks.spawn(serve(socket, from)))).await;
+            accept(listener, &stop, move |socket, from| {
+                tasks.spawn(serve(socket, from));
+                ready(())
+            })
+            .await;
         });
         Ok(port)
     }

@@ -63,6 +63,35 @@ async fn metrics_health_and_readiness_are_served() {
     assert!(ask(&observation, "GET /").await.starts_with("HTTP/1.1 404"));
 }
 
+async fn open_with(readiness: Readiness) -> Observation {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    Observation::open(listener, PrometheusBuilder::new().build_recorder().handle(), readiness).unwrap()
+}
+
+#[tokio::test]
+async fn serializable_affects_health_but_not_readyz() {
+    let observation = open_with(Arc::new(|| async { Err("no leader".to_owned()) }.boxed())).await;
+    for (path, status, body) in [
+        ("/health", 503, r#"{"health":"false","reason":"no leader"}"#),
+        ("/health?serializable=false", 503, r#"{"health":"false","reason":"no leader"}"#),
+        ("/health?exclude=NOSPACE&serializable=true", 200, r#"{"health":"true","reason":""}"#),
+        ("/readyz?serializable=true", 503, "not ready: no leader\n"),
+    ] {
+        let response = ask(&observation, &format!("GET {path}")).await;
+        assert!(response.starts_with(&format!("HTTP/1.1 {status}")), "{path}: {response}");
+        assert!(response.ends_with(body), "{path}: {response}");
+    }
+}
+
+#[tokio::test]
+async fn liveness_checks_beyond_the_limit_of_connections_are_served_without_the_node() {
+    let observation = open_with(Arc::new(|| panic!("the node was asked"))).await;
+    let checks = (0..100).map(|_| ask(&observation, "GET /health?serializable=true"));
+    for response in futures::future::join_all(checks).await {
+        assert!(response.starts_with("HTTP/1.1 200"), "{response}");
+    }
+}
+
 #[tokio::test]
 async fn the_port_closes_on_drop() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();

@@ -10,7 +10,7 @@ use super::client_text::{excerpt, loggable};
 use super::status::CODES;
 use crate::api::{Code, Failure};
 use crate::observe::audit::{Audit, Record};
-use crate::observe::logs::{Repeats, Unlogged};
+use crate::repeats::{Repeats, Unlogged};
 
 /// The calls, as named in metrics and logs. Requests in a `Pipeline` are counted by their own kind.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

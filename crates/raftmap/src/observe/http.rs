@@ -16,12 +16,14 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics_exporter_prometheus::PrometheusHandle;
-use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::Semaphore;
-use tokio::time::{interval, sleep, timeout};
+use tokio::time::{interval, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
+
+use super::health;
+use crate::listen;
 
 /// Maximum number of connections. Further ones wait.
 const CONNECTIONS_MAX: usize = 32;
@@ -37,9 +39,6 @@ const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// Interval at which histogram samples are aggregated. Otherwise, they would accumulate until the next scrape.
 const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
-
-/// Pause after a failed `accept`: each further attempt would fail at once, too.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
 
 /// Returns whether a node can serve requests, or else the reason.
 pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
@@ -89,26 +88,21 @@ pub async fn upkeep(metrics: PrometheusHandle) {
 
 async fn accept(listener: TcpListener, served: Arc<Served>, stop: CancellationToken) {
     let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    loop {
-        let permit = Arc::clone(&permits).acquire_owned().await.expect("the semaphore is never closed");
-        match listener.accept().await {
-            Ok((socket, address)) => {
-                let connection = serve(socket, Arc::clone(&served));
-                tokio::spawn(stop.clone().run_until_cancelled_owned(async move {
-                    match timeout(CONNECTION_TIMEOUT, connection).await {
-                        Ok(Ok(())) => {}
-                        Ok(Err(error)) => debug!(%address, %error, "disconnected"),
-                        Err(_) => debug!(%address, "disconnected: timed out"),
-                    }
-                    drop(permit);
-                }));
-            }
-            Err(error) => {
-                debug!(%error, "cannot accept a connection");
-                sleep(ACCEPT_RETRY_DELAY).await;
-            }
+    listen::accept(listener, &stop, |socket, address| {
+        let (permits, served, stop) = (Arc::clone(&permits), Arc::clone(&served), stop.clone());
+        async move {
+            let permit = permits.acquire_owned().await.expect("the semaphore is never closed");
+            tokio::spawn(stop.run_until_cancelled_owned(async move {
+                match timeout(CONNECTION_TIMEOUT, serve(socket, served)).await {
+                    Ok(Ok(())) => {}
+                    Ok(Err(error)) => debug!(%address, %error, "disconnected"),
+                    Err(_) => debug!(%address, "disconnected: timed out"),
+                }
+                drop(permit);
+            }));
         }
-    }
+    })
+    .await;
 }
 
 async fn serve(socket: TcpStream, served: Arc<Served>) -> hyper::Result<()> {
@@ -138,17 +132,11 @@ impl Served {
                 response
             }
             // This one and `/livez` are the paths that probes for etcd use.
-            "/health" => match (self.readiness)().await {
-                Err(reason)
-                    if !request.uri().query().is_some_and(|query| query.contains("serializable=true")) =>
-                {
-                    text(
-                        StatusCode::SERVICE_UNAVAILABLE,
-                        json!({ "health": "false", "reason": reason }).to_string(),
-                    )
-                }
-                _ => text(StatusCode::OK, json!({ "health": "true", "reason": "" }).to_string()),
-            },
+            "/health" => {
+                let unready_reason = async { (self.readiness)().await.err() };
+                let (status, body) = health::page(request.uri(), unready_reason).await;
+                text(status, body)
+            }
             "/healthz" | "/livez" => text(StatusCode::OK, "ok\n".to_owned()),
             "/readyz" => match (self.readiness)().await {
                 Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),

@@ -1,6 +1,8 @@
 //! Monitoring of a node: metrics, health, logs, the audit log and traces.
 
 pub mod audit;
+#[doc(hidden)]
+pub mod health;
 pub mod http;
 pub mod logs;
 pub mod metrics;

@@ -17,8 +17,8 @@ use super::peer::Peer;
 use super::security::{Protocol, Secured, host_of};
 use super::session::{FirstFrame, HandshakeError, PeerConnection, run_session};
 use super::stream_end::StreamError;
-use crate::observe::logs::without_numbers;
 use crate::reach;
+use crate::repeats::without_numbers;
 
 /// Dials a peer whenever it is not connected, until the peer is removed or this server stops. A connection that is open
 /// at that time stays open. Of two servers, the one with the lower ID dials. If it does not, because it does not know

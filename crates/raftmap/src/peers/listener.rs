@@ -25,6 +25,7 @@ use crate::tls::renewal::Trust;
 pub(super) async fn run<S: PeerSink>(net: Arc<Net>, sink: Arc<S>, listener: TcpListener) {
     listen::accept(listener, &net.stop, |socket, address| {
         net.tasks.spawn(serve_connection(Arc::clone(&net), Arc::clone(&sink), socket, address));
+        std::future::ready(())
     })
     .await;
 }

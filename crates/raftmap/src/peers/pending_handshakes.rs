@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use tokio_util::sync::CancellationToken;
 
-use crate::observe::logs::{Repeats, Unlogged};
+use crate::repeats::{Repeats, Unlogged};
 
 /// The connections that have not identified themselves, and the failures that were already logged.
 #[derive(Debug)]

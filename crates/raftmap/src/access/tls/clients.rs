@@ -12,7 +12,7 @@ use rustls::{CertificateError, DigitallySignedStruct, DistinguishedName, Error, 
 use tracing::info;
 
 use super::identity::Identity;
-use crate::observe::logs::Repeats;
+use crate::repeats::Repeats;
 
 /// Wraps another verifier, and logs rejected certificates.
 #[derive(Debug)]

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use connectrpc::{ConnectError, RequestContext, Response, ServiceRequest, ServiceResult, ServiceStream};
-use futures::{StreamExt, stream};
+use futures::StreamExt;
 use raftmap_proto::health;
 use raftmap_proto::health::health_check_response::ServingStatus;
 use raftmap_proto::health::{HealthCheckRequest, HealthCheckResponse};
@@ -15,67 +15,22 @@ use tokio_util::sync::CancellationToken;
 use crate::api::{Code, Failure};
 use crate::front::client_text::excerpt;
 use crate::front::status;
+use crate::observe::health::GrpcHealth;
 
 /// The server as a whole, and its services. All have the same status.
 const SERVICES: [&str; 3] = ["", MAP_SERVICE_NAME, CLUSTER_SERVICE_NAME];
 
 /// The health service.
 pub(super) struct Health {
-    server: Server,
+    server: GrpcHealth,
     watches: Arc<Semaphore>,
     watches_max: usize,
-}
-
-/// The state of this server.
-#[derive(Clone)]
-struct Server {
-    ready: watch::Receiver<bool>,
-    stop: CancellationToken,
 }
 
 impl Health {
     pub(super) fn new(ready: watch::Receiver<bool>, watches_max: usize, stop: CancellationToken) -> Self {
         let watches = Arc::new(Semaphore::new(watches_max.min(Semaphore::MAX_PERMITS)));
-        Self { server: Server { ready, stop }, watches, watches_max }
-    }
-}
-
-impl Server {
-    /// Returns the status of `service`. [`Self::changed`] waits for later changes.
-    fn status(&mut self, service: &str) -> ServingStatus {
-        let ready = *self.ready.borrow_and_update();
-        if !SERVICES.contains(&service) {
-            ServingStatus::SERVICE_UNKNOWN
-        } else if ready && !self.stop.is_cancelled() {
-            ServingStatus::SERVING
-        } else {
-            ServingStatus::NOT_SERVING
-        }
-    }
-
-    async fn changed(&mut self) {
-        tokio::select! {
-            () = self.stop.cancelled() => {}
-            changed = self.ready.changed() => if changed.is_err() {
-                // The node has stopped. It has already reported that it is not ready.
-                self.stop.cancelled().await;
-            },
-        }
-    }
-
-    /// Waits until the status of `service` differs from `sent`. Returns `None` if the server is stopping and
-    /// `sent` is already the final status. A status that changes back before it is sent is skipped.
-    async fn next(&mut self, service: &str, sent: Option<ServingStatus>) -> Option<ServingStatus> {
-        loop {
-            let status = self.status(service);
-            if sent != Some(status) {
-                return Some(status);
-            }
-            if self.stop.is_cancelled() {
-                return None;
-            }
-            self.changed().await;
-        }
+        Self { server: GrpcHealth::new(&SERVICES, ready, stop), watches, watches_max }
     }
 }
 
@@ -86,7 +41,7 @@ impl health::Health for Health {
         _ctx: RequestContext,
         request: ServiceRequest<'_, HealthCheckRequest>,
     ) -> ServiceResult<HealthCheckResponse> {
-        match self.server.clone().status(request.service) {
+        match self.server.clone().check(request.service) {
             ServingStatus::SERVICE_UNKNOWN => {
                 let reason = format!("unknown service {}", excerpt(request.service));
                 Err(ConnectError::not_found(reason))
@@ -106,49 +61,10 @@ impl health::Health for Health {
             let failure = Failure::not_applied(Code::Unsupported, reason).over_limit(self.watches_max as u64);
             status::error(&failure)
         })?;
-        let watch = (self.server.clone(), request.service.to_owned(), None, permit);
-        let statuses = stream::unfold(watch, |(mut server, service, sent, permit)| async move {
-            let status = server.next(&service, sent).await?;
-            Some((status, (server, service, Some(status), permit)))
+        let messages = self.server.clone().watch(request.service).map(move |status| {
+            let _held_by_stream = &permit;
+            Ok(HealthCheckResponse { status: status.into() })
         });
-        let messages = statuses.map(|status| Ok(HealthCheckResponse { status: status.into() }));
         Ok(Response::new(Box::pin(messages)))
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use futures::FutureExt;
-
-    use super::*;
-
-    /// After the node has stopped, its channel is closed. A watcher must wait then, not loop.
-    #[tokio::test]
-    async fn a_watch_continues_after_the_node_has_stopped() {
-        let (node, ready) = watch::channel(true);
-        let stop = CancellationToken::new();
-        let mut server = Server { ready, stop: stop.clone() };
-        assert_eq!(server.next("", None).await, Some(ServingStatus::SERVING));
-        node.send_replace(false);
-        drop(node);
-        assert_eq!(server.next("", Some(ServingStatus::SERVING)).await, Some(ServingStatus::NOT_SERVING));
-        let rest = server.next("", Some(ServingStatus::NOT_SERVING));
-        let mut rest = std::pin::pin!(rest);
-        assert_eq!(rest.as_mut().now_or_never(), None);
-        stop.cancel();
-        assert_eq!(rest.await, None);
-    }
-
-    /// The same status is never sent twice in a row.
-    #[tokio::test]
-    async fn a_status_that_changes_back_before_it_is_sent_is_skipped() {
-        let (node, ready) = watch::channel(true);
-        let mut server = Server { ready, stop: CancellationToken::new() };
-        let sent = server.next("", None).await;
-        node.send_replace(false);
-        node.send_replace(true);
-        assert_eq!(server.next("", sent).now_or_never(), None);
-        node.send_replace(false);
-        assert_eq!(server.next("", sent).await, Some(ServingStatus::NOT_SERVING));
     }
 }
