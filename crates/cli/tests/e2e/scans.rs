@@ -172,6 +172,31 @@ async fn a_single_server_keeps_its_damaged_files_and_requests_a_backup() {
     assert_eq!(tables(&world, only), before);
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn a_single_server_does_not_start_again_on_data_that_a_scan_could_not_read() {
+    let mut world = World::create_with(1, |plan| plan.serve_arguments.push("--scan-every=1".into())).await;
+    world.form().await;
+    let [only] = world.ids().try_into().unwrap();
+    write(&world.client().await.unwrap()).await;
+    // A graceful shutdown writes all values to files, which only the scan reads afterwards.
+    world.stop(only).await.unwrap();
+    world.start(only).await.unwrap();
+    let mark = world.log_mark(only);
+    for entry in fs::read_dir(world.data_dir(only).join("state-0/map-values")).unwrap() {
+        File::options()
+            .write(true)
+            .open(entry.unwrap().path())
+            .unwrap()
+            .write_all_at(b"damage", 100)
+            .unwrap();
+    }
+    assert_eq!(world.wait_exit(only).await.unwrap().code(), Some(5));
+    assert!(world.log_since(only, mark).contains("its data cannot be read"));
+    let refusal = world.start(only).await.unwrap_err().to_string();
+    assert!(world.log_since(only, mark).contains("verifying all of its files"));
+    assert!(refusal.contains("no other server has a copy: restore a backup"), "{refusal}");
+}
+
 /// The logs of a follower and of the leader are corrupted while clients write. No server restarts, and the next start
 /// finds intact logs.
 #[tokio::test(flavor = "multi_thread")]
