@@ -28,7 +28,7 @@ pub use access::renewed;
 pub use access::{tls, users};
 pub use api::ReadAndWrite;
 pub use backup::stopped;
-pub use node::{Node, NodeConfig};
+pub use node::{Node, NodeConfig, NodeOptions};
 /// The client API, which [`Node::client`] offers too.
 pub use raftmap_client as client;
 /// The types of requests and responses.

@@ -108,6 +108,19 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(1);
 /// What a client over the limit of connections receives. Libraries know the text from Redis.
 const TOO_MANY_CLIENTS: &[u8] = b"-ERR max number of clients reached\r\n";
 
+/// The settings of a [`RedisPort`]. This type gains fields in new releases: start from its default, and set those that
+/// you need.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct RedisPortOptions {
+    /// Whether each pop also writes a receipt, with which its item returns if it does not reach the client, even if
+    /// this server dies. So an item can be delivered twice.
+    pub receipts: bool,
+    /// If set, the port only tells clients where the primary is, as Sentinels do. The value is the number of this
+    /// server's Redis port.
+    pub sentinel_for: Option<u16>,
+}
+
 /// The port for Redis clients. Dropping it stops accepting connections, and closes the existing ones.
 pub struct RedisPort {
     port: OpenPort,
@@ -120,11 +133,10 @@ impl RedisPort {
     /// # Errors
     /// If the address of the listener cannot be determined.
     pub fn open(listener: TcpListener, acceptor: ConnectionAcceptor, node: &Node) -> io::Result<Self> {
-        Self::open_for(Purpose::Data, false, listener, acceptor, node)
+        Self::open_with(listener, acceptor, node, RedisPortOptions::default())
     }
 
-    /// Like [`Self::open`]. Each pop also writes a receipt, with which its item returns if it does not reach the client,
-    /// even if this server dies. So an item can be delivered twice.
+    /// Like [`Self::open`], with [`RedisPortOptions::receipts`].
     ///
     /// # Errors
     /// If the address of the listener cannot be determined.
@@ -133,7 +145,8 @@ impl RedisPort {
         acceptor: ConnectionAcceptor,
         node: &Node,
     ) -> io::Result<Self> {
-        Self::open_for(Purpose::Data, true, listener, acceptor, node)
+        let options = RedisPortOptions { receipts: true, ..RedisPortOptions::default() };
+        Self::open_with(listener, acceptor, node, options)
     }
 
     /// Opens a port on `listener` that only tells Redis clients where the primary is, as Sentinels do. `redis_port` is the
@@ -147,23 +160,35 @@ impl RedisPort {
         node: &Node,
         redis_port: u16,
     ) -> io::Result<Self> {
-        Self::open_for(Purpose::Sentinel { redis_port }, false, listener, acceptor, node)
+        let options = RedisPortOptions { sentinel_for: Some(redis_port), ..RedisPortOptions::default() };
+        Self::open_with(listener, acceptor, node, options)
     }
 
-    fn open_for(
-        purpose: Purpose,
-        has_receipts: bool,
+    /// Like [`Self::open`], with further options.
+    ///
+    /// # Errors
+    /// If the address of the listener cannot be determined, or if the options ask for a Sentinel with receipts.
+    pub fn open_with(
         listener: TcpListener,
         acceptor: ConnectionAcceptor,
         node: &Node,
+        options: RedisPortOptions,
     ) -> io::Result<Self> {
+        let purpose = match options.sentinel_for {
+            None => Purpose::Data,
+            Some(_) if options.receipts => {
+                let reason = "a Sentinel port pops no items: set `receipts` for the Redis port instead";
+                return Err(io::Error::new(io::ErrorKind::InvalidInput, reason));
+            }
+            Some(redis_port) => Purpose::Sentinel { redis_port },
+        };
         let address = listener.local_addr()?;
         let drain_timeout = acceptor.drain_timeout();
         let stop = CancellationToken::new();
         let databases = Databases::new(node, acceptor.request_timeout());
         let shared = Arc::new(Shared {
             purpose,
-            receipts: has_receipts.then(|| Receipts::start(databases.clone())),
+            receipts: options.receipts.then(|| Receipts::start(databases.clone())),
             databases,
             relay: Relay::default(),
             runner: Runner::new(),

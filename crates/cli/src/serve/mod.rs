@@ -21,7 +21,7 @@ use futures::FutureExt;
 use futures::future::join_all;
 use raftmap::backup::{OutFile, OutFileError};
 use raftmap::front::{ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
-use raftmap::node::{EtcdListen, Node, NodeConfig, NodeStop, StopCause};
+use raftmap::node::{EtcdListen, Node, NodeConfig, NodeOptions, NodeStop, StopCause};
 use raftmap::observe::audit::Audit;
 use raftmap::observe::http::{Observation, Readiness, upkeep};
 use raftmap::observe::logs::{self, LogFormat};
@@ -333,10 +333,9 @@ impl Server {
                 has_tls: matches!(security, Security::Tls(_)),
             })
         });
-        let node = Node::start(config).await?;
-        if serve.limits.etcd_keep_history {
-            node.keep_etcd_history();
-        }
+        let mut options = NodeOptions::default();
+        options.keep_etcd_history = serve.limits.etcd_keep_history;
+        let node = Node::start_with(config, options).await?;
         let config = serve.client_port_config(connections_max, audit, traces.tracer.clone());
         let protocol_config = ClientPortConfig {
             connections_per_address_max: serve.limits.protocol_connections_per_address_max(connections_max),

@@ -7,7 +7,7 @@ use futures::future::join_all;
 use raftmap::front::{Admission, ClientPortConfig, HttpPort, SharedPort};
 use raftmap::node::{EtcdTrust, NodeError, StopCause};
 use raftmap::state::validate::KEY_BYTES_CEILING;
-use raftmap::{Node, NodeConfig, ReadAndWrite, peers};
+use raftmap::{Node, NodeConfig, NodeOptions, ReadAndWrite, peers};
 
 use super::directory::Directory;
 use super::listen::{self, Bound};
@@ -81,10 +81,11 @@ impl Server {
             NodeConfig { cores, ..NodeConfig::new(directory.own(), addresses.remove(0), None) },
         );
         let trust = EtcdTrust { security, more_peer_listen: addresses, may_be_old_copy };
-        let node = Node::start_with_etcd_trust(node_config, trust)
+        let mut options = NodeOptions::default();
+        (options.keep_etcd_history, options.etcd_trust) = (true, Some(trust));
+        let node = Node::start_with(node_config, options)
             .await
             .map_err(|error| format!("cannot start the server: {error}"))?;
-        node.keep_etcd_history();
 
         let config = ClientPortConfig { streams_max: settings.streams_max, ..config };
         let users = Arc::new(ReplicatedUsers::new(node.clone(), settings.login, cores));

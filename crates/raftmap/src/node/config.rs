@@ -124,8 +124,21 @@ impl NodeConfig {
     }
 }
 
+/// Further settings of a node, for [`crate::Node::start_with`]. Unlike [`NodeConfig`], this type gains fields in new
+/// releases: start from its default, and set those that you need.
+#[derive(Clone, Debug, Default)]
+#[non_exhaustive]
+pub struct NodeOptions {
+    /// Whether to refuse puts on a nearly full disk, instead of compacting the oldest history of etcd clients. Use the
+    /// same value on all servers.
+    pub keep_etcd_history: bool,
+    /// Required for a data directory with etcd's kind of trust, and refused for any other.
+    #[doc(hidden)]
+    pub etcd_trust: Option<EtcdTrust>,
+}
+
 /// What a server of a cluster with etcd's kind of trust needs besides its [`NodeConfig`].
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct EtcdTrust {
     /// Takes the place of [`NodeConfig::tls`].
     pub security: Security,

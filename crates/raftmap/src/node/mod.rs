@@ -43,7 +43,7 @@ use self::watches::Watches;
 pub use self::check::SettingsError;
 #[doc(hidden)]
 pub use self::config::EtcdTrust;
-pub use self::config::{NodeConfig, StartFailure};
+pub use self::config::{NodeConfig, NodeOptions, StartFailure};
 pub use self::etcd_urls::EtcdListen;
 #[doc(hidden)]
 pub use self::redis_servers::RedisServer;

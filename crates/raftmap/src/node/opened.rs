@@ -12,7 +12,7 @@ use raftmap_replica::{
 };
 use raftmap_state::{DiskEngine, StateError, StateMachine};
 
-use super::{NodeConfig, StartFailure};
+use super::{NodeConfig, NodeOptions, StartFailure};
 use crate::random::random_u64;
 use crate::runtime::{StateDirs, StateHandle, StateSlot};
 
@@ -35,11 +35,11 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    /// `may_be_old_copy` is given with [etcd's kind of trust](super::config::EtcdTrust), and only then.
-    pub(super) fn open(config: &NodeConfig, may_be_old_copy: Option<bool>) -> Result<Self, StartFailure> {
+    pub(super) fn open(config: &NodeConfig, options: &NodeOptions) -> Result<Self, StartFailure> {
         let (mut log, recovered) = Log::open(RealDisk, &config.data_dir, &config.log)?;
-        if recovered.identity.has_etcd_trust() != may_be_old_copy.is_some() {
-            let command = if may_be_old_copy.is_some() { "raftmap serve" } else { "raftmap etcd" };
+        let has_etcd_trust = recovered.identity.has_etcd_trust();
+        if has_etcd_trust != options.etcd_trust.is_some() {
+            let command = if has_etcd_trust { "raftmap etcd" } else { "raftmap serve" };
             let reason =
                 format!("this cluster has another kind of trust: start its servers with `{command}`");
             return Err(StartFailure::Setting(reason));
@@ -66,7 +66,8 @@ impl Opened {
         let mut restored = restore(&mut log, &recovered, found)?;
         let join_state = JoinState::of(&recovered);
         let has_other_voters = !is_alone(&recovered) && !is_only_voter(&recovered);
-        if may_be_old_copy == Some(true) && has_other_voters && !restored.hard_state.damaged {
+        let may_be_old_copy = options.etcd_trust.as_ref().is_some_and(|trust| trust.may_be_old_copy);
+        if may_be_old_copy && has_other_voters && !restored.hard_state.damaged {
             restored.hard_state = log.flag_damaged(restored.last).map_err(StartError::from)?;
         }
         if join_state.is_new() {

@@ -17,7 +17,7 @@ use super::reads::Reads;
 use super::versioned::{Feed, Versioned};
 use super::waits::WAITING_MAX;
 use super::watches::Watches;
-use super::{EtcdTrust, Node, NodeConfig, Shared, StartFailure, Work, redis_servers};
+use super::{Node, NodeConfig, NodeOptions, Shared, StartFailure, Work, redis_servers};
 use crate::access::tls::config::Credentials;
 use crate::access::tls::identity::cluster_id;
 use crate::peers::{DescribeCluster, PeerLimits, PeersConfig, Security};
@@ -34,32 +34,21 @@ impl Node {
     /// # Errors
     /// Fails if the node cannot start. The data is unchanged then.
     pub async fn start(config: NodeConfig) -> Result<Self, StartFailure> {
-        Self::start_with(config, None).await
+        Self::start_with(config, NodeOptions::default()).await
     }
 
-    /// Like [`Self::start`], for a data directory with etcd's kind of trust.
+    /// Like [`Self::start`], with further options.
     ///
     /// # Errors
-    /// Fails if the node cannot start.
-    #[doc(hidden)]
-    pub async fn start_with_etcd_trust(config: NodeConfig, trust: EtcdTrust) -> Result<Self, StartFailure> {
-        Self::start_with(config, Some(trust)).await
-    }
-
-    /// From now on, servers that want to join get the result of `describe`, which must not hold this node.
-    #[doc(hidden)]
-    pub fn describe_cluster_with(&self, describe: DescribeCluster) {
-        self.shared.peers.describe_cluster_with(describe);
-    }
-
-    async fn start_with(config: NodeConfig, trust: Option<EtcdTrust>) -> Result<Self, StartFailure> {
+    /// Fails if the node cannot start. The data is unchanged then.
+    pub async fn start_with(config: NodeConfig, options: NodeOptions) -> Result<Self, StartFailure> {
         let warnings = config.check().map_err(|error| StartFailure::Setting(error.to_string()))?;
         warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
-        let opened = open(config.clone(), trust.as_ref().map(|trust| trust.may_be_old_copy)).await?;
+        let opened = open(config.clone(), options.clone()).await?;
         let (inbox, events) = Inbox::new(config.requests_max);
         let (ready, is_ready) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
-        let shared = connect(&config, trust, &opened, inbox, is_ready, leader)?;
+        let shared = connect(&config, options, &opened, inbox, is_ready, leader)?;
         let work = start_threads(&config, &shared, opened, events, Ready(ready), leader_sender)?;
         *shared.work.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
         task::spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
@@ -67,18 +56,24 @@ impl Node {
         task::spawn(super::versioned::run_upkeep(Arc::downgrade(&shared)));
         Ok(Self { shared })
     }
+
+    /// From now on, servers that want to join get the result of `describe`, which must not hold this node.
+    #[doc(hidden)]
+    pub fn describe_cluster_with(&self, describe: DescribeCluster) {
+        self.shared.peers.describe_cluster_with(describe);
+    }
 }
 
 /// Opens the log and the state machine.
-async fn open(config: NodeConfig, may_be_old_copy: Option<bool>) -> Result<Opened, StartFailure> {
-    let opened = task::spawn_blocking(move || Opened::open(&config, may_be_old_copy)).await;
+async fn open(config: NodeConfig, options: NodeOptions) -> Result<Opened, StartFailure> {
+    let opened = task::spawn_blocking(move || Opened::open(&config, &options)).await;
     opened.map_err(|panic| StartFailure::Setting(format!("cannot open the data: {panic}")))?
 }
 
 /// Listens for other servers and connects to them. Their messages wait in the inbox until the replica runs.
 fn connect(
     config: &NodeConfig,
-    trust: Option<EtcdTrust>,
+    options: NodeOptions,
     opened: &Opened,
     inbox: Inbox,
     ready: watch::Receiver<bool>,
@@ -87,7 +82,7 @@ fn connect(
     let Opened { identity, state, worker, replica, .. } = opened;
     let (failstop, meters) = (Failstop::new(StateDirs::new(&config.data_dir)), Arc::new(Meters::new()));
     let source = StateSource { slot: state.clone(), failstop: failstop.clone(), meters: Arc::clone(&meters) };
-    let (security, more_addresses) = match trust {
+    let (security, more_addresses) = match options.etcd_trust {
         Some(trust) => (trust.security, trust.more_peer_listen),
         None => (security(config, identity)?, Vec::new()),
     };
@@ -112,7 +107,7 @@ fn connect(
         redis_address,
         etcd_url,
         term: Arc::default(),
-        versioned: Versioned::new(config.etcd_history),
+        versioned: Versioned::new(config.etcd_history, options.keep_etcd_history),
         failstop,
         started_at: Instant::now(),
         last_at_start: replica.status().raft.last.index,

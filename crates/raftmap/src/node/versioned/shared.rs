@@ -1,7 +1,6 @@
 //! The state that all users of a node's versioned map share.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
 use raftmap_client::SessionSlot;
@@ -12,20 +11,15 @@ use crate::api::Failure;
 pub(in crate::node) struct Versioned {
     /// See [`crate::node::NodeConfig::etcd_history`]; 0: no limit.
     pub(super) history_seconds: u64,
-    /// See [`crate::node::Node::keep_etcd_history`].
-    pub(super) keeps_history: AtomicBool,
+    /// See [`crate::node::NodeOptions::keep_etcd_history`].
+    pub(super) keeps_history: bool,
     pub(super) session: SessionSlot<Failure>,
     pub(in crate::node) feed: Arc<Feed>,
 }
 
 impl Versioned {
-    pub(in crate::node) fn new(history: Option<Duration>) -> Self {
+    pub(in crate::node) fn new(history: Option<Duration>, keeps_history: bool) -> Self {
         let history_seconds = history.map_or(0, |history| history.as_secs().max(1));
-        Self {
-            history_seconds,
-            keeps_history: false.into(),
-            session: SessionSlot::default(),
-            feed: Arc::default(),
-        }
+        Self { history_seconds, keeps_history, session: SessionSlot::default(), feed: Arc::default() }
     }
 }

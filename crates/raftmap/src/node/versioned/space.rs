@@ -4,7 +4,6 @@
 //! compute from the same history, so their compactions do not add up.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use raftmap_state::Usage;
@@ -18,15 +17,9 @@ const HISTORY_BYTES_MIN: u64 = 8 << 20;
 const COMPACTION_TIMEOUT: Duration = Duration::from_secs(10);
 
 impl Node {
-    /// From now on, this server refuses writes on a nearly full disk instead of compacting history.
-    #[doc(hidden)]
-    pub fn keep_etcd_history(&self) {
-        self.shared.versioned.keeps_history.store(true, Ordering::Relaxed);
-    }
-
     /// Whether the operator has chosen history over writes.
     pub(in crate::node) fn keeps_history(&self) -> bool {
-        self.shared.versioned.keeps_history.load(Ordering::Relaxed)
+        self.shared.versioned.keeps_history
     }
 
     /// The advice on a large history, if only the operator can free that space.
