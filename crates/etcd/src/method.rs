@@ -166,6 +166,14 @@ const REPLACED: [(&str, &str, &str); 2] = [
 ];
 
 impl Route {
+    /// Whether the audit log records each call: snapshots, and changes of members, the leader, users and roles.
+    pub(crate) fn is_audited(&self) -> bool {
+        let services = ["/etcdserverpb.Cluster/", "/etcdserverpb.Maintenance/", "/etcdserverpb.Auth/"];
+        matches!(self.method, Method::Snapshot)
+            || (self.kind == EtcdCall::Write
+                && services.iter().any(|service| self.grpc_path.starts_with(service)))
+    }
+
     /// Its name in logs and traces.
     pub(crate) fn name(&self) -> &'static str {
         &self.grpc_path[1..]

@@ -125,8 +125,11 @@ async fn respond(
     let reply = reply.and_then(|reply| Ok(memory.hold(reply.bytes()).map(|()| reply).map_err(unsent)?));
     let failure = reply.as_ref().err().and_then(|error| error.failure.as_deref());
     call.http.record(route.kind, route.name(), failure);
-    if matches!(route.method, Method::Snapshot | Method::MoveLeader) {
-        call.http.audit(route.name(), failure);
+    if route.is_audited() {
+        // etcd's own errors, such as an unknown member, have no failure of raftmap behind them.
+        let refusal =
+            reply.as_ref().err().map(|error| Failure::not_applied(Code::Invalid, error.to_string()));
+        call.http.audit(route.name(), failure.or(refusal.as_ref()));
     }
     match reply {
         Ok(reply) => reply.into_response(format, memory, measured),
