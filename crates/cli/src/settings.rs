@@ -121,7 +121,7 @@ fn rejection(serve: &Command, arg: &Arg, text: &str) -> Option<String> {
         .then(|| message.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned())
 }
 
-fn is_flag(arg: &Arg) -> bool {
+pub(crate) fn is_flag(arg: &Arg) -> bool {
     matches!(arg.get_action(), ArgAction::SetTrue)
 }
 

@@ -132,17 +132,15 @@ pub(super) async fn bind_for_clients(address: SocketAddr) -> Result<TcpListener,
     bind(address, port_hint("--client-listen")).await
 }
 
-/// Binds the metrics port. It is not an advertised address, so users may choose another one.
-pub(super) async fn bind_for_metrics(address: SocketAddr) -> Result<TcpListener, Failure> {
+/// Binds the port for metrics, Redis or etcd clients, if `option` has set one. It is not an advertised address, so users
+/// may choose another one.
+pub(super) async fn bind_if_set(
+    address: Option<SocketAddr>,
+    option: &str,
+) -> Result<Option<TcpListener>, Failure> {
+    let Some(address) = address else { return Ok(None) };
     let address = without_missing_ipv6(address, has_ipv6());
-    bind(address, "choose another address with --metrics-listen".to_owned()).await
-}
-
-/// Binds a port for Redis or etcd clients, which `option` sets. Users give this address to their clients, so they may
-/// choose another one.
-pub(super) async fn bind_for_protocol(address: SocketAddr, option: &str) -> Result<TcpListener, Failure> {
-    let address = without_missing_ipv6(address, has_ipv6());
-    bind(address, format!("choose another address with {option}")).await
+    bind(address, format!("choose another address with {option}")).await.map(Some)
 }
 
 async fn bind(address: SocketAddr, hint: String) -> Result<TcpListener, Failure> {

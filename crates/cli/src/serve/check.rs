@@ -1,9 +1,8 @@
 //! Checks the settings of a server, for `raftmap config check` and at each start.
 
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
-use std::path::Path;
+use std::net::{IpAddr, SocketAddr};
 
-use raftmap::observe::logs;
+use raftmap::NodeConfig;
 use raftmap::users::Remarks;
 use raftmap_log::Identity;
 
@@ -15,10 +14,11 @@ impl Serve {
     /// Checks whether the server could start, without starting it. Returns the result as text, with notes and warnings
     /// for the administrator.
     pub(crate) fn check(&self) -> Result<(String, Remarks), Failure> {
-        let warnings = self.check_settings()?;
+        let warnings = self.settings.check()?;
         let mut remarks = self.security.remarks_on_users()?;
         remarks.warnings.extend(warnings);
-        remarks.warnings.extend(self.check_node()?);
+        let node = NodeConfig { data_dir: self.data.clone(), ..self.settings.node_config() };
+        remarks.warnings.extend(node.check().map_err(|error| Failure::Usage(error.to_string()))?);
         if !self.data.try_exists().unwrap_or(true) {
             let verdict =
                 format!("valid; certificates not checked, because {} does not exist", self.data.display());
@@ -27,24 +27,8 @@ impl Serve {
         let identity = read_identity(&self.data)?;
         let listen = [self.client_listen(&identity)?, self.peer_listen(&identity)?];
         remarks.extend(self.check_identity(&identity, listen)?.remarks());
-        remarks.warnings.extend(self.accept_loss_warning(&identity));
+        remarks.warnings.extend(self.settings.accept_loss_warning(&identity));
         Ok((format!("valid: the data directory belongs to server {}", identity.node()), remarks))
-    }
-
-    /// Validates the node's configuration. Returns warnings; at startup, the node logs them itself.
-    pub(super) fn check_node(&self) -> Result<Vec<String>, Failure> {
-        let node = self.node_config((Ipv4Addr::UNSPECIFIED, 0).into(), None);
-        node.check().map_err(|error| Failure::Usage(error.to_string()))
-    }
-
-    /// Checks the settings that are not part of the node's configuration. Returns warnings.
-    pub(super) fn check_settings(&self) -> Result<Vec<String>, Failure> {
-        logs::check(&self.log).map_err(|error| Failure::Usage(error.to_string()))?;
-        let files = [("ready-file", &self.ready_file), ("audit-log", self.security.audit_log())];
-        for (name, path) in files {
-            path.as_deref().map_or(Ok(()), |path| check_folder(name, path))?;
-        }
-        Ok([self.limits.remarks(), self.timing.remarks()].concat())
     }
 
     /// Checks the settings that depend on the data directory: the certificates, and that all ports differ.
@@ -73,13 +57,6 @@ impl Serve {
         self.security.check(identity)
     }
 
-    pub(super) fn accept_loss_warning(&self, identity: &Identity) -> Option<String> {
-        let has_others = self.accept_loss && identity.founding_members().len() > 1;
-        has_others.then(|| {
-            "accept-loss has no effect: this server gets lost entries back from the others; remove the setting".to_owned()
-        })
-    }
-
     pub(super) fn client_listen(&self, identity: &Identity) -> Result<SocketAddr, Failure> {
         let all = identity.addresses().map(|member| member.client_address.as_str());
         listen_address(self.client_listen, &own_entry(identity)?.client_address, all)
@@ -89,16 +66,6 @@ impl Serve {
         let all = identity.addresses().map(|member| member.peer_address.as_str());
         listen_address(self.peer_listen, &own_entry(identity)?.peer_address, all)
     }
-}
-
-/// Checks that the folder of a file exists. A missing folder is not a usage error, because the volume may not be
-/// mounted yet.
-fn check_folder(name: &str, path: &Path) -> Result<(), Failure> {
-    let folder = path.parent().filter(|parent| !parent.as_os_str().is_empty()).unwrap_or(Path::new("."));
-    if folder.is_dir() {
-        return Ok(());
-    }
-    Err(Failure::Failed(format!("{name} is {}, but there is no folder {}", path.display(), folder.display())))
 }
 
 /// Whether listening on both addresses at the same time is impossible.

@@ -13,11 +13,11 @@ use crate::connect::available_cores;
 const CONNECTIONS_MIN: usize = 1024;
 
 /// The default of [`LimitArgs::connections_wanted`].
-pub(super) fn default_connections() -> (usize, usize) {
+fn default_connections() -> (usize, usize) {
     ((memory::limit_bytes() >> 16).clamp(CONNECTIONS_MIN, 1 << 16), CONNECTIONS_MIN)
 }
 
-pub(super) fn default_watches() -> usize {
+fn default_watches() -> usize {
     (memory::limit_bytes() >> 13).max(1 << 14)
 }
 

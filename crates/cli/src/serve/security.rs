@@ -1,4 +1,4 @@
-//! The security settings of a server: certificates, users and the audit log.
+//! The security settings of `raftmap serve`: certificates and users.
 
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -7,7 +7,6 @@ use std::{fs, io};
 use clap::{Args, ValueEnum};
 use raftmap::front::{Admission, Security};
 use raftmap::node::{StartFailure, cluster_id};
-use raftmap::observe::audit::Audit;
 use raftmap::tls::config::{ClientAuth, Credentials, TlsError, TlsFiles};
 use raftmap::tls::identity::{ClusterName, Role};
 use raftmap::tls::renewal::ServerTls;
@@ -44,10 +43,6 @@ pub(super) struct SecurityArgs {
     /// Users file (TOML), with users, roles and the hashes of tokens; it is reloaded when it changes
     #[arg(long, value_name = "FILE")]
     users: Option<PathBuf>,
-
-    /// File to append the audit log to, in JSON lines: rejected requests, membership changes and backups [default: off]
-    #[arg(long, value_name = "FILE")]
-    audit_log: Option<PathBuf>,
 
     /// Use no TLS, neither for clients nor between servers; only for tests on one machine
     #[arg(long, conflicts_with_all = ["certs", "ca", "cert", "key"])]
@@ -92,10 +87,6 @@ pub(super) struct Checked {
 }
 
 impl SecurityArgs {
-    pub(super) fn audit_log(&self) -> &Option<PathBuf> {
-        &self.audit_log
-    }
-
     /// Loads all files that the settings name, and checks them.
     pub(super) fn check(&self, identity: &Identity) -> Result<Checked, Failure> {
         if self.insecure
@@ -155,12 +146,6 @@ impl SecurityArgs {
             notes: [&found].into_iter().chain(notes).map(with_path).collect(),
             warnings: warnings.iter().map(with_path).collect(),
         })
-    }
-
-    /// Opens the audit log, if there is one.
-    pub(super) fn audit(&self) -> Result<Audit, Failure> {
-        let Some(path) = &self.audit_log else { return Ok(Audit::none()) };
-        Audit::to_file(path).map_err(|error| Failure::io("open", path, &error))
     }
 
     fn files(&self, identity: &Identity) -> Result<TlsFiles, Failure> {

@@ -71,6 +71,15 @@ pub(super) struct Flag {
     pub(super) effect: Effect,
 }
 
+/// A flag that the caller reads itself. If etcd has a flag with the same name, that one counts.
+#[derive(Clone, Copy, Debug)]
+pub struct OtherFlag<'a> {
+    /// Its name, without dashes.
+    pub name: &'a str,
+    /// Whether it needs no value.
+    pub is_switch: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Effect {
     Honored,
@@ -115,7 +124,7 @@ pub(super) fn help() -> String {
     format!(
         "Runs a raftmap server in place of etcd.\n\n\
          Usage: etcd [FLAGS]\n       raftmap etcd [FLAGS]\n\n\
-         The variable ETCD_DATA_DIR sets --data-dir, and so on. With --config-file, only that file counts.\n\
+         The variable ETCD_DATA_DIR sets --data-dir, and so on. With --config-file, only that file sets etcd's flags.\n\
          Flags that etcd once had with the prefix experimental- can have it here, too.\n\n\
          Refused:\n{refused}\nAccepted, but without effect:\n{}\nAs in etcd:\n{}",
         lines(WITHOUT_EFFECT),

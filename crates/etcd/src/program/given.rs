@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
-use super::flags::{self, Effect, Flag};
+use super::flags::{self, Effect, Flag, OtherFlag};
 use super::values;
 
 #[derive(Debug, Default)]
@@ -11,11 +11,13 @@ pub(super) struct Given {
     /// No value is empty, and that of a switch is `true` or `false`.
     values: BTreeMap<&'static str, (Flag, String)>,
     pub(super) warnings: Vec<String>,
+    /// The flags on the command line that etcd does not have, with their unchecked values.
+    pub(super) others: BTreeMap<String, String>,
 }
 
 impl Given {
     /// Reads Go's syntax: one or two dashes, and the value after `=` or, except for a switch, in the next argument.
-    pub(super) fn of_arguments(arguments: &[String]) -> Result<Self, String> {
+    pub(super) fn of_arguments(arguments: &[String], others: &[OtherFlag<'_>]) -> Result<Self, String> {
         let (mut given, mut rest) = (Self::default(), arguments.iter());
         while let Some(argument) = rest.next() {
             let Some(text) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
@@ -28,11 +30,17 @@ impl Given {
             };
             let (name, value) =
                 text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
-            let flag = flags::find(name)
-                .ok_or_else(|| format!("flag provided but not defined: -{name}; see --help"))?;
-            let value =
-                value.or(flag.is_switch.then_some("true")).or_else(|| rest.next().map(String::as_str));
-            given.set(flag, value.ok_or_else(|| format!("flag needs an argument: -{name}"))?)?;
+            let mut take_value = |is_switch: bool| {
+                let value = value.or(is_switch.then_some("true")).or_else(|| rest.next().map(String::as_str));
+                value.ok_or_else(|| format!("flag needs an argument: -{name}"))
+            };
+            if let Some(flag) = flags::find(name) {
+                given.set(flag, take_value(flag.is_switch)?)?;
+            } else if let Some(flag) = others.iter().find(|flag| flag.name == name) {
+                given.others.insert(name.to_owned(), take_value(flag.is_switch)?.to_owned());
+            } else {
+                return Err(format!("flag provided but not defined: -{name}; see --help"));
+            }
         }
         Ok(given)
     }
@@ -59,7 +67,7 @@ impl Given {
         Ok(())
     }
 
-    /// As in etcd, a file takes the place of all other settings.
+    /// As in etcd, a file takes the place of all other settings of etcd.
     pub(super) fn replaced_by(self, mut of_file: Self) -> Self {
         let ignored: Vec<_> = self.values.into_keys().filter(|name| *name != "config-file").collect();
         if !ignored.is_empty() {
@@ -68,7 +76,7 @@ impl Given {
                 ignored.join(", ")
             ));
         }
-        of_file
+        Self { others: self.others, ..of_file }
     }
 
     /// An empty value restores the default.
@@ -160,7 +168,7 @@ mod tests {
     use super::*;
 
     fn of(arguments: &str) -> Result<Given, String> {
-        Given::of_arguments(&arguments.split_whitespace().map(str::to_owned).collect::<Vec<_>>())
+        Given::of_arguments(&arguments.split_whitespace().map(str::to_owned).collect::<Vec<_>>(), &[])
     }
 
     #[test]

@@ -128,6 +128,14 @@ impl Bound {
         Ok(bound)
     }
 
+    /// The address of the first TCP socket.
+    pub(super) fn first_address(all: &[Self]) -> Option<SocketAddr> {
+        all.iter().find_map(|bound| match &bound.listener {
+            Listener::Tcp(listener) => listener.local_addr().ok(),
+            Listener::Unix(_) => None,
+        })
+    }
+
     /// `tls` must be there if a URL has such a scheme.
     pub(super) fn entrance(self, tls: Option<&Security>) -> Entrance {
         let security =

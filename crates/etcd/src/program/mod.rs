@@ -7,7 +7,7 @@
 //! | `tls`, `verify` | etcd's kind of trust |
 //! | `directory`, `origin` | the data directory, and whether it is a copy |
 //! | `found`, `join`, `convert` | three ways to a first data directory: a new cluster, a running one, or etcd's files |
-//! | `listen`, `server`, `tasks` | the ports, the node behind them, and its work in the background |
+//! | `listen`, `server`, `tasks` | what a node needs before it starts, its ports, and their work in the background |
 
 mod convert;
 mod directory;
@@ -29,32 +29,40 @@ use std::fs::File;
 use std::io::Read;
 
 pub use self::directory::DATA_DIRECTORY;
+pub use self::flags::OtherFlag;
 use self::given::Given;
-pub use self::server::{Server, Stopped};
+pub use self::server::{Ports, Prepared, Stopped};
 pub use self::settings::{LogOutput, Logs, Settings};
 use crate::shared::ETCD_VERSION;
 
 /// What the program is asked to do.
 pub enum Invocation {
-    /// Print this text, and exit.
-    Print(String),
+    /// Print this description of etcd's flags, and exit.
+    Help(String),
+    /// Print these versions, and exit.
+    Version(String),
     /// Run a server.
     Serve(Box<Settings>),
 }
 
 impl Invocation {
-    /// Reads the arguments after the program's name, the environment, and the file that they may name.
+    /// Reads the arguments after the program's name, the environment, and the file that they may name. The values
+    /// of `others` are passed on in [`Settings::other_flags`].
     ///
     /// # Errors
     /// Fails with a message that names the wrong setting.
-    pub fn read(arguments: &[String], variables: &[(String, String)]) -> Result<Self, String> {
-        let mut given = Given::of_arguments(arguments)?;
+    pub fn read(
+        arguments: &[String],
+        variables: &[(String, String)],
+        others: &[OtherFlag<'_>],
+    ) -> Result<Self, String> {
+        let mut given = Given::of_arguments(arguments, others)?;
         if given.is_on("help") || given.is_on("h") {
-            return Ok(Self::Print(flags::help()));
+            return Ok(Self::Help(flags::help()));
         }
         if given.is_on("version") {
             // Installers read the first line.
-            return Ok(Self::Print(format!(
+            return Ok(Self::Version(format!(
                 "etcd Version: {ETCD_VERSION}\nraftmap Version: {}\n",
                 raftmap::VERSION
             )));
@@ -75,7 +83,7 @@ impl Invocation {
 /// Reads any bytes as arguments, one in each line, and as a configuration file.
 pub fn fuzz_settings(bytes: &[u8]) {
     let arguments: Vec<_> = String::from_utf8_lossy(bytes).lines().map(str::to_owned).collect();
-    for given in [Given::of_arguments(&arguments), yaml::parse(bytes)] {
+    for given in [Given::of_arguments(&arguments, &[]), yaml::parse(bytes)] {
         let _refused = given.and_then(Settings::of);
     }
 }

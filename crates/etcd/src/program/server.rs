@@ -1,12 +1,13 @@
-//! Starts and stops the node and its ports.
+//! The steps of a start that differ in place of etcd: [`Prepared::new`] before the node starts, and
+//! [`Prepared::open`] after it.
 
+use std::net::SocketAddr;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 
 use futures::future::join_all;
-use raftmap::front::{Admission, ClientPortConfig, HttpPort, SharedPort};
+use raftmap::front::{Admission, ClientPortConfig, HttpPort, Security, SharedPort};
 use raftmap::node::{EtcdTrust, NodeError, StopCause};
-use raftmap::state::validate::KEY_BYTES_CEILING;
 use raftmap::{Node, NodeConfig, NodeOptions, ReadAndWrite, peers};
 
 use super::directory::Directory;
@@ -21,8 +22,17 @@ use crate::shared::{ETCD_VERSION, Kind, Shared};
 /// The most connections to each URL for metrics.
 const MONITORING_CONNECTIONS_MAX: usize = 64;
 
-/// A running server.
-pub struct Server {
+/// The bound sockets and the locked data directory of a server whose node has not started yet.
+pub struct Prepared {
+    clients: Vec<Bound>,
+    monitoring: Vec<Bound>,
+    client_tls: Option<Security>,
+    directory: Arc<Directory>,
+    origin: Origin,
+}
+
+/// The open ports of a server.
+pub struct Ports {
     shared: Arc<Shared>,
     clients: SharedPort,
     monitoring: Vec<HttpPort>,
@@ -40,16 +50,35 @@ pub enum Stopped {
     Failed(NodeError),
 }
 
-impl Server {
-    /// Starts a server, after it has created or converted its data directory if necessary. `config` has the limits of
-    /// its ports that etcd has no flags for. Needs a tokio runtime.
+impl Stopped {
+    /// Waits until the server cannot go on.
+    pub async fn of(node: &Node) -> Self {
+        let stop = node.stopped().await;
+        match stop.error {
+            _ if stop.cause == StopCause::Removed => {
+                tracing::warn!(
+                    error = "the member has been permanently removed from the cluster",
+                    "this member stops"
+                );
+                Self::Removed
+            }
+            NodeError::Expelled(reason) if stop.cause == StopCause::Refused => Self::Refused(reason),
+            NodeError::DataLost { id, .. } => Self::Refused(join::already_bootstrapped(id)),
+            error => Self::Failed(error),
+        }
+    }
+}
+
+impl Prepared {
+    /// Binds the sockets, and creates or converts the data directory if necessary. Sets the node's directory, peer
+    /// addresses and trust in `config` and `options`. Needs a tokio runtime.
     ///
     /// # Errors
     /// Fails with a message for the operator.
-    pub async fn start(
+    pub async fn new(
         settings: &Settings,
-        config: ClientPortConfig,
-        cores: NonZeroUsize,
+        config: &mut NodeConfig,
+        options: &mut NodeOptions,
     ) -> Result<Self, String> {
         let Settings { data_dir, listen, tls, own, .. } = settings;
         tracing::info!(
@@ -76,22 +105,38 @@ impl Server {
             listen.peer_urls.iter().map(listen::socket_address).collect::<Result<Vec<_>, _>>()?;
         addresses.sort();
         addresses.dedup();
-        let node_config = node_config(
-            settings,
-            NodeConfig { cores, ..NodeConfig::new(directory.own(), addresses.remove(0), None) },
-        );
-        let trust = EtcdTrust { security, more_peer_listen: addresses, may_be_old_copy };
-        let mut options = NodeOptions::default();
-        (options.keep_etcd_history, options.etcd_trust) = (true, Some(trust));
-        let node = Node::start_with(node_config, options)
-            .await
-            .map_err(|error| format!("cannot start the server: {error}"))?;
+        (config.data_dir, config.peer_listen) = (directory.own(), addresses.remove(0));
+        options.etcd_trust = Some(EtcdTrust { security, more_peer_listen: addresses, may_be_old_copy });
+        Ok(Self { clients, monitoring, client_tls, directory, origin })
+    }
 
+    /// The first TCP address for clients.
+    pub fn client_address(&self) -> Option<SocketAddr> {
+        Bound::first_address(&self.clients)
+    }
+
+    /// The first TCP address for metrics.
+    pub fn metrics_address(&self) -> Option<SocketAddr> {
+        Bound::first_address(&self.monitoring)
+    }
+
+    /// Serves `node` on the sockets. `config` has the settings of the ports that etcd has no flags for.
+    ///
+    /// # Errors
+    /// Fails with a message for the operator.
+    pub fn open(
+        self,
+        settings: &Settings,
+        node: Node,
+        config: ClientPortConfig,
+        cores: NonZeroUsize,
+    ) -> Result<Ports, String> {
+        let Self { clients, monitoring, client_tls, directory, origin } = self;
         let config = ClientPortConfig { streams_max: settings.streams_max, ..config };
         let users = Arc::new(ReplicatedUsers::new(node.clone(), settings.login, cores));
         let shared = Arc::new(Shared::new(
             node.clone(),
-            Kind::Program(own.clone()),
+            Kind::Program(settings.own.clone()),
             Some(Arc::clone(&users)),
             &config,
         ));
@@ -127,41 +172,22 @@ impl Server {
         let served = (Arc::new(node), Arc::new(Service::start(Arc::clone(&shared))));
         let clients =
             SharedPort::open(entrances, users, config, served, shared.stop.clone()).map_err(unusable)?;
-        Ok(Self { shared, clients, monitoring, _directory: directory })
+        Ok(Ports { shared, clients, monitoring, _directory: directory })
     }
+}
 
-    /// The ID of this member.
-    pub fn id(&self) -> u64 {
-        self.shared.node.identity().node().0
-    }
-
+impl Ports {
     /// Waits until the cluster has a leader, and lists this member as started.
     pub async fn ready(&self) {
         drop(self.shared.has_published.subscribe().wait_for(|has| *has).await);
-        tracing::info!(member = format!("{:x}", self.id()), "ready to serve client requests");
+        let member = format!("{:x}", self.shared.node.identity().node().0);
+        tracing::info!(member, "ready to serve client requests");
     }
 
-    /// Waits until the server cannot go on.
-    pub async fn stopped(&self) -> Stopped {
-        let stop = self.shared.node.stopped().await;
-        match stop.error {
-            _ if stop.cause == StopCause::Removed => {
-                tracing::warn!(
-                    error = "the member has been permanently removed from the cluster",
-                    "this member stops"
-                );
-                Stopped::Removed
-            }
-            NodeError::Expelled(reason) if stop.cause == StopCause::Refused => Stopped::Refused(reason),
-            NodeError::DataLost { id, .. } => Stopped::Refused(join::already_bootstrapped(id)),
-            error => Stopped::Failed(error),
-        }
-    }
-
-    /// Shuts down gracefully. Running requests have `timeout` to finish.
-    pub async fn close(self, timeout: std::time::Duration) {
+    /// Closes the ports gracefully while the node shuts down. The data directory stays locked until both are done.
+    pub async fn close(self, node_shutdown: impl Future<Output = ()>) {
         let monitoring = join_all(self.monitoring.into_iter().map(HttpPort::close));
-        tokio::join!(self.clients.close(), monitoring, self.shared.node.shut_down(timeout));
+        tokio::join!(self.clients.close(), monitoring, node_shutdown);
     }
 }
 
@@ -178,18 +204,4 @@ async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<
         directory.create(&identity)?;
     }
     Ok(directory)
-}
-
-fn node_config(settings: &Settings, mut config: NodeConfig) -> NodeConfig {
-    (config.heartbeat, config.election_timeout) = (settings.heartbeat, settings.election_timeout);
-    config.tick = config.tick.min(settings.heartbeat);
-    config.etcd_history = if let Retention::Time(time) = settings.retention { Some(time) } else { None };
-    let limits = &mut config.limits;
-    limits.request_bytes_max = settings.request_bytes_max;
-    limits.key_bytes_max = KEY_BYTES_CEILING.min(settings.request_bytes_max / 2).max(1);
-    // etcd's clients are bound by the size of a request alone.
-    limits.value_bytes_max = settings.request_bytes_max - limits.key_bytes_max;
-    limits.answer_bytes_max *= 2;
-    limits.operations_max = limits.operations_max.max(settings.own.txn_operations_max.saturating_mul(3));
-    config
 }

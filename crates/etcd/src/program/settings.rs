@@ -4,6 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use raftmap::NodeConfig;
+
 use super::given::Given;
 use super::listen::{self, Listen};
 use super::tls::TlsSettings;
@@ -20,6 +22,8 @@ pub(super) const REQUEST_BYTES_MAX: u32 = 4 << 20;
 pub struct Settings {
     /// How to log.
     pub logs: Logs,
+    /// The flags that etcd does not have, with their unchecked values.
+    pub other_flags: BTreeMap<String, String>,
     pub(super) warnings: Vec<String>,
     pub(super) without_effect: Vec<&'static str>,
     pub(super) data_dir: PathBuf,
@@ -28,9 +32,10 @@ pub struct Settings {
     pub(super) tls: TlsSettings,
     /// The error only matters without a data directory.
     pub(super) initial: Result<Initial, String>,
-    pub(super) heartbeat: Duration,
-    pub(super) election_timeout: Duration,
-    pub(super) request_bytes_max: usize,
+    heartbeat: Duration,
+    election_timeout: Duration,
+    /// The value of `--max-request-bytes`.
+    pub request_bytes_max: usize,
     pub(super) streams_max: u32,
     pub(super) retention: Retention,
     pub(super) login: LoginSettings,
@@ -105,7 +110,18 @@ impl Settings {
             own,
             listen,
             warnings,
+            other_flags: given.others,
         })
+    }
+
+    /// Sets what etcd's flags decide about the node.
+    pub fn configure(&self, config: &mut NodeConfig) {
+        (config.heartbeat, config.election_timeout) = (self.heartbeat, self.election_timeout);
+        config.tick = config.tick.min(self.heartbeat);
+        config.etcd_history = if let Retention::Time(time) = self.retention { Some(time) } else { None };
+        let limits = &mut config.limits;
+        limits.request_bytes_max = self.request_bytes_max;
+        limits.operations_max = limits.operations_max.max(self.own.txn_operations_max.saturating_mul(3));
     }
 }
 
@@ -249,6 +265,7 @@ mod tests {
     fn of(arguments: &str) -> Result<Settings, String> {
         Settings::of(Given::of_arguments(
             &arguments.split_whitespace().map(str::to_owned).collect::<Vec<_>>(),
+            &[],
         )?)
     }
 

@@ -1,0 +1,163 @@
+//! `raftmap etcd`, and the program under the name `etcd`.
+
+mod own_flags;
+
+use std::env;
+use std::fs::File;
+use std::io;
+use std::os::unix::net::UnixDatagram;
+use std::path::Path;
+
+use clap::Args;
+use raftmap::front::ClientPortConfig;
+use raftmap::node::{Node, NodeConfig, NodeOptions, StartFailure};
+use raftmap::observe::http::upkeep;
+use raftmap_etcd::program::{Invocation, LogOutput, Ports, Prepared, Settings, Stopped};
+use rustix::stdio::{dup2_stderr, stdout};
+
+use self::own_flags::OwnFlags;
+use super::ready_file::Addresses;
+use super::server::{self, Exit, Kind};
+use super::settings::ServerSettings;
+use crate::exit::{self, Failure};
+use crate::output;
+
+const EXAMPLES: &str = "\
+Examples:
+  A cluster of one, for etcd's clients at http://localhost:2379:
+    raftmap etcd --data-dir data
+  With a setting that only raftmap has:
+    raftmap etcd --data-dir data --audit-log audit.log
+  List etcd's flags, and what they do here:
+    raftmap etcd --help";
+
+/// Run a server in place of etcd
+///
+/// It has etcd's flags, ETCD_* variables, configuration file and certificates, and the settings of `raftmap serve` for
+/// which etcd has no flag. The program does the same if it is started under the name etcd.
+#[derive(Args)]
+#[command(after_help = exit::codes_and(EXAMPLES))]
+pub(crate) struct AsEtcd {
+    /// The flags of etcd
+    #[arg(value_name = "FLAGS", allow_hyphen_values = true, trailing_var_arg = true)]
+    flags: Vec<String>,
+}
+
+impl AsEtcd {
+    /// The command, if this process is to run it. Its flags have Go's syntax, so clap must not see them.
+    pub(crate) fn of_this_process() -> Result<Option<Self>, Failure> {
+        let mut arguments = env::args_os();
+        let is_named_so = arguments.next().is_some_and(|program| Path::new(&program).ends_with("etcd"));
+        if !is_named_so && arguments.next().is_none_or(|command| command != "etcd") {
+            return Ok(None);
+        }
+        let flags = arguments.map(std::ffi::OsString::into_string).collect::<Result<_, _>>();
+        flags
+            .map(|flags| Some(Self { flags }))
+            .map_err(|flag| Failure::Usage(format!("{flag:?} is not in UTF-8")))
+    }
+
+    pub(crate) fn run(self) -> Result<(), Failure> {
+        let text = |text: std::ffi::OsString| text.to_string_lossy().into_owned();
+        let variables: Vec<_> = env::vars_os().map(|(name, value)| (text(name), text(value))).collect();
+        let own = OwnFlags::new();
+        let etcd = match Invocation::read(&self.flags, &variables, &own.all()).map_err(Failure::Usage)? {
+            Invocation::Help(text) => return output::line(format!("{text}\n{}", own.help()).trim_end()),
+            Invocation::Version(text) => return output::line(text.trim_end()),
+            Invocation::Serve(etcd) => etcd,
+        };
+        let settings = own.settings(&etcd, &variables).map_err(Failure::Usage)?;
+        redirect_logs(&etcd.logs.output)?;
+        server::run(&Member { etcd: &etcd, settings: &settings }, &settings)
+    }
+}
+
+fn redirect_logs(output: &LogOutput) -> Result<(), Failure> {
+    let redirected = match output {
+        LogOutput::Stderr => Ok(()),
+        LogOutput::Stdout => dup2_stderr(stdout()),
+        LogOutput::File(path) => {
+            let file = File::options().create(true).append(true).open(path);
+            dup2_stderr(file.map_err(|error| Failure::io("open", path, &error))?)
+        }
+    };
+    redirected.map_err(|error| Failure::Failed(format!("cannot use --log-outputs: {error}")))
+}
+
+/// A server in place of etcd.
+struct Member<'a> {
+    etcd: &'a Settings,
+    settings: &'a ServerSettings,
+}
+
+impl Kind for Member<'_> {
+    type Prepared = Prepared;
+    type Ports = Ports;
+
+    fn configure(&self, config: &mut NodeConfig) {
+        self.etcd.configure(config);
+    }
+
+    /// All client URLs have one limit of connections.
+    fn port_count(&self) -> usize {
+        1
+    }
+
+    async fn prepare(
+        &self,
+        config: &mut NodeConfig,
+        options: &mut NodeOptions,
+    ) -> Result<(Prepared, Addresses), Failure> {
+        tokio::spawn(upkeep(raftmap_etcd::init_metrics().map_err(Failure::Failed)?));
+        let prepared = Prepared::new(self.etcd, config, options).await.map_err(Failure::Failed)?;
+        let (client, metrics) = (prepared.client_address(), prepared.metrics_address());
+        let peer = Some(config.peer_listen);
+        Ok((prepared, Addresses { client, peer, metrics, etcd: client, ..Addresses::default() }))
+    }
+
+    fn explain(error: StartFailure) -> Failure {
+        Failure::Failed(format!("cannot start the server: {error}"))
+    }
+
+    fn open(&self, prepared: Prepared, node: &Node, config: ClientPortConfig) -> Result<Ports, Failure> {
+        let (config, cores) = (self.settings.protocol_port_config(config), self.settings.limits.cores());
+        prepared.open(self.etcd, node.clone(), config, cores).map_err(Failure::Failed)
+    }
+
+    async fn announce(ports: &Ports) {
+        ports.ready().await;
+        notify_systemd()
+            .unwrap_or_else(|error| tracing::warn!(%error, "cannot tell systemd that the server is ready"));
+    }
+
+    async fn stopped(node: &Node) -> Exit {
+        match Stopped::of(node).await {
+            // As etcd, so that systemd does not start a removed member again.
+            Stopped::Removed => Exit::Gracefully(Ok(())),
+            Stopped::Refused(reason) => Exit::Gracefully(Err(Failure::Failed(reason))),
+            Stopped::Failed(reason) => {
+                Exit::AtOnce(Failure::ServerStopped { id: node.identity().node().0, reason })
+            }
+        }
+    }
+
+    async fn close(ports: Ports, node_shutdown: impl Future<Output = ()>) {
+        ports.close(node_shutdown).await;
+    }
+}
+
+/// For a unit with `Type=notify`.
+fn notify_systemd() -> io::Result<()> {
+    const READY: &[u8] = b"READY=1";
+    let Ok(socket) = env::var("NOTIFY_SOCKET") else { return Ok(()) };
+    let sender = UnixDatagram::unbound()?;
+    sender.set_nonblocking(true)?;
+    #[cfg(target_os = "linux")]
+    if let Some(name) = socket.strip_prefix('@') {
+        use std::os::linux::net::SocketAddrExt;
+        return sender
+            .send_to_addr(READY, &std::os::unix::net::SocketAddr::from_abstract_name(name)?)
+            .map(drop);
+    }
+    sender.send_to(READY, socket).map(drop)
+}

@@ -1,0 +1,174 @@
+//! The ports of `raftmap serve`: one for each protocol.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use futures::FutureExt;
+use futures::future::join_all;
+use metrics_exporter_prometheus::PrometheusHandle;
+use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
+use raftmap::node::{EtcdListen, Node, NodeConfig, NodeOptions, NodeStop, StartFailure, StopCause};
+use raftmap::observe::http::{Observation, Readiness, upkeep};
+use raftmap::observe::metrics;
+use raftmap_etcd::EtcdPort;
+use raftmap_redis::{RedisPort, RedisPortOptions};
+use tokio::net::TcpListener;
+
+use super::addresses::{bind_for_clients, bind_if_set, read_identity};
+use super::ready_file::Addresses;
+use super::server::{Exit, Kind};
+use super::{Serve, security};
+use crate::exit::Failure;
+
+pub(super) struct Listeners {
+    client: TcpListener,
+    metrics: Option<TcpListener>,
+    redis: Option<TcpListener>,
+    sentinel: Option<TcpListener>,
+    etcd: Option<TcpListener>,
+    peer_address: SocketAddr,
+    /// Of the client port.
+    security: Security,
+    admission: Admission,
+    recorder: PrometheusHandle,
+}
+
+pub(super) struct Ports {
+    client: ClientPort,
+    redis: Option<RedisPort>,
+    sentinel: Option<RedisPort>,
+    etcd: Option<EtcdPort>,
+    _observation: Option<Observation>,
+}
+
+impl Kind for Serve {
+    type Prepared = Listeners;
+    type Ports = Ports;
+
+    fn configure(&self, config: &mut NodeConfig) {
+        if let Some(file) = &self.config {
+            tracing::info!(file = %file.display(), "using a settings file");
+        }
+        config.data_dir.clone_from(&self.data);
+    }
+
+    fn port_count(&self) -> usize {
+        1 + [self.redis_listen, self.redis_sentinel_listen, self.etcd_listen].iter().flatten().count()
+    }
+
+    async fn prepare(
+        &self,
+        config: &mut NodeConfig,
+        _: &mut NodeOptions,
+    ) -> Result<(Listeners, Addresses), Failure> {
+        let identity = read_identity(&self.data)?;
+        let (client_listen, peer_address) = (self.client_listen(&identity)?, self.peer_listen(&identity)?);
+        let checked = self.check_identity(&identity, [client_listen, peer_address])?;
+        let recorder = match self.etcd_listen {
+            Some(_) => raftmap_etcd::init_metrics().map_err(Failure::Failed)?,
+            None => metrics::init().map_err(|error| Failure::Failed(error.to_string()))?,
+        };
+        let client = bind_for_clients(client_listen).await?;
+        let metrics = bind_if_set(self.metrics_listen, "--metrics-listen").await?;
+        let redis = bind_if_set(self.redis_listen, "--redis-listen").await?;
+        let sentinel = bind_if_set(self.redis_sentinel_listen, "--redis-sentinel-listen").await?;
+        let etcd = bind_if_set(self.etcd_listen, "--etcd-listen").await?;
+        let (security, admission) = checked.client_port()?;
+
+        let address_of = |listener: &Option<TcpListener>| listener.as_ref()?.local_addr().ok();
+        let addresses = Addresses {
+            client: client.local_addr().ok(),
+            peer: Some(peer_address),
+            metrics: address_of(&metrics),
+            redis: address_of(&redis),
+            redis_sentinel: address_of(&sentinel),
+            etcd: address_of(&etcd),
+        };
+        (config.peer_listen, config.tls, config.redis_listen) =
+            (peer_address, checked.files, addresses.redis);
+        if let (Some(listener), Some(address)) = (&etcd, addresses.etcd) {
+            let (security, _) = security::for_protocol(listener, &security, &admission).map_err(unusable)?;
+            config.etcd_listen = Some(EtcdListen { address, has_tls: matches!(security, Security::Tls(_)) });
+        }
+        let listeners =
+            Listeners { client, metrics, redis, sentinel, etcd, peer_address, security, admission, recorder };
+        Ok((listeners, addresses))
+    }
+
+    fn explain(error: StartFailure) -> Failure {
+        error.into()
+    }
+
+    fn open(&self, listeners: Listeners, node: &Node, config: ClientPortConfig) -> Result<Ports, Failure> {
+        let peer = listeners.peer_address;
+        let ports = self.open_ports(listeners, node, config).map_err(unusable)?;
+        let (node, client) = (node.identity().node().0, ports.client.address());
+        tracing::info!(node, %client, %peer, "ready: accepting requests");
+        Ok(ports)
+    }
+
+    async fn stopped(node: &Node) -> Exit {
+        let NodeStop { cause, error: reason, .. } = node.stopped().await;
+        let is_rejected = matches!(cause, StopCause::Removed | StopCause::Refused);
+        let failure = Failure::ServerStopped { id: node.identity().node().0, reason };
+        if is_rejected { Exit::Gracefully(Err(failure)) } else { Exit::AtOnce(failure) }
+    }
+
+    async fn close(ports: Ports, node_shutdown: impl Future<Output = ()>) {
+        let redis = join_all(ports.redis.into_iter().chain(ports.sentinel).map(RedisPort::close));
+        let etcd = join_all(ports.etcd.map(EtcdPort::close));
+        tokio::join!(ports.client.close(), redis, etcd, node_shutdown);
+    }
+}
+
+impl Serve {
+    fn open_ports(&self, listeners: Listeners, node: &Node, config: ClientPortConfig) -> io::Result<Ports> {
+        let Listeners { client, metrics, redis, sentinel, etcd, security, admission, recorder, .. } =
+            listeners;
+        let protocol_config = self.settings.protocol_port_config(config.clone());
+        let open_redis = |listener: TcpListener, options| {
+            let (security, admission) = security::for_protocol(&listener, &security, &admission)?;
+            let acceptor = ConnectionAcceptor::new(security, admission, &protocol_config);
+            RedisPort::open_with(listener, acceptor, node, options)
+        };
+        let redis = redis.map(|listener| {
+            let mut options = RedisPortOptions::default();
+            options.receipts = self.redis_receipts;
+            open_redis(listener, options)
+        });
+        let redis = redis.transpose()?;
+        let sentinel = sentinel.zip(redis.as_ref()).map(|(listener, redis)| {
+            let mut options = RedisPortOptions::default();
+            options.sentinel_for = Some(redis.address().port());
+            open_redis(listener, options)
+        });
+        let etcd = etcd.map(|listener| {
+            let (security, admission) = security::for_protocol(&listener, &security, &admission)?;
+            EtcdPort::open(listener, security, admission, protocol_config, node)
+        });
+        let (sentinel, etcd) = (sentinel.transpose()?, etcd.transpose()?);
+        let client = ClientPort::open(client, security, admission, config, Arc::new(node.clone()))?;
+        let observation = match metrics {
+            Some(listener) => Some(Observation::open(listener, recorder, readiness(node))?),
+            None => {
+                tokio::spawn(upkeep(recorder));
+                None
+            }
+        };
+        Ok(Ports { client, redis, sentinel, etcd, _observation: observation })
+    }
+}
+
+fn unusable(error: io::Error) -> Failure {
+    Failure::Failed(format!("cannot use a port: {error}"))
+}
+
+/// Returns a probe that checks whether the node can serve requests.
+fn readiness(node: &Node) -> Readiness {
+    let node = node.clone();
+    Arc::new(move || {
+        let node = node.clone();
+        async move { node.unready_reason().await.map_or(Ok(()), Err) }.boxed()
+    })
+}
