@@ -188,7 +188,7 @@ impl ConnectArgs {
         let Some(ca) = ca else {
             return Err(Failure::Usage(
                 "no certificates given: set --certs DIR and --as NAME, or --ca, --cert and --key, or the environment \
-                 variables in --help; for servers started with --insecure, use --insecure"
+                 variables in --help; for servers started with --insecure or an http:// URL, use --insecure"
                     .to_owned(),
             ));
         };

@@ -233,8 +233,8 @@ impl From<SetupError> for Failure {
             SetupError::Tls(_) => Self::Failed(message),
             SetupError::Unreachable(_) => Self::Failed(format!(
                 "{message}\nCheck that the servers are running, that these are their client ports, and that the \
-                 certificate belongs to their cluster. Use --insecure if they were started with it, and only \
-                 then: otherwise they require TLS."
+                 certificate belongs to their cluster. Use --insecure if they were started with it or with an \
+                 http:// URL, and only then: otherwise they require TLS."
             )),
         }
     }

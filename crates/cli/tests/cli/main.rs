@@ -1,6 +1,7 @@
 //! The command-line program as a process: its output, exit codes and files.
 #![expect(clippy::unwrap_used, reason = "a test")]
 
+mod advice;
 mod as_etcd;
 mod backup;
 mod clocks;

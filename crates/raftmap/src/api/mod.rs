@@ -191,8 +191,8 @@ impl<T> Checked<T> {
 
 /// Refuses the versioned map, for writes and watches: these have no place for its revisions and leases.
 pub(crate) fn check_ordinary(map: &MapName) -> Result<(), InvalidRequest> {
-    let reason =
-        "the map etcd can only be read here: change and watch it with an etcd client (--etcd-listen)";
+    let reason = "the map etcd can only be read here: change and watch it with an etcd client (`raftmap serve` needs \
+         --etcd-listen for that)";
     if map.is_versioned() { Err(InvalidRequest::Number { field: "map", reason }) } else { Ok(()) }
 }
 

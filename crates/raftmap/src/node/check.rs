@@ -90,7 +90,7 @@ impl NodeConfig {
         if stored > request {
             let fitting = request.saturating_sub(key);
             let or = if request < entry {
-                format!(", or raise request-bytes-max up to {entry}")
+                format!(", or raise request-bytes-max (in place of etcd: max-request-bytes) up to {entry}")
             } else {
                 String::new()
             };

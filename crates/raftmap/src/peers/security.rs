@@ -166,7 +166,9 @@ impl Security {
     pub(super) fn hint(&self) -> &'static str {
         match self.0 {
             Mode::Tls { .. } => "",
-            Mode::Plaintext => " (this server runs with --insecure; does the other one use TLS?)",
+            Mode::Plaintext => {
+                " (this server has an http:// peer URL or runs with --insecure; does the other one use TLS?)"
+            }
         }
     }
 

@@ -100,7 +100,7 @@ pub(super) fn explain(error: &io::Error) -> String {
 fn likely_cause(error: &rustls::Error) -> Option<&'static str> {
     Some(match error {
         rustls::Error::InvalidMessage(InvalidMessage::InvalidContentType) => {
-            "the other side does not speak TLS; was it started with --insecure?"
+            "the other side does not speak TLS; was it started with --insecure, or an http:// peer URL?"
         }
         rustls::Error::InvalidCertificate(
             CertificateError::UnknownIssuer | CertificateError::BadSignature,

@@ -100,7 +100,9 @@ async fn copy(access: &Access) -> Result<MapCopy, Failure> {
     let unreadable = |error| Failure::Failed(source::explain(access, &error));
     let (mut source, snapshot) = Source::open(access).await.map_err(|error| {
         let explained = source::explain(access, &error);
-        Failure::Failed(format!("{explained}\n--for-etcd needs the address in a server's --etcd-listen."))
+        Failure::Failed(format!(
+            "{explained}\n--for-etcd needs the address in a server's --etcd-listen or --listen-client-urls."
+        ))
     })?;
     let (mut keys, mut cursor) = (Unsorted::new()?, Cursor::new(snapshot.revision));
     let bar = progress_bar();

@@ -78,7 +78,8 @@ impl<'a> Target<'a> {
                 too_large("the longest key", self.sizes.key_bytes_max, "--key-bytes-max")
             }
             () if is_too_large && (1..self.sizes.entry_bytes_max as u64).contains(&cause.limit) => {
-                too_large("the largest key with its value", self.sizes.entry_bytes_max, "--request-bytes-max")
+                let option = "--request-bytes-max (in place of etcd: --max-request-bytes)";
+                too_large("the largest key with its value", self.sizes.entry_bytes_max, option)
             }
             () if is_too_large => Failure::Usage(format!(
                 "{cause}\nThe import is incomplete. Start all servers with the default limits, and run it again."

@@ -212,3 +212,23 @@ fn automatic_certificates_encrypt_and_are_said_to_authenticate_nobody() {
     assert_eq!(a.call("cluster/member/list", &json!({}))["members"].as_array().unwrap().len(), 2);
     assert!(a.log().contains("peers are not authenticated"));
 }
+
+#[test]
+fn a_member_that_connects_from_another_address_is_accepted_with_the_flag_that_the_error_names() {
+    const SKIP: &str = " --peer-skip-client-san-verification";
+    let folder = tempfile::tempdir().unwrap();
+    let (authority, mut members) = (Authority::new(folder.path()), cluster::<2>(folder.path(), "https"));
+    sign_for(&authority, &members.each_ref());
+    authority.sign("moved", &["127.0.0.2"]);
+    for member in &mut members {
+        member.flags += FLAGS;
+        member.flags += " --peer-client-cert-file moved.pem --peer-client-key-file moved.key --peer-cert-allowed-cn all,moved";
+        member.spawn();
+    }
+    wait_until("one refuses the other", || members.iter().any(|member| member.log().contains(SKIP)));
+    for member in &mut members {
+        member.stop();
+        member.flags += SKIP;
+    }
+    start_all(&mut members);
+}

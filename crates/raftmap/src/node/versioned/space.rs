@@ -32,6 +32,9 @@ impl Node {
     pub(in crate::node) fn history_advice(&self) -> Option<String> {
         let bytes = self.shared.state.get().usage().history_bytes;
         let remedy = match self.keeps_history() {
+            true if self.identity().has_etcd_trust() => {
+                "compact it with `etcdctl compact`, or start all members with --etcd-keep-history=false"
+            }
             true => "compact it with `etcdctl compact`, or serve without --etcd-keep-history",
             false => "its oldest part is being compacted",
         };

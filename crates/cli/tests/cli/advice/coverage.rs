@@ -1,0 +1,74 @@
+//! Finds advice that no test follows.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use crate::support::{raftmap, run};
+
+pub(super) const PAGE: &str = include_str!("../../../../../docs/troubleshooting.md");
+
+/// The page names these as options of clients.
+const OF_CLIENTS: [&str; 6] = ["endpoints", "certs", "ca", "cert", "key", "insecure"];
+
+/// Messages with these flags either arise only under `raftmap serve`, or say what applies in place of etcd.
+const ONLY_SERVE: [(&str, &str); 6] = [
+    ("raftmap/src/node/config.rs", "certs"),
+    ("raftmap/src/node/config.rs", "data"),
+    ("raftmap/src/api/mod.rs", "etcd-listen"),
+    ("raftmap/src/peers/security.rs", "insecure"),
+    ("raftmap/src/peers/socket.rs", "insecure"),
+    ("etcd/src/auth/calls.rs", "users"),
+];
+
+pub(super) fn files_below(path: &Path) -> Vec<PathBuf> {
+    if path.is_file() {
+        return vec![path.to_owned()];
+    }
+    fs::read_dir(path).unwrap().flat_map(|entry| files_below(&entry.unwrap().path())).collect()
+}
+
+fn flags_in(text: &str) -> BTreeSet<&str> {
+    let words = text.split(|letter: char| letter != '-' && !letter.is_ascii_alphanumeric());
+    words
+        .filter_map(|word| word.strip_prefix("--"))
+        .filter(|name| name.starts_with(char::is_alphabetic))
+        .collect()
+}
+
+/// The flags in the calls of `Server::follow`.
+fn followed() -> BTreeSet<&'static str> {
+    let calls = include_str!("followed.rs").split(".follow(").skip(1);
+    calls.flat_map(|call| flags_in(call.split('"').nth(1).unwrap())).collect()
+}
+
+#[test]
+fn a_test_follows_each_server_flag_on_the_troubleshooting_page() {
+    let help = ["serve", "etcd"].map(|command| run(raftmap().args([command, "--help"])).text()).concat();
+    let recommended = &(&flags_in(PAGE) & &flags_in(&help)) - &OF_CLIENTS.into();
+    assert!(recommended.contains("log-max-mib"));
+    assert_eq!(&recommended - &followed(), BTreeSet::new(), "add tests to followed.rs");
+}
+
+#[test]
+fn a_test_follows_each_server_flag_in_the_messages_that_both_commands_share() {
+    let help = run(raftmap().args(["serve", "--help"])).text();
+    let (of_server, crates) = (flags_in(&help), Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap());
+    let mut recommended = BTreeSet::new();
+    for name in ["raft", "log", "state", "replica", "raftmap", "etcd"] {
+        for path in files_below(&crates.join(name).join("src")) {
+            let file = path.strip_prefix(crates).unwrap().to_str().unwrap();
+            if !file.ends_with(".rs") || file.contains("/local_cluster/") || file.contains("/program/") {
+                continue;
+            }
+            let source = fs::read_to_string(&path).unwrap();
+            let code =
+                source.lines().filter(|line| line.contains("--") && !line.trim_start().starts_with("//"));
+            let flags = code.flat_map(flags_in).filter(|flag| !ONLY_SERVE.contains(&(file, flag)));
+            recommended
+                .extend(flags.filter_map(|flag| of_server.iter().find(|known| **known == flag).copied()));
+        }
+    }
+    assert!(recommended.contains("accept-loss"));
+    assert_eq!(&recommended - &followed(), BTreeSet::new(), "add tests to followed.rs");
+}
