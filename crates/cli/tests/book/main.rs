@@ -26,12 +26,12 @@
 //! `console,like` ignores numbers, hashes, and which server leads. `console,norun` is not run; it is counted in [`NORUN_BLOCKS`].
 //!
 //! A line `> The examples use the cluster from the [...](PAGE#ANCHOR)` runs the commands of that section before those
-//! of the page. Without `curl` or `redis-cli`, the test skips the commands that need it, and says so.
+//! of the page. Pages that use `curl` or `redis-cli` are run by an ignored test.
 //!
 //! Run a single page, and show its output:
 //!
 //! ```text
-//! BOOK_PAGE=recipes.md cargo test -p raftmap-cli --test book -- --nocapture every_command
+//! BOOK_PAGE=recipes.md cargo test --workspace --test book -- --include-ignored --nocapture every_command
 //! ```
 //!
 //! # Code

@@ -1,31 +1,29 @@
 //! Replaces the ports on pages by free ones.
 
-use std::collections::{BTreeMap, HashSet};
-use std::net::TcpListener;
-use std::sync::{LazyLock, Mutex};
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
+use tokio::net::TcpSocket;
 
 /// Ports with four digits, like those on the pages, so that columns keep their widths.
 const FREE: std::ops::Range<u16> = 2000..7000;
 
-/// The ports that this process uses.
-static ALLOCATED: LazyLock<Mutex<HashSet<u16>>> = LazyLock::new(Mutex::default);
-
 /// Maps the ports of one page to free ones.
 #[derive(Default)]
-pub(crate) struct Ports(BTreeMap<u16, u16>);
+pub(crate) struct Ports(BTreeMap<u16, Reserved>);
 
 impl Ports {
     /// Replaces the page's ports in a command by free ones.
     pub(crate) fn allocate(&mut self, text: &str) -> String {
         replace(text, |port| match port {
-            7000..=7999 => Some(*self.0.entry(port).or_insert_with(free)),
+            7000..=7999 => Some(self.0.entry(port).or_insert_with(Reserved::new).port),
             _ => None,
         })
     }
 
     /// Replaces the free ports in the output by those of the page.
     pub(crate) fn to_page(&self, text: &str) -> String {
-        replace(text, |port| self.0.iter().find(|(_, free)| **free == port).map(|(page, _)| *page))
+        replace(text, |port| self.0.iter().find(|(_, free)| free.port == port).map(|(page, _)| *page))
     }
 }
 
@@ -52,13 +50,21 @@ fn is_before_a_port(text: &str) -> bool {
     text.strip_suffix(':').is_some_and(has_host) || text.ends_with(" -p ") || text.ends_with("port ")
 }
 
-fn free() -> u16 {
-    let mut allocated = ALLOCATED.lock().unwrap();
-    loop {
-        let port = fastrand::u16(FREE);
-        if !allocated.contains(&port) && TcpListener::bind(("127.0.0.1", port)).is_ok() {
-            allocated.insert(port);
-            return port;
+/// A port on which a server can listen, but which no other page or process can reserve.
+struct Reserved {
+    port: u16,
+    _socket: TcpSocket,
+}
+
+impl Reserved {
+    fn new() -> Self {
+        loop {
+            let (port, socket) = (fastrand::u16(FREE), TcpSocket::new_v4().unwrap());
+            if socket.bind((Ipv4Addr::LOCALHOST, port).into()).is_ok() {
+                // Set before `bind`, this would hide other reservations.
+                socket.set_reuseaddr(true).unwrap();
+                return Self { port, _socket: socket };
+            }
         }
     }
 }

@@ -20,12 +20,8 @@ struct Running<'a> {
     session: Session,
     ports: Ports,
     indexes: Indexes,
-    /// The tools that are not installed.
-    missing: &'a [&'static str],
     /// Whether to print the output, if only one page runs.
     verbose: bool,
-    /// The commands that were skipped.
-    skipped: Vec<String>,
 }
 
 /// Commands on the pages that other packages provide.
@@ -33,40 +29,55 @@ const TOOLS: [&str; 2] = ["curl", "redis-cli"];
 
 #[test]
 fn every_command_does_what_its_page_says() {
+    run_pages(|page| !uses_tools(page));
+}
+
+#[test]
+#[ignore = "needs curl and redis-cli"]
+fn every_command_of_a_page_with_other_tools_does_what_it_says() {
+    for tool in TOOLS {
+        let version = std::process::Command::new(tool).arg("--version").output();
+        assert!(version.is_ok(), "{tool} is not installed");
+    }
+    run_pages(uses_tools);
+}
+
+fn uses_tools(page: &Page) -> bool {
+    let mut lines = page.blocks.iter().filter(|block| block.is_run()).flat_map(|block| &block.lines);
+    lines.any(|line| {
+        line.starts_with(['$', '>']) && TOOLS.iter().any(|tool| line.contains(&format!("{tool} ")))
+    })
+}
+
+fn run_pages(is_chosen: impl Fn(&Page) -> bool) {
     let only = std::env::var("BOOK_PAGE").ok();
     let pages = everything();
-    let is_missing = |tool: &&str| std::process::Command::new(tool).arg("--version").output().is_err();
-    let missing: Vec<_> = TOOLS.into_iter().filter(is_missing).collect();
     let is_run = |page: &&Page| {
         let name = page.name.trim_start_matches("../");
-        !SKIPPED_PAGES.contains(&name) && only.as_ref().is_none_or(|only| only == name)
+        is_chosen(page) && !SKIPPED_PAGES.contains(&name) && only.as_ref().is_none_or(|only| only == name)
     };
     let waiting: Mutex<VecDeque<&Page>> = Mutex::new(pages.iter().filter(is_run).collect());
-    let (failures, skipped) = (Mutex::new(Vec::new()), Mutex::new(Vec::new()));
+    let failures = Mutex::new(Vec::new());
     std::thread::scope(|scope| {
         for _ in 0..CONCURRENT_PAGES {
             scope.spawn(|| {
                 while let Some(page) = { waiting.lock().unwrap().pop_front() } {
-                    let mut running = Running::new(&pages, &missing, only.is_some());
+                    let mut running = Running::new(&pages, only.is_some());
                     if let Err(failure) = running.page(page) {
                         failures.lock().unwrap().push(failure);
                     }
-                    skipped.lock().unwrap().append(&mut running.skipped);
                 }
             });
         }
     });
-    for line in skipped.into_inner().unwrap() {
-        println!("{line}");
-    }
     let failures = failures.into_inner().unwrap();
     assert!(failures.is_empty(), "\n\n{}", failures.join("\n\n"));
 }
 
 impl<'a> Running<'a> {
-    fn new(pages: &'a [Page], missing: &'a [&'static str], verbose: bool) -> Self {
+    fn new(pages: &'a [Page], verbose: bool) -> Self {
         let (ports, indexes) = (Ports::default(), Indexes::default());
-        Self { pages, session: Session::start(), ports, indexes, missing, verbose, skipped: Vec::new() }
+        Self { pages, session: Session::start(), ports, indexes, verbose }
     }
 
     fn page(&mut self, page: &Page) -> Result<(), String> {
@@ -93,14 +104,8 @@ impl<'a> Running<'a> {
             return Ok(());
         }
         let steps = block.steps().map_err(|(line, reason)| format!("{}: {reason}", page.place(line)))?;
-        let mut none_skipped = true;
         for step in steps {
             let at = page.place(step.line);
-            if let Some(tool) = self.missing.iter().find(|tool| step.command.contains(&format!("{tool} "))) {
-                self.skipped.push(format!("SKIPPED, as {tool} is not installed: {at}: {}", step.command));
-                none_skipped = false;
-                continue;
-            }
             let command = with_program(&step.command).replace("cargo run --profile quick -- ", "raftmap ");
             let command = self.indexes.to_real(&command).map_err(|reason| format!("{at}: {reason}"))?;
             let began = Instant::now();
@@ -117,9 +122,8 @@ impl<'a> Running<'a> {
                     as_text(lines.iter().copied(), code)
                 );
             }
-            // The output may depend on a command that was skipped.
             let fits = code == step.code && self.indexes.fit(&step.output, &lines, block.is_marked("like"));
-            if none_skipped && !fits {
+            if !fits {
                 return Err(format!(
                     "{at}: $ {}\nexpected:\n{}actual:\n{}{}{}",
                     step.command,
