@@ -3,8 +3,9 @@
 from __future__ import annotations
 
 import argparse
+import re
 import sys
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from pathlib import Path
 
 from crates import Crates
@@ -19,15 +20,28 @@ def subject(line: str) -> str:
     return line.split(": ")[0]
 
 
+def without_paths(line: str) -> tuple[str, str]:
+    return subject(line), re.sub(r"\w+::", "", line)
+
+
 def record(json: Path, offered: Sequence[str]) -> list[str]:
-    """What a release promises. What it hides is no part of that."""
-    return sorted(facts(Crates(json, hidden=False, released=()), offered))
+    """What a release promises. What it hides is no part of that, even if a signature names it."""
+    visible = facts(Crates(json, hidden=False, released=()), offered)
+    # Hidden types have no path above. In signatures, they need the one by which `breaks` will call them.
+    pathless = {line for line in visible if "::_::" in line}
+    wanted = {without_paths(line) for line in pathless}
+    named = {line for line in with_hidden(json, offered, visible) if without_paths(line) in wanted}
+    return sorted((visible - pathless) | named)
+
+
+def with_hidden(json: Path, offered: Sequence[str], released: Iterable[str]) -> set[str]:
+    names = {subject(line) for line in released if ": is " not in line}
+    return facts(Crates(json, hidden=True, released=names), offered)
 
 
 def breaks(json: Path, offered: Sequence[str], released: Sequence[str]) -> list[str]:
     """Describes each fact of a release that no longer holds. Items that were hidden later still count."""
-    names = {subject(line) for line in released if ": is " not in line}
-    now = facts(Crates(json, hidden=True, released=names), offered)
+    now = with_hidden(json, offered, released)
     added = now.difference(released)
     return [
         "\n".join([f"- {lost}", *(f"+ {line}" for line in sorted(added) if subject(line) == subject(lost))])

@@ -25,6 +25,8 @@ pub enum Answer { Yes, No { why: String } }
 #[non_exhaustive] pub enum Reason { Late }
 pub trait Service { fn call(&self); }
 #[doc(hidden)] pub fn internal() {}
+#[doc(hidden)] pub struct Secret(pub u8);
+pub fn reveal(_: Secret) {}
 """
 
 
@@ -74,6 +76,8 @@ def released(tmp_path_factory: pytest.TempPathFactory) -> list[str]:
         ("pub fn get", "#[deprecated] pub fn get", None),
         ("#[doc(hidden)] pub fn internal() {}", "", None),
         ("pub fn internal()", "pub fn internal(a: u8)", None),
+        ("Secret(pub u8)", "Secret(pub u16)", None),
+        ("_: Secret", "_: &Secret", "outer::reveal: fn"),
         ("Unexposed { pub a: u8", "Unexposed { pub b: u8", None),
     ],
 )
