@@ -35,7 +35,8 @@ const FLUSHING_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 const POSTPONED_MAX: u32 = 10;
 /// The minimum pause after a merge was not possible for lack of space.
 const RETRY_INTERVAL_MIN: Duration = Duration::from_secs(5);
-/// The pause also lasts at least this many times as long as the failed attempt.
+/// The pause also lasts at least this many times as long as the failed attempt, unless enough rows are removed
+/// meanwhile: the rest may fit then.
 const RETRY_DURATION_FACTOR: u32 = 20;
 
 /// The destination of the layers.
@@ -293,10 +294,12 @@ impl Shared {
     /// Frees the space of removed rows. Returns when to check again.
     fn free_removed(&self, store: &impl Store, removals: &mut Removals) -> Result<Instant, EngineError> {
         let removed = self.recent.removed();
-        if removals.keep_waiting(removed) {
+        let frees_much = store.frees_much(removed)?;
+        removals.paused_until.take_if(|until| frees_much || *until <= Instant::now());
+        if removals.keep_waiting(removed) || removals.paused_until.is_some() {
             return Ok(Instant::now() + CHECK_INTERVAL);
         }
-        if store.frees_much(removed)? {
+        if frees_much {
             self.seal();
         }
         let progress = self.progress();
@@ -313,7 +316,9 @@ impl Shared {
             Freed::All => Instant::now() + CHECK_INTERVAL,
             Freed::Some => Instant::now(),
             Freed::Nothing => {
-                Instant::now() + RETRY_INTERVAL_MIN.max(began.elapsed() * RETRY_DURATION_FACTOR)
+                let pause = RETRY_INTERVAL_MIN.max(began.elapsed() * RETRY_DURATION_FACTOR);
+                removals.paused_until = Some(Instant::now() + pause);
+                Instant::now() + CHECK_INTERVAL
             }
         })
     }
@@ -324,6 +329,8 @@ impl Shared {
 struct Removals {
     seen: u64,
     checks: u32,
+    /// The end of the pause after a merge that did not fit.
+    paused_until: Option<Instant>,
 }
 
 impl Removals {
@@ -369,6 +376,7 @@ mod tests {
     struct TestStore {
         add: fn(&Self) -> Result<(), EngineError>,
         merge: fn(&Self) -> Result<bool, EngineError>,
+        free: fn(&Self) -> Result<Freed, EngineError>,
         runs: Arc<Mutex<usize>>,
         frees_much: bool,
         permits: Arc<Mutex<Receiver<()>>>,
@@ -384,6 +392,7 @@ mod tests {
                 Self {
                     add,
                     merge,
+                    free: |_| Ok(Freed::All),
                     runs: Arc::default(),
                     frees_much: false,
                     permits: Arc::new(Mutex::new(permits)),
@@ -413,7 +422,7 @@ mod tests {
         }
 
         fn free_space(&self) -> Result<Freed, EngineError> {
-            Ok(Freed::All)
+            (self.free)(self)
         }
 
         fn frees_much(&self, removed: u64) -> Result<bool, EngineError> {
@@ -498,6 +507,30 @@ mod tests {
         }
         flusher.check().expect("it works");
         assert_eq!(recent.removed(), 0);
+    }
+
+    #[test]
+    #[ignore = "needs time: a real timeout"]
+    fn removals_end_the_pause_after_a_merge_that_did_not_fit() {
+        let (mut store, _proceed) = TestStore::new(|_| Ok(()), nothing_to_merge);
+        store.frees_much = true;
+        // Counts the attempts as runs. The first one is so slow that its pause outlasts the test.
+        store.free = |store| {
+            if store.runs() == 0 {
+                thread::sleep(2 * TIMEOUT / RETRY_DURATION_FACTOR);
+            }
+            store.add_runs(1).map(|()| Freed::Nothing)
+        };
+        let recent = Arc::new(Recent::default());
+        let _flusher = Flusher::start(Arc::clone(&recent), store.clone()).expect("threads");
+        let deadline = Instant::now() + TIMEOUT;
+        for attempt in 1..=2 {
+            while store.runs() < attempt {
+                assert!(Instant::now() < deadline, "attempt {attempt} was not made");
+                thread::sleep(Duration::from_millis(10));
+            }
+            recent.commit(&[(Bytes::from_static(b"k"), None)]);
+        }
     }
 
     #[test]
