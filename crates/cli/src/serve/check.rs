@@ -27,7 +27,7 @@ impl Serve {
         let identity = read_identity(&self.data)?;
         let listen = [self.client_listen(&identity)?, self.peer_listen(&identity)?];
         remarks.extend(self.check_identity(&identity, listen)?.remarks());
-        remarks.warnings.extend(self.settings.accept_loss_warning(&identity));
+        remarks.warnings.extend(self.settings.accept_loss_warning());
         Ok((format!("valid: the data directory belongs to server {}", identity.node()), remarks))
     }
 

@@ -94,7 +94,7 @@ async fn serve<K: Kind>(kind: &K, settings: &ServerSettings) -> Result<(), Failu
     };
 
     let identity = read_identity(&config.data_dir)?;
-    settings.accept_loss_warning(&identity).iter().for_each(|warning| tracing::warn!("{warning}"));
+    settings.accept_loss_warning().iter().for_each(|warning| tracing::warn!("{warning}"));
     let (audit, traces) = (settings.audit()?, settings.traces.begin(&identity));
     config.tracer = traces.tracer.clone();
     let port_config = ClientPortConfig {
@@ -102,7 +102,11 @@ async fn serve<K: Kind>(kind: &K, settings: &ServerSettings) -> Result<(), Failu
         tracer: traces.tracer.clone(),
         ..settings.client_port_config(connections_max)
     };
-    let node = Node::start_with(config, options).await.map_err(K::explain)?;
+    let node = tokio::select! {
+        biased;
+        node = Node::start_with(config, options) => node.map_err(K::explain)?,
+        _ = &mut stop => return Ok(()),
+    };
     let ports = kind.open(prepared, &node, port_config)?;
 
     let written = ready_file::write(settings.ready_file.as_deref(), identity.node().0, &addresses)?;

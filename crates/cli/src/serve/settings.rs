@@ -9,7 +9,6 @@ use raftmap::front::ClientPortConfig;
 use raftmap::observe::audit::Audit;
 use raftmap::observe::logs;
 use raftmap::{NodeConfig, NodeOptions};
-use raftmap_log::Identity;
 
 use super::limits::{LimitArgs, TimingArgs};
 use super::traces::TraceArgs;
@@ -68,10 +67,12 @@ impl ServerSettings {
         Ok([self.limits.remarks(), self.timing.remarks()].concat())
     }
 
-    pub(super) fn accept_loss_warning(&self, identity: &Identity) -> Option<String> {
-        let has_others = self.accept_loss && identity.founding_members().len() > 1;
-        has_others.then(|| {
-            "accept-loss has no effect: this server gets lost entries back from the others; remove the setting".to_owned()
+    /// Only the log knows whether the server is the only member now, so the warning covers both cases.
+    pub(super) fn accept_loss_warning(&self) -> Option<String> {
+        self.accept_loss.then(|| {
+            "accept-loss discards damaged writes if this is the only member, and has no effect otherwise; remove the \
+             setting after one start"
+                .to_owned()
         })
     }
 

@@ -66,9 +66,9 @@ impl AsEtcd {
             Invocation::Version(text) => return output::line(text.trim_end()),
             Invocation::Serve(etcd) => etcd,
         };
-        let settings = own.settings(&etcd, &variables).map_err(Failure::Usage)?;
+        let (settings, warnings) = own.settings(&etcd, &variables).map_err(Failure::Usage)?;
         redirect_logs(&etcd.logs.output)?;
-        server::run(&Member { etcd: &etcd, settings: &settings }, &settings)
+        server::run(&Member { etcd: &etcd, settings: &settings, warnings }, &settings)
     }
 }
 
@@ -88,6 +88,8 @@ fn redirect_logs(output: &LogOutput) -> Result<(), Failure> {
 struct Member<'a> {
     etcd: &'a Settings,
     settings: &'a ServerSettings,
+    /// Found before the log was open.
+    warnings: Vec<String>,
 }
 
 impl Kind for Member<'_> {
@@ -95,6 +97,7 @@ impl Kind for Member<'_> {
     type Ports = Ports;
 
     fn configure(&self, config: &mut NodeConfig) {
+        self.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         self.etcd.configure(config);
     }
 

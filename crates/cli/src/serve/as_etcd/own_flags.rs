@@ -72,12 +72,14 @@ impl OwnFlags {
     }
 
     /// The settings from flags, then variables, then defaults. These differ where etcd's users expect it.
+    /// Also returns a warning for each refused variable.
     pub(super) fn settings(
         &self,
         etcd: &Settings,
         variables: &[(String, String)],
-    ) -> Result<ServerSettings, String> {
-        let given = self.given(&etcd.other_flags, variables)?;
+    ) -> Result<(ServerSettings, Vec<String>), String> {
+        let mut warnings = Vec::new();
+        let given = self.given(&etcd.other_flags, variables, &mut warnings)?;
         let mut settings = parse(&given)?;
         let (limits, is_default) = (&mut settings.limits, |name| !given.contains_key(name));
         // etcd's clients are bound by the size of a request alone.
@@ -97,7 +99,7 @@ impl OwnFlags {
             settings.log = if level == "debug" { "info,raftmap=debug" } else { level }.to_owned();
         }
         settings.log_format = if etcd.logs.is_json { Format::Json } else { Format::Text };
-        Ok(settings)
+        Ok((settings, warnings))
     }
 
     /// The values by the names of their options. As for etcd's flags, an empty one is not set.
@@ -105,6 +107,7 @@ impl OwnFlags {
         &'a self,
         flags: &'a BTreeMap<String, String>,
         variables: &'a [(String, String)],
+        warnings: &mut Vec<String>,
     ) -> Result<BTreeMap<&'a str, &'a str>, String> {
         // The shell that starts a member may have the variables of a client.
         let client = ConnectArgs::augment_args(Command::new("client"));
@@ -119,10 +122,14 @@ impl OwnFlags {
                 .map(|(variable, value)| (variable.clone(), value));
             let set = by_flag.into_iter().chain(by_variable).find(|(_, value)| !value.is_empty());
             let Some((source, value)) = set else { continue };
-            if let Some(instead) = instead_of(name) {
-                return Err(format!("{source} is not supported in place of etcd: {instead}"));
+            match instead_of(name) {
+                None => _ = given.insert(name, value.as_str()),
+                Some(instead) if source.starts_with("--") => {
+                    return Err(format!("{source} is not supported in place of etcd: {instead}"));
+                }
+                // Version 0.2.0 started with such a variable, so an upgraded member must, too.
+                Some(instead) => warnings.push(format!("{source} has no effect in place of etcd: {instead}")),
             }
-            given.insert(name, value.as_str());
         }
         Ok(given)
     }
@@ -162,7 +169,7 @@ mod tests {
         let Invocation::Serve(etcd) = Invocation::read(&words(flags), &variables, &own.all())? else {
             panic!("{flags}")
         };
-        own.settings(&etcd, &variables)
+        own.settings(&etcd, &variables).map(|(settings, _)| settings)
     }
 
     #[test]

@@ -60,6 +60,17 @@ fn under_the_name_etcd_a_variable_sets_the_audit_log_beside_a_file_and_the_varia
 }
 
 #[test]
+fn a_variable_that_cannot_take_effect_is_reported_but_does_not_prevent_the_start() {
+    let [mut server] = Server::cluster(Kind::Etcd, "");
+    let mut command = server.command();
+    command.env("RAFTMAP_DATA", "other");
+    server.spawn(command);
+    server.wait_until_ready();
+    server.logged("RAFTMAP_DATA has no effect in place of etcd: use --data-dir");
+    assert!(!server.path("other").exists());
+}
+
+#[test]
 fn a_setting_that_cannot_take_effect_is_refused_before_any_data_exists() {
     let [server] = Server::cluster(Kind::Etcd, "");
     for (setting, expected) in [
@@ -68,8 +79,8 @@ fn a_setting_that_cannot_take_effect_is_refused_before_any_data_exists() {
         ("--redis-receipts", "only `raftmap serve`"),
         ("--log-mib=many", "it is not a whole number"),
         ("--requests-max=0", "at least 1"),
-        ("RAFTMAP_DATA=data", "RAFTMAP_DATA is not supported in place of etcd: use --data-dir"),
-        ("RAFTMAP_USERS=users.toml", "etcdctl user"),
+        ("--data=data", "--data is not supported in place of etcd: use --data-dir"),
+        ("--users=users.toml", "etcdctl user"),
         ("RAFTMAP_ACCEPT_LOSS=maybe", "--accept-loss"),
     ] {
         let mut command = server.command();
