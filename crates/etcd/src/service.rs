@@ -12,7 +12,7 @@ use crate::authority::Repaired;
 use crate::call::Call;
 use crate::cluster::publish;
 use crate::dispatch::{self, Input};
-use crate::error::{self, Error};
+use crate::error::{self, Error, Status};
 use crate::method::{Method, Route};
 use crate::metrics::{self, Measured};
 use crate::shared::Shared;
@@ -125,10 +125,19 @@ async fn respond(
     let reply = reply.and_then(|reply| Ok(memory.hold(reply.bytes()).map(|()| reply).map_err(unsent)?));
     let failure = reply.as_ref().err().and_then(|error| error.failure.as_deref());
     call.http.record(route.kind, route.name(), failure);
-    if route.is_audited() {
+    // These are recorded as refusals. As administrative actions, they could crowd out the real ones.
+    let is_denied =
+        failure.is_some_and(|failure| matches!(failure.code, Code::Denied | Code::Unauthenticated));
+    if route.is_audited() && !is_denied {
         // etcd's own errors, such as an unknown member, have no failure of raftmap behind them.
-        let refusal =
-            reply.as_ref().err().map(|error| Failure::not_applied(Code::Invalid, error.to_string()));
+        let refusal = reply.as_ref().err().map(|error| {
+            let is_transient =
+                matches!(error.status, Status::Unavailable | Status::Unknown | Status::Internal);
+            Failure::not_applied(
+                if is_transient { Code::Unspecified } else { Code::Invalid },
+                error.to_string(),
+            )
+        });
         call.http.audit(route.name(), failure.or(refusal.as_ref()));
     }
     match reply {
