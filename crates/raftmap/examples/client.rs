@@ -1,7 +1,7 @@
 //! Reads and writes the cluster of `docs/quick-start.md`. Run it in the folder that has `certs`:
 //!
 //! ```text
-//! cargo run --profile quick --example client
+//! cargo run --example client
 //! ```
 
 use std::error::Error;

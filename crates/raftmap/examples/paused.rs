@@ -3,7 +3,7 @@
 //! the folder with `certs`, like `client.rs`:
 //!
 //! ```text
-//! cargo run --profile quick --example paused
+//! cargo run --example paused
 //! ```
 
 use std::collections::BTreeSet;

@@ -1,7 +1,7 @@
 //! The recipes of `docs/recipes.md`, each used by several tasks at once. Run it in the folder that has `certs`, as `client.rs`:
 //!
 //! ```text
-//! cargo run --profile quick --example recipes
+//! cargo run --example recipes
 //! ```
 
 use std::fs;

@@ -10,7 +10,7 @@ use crate::page::{Block, everything, pages};
 use crate::root;
 
 /// The command with which a page starts an example.
-const RUN: &str = "cargo run --profile quick --example ";
+const RUN: &str = "cargo run --example ";
 
 fn folder() -> PathBuf {
     root().join("crates/raftmap/examples")

@@ -21,7 +21,7 @@
 //! - `...` matches any text within a line, and any lines if it is alone.
 //! - A number after `revision` or `sessionId` is a placeholder for the actual number, in later commands, too.
 //! - A port from 7000 to 7999 after a host is a placeholder for a free port of four digits. Other tests use ports from 10,000 on ([`raftmap::local_cluster`]).
-//! - `cargo run --profile quick --` runs the `raftmap` that was built for the tests, and `--example NAME` an [example](examples).
+//! - `cargo run --` runs the `raftmap` that was built for the tests, and `--example NAME` an [example](examples).
 //!
 //! `console,like` ignores numbers, hashes, and which server leads. `console,norun` is not run; it is counted in [`NORUN_BLOCKS`].
 //!
@@ -55,7 +55,7 @@ use std::path::PathBuf;
 const SKIPPED_PAGES: [&str; 5] = ["deploy.md", "javascript.md", "kubernetes.md", "python.md", "testing.md"];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
-const NORUN_BLOCKS: usize = 6;
+const NORUN_BLOCKS: usize = 7;
 
 /// The repository.
 fn root() -> PathBuf {

@@ -12,7 +12,7 @@ use crate::session::{CommandResult, Session};
 use crate::{NORUN_BLOCKS, SKIPPED_PAGES};
 
 /// The number of pages that run concurrently. Each has its own servers.
-const CONCURRENT_PAGES: usize = 3;
+const CONCURRENT_PAGES: usize = 5;
 
 /// A page whose commands are running.
 struct Running<'a> {
@@ -106,7 +106,7 @@ impl<'a> Running<'a> {
         let steps = block.steps().map_err(|(line, reason)| format!("{}: {reason}", page.place(line)))?;
         for step in steps {
             let at = page.place(step.line);
-            let command = with_program(&step.command).replace("cargo run --profile quick -- ", "raftmap ");
+            let command = with_program(&step.command).replace("cargo run -- ", "raftmap ");
             let command = self.indexes.to_real(&command).map_err(|reason| format!("{at}: {reason}"))?;
             let began = Instant::now();
             let result = self.session.run(&self.ports.allocate(&command));
