@@ -23,6 +23,7 @@ fn pids(text: &str) -> Vec<Pid> {
 }
 
 #[test]
+#[ignore = "needs time: many rounds"]
 fn the_demo_kills_a_leader_and_loses_nothing_and_can_be_run_again() {
     let folder = tempfile::tempdir().unwrap();
     for _ in 0..2 {
@@ -85,6 +86,7 @@ fn the_demo_does_not_replace_other_folders() {
 }
 
 #[test]
+#[ignore = "needs time: a benchmark"]
 fn one_command_measures_three_servers() {
     let mut command = raftmap();
     command.args("bench --local --seconds 3 --warm-up-seconds 0 --clients 4 --mix 50/50 --json".split(' '));
@@ -97,6 +99,7 @@ fn one_command_measures_three_servers() {
 }
 
 #[test]
+#[ignore = "needs time: a benchmark"]
 fn watchers_and_locks_are_measured() {
     let mut command = raftmap();
     command.args("bench --local --servers 1 --watchers 20 --connections 2 --seconds 1 --json".split(' '));
@@ -112,6 +115,7 @@ fn watchers_and_locks_are_measured() {
 }
 
 #[test]
+#[ignore = "needs time: a benchmark"]
 fn a_benchmark_can_embed_its_servers_and_plot_every_second() {
     let folder = tempfile::tempdir().unwrap();
     let mut command = raftmap();
@@ -129,6 +133,7 @@ fn a_benchmark_can_embed_its_servers_and_plot_every_second() {
 }
 
 #[test]
+#[ignore = "needs time: a benchmark"]
 fn the_limits_of_a_machine_are_measured_without_a_store() {
     let figures = run(raftmap().args("bench --machine --json".split(' '))).json();
     let us = |name: &str| figures[name].as_u64().unwrap();

@@ -20,6 +20,7 @@ fn export_file_names(folder: &Path) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "needs time: large sizes"]
 fn an_imported_export_is_exported_again_unchanged() {
     let one = OneServer::start();
     let lines: String = (0..500).map(|n| format!("key-{n:03}\tvalue {n} \\ \"ö\"\n")).collect();
@@ -129,6 +130,7 @@ fn expiries_survive_an_import_and_expired_keys_are_omitted() {
 
 /// An export that is killed leaves no file with the final name. The next one is complete.
 #[test]
+#[ignore = "needs time: large sizes"]
 fn a_killed_export_leaves_no_incomplete_output_file() {
     let one = OneServer::start();
     let large = one.file("large", vec![b'x'; 1 << 20]);

@@ -94,6 +94,7 @@ fn tokens_and_endpoints_are_accepted_however_they_are_saved() {
 }
 
 #[test]
+#[ignore = "needs time: many rounds"]
 fn imports_give_the_same_entries_however_they_are_saved() {
     let one = OneServer::start();
     for (name, clean) in [

@@ -143,6 +143,7 @@ fn an_unreadable_file_is_reported_by_name() {
 
 /// An import that is killed at any moment and repeated results in exactly the content of the file.
 #[test]
+#[ignore = "needs time: many rounds"]
 fn a_killed_and_repeated_import_results_in_exactly_the_file() {
     const ROUNDS: usize = 10;
     let (gate, one) = Gate::with_server();

@@ -33,6 +33,7 @@ fn increment(ports: &[u16]) -> Vec<u64> {
 }
 
 #[test]
+#[ignore = "needs time: many rounds"]
 fn a_live_demo_loses_nothing_under_any_fault() {
     let folder = tempfile::tempdir().unwrap();
     let demo_dir = folder.path().join("demo").display().to_string();

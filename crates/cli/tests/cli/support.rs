@@ -89,9 +89,12 @@ pub(crate) const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 #[track_caller]
 pub(crate) fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + TEST_TIMEOUT;
+    let mut began = Instant::now();
     while !condition() {
         assert!(Instant::now() < deadline, "timed out after {TEST_TIMEOUT:?} waiting for: {what}");
-        std::thread::sleep(Duration::from_millis(5));
+        // A costly condition must leave the cores to what it waits for.
+        std::thread::sleep((3 * began.elapsed()).clamp(Duration::from_millis(5), Duration::from_millis(200)));
+        began = Instant::now();
     }
 }
 

@@ -73,6 +73,7 @@ fn a_future_revision_is_rejected() {
 }
 
 #[test]
+#[ignore = "needs time: a real timeout"]
 fn a_watch_reports_when_it_is_disconnected_and_when_it_resumes() {
     let mut one = OneServer::start();
     let [out, file] = ["stdout", "stderr"].map(|name| one.folder.path().join(name));

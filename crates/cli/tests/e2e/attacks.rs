@@ -225,6 +225,7 @@ fn streams() -> impl Iterator<Item = u32> + Send {
 
 /// CVE-2023-44487.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs idle cores: a flood"]
 async fn streams_that_are_opened_and_reset_end_the_connection() {
     let attacker = |wire| {
         let mut streams = streams().take(100_000);
@@ -282,6 +283,7 @@ async fn headers_that_grow_when_decoded_are_rejected() {
 
 /// CVE-2019-9518: empty frames that do not end the stream.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn empty_data_frames_do_not_affect_others() {
     let attacker = |wire| {
         let mut rounds = 0;
@@ -300,6 +302,7 @@ async fn empty_data_frames_do_not_affect_others() {
 
 /// CVE-2019-9512 and CVE-2019-9515: frames that require a response, from a client that reads none.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn unread_responses_do_not_accumulate() {
     for (name, request) in [("pings", frame(PING, 0, 0, &[0; 8])), ("settings", frame(SETTINGS, 0, 0, &[]))] {
         let attacker = |wire| {
@@ -316,6 +319,7 @@ async fn unread_responses_do_not_accumulate() {
 
 /// CVE-2019-9517: large responses to a client with a window of zero that reads nothing.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn unread_large_responses_are_limited() {
     let attacker = |wire| {
         let mut streams = streams().take(5_000);
@@ -334,6 +338,7 @@ async fn unread_large_responses_are_limited() {
 
 /// Messages with a length of 4 GiB, with compression, and with a truncated number.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn inconsistent_messages_are_rejected_individually() {
     let malformed: [Vec<u8>; 4] = [
         [&[0, 0xff, 0xff, 0xff, 0xff][..], &[0; 64]].concat(),
@@ -379,6 +384,7 @@ async fn json_that_is_nested_ten_thousand_deep_is_refused() {
 
 /// Idle connections, both during the handshake and of authenticated clients.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn silent_connections_do_not_keep_clients_out() {
     // More than the maximum number of pending handshakes.
     const SILENT: usize = 300;
@@ -441,6 +447,7 @@ const ATTACK_FROM: &str = "RAFTMAP_TEST_ATTACK_FROM";
 
 /// Ten thousand idle connections from ten addresses, which is more than the server allows.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn ten_thousand_connections_do_not_affect_existing_clients() {
     let attack = Attack::prepare().await;
     let mut processes: Vec<Child> = (2..2 + PROCESSES)

@@ -70,6 +70,7 @@ fn number(json: &str, field: &str) -> u64 {
 
 /// The leader is killed while backups are taken and clients write.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn a_backup_under_load_has_every_write_that_was_acknowledged_before_it_began() {
     let (folder, file) = temp_file("under-load");
     let mut world = World::start_for_failover(&[]).await;

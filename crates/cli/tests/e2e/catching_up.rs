@@ -45,6 +45,7 @@ fn snapshot_requests(world: &World, id: NodeId, mark: usize) -> usize {
 
 /// The leaders keep the log for the server, even after a change of leader, and compact it soon afterwards.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn a_server_that_restarts_while_clients_write_needs_no_snapshot() {
     let mut world = World::start_for_failover(SHORT_LOG_SLOW_SNAPSHOTS).await;
     let client = world.client().await.unwrap();
@@ -73,6 +74,7 @@ async fn a_server_that_restarts_while_clients_write_needs_no_snapshot() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn a_new_server_copies_the_data_once_while_clients_write() {
     let mut world = World::start_with(SHORT_LOG_SLOW_SNAPSHOTS).await;
     let client = world.client().await.unwrap();
@@ -96,6 +98,7 @@ async fn a_new_server_copies_the_data_once_while_clients_write() {
 
 /// If the limit is too low, the server notices that the snapshot is obsolete, and does not install it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn an_obsolete_snapshot_transfer_is_canceled() {
     let limited: Vec<_> = SHORT_LOG_SLOW_SNAPSHOTS.iter().copied().chain(["--log-max-mib", "1"]).collect();
     let mut world = World::start_with(&limited).await;

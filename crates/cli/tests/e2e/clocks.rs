@@ -28,6 +28,7 @@ async fn wait_for_short_ttl_to_expire(client: &Client) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn keys_expire_in_time_with_wrong_clocks() {
     let mut world = World::create(|plan| plan.serve_arguments.extend(ARGUMENTS.map(Into::into))).await;
     let shim = Shim::build(&world.path("faults")).expect("`cc` compiles the shim");

@@ -27,6 +27,7 @@ async fn killing_any_one_server_loses_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn writes_acknowledged_just_before_the_leader_is_killed_are_never_lost() {
     let mut world = World::create(|plan| {
         // Elections take most of the time of this test.

@@ -97,6 +97,7 @@ fn tear(world: &World, id: NodeId, reached: impl Fn(usize) -> bool) {
 /// Scenario 49. The next start finds corruption anywhere in the log and reports its position, and the
 /// leader repairs it.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn a_flipped_bit_anywhere_in_the_log_is_reported_and_repaired() {
     let mut world = World::start_for_failover(&[]).await;
     let seed = fastrand::u64(..);

@@ -7,7 +7,7 @@ use std::time::Duration;
 use raftmap_client::{Client, Code, Error};
 use raftmap_raft::NodeId;
 
-use crate::support::{World, until};
+use crate::support::{TEST_TIMEOUT, World, until};
 
 const ONLY: NodeId = NodeId(1);
 
@@ -64,7 +64,10 @@ async fn fill_and_empty(disk_mib: u64, reserve_mib: u64, value_bytes: usize, nth
     }
     // The deleted data makes room for at least half as much new data.
     for first in (0..deleted.len() / 2).step_by(values_per_request(value_bytes)) {
-        until("writes to work again", async || put(&client, "more", first, value_bytes).await.ok()).await;
+        until("writes to work again", async || {
+            put(&client, "more", first, value_bytes, TEST_TIMEOUT).await.ok()
+        })
+        .await;
     }
     for number in 0..nth {
         let entry = client.get(key("key", number)).await.unwrap();
@@ -78,13 +81,16 @@ fn key(prefix: &str, number: usize) -> String {
 
 /// Writes values until one is rejected, and returns their number.
 async fn fill(client: &Client, value_bytes: usize) -> usize {
-    let mut keys = 0;
+    let (mut keys, mut timeout) = (0, SHORT);
     loop {
-        match put(client, "key", keys, value_bytes).await {
+        match put(client, "key", keys, value_bytes, timeout).await {
             Ok(()) => keys += values_per_request(value_bytes),
             Err(error) if error.cause().code == Some(Code::DISK_FULL) => return keys,
             // The write may time out on a slow machine.
-            Err(error) => eprintln!("{error}"),
+            Err(error) => {
+                assert!(timeout < TEST_TIMEOUT, "{error}");
+                timeout *= 2;
+            }
         }
     }
 }
@@ -94,10 +100,16 @@ fn values_per_request(value_bytes: usize) -> usize {
     (1_000_000 / value_bytes).clamp(1, 1_000)
 }
 
-async fn put(client: &Client, prefix: &str, first: usize, value_bytes: usize) -> Result<(), Error> {
+async fn put(
+    client: &Client,
+    prefix: &str,
+    first: usize,
+    value_bytes: usize,
+    timeout: Duration,
+) -> Result<(), Error> {
     let numbers = first..first + values_per_request(value_bytes);
     let entries = numbers.map(|number| (key(prefix, number), random(value_bytes)));
-    client.put_many(entries).timeout(SHORT).await.map(drop)
+    client.put_many(entries).timeout(timeout).await.map(drop)
 }
 
 /// Incompressible data.

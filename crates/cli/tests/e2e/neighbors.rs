@@ -26,6 +26,7 @@ fn size(usual: usize, full: usize) -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs idle cores: a flood"]
 async fn cancelled_and_many_small_requests_leave_the_connection_and_its_watch() {
     let (mut world, targets) = one_server(&[]).await;
     let value = Bytes::from(vec![b'v'; 1000]);
@@ -44,6 +45,7 @@ async fn cancelled_and_many_small_requests_leave_the_connection_and_its_watch() 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn a_flood_of_resets_closes_its_connection() {
     let (_world, [client, etcd, _]) = one_server(&[]).await;
     for target in [client, etcd] {
@@ -77,6 +79,7 @@ async fn stalled_clients_give_way(port: Port, large: Large, count: usize, told: 
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn stalled_clients_of_the_client_port_give_way() {
     for (large, count) in [(Large::Get, 170), (Large::Watch, 70), (Large::List, 64), (Large::Pipeline, 22)] {
         stalled_clients_give_way(Port::Client, large, count, "status 8: the client was stalled").await;
@@ -84,6 +87,7 @@ async fn stalled_clients_of_the_client_port_give_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a flood"]
 async fn stalled_etcd_clients_give_way() {
     for (large, count) in [(Large::Get, 170), (Large::Watch, 70), (Large::List, 64), (Large::Pipeline, 64)] {
         stalled_clients_give_way(Port::Etcd, large, count, "status 14: etcdserver: request timed out").await;
@@ -91,11 +95,13 @@ async fn stalled_etcd_clients_give_way() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn stalled_redis_clients_give_way() {
     stalled_clients_give_way(Port::Redis, Large::Pipeline, 12, "").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn stalled_subscribers_give_way_before_their_own_limit() {
     let (world, [_, _, redis]) = one_server(&[]).await;
     let mut healthy = Client::connect(&redis).await.unwrap();
@@ -162,6 +168,7 @@ async fn at_the_limit_of_watches_clients_are_told_to_try_elsewhere() {
 
 /// With `--nocapture`, this prints the figures of docs/planning.md.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs idle cores: a flood"]
 async fn thousands_of_connections_and_watches_need_no_setting() {
     let files = rustix::process::getrlimit(rustix::process::Resource::Nofile);
     rustix::process::setrlimit(

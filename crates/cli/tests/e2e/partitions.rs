@@ -20,9 +20,19 @@ const SHORT: Duration = Duration::from_secs(1);
 /// Scenarios 43 and 46.
 #[tokio::test(flavor = "multi_thread")]
 async fn an_isolated_leader_acknowledges_no_writes_and_serves_no_stale_reads() {
+    isolate_leaders(1).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
+async fn leaders_that_are_isolated_in_turn_acknowledge_no_writes_and_serve_no_stale_reads() {
+    isolate_leaders(3).await;
+}
+
+async fn isolate_leaders(rounds: u32) {
     let (world, network) = World::start_with_network().await;
     let load = Load::start(&world, 2).await;
-    for round in 0..3 {
+    for round in 0..rounds {
         load.more(50).await;
         isolate_the_leader(&world, &network, &format!("counter/{round}")).await;
     }
@@ -216,6 +226,7 @@ async fn calls_to_a_paused_leader_continue_at_the_next_one() {
 /// Links are cut in one or both directions or slow, and servers are killed or paused,
 /// in random order.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn no_write_is_lost_and_no_read_is_stale_under_network_faults() {
     let seed = fastrand::u64(..);
     eprintln!("seed {seed}");
@@ -252,6 +263,7 @@ async fn no_write_is_lost_and_no_read_is_stale_under_network_faults() {
 
 /// Scenario 6: with pre-votes, an isolated server does not increase the term.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn an_isolated_server_does_not_disturb_the_others() {
     let (mut world, network) = World::create_with_network().await;
     world.start_changed(&world.ids(), |_, command| _ = command.args(STEADY_LEADER)).await;

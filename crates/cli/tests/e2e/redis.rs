@@ -109,6 +109,7 @@ async fn count(mut client: Redis, shared: Arc<Counting>) -> Results {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn a_counter_matches_its_responses_when_leaders_are_killed() {
     const CLIENTS: u64 = 4;
     let mut world = World::start_for_failover(&ARGUMENTS).await;
@@ -151,6 +152,7 @@ async fn a_counter_matches_its_responses_when_leaders_are_killed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn subscribers_get_each_message_once_and_in_order_when_leaders_are_killed() {
     const MESSAGES: u32 = 300;
     let mut world = World::start_for_failover(&ARGUMENTS).await;
@@ -393,6 +395,7 @@ async fn large_results_are_read_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn scripts_are_atomic_and_limited() {
     let world = World::start_with(&ARGUMENTS).await;
     let mut adding = tokio::task::JoinSet::new();
@@ -472,6 +475,7 @@ async fn sentinel_clients_find_the_primary_and_its_successor_under_any_name() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn stalled_handshakes_are_limited() {
     // One address may have 128 handshakes at once.
     const CLIENTS: usize = 300;

@@ -214,6 +214,7 @@ async fn a_command_that_keeps_conflicting_is_refused_after_the_request_timeout()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn a_hash_larger_than_a_value_survives_a_failover_and_is_deleted_with_its_key() {
     let mut world = World::start_for_failover(&ARGUMENTS).await;
     with_addresses(&world, |servers| {

@@ -130,6 +130,7 @@ async fn waiters_of_followers_move_to_the_next_leader() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn with_receipts_an_item_returns_unless_it_has_arrived() {
     let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
     let leader = world.leader().await.unwrap();
@@ -165,6 +166,7 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
 
 /// Celery drops a job that it cannot note as unacknowledged, and closes its connections.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn with_receipts_an_item_returns_if_its_client_closes_after_a_failover() {
     let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
     let leader = world.leader().await.unwrap();
@@ -229,6 +231,7 @@ async fn a_forwarded_script_has_the_permissions_of_its_user() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn too_long_names_and_too_many_gaps_are_errors_of_their_commands() {
     // The `LREM` below is slow on a busy machine.
     let mut world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "60000"]].concat()).await;

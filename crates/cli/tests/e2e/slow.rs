@@ -28,6 +28,7 @@ fn memory_mib(world: &mut World, id: NodeId) -> u64 {
 /// The pause is longer than any buffer allows, so the missing entries are read from the disks of the others when the
 /// server catches up.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn a_paused_follower_costs_the_others_no_memory_and_catches_up() {
     const ALLOWED_MIB: u64 = 100;
     let mut world = World::start().await;

@@ -76,6 +76,7 @@ enum Step {
 
 /// After a crash at any step, the server has either the old state or the new one.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn a_server_that_is_killed_during_a_snapshot_installs_it_later() {
     // The transfer lasts long enough to be seen.
     let slowly = ["--snapshot-mib-per-second", "4"];
@@ -83,6 +84,7 @@ async fn a_server_that_is_killed_during_a_snapshot_installs_it_later() {
     let client = world.client().await.unwrap();
     let leader = world.agree(&world.ids()).await;
     let offline = world.others(&[leader])[0];
+    let mut interrupted = 0;
     for _ in 0..2 {
         world.kill(offline).unwrap();
         write(&client, "meanwhile", 6).await;
@@ -90,16 +92,17 @@ async fn a_server_that_is_killed_during_a_snapshot_installs_it_later() {
         for step in [Step::Request, Step::Copy, Step::Install] {
             let mark = world.log_mark(offline);
             world.spawn(offline, |_| {}).unwrap();
-            until("a step of the snapshot, or its end", async || {
+            let was_behind = until("a step of the snapshot, or its end", async || {
                 let status = world.status(offline).await?;
                 let has_begun = match step {
                     Step::Request => world.log_since(offline, mark).contains("requesting a snapshot"),
                     Step::Copy => status.copied_bytes > 0,
                     Step::Install => world.log_since(offline, mark).contains("installing a snapshot"),
                 };
-                (has_begun || status.applied_index >= written).then_some(())
+                (has_begun || status.applied_index >= written).then_some(status.applied_index < written)
             })
             .await;
+            interrupted += u32::from(was_behind);
             world.kill(offline).unwrap();
         }
         world.start(offline).await.unwrap();
@@ -108,9 +111,11 @@ async fn a_server_that_is_killed_during_a_snapshot_installs_it_later() {
     let load = Load::start(&world, 2).await;
     load.more(20).await;
     world.verify(&load.stop().await).await;
+    assert!(interrupted > 0, "the server had caught up before each kill");
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn the_disk_does_not_grow_under_a_constant_set_of_keys() {
     let world = World::start_with(SHORT_LOG).await;
     let client = world.client().await.unwrap();

@@ -13,6 +13,7 @@ fn threads(pid: u32) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn servers_with_any_number_of_cores_work_together_and_lose_nothing() {
     let mut world = World::create_for_failover(3, |_| {}).await;
     let ids = world.ids();

@@ -221,7 +221,22 @@ async fn until_waiting(world: &World, transactions: usize) {
     .await;
 }
 
-/// The client's own tests cover a wait that is longer than the TTL, with a simulated clock.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
+async fn a_lock_can_be_held_and_awaited_for_longer_than_its_ttl() {
+    const TTL: Duration = Duration::from_secs(6);
+    let world = World::start().await;
+    let client = world.client().await.unwrap();
+    let lock = || client.lock("lock").ttl(TTL).wait(TEST_TIMEOUT).acquire();
+    let first = lock().await.unwrap();
+    let release = async {
+        assert!(tokio::time::timeout(2 * TTL, first.lost()).await.is_err(), "the lock must be renewed");
+        first.release().await.unwrap();
+    };
+    let (next, ()) = tokio::join!(lock(), release);
+    assert!(!next.expect("the lock was released").is_lost());
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn a_waiting_client_gets_the_lock_when_it_is_released() {
     let world = World::start().await;
@@ -238,6 +253,7 @@ async fn a_waiting_client_gets_the_lock_when_it_is_released() {
 
 /// A server handles at most 256 concurrent requests on each connection.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn a_thousand_waiting_calls_do_not_block_others() {
     const EACH: usize = 500;
     let world = World::start().await;

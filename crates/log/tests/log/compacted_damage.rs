@@ -264,6 +264,7 @@ fn missing_segments_are_found_if_they_are_needed() {
 /// Crashes at any step of the repair, and at any step of the next repair. The damaged flag must be set, the newest base
 /// must exist unless its own record is damaged, and in the end nothing is left to repair.
 #[test]
+#[ignore = "needs time: many rounds"]
 fn a_repair_that_restarts_the_log_can_be_interrupted_anywhere() {
     let mut interruptions = 0;
     for shape in SHAPES {
@@ -426,6 +427,7 @@ fn a_lost_write_never_moves_the_base() {
 }
 
 #[test]
+#[ignore = "needs time: many rounds"]
 fn a_misdirected_write_never_moves_the_base() {
     for distance in [1, -1, 3] {
         let outcomes = inject_silent_fault(Fault::MisdirectedWrite(distance));

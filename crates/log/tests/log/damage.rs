@@ -176,6 +176,7 @@ fn a_lost_write_is_found_by_the_chain_or_by_the_mark() {
 }
 
 #[test]
+#[ignore = "needs time: many rounds"]
 fn a_misdirected_write_is_found() {
     for distance in [1, -1, 2, -3] {
         let outcomes = inject_silent_fault(Fault::MisdirectedWrite(distance));

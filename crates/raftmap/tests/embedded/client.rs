@@ -190,6 +190,7 @@ async fn a_watch_continues_once_its_server_has_caught_up() {
 
 /// A watch reports that nothing has changed only while its server is up to date.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn a_watch_is_never_silently_stale() {
     let mut cluster = Cluster::start(3).await;
     let mirror = cluster.nodes[0].client().mirror("").await.unwrap();

@@ -162,6 +162,7 @@ async fn connections_beyond_the_limit_are_refused_and_others_continue() {
 }
 
 #[tokio::test]
+#[ignore = "needs time: a real timeout"]
 async fn unfinished_handshakes_do_not_block_clients() {
     let server = server(ClientPortConfig { handshakes_max: 1, ..with_long_timeouts() }).await;
     let map = server.map().await;

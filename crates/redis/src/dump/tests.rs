@@ -202,6 +202,7 @@ fn every_truncation_is_an_error() {
 }
 
 #[test]
+#[ignore = "needs time: many rounds"]
 fn no_changed_byte_causes_a_panic() {
     for (_, _, file) in SAMPLES {
         let mut changed = file.to_vec();

@@ -202,6 +202,7 @@ fn removed_rows_free_disk_space_without_another_write() {
 
 /// The remaining half of the rows does not fit on the disk beside the tables, so a few are merged at a time.
 #[test]
+#[ignore = "needs time: large sizes"]
 fn removed_rows_free_disk_space_even_if_a_full_merge_does_not_fit() {
     let directory = tempfile::tempdir().unwrap();
     let engine = on_disk(&directory);

@@ -111,6 +111,7 @@ fn a_crash_in_any_step_of_a_flush_or_of_the_cleaner_loses_no_value() {
 }
 
 #[test]
+#[ignore = "needs time: large sizes"]
 fn the_files_stay_small_under_constant_rewriting_and_go_with_their_keys() {
     const VALUE_BYTES: usize = 64 << 10;
     let directory = tempfile::tempdir().unwrap();

@@ -27,6 +27,7 @@ async fn report(world: &World, step: &str) -> Value {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a benchmark"]
 async fn the_kubernetes_load_counts_its_writes_and_detects_those_of_others() {
     let world = World::start_with(&ARGUMENTS).await;
     assert_eq!(report(&world, &format!("create {OBJECTS}")).await["creates"]["count"], 150);

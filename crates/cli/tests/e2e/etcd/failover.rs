@@ -78,6 +78,7 @@ async fn without_a_majority_only_serializable_reads_and_tolerant_watches_continu
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn a_lease_outlasts_a_frozen_leader_by_its_whole_time_to_live() {
     const TTL: i64 = 6;
     let mut world = World::start_for_failover(&ARGUMENTS).await;

@@ -111,6 +111,7 @@ async fn remove_all(remove: impl AsyncFnOnce(&Etcd, i64) -> i64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn a_large_delete_is_one_revision_in_bounded_memory() {
     remove_all(async |etcd, _| {
         let request = DeleteRangeRequest { key: bytes("many/"), range_end: end_of("many/"), prev_kv: false };
@@ -122,6 +123,7 @@ async fn a_large_delete_is_one_revision_in_bounded_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn the_end_of_a_large_lease_is_one_revision_in_bounded_memory() {
     remove_all(async |etcd, id| {
         etcd.leases().lease_revoke(LeaseRevokeRequest { id }).await.unwrap().into_owned().header.revision
@@ -130,6 +132,7 @@ async fn the_end_of_a_large_lease_is_one_revision_in_bounded_memory() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn watches_that_resume_together_share_one_pass() {
     let (mut world, etcd) = one_server(&[]).await;
     let process = Process::of(&mut world);

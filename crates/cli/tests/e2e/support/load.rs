@@ -1,7 +1,7 @@
 //! Clients that constantly write and read, and a record of all responses.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -17,6 +17,12 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// The pause between two writes, which leaves the servers some processor time.
 const PAUSE: Duration = Duration::from_millis(2);
+
+/// After those that a test has waited for, this many writes keep the full rate, so that its next fault meets them.
+const FULL_RATE_WRITES: usize = 100;
+
+/// The pause after that. A test that waits for something else leaves the cores to other tests.
+const LONG_PAUSE: Duration = Duration::from_millis(40);
 
 /// The prefix of all keys.
 const PREFIX: &str = "load/";
@@ -97,6 +103,8 @@ struct Shared {
     stop: AtomicBool,
     ledger: Mutex<Ledger>,
     acknowledged: watch::Sender<usize>,
+    /// The number of acknowledged writes that the test last waited for.
+    awaited: AtomicUsize,
 }
 
 impl Load {
@@ -113,6 +121,7 @@ impl Load {
             stop: AtomicBool::new(false),
             ledger: Mutex::default(),
             acknowledged: watch::Sender::new(0),
+            awaited: AtomicUsize::new(0),
         });
         let mut tasks = JoinSet::new();
         for writer in 0..writers {
@@ -126,6 +135,7 @@ impl Load {
     pub(crate) async fn more(&self, count: usize) {
         let mut acknowledged = self.shared.acknowledged.subscribe();
         let enough = *acknowledged.borrow() + count;
+        self.shared.awaited.store(enough, Ordering::Relaxed);
         let what = format!("{count} more writes to be acknowledged");
         soon(&what, acknowledged.wait_for(|now| *now >= enough)).await.unwrap();
     }
@@ -165,7 +175,9 @@ impl Shared {
                     }
                 }
             }
-            tokio::time::sleep(PAUSE).await;
+            let is_ahead =
+                *self.acknowledged.borrow() > self.awaited.load(Ordering::Relaxed) + FULL_RATE_WRITES;
+            tokio::time::sleep(if is_ahead { LONG_PAUSE } else { PAUSE }).await;
         }
     }
 
