@@ -274,13 +274,13 @@ async fn an_isolated_server_does_not_disturb_the_others() {
     // Only this server has a short election timeout.
     world.stop(isolated).await.unwrap();
     world.start(isolated).await.unwrap();
+    must_put(&client, "k", "only a connected server has this").await;
     world.agree(&world.ids()).await;
     let term = world.status_when(leader, "reachable", |_| true).await.term;
-    let mark = world.log_mark(isolated);
     for id in world.others(&[isolated]) {
         network.mute(id, isolated);
     }
-    world.wait_for_log(isolated, mark, "starting a pre-vote").await;
+    world.status_when(isolated, "in a pre-vote", |status| status.state == State::PRE_CANDIDATE).await;
     for _ in 0..200 {
         // Meanwhile, it repeatedly requests pre-votes.
         must_put(&client, "k", "meanwhile").await;
