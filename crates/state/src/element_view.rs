@@ -12,7 +12,7 @@ use crate::gaps::{Gaps, RegisteredScan};
 use crate::lookup::{live_row, map_id};
 use crate::map_name::{MapId, MapName};
 use crate::record::Record;
-use crate::scan::{Rows, decode_row, live_rows};
+use crate::scan::{Rows, decode_row, live_rows, live_rows_of};
 
 /// All maps at one revision, with the elements of their keys.
 pub struct ElementView<E: Engine> {
@@ -95,5 +95,24 @@ impl<E: Engine> ElementView<E> {
     ) -> Result<Elements, StateError> {
         let range = (table::map_key(id, start), table::map_key(id, end));
         live_rows(&self.snapshot, &self.applied, &self.gap_scan, range, reverse).map(Elements)
+    }
+
+    /// Like [`Self::elements`], but the values are empty and are not read.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn element_names(
+        &self,
+        ElementsId(id): ElementsId,
+        (start, end): (&[u8], &[u8]),
+        reverse: bool,
+    ) -> Result<Elements, StateError> {
+        let read = |(start, end): &(Bytes, Bytes)| -> Rows {
+            let rows =
+                self.snapshot.keys(start, end).map(|key| Ok((key?, Bytes::from_static(MapRow::BLANK))));
+            if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
+        };
+        let range = (table::map_key(id, start), table::map_key(id, end));
+        live_rows_of(read, &self.applied, &self.gap_scan, range, reverse).map(Elements)
     }
 }

@@ -60,14 +60,25 @@ pub(crate) fn live_rows(
     snapshot: &impl Snapshot,
     applied: &Applied,
     gap_scan: &RegisteredScan,
-    mut left: KeyRange,
+    range: KeyRange,
     reverse: bool,
 ) -> Result<Rows, StateError> {
-    let revision = applied.position.index;
     let read = |(start, end): &KeyRange| -> Rows {
         let rows = snapshot.range(start, end);
         if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
     };
+    live_rows_of(read, applied, gap_scan, range, reverse)
+}
+
+/// Like [`live_rows`], for the rows that `read` returns in the order of the scan.
+pub(crate) fn live_rows_of(
+    read: impl Fn(&KeyRange) -> Rows,
+    applied: &Applied,
+    gap_scan: &RegisteredScan,
+    mut left: KeyRange,
+    reverse: bool,
+) -> Result<Rows, StateError> {
+    let revision = applied.position.index;
     let mut rows: Rows = Box::new(std::iter::empty());
     let mut found = Vec::with_capacity(LOOKAHEAD_ROWS);
     while found.len() < LOOKAHEAD_ROWS {

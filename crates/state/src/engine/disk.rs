@@ -44,6 +44,9 @@ const LAYER_FRACTION: u64 = 16;
 /// With less free space than this in the newest layer, in bytes, a commit may fill it, so `has_room` is false.
 const ROOM_BYTES_MIN: u64 = 1 << 20;
 
+/// A batch with this many rows is a layer of its own.
+const OWN_LAYER_ROWS: usize = 1 << 16;
+
 /// An engine on disk.
 #[derive(Clone)]
 pub struct DiskEngine {
@@ -156,10 +159,16 @@ impl Core {
         self.flusher.wait_for_room(filled)
     }
 
-    fn commit(&self, batch: &[RowChange]) -> Result<(), EngineError> {
+    fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
         self.flusher.check()?;
         let mut writer = self.writer();
-        let room_bytes = writer.layer_full_at.saturating_sub(self.recent.commit(batch) as u64);
+        let layer_bytes = if batch.len() < OWN_LAYER_ROWS {
+            self.recent.commit(&batch)
+        } else {
+            self.flusher.seal();
+            self.recent.commit_as_layer(batch)
+        };
+        let room_bytes = writer.layer_full_at.saturating_sub(layer_bytes as u64);
         writer.added_bytes += self.room_bytes.swap(room_bytes, Ordering::AcqRel).saturating_sub(room_bytes);
         drop(writer);
         if room_bytes == 0 {
@@ -198,7 +207,7 @@ impl Cleanable for Arc<Core> {
 
     fn remove_rows(&self, keys: Vec<Bytes>) -> Result<(), EngineError> {
         self.wait_for_room()?;
-        self.commit(&keys.into_iter().map(|key| (key, None)).collect::<Vec<_>>())
+        self.commit(keys.into_iter().map(|key| (key, None)).collect())
     }
 
     fn persist(&self) -> Result<(), EngineError> {
@@ -291,7 +300,7 @@ impl Engine for DiskEngine {
     }
 
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
-        self.core.commit(&batch)?;
+        self.core.commit(batch)?;
         self.versions().settle();
         Ok(())
     }
@@ -368,6 +377,14 @@ impl Snapshot for DiskSnapshot {
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
         self.values.resolve_all(self.stored_range(start, end))
+    }
+
+    fn keys(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Result<Bytes, EngineError>> + Send + 'static {
+        self.stored_range(start, end).map(super::key_of)
     }
 }
 

@@ -127,6 +127,22 @@ pub trait Snapshot: Send + Sync + 'static {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static;
+
+    /// The keys of [`Self::range`], for which no value files need to be read.
+    #[doc(hidden)]
+    fn keys(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Result<Bytes, EngineError>> + Send + 'static {
+        let rows: Box<dyn DoubleEndedIterator<Item = Result<Row, EngineError>> + Send> =
+            Box::new(self.range(start, end));
+        rows.map(key_of as fn(_) -> _)
+    }
+}
+
+fn key_of(row: Result<Row, EngineError>) -> Result<Bytes, EngineError> {
+    row.map(|(key, _)| key)
 }
 
 /// Fills an empty engine with many sorted rows, faster than batches could. If the ingestion is not finished, the engine

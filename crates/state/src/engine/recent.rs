@@ -112,6 +112,29 @@ impl Recent {
         bytes
     }
 
+    /// Like [`Self::commit`], for a very large batch after [`Self::seal`]. Its layer is built aside and sorted at once,
+    /// which is faster and blocks no reader.
+    pub(super) fn commit_as_layer(&self, batch: Vec<RowChange>) -> usize {
+        let since = self.commits() + 1;
+        let mut rows = Rows::default();
+        rows.by_key.reserve(batch.len());
+        for (key, value) in batch {
+            if layout::is_history(&key) {
+                rows.history.push(&key, &value.expect("history is dropped by whole tables"), since);
+                continue;
+            }
+            let now = Version { since, value: value.as_deref().map(Bytes::copy_from_slice) };
+            rows.bytes += key.len() + now.value_bytes() + ROW_OVERHEAD_BYTES;
+            rows.removed += usize::from(value.is_none());
+            rows.by_key.insert(ByteView::from(&key[..]), Versions { now, before: Vec::new() });
+        }
+        rows.in_order = rows.by_key.keys().cloned().zip(0..).collect();
+        let bytes = rows.bytes + rows.history.memory_bytes();
+        let mut state = self.state();
+        (state.newest, state.committed) = (Arc::new(Layer { rows: RwLock::new(rows) }), since);
+        bytes
+    }
+
     /// Opens a view of everything committed so far. Calls `open_tables` for a view of the tables at the same moment.
     pub(super) fn view<T>(self: &Arc<Self>, open_tables: impl FnOnce() -> T) -> (View, T) {
         let mut state = self.state();

@@ -125,6 +125,9 @@ impl MapRow {
     /// The bit of the stored revision that marks a key with elements. No log index has it.
     const HAS_ELEMENTS: u64 = 1 << 63;
 
+    /// An encoded row without a deadline, elements or value.
+    pub(crate) const BLANK: &[u8] = &[0; 16];
+
     /// The length of the encoding.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<u64>() * (2 + usize::from(self.elements.is_some())) + self.value.len()
