@@ -5,10 +5,10 @@ use std::num::NonZeroU64;
 use bytes::Bytes;
 use raftmap_raft::{Entry, Payload};
 
-use crate::command::{Body, Command};
+use crate::command::{Blocks, Body, Command, Commit};
 use crate::engine::{Engine, Snapshot};
 use crate::format::versioned::key as versioned_key;
-use crate::format::{MapRow, table};
+use crate::format::{Block, MapRow, table};
 use crate::map_name::MapId;
 use crate::maps::Maps;
 use crate::request::{Operation, PutEntry, WriteRequest};
@@ -52,7 +52,11 @@ impl<E: Engine> BatchCost<'_, E> {
         }
         let Ok(decoded) = Command::decode(bytes.clone()) else { return false };
         self.log_time_ms = self.log_time_ms.max(decoded.command.stamped_time_ms.unwrap_or_default());
-        let Body::Write(write) = decoded.command.body else { return false };
+        let write = match decoded.command.body {
+            Body::Write(write) => write,
+            Body::Commit(commit) => return self.add_commit(&commit) && self.log_time_ms < self.earliest_ms,
+            _ => return false,
+        };
         // Creating a map checks whether other maps are empty, which may read from disk.
         let Some(map) = self.maps.id(&write.map) else { return false };
         let reads_response = write.session.is_some_and(|tag| self.sessions.has_kept_large(tag));
@@ -73,6 +77,17 @@ impl<E: Engine> BatchCost<'_, E> {
             }
         };
         is_quick && !reads_response && self.log_time_ms < self.earliest_ms
+    }
+
+    fn add_commit(&mut self, commit: &Commit) -> bool {
+        let (Blocks::Inline(blocks), Some(map)) = (&commit.blocks, self.maps.id(&commit.map)) else {
+            return false;
+        };
+        blocks.iter().all(|block| match Block::decode(block.clone()) {
+            Ok(Block::Conditions(all)) => all.iter().all(|condition| self.add_read(map, &condition.key)),
+            Ok(Block::Operations(all)) => all.iter().all(|operation| self.add_operation(map, operation)),
+            Ok(Block::Write(_)) | Err(_) => false,
+        })
     }
 
     fn add_operation(&mut self, map: MapId, operation: &Operation) -> bool {

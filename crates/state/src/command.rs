@@ -13,11 +13,12 @@
 //! | how the size of a response is counted | constants of the format: [`crate::limits`] |
 //! | sizes and numbers of keys, values and operations | checked before the proposal ([`crate::validate`]); apply accepts whatever decodes |
 
+use bytes::Bytes;
 use raftmap_raft::NodeId;
 
 use crate::level::{LEVEL_OF_MAPS, LEVEL_OF_RECORDS};
 use crate::map_name::MapName;
-use crate::request::{SessionId, SessionTag, WriteRequest};
+use crate::request::{Operation, SessionId, SessionTag, WriteRequest};
 use crate::time_offset::TimeOffset;
 use crate::trace::TraceContext;
 
@@ -54,6 +55,10 @@ pub enum Body {
     Scan,
     /// Corrects the times that clients see. Needs [`crate::LEVEL_OF_TIME_OFFSETS`].
     SetTimeOffset(TimeOffset),
+    /// Stores a piece of a large write. Needs [`crate::LEVEL_OF_LARGE_WRITES`].
+    Part(Box<Part>),
+    /// Applies a write that is encoded as blocks. Needs [`crate::LEVEL_OF_LARGE_WRITES`].
+    Commit(Box<Commit>),
 }
 
 /// A change of the map.
@@ -74,6 +79,20 @@ pub struct Write {
 const _: () = assert!(size_of::<Write>() <= 128);
 
 impl Write {
+    /// Whether a nearly full disk refuses it.
+    pub fn may_grow_the_map(&self) -> bool {
+        match &self.request {
+            // They are small, and an alarm for the full disk is one of them.
+            _ if self.map.is_records() => false,
+            WriteRequest::Put(_) => true,
+            WriteRequest::Delete(_) | WriteRequest::DropMap => false,
+            WriteRequest::Versioned(write) => write.request.may_grow_the_map(),
+            WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
+                txn.then.iter().chain(&txn.otherwise).any(Operation::may_grow_the_map)
+            }
+        }
+    }
+
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         let level = self.request.level();
@@ -141,4 +160,60 @@ pub struct MemberAddress {
     pub client_address: String,
     /// The member to remove in the same membership change that makes this server a voter.
     pub replaces: Option<NodeId>,
+}
+
+/// The random number that the parts of a large write share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct StageId(pub u128);
+
+/// A piece of a large write. Parts can arrive in any order, and more than once.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Part {
+    /// The write that it belongs to.
+    pub stage: StageId,
+    /// Its position among the parts, from 0.
+    pub nth: u32,
+    /// All parts are removed after this time without a further one or a commit.
+    pub keep_ms: u64,
+    /// The map that the write will change.
+    pub map: MapName,
+    /// Whether a nearly full disk refuses the write.
+    pub grows: bool,
+    /// Whether `bytes` include the start of a block.
+    pub starts_block: bool,
+    /// Whether they include its end.
+    pub ends_block: bool,
+    /// A block, or a piece of one.
+    pub bytes: Bytes,
+}
+
+/// Applies the blocks of a write, all or none.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Commit {
+    /// The map to change.
+    pub map: MapName,
+    /// See [`Write::session`].
+    pub session: Option<SessionTag>,
+    /// Whether a nearly full disk refuses the write.
+    pub grows: bool,
+    /// Whether it only extends the life of one key, which a busy leader does first.
+    pub is_renewal: bool,
+    /// What to apply.
+    pub blocks: Blocks,
+}
+
+/// Where the blocks of a [`Commit`] are.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Blocks {
+    /// In the command itself.
+    Inline(Vec<Bytes>),
+    /// In earlier entries. If a part is missing, the result is [`crate::Refusal::ConditionsFail`].
+    Staged {
+        /// See [`Part::stage`].
+        stage: StageId,
+        /// The number of parts.
+        parts: u32,
+        /// Identifies the write in its session. A retry may have another stage, but has the same hash.
+        request_hash: u128,
+    },
 }

@@ -83,6 +83,13 @@ impl EntryDigest {
         DigestMark { input_bytes: self.input.len(), rows: self.rows }
     }
 
+    /// Replaces the input since `mark` by its hash, so that a large write is not in memory once more.
+    pub(crate) fn fold(&mut self, mark: DigestMark) {
+        let hash = xxh3_128(&self.input[mark.input_bytes..]);
+        self.input.truncate(mark.input_bytes);
+        self.input.put_u128_le(hash);
+    }
+
     pub(crate) fn roll_back(&mut self, mark: DigestMark) {
         self.input.truncate(mark.input_bytes);
         self.rows = mark.rows;

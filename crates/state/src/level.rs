@@ -21,6 +21,7 @@
 //! | 12 | records; guarded writes; forwarded changes of members |
 //! | 13 | nothing in the log; the Redis port has lists, streams and fields that expire, and forwards commands |
 //! | 14 | nothing in the log; peer messages for subscriptions, disk space and changes of members |
+//! | 15 | writes that are staged in parts; transactions without results; large values on the Redis port |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -71,5 +72,9 @@ pub const LEVEL_OF_QUEUES: u8 = 13;
 #[doc(hidden)]
 pub const LEVEL_OF_PEER_VARIANTS: u8 = 14;
 
+/// The lowest level with writes that are larger than a log entry.
+#[doc(hidden)]
+pub const LEVEL_OF_LARGE_WRITES: u8 = 15;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 14;
+pub const LEVEL: u8 = 15;

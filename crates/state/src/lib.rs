@@ -40,6 +40,7 @@ mod gaps;
 mod invalid_request;
 mod kept;
 mod key_range;
+mod large;
 mod level;
 pub mod limits;
 mod lookup;
@@ -74,7 +75,7 @@ pub use answer::{
 pub use applied_state::AppliedState;
 pub use code::Code;
 #[doc(hidden)]
-pub use command::{Body, Command, NewSession, SessionLimits, Write};
+pub use command::{Blocks, Body, Command, Commit, NewSession, Part, SessionLimits, StageId, Write};
 pub use command::{Member, MemberAddress};
 pub use digest::{ContentDigest, Digest};
 #[expect(deprecated, reason = "programs use these names")]
@@ -93,13 +94,15 @@ pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX, ElementChanges};
 #[doc(hidden)]
 pub use format::{DecodedCommand, RequestBytes, decode_result, encode_result};
 pub use key_range::KeyRange;
+#[doc(hidden)]
+pub use large::{PackedTxn, Staging};
 pub use level::{
     LEVEL, LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_RANDOM_SESSIONS,
     LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
     LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
 };
 #[doc(hidden)]
-pub use level::{LEVEL_OF_PEER_VARIANTS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
+pub use level::{LEVEL_OF_LARGE_WRITES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
 #[doc(hidden)]
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};

@@ -4,7 +4,7 @@
 use bytes::Bytes;
 
 use crate::answer::{Answer, OperationResult};
-use crate::command::Body;
+use crate::command::{Blocks, Body};
 use crate::record::Record;
 use crate::request::{Condition, Expected, Get, Operation, PutEntry, WriteRequest};
 
@@ -85,7 +85,15 @@ fn keys_bytes(keys: &[Bytes]) -> usize {
 impl Body {
     /// The size while it waits to be proposed, in bytes.
     pub fn size_bytes(&self) -> usize {
-        if let Self::Write(write) = self { write.request.size_bytes() } else { ITEM_BYTES }
+        match self {
+            Self::Write(write) => write.request.size_bytes(),
+            Self::Part(part) => ITEM_BYTES + part.bytes.len(),
+            Self::Commit(commit) => match &commit.blocks {
+                Blocks::Inline(blocks) => ITEM_BYTES + keys_bytes(blocks),
+                Blocks::Staged { .. } => ITEM_BYTES,
+            },
+            _ => ITEM_BYTES,
+        }
     }
 }
 

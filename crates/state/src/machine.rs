@@ -1,9 +1,11 @@
 //! The state machine: applies committed entries, in order, to the rows of an engine.
 
 mod awaited;
+mod large;
 mod maps;
 mod records;
 mod versioned;
+mod writes;
 
 use std::sync::Arc;
 
@@ -12,27 +14,26 @@ use raftmap_raft::{Entry, GroupId, LogIndex, LogPosition, Membership, Payload};
 
 use crate::answer::{Answer, Outcome, Refusal};
 use crate::batch_cost::{BatchCost, latest_stamp_ms};
-use crate::command::{Body, Command, Member, MemberAddress, NewSession, Write};
+use crate::command::{Body, Command, Member, MemberAddress, NewSession};
 use crate::digest::Digest;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::expiry::Deadlines;
 use crate::expiry_time::ExpiryTime;
 use crate::format::{
-    Applied, RequestBytes, decode_member, encode_member, encode_member_address, encode_membership,
-    encode_scanned, put_result, table,
+    Applied, decode_member, encode_member, encode_member_address, encode_membership, encode_scanned,
+    put_result, table,
 };
 use crate::gaps::Gaps;
+use crate::large::{Lookahead, Stages};
 use crate::level::LEVEL_OF_RENEWALS;
 use crate::lookup::{read_membership, read_scanned};
-use crate::map::MapStep;
-use crate::map_name::MapId;
 use crate::maps::Maps;
 use crate::overlay::{Buffers, Overlay};
 use crate::reader::Reader;
 use crate::records::{PublishedRecords, Records};
-use crate::request::{SessionId, SessionTag, WriteRequest};
-use crate::sessions::{Admission, Sessions};
+use crate::request::SessionId;
+use crate::sessions::Sessions;
 use crate::time_offset::TimeOffset;
 use crate::validate::check_possible;
 use crate::versioned::VersionedMap;
@@ -46,6 +47,10 @@ pub struct StateMachine<E: Engine> {
     sessions: Sessions,
     deadlines: Deadlines,
     maps: Maps,
+    stages: Stages,
+    lookahead: Lookahead,
+    /// Whether the current entry commits staged parts. It takes long enough, so later entries free space in its place.
+    has_committed_stage: bool,
     versioned: VersionedMap,
     records: Arc<Records>,
     published_records: Arc<PublishedRecords>,
@@ -128,6 +133,9 @@ impl<E: Engine> StateMachine<E> {
             sessions,
             deadlines,
             maps,
+            stages: Stages::load(&snapshot)?,
+            lookahead: Lookahead::default(),
+            has_committed_stage: false,
             versioned: VersionedMap::load(&snapshot, applied.level)?,
             membership,
             milestone: None,
@@ -192,8 +200,8 @@ impl<E: Engine> StateMachine<E> {
         self.applied.expiry
     }
 
-    /// The log time in milliseconds at which the next key or lease may expire, or history is to be removed. When it is
-    /// reached without other traffic, the leader proposes [`Body::Time`].
+    /// The log time in milliseconds at which the next key, lease or stage may expire, or history is to be removed. When
+    /// it is reached without other traffic, the leader proposes [`Body::Time`].
     ///
     /// The value can be earlier than the actual next deadline, so one such proposal may remove nothing. Each entry
     /// removes a bounded number of rows, so several proposals may be necessary. At the start of a term, the value is 0,
@@ -204,8 +212,9 @@ impl<E: Engine> StateMachine<E> {
             return Some(0);
         }
         let expiry = self.applied.expiry;
-        let of_keys = self.deadlines.earliest_ms().map(|deadline_ms| expiry.effective_ms(deadline_ms));
-        of_keys.into_iter().chain(self.versioned.due_ms(expiry, || self.engine.is_nearly_full())).min()
+        let deadlines_ms = self.deadlines.earliest_ms().into_iter().chain(self.stages.earliest_ms());
+        let of_rows = deadlines_ms.map(|deadline_ms| expiry.effective_ms(deadline_ms));
+        of_rows.chain(self.versioned.due_ms(expiry, || self.engine.is_nearly_full())).min()
     }
 
     /// The log time of the last [`Body::Scan`], in milliseconds; `None` before the first.
@@ -255,7 +264,8 @@ impl<E: Engine> StateMachine<E> {
     pub fn apply_without_disk(&mut self, entries: &[Entry]) -> Option<Result<Vec<Outcome>, StateError>> {
         let reaches = |due_ms| due_ms <= self.applied.log_time_ms.max(latest_stamp_ms(entries));
         let has_versioned_work = self.versioned.due_ms(self.applied.expiry, || false).is_some_and(reaches);
-        if !self.engine.has_room() || self.maps.any_dropped() || has_versioned_work {
+        let removes_rows = self.maps.any_dropped() || self.stages.earliest_ms().is_some_and(reaches);
+        if !self.engine.has_room() || removes_rows || has_versioned_work {
             return None;
         }
         let mut cost = BatchCost {
@@ -359,6 +369,7 @@ impl<E: Engine> StateMachine<E> {
             self.published_records.set(&self.records);
         }
         let batch = overlay.into_batch();
+        self.lookahead.note_changes(&batch);
         self.gaps.committing(&batch);
         self.engine.commit(batch)?;
         self.gaps.committed();
@@ -398,8 +409,15 @@ impl<E: Engine> StateMachine<E> {
             }
             Payload::Command(bytes) => self.apply_command(overlay, position.index, bytes.clone())?,
         };
-        self.deadlines.remove_expired(overlay, self.applied.expiry)?;
-        self.remove_dropped_rows(overlay)?;
+        if let Some(stage) = self.stages.abandoned(self.applied.expiry) {
+            self.remove_stage(overlay, stage);
+        }
+        if std::mem::take(&mut self.has_committed_stage) {
+            self.maps.drop_elements(overlay.take_dropped_elements());
+        } else {
+            self.deadlines.remove_expired(overlay, self.applied.expiry)?;
+            self.remove_dropped_rows(overlay)?;
+        }
         let is_idle = matches!(&entry.payload, Payload::Command(bytes) if Command::is_time(bytes));
         self.versioned.do_due_work(
             overlay,
@@ -473,6 +491,8 @@ impl<E: Engine> StateMachine<E> {
         let guard = decoded.guard();
         match decoded.command.body {
             Body::Write(write) => self.apply_write(&mut step, write, &decoded.request, guard),
+            Body::Part(part) => self.apply_part(&mut step, &part).map(|()| Ok(Answer::Done)),
+            Body::Commit(commit) => self.apply_commit(&mut step, *commit, &decoded.request, guard),
             Body::OpenSession(limits) => {
                 // This older command closes the least recently used session even if it is in use.
                 let session = NewSession { session_id: SessionId(index.0), limits, in_use_ms: 0 };
@@ -502,77 +522,6 @@ impl<E: Engine> StateMachine<E> {
     fn open_session(&mut self, step: &mut Step<'_, '_, E>, session: NewSession) -> Result<Answer, Refusal> {
         let opened = self.sessions.open(step.overlay, session, step.index, step.log_time_ms, step.expiry);
         opened.map(Answer::SessionOpened)
-    }
-
-    fn apply_write(
-        &mut self,
-        step: &mut Step<'_, '_, E>,
-        write: Write,
-        request: &RequestBytes,
-        guard: Option<LogIndex>,
-    ) -> Result<Result<Answer, Refusal>, StateError> {
-        let Step { overlay, index, log_time_ms, expiry, offset } = step;
-        let (index, log_time_ms, expiry, offset) = (*index, *log_time_ms, *expiry, *offset);
-        let tag = write.session.map(|tag| (tag, request.hash()));
-        if let Some((tag, hash)) = tag {
-            match self.sessions.admit(overlay, tag, hash, index, log_time_ms, expiry)? {
-                Admission::New => {}
-                Admission::Repeated(result) => return Ok(result),
-                Admission::Refused(refusal) => return Ok(Err(refusal)),
-            }
-        }
-        if guard.is_some_and(|checked| checked < self.users_version()) {
-            return Ok(Err(Refusal::ConditionsFail));
-        }
-        match &write.request {
-            WriteRequest::Versioned(write) => return self.apply_versioned(step, write, tag),
-            WriteRequest::Txn(change) if write.map.is_records() => {
-                return self.apply_records(step, change, tag);
-            }
-            _ => {}
-        }
-        let before = overlay.mark();
-        let (deadlines, level) = (&mut self.deadlines, self.applied.level);
-        self.maps.any_elements |= write.request.needs_elements();
-        let any_elements = self.maps.any_elements;
-        let (name, known_id) = (&write.map, self.maps.id(&write.map));
-        let id = known_id.unwrap_or(MapId(index.0));
-        let mut map =
-            MapStep { overlay, deadlines, name, id, index, log_time_ms, expiry, offset, level, any_elements };
-        let mut result = map.write(write.request, write.answer_bytes_max)?;
-        let creates_map = known_id.is_none() && overlay.has_set_key(before);
-        if creates_map && let Err(refusal) = self.record_map(overlay, name, id) {
-            overlay.roll_back(before);
-            result = Err(refusal);
-        }
-        if let Some((tag, hash)) = tag
-            && !matches!(result, Err(Refusal::ConditionsFail | Refusal::TooManyMaps { .. }))
-            && let Err(refusal) = self.keep_result(overlay, tag, hash, &result)?
-        {
-            overlay.roll_back(before);
-            return Ok(Err(refusal));
-        }
-        if creates_map && result.is_ok() {
-            self.maps.add(write.map, id);
-            self.forget_empty_maps(overlay, index)?;
-        } else if let Ok(Answer::MapDropped(dropped)) = &result {
-            self.drop_map(overlay, &write.map, dropped.dropped, index);
-        }
-        Ok(result)
-    }
-
-    /// Keeps the result of a write in its session. If that refuses it, the caller must roll the write back.
-    fn keep_result(
-        &mut self,
-        overlay: &mut Overlay<'_, E>,
-        tag: SessionTag,
-        request_hash: u128,
-        result: &Result<Answer, Refusal>,
-    ) -> Result<Result<(), Refusal>, StateError> {
-        self.result.clear();
-        put_result(&mut self.result, result);
-        let kept = self.sessions.keep(overlay, tag, request_hash, &self.result)?;
-        Ok(kept.inspect(|()| self.awaited.decided(tag)))
     }
 }
 

@@ -1,7 +1,9 @@
 //! The map: applies puts, deletes and transactions to its rows, within one log entry.
 
+mod blocks;
 mod elements;
 
+use std::cell::Cell;
 use std::num::NonZeroU64;
 
 use bytes::Bytes;
@@ -61,6 +63,8 @@ pub(crate) struct MapStep<'a, 'o, E: Engine> {
     pub(crate) level: u8,
     /// Whether any key may have elements.
     pub(crate) any_elements: bool,
+    /// What the engine has for the next key that is read, if that is [known](crate::large::EarlierRows::next).
+    pub(crate) earlier_row: Cell<Option<Bytes>>,
 }
 
 /// Adds up the size of a response as it is built, so that a too large one is rejected before it takes much memory.
@@ -153,14 +157,12 @@ impl<E: Engine> MapStep<'_, '_, E> {
     /// more may follow, this returns `true`.
     fn has_keys(&self) -> Result<bool, StateError> {
         let (start, end) = (table::map_key(self.id, &[]), table::map_end(self.id));
-        let rows = self.overlay.first_rows(&start, &end, EXPIRED_KEYS_PER_ENTRY)?;
-        let has_more = rows.len() == EXPIRED_KEYS_PER_ENTRY;
-        for (_, row) in rows {
-            if MapRow::decode(row)?.is_live(self.expiry) {
+        for (count, row) in (1..).zip(self.overlay.range(&start, &end)) {
+            if count == EXPIRED_KEYS_PER_ENTRY || MapRow::decode(row?.1)?.is_live(self.expiry) {
                 return Ok(true);
             }
         }
-        Ok(has_more)
+        Ok(false)
     }
 
     fn txn(&mut self, txn: Txn, mut size: AnswerSize, is_awaited: bool) -> Result<Answer, WriteError> {
@@ -173,29 +175,33 @@ impl<E: Engine> MapStep<'_, '_, E> {
         }
         let mut results = Vec::new();
         for (nth, operation) in (0..).zip(if succeeded { txn.then } else { txn.otherwise }) {
-            let result = match operation {
-                Operation::Put(entry) => OperationResult::Put { previous: self.put(entry, true)? },
-                Operation::Delete(key) => OperationResult::Deleted { previous: self.delete(key)? },
-                Operation::Get(key) => OperationResult::Got(self.get(key)?),
-                Operation::Extend(ExtendEntry { key, ttl_ms }) => {
-                    let deadline_ms = ttl_ms.map(|ttl| self.deadline(ttl));
-                    OperationResult::Extended(self.extend(key, deadline_ms)?)
-                }
-                Operation::ExpireAt(ExpireAtEntry { key, time_ms }) => {
-                    OperationResult::Extended(self.extend(key, Some(self.offset.deadline(time_ms)))?)
-                }
-                Operation::Add(entry) => OperationResult::Added(self.add(entry, nth)?),
-                Operation::Publish(PublishEntry { key, value }) => {
-                    self.overlay.publish(self.name, key, value);
-                    OperationResult::Published
-                }
-                Operation::Elements(entry) => self.change_elements(entry).map(|()| OperationResult::Done)?,
-                Operation::Rename(entry) => self.rename(entry).map(|()| OperationResult::Done)?,
-            };
+            let result = self.operate(operation, nth)?;
             size.result(result.record())?;
             results.push(result);
         }
         Ok(Answer::Txn(TxnAnswer { revision: self.index, succeeded, results }))
+    }
+
+    fn operate(&mut self, operation: Operation, nth: u32) -> Result<OperationResult, WriteError> {
+        Ok(match operation {
+            Operation::Put(entry) => OperationResult::Put { previous: self.put(entry, true)? },
+            Operation::Delete(key) => OperationResult::Deleted { previous: self.delete(key)? },
+            Operation::Get(key) => OperationResult::Got(self.get(key)?),
+            Operation::Extend(ExtendEntry { key, ttl_ms }) => {
+                let deadline_ms = ttl_ms.map(|ttl| self.deadline(ttl));
+                OperationResult::Extended(self.extend(key, deadline_ms)?)
+            }
+            Operation::ExpireAt(ExpireAtEntry { key, time_ms }) => {
+                OperationResult::Extended(self.extend(key, Some(self.offset.deadline(time_ms)))?)
+            }
+            Operation::Add(entry) => OperationResult::Added(self.add(entry, nth)?),
+            Operation::Publish(PublishEntry { key, value }) => {
+                self.overlay.publish(self.name, key, value);
+                OperationResult::Published
+            }
+            Operation::Elements(entry) => self.change_elements(entry).map(|()| OperationResult::Done)?,
+            Operation::Rename(entry) => self.rename(entry).map(|()| OperationResult::Done)?,
+        })
     }
 
     fn holds(&self, condition: &Condition) -> Result<bool, StateError> {
@@ -282,7 +288,11 @@ impl<E: Engine> MapStep<'_, '_, E> {
 
     /// The stored row, which may belong to an expired key.
     fn row(&self, row_key: &[u8]) -> Result<Option<MapRow>, StateError> {
-        Ok(self.overlay.get(row_key)?.map(MapRow::decode).transpose()?)
+        let row = match self.earlier_row.take().filter(|_| !self.overlay.has_changed(row_key)) {
+            Some(row) => Some(row).filter(|row| !row.is_empty()),
+            None => self.overlay.get(row_key)?,
+        };
+        Ok(row.map(MapRow::decode).transpose()?)
     }
 
     fn visible(&self, row: MapRow, key: Bytes) -> Option<Record> {

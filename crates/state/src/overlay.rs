@@ -22,6 +22,8 @@ use crate::watch::{ChangeKind, KeyChange};
 const BUFFER_BYTES: usize = 32 << 10;
 /// The approximate memory of a changed row besides its key and value.
 const ROW_OVERHEAD_BYTES: usize = 192;
+/// A batch with more rows says nothing about the next one.
+const EXPECTED_ROWS_MAX: usize = 1 << 16;
 
 /// The changes of a batch, layered over the engine's state before the batch.
 pub(crate) struct Overlay<'a, E: Engine> {
@@ -133,6 +135,11 @@ impl<'a, E: Engine> Overlay<'a, E> {
             Some(row) => Ok(row.value.clone()),
             None => self.below().get(key),
         }
+    }
+
+    /// Whether the batch has set or removed a row.
+    pub(crate) fn has_changed(&self, key: &[u8]) -> bool {
+        self.rows.contains_key(key)
     }
 
     pub(crate) fn set(&mut self, key: Bytes, value: Bytes) {
@@ -270,6 +277,11 @@ impl<'a, E: Engine> Overlay<'a, E> {
         }
     }
 
+    /// See [`EntryDigest::fold`]. Later marks become invalid.
+    pub(crate) fn fold_digest(&mut self, mark: Mark) {
+        self.buffers.digest.fold(mark.digest);
+    }
+
     /// Reverts all changes since `mark`.
     pub(crate) fn roll_back(&mut self, mark: Mark) {
         while self.changes.len() > mark.changes {
@@ -324,6 +336,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
     pub(crate) fn end_entry(&mut self) -> &mut EntryDigest {
         self.entry += 1;
         self.changes.clear();
+        self.changes.shrink_to(EXPECTED_ROWS_MAX);
         self.messages.clear();
         self.dropped = None;
         &mut self.buffers.digest
@@ -364,9 +377,26 @@ impl<'a, E: Engine> Overlay<'a, E> {
         start: &[u8],
         end: &[u8],
     ) -> impl Iterator<Item = Result<Row, EngineError>> + use<'_, 'a, E> {
+        self.range_over(Box::new(self.below().range(start, end)), start, end)
+    }
+
+    /// The keys of a [range](Self::range). This reads no value files.
+    pub(crate) fn keys(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = Result<Bytes, EngineError>> + use<'_, 'a, E> {
+        let below = self.below().keys(start, end).map(|key| Ok((key?, Bytes::new())));
+        self.range_over(Box::new(below), start, end).map(|row| Ok(row?.0))
+    }
+
+    fn range_over(
+        &self,
+        below: Box<dyn Iterator<Item = Result<Row, EngineError>>>,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = Result<Row, EngineError>> + use<'_, 'a, E> {
         let mut above = self.in_order(start, end).map(|key| (key, &self.rows[key].value)).peekable();
-        let below: Box<dyn Iterator<Item = Result<Row, EngineError>>> =
-            Box::new(self.below().range(start, end));
         let mut below = below.peekable();
         std::iter::from_fn(move || {
             loop {
@@ -404,7 +434,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
 
     /// All changes, with one item per key.
     pub(crate) fn into_batch(self) -> Vec<RowChange> {
-        self.buffers.last_rows = self.rows.len();
+        self.buffers.last_rows = self.rows.len().min(EXPECTED_ROWS_MAX);
         let history = self.history.into_iter().map(|(key, row)| (key, Some(row)));
         self.rows.into_iter().map(|(key, row)| (key, row.value)).chain(history).collect()
     }

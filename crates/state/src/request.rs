@@ -185,6 +185,19 @@ impl Operation {
         }
     }
 
+    /// Changes of elements do not count if they set at most two per removed one: a removal from a sorted set also
+    /// updates its index.
+    pub(crate) fn may_grow_the_map(&self) -> bool {
+        match self {
+            Self::Put(_) | Self::Add(_) => true,
+            Self::Elements(ElementsEntry { changes, .. }) => {
+                let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
+                removed == 0 || changes.iter().count() > 3 * removed
+            }
+            _ => false,
+        }
+    }
+
     /// The size of its keys, values and elements.
     pub(crate) fn content_bytes(&self) -> usize {
         let value = match self {

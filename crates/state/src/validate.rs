@@ -10,8 +10,8 @@ use foldhash::fast::RandomState;
 
 use crate::command::{Body, Command, MemberAddress, NewSession};
 use crate::request::{
-    Delete, ElementsEntry, Get, Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionTag, Txn,
-    Watch, WatchFrom, WriteRequest,
+    Condition, Delete, ElementsEntry, Get, Operation, PublishEntry, Put, PutEntry, RenameEntry, Scan,
+    SessionTag, Txn, Watch, WatchFrom, WriteRequest,
 };
 use crate::watch::Watcher;
 
@@ -57,19 +57,30 @@ impl Default for RequestLimits {
     }
 }
 
+const ANY_FLAGS: RequestLimits = RequestLimits {
+    key_bytes_max: usize::MAX,
+    value_bytes_max: usize::MAX,
+    request_bytes_max: usize::MAX,
+    answer_bytes_max: u32::MAX,
+    operations_max: usize::MAX,
+};
+
+/// Like [`check_possible`], for an item of a block.
+pub(crate) fn check_possible_condition(condition: &Condition) -> Result<(), InvalidRequest> {
+    Total::new(&ANY_FLAGS).key("conditions.key", 0, &condition.key)
+}
+
+/// Like [`check_possible`], for an item of a block.
+pub(crate) fn check_possible_operation(operation: &Operation) -> Result<(), InvalidRequest> {
+    Total::new(&ANY_FLAGS).operation(&THEN, 0, operation)
+}
+
 /// Checks that some server could have proposed a command from the log, under any flags. If not, the log is corrupted or
 /// another server has a bug, and the state machine stops.
 ///
 /// # Errors
 /// The first violation.
 pub(crate) fn check_possible(command: &Command) -> Result<(), InvalidRequest> {
-    const ANY_FLAGS: RequestLimits = RequestLimits {
-        key_bytes_max: usize::MAX,
-        value_bytes_max: usize::MAX,
-        request_bytes_max: usize::MAX,
-        answer_bytes_max: u32::MAX,
-        operations_max: usize::MAX,
-    };
     let positive = |field, number: u64| match number {
         0 => Err(InvalidRequest::Number { field, reason: "must not be 0" }),
         _ => Ok(()),
@@ -83,6 +94,9 @@ pub(crate) fn check_possible(command: &Command) -> Result<(), InvalidRequest> {
             positive("in_flight_max", u64::from(limits.in_flight_max))?;
             positive("sessions_max", u64::from(limits.sessions_max))
         }
+        // Blocks are checked when they are applied.
+        Body::Part(_) => Ok(()),
+        Body::Commit(commit) => commit.session.as_ref().map_or(Ok(()), check_session),
         // Invalid levels fail to decode.
         Body::Time | Body::Scan | Body::RaiseLevel(_) | Body::SetTimeOffset(_) => Ok(()),
         Body::RecordMember(member) => positive("node_id", member.node_id.0),

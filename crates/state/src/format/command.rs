@@ -6,6 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::{LogIndex, NodeId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
+use super::block::{decode_commit, decode_part, put_commit, put_part};
 use super::operation::{
     decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
 };
@@ -15,8 +16,9 @@ use super::{
 };
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
-    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS,
-    LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS,
+    LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
+    LEVEL_OF_VERSIONS,
 };
 use crate::map_name::MapName;
 use crate::request::{
@@ -57,6 +59,8 @@ const AWAITED_TXN: u8 = 12;
 const SET_TIME_OFFSET: u8 = 13;
 const DROP_MAP: u8 = 14;
 const VERSIONED: u8 = 15;
+const PART: u8 = 16;
+const COMMIT: u8 = 17;
 
 /// A command together with the encoding of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -99,10 +103,11 @@ impl Command {
 
     /// Like [`Self::encode`]. A write with a `guard` is refused if [`crate::Records::USERS`] has a later version.
     pub fn encode_guarded(&self, guard: Option<LogIndex>) -> Bytes {
-        let guard = guard.filter(|_| matches!(self.body, Body::Write(_)));
+        let guard = guard.filter(|_| matches!(self.body, Body::Write(_) | Body::Commit(_)));
         let of_records = matches!(&self.body, Body::Write(Write { map, .. }) if map.is_records());
         let mut out = BytesMut::with_capacity(64 + self.size_estimate());
-        let tagged = matches!(&self.body, Body::Write(Write { session: Some(_), .. }));
+        let tagged = matches!(&self.body, Body::Write(Write { session: Some(_), .. }))
+            || matches!(&self.body, Body::Commit(commit) if commit.session.is_some());
         let in_map = matches!(&self.body, Body::Write(Write { map, .. }) if !map.is_default());
         let with_elements = matches!(&self.body, Body::Write(write) if write.level() == LEVEL_OF_ELEMENTS);
         out.put_u8(VERSION);
@@ -147,6 +152,11 @@ impl Command {
             }
             Body::RaiseLevel(level) => out.put_u8(*level),
             Body::SetTimeOffset(offset) => out.put_i64_le(offset.0),
+            Body::Part(part) => put_part(&mut out, part),
+            Body::Commit(commit) => {
+                put_tag(&mut out, commit.session);
+                put_commit(&mut out, commit);
+            }
         }
         out.freeze()
     }
@@ -160,7 +170,7 @@ impl Command {
                 + condition.key.len()
                 + if let Expected::Value(value) = &condition.expected { value.len() } else { 0 }
         };
-        let Body::Write(write) = &self.body else { return 0 };
+        let Body::Write(write) = &self.body else { return self.body.size_bytes() };
         match &write.request {
             WriteRequest::Put(put) => put.entries.iter().map(entry).sum(),
             WriteRequest::Delete(delete) => delete.keys.iter().map(|key| NUMBERS + key.len()).sum(),
@@ -192,14 +202,22 @@ impl Command {
         decoder.version("command", VERSION)?;
         let kind = decoder.u8("command kind")?;
         let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED);
-        let known =
-            STAMPED | TRACED | if write { TAGGED | IN_MAP | WITH_ELEMENTS | OF_RECORDS | GUARDED } else { 0 };
-        let flags = decoder.flags("command flags", known)?;
+        let of_kind = match kind {
+            _ if write => TAGGED | IN_MAP | WITH_ELEMENTS | OF_RECORDS | GUARDED,
+            COMMIT => TAGGED | GUARDED,
+            _ => 0,
+        };
+        let flags = decoder.flags("command flags", STAMPED | TRACED | of_kind)?;
         let trace = if flags & TRACED == 0 { None } else { Some(decode_trace(&mut decoder)?) };
         let stamped_time_ms = if flags & STAMPED == 0 { None } else { Some(decoder.varint("stamped time")?) };
+        let guard = if flags & GUARDED == 0 { None } else { Some(LogIndex(decoder.varint("guard")?)) };
         let (body, request) = if write {
-            let (write, request) = decode_write(&mut decoder, kind, flags)?;
+            let (write, request) = decode_write(&mut decoder, kind, flags, guard)?;
             (Body::Write(write), request)
+        } else if kind == COMMIT {
+            let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(&mut decoder)?) };
+            let request = RequestBytes { kind, bytes: decoder.rest(), guard };
+            (Body::Commit(Box::new(decode_commit(&mut decoder, session)?)), request)
         } else {
             (decode_other(&mut decoder, kind)?, RequestBytes { kind, bytes: Bytes::new(), guard: None })
         };
@@ -242,6 +260,7 @@ impl Command {
             [VERSION, SCAN, ..] => LEVEL_OF_SCANS,
             [VERSION, TXN_OF_RENEWALS | AWAITED_TXN, ..] => LEVEL_OF_RENEWALS,
             [VERSION, SET_TIME_OFFSET, ..] => LEVEL_OF_TIME_OFFSETS,
+            [VERSION, PART | COMMIT, ..] => LEVEL_OF_LARGE_WRITES,
             _ => u8::MAX,
         }
     }
@@ -354,6 +373,8 @@ impl Body {
             Self::RaiseLevel(_) => RAISE_LEVEL,
             Self::Scan => SCAN,
             Self::SetTimeOffset(_) => SET_TIME_OFFSET,
+            Self::Part(_) => PART,
+            Self::Commit(_) => COMMIT,
         }
     }
 }
@@ -362,13 +383,17 @@ fn kind_of_txn(txn: &Txn) -> u8 {
     if txn.needs_renewals() { TXN_OF_RENEWALS } else { TXN }
 }
 
-fn put_write(out: &mut BytesMut, write: &Write) {
-    put_varint(out, u64::from(write.answer_bytes_max));
-    if let Some(tag) = &write.session {
+fn put_tag(out: &mut BytesMut, tag: Option<SessionTag>) {
+    if let Some(tag) = tag {
         put_varint(out, tag.session_id.0);
         put_varint(out, tag.sequence);
         put_varint(out, tag.acknowledged_below);
     }
+}
+
+fn put_write(out: &mut BytesMut, write: &Write) {
+    put_varint(out, u64::from(write.answer_bytes_max));
+    put_tag(out, write.session);
     if !write.map.is_default() && !write.map.is_records() {
         put_bytes(out, write.map.as_bytes());
     }
@@ -398,8 +423,12 @@ fn put_session_limits(out: &mut BytesMut, limits: &SessionLimits) {
     put_varint(out, u64::from(limits.sessions_max));
 }
 
-fn decode_write(decoder: &mut Decoder, kind: u8, flags: u8) -> Result<(Write, RequestBytes), DecodeError> {
-    let guard = if flags & GUARDED == 0 { None } else { Some(LogIndex(decoder.varint("guard")?)) };
+fn decode_write(
+    decoder: &mut Decoder,
+    kind: u8,
+    flags: u8,
+    guard: Option<LogIndex>,
+) -> Result<(Write, RequestBytes), DecodeError> {
     let answer_bytes_max = decoder.varint_u32("answer limit")?;
     let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(decoder)?) };
     let mut request_bytes = RequestBytes { kind, bytes: decoder.rest(), guard };
@@ -471,6 +500,7 @@ fn decode_other(decoder: &mut Decoder, kind: u8) -> Result<Body, DecodeError> {
         }
         RAISE_LEVEL => Ok(Body::RaiseLevel(decoder.level("raised level")?)),
         SCAN => Ok(Body::Scan),
+        PART => Ok(Body::Part(Box::new(decode_part(decoder)?))),
         SET_TIME_OFFSET => Ok(Body::SetTimeOffset(TimeOffset(decoder.i64_le("time offset")?))),
         value => Err(DecodeError::Unknown { what: "command kind", value }),
     }

@@ -6,16 +6,19 @@
 //! exist.
 
 mod answer;
+mod block;
 mod command;
 mod elements;
 pub(crate) mod layout;
 mod operation;
 mod row;
+mod stage;
 pub(crate) mod table;
 pub(crate) mod versioned;
 
 pub(crate) use answer::put_result;
 pub use answer::{decode_result, encode_result};
+pub(crate) use block::{Block, OpenBlock};
 pub use command::{DecodedCommand, RequestBytes};
 pub use elements::{ELEMENT_NAME_BYTES_MAX, ElementChanges};
 pub(crate) use row::{
@@ -23,6 +26,7 @@ pub(crate) use row::{
     decode_membership, decode_record, decode_scanned, encode_element_id_count, encode_member,
     encode_member_address, encode_membership, encode_record, encode_scanned,
 };
+pub(crate) use stage::StageRow;
 
 use bytes::{BufMut, Bytes};
 

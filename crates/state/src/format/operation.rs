@@ -35,7 +35,11 @@ pub(super) fn put_entry(out: &mut BytesMut, entry: &PutEntry) {
 
 pub(super) fn put_condition(out: &mut BytesMut, condition: &Condition) {
     put_bytes(out, &condition.key);
-    match &condition.expected {
+    put_expected(out, &condition.expected);
+}
+
+pub(super) fn put_expected(out: &mut BytesMut, expected: &Expected) {
+    match expected {
         Expected::Exists(exists) => {
             out.put_u8(EXPECT_EXISTS);
             out.put_u8(u8::from(*exists));
@@ -112,15 +116,17 @@ pub(super) fn decode_entry(decoder: &mut Decoder) -> Result<PutEntry, DecodeErro
 }
 
 pub(super) fn decode_condition(decoder: &mut Decoder) -> Result<Condition, DecodeError> {
-    let key = decoder.bytes("key")?;
-    let expected = match decoder.u8("condition")? {
+    Ok(Condition { key: decoder.bytes("key")?, expected: decode_expected(decoder)? })
+}
+
+pub(super) fn decode_expected(decoder: &mut Decoder) -> Result<Expected, DecodeError> {
+    Ok(match decoder.u8("condition")? {
         EXPECT_EXISTS => Expected::Exists(decoder.bool("condition")?),
         EXPECT_REVISION => Expected::Revision(LogIndex(decoder.varint("revision")?)),
         EXPECT_VALUE => Expected::Value(decoder.bytes("value")?),
         EXPECT_EXPIRY => Expected::ExpiresAt(NonZeroU64::new(decoder.varint("expiry")?)),
         value => return Err(DecodeError::Unknown { what: "condition", value }),
-    };
-    Ok(Condition { key, expected })
+    })
 }
 
 pub(super) fn decode_operation(decoder: &mut Decoder) -> Result<Operation, DecodeError> {

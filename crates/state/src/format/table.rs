@@ -8,6 +8,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::NodeId;
 
 use super::DecodeError;
+use crate::command::StageId;
 use crate::map_name::{MapId, MapName};
 use crate::request::SessionId;
 
@@ -45,6 +46,8 @@ pub(super) const DELETED: u8 = 27;
 pub(super) const SWEEPS: u8 = 28;
 pub(super) const HISTORY: u8 = 29;
 
+const STAGES: u8 = 30;
+
 /// The table that a row belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Table {
@@ -65,6 +68,7 @@ pub(crate) enum Table {
     DeadlinesOfMaps,
     DroppedMaps,
     ElementIdCount,
+    Stages,
     Versioned(VersionedTable),
 }
 
@@ -114,6 +118,7 @@ pub(crate) fn of(row_key: &Bytes) -> Result<Table, DecodeError> {
         Some(&DELETED) => Table::Versioned(VersionedTable::Deleted),
         Some(&SWEEPS) => Table::Versioned(VersionedTable::Sweeps),
         Some(&HISTORY) => Table::Versioned(VersionedTable::History),
+        Some(&STAGES) => Table::Stages,
         Some(&value) => return Err(DecodeError::Unknown { what: "table", value }),
     };
     if [APPLIED, MEMBERSHIP, SCANNED, ELEMENT_ID_COUNT, COUNTERS].contains(&row_key[0]) {
@@ -141,6 +146,7 @@ pub(crate) const DELETIONS_SPAN: Span = ([DELETIONS], [DELETIONS + 1]);
 pub(crate) const CHANGES_SPAN: Span = ([CHANGES], [CHANGES + 1]);
 pub(crate) const SWEEPS_SPAN: Span = ([SWEEPS], [SWEEPS + 1]);
 pub(crate) const HISTORY_SPAN: Span = ([HISTORY], [HISTORY + 1]);
+pub(crate) const STAGES_SPAN: Span = ([STAGES], [STAGES + 1]);
 pub(crate) const ALL_SPAN: Span = ([0], [u8::MAX]);
 
 /// The only row of [`super::Applied`].
@@ -310,6 +316,15 @@ pub(crate) fn decode_answers_key(row_key: &Bytes) -> Result<(SessionId, u64), De
     let (sequence, next) = big_endian(row_key, next)?;
     check_end(row_key, next)?;
     Ok((SessionId(id), sequence))
+}
+
+pub(crate) fn stage_key(id: StageId) -> Bytes {
+    key(STAGES, &[&id.0.to_be_bytes()])
+}
+
+pub(crate) fn decode_stage_key(row_key: &Bytes) -> Result<StageId, DecodeError> {
+    let id = row_key[1..].try_into().map_err(|_| DecodeError::Malformed { what: "row key" })?;
+    Ok(StageId(u128::from_be_bytes(id)))
 }
 
 pub(crate) fn member_key(id: NodeId) -> Bytes {

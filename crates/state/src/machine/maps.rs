@@ -93,11 +93,23 @@ impl<E: Engine> StateMachine<E> {
         (id, first): (MapId, Bytes),
         max: usize,
     ) -> Result<usize, StateError> {
-        let mut rows = overlay.first_rows(&table::map_key(id, &first), &table::map_end(id), max + 1)?;
+        let (start, end) = (table::map_key(id, &first), table::map_end(id));
+        // Values are not kept, since all together can be gigabytes. Elements have nothing else to look at.
+        let blank = MapRow { revision: LogIndex(0), deadline_ms: None, elements: None, value: Bytes::new() };
+        let mut rows = Vec::new();
+        if id.is_of_elements() {
+            for row_key in overlay.keys(&start, &end).take(max + 1) {
+                rows.push((row_key?, blank.clone()));
+            }
+        } else {
+            for row in overlay.range(&start, &end).take(max + 1) {
+                let (row_key, value) = row?;
+                rows.push((row_key, MapRow { value: Bytes::new(), ..MapRow::decode(value)? }));
+            }
+        }
         let next = if rows.len() > max { rows.pop() } else { None };
         let removed = rows.len();
-        for (row_key, value) in rows {
-            let row = MapRow::decode(value)?;
+        for (row_key, row) in rows {
             overlay.drop_elements(row.elements);
             if let Some(deadline) = row.deadline_ms {
                 let (_, key) = table::decode_map_key(&row_key).unwrap_or_default();

@@ -4,13 +4,11 @@
 //! without a name, whose ID is in the row of the key. So a key is renamed or deleted in constant time, and its elements
 //! are removed later, like the rows of any dropped map.
 
-use bytes::Bytes;
-
 use super::MapStep;
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::{MapRow, decode_element_id_count, encode_element_id_count, table};
-use crate::map_name::MapId;
+use crate::format::{MapRow, table};
+use crate::maps::allocate_elements_id;
 use crate::request::{ElementsEntry, RenameEntry};
 
 impl<E: Engine> MapStep<'_, '_, E> {
@@ -22,10 +20,11 @@ impl<E: Engine> MapStep<'_, '_, E> {
         let live = old.as_ref().filter(|row| row.is_live(self.expiry));
         let elements = match live.and_then(|row| row.elements) {
             Some(id) => id,
-            None => self.allocate_elements_id()?,
+            None => allocate_elements_id(self.overlay)?,
         };
         for (name, value) in changes.iter() {
-            let element_key = table::map_key(elements, &name);
+            let key_bytes = table::map_key_bytes(elements, &name);
+            let element_key = self.overlay.encode(key_bytes, |out| table::put_map_key(out, elements, &name));
             let Some(value) = value else {
                 self.overlay.remove(element_key);
                 continue;
@@ -51,17 +50,5 @@ impl<E: Engine> MapStep<'_, '_, E> {
         let replaced = self.row(&target_key)?;
         self.set(&to, target_key, replaced.as_ref(), &MapRow { revision: self.index, ..row });
         Ok(())
-    }
-
-    /// Allocates the map ID for the elements of a key. The row `ELEMENT_ID_COUNT_KEY` counts the IDs allocated so far.
-    fn allocate_elements_id(&mut self) -> Result<MapId, StateError> {
-        let used = self
-            .overlay
-            .get(&table::ELEMENT_ID_COUNT_KEY)?
-            .map(decode_element_id_count)
-            .transpose()?
-            .unwrap_or(0);
-        self.overlay.set(Bytes::from_static(&table::ELEMENT_ID_COUNT_KEY), encode_element_id_count(used + 1));
-        Ok(MapId::of_elements(used))
     }
 }

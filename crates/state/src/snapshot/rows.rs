@@ -5,7 +5,7 @@ use raftmap_raft::{LogIndex, Membership};
 
 use crate::expiry::check_deadline_row;
 use crate::format::{
-    Applied, DecodeError, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member,
+    Applied, DecodeError, MapIdRow, MapRow, SessionRow, StageRow, decode_element_id_count, decode_member,
     decode_member_address_row, decode_membership, decode_record, decode_scanned, table, versioned,
 };
 use crate::kept::{check_answers_row, check_large_answer_row};
@@ -81,6 +81,10 @@ impl SeenRows {
             Table::Membership => self.membership = Some(decode_membership(value)?),
             Table::ElementIdCount => {
                 decode_element_id_count(value)?;
+            }
+            Table::Stages => {
+                table::decode_stage_key(key)?;
+                StageRow::decode(value)?;
             }
             Table::Scanned => {
                 decode_scanned(value)?;

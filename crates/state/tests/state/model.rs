@@ -131,6 +131,7 @@ impl Model {
                 Ok(Answer::Done)
             }
             Body::RecordMember(member) => self.record_member(*member),
+            Body::Part(_) | Body::Commit(_) => unreachable!("large writes are compared with ordinary ones"),
         }
     }
 

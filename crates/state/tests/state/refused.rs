@@ -159,7 +159,7 @@ proptest! {
 
     /// Random bytes are an error or a command, never a panic. A command has only one encoding.
     #[test]
-    fn random_bytes_are_an_error_or_exactly_one_command(mut random in vec(any::<u8>(), 0..60), kind in 1u8..15, flags in 0u8..32) {
+    fn random_bytes_are_an_error_or_exactly_one_command(mut random in vec(any::<u8>(), 0..60), kind in 1u8..18, flags in 0u8..32) {
         let _ = Command::decode(Bytes::from(random.clone()));
         random.splice(0..random.len().min(3), [1, kind, flags]);
         let random = Bytes::from(random);

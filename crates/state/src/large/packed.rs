@@ -1,0 +1,180 @@
+//! Turns writes into blocks, and blocks into commands.
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::xxh3_128;
+
+use crate::command::{Blocks, Body, Command, Commit, Part, StageId, Write};
+use crate::format::{Block, OpenBlock};
+use crate::map_name::MapName;
+use crate::request::{Condition, Operation, Txn};
+use crate::validate::{InvalidRequest, check_possible_condition, check_possible_operation};
+
+/// The limits of a block, unless it has only one item. A server reads the keys of a block in one step.
+const BLOCK_BYTES_MAX: usize = 512 << 10;
+const BLOCK_ITEMS_MAX: usize = 2048;
+
+/// The limits of a transaction that is one log entry.
+const INLINE_BYTES_MAX: usize = 1 << 20;
+const INLINE_ITEMS_MAX: usize = 10_000;
+
+/// A transaction of any size, which is encoded while it is built. Its operations return no results.
+#[derive(Clone, Debug, Default)]
+pub struct PackedTxn {
+    conditions: BlockList,
+    operations: BlockList,
+    grows: bool,
+    is_allowed_on_full_disk: bool,
+    is_renewal: bool,
+    invalid: Option<InvalidRequest>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct BlockList {
+    full: Vec<Bytes>,
+    full_bytes: usize,
+    open: OpenBlock,
+    items: usize,
+}
+
+impl BlockList {
+    /// The block for a further item of about this size.
+    fn block_for(&mut self, bytes: usize) -> &mut OpenBlock {
+        if self.open.items >= BLOCK_ITEMS_MAX || self.open.bytes.len() + bytes > BLOCK_BYTES_MAX {
+            self.end_block();
+        }
+        self.items += 1;
+        &mut self.open
+    }
+
+    fn end_block(&mut self) {
+        let block = std::mem::take(&mut self.open);
+        self.full_bytes += block.bytes.len();
+        self.full.extend((block.items > 0).then(|| block.bytes.freeze()));
+    }
+}
+
+impl PackedTxn {
+    /// Adds a condition. All conditions are checked before the first operation.
+    pub fn when(&mut self, condition: &Condition) {
+        if let Err(invalid) = check_possible_condition(condition) {
+            self.invalid.get_or_insert(invalid);
+        }
+        self.conditions.block_for(condition.key.len()).add_condition(condition);
+    }
+
+    /// Adds an operation.
+    pub fn then(&mut self, operation: &Operation) {
+        if let Err(invalid) = check_possible_operation(operation) {
+            self.invalid.get_or_insert(invalid);
+        }
+        self.grows = self.grows || operation.may_grow_the_map();
+        self.is_renewal = !self.has_operations() && matches!(operation, Operation::Extend(_));
+        self.operations.block_for(operation.content_bytes()).add_operation(operation);
+    }
+
+    /// Lets further items start new blocks, so that tests get several with few keys.
+    pub fn end_blocks(&mut self) {
+        self.conditions.end_block();
+        self.operations.end_block();
+    }
+
+    /// Declares that the transaction frees space, whatever it sets.
+    pub fn allow_on_full_disk(&mut self) {
+        self.is_allowed_on_full_disk = true;
+    }
+
+    /// Whether it can change anything.
+    pub fn has_operations(&self) -> bool {
+        self.operations.items > 0
+    }
+
+    /// The size of its encoding.
+    pub fn bytes(&self) -> usize {
+        [&self.conditions, &self.operations].iter().map(|list| list.full_bytes + list.open.bytes.len()).sum()
+    }
+
+    /// Whether it would delay other writes as one log entry.
+    pub fn is_large(&self) -> bool {
+        self.bytes() > INLINE_BYTES_MAX || self.conditions.items + self.operations.items > INLINE_ITEMS_MAX
+    }
+
+    /// The same as an ordinary transaction, for clusters below [`crate::LEVEL_OF_LARGE_WRITES`].
+    pub fn unpack(&self) -> Txn {
+        let mut txn = Txn::default();
+        for block in self.clone().into_blocks() {
+            match Block::decode(block) {
+                Ok(Block::Conditions(conditions)) => txn.conditions.extend(conditions),
+                Ok(Block::Operations(operations)) => txn.then.extend(operations),
+                Ok(Block::Write(_)) | Err(_) => unreachable!("the blocks were encoded here"),
+            }
+        }
+        txn
+    }
+
+    fn into_blocks(mut self) -> Vec<Bytes> {
+        self.end_blocks();
+        self.conditions.full.append(&mut self.operations.full);
+        self.conditions.full
+    }
+
+    /// The transaction as one command, without a session. [`Staging::split`] makes that small.
+    ///
+    /// # Errors
+    /// If no server can store one of its keys or values.
+    pub fn into_commit(mut self, map: MapName) -> Result<Commit, InvalidRequest> {
+        self.invalid.take().map_or(Ok(()), Err)?;
+        // The names of records and of the versioned map could not be decoded.
+        let map = if map.is_default() { map } else { MapName::new(map.as_str())? };
+        let (grows, is_renewal) = (self.grows && !self.is_allowed_on_full_disk, self.is_renewal);
+        Ok(Commit { map, session: None, grows, is_renewal, blocks: Blocks::Inline(self.into_blocks()) })
+    }
+}
+
+impl From<Write> for Commit {
+    /// A command with the same effect and result, which can be [split](Staging::split).
+    fn from(write: Write) -> Self {
+        let (session, grows) = (write.session, write.may_grow_the_map());
+        let body = Body::Write(Write { session: None, ..write });
+        let block = Block::encode_write(&Command { stamped_time_ms: None, trace: None, body }.encode());
+        Self {
+            map: MapName::default(),
+            session,
+            grows,
+            is_renewal: false,
+            blocks: Blocks::Inline(vec![block]),
+        }
+    }
+}
+
+/// How to stage a write.
+#[derive(Clone, Copy, Debug)]
+pub struct Staging {
+    /// It must be new.
+    pub stage: StageId,
+    /// The most that one part carries.
+    pub part_bytes_max: usize,
+    /// See [`Part::keep_ms`].
+    pub keep_ms: u64,
+}
+
+impl Staging {
+    /// Moves the blocks of a commit into parts. They must all be applied before the commit is proposed.
+    pub fn split(self, commit: &mut Commit) -> Vec<Part> {
+        let Blocks::Inline(blocks) = &mut commit.blocks else { return Vec::new() };
+        let Self { stage, part_bytes_max, keep_ms } = self;
+        let (mut parts, mut nth, mut hashes) = (Vec::new(), 0, commit.map.as_bytes().to_vec());
+        for mut block in std::mem::take(blocks) {
+            hashes.extend(xxh3_128(&block).to_le_bytes());
+            let first = nth;
+            while !block.is_empty() {
+                let bytes = block.split_to(part_bytes_max.clamp(1, block.len()));
+                let (map, grows) = (commit.map.clone(), commit.grows);
+                let (starts_block, ends_block) = (nth == first, block.is_empty());
+                parts.push(Part { stage, nth, keep_ms, map, grows, starts_block, ends_block, bytes });
+                nth += 1;
+            }
+        }
+        commit.blocks = Blocks::Staged { stage, parts: nth, request_hash: xxh3_128(&hashes) };
+        parts
+    }
+}

@@ -1,0 +1,145 @@
+//! Applies the parts and commits of [large writes](crate::large).
+
+use bytes::Bytes;
+use raftmap_raft::LogIndex;
+
+use super::{StateMachine, Step};
+use crate::answer::{Answer, Refusal};
+use crate::command::{Blocks, Body, Command, Commit, Part, StageId};
+use crate::engine::Engine;
+use crate::error::StateError;
+use crate::format::{Block, RequestBytes, StageRow};
+use crate::large::Stages;
+use crate::overlay::Overlay;
+use crate::request::{Operation, SessionTag};
+use crate::validate::{check_possible, check_possible_condition, check_possible_operation};
+
+/// The blocks of a commit that are yet to be applied.
+enum Remaining {
+    Inline(std::vec::IntoIter<Bytes>),
+    Staged { id: StageId, stage: StageRow, next: u32 },
+}
+
+/// A block, and the part in which it starts.
+type PlacedBlock = (Block, Option<(StageId, u32)>);
+
+impl Remaining {
+    fn next<E: Engine>(
+        &mut self,
+        overlay: &Overlay<'_, E>,
+        index: LogIndex,
+    ) -> Result<Option<PlacedBlock>, StateError> {
+        let (part, bytes) = match self {
+            Self::Inline(blocks) => (None, blocks.next()),
+            Self::Staged { stage, next, .. } if *next > stage.last => (None, None),
+            Self::Staged { id, stage, next } => {
+                (Some((*id, *next)), Some(Stages::read_block(overlay, stage, next)?))
+            }
+        };
+        let Some(bytes) = bytes else { return Ok(None) };
+        let block = Block::decode(bytes).map_err(|source| StateError::Command { index, source })?;
+        let checked = match &block {
+            Block::Conditions(conditions) => conditions.iter().try_for_each(check_possible_condition),
+            Block::Operations(operations) => operations.iter().try_for_each(check_possible_operation),
+            Block::Write(_) => Ok(()),
+        };
+        checked.map_err(|source| StateError::Impossible { index, source })?;
+        Ok(Some((block, part)))
+    }
+}
+
+impl<E: Engine> StateMachine<E> {
+    pub(super) fn apply_part(&mut self, step: &mut Step<'_, '_, E>, part: &Part) -> Result<(), StateError> {
+        if self.stages.add(step.overlay, part, step.index, step.log_time_ms)?
+            && let Some(map) = self.maps.id(&part.map)
+        {
+            self.lookahead.read(step.overlay, map, part)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn apply_commit(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        commit: Commit,
+        request: &RequestBytes,
+        guard: Option<LogIndex>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let (stage, hash) = match commit.blocks {
+            Blocks::Inline(_) => (None, request.hash()),
+            Blocks::Staged { stage, request_hash, .. } => (Some(stage), request_hash),
+        };
+        let tag = commit.session.map(|tag| (tag, hash));
+        self.has_committed_stage = stage.is_some();
+        let result = match self.admit(step, tag, guard)? {
+            Some(result) => result,
+            None => self.apply_blocks(step, commit, tag)?,
+        };
+        let will_be_retried = matches!(
+            result,
+            Err(Refusal::SessionUnknown { .. }
+                | Refusal::TooManyInFlight { .. }
+                | Refusal::KeptAnswersFull { .. })
+        );
+        if let Some(stage) = stage.filter(|_| !will_be_retried) {
+            self.remove_stage(step.overlay, stage);
+        }
+        Ok(result)
+    }
+
+    fn apply_blocks(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        Commit { map, blocks, .. }: Commit,
+        tag: Option<(SessionTag, u128)>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let index = step.index;
+        let mut remaining = match blocks {
+            Blocks::Inline(blocks) => Remaining::Inline(blocks.into_iter()),
+            Blocks::Staged { stage: id, parts, .. } => match self.stages.complete(id, parts) {
+                Some(stage) => Remaining::Staged { id, stage, next: 0 },
+                None => return self.refuse_incomplete(step.overlay, tag),
+            },
+        };
+        let mut first = remaining.next(step.overlay, index)?;
+        if let Some((Block::Write(bytes), _)) = first {
+            let command =
+                Command::decode(bytes).map_err(|source| StateError::Command { index, source })?.command;
+            check_possible(&command).map_err(|source| StateError::Impossible { index, source })?;
+            let Body::Write(write) = command.body else {
+                return Err(StateError::Inconsistent("a staged command is not a write"));
+            };
+            return self.apply_admitted(step, write, tag);
+        }
+        let mut has_elements = false;
+        let result = self.change_map(step, map, tag, |map, lookahead| {
+            let id = map.id;
+            map.write_blocks(|overlay| {
+                let next = if first.is_some() { first.take() } else { remaining.next(overlay, index)? };
+                if let Some((Block::Operations(operations), _)) = &next {
+                    has_elements |=
+                        operations.iter().any(|operation| matches!(operation, Operation::Elements(_)));
+                }
+                Ok(next.map(|(block, part)| (block, part.and_then(|part| lookahead.rows_of(part, id)))))
+            })
+        });
+        self.maps.any_elements |= has_elements;
+        result
+    }
+
+    /// The session keeps this refusal. Otherwise, delayed copies of the parts and the commit could still apply the write.
+    fn refuse_incomplete(
+        &mut self,
+        overlay: &mut Overlay<'_, E>,
+        tag: Option<(SessionTag, u128)>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let refused = Err(Refusal::ConditionsFail);
+        let Some((tag, hash)) = tag else { return Ok(refused) };
+        Ok(self.keep_result(overlay, tag, hash, &refused)?.and(refused))
+    }
+
+    pub(super) fn remove_stage(&mut self, overlay: &mut Overlay<'_, E>, stage: StageId) {
+        self.stages.remove(overlay, stage);
+        self.lookahead.forget(stage);
+    }
+}

@@ -1,0 +1,129 @@
+//! Applies a write at most once, and keeps its result in its session.
+
+use raftmap_raft::LogIndex;
+
+use super::{StateMachine, Step};
+use crate::answer::{Answer, Refusal};
+use crate::command::Write;
+use crate::engine::Engine;
+use crate::error::StateError;
+use crate::format::{RequestBytes, put_result};
+use crate::large::Lookahead;
+use crate::map::MapStep;
+use crate::map_name::{MapId, MapName};
+use crate::overlay::Overlay;
+use crate::request::{SessionTag, WriteRequest};
+use crate::sessions::Admission;
+
+impl<E: Engine> StateMachine<E> {
+    pub(super) fn apply_write(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        write: Write,
+        request: &RequestBytes,
+        guard: Option<LogIndex>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let tag = write.session.map(|tag| (tag, request.hash()));
+        match self.admit(step, tag, guard)? {
+            Some(result) => Ok(result),
+            None => self.apply_admitted(step, write, tag),
+        }
+    }
+
+    /// The result of a write that must not be applied. `tag` includes the hash of the request.
+    pub(super) fn admit(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        tag: Option<(SessionTag, u128)>,
+        guard: Option<LogIndex>,
+    ) -> Result<Option<Result<Answer, Refusal>>, StateError> {
+        if let Some((tag, hash)) = tag {
+            match self.sessions.admit(step.overlay, tag, hash, step.index, step.log_time_ms, step.expiry)? {
+                Admission::New => {}
+                Admission::Repeated(result) => return Ok(Some(result)),
+                Admission::Refused(refusal) => return Ok(Some(Err(refusal))),
+            }
+        }
+        let is_outdated = guard.is_some_and(|checked| checked < self.users_version());
+        Ok(is_outdated.then_some(Err(Refusal::ConditionsFail)))
+    }
+
+    pub(super) fn apply_admitted(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        write: Write,
+        tag: Option<(SessionTag, u128)>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        match &write.request {
+            WriteRequest::Versioned(write) => return self.apply_versioned(step, write, tag),
+            WriteRequest::Txn(change) if write.map.is_records() => {
+                return self.apply_records(step, change, tag);
+            }
+            _ => {}
+        }
+        self.maps.any_elements |= write.request.needs_elements();
+        self.change_map(step, write.map, tag, |map, _| map.write(write.request, write.answer_bytes_max))
+    }
+
+    /// Runs `change` on a map, which is created if it gets a key.
+    pub(super) fn change_map(
+        &mut self,
+        step: &mut Step<'_, '_, E>,
+        name: MapName,
+        tag: Option<(SessionTag, u128)>,
+        change: impl FnOnce(&mut MapStep<'_, '_, E>, &Lookahead) -> Result<Result<Answer, Refusal>, StateError>,
+    ) -> Result<Result<Answer, Refusal>, StateError> {
+        let Step { ref mut overlay, index, log_time_ms, expiry, offset } = *step;
+        let (before, known_id) = (overlay.mark(), self.maps.id(&name));
+        let id = known_id.unwrap_or(MapId(index.0));
+        let mut map = MapStep {
+            overlay,
+            deadlines: &mut self.deadlines,
+            name: &name,
+            id,
+            index,
+            log_time_ms,
+            expiry,
+            offset,
+            level: self.applied.level,
+            any_elements: self.maps.any_elements,
+            earlier_row: None.into(),
+        };
+        let mut result = change(&mut map, &self.lookahead)?;
+        let creates_map = known_id.is_none() && overlay.has_set_key(before);
+        if creates_map && let Err(refusal) = self.record_map(overlay, &name, id) {
+            overlay.roll_back(before);
+            result = Err(refusal);
+        }
+        if let Some((tag, hash)) = tag
+            && !matches!(result, Err(Refusal::ConditionsFail | Refusal::TooManyMaps { .. }))
+            && let Err(refusal) = self.keep_result(overlay, tag, hash, &result)?
+        {
+            overlay.roll_back(before);
+            return Ok(Err(refusal));
+        }
+        if creates_map && result.is_ok() {
+            self.maps.add(name, id);
+            if !self.has_committed_stage {
+                self.forget_empty_maps(overlay, index)?;
+            }
+        } else if let Ok(Answer::MapDropped(dropped)) = &result {
+            self.drop_map(overlay, &name, dropped.dropped, index);
+        }
+        Ok(result)
+    }
+
+    /// Keeps the result of a write in its session. If that refuses it, the caller must roll the write back.
+    pub(super) fn keep_result(
+        &mut self,
+        overlay: &mut Overlay<'_, E>,
+        tag: SessionTag,
+        request_hash: u128,
+        result: &Result<Answer, Refusal>,
+    ) -> Result<Result<(), Refusal>, StateError> {
+        self.result.clear();
+        put_result(&mut self.result, result);
+        let kept = self.sessions.keep(overlay, tag, request_hash, &self.result)?;
+        Ok(kept.inspect(|()| self.awaited.decided(tag)))
+    }
+}

@@ -1,0 +1,172 @@
+//! Writes that are staged in parts. The simulator adds faults and concurrency.
+
+use std::num::NonZeroU64;
+
+use proptest::collection::vec;
+use proptest::prelude::*;
+use raftmap_state::{
+    AddEntry, Answer, Body, Commit, Condition, DiskEngine, DiskOptions, ElementChanges, ElementsEntry,
+    Engine, Expected, ExtendEntry, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, Refusal,
+    RenameEntry, SessionLimits, Snapshot, StageId, Staging,
+};
+
+use crate::common::{
+    Server, at, bytes, condition, entry, entry_with_ttl, open, put, scan_with_elements, tag, tagged,
+    timeless, txn, write,
+};
+
+const KEEP_MS: u64 = 30_000;
+
+fn server_on<E: Engine>(engine: E) -> Server<E> {
+    let mut server = Server::on(engine);
+    server.run(&at(1, Body::RaiseLevel(LEVEL))).unwrap();
+    server
+}
+
+fn pack(conditions: &[Condition], operations: &[Operation]) -> Commit {
+    let mut packed = PackedTxn::default();
+    conditions.iter().for_each(|condition| packed.when(condition));
+    operations.iter().for_each(|operation| packed.then(operation));
+    packed.into_commit(MapName::default()).unwrap()
+}
+
+fn split(mut commit: Commit, stage: u128, part_bytes_max: usize) -> (Vec<Part>, Body) {
+    let parts = Staging { stage: StageId(stage), part_bytes_max, keep_ms: KEEP_MS }.split(&mut commit);
+    (parts, Body::Commit(commit.into()))
+}
+
+fn stage<E: Engine>(server: &mut Server<E>, parts: &[Part]) {
+    for part in parts.iter().rev() {
+        server.run(&timeless(Body::Part(part.clone().into()))).unwrap();
+    }
+}
+
+fn key() -> impl Strategy<Value = &'static str> {
+    prop::sample::select(&["a", "ab", "abc", "b"][..])
+}
+
+fn operation() -> impl Strategy<Value = Operation> {
+    (0..7, key(), key(), 0..20_u64).prop_map(|(kind, name, other, ttl_ms)| {
+        let key = bytes(name);
+        match kind {
+            0 => Operation::Put(entry(name, other)),
+            1 => Operation::Put(entry_with_ttl(name, "1", ttl_ms)),
+            2 => Operation::Delete(key),
+            3 => Operation::Extend(ExtendEntry { key, ttl_ms: NonZeroU64::new(ttl_ms) }),
+            4 => Operation::Add(AddEntry { key, amount: 1 }),
+            5 => Operation::Rename(RenameEntry { key, to: bytes(other) }),
+            _ => Operation::Elements(ElementsEntry {
+                key,
+                value: bytes("1"),
+                changes: ElementChanges::new([(other, Some("v"))]),
+            }),
+        }
+    })
+}
+
+fn any_condition() -> impl Strategy<Value = Condition> {
+    let expected = prop_oneof![any::<bool>().prop_map(Expected::Exists), Just(Expected::Value(bytes("1")))];
+    (key(), expected).prop_map(|(key, expected)| condition(key, expected))
+}
+
+proptest! {
+    #[test]
+    fn a_staged_transaction_does_what_an_ordinary_one_does_at_its_commit(
+        [before, meanwhile, operations] in [vec(operation(), 0..6), vec(operation(), 0..3), vec(operation(), 1..6)],
+        conditions in vec(any_condition(), 0..3),
+        part_bytes in prop_oneof![1 => Just(5_usize), 4 => Just(1000)],
+        batch in 1..12_usize,
+    ) {
+        let (parts, commit) = split(pack(&conditions, &operations), 1, part_bytes);
+        let run = |last: Body, restarts: bool| {
+            let engine = MemoryEngine::new();
+            let mut server = server_on(engine.clone());
+            let single = |operation: &Operation| write(txn(vec![], vec![operation.clone()], vec![]));
+            let parts = parts.iter().map(|part| Body::Part(part.clone().into()));
+            for body in before.iter().map(single).chain(parts).chain(meanwhile.iter().map(single)) {
+                server.append_command(&timeless(body));
+            }
+            if restarts {
+                server.catch_up(1);
+                server.machine = open(engine);
+            }
+            server.append_command(&at(10, last));
+            let held = server.catch_up(batch).pop().unwrap().result.map(|answer| answer.into_txn().succeeded);
+            ((held, scan_with_elements(&server.machine, &MapName::default())), server.machine.running_digest())
+        };
+        let staged = run(commit.clone(), false);
+        prop_assert_eq!(&staged, &run(commit, true));
+        prop_assert_eq!(staged.0, run(write(txn(conditions, operations, vec![])), false).0);
+    }
+}
+
+#[test]
+fn a_write_that_is_staged_again_is_applied_once() {
+    let mut server = server_on(MemoryEngine::new());
+    let session = server.open_session(SessionLimits::default());
+    let Body::Write(write) = tagged(put("a", "large"), tag(session, 1)) else { unreachable!() };
+    let results = [1, 2].map(|id| {
+        let (parts, commit) = split(write.clone().into(), id, 4);
+        stage(&mut server, &parts);
+        server.run(&timeless(commit)).unwrap().into_put().revision
+    });
+    assert_eq!(results, [server.get("a").unwrap().revision; 2]);
+}
+
+#[test]
+fn a_commit_that_lacked_a_part_stays_refused() {
+    let mut server = server_on(MemoryEngine::new());
+    let session = Some(tag(server.open_session(SessionLimits::default()), 1));
+    let (parts, commit) = split(Commit { session, ..pack(&[], &[Operation::Put(entry("a", "1"))]) }, 1, 2);
+    for parts in [&parts[1..], &parts] {
+        stage(&mut server, parts);
+        stage(&mut server, &parts[..1]);
+        assert_eq!(server.run(&timeless(commit.clone())), Err(Refusal::ConditionsFail));
+    }
+    assert_eq!(server.get("a"), None);
+}
+
+#[test]
+fn abandoned_parts_are_removed_on_an_idle_server_that_has_restarted() {
+    let engine = MemoryEngine::new();
+    let mut server = server_on(engine.clone());
+    stage(&mut server, &split(pack(&[], &[Operation::Put(entry("a", "1"))]), 1, 2).0);
+    server.machine = open(engine.clone());
+    assert_eq!(server.machine.next_deadline_ms(), Some(1 + KEEP_MS));
+    assert_eq!(server.run(&at(1 + KEEP_MS, Body::Time)), Ok(Answer::Done));
+    let tables: Vec<_> = engine.snapshot().keys(&[0], &[255]).map(|key| key.unwrap()[0]).collect();
+    assert!(!tables.iter().any(|table| [15, 17, 30].contains(table)), "{tables:?}");
+    assert_eq!(server.machine.next_deadline_ms(), None);
+}
+
+#[test]
+fn a_key_that_no_server_can_store_is_refused_before_the_log() {
+    let mut packed = PackedTxn::default();
+    packed.then(&Operation::Put(entry("", "1")));
+    assert!(packed.into_commit(MapName::default()).is_err());
+}
+
+#[test]
+fn a_key_that_was_only_read_takes_a_few_bytes() {
+    let mut packed = PackedTxn::default();
+    (0..1000)
+        .for_each(|id| packed.when(&condition(&format!("bull:newsletters:{id}"), Expected::Exists(false))));
+    assert!(packed.bytes() < 6000, "{}", packed.bytes());
+}
+
+#[test]
+fn a_very_large_batch_is_hidden_from_earlier_views_and_keeps_earlier_rows() {
+    const ROWS: u32 = 70_000;
+    let folder = tempfile::tempdir().unwrap();
+    let engine = DiskEngine::open(folder.path(), DiskOptions::default()).unwrap();
+    let row = |nth: u32, value: &str| (bytes(&format!("\x02{nth:05}")), Some(bytes(value)));
+    engine.commit(vec![row(0, "old"), row(1, "old")]).unwrap();
+    let earlier = engine.snapshot();
+    engine.commit((1..=ROWS).rev().map(|nth| row(nth, "new")).collect()).unwrap();
+    assert_eq!(earlier.keys(&[2], &[3]).count(), 2);
+    for _ in ["in memory", "in tables"] {
+        let values: Vec<_> = engine.snapshot().range(&[2], &[3]).take(3).map(|row| row.unwrap().1).collect();
+        assert_eq!(values, ["old", "new", "new"]);
+        engine.persist().unwrap();
+    }
+}
