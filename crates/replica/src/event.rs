@@ -3,7 +3,7 @@
 use raftmap_log::{FormationRecord, LogError};
 use raftmap_raft::{Ctx, Entry, FetchPurpose, LogIndex, LogPosition, NodeId, Snapshot, StateId, WriteId};
 use raftmap_state::{
-    Answer, Awaited, DiskSpace, Member, MemberAddress, Outcome, SessionId, TraceContext, Write,
+    Answer, Awaited, Commit, DiskSpace, Member, MemberAddress, Outcome, Part, SessionId, TraceContext, Write,
 };
 
 use crate::digests::{DigestKind, StateDigest};
@@ -150,6 +150,10 @@ pub enum RequestKind {
     /// [users](raftmap_state::Records::USERS). After a later one, it fails with
     /// [`raftmap_state::Refusal::ConditionsFail`].
     Guarded(Write, LogIndex),
+    /// Stores a piece of a large write. Ends with [`Effect::Answer`].
+    Part(Box<Part>),
+    /// Applies a write of blocks, which may have a [guard](Self::Guarded). Ends with [`Effect::Answer`].
+    Commit(Box<Commit>, Option<LogIndex>),
     /// Runs a transaction once its conditions hold, or when the wait is over. The request has been validated. Ends
     /// with [`Effect::Answer`].
     Await {

@@ -1,6 +1,6 @@
 //! Limits on pending requests, queued bytes and disk space.
 
-use raftmap_state::{Body, DiskSpace, ElementChanges, Operation, Write, WriteRequest};
+use raftmap_state::{Body, DiskSpace};
 
 use crate::config::ReplicaConfig;
 use crate::event::Notice;
@@ -91,29 +91,12 @@ impl Limits {
 /// Whether a command may make the map larger. Others are accepted even if the disk is nearly full: clients need
 /// sessions to delete keys, and must renew their locks.
 fn grows_the_map(body: &Body) -> bool {
-    let Body::Write(Write { map, request, .. }) = body else { return false };
-    match request {
-        // They are small, and an alarm for the full disk is one of them.
-        _ if map.is_records() => false,
-        WriteRequest::Put(_) => true,
-        WriteRequest::Delete(_) | WriteRequest::DropMap => false,
-        WriteRequest::Versioned(write) => write.request.may_grow_the_map(),
-        WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
-            let grows = |operation: &Operation| match operation {
-                Operation::Put(_) | Operation::Add(_) => true,
-                Operation::Elements(entry) => !mostly_removes(&entry.changes),
-                _ => false,
-            };
-            txn.then.iter().chain(&txn.otherwise).any(grows)
-        }
+    match body {
+        Body::Write(write) => write.may_grow_the_map(),
+        Body::Part(part) => part.grows,
+        Body::Commit(commit) => commit.grows,
+        _ => false,
     }
-}
-
-/// Whether changes remove elements, and set at most two elements per removed one. Setting is allowed because a
-/// removal from a sorted set also updates its index.
-fn mostly_removes(changes: &ElementChanges) -> bool {
-    let removed = changes.iter().filter(|(_, value)| value.is_none()).count();
-    removed > 0 && changes.iter().count() <= 3 * removed
 }
 
 #[cfg(test)]
@@ -121,7 +104,8 @@ mod tests {
     use bytes::Bytes;
     use raftmap_raft::{Config, NodeId};
     use raftmap_state::{
-        Delete, ElementsEntry, ExtendEntry, MapName, Member, Put, PutEntry, SessionLimits, Txn,
+        Delete, ElementChanges, ElementsEntry, ExtendEntry, MapName, Member, Operation, Put, PutEntry,
+        SessionLimits, Txn, Write, WriteRequest,
     };
 
     use super::*;

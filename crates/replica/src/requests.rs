@@ -407,7 +407,9 @@ impl Queue {
 
 /// Whether a command only renews a lease or a lock, which would expire if the command waited for long.
 pub(crate) fn is_renewal(body: &Body) -> bool {
-    let Body::Write(Write { request, .. }) = body else { return false };
+    let Body::Write(Write { request, .. }) = body else {
+        return matches!(body, Body::Commit(commit) if commit.is_renewal);
+    };
     match request {
         WriteRequest::Versioned(write) => matches!(write.request, versioned::Request::Renew(_)),
         WriteRequest::Txn(txn) => {

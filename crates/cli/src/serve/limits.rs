@@ -32,7 +32,7 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
     pub(super) value_bytes_max: usize,
 
-    /// Maximum total size of the keys and values in a request, in bytes (up to 4194304, for which a log entry has room)
+    /// Maximum total size of the keys and values in a request, in bytes (up to 33554432)
     #[arg(long, value_name = "BYTES", default_value_t = 4 << 20)]
     pub(super) request_bytes_max: usize,
 

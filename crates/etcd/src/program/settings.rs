@@ -14,8 +14,8 @@ use crate::auth::LoginSettings;
 use crate::shared::{Own, STREAMS_MAX};
 use crate::url::Url;
 
-/// The most that a log entry has room for.
-pub(super) const REQUEST_BYTES_MAX: u32 = 4 << 20;
+/// Requests that exceed a log entry are staged in parts.
+pub(super) const REQUEST_BYTES_MAX: u32 = 32 << 20;
 
 /// The settings of a server.
 #[derive(Debug)]
@@ -298,7 +298,7 @@ mod tests {
     #[test]
     fn settings_that_cannot_work_are_refused() {
         for (arguments, expected) in [
-            ("--max-request-bytes 10485760", "from 1 to 4194304"),
+            ("--max-request-bytes 33554433", "from 1 to 33554432"),
             ("--election-timeout 400", "5 times"),
             ("--listen-client-urls http://etcd.example:2379", "IP address"),
             ("--listen-client-urls https://127.0.0.1:2379", "--cert-file"),

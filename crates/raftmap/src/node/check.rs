@@ -6,8 +6,8 @@ use raftmap_state::validate::{KEY_BYTES_CEILING, VALUE_BYTES_CEILING};
 
 use super::config::NodeConfig;
 
-/// Size of a log entry besides the keys and values of a request with a typical number of them.
-const ENTRY_OVERHEAD_BYTES: usize = 64 << 10;
+/// The highest limit for requests whose memory and time are tested.
+const REQUEST_BYTES_TESTED: usize = 32 << 20;
 
 /// Election timeout, in milliseconds, above which a warning is given: the cluster would have no leader for minutes
 /// after each failure.
@@ -64,12 +64,11 @@ impl NodeConfig {
         Ok(warnings.into_iter().flatten().collect())
     }
 
-    /// Warnings about the sizes of keys, values, requests, log entries and responses.
+    /// Warnings about the sizes of keys, values, requests and responses.
     fn check_sizes(&self) -> Vec<String> {
         let limits = &self.limits;
         let (key, value) = (limits.key_bytes_max, limits.value_bytes_max);
         let (request, answer) = (limits.request_bytes_max, u64::from(limits.answer_bytes_max));
-        let entry = self.log.entry_bytes_max.saturating_sub(ENTRY_OVERHEAD_BYTES);
         let mut warnings = Vec::new();
         if key > KEY_BYTES_CEILING {
             warnings
@@ -78,19 +77,20 @@ impl NodeConfig {
         if value == 0 {
             warnings.push("value-bytes-max is 0: only empty values can be stored".to_owned());
         }
-        if request > entry {
+        if request > REQUEST_BYTES_TESTED {
             warnings.push(format!(
-                "request-bytes-max is {request}, but a log entry can be no larger than {entry}: set request-bytes-max to at most that"
+                "request-bytes-max is {request}, but requests above {REQUEST_BYTES_TESTED} can time out or lack memory: set request-bytes-max to at most that"
             ));
         }
         // `stored` is the size of the largest key-value pair that can be stored.
         let key = key.min(KEY_BYTES_CEILING);
         let stored = key.saturating_add(value.min(VALUE_BYTES_CEILING));
-        let request = request.min(entry);
         if stored > request {
             let fitting = request.saturating_sub(key);
-            let or = if request < entry {
-                format!(", or raise request-bytes-max (in place of etcd: max-request-bytes) up to {entry}")
+            let or = if request < REQUEST_BYTES_TESTED {
+                format!(
+                    ", or raise request-bytes-max (in place of etcd: max-request-bytes) up to {REQUEST_BYTES_TESTED}"
+                )
             } else {
                 String::new()
             };
@@ -202,8 +202,8 @@ mod tests {
             (|config| config.limits.value_bytes_max = 0, &["only empty values"]),
             (|config| config.limits.request_bytes_max = 1, &["value-bytes-max", "request-bytes-max"]),
             (
-                |config| config.limits.request_bytes_max = 5 << 20,
-                &["request-bytes-max is 5242880", "4194304"],
+                |config| config.limits.request_bytes_max = 33 << 20,
+                &["request-bytes-max is 34603008", "33554432"],
             ),
             (
                 |config| (config.limits.value_bytes_max, config.limits.answer_bytes_max) = (4 << 20, 5 << 20),

@@ -7,7 +7,9 @@ mod config;
 mod describe;
 mod etcd_urls;
 mod interests;
+mod large_writes;
 mod opened;
+mod own_writes;
 mod read_rows;
 mod reads;
 mod records;
@@ -25,7 +27,7 @@ use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
-use raftmap_client::Client;
+use raftmap_client::{Client, SessionSlot};
 use raftmap_log::Identity;
 use raftmap_replica::Event;
 use raftmap_state::validate::RequestLimits;
@@ -33,6 +35,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task;
 
 use crate::access::tls::config::TlsFiles;
+use crate::api::Failure;
 use crate::peers::Peers;
 use crate::runtime::{AddressBook, Failstop, Inbox, Meters, Runtimes, StateSlot};
 
@@ -75,6 +78,11 @@ struct Shared {
     identity: Identity,
     addresses: Arc<AddressBook>,
     limits: RequestLimits,
+    /// Larger writes are staged.
+    entry_bytes_max: usize,
+    part_permits: Semaphore,
+    /// For the writes that the node retries by itself.
+    session: SessionSlot<Failure>,
     tls: Option<TlsFiles>,
     state: StateSlot,
     inbox: Inbox,

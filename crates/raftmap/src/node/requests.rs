@@ -37,10 +37,15 @@ impl ReadAndWrite for Node {
         self.write_when_conditions_hold(write, wait).await
     }
 
-    fn submit_writes<F>(self: &Arc<Self>, writes: Vec<(Checked<WriteInput>, F)>)
+    fn submit_writes<F>(self: &Arc<Self>, mut writes: Vec<(Checked<WriteInput>, F)>)
     where
         F: FnOnce(Result<Answer, Failure>) + Send + 'static,
     {
+        for (write, answer) in writes.extract_if(.., |(write, _)| self.needs_staging(&write.input().request))
+        {
+            let ((write, call), node, guard) = (self.split_write(write), Arc::clone(self), self.guard());
+            tokio::spawn(async move { answer(node.write_staged(write, guard, call).await) });
+        }
         let admitted = self.shared.inbox.admit(writes.len());
         let mut requests = Vec::with_capacity(admitted);
         for (write, answer) in writes {
@@ -221,6 +226,17 @@ impl Pages {
 
 impl Node {
     pub(super) async fn write(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
+        let (write, guard) = match kind {
+            RequestKind::Write(write) if self.needs_staging(&write.request) => (write, None),
+            RequestKind::Guarded(write, guard) if self.needs_staging(&write.request) => (write, Some(guard)),
+            kind => return self.write_entry(kind, call).await,
+        };
+        // Boxed, so that the future of other writes is small.
+        Box::pin(self.write_staged(write, guard, call)).await
+    }
+
+    /// Writes one log entry.
+    pub(super) async fn write_entry(&self, kind: RequestKind, call: Call) -> Result<Answer, Failure> {
         let (reply, answer) = oneshot::channel();
         self.submit(kind, call, Reply::Write(reply))?;
         self.await_write(answer).await

@@ -12,6 +12,7 @@ use raftmap_state::DiskEngine;
 use tokio::sync::{Semaphore, watch};
 use tokio::task;
 
+use super::large_writes::{COMMAND_HEAD_BYTES, PARTS_IN_FLIGHT_MAX};
 use super::opened::Opened;
 use super::reads::Reads;
 use super::versioned::{Feed, Versioned};
@@ -99,6 +100,9 @@ fn connect(
         identity: identity.clone(),
         addresses: Arc::new(AddressBook::new(identity)),
         limits: config.limits,
+        entry_bytes_max: config.log.entry_bytes_max.saturating_sub(COMMAND_HEAD_BYTES),
+        part_permits: Semaphore::new(PARTS_IN_FLIGHT_MAX),
+        session: raftmap_client::SessionSlot::default(),
         tls: config.tls.clone(),
         state: state.clone(),
         inbox,

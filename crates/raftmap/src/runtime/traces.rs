@@ -62,7 +62,11 @@ impl Traces {
         };
         let stage = match kind {
             RequestKind::Read { .. } => CONFIRM_READ,
-            RequestKind::Write(_) | RequestKind::Guarded(..) | RequestKind::OpenSession(_) => QUEUE,
+            RequestKind::Write(_)
+            | RequestKind::Guarded(..)
+            | RequestKind::Part(_)
+            | RequestKind::Commit(..)
+            | RequestKind::OpenSession(_) => QUEUE,
             RequestKind::Await { .. } | RequestKind::GuardedAwait { .. } => WAIT,
             // These consist of entries that the replica proposes itself.
             RequestKind::AddMember(_) | RequestKind::RemoveMember(_) | RequestKind::Members(_) => return,

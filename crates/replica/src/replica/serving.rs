@@ -35,6 +35,13 @@ impl Replica {
                 self.requests.set_guard(ctx, guard);
                 self.admit_command(ctx, Body::Write(write), trace);
             }
+            RequestKind::Part(part) => self.admit_command(ctx, Body::Part(part), trace),
+            RequestKind::Commit(commit, guard) => {
+                if let Some(guard) = guard {
+                    self.requests.set_guard(ctx, guard);
+                }
+                self.admit_command(ctx, Body::Commit(commit), trace);
+            }
             RequestKind::Await { write, wait_ms } => {
                 self.admit_wait(ctx, Body::Write(write), trace, now.monotonic_ms.saturating_add(wait_ms));
             }
@@ -228,7 +235,7 @@ impl Replica {
             && let Some((ctx, Command { body, trace, .. })) = self.queue.pop_command()
         {
             let Some(pending) = self.requests.get(ctx) else { continue };
-            let level = pending.guard.map_or_else(|| level_of(&body), |_| LEVEL_OF_RECORDS);
+            let level = level_of(&body).max(pending.guard.map_or(0, |_| LEVEL_OF_RECORDS));
             if let Err(reason) = self.check_level(level) {
                 self.refuse(ctx, reason);
                 continue;

@@ -87,7 +87,8 @@ impl OwnFlags {
             limits.key_bytes_max = (etcd.request_bytes_max / 2).clamp(1, KEY_BYTES_CEILING);
         }
         if is_default("value-bytes-max") {
-            limits.value_bytes_max = etcd.request_bytes_max.saturating_sub(limits.key_bytes_max);
+            // A transaction of raftmap's own API returns the values that it replaces.
+            limits.value_bytes_max = etcd.request_bytes_max.min(4 << 20).saturating_sub(limits.key_bytes_max);
         }
         if is_default("answer-bytes-max") {
             limits.answer_bytes_max *= 2;

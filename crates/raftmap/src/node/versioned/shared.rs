@@ -3,23 +3,19 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use raftmap_client::SessionSlot;
-
 use super::feed::Feed;
-use crate::api::Failure;
 
 pub(in crate::node) struct Versioned {
     /// See [`crate::node::NodeConfig::etcd_history`]; 0: no limit.
     pub(super) history_seconds: u64,
     /// See [`crate::node::NodeOptions::keep_etcd_history`].
     pub(super) keeps_history: bool,
-    pub(super) session: SessionSlot<Failure>,
     pub(in crate::node) feed: Arc<Feed>,
 }
 
 impl Versioned {
     pub(in crate::node) fn new(history: Option<Duration>, keeps_history: bool) -> Self {
         let history_seconds = history.map_or(0, |history| history.as_secs().max(1));
-        Self { history_seconds, keeps_history, session: SessionSlot::default(), feed: Arc::default() }
+        Self { history_seconds, keeps_history, feed: Arc::default() }
     }
 }
