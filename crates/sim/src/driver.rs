@@ -173,6 +173,7 @@ impl World {
                     self.check_acknowledgement(response)?;
                 }
                 self.etcd_call_ends(id, ctx, &result)?;
+                self.large_write_continues(ctx, &result)?;
                 let reply = match result {
                     Ok(response) => Reply::Answer(response),
                     Err(failure) => Reply::Failed(failure),

@@ -57,6 +57,8 @@ pub(crate) enum SimEvent {
     WatchVersioned(usize),
     /// An operator or a user makes one of etcd's calls.
     EtcdCall,
+    /// A large write takes its next step.
+    LargeWrite,
     EndFaults,
 }
 

@@ -370,7 +370,8 @@ impl World {
         if !are_in_sync {
             return Some(format!("the servers are not at the same index: {last_indexes:?}"));
         }
-        self.ledger.as_ref()?.unfinished_work()
+        let garbage = self.large_writes.as_ref().and_then(|writes| writes.garbage());
+        garbage.or_else(|| self.ledger.as_ref()?.unfinished_work())
     }
 
     fn states(&self, members: &BTreeSet<NodeId>) -> impl Iterator<Item = (ReplicaStatus, u128)> {

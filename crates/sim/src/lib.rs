@@ -28,6 +28,8 @@ mod etcd_calls;
 mod etcd_model;
 mod events;
 mod faults;
+mod large_model;
+mod large_writes;
 mod levels;
 mod locks;
 mod log_thread;

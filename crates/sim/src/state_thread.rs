@@ -22,6 +22,9 @@ impl World {
         if let Some(calls) = &mut self.etcd_calls {
             new.iter().try_for_each(|entry| calls.commit(entry))?;
         }
+        if let Some(writes) = &mut self.large_writes {
+            new.iter().try_for_each(|entry| writes.commit(entry))?;
+        }
         self.committed.extend(new);
         if let Some(running) = &mut self.server(id).running {
             running.applying = entries;

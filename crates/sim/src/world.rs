@@ -13,6 +13,7 @@ use crate::budget::Budget;
 use crate::clients::{Attempt, Clients};
 use crate::etcd_model::EtcdCalls;
 use crate::events::{Scheduled, SimEvent};
+use crate::large_model::LargeWrites;
 use crate::network::{Network, RECONNECT_DELAY};
 use crate::oracle::{Checked, Oracle, Violation, broken};
 use crate::plan::Plan;
@@ -82,6 +83,7 @@ pub(crate) struct World {
     pub(crate) times: Times,
     pub(crate) oracle: Oracle,
     /// Limits the damage to disks to what a cluster survives.
+    pub(crate) large_writes: Option<LargeWrites>,
     pub(crate) budget: Budget,
     pub(crate) trace: Trace,
     pub(crate) faults: BTreeMap<&'static str, u64>,
@@ -128,6 +130,7 @@ impl World {
             ledger: plan.environment.versioned.map(|usage| Ledger::new(usage, plan.environment.drift_ppm)),
             versioned_watches: (0..WATCHERS).map(|_| Watch::new(seeds.fork())).collect(),
             etcd_calls: seeds.bool().then(|| EtcdCalls::new(seeds.fork())),
+            large_writes: (seeds.u32(..3) == 0).then(|| LargeWrites::new(seeds.fork())),
             committed: Vec::new(),
             times: Times::default(),
             plan,
@@ -205,6 +208,9 @@ impl World {
         }
         if self.etcd_calls.is_some() {
             self.schedule(Time::ms(1), SimEvent::EtcdCall);
+        }
+        if self.large_writes.is_some() {
+            self.schedule(Time::ms(1), SimEvent::LargeWrite);
         }
         for index in 0..self.plan.faults.len() {
             let planned = &self.plan.faults[index];
@@ -303,6 +309,7 @@ impl World {
             SimEvent::Watch(index) => self.watch(index),
             SimEvent::WatchVersioned(index) => self.watch_versioned(index),
             SimEvent::EtcdCall => self.call_as_etcd(),
+            SimEvent::LargeWrite => self.continue_large_writes(),
             SimEvent::EndFaults => self.end_faults(),
         }
     }
