@@ -38,7 +38,7 @@ pub struct PeerLimits {
     pub redial_refused: Duration,
     /// Time limit for sending the queues when the server stops.
     pub stop_timeout: Duration,
-    /// Size of a snapshot chunk. A chunk with a single row may be larger, up to the size of a frame.
+    /// Size of a snapshot chunk. A chunk with a single row may be larger.
     pub snapshot_chunk_bytes: usize,
     /// Maximum total rate at which this server sends snapshots, in bytes per second; 0 counts as 1. `None`: 32 MiB/s
     /// while clients write, and up to 256 MiB/s while they do not.

@@ -302,3 +302,14 @@ async fn data_in_flight_to_a_stalled_receiver_is_limited() {
         eventually(line, || metrics.render().contains(line)).await;
     }
 }
+
+#[tokio::test]
+async fn rows_larger_than_a_frame_arrive_even_if_the_connection_is_lost_within_one() {
+    let mut state = State::of(100);
+    state.put_with_size(50..52, 1 << 20);
+    let world = World::plaintext(&state, |config| config.limits.frame_bytes_max = 64 << 10).await;
+    world.tap.change(|plan| plan.cut_at = Some(MIB + MIB / 2));
+    world.expect(&world.fetched(state.index()).await.unwrap(), &state);
+    assert_eq!(world.source.taken(), 1, "the transfer was resumed");
+    assert!(world.tap.bytes() > state.snapshot_bytes() + MIB / 4, "the incomplete row was sent again");
+}

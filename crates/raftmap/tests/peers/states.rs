@@ -36,11 +36,15 @@ impl State {
     }
 
     pub(crate) fn put(&mut self, rows: std::ops::Range<usize>) {
+        self.put_with_size(rows, 1000);
+    }
+
+    pub(crate) fn put_with_size(&mut self, rows: std::ops::Range<usize>, value_bytes: usize) {
         let rows: Vec<_> = rows.collect();
         for rows in rows.chunks(ROWS_PER_ENTRY) {
             let entry = |row: &usize| PutEntry {
                 key: Bytes::from(format!("key {row:08}")),
-                value: Bytes::from(vec![row.to_le_bytes()[0]; 1000]),
+                value: Bytes::from(vec![row.to_le_bytes()[0]; value_bytes]),
                 ttl_ms: None,
             };
             let put = Put { entries: rows.iter().map(entry).collect(), return_previous: false };

@@ -11,6 +11,7 @@ use tracing::info;
 use super::FetchError;
 use super::copying::Progress;
 use super::install::{Install, InstallError, Plan};
+use super::pieces::Pieces;
 use crate::peers::dialer::{Backoff, dial};
 use crate::peers::events::Refusal;
 use crate::peers::frames::FrameReader;
@@ -47,7 +48,7 @@ pub(in crate::peers) struct Fetch<'a> {
     progress: Progress<'a>,
     /// Whether the next chunk is the header.
     awaits_header: bool,
-    /// When the last new chunk arrived.
+    /// When the last new chunk, or piece of one, arrived.
     last_chunk_at: Instant,
 }
 
@@ -231,6 +232,7 @@ impl<'a> Fetch<'a> {
 
     /// Installs chunks until the stream ends or the snapshot is complete.
     async fn install_chunks(&mut self, reader: &mut FrameReader, trust: &mut Trust) -> Attempt {
+        let mut pieces = Pieces::default();
         loop {
             let install = self.install.as_ref().expect("the installation has started");
             let frame = tokio::select! {
@@ -238,8 +240,9 @@ impl<'a> Fetch<'a> {
                 () = install.ended() => return self.result_of_install().await,
                 frame = self.next(reader, trust) => frame,
             };
-            match frame {
-                Ok(SnapshotFrame::Chunk(chunk)) => {
+            match frame.map(|frame| pieces.add(frame)) {
+                Ok(Ok(None)) => self.last_chunk_at = Instant::now(),
+                Ok(Ok(Some(chunk))) => {
                     let bytes = chunk.len();
                     // If the header cannot be decoded, the installing thread reports that.
                     if std::mem::take(&mut self.awaits_header)
@@ -254,11 +257,7 @@ impl<'a> Fetch<'a> {
                     // Set only now, because waiting for this server's own disk does not count as the peer's silence.
                     self.last_chunk_at = Instant::now();
                 }
-                Ok(_) => {
-                    return Ok(Err(Unfinished::Corrupted(
-                        "received another frame instead of a chunk".to_owned(),
-                    )));
-                }
+                Ok(Err(reason)) => return Ok(Err(Unfinished::Corrupted(reason.to_owned()))),
                 Err(unfinished) => {
                     // Waits until the thread has installed the received chunks. If they were the last ones, it then
                     // exits.

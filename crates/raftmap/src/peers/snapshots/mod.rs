@@ -20,6 +20,7 @@ mod copying;
 mod fetch;
 mod install;
 mod pacer;
+mod pieces;
 mod serve;
 mod source;
 

@@ -14,7 +14,7 @@ use tracing::{info, warn};
 
 use super::cache::Entry;
 use super::source::HeldSnapshot;
-use super::store_failure;
+use super::{pieces, store_failure};
 use crate::peers::frames::{FrameReader, FrameWriter};
 use crate::peers::meters::SnapshotMeters;
 use crate::peers::net::Net;
@@ -172,8 +172,10 @@ impl Sending<'_> {
                 ));
             }
             let Some(chunk) = chunk else { break };
-            self.net.pacer.pass(chunk.len(), self.net.source.log_written_for()).await;
-            self.send(SnapshotFrame::Chunk(chunk)).await?;
+            for (frame, bytes) in pieces::frames(chunk, self.net.frame_bytes_max()) {
+                self.net.pacer.pass(bytes, self.net.source.log_written_for()).await;
+                self.send(frame).await?;
+            }
         }
         self.writer.end(Status::Ok).await?;
         self.meters().finished();

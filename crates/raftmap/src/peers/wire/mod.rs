@@ -105,6 +105,9 @@ impl Frame {
             }
             Wire::SnapshotDenied(denied) => Self::Snapshot(snapshot::denied_from_wire(denied)?),
             Wire::SnapshotChunk(chunk) => Self::Snapshot(SnapshotFrame::Chunk(chunk)),
+            Wire::SnapshotPiece(peer::SnapshotPiece { bytes, last }) => {
+                Self::Snapshot(SnapshotFrame::Piece { bytes, last })
+            }
         })
     }
 }

@@ -24,6 +24,8 @@ pub(in crate::peers) enum SnapshotFrame {
     Denied(Denied),
     /// A chunk of the snapshot, or its header.
     Chunk(Bytes),
+    /// A part of a chunk that does not fit in a frame.
+    Piece { bytes: Bytes, last: bool },
 }
 
 /// A request for a snapshot.
@@ -72,6 +74,7 @@ pub(super) fn into_wire(frame: SnapshotFrame) -> Wire {
             Wire::SnapshotDenied(peer::SnapshotDenied { reason: Some(reason) })
         }
         SnapshotFrame::Chunk(chunk) => Wire::SnapshotChunk(chunk),
+        SnapshotFrame::Piece { bytes, last } => Wire::SnapshotPiece(peer::SnapshotPiece { bytes, last }),
     }
 }
 

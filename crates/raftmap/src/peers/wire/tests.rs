@@ -288,6 +288,7 @@ fn snapshot_frame() -> impl Strategy<Value = SnapshotFrame> {
         any::<(bool, u64)>().prop_map(|(resumed, bytes)| SnapshotFrame::Begin { resumed, bytes }),
         denied.prop_map(SnapshotFrame::Denied),
         bytes().prop_map(SnapshotFrame::Chunk),
+        (bytes(), any::<bool>()).prop_map(|(bytes, last)| SnapshotFrame::Piece { bytes, last }),
     ]
 }
 
