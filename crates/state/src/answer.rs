@@ -233,7 +233,10 @@ pub enum Refusal {
     #[error("the random ID of the new session is taken; retry")]
     SessionIdTaken,
     /// Failure code TOO_LARGE, with the limit.
-    #[error("the response would exceed the limit of {limit} bytes; nothing was applied")]
+    #[error(
+        "the response would exceed the limit of {limit} bytes; nothing was applied. Use fewer keys, or a plain put or \
+         delete, which returns no value"
+    )]
     AnswerTooLarge {
         /// The maximum size of a response, counted as in [`crate::limits`].
         limit: u64,

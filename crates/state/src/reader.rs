@@ -75,7 +75,8 @@ impl<E: Engine> MapView<E> {
         self.get_in(&MapName::default(), get, answer_bytes_max)
     }
 
-    /// Reads keys of a map.
+    /// Reads keys of a map. One record that alone exceeds `answer_bytes_max` does not count, so that every stored value
+    /// can be read.
     ///
     /// # Errors
     /// If the response would exceed `answer_bytes_max`, or the engine fails.
@@ -87,7 +88,7 @@ impl<E: Engine> MapView<E> {
             (map.is_versioned().then(open_versioned).transpose()?, map_id(snapshot, applied, map)?);
         let limit = u64::from(answer_bytes_max);
         let (mut bytes, mut discarded_bytes) = (ANSWER_BASE_BYTES, 0);
-        let mut records = Vec::with_capacity(get.keys.len());
+        let (mut records, mut has_large_record) = (Vec::with_capacity(get.keys.len()), false);
         for key in &get.keys {
             let mut row = match &versioned {
                 Some(view) => view.current_row(key)?,
@@ -104,7 +105,12 @@ impl<E: Engine> MapView<E> {
                 }
             }
             let record = row.map(|row| row.into_record(key.clone(), applied.offset));
-            bytes = bytes.saturating_add(result_bytes(record.as_ref()));
+            let record_bytes = result_bytes(record.as_ref());
+            if !has_large_record && ANSWER_BASE_BYTES + record_bytes > limit {
+                has_large_record = true;
+            } else {
+                bytes = bytes.saturating_add(record_bytes);
+            }
             if bytes > limit {
                 return Err(ReadError::AnswerTooLarge { limit });
             }

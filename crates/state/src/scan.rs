@@ -55,6 +55,11 @@ const LOOKAHEAD_ROWS: usize = 2;
 /// The size of the elements in one record of a scan. A single element can be larger.
 const ELEMENTS_BYTES_MAX: usize = 64 << 10;
 
+/// A scan of keys reads their values, too. Those above this size count towards a page with a fraction of their size, so
+/// that no page has to read gigabytes.
+const UNCOUNTED_VALUE_BYTES_MAX: usize = 1 << 20;
+const DISCARDED_VALUE_DIVISOR: u64 = 256;
+
 /// The rows of a range, from its first live key on. Skips known gaps, and reports new ones.
 pub(crate) fn live_rows(
     snapshot: &impl Snapshot,
@@ -131,7 +136,7 @@ pub struct ScanCursor {
     /// The next record, read ahead to know whether the page is the last.
     next: Option<Record>,
     elements_reader: ElementsReader,
-    /// How much of the next record's hash was read before it turned out to be too large.
+    /// What counts for the next record, but is not returned: a hash that turned out to be too large, or a large value.
     discarded_bytes: u64,
     /// The last key, and those of its elements that are not read yet.
     elements: Option<(Bytes, std::iter::Peekable<Rows>)>,
@@ -197,7 +202,10 @@ impl ScanCursor {
             let (key, mut row) = row?;
             if row.is_live(self.expiry) {
                 if self.keys_only {
-                    row.value = Bytes::new();
+                    let value_bytes = std::mem::take(&mut row.value).len();
+                    if value_bytes > UNCOUNTED_VALUE_BYTES_MAX {
+                        self.discarded_bytes = value_bytes as u64 / DISCARDED_VALUE_DIVISOR;
+                    }
                 }
                 // A record beyond the limit is never returned.
                 if let Some(id) = row.elements.filter(|_| self.left > 0) {

@@ -35,6 +35,8 @@ pub(super) struct Calls<N> {
     pub(super) meters: Arc<Meters>,
     /// Limits concurrent scans, each of which holds a snapshot.
     pub(super) scans: Arc<Budget>,
+    /// Limits the scans that wait for memory, each of which holds a large page.
+    pub(super) waiting_scans: Arc<Semaphore>,
     pub(super) watches: Arc<Semaphore>,
     /// Memory for the unsent messages of watches. It is separate from that of requests, so that slow watchers do not
     /// block requests.

@@ -17,7 +17,7 @@ use super::gate::Gate;
 use super::http_server::Handler;
 use super::meters::Meters;
 use super::service::Service;
-use super::{standard, watch};
+use super::{scan, standard, watch};
 use crate::api::ReadAndWrite;
 
 /// The handler of all requests for `node`.
@@ -35,6 +35,7 @@ pub(super) fn gate<N: ReadAndWrite>(
         config: Arc::clone(config),
         meters: Arc::clone(meters),
         scans: Budget::new(config.scans_max),
+        waiting_scans: Arc::new(Semaphore::new(scan::WAITING_MAX)),
         watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
         watch_budget: Budget::new(watch::BYTES_MAX),
         backups: Arc::new(Semaphore::new(1)),

@@ -11,7 +11,7 @@ use connectrpc::{ConnectError, ServiceStream};
 use futures::{Stream, StreamExt};
 use raftmap_proto::v1;
 use raftmap_state::{MapName, Scan};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio::time::timeout;
 
 use super::access::Caller;
@@ -21,9 +21,14 @@ use super::budget::Reservation;
 use super::calls::Calls;
 use super::config::ClientPortConfig;
 use super::meters::{Kind, Meters};
-use super::stall::Stall;
 use super::{convert, status};
 use crate::api::{Code, Failure, ReadAndWrite, ScanPage, ScanPages};
+
+/// Pages up to this size are not counted: the limit of scans bounds their memory.
+const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
+
+/// How many scans may wait for the memory for a larger page. Others fail.
+pub(super) const WAITING_MAX: usize = 4;
 
 /// Starts a scan and returns the stream of its pages.
 pub(super) async fn open<N: ReadAndWrite>(
@@ -31,20 +36,27 @@ pub(super) async fn open<N: ReadAndWrite>(
     caller: &Caller,
     request: v1::ScanRequest,
     arrival: &Arrival,
-    stall: &Arc<Stall>,
+    share: &Arc<Reservation>,
 ) -> Result<ServiceStream<v1::ScanResponse>, Failure> {
     let config = &calls.config;
     let page_bytes_max = config.scan_page_bytes.min(calls.node.limits().answer_bytes_max);
     let input = convert::scan(request, page_bytes_max, arrival, calls.node.limits())?;
-    let permit = calls.scans.share(stall);
+    let permit = calls.scans.share(&share.stall);
     permit.grow(1).map_err(|_| too_many_scans(config))?;
     let request_id = input.input().call.request_id.clone();
     let (map, range) = (input.map().clone(), input.input().scan.clone());
     let pages = calls.node.authorize(CallerRights { caller, rights: &*caller.rights()? }).scan(input).await?;
     let (sender, receiver) = mpsc::channel(1);
-    tokio::spawn(forward_pages(pages, sender, config.scan_stall_timeout, permit));
-    let (caller, meters) = (caller.clone(), Arc::clone(&calls.meters));
-    Ok(Box::pin(Pages { receiver, caller, map, range, request_id, meters, ended: false }))
+    let producer = Producer {
+        sender,
+        share: Arc::clone(share),
+        waiting: Arc::clone(&calls.waiting_scans),
+        stall_timeout: config.scan_stall_timeout,
+        _permit: permit,
+    };
+    tokio::spawn(producer.run(pages));
+    let (caller, meters, share) = (caller.clone(), Arc::clone(&calls.meters), Arc::clone(share));
+    Ok(Box::pin(Pages { receiver, caller, map, range, request_id, meters, share, unsent_bytes: 0, ended: false }))
 }
 
 pub(super) fn too_many_scans(config: &ClientPortConfig) -> Failure {
@@ -52,16 +64,42 @@ pub(super) fn too_many_scans(config: &ClientPortConfig) -> Failure {
         .over_limit(config.scans_max as u64)
 }
 
-/// Passes on pages until the node or the client is too slow.
-async fn forward_pages(
-    mut pages: ScanPages,
+fn counted_bytes(page: &ScanPage) -> usize {
+    let bytes: usize = page.answer.records.iter().map(|record| record.key.len() + record.value.len()).sum();
+    if bytes > UNCOUNTED_BYTES_MAX { bytes } else { 0 }
+}
+
+/// Reads one page ahead of the client.
+struct Producer {
     sender: mpsc::Sender<Result<ScanPage, Failure>>,
+    share: Arc<Reservation>,
+    waiting: Arc<Semaphore>,
     stall_timeout: Duration,
     _permit: Arc<Reservation>,
-) {
-    while let Ok(Some(page)) = timeout(stall_timeout, pages.next()).await {
-        if !matches!(timeout(stall_timeout, sender.send(page)).await, Ok(Ok(()))) {
-            return;
+}
+
+impl Producer {
+    /// Passes on pages until the node or the client is too slow.
+    async fn run(self, mut pages: ScanPages) {
+        while let Ok(Ok(room)) = timeout(self.stall_timeout, self.sender.reserve()).await
+            && let Ok(Some(page)) = timeout(self.stall_timeout, pages.next()).await
+        {
+            let counted = self.count(page.as_ref().map_or(0, counted_bytes)).await;
+            let page = counted.and(page);
+            let continues = page.as_ref().is_ok_and(|page| !page.last);
+            room.send(page);
+            if !continues {
+                return;
+            }
+        }
+    }
+
+    async fn count(&self, bytes: usize) -> Result<(), Failure> {
+        let Err(full) = self.share.grow(bytes) else { return Ok(()) };
+        let Ok(_waiting) = self.waiting.try_acquire() else { return Err(full) };
+        tokio::select! {
+            grown = self.share.grow_within(bytes, self.stall_timeout) => grown,
+            () = self.sender.closed() => Err(full),
         }
     }
 }
@@ -74,6 +112,9 @@ struct Pages {
     range: Scan,
     request_id: String,
     meters: Arc<Meters>,
+    share: Arc<Reservation>,
+    /// What is counted for the last page, until the next one is requested.
+    unsent_bytes: usize,
     ended: bool,
 }
 
@@ -81,6 +122,8 @@ impl Stream for Pages {
     type Item = Result<v1::ScanResponse, ConnectError>;
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        let sent_bytes = std::mem::take(&mut self.unsent_bytes);
+        self.share.shrink(sent_bytes);
         if self.ended {
             return Poll::Ready(None);
         }
@@ -90,6 +133,7 @@ impl Stream for Pages {
                  last key";
             Err(Failure::not_applied(Code::ScanLost, reason))
         });
+        self.unsent_bytes = page.as_ref().map_or(0, counted_bytes);
         // Checked for each message, because rights may have changed since the page was read.
         let page = page.and_then(|page| self.caller.check_scan(&self.map, &self.range).map(|()| page));
         if let Err(failure) = &page {

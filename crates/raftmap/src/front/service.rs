@@ -144,7 +144,7 @@ impl<N: ReadAndWrite> v1::Map for Service<N> {
         request: ServiceRequest<'_, v1::ScanRequest>,
     ) -> ServiceResult<ServiceStream<v1::ScanResponse>> {
         let arrival = &self.0.arrival(&ctx, request.request_id);
-        let call = scan::open(&self.0, caller(&ctx), request.to_owned_message(), arrival, &share(&ctx).stall);
+        let call = scan::open(&self.0, caller(&ctx), request.to_owned_message(), arrival, share(&ctx));
         let pages = self.0.observed(Kind::Scan, caller(&ctx), request.request_id, arrival, call).await;
         pages.map(Response::new).map_err(|failure| status::error(&failure))
     }

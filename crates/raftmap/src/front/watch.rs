@@ -37,6 +37,8 @@ static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 
 /// Memory limit for the unsent messages of all watches.
 pub(super) const BYTES_MAX: usize = 64 << 20;
+/// The most that is counted for one message. A value can be as large as all that memory, and must still be sent.
+const COUNTED_BYTES_MAX: usize = BYTES_MAX / 4 * 3;
 /// Size limits of a message: when memory is low, and when there is enough.
 const MESSAGE_BYTES: (usize, usize) = (4 << 10, 256 << 10);
 /// A message takes at most this fraction of the free memory, so that some remains however many clients read slowly.
@@ -54,7 +56,7 @@ async fn next_message(
 ) -> Result<(v1::WatchResponse, usize), Failure> {
     let message_of = |page| {
         let message = convert::watch_response(page);
-        let bytes = message.counted_bytes();
+        let bytes = message.counted_bytes().min(COUNTED_BYTES_MAX);
         (message, bytes)
     };
     let (message, mut bytes) = message_of(pages.next(bytes_max as u64, idle).await?);
@@ -66,7 +68,7 @@ async fn next_message(
         pages.take_back();
         share.grow_within(bytes, MEMORY_TIMEOUT).await?;
         // A single change may exceed the reserved size.
-        let (message, needed) = message_of(pages.next(bytes as u64, Duration::ZERO).await?);
+        let (message, needed) = message_of(pages.next(bytes.min(bytes_max) as u64, Duration::ZERO).await?);
         if needed <= bytes || share.grow(needed - bytes).is_ok() {
             share.shrink(bytes.saturating_sub(needed));
             return Ok((message, needed));
@@ -192,13 +194,14 @@ mod tests {
 
     /// A watch with a single change.
     struct SingleChange {
+        value_bytes: usize,
         is_returned: bool,
     }
 
     impl Watching for SingleChange {
         fn next(&mut self, _: u64, _: Duration) -> BoxFuture<'_, Result<WatchPage, Failure>> {
             assert!(!std::mem::replace(&mut self.is_returned, true), "the only change was returned already");
-            let record = Record { key: "key".into(), value: vec![0; 1000].into(), ..Record::default() };
+            let record = Record { key: "key".into(), value: vec![0; self.value_bytes].into(), ..Record::default() };
             let change = MapChange { revision: record.revision, cause: ChangeCause::Put, record };
             async { Ok(WatchPage { changes: vec![change], ..WatchPage::default() }) }.boxed()
         }
@@ -212,7 +215,7 @@ mod tests {
     async fn a_message_waits_for_memory_and_uses_none_meanwhile() {
         let budget = Budget::new(2000);
         let (one, other) = (budget.share(&Arc::default()), budget.share(&Arc::default()));
-        let mut pages = [(); 2].map(|()| Box::new(SingleChange { is_returned: false }) as WatchPages);
+        let mut pages = [(); 2].map(|()| Box::new(SingleChange { value_bytes: 1000, is_returned: false }) as WatchPages);
         let [first, second] = &mut pages;
         let (_, bytes) = next_message(first, &one, 4096, Duration::ZERO).await.unwrap();
         let mut waits = Box::pin(next_message(second, &other, 4096, Duration::ZERO));
@@ -221,6 +224,16 @@ mod tests {
         one.shrink(bytes);
         let (message, _) = waits.await.unwrap();
         assert_eq!((message.changes.len(), budget.free()), (1, 2000 - bytes));
+    }
+
+    #[tokio::test]
+    async fn the_largest_value_is_sent_and_leaves_memory_for_other_watches() {
+        let (budget, value_bytes) = (Budget::new(BYTES_MAX), raftmap_state::validate::VALUE_BYTES_CEILING);
+        let share = budget.share(&Arc::default());
+        let mut pages: WatchPages = Box::new(SingleChange { value_bytes, is_returned: false });
+        let (message, _) = next_message(&mut pages, &share, 4096, Duration::ZERO).await.unwrap();
+        assert_eq!(message.changes[0].entry.value.len(), value_bytes);
+        assert!(budget.free() > 4 << 20);
     }
 
     #[test]

@@ -102,7 +102,7 @@ impl NodeConfig {
         let read = stored.min(request) as u64 + ANSWER_BASE_BYTES + RESULT_BYTES;
         if read > answer {
             warnings.push(format!(
-                "answer-bytes-max is {answer}: the largest values can be written, but not read; raise it to {read}, or lower value-bytes-max"
+                "answer-bytes-max is {answer}: transactions cannot read or replace the largest values; raise it to {read}, or lower value-bytes-max"
             ));
         }
         warnings

@@ -393,6 +393,23 @@ async fn memory_for_clients_is_limited_over_all_connections() {
     .await;
 }
 
+#[tokio::test]
+async fn a_stalled_scan_of_large_values_gives_its_memory_to_another() {
+    let config = ClientPortConfig { held_bytes_max: 5 << 20, ..Default::default() };
+    let server = TestServer::with(config, RequestLimits { value_bytes_max: 3 << 20, ..Default::default() }).await;
+    let map = server.map().await;
+    soon(map.put(put("a", &"v".repeat(3 << 20)))).await.unwrap();
+    let mut raw = Raw::connect(&server).await;
+    let mut stalled = raw.send("Scan", framed(0, b"")).await.into_body();
+    soon(stalled.frame()).await.unwrap().unwrap();
+
+    let mut pages = soon(map.scan(v1::ScanRequest::default())).await.unwrap();
+    let page = soon(pages.message()).await.unwrap().unwrap().to_owned_message();
+    assert_eq!(page.entries[0].value.len(), 3 << 20);
+    let rest = soon(stalled.collect()).await.unwrap();
+    assert_ne!(rest.trailers().unwrap()["grpc-status"], "0");
+}
+
 /// An HTTP/2 connection for manually written gRPC messages.
 struct Raw(hyper::client::conn::http2::SendRequest<Full<Bytes>>, String);
 

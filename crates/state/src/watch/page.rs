@@ -80,13 +80,12 @@ impl Draft {
         self.bytes_left() == 0
     }
 
-    /// Adds a change. If the page is `limited`, returns `false` when the change does not fit; the first one always
-    /// fits.
-    pub(super) fn push_change(&mut self, change: &Change, limited: bool) -> Result<bool, DecodeError> {
+    /// Adds a change. Returns `false` if it does not fit; the first one always fits.
+    pub(super) fn push_change(&mut self, change: &Change) -> Result<bool, DecodeError> {
         let expired_ms = change.at.expired_ms;
         let change = self.map_change(change)?;
         let bytes = result_bytes(Some(&change.record));
-        if limited && bytes > self.bytes_left() && !self.changes.is_empty() {
+        if bytes > self.bytes_left() && !self.changes.is_empty() {
             return Ok(false);
         }
         self.bytes = self.bytes.saturating_add(bytes);

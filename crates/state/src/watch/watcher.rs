@@ -1,5 +1,6 @@
 //! Watchers: which changes to send next.
 
+use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -119,7 +120,7 @@ impl Watcher {
         let is_complete = if self.reads_records() {
             self.send_records(reader, &mut draft)?
         } else {
-            let added = self.add_changes(log, log.applied(), &mut draft, true)?;
+            let added = self.add_changes(log, log.applied(), &mut draft)?;
             self.drop_partial_entry(&mut draft);
             if added.is_some() && draft.changes.is_empty() {
                 return Ok(None);
@@ -152,14 +153,13 @@ impl Watcher {
         }
     }
 
-    /// Adds changes up to `to` for keys whose records were sent. Stops when the page is full if it is `limited`.
+    /// Adds changes up to `to` for keys whose records were sent. Stops when the page is full.
     /// `None`: some changes are missing.
     fn add_changes(
         &mut self,
         log: &ChangeLog,
         to: Moment,
         draft: &mut Draft,
-        limited: bool,
     ) -> Result<Option<Ended>, StateError> {
         let (mut failed, mut was_dropped) = (None, false);
         loop {
@@ -169,7 +169,7 @@ impl Watcher {
                     return false;
                 }
                 !self.wants(change)
-                    || draft.push_change(change, limited).unwrap_or_else(|error| {
+                    || draft.push_change(change).unwrap_or_else(|error| {
                         failed = Some(error);
                         false
                     })
@@ -220,21 +220,16 @@ impl Watcher {
         let log = reader.changes();
         while let Some(range) = self.next_range() {
             let has_sent_nothing = self.has_sent_nothing();
-            if !has_sent_nothing {
-                match self.add_changes(log, log.applied(), draft, true)? {
-                    None => return Ok(false),
-                    Some(Ended::Refused) => return Ok(true),
-                    Some(_) if draft.is_full() => return Ok(true),
-                    Some(_) => {}
-                }
+            if !has_sent_nothing && let Break(is_complete) = self.catch_up(log, log.applied(), draft)? {
+                return Ok(is_complete);
             }
             let KeyRange { start, end } = range;
             let scan = Scan { start, end: end.clone(), keys_only: self.keys_only, ..Scan::default() };
             let mut cursor = reader.scan_map(&self.map, &scan)?;
             let at = Moment::new(cursor.revision, cursor.expiry, cursor.offset);
-            // Catch up to the index of the scan. Ignore the page limit: few changes have happened since the call above.
-            if !has_sent_nothing && self.add_changes(log, at, draft, false)?.is_none() {
-                return Ok(false);
+            // Few entries were applied since the call above, but a single one can fill many pages.
+            if !has_sent_nothing && let Break(is_complete) = self.catch_up(log, at, draft)? {
+                return Ok(is_complete);
             }
             (self.position, self.at) = (Position { index: at.index, part: 0 }, at);
             let page = cursor.next_page(draft.bytes_left())?;
@@ -255,6 +250,15 @@ impl Watcher {
         }
         self.sent = Sent::All;
         Ok(true)
+    }
+
+    /// Adds the changes up to `to`. Breaks with `true` if the page is full, and with `false` if changes are missing.
+    fn catch_up(&mut self, log: &ChangeLog, to: Moment, draft: &mut Draft) -> Result<ControlFlow<bool>, StateError> {
+        Ok(match self.add_changes(log, to, draft)? {
+            None => Break(false),
+            Some(ended) if ended == Ended::Refused || draft.is_full() => Break(true),
+            Some(_) => Continue(()),
+        })
     }
 
     fn has_sent_nothing(&self) -> bool {

@@ -170,7 +170,7 @@ fn reading_hashes_counts_towards_the_size_of_a_response_even_if_they_are_too_lar
         let reader = server.machine.reader().with_value_limit(value_bytes_max);
         let both = reader.get(&get(&["a", "b"]), 1000);
         assert!(matches!(both, Err(ReadError::AnswerTooLarge { .. })), "{both:?}");
-        assert_eq!(reader.get(&get(&["a"]), 1000).is_ok(), value_bytes_max == 2000);
+        assert!(reader.get(&get(&["a"]), 1000).is_ok());
         let page = reader.scan(&Scan::default()).unwrap().next_page(1000).unwrap();
         assert_eq!((page.records.len(), page.more), (1, true));
     }

@@ -257,3 +257,25 @@ fn a_scan_during_writes_finds_the_only_existing_key() {
         }
     });
 }
+
+#[test]
+fn a_get_has_room_for_one_record_above_the_limit() {
+    let mut server = five_keys();
+    server.write(put("large", &"v".repeat(1000))).unwrap();
+    let fits = |keys: &[&str]| {
+        let get = Get { keys: keys.iter().map(|key| bytes(key)).collect() };
+        server.machine.reader().get(&get, 192 + 2 * (64 + 11)).is_ok()
+    };
+    assert!(fits(&["large"]) && fits(&["a", "large", "b"]));
+    assert!(!fits(&["large", "large"]) && !fits(&["a", "large", "b", "c"]));
+}
+
+#[test]
+fn a_page_of_keys_reads_a_limited_amount_of_values() {
+    let mut server = five_keys();
+    for key in ["b", "d"] {
+        server.write(put(key, &"v".repeat(2 << 20))).unwrap();
+    }
+    let mut cursor = server.machine.reader().scan(&Scan { keys_only: true, ..Scan::default() }).unwrap();
+    assert_eq!([(); 2].map(|()| cursor.next_page(10_000).unwrap().records.len()), [4, 1]);
+}
