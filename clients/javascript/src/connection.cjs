@@ -124,6 +124,8 @@ class Connection {
     const headers = { "content-type": "application/json", "connect-timeout-ms": `${Math.ceil(serverMs)}` };
     const stream = this.#request(method, headers, message);
     const limit = new Limit(timeoutMs, "elsewhere", outer);
+    // A large response is not requested again while more of it arrives.
+    stream.on("data", () => limit.restart());
     try {
       const { status, text } = await this.#owed(limit.wait(read(stream)));
       const response = parse(text);
@@ -173,8 +175,8 @@ class Connection {
     const stream = this.#request(method, { "content-type": "application/connect+json" }, envelope(message));
     const pieces = stream[Symbol.asyncIterator]();
     const envelopes = new Envelopes();
-    /** @returns {Promise<any>} */
-    const next = async () => {
+    /** @param {() => void} [onPiece] @returns {Promise<any>} */
+    const next = async (onPiece) => {
       for (;;) {
         const received = envelopes.next();
         if (received && !received.isEnd) return received.message;
@@ -182,13 +184,14 @@ class Connection {
         const piece = received ? undefined : await pieces.next();
         if (!piece || piece.done) throw new Failed("the response ended too early");
         envelopes.add(piece.value);
+        onPiece?.();
       }
     };
     return {
-      /** The next message. @param {Limit} limit */
-      next: async (limit) => {
+      /** The next message. @param {Limit} limit @param {() => void} [onPiece] called when a part of it arrives */
+      next: async (limit, onPiece) => {
         try {
-          return await this.#owed(limit.wait(next()));
+          return await this.#owed(limit.wait(next(onPiece)));
         } catch (error) {
           throw this.#failed(error).in("scan");
         }

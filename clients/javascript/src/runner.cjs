@@ -194,7 +194,7 @@ class Runner {
     const stream = connection.stream("Map/Scan", JSON.stringify(message));
     const limit = new Limit(attempts.attemptTimeoutMs(performance.now()), "elsewhere", outer);
     try {
-      return { stream, first: await stream.next(limit) };
+      return { stream, first: await stream.next(limit, () => limit.restart()) };
     } catch (error) {
       stream.close();
       this.network.learn(connection, error);

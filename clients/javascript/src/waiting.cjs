@@ -14,6 +14,7 @@ const { Failed } = require("./attempts.cjs");
 class Limit {
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
+  #timeoutMs;
   #deadline;
   #isOver;
   /** @type {Set<(why: Failed) => void>} */
@@ -28,6 +29,7 @@ class Limit {
    * @param {Limit} [outer] a limit that ends this one, too
    */
   constructor(timeoutMs, next, outer) {
+    this.#timeoutMs = timeoutMs;
     this.#deadline = performance.now() + timeoutMs;
     this.#isOver = () => this.stop(new Failed(`no response within ${Math.round(timeoutMs)} ms`, { next, isTimeout: true }));
     // If this process was busy, responses have arrived that it has not read yet. It does so before the immediate.
@@ -40,6 +42,12 @@ class Limit {
   hold() {
     this.#timer?.ref();
     return this;
+  }
+
+  /** Starts the time again. That of an outer limit keeps running. */
+  restart() {
+    this.#deadline = performance.now() + this.#timeoutMs;
+    this.#timer?.refresh();
   }
 
   /** @param {Failed} why */

@@ -40,8 +40,8 @@ declare class Connection {
      * @param {string} message
      */
     stream(method: string, message: string): {
-        /** The next message. @param {Limit} limit */
-        next: (limit: Limit) => Promise<any>;
+        /** The next message. @param {Limit} limit @param {() => void} [onPiece] called when a part of it arrives */
+        next: (limit: Limit, onPiece?: () => void) => Promise<any>;
         close: () => void;
     };
     /** Ends the connection and the requests on it. @param {Error} [error] */

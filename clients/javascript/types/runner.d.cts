@@ -88,7 +88,7 @@ declare class Runner {
     /** @param {Call} call @param {Message} message */
     openScan({ attempts, limit: outer }: Call, message: Message): Promise<{
         stream: {
-            next: (limit: Limit) => Promise<any>;
+            next: (limit: Limit, onPiece?: (() => void) | undefined) => Promise<any>;
             close: () => void;
         };
         first: any;

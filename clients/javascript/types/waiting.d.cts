@@ -18,6 +18,8 @@ declare class Limit {
     constructor(timeoutMs: number, next: import("./attempts.cjs").Next, outer?: Limit);
     /** Keeps the process running until `end`. Nothing else in this package does. */
     hold(): this;
+    /** Starts the time again. That of an outer limit keeps running. */
+    restart(): void;
     /** @param {Failed} why */
     stop(why: Failed): void;
     /** Throws if the limit is over. */

@@ -101,9 +101,14 @@ impl Client {
 
     /// Makes a call that is safe to repeat, and retries it until a server responds.
     pub(crate) async fn call<C: Call>(&self, request: C) -> Result<C::Response, Error> {
+        self.call_with_size(request, 0).await
+    }
+
+    /// Like [`Self::call`], with more time for each attempt to send about this many bytes.
+    pub(crate) async fn call_with_size<C: Call>(&self, request: C, bytes: usize) -> Result<C::Response, Error> {
         let mut attempts = self.attempts(None);
         loop {
-            match attempts.call(&request, Target::Leader, 0).await {
+            match attempts.call(&request, Target::Leader, bytes).await {
                 Ok(response) => return Ok(response),
                 Err(failed) => attempts.retry(&failed).await?,
             };
@@ -145,7 +150,7 @@ impl Client {
         loop {
             match attempts.call(request, target, 0).await {
                 Ok(response) => return Ok(response),
-                Err(failed) => attempts.retry(&failed.without_effect()).await?,
+                Err(failed) => attempts.retry(&failed.of_read()).await?,
             };
         }
     }

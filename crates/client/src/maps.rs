@@ -48,6 +48,7 @@ impl Client {
     /// # Errors
     /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].
     pub async fn import_etcd(&self, part: v1::ImportEtcdRequest) -> Result<(), Error> {
-        self.call(part).await
+        let bytes = part.entries.iter().map(|entry| entry.key.len() + entry.value.len()).sum();
+        self.call_with_size(part, bytes).await
     }
 }

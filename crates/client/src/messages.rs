@@ -35,7 +35,7 @@ impl<T: Send + 'static> Messages<T> {
         let began = Instant::now();
         let opened = tokio::time::timeout_at(until, receive_first(&server, request, until)).await;
         let opened = opened.unwrap_or_else(|_| Err(Failed::timed_out(server.name(), true, until - began)));
-        let (first, rest) = opened.map_err(Failed::without_effect)?;
+        let (first, rest) = opened.map_err(Failed::of_read)?;
         let rest = Mutex::new(within(timeout, rest, server.name().to_owned()));
         Ok(Self { server, first: Some(first), rest })
     }

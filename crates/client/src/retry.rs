@@ -40,7 +40,7 @@ pub(crate) struct Failed {
     pub(crate) leader: Option<String>,
     /// The pause that the server requests.
     pub(crate) retry_after: Duration,
-    /// Whether the server responded that it ran out of time: it is slow, not gone.
+    /// Whether the next attempt gets more time, because the server is slow or the response may be large.
     pub(crate) needs_more_time: bool,
     /// Whether a certificate has expired, or is not valid yet.
     pub(crate) has_invalid_dates: bool,
@@ -92,6 +92,11 @@ impl Failed {
         let mut failed = Self::locally(server, sent, format!("no answer within {after:?}"));
         failed.cause.code = Some(Code::DEADLINE);
         failed
+    }
+
+    /// The same failure for a read, which can time out just because its response is large.
+    pub(crate) fn of_read(self) -> Self {
+        Self { needs_more_time: self.cause.code == Some(Code::DEADLINE), ..self.without_effect() }
     }
 
     /// The server responded with a failure.

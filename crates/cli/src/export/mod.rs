@@ -101,6 +101,9 @@ pub(crate) struct Export {
 /// The maximum number of attempts to export. Each may use a different server.
 const ATTEMPTS_MAX: u32 = 5;
 
+/// A larger value is in base64 in JSON lines. Escapes can make text six times as long, and imports limit lines.
+const TEXT_BYTES_MAX: usize = crate::text::LINE_BYTES_MAX / 8;
+
 /// What was exported.
 #[derive(Default)]
 struct Written {
@@ -358,7 +361,11 @@ impl Lines {
             OutputFormat::Jsonl => {
                 let mut object = Map::new();
                 self.encoding.add(&mut object, "key", &entry.key);
-                self.encoding.add(&mut object, "value", &entry.value);
+                if entry.value.len() > TEXT_BYTES_MAX && self.encoding.is_plain() {
+                    object.insert("value_base64".to_owned(), BASE64.encode(&entry.value).into());
+                } else {
+                    self.encoding.add(&mut object, "value", &entry.value);
+                }
                 if let Some(expires_at_ms) = entry.expires_at_ms {
                     object.insert("expires_at_ms".to_owned(), json!(expires_at_ms));
                 }

@@ -37,8 +37,8 @@ const STREAM_WINDOW_BYTES: u32 = 1 << 20;
 const CONNECTION_WINDOW_BYTES: u32 = 16 << 20;
 /// The maximum size of a frame. A server writes each frame with its own system call.
 const FRAME_BYTES_MAX: u32 = 64 << 10;
-/// The maximum size of a message from a server: a response of 4 MiB, or several responses of a pipeline.
-const MESSAGE_BYTES_MAX: usize = 16 << 20;
+/// The maximum size of a message from a server: the largest value, which has 64 MiB, and the rest of its response.
+pub(super) const MESSAGE_BYTES_MAX: usize = 80 << 20;
 /// How long an unused connection may take to close gracefully.
 const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 

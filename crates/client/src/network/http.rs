@@ -10,13 +10,13 @@ use hyper::http::uri::PathAndQuery;
 use hyper::http::{HeaderMap, Uri};
 use hyper::{Method, Request, Response};
 
-use super::dial::{Transport, transport};
+use super::dial::{MESSAGE_BYTES_MAX, Transport, transport};
 use super::endpoint::Endpoint;
 use super::security::Security;
 use crate::error::{SetupError, with_causes};
 
-/// The maximum size of a response.
-const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// The maximum size of a response. In JSON, values are in base64.
+const RESPONSE_BYTES_MAX: usize = MESSAGE_BYTES_MAX / 3 * 4;
 
 /// A connection to one server, which sends the credentials of [`Security`] with each request.
 pub struct HttpConnection {

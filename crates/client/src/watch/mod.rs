@@ -32,6 +32,8 @@ pub use self::resume::{Change, ChangeKind, Changes};
 
 /// How long a watch waits for a message from its server. An up-to-date server sends one at least every two seconds.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(5);
+/// The first message of a resumed watch can be large. Its time doubles after each timeout, up to this factor.
+const TIMEOUT_FACTOR_MAX: u32 = 64;
 /// How long a message waits for the program to take it. After that, the watch closes its stream, and resumes when
 /// the program has taken the message.
 const DELIVERY_TIMEOUT: Duration = Duration::from_secs(1);
@@ -185,7 +187,7 @@ async fn follow(
     sender: &mpsc::Sender<Result<Changes, Error>>,
     mut interruption: Interruption,
 ) -> Error {
-    let mut opened = Some(first);
+    let (mut opened, mut timeout_factor) = (Some(first), 1);
     loop {
         let (server, failed) = match opened.take() {
             Some(messages) => {
@@ -196,17 +198,20 @@ async fn follow(
                 }
             }
             None => {
-                let until = Instant::now() + client.timeouts(None).attempt;
+                let until = Instant::now() + client.timeouts(None).attempt * timeout_factor;
                 let server = client.servers().pick(Target::Any, until).await;
                 match Messages::open(server.clone(), resume.request(), until, SILENCE_TIMEOUT).await {
                     Ok(messages) => {
-                        opened = Some(messages);
+                        (opened, timeout_factor) = (Some(messages), 1);
                         continue;
                     }
                     Err(failed) => (server, retried_elsewhere(failed)),
                 }
             }
         };
+        if failed.needs_more_time {
+            timeout_factor = TIMEOUT_FACTOR_MAX.min(2 * timeout_factor);
+        }
         client.servers().record_failure(&server, &failed);
         match interruption.record(&failed) {
             Ok(pause) => tokio::time::sleep(with_jitter(pause, fastrand::f64())).await,
