@@ -23,8 +23,9 @@ use super::access::{Access, User};
 /// For the DNS lookup, TCP and TLS together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
-/// A larger response fails with [`ErrorCode::ResourceExhausted`]. The list of a million leases fits.
-const RESPONSE_BYTES_MAX: usize = 16 << 20;
+/// A larger response fails with [`ErrorCode::ResourceExhausted`]. The list of a million leases fits, and so does a
+/// value of 32 MiB.
+const RESPONSE_BYTES_MAX: usize = 40 << 20;
 
 /// The clients of the services that imports and exports need.
 pub(crate) struct Connection {

@@ -104,7 +104,7 @@ fn write(
     });
     let snapshot = Snapshot { revision: view.revision(), entries: &index, leases, users };
     let mut piece = Vec::new();
-    let written = snapshot.write(|bytes, remaining_bytes| {
+    let mut add = |bytes: &[u8], remaining_bytes: u64| {
         piece.extend_from_slice(bytes);
         if piece.len() < PIECE_BYTES && remaining_bytes > HASH_BYTES {
             return Ok(());
@@ -113,6 +113,14 @@ fn write(
             send(std::mem::take(&mut piece).into(), remaining_bytes.saturating_sub(HASH_BYTES))
         });
         sent.map_err(io::Error::other)
+    };
+    // Clients limit the size of messages, and a value may be larger.
+    let written = snapshot.write(|bytes, following_bytes| {
+        let mut remaining_bytes = following_bytes + bytes.len() as u64;
+        bytes.chunks(PIECE_BYTES).try_for_each(|part| {
+            remaining_bytes -= part.len() as u64;
+            add(part, remaining_bytes)
+        })
     });
     let unexpected =
         |error: io::Error| Error::from(Failure::not_applied(Code::Unspecified, error.to_string()));

@@ -17,12 +17,15 @@ use tokio::sync::mpsc;
 
 use super::body::Reply;
 use super::format::{Field, Format, Message, PREFIX_BYTES, put_prefix};
-use super::rows::{FirstPass, LongRows, put_message, put_tag};
+use super::rows::{FirstPass, LongRows, PIECE_BYTES, put_message, put_tag};
 use crate::call::Call;
 use crate::error::{self, Error};
 
 /// Enough for a header and a small key.
 const INITIAL_BYTES: usize = 256;
+
+/// Rows of a long range up to this size are not counted: the limit of long responses bounds their memory.
+const UNCOUNTED_BYTES_MAX: usize = 2 << 20;
 
 /// The longest message that gRPC clients accept.
 const MESSAGE_BYTES_MAX: u32 = i32::MAX.cast_unsigned();
@@ -137,7 +140,7 @@ impl Document {
         view: &VersionedView,
         selection: Selection<DiskEngine>,
     ) -> usize {
-        let FirstPass { writer, held, held_rows, rest_bytes, .. } = pass;
+        let FirstPass { writer, held, held_rows, rest_bytes, largest_bytes, .. } = pass;
         if held_rows == 0 && rest_bytes == 0 {
             return 0;
         }
@@ -148,7 +151,7 @@ impl Document {
         self.tail.extend(held);
         if rest_bytes > 0 {
             let rows =
-                LongRows { writer, view: view.clone(), selection, skipped: held_rows, bytes: rest_bytes };
+                LongRows { writer, view: view.clone(), selection, skipped: held_rows, bytes: rest_bytes, largest_bytes };
             self.long.push((std::mem::take(&mut self.tail), rows));
         }
         self.json(close);
@@ -176,7 +179,9 @@ impl Document {
     /// A task produces the pieces, so that it can release the snapshot if the client stops reading.
     async fn into_long_reply(self, call: &Call) -> Result<Reply, Error> {
         let permit = call.long_response().await?;
-        let (held_bytes, stall_timeout) = (self.held_bytes(), call.shared.stall_timeout);
+        let largest = self.long.iter().map(|(_, rows)| rows.largest_bytes).max();
+        let held_bytes = self.held_bytes() + largest.filter(|bytes| *bytes > UNCOUNTED_BYTES_MAX).unwrap_or(0);
+        let stall_timeout = call.shared.stall_timeout;
         let (sender, pieces) = mpsc::channel(1);
         let producer = tokio::spawn(async move {
             let _permit = permit;
@@ -190,7 +195,14 @@ impl Document {
                 while let Some(pass) = rest {
                     let piece;
                     (piece, rest) = pass.next_piece().await?;
-                    send(piece).await?;
+                    if piece.len() <= UNCOUNTED_BYTES_MAX {
+                        send(piece).await?;
+                        continue;
+                    }
+                    // In copies, so that a large row is gone before the next one is read.
+                    for part in piece.chunks(PIECE_BYTES) {
+                        send(Bytes::copy_from_slice(part)).await?;
+                    }
                 }
             }
             send(self.tail.into()).await

@@ -9,7 +9,7 @@ use super::format::{Field, Format, Message, key_value, put_json};
 use crate::error::{self, Error};
 
 /// About how many bytes the second pass reads at once.
-const PIECE_BYTES: usize = 256 << 10;
+pub(super) const PIECE_BYTES: usize = 256 << 10;
 
 /// Starts a field that holds a message.
 pub(super) fn put_tag(out: &mut Vec<u8>, Field(number, _): Field) {
@@ -54,8 +54,8 @@ impl RowsWriter {
 
     /// Starts the first pass. It holds encoded rows until they take `held_bytes_max`.
     pub(crate) fn measure(self, held_bytes_max: usize) -> FirstPass {
-        let (held, held_rows, rest_bytes, zeros, scratch) = Default::default();
-        FirstPass { writer: self, held, held_rows, held_bytes_max, rest_bytes, zeros, scratch }
+        let (held, held_rows, rest_bytes, largest_bytes, zeros, scratch) = Default::default();
+        FirstPass { writer: self, held, held_rows, held_bytes_max, rest_bytes, largest_bytes, zeros, scratch }
     }
 
     fn put(&self, out: &mut Vec<u8>, mut row: KeyValue, is_first: bool) {
@@ -80,6 +80,8 @@ pub(crate) struct FirstPass {
     held_bytes_max: usize,
     /// The length of the other rows.
     pub(super) rest_bytes: u64,
+    /// The length of the largest of them.
+    pub(super) largest_bytes: usize,
     /// Stands in for values that were not read.
     zeros: Bytes,
     scratch: Vec<u8>,
@@ -105,6 +107,7 @@ impl FirstPass {
         self.scratch.clear();
         self.writer.put(&mut self.scratch, row, is_first);
         self.rest_bytes += self.scratch.len() as u64;
+        self.largest_bytes = self.largest_bytes.max(self.scratch.len());
     }
 }
 
@@ -117,6 +120,8 @@ pub(super) struct LongRows {
     pub(super) skipped: usize,
     /// Their encoded length.
     pub(super) bytes: u64,
+    /// That of the largest one.
+    pub(super) largest_bytes: usize,
 }
 
 impl LongRows {

@@ -10,8 +10,9 @@ use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::format::versioned::OldChange;
 
-/// The most bytes of events that a watcher gets for one revision. They are all in memory at once.
-pub const REVISION_BYTES_MAX: usize = 64 << 20;
+/// The most bytes of events that a watcher gets for one revision. They are all in memory at once. The largest
+/// put fits with its previous value.
+pub const REVISION_BYTES_MAX: usize = 66 << 20;
 
 /// A change of a key.
 #[derive(Clone, Debug, PartialEq, Eq)]
