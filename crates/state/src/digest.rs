@@ -132,6 +132,7 @@ fn update_with_len(hash: &mut Xxh3, bytes: &[u8]) {
 pub struct ContentDigest {
     at: LogPosition,
     hash: Xxh3,
+    read_bytes: u64,
     rows: Box<dyn Iterator<Item = Result<Row, EngineError>> + Send>,
 }
 
@@ -140,7 +141,7 @@ impl ContentDigest {
         at: LogPosition,
         rows: impl Iterator<Item = Result<Row, EngineError>> + Send + 'static,
     ) -> Self {
-        Self { at, hash: Xxh3::new(), rows: Box::new(rows) }
+        Self { at, hash: Xxh3::new(), read_bytes: 0, rows: Box::new(rows) }
     }
 
     /// The log entry whose state is hashed. Only digests of the same entry can be compared.
@@ -148,18 +149,24 @@ impl ContentDigest {
         self.at
     }
 
+    /// How much the steps so far have read. A large row makes a step exceed its size.
+    #[doc(hidden)]
+    pub fn read_bytes(&self) -> u64 {
+        self.read_bytes
+    }
+
     /// Hashes about `bytes_max` more bytes. Returns the digest when all rows are read.
     ///
     /// # Errors
     /// If the engine cannot read a row, for example because it detects the corruption itself.
     pub fn advance(&mut self, bytes_max: u64) -> Result<Option<Digest>, EngineError> {
-        let mut bytes = 0;
-        while bytes <= bytes_max {
+        let before = self.read_bytes;
+        while self.read_bytes - before <= bytes_max {
             let Some(row) = self.rows.next() else { return Ok(Some(Digest(self.hash.digest128()))) };
             let (key, value) = row?;
             update_with_len(&mut self.hash, &key);
             update_with_len(&mut self.hash, &value);
-            bytes += (key.len() + value.len()) as u64;
+            self.read_bytes += (key.len() + value.len()) as u64;
         }
         Ok(None)
     }

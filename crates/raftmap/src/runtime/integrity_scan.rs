@@ -51,7 +51,7 @@ impl IntegrityScanner {
         let is_cancelled = Arc::clone(&cancelled);
         let thread = self.failstop.spawn("scan", move || {
             if let Some(found) =
-                read(Remaining { files: Some(files), rows }, bytes_per_second, &is_cancelled)?
+                read(Remaining { files: Some(files), rows, allowed_bytes: 0 }, bytes_per_second, &is_cancelled)?
             {
                 inbox.event(found);
             }
@@ -76,13 +76,20 @@ impl IntegrityScanner {
 struct Remaining {
     files: Option<FileCheck>,
     rows: ContentDigest,
+    /// The size of the steps so far: for the files, and then for the rows.
+    allowed_bytes: u64,
 }
 
 impl Remaining {
+    /// Takes one step. After a large value, steps read nothing until the rate is met again.
     fn advance(&mut self) -> Result<Option<Digest>, EngineError> {
+        self.allowed_bytes += STEP_BYTES;
+        if self.files.as_ref().map_or(self.rows.read_bytes(), FileCheck::read_bytes) >= self.allowed_bytes {
+            return Ok(None);
+        }
         let Some(files) = &mut self.files else { return self.rows.advance(STEP_BYTES) };
         if files.advance(STEP_BYTES)? {
-            self.files = None;
+            (self.files, self.allowed_bytes) = (None, 0);
         }
         Ok(None)
     }

@@ -29,6 +29,7 @@ pub struct FileCheck {
     files: IntoIter<WrittenFile>,
     current: Option<Reading>,
     buffer: Vec<u8>,
+    read_bytes: u64,
     /// The checks that follow, each with the number of bytes that it has read.
     further: Box<dyn Iterator<Item = Result<u64, EngineError>> + Send>,
     _held: Box<dyn Any + Send>,
@@ -44,7 +45,7 @@ impl FileCheck {
     /// Checks `files`. They must exist as long as `held` does.
     pub(super) fn new(files: Vec<WrittenFile>, held: impl Any + Send) -> Self {
         let (buffer, further) = (vec![0; BUFFER_BYTES], Box::new(std::iter::empty()));
-        Self { files: files.into_iter(), current: None, buffer, further, _held: Box::new(held) }
+        Self { files: files.into_iter(), current: None, buffer, read_bytes: 0, further, _held: Box::new(held) }
     }
 
     /// Also checks the value files of a view, and that none is missing. `had_values` tells which owners ever had any.
@@ -65,18 +66,24 @@ impl FileCheck {
         Self { further: Box::new(records.chain(failed).chain(rows)), ..self }
     }
 
+    /// How much the steps so far have read. A large value makes a step exceed its size.
+    #[doc(hidden)]
+    pub fn read_bytes(&self) -> u64 {
+        self.read_bytes
+    }
+
     /// Reads about `bytes_max` more bytes. Returns whether all files have been read.
     ///
     /// # Errors
     /// If a file is corrupted or cannot be read.
     pub fn advance(&mut self, bytes_max: u64) -> Result<bool, EngineError> {
-        let mut bytes = 0;
-        while bytes < bytes_max {
+        let before = self.read_bytes;
+        while self.read_bytes - before < bytes_max {
             let Some(mut reading) = self.current.take() else {
                 match self.files.next() {
                     Some(written) => self.current = Some(Reading::begin(written)?),
                     None => match self.further.next() {
-                        Some(read) => bytes += read?,
+                        Some(read) => self.read_bytes += read?,
                         None => return Ok(true),
                     },
                 }
@@ -85,7 +92,7 @@ impl FileCheck {
             let read = reading.advance(&mut self.buffer)?;
             if read > 0 {
                 self.current = Some(reading);
-                bytes += read as u64;
+                self.read_bytes += read as u64;
             }
         }
         Ok(false)
