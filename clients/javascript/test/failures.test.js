@@ -90,6 +90,15 @@ test("a scan does not wait for a server that stopped responding", async (context
   assert.equal((await client.scan("scan/")).length, 5);
 });
 
+test("a response that takes longer than an attempt arrives", async (context) => {
+  const alone = await Cluster.start(context, { size: 1, insecure: true });
+  await clientOf(context, alone.addresses).put("large", "v".repeat(1 << 20));
+  const proxy = await startProxy(context, alone.addresses[0], 50);
+  const sizes = [];
+  for await (const entry of clientOf(context, proxy.address, { discover: false, attemptTimeoutMs: 1000 }).scan()) sizes.push(entry.value.length);
+  assert.deepEqual(sizes, [1 << 20]);
+});
+
 test("a write whose response is lost is applied once", async (context) => {
   const alone = await Cluster.start(context, { size: 1, insecure: true });
   const proxy = await startProxy(context, alone.addresses[0]);

@@ -2,13 +2,15 @@
 
 import { once } from "node:events";
 import { connect, createServer } from "node:net";
+import { setTimeout } from "node:timers";
 
 /**
  * Passes connections on to a server until the test ends.
  * @param {{ after(end: () => void): void }} context
  * @param {string} address
+ * @param {number} [pauseMs] after each part, of up to 64 KiB, that the server has sent
  */
-export async function startProxy(context, address) {
+export async function startProxy(context, address, pauseMs) {
   const sockets = new Set();
   const clients = new Set();
   let isWithheld = false;
@@ -20,6 +22,12 @@ export async function startProxy(context, address) {
       sockets.add(from);
       from.on("error", () => {}).on("close", () => (from === server || clients.has(client)) && to.destroy());
       from.on("data", (data) => from === client || !isWithheld ? to.write(data) : undefined);
+    }
+    if (pauseMs) {
+      server.on("data", () => {
+        server.pause();
+        setTimeout(() => server.resume(), pauseMs);
+      });
     }
     client.on("data", (data) => (sent += data));
   }).listen(0, "127.0.0.1");

@@ -105,7 +105,11 @@ impl Client {
     }
 
     /// Like [`Self::call`], with more time for each attempt to send about this many bytes.
-    pub(crate) async fn call_with_size<C: Call>(&self, request: C, bytes: usize) -> Result<C::Response, Error> {
+    pub(crate) async fn call_with_size<C: Call>(
+        &self,
+        request: C,
+        bytes: usize,
+    ) -> Result<C::Response, Error> {
         let mut attempts = self.attempts(None);
         loop {
             match attempts.call(&request, Target::Leader, bytes).await {

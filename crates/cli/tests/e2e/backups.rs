@@ -13,19 +13,19 @@ use crate::support::load::{must_get, must_put};
 use crate::support::segments::blocks;
 use crate::support::{Load, World};
 
-fn raftmap() -> Command {
+pub(crate) fn raftmap() -> Command {
     Command::new(env!("CARGO_BIN_EXE_raftmap"))
 }
 
 /// Runs a command without blocking other tasks, and returns its output.
-async fn run(mut command: Command, code: i32) -> String {
+pub(crate) async fn run(mut command: Command, code: i32) -> String {
     let ended = tokio::task::spawn_blocking(move || command.output().unwrap()).await.unwrap();
     let printed = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
     assert_eq!(ended.status.code(), Some(code), "{printed}");
     printed
 }
 
-fn backup(world: &World, out: &Path) -> Command {
+pub(crate) fn backup(world: &World, out: &Path) -> Command {
     let mut command = raftmap();
     command.args(["backup", "--as", "operator", "--json", "--timeout-ms", "60000", "--out"]).arg(out);
     command.env("RAFTMAP_ENDPOINTS", world.endpoints().join(",")).env("RAFTMAP_CERTS", world.certs_dir());
@@ -33,13 +33,13 @@ fn backup(world: &World, out: &Path) -> Command {
 }
 
 /// A file that outlives the clusters of a test.
-fn temp_file(name: &str) -> (tempfile::TempDir, PathBuf) {
+pub(crate) fn temp_file(name: &str) -> (tempfile::TempDir, PathBuf) {
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).unwrap();
     let file = folder.path().join(name);
     (folder, file)
 }
 
-fn restore(world: &World, id: NodeId, file: &Path) -> Command {
+pub(crate) fn restore(world: &World, id: NodeId, file: &Path) -> Command {
     let mut command = raftmap();
     command.arg("restore").arg(file).args(["--cluster", "new", "--id", &id.to_string(), "--data"]);
     command.arg(world.data_dir(id));

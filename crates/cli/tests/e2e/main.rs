@@ -38,6 +38,7 @@ mod formation;
 mod full_disks;
 mod health;
 mod http2;
+mod large_values;
 mod lives;
 mod members;
 mod neighbors;

@@ -7,8 +7,8 @@ use raftmap_client::{Expected, MemberAddresses, MembersResponse, Operation, Stat
 use raftmap_proto::v1::Consistency;
 use raftmap_proto::v1::tagged_request::Request;
 
-use crate::TestCluster;
-use crate::server::Server;
+use crate::server::{Act, Server};
+use crate::{SHORT, TestCluster};
 
 #[tokio::test]
 async fn a_get_returns_what_was_put() {
@@ -157,4 +157,15 @@ async fn messages_of_the_protocol_are_still_accepted_and_returned() {
     let member = MemberAddresses { id: 2, ..MemberAddresses::default() };
     client.add_member(member, None).await.unwrap();
     client.remove_member(2).await.unwrap();
+}
+
+/// Otherwise a large value could never arrive over a slow network.
+#[tokio::test]
+async fn a_read_gets_more_time_after_a_timeout() {
+    let cluster = TestCluster::start(1).await;
+    let server = &cluster.servers[0];
+    server.script_requests([Act::Ignore]);
+    let client = cluster.builder().attempt_timeout(SHORT).connect().await.unwrap();
+    assert_eq!(client.get("a").await.unwrap(), None);
+    assert!(u128::from(server.received().last().unwrap().timeout_ms) > SHORT.as_millis());
 }

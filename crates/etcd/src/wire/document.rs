@@ -150,8 +150,14 @@ impl Document {
         self.json(open);
         self.tail.extend(held);
         if rest_bytes > 0 {
-            let rows =
-                LongRows { writer, view: view.clone(), selection, skipped: held_rows, bytes: rest_bytes, largest_bytes };
+            let rows = LongRows {
+                writer,
+                view: view.clone(),
+                selection,
+                skipped: held_rows,
+                bytes: rest_bytes,
+                largest_bytes,
+            };
             self.long.push((std::mem::take(&mut self.tail), rows));
         }
         self.json(close);
@@ -180,7 +186,8 @@ impl Document {
     async fn into_long_reply(self, call: &Call) -> Result<Reply, Error> {
         let permit = call.long_response().await?;
         let largest = self.long.iter().map(|(_, rows)| rows.largest_bytes).max();
-        let held_bytes = self.held_bytes() + largest.filter(|bytes| *bytes > UNCOUNTED_BYTES_MAX).unwrap_or(0);
+        let held_bytes =
+            self.held_bytes() + largest.filter(|bytes| *bytes > UNCOUNTED_BYTES_MAX).unwrap_or(0);
         let stall_timeout = call.shared.stall_timeout;
         let (sender, pieces) = mpsc::channel(1);
         let producer = tokio::spawn(async move {

@@ -56,7 +56,17 @@ pub(super) async fn open<N: ReadAndWrite>(
     };
     tokio::spawn(producer.run(pages));
     let (caller, meters, share) = (caller.clone(), Arc::clone(&calls.meters), Arc::clone(share));
-    Ok(Box::pin(Pages { receiver, caller, map, range, request_id, meters, share, unsent_bytes: 0, ended: false }))
+    Ok(Box::pin(Pages {
+        receiver,
+        caller,
+        map,
+        range,
+        request_id,
+        meters,
+        share,
+        unsent_bytes: 0,
+        ended: false,
+    }))
 }
 
 pub(super) fn too_many_scans(config: &ClientPortConfig) -> Failure {

@@ -201,7 +201,8 @@ mod tests {
     impl Watching for SingleChange {
         fn next(&mut self, _: u64, _: Duration) -> BoxFuture<'_, Result<WatchPage, Failure>> {
             assert!(!std::mem::replace(&mut self.is_returned, true), "the only change was returned already");
-            let record = Record { key: "key".into(), value: vec![0; self.value_bytes].into(), ..Record::default() };
+            let record =
+                Record { key: "key".into(), value: vec![0; self.value_bytes].into(), ..Record::default() };
             let change = MapChange { revision: record.revision, cause: ChangeCause::Put, record };
             async { Ok(WatchPage { changes: vec![change], ..WatchPage::default() }) }.boxed()
         }
@@ -215,7 +216,8 @@ mod tests {
     async fn a_message_waits_for_memory_and_uses_none_meanwhile() {
         let budget = Budget::new(2000);
         let (one, other) = (budget.share(&Arc::default()), budget.share(&Arc::default()));
-        let mut pages = [(); 2].map(|()| Box::new(SingleChange { value_bytes: 1000, is_returned: false }) as WatchPages);
+        let mut pages =
+            [(); 2].map(|()| Box::new(SingleChange { value_bytes: 1000, is_returned: false }) as WatchPages);
         let [first, second] = &mut pages;
         let (_, bytes) = next_message(first, &one, 4096, Duration::ZERO).await.unwrap();
         let mut waits = Box::pin(next_message(second, &other, 4096, Duration::ZERO));

@@ -50,9 +50,11 @@ impl IntegrityScanner {
         let (inbox, bytes_per_second) = (self.inbox.clone(), self.bytes_per_second);
         let is_cancelled = Arc::clone(&cancelled);
         let thread = self.failstop.spawn("scan", move || {
-            if let Some(found) =
-                read(Remaining { files: Some(files), rows, allowed_bytes: 0 }, bytes_per_second, &is_cancelled)?
-            {
+            if let Some(found) = read(
+                Remaining { files: Some(files), rows, allowed_bytes: 0 },
+                bytes_per_second,
+                &is_cancelled,
+            )? {
                 inbox.event(found);
             }
             Ok(())

@@ -396,7 +396,8 @@ async fn memory_for_clients_is_limited_over_all_connections() {
 #[tokio::test]
 async fn a_stalled_scan_of_large_values_gives_its_memory_to_another() {
     let config = ClientPortConfig { held_bytes_max: 5 << 20, ..Default::default() };
-    let server = TestServer::with(config, RequestLimits { value_bytes_max: 3 << 20, ..Default::default() }).await;
+    let server =
+        TestServer::with(config, RequestLimits { value_bytes_max: 3 << 20, ..Default::default() }).await;
     let map = server.map().await;
     soon(map.put(put("a", &"v".repeat(3 << 20)))).await.unwrap();
     let mut raw = Raw::connect(&server).await;

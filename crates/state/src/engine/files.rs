@@ -45,7 +45,14 @@ impl FileCheck {
     /// Checks `files`. They must exist as long as `held` does.
     pub(super) fn new(files: Vec<WrittenFile>, held: impl Any + Send) -> Self {
         let (buffer, further) = (vec![0; BUFFER_BYTES], Box::new(std::iter::empty()));
-        Self { files: files.into_iter(), current: None, buffer, read_bytes: 0, further, _held: Box::new(held) }
+        Self {
+            files: files.into_iter(),
+            current: None,
+            buffer,
+            read_bytes: 0,
+            further,
+            _held: Box::new(held),
+        }
     }
 
     /// Also checks the value files of a view, and that none is missing. `had_values` tells which owners ever had any.

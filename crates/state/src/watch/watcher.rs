@@ -253,7 +253,12 @@ impl Watcher {
     }
 
     /// Adds the changes up to `to`. Breaks with `true` if the page is full, and with `false` if changes are missing.
-    fn catch_up(&mut self, log: &ChangeLog, to: Moment, draft: &mut Draft) -> Result<ControlFlow<bool>, StateError> {
+    fn catch_up(
+        &mut self,
+        log: &ChangeLog,
+        to: Moment,
+        draft: &mut Draft,
+    ) -> Result<ControlFlow<bool>, StateError> {
         Ok(match self.add_changes(log, to, draft)? {
             None => Break(false),
             Some(ended) if ended == Ended::Refused || draft.is_full() => Break(true),

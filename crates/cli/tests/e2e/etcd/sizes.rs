@@ -3,14 +3,17 @@
 use std::fs;
 
 use futures::future::join_all;
+use raftmap::users::Token;
 use raftmap_etcd_proto::etcdserverpb::request_op::Request;
 use raftmap_etcd_proto::etcdserverpb::response_op::Response;
-use raftmap_etcd_proto::etcdserverpb::{DeleteRangeRequest, LeaseRevokeRequest, PutRequest, RangeRequest};
+use raftmap_etcd_proto::etcdserverpb::{
+    DeleteRangeRequest, LeaseRevokeRequest, MaintenanceClient, PutRequest, RangeRequest, SnapshotRequest,
+};
 use raftmap_etcd_proto::mvccpb::KeyValue;
 use raftmap_raft::NodeId;
 
 use super::client::{Etcd, Watches, bytes, end_of, one_server, prefix, put, watch_prefix};
-use crate::support::{World, until};
+use crate::support::{World, soon, until};
 
 const ONLY: NodeId = NodeId(1);
 
@@ -215,4 +218,30 @@ async fn long_responses_are_complete_and_take_little_memory() {
     let page: serde_json::Value = serde_json::from_str(&text).unwrap();
     assert_eq!((status, page["kvs"].as_array().unwrap().len()), (200, 20));
     assert_eq!((&page["more"], &page["count"]), (&true.into(), &"640".into()));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn large_values_are_sent_in_pieces() {
+    const ROLES: &str = r#"
+        users.client.roles = []
+        roles.root = { admin = true, etcd = { read = [""], write = [""] } }
+    "#;
+    let (token, users) = (Token::generate("root").unwrap(), tempfile::NamedTempFile::new().unwrap());
+    let root = format!(r#"users.root = {{ roles = ["root"], tokens = ["{}"] }}"#, token.hash());
+    fs::write(&users, format!("{ROLES}{root}\n")).unwrap();
+    let (_world, anonymous) = one_server(&["--users", users.path().to_str().unwrap()]).await;
+    let etcd = anonymous.with_header("token", token.secret_text());
+    let values = ["abc", "def"].map(|text| text.repeat(1 << 20));
+    etcd.put("k/1", &values[0]).await;
+    etcd.put("k/2", &values[1]).await;
+    let rows = etcd.range(prefix("k/")).await.kvs;
+    assert!(rows.iter().map(|row| &row.value[..]).eq(values.iter().map(String::as_bytes)));
+
+    let mut snapshot = etcd.service(MaintenanceClient::new).snapshot(SnapshotRequest {}).await.unwrap();
+    let mut sizes = Vec::new();
+    while let Some(message) = soon("a piece", snapshot.message()).await.unwrap() {
+        sizes.push(message.to_owned_message().blob.len());
+    }
+    assert_eq!(sizes.pop(), Some(32), "the hash has its own message");
+    assert!(sizes.iter().sum::<usize>() > 6 << 20 && sizes.iter().all(|bytes| *bytes < 1 << 20), "{sizes:?}");
 }
