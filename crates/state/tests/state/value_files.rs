@@ -243,6 +243,8 @@ fn below_their_level_there_are_no_value_files() {
 fn on_a_nearly_full_disk_old_values_are_not_copied_to_the_history() {
     let directory = tempfile::tempdir().unwrap();
     let engine = open_engine(directory.path());
+    // The size of the files must show all that was ever copied.
+    engine.stop_cleaning();
     let mut server = at_level(engine.clone(), 9);
     let mut run = |request| server.write(versioned::keeping(0, request)).unwrap();
     run(versioned::txn((0..100).map(|nth| versioned::put(&nth.to_string(), &"v".repeat(100_000)))));
