@@ -145,3 +145,22 @@ async fn a_server_that_shuts_down_ends_its_watches() {
     let (stopped, ended) = tokio::join!(world.stop(NodeId(1)), running.try_next());
     assert_eq!((stopped.unwrap().code(), &*error_of(ended)), (Some(0), "etcdserver: server stopped"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn a_put_of_32_mib_is_applied_once_when_the_leader_is_killed_between_its_parts() {
+    let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--request-bytes-max", "33554432"]].concat()).await;
+    let leader = world.agree(&world.ids()).await;
+    let follower = world.others(&[leader])[0];
+    let etcd = Etcd::connect(&world, follower).await;
+    etcd.put("k/large", "small").await;
+    let before = world.status_when(leader, "reachable", |_| true).await.applied_index;
+    let value = "v".repeat((32 << 20) - 100);
+    let kill = async {
+        world.status_when(leader, "staging", |status| status.applied_index > before + 2).await;
+        world.kill(leader).unwrap();
+    };
+    tokio::join!(etcd.put("k/large", &value), kill);
+    let row = etcd.range(prefix("k/")).await.kvs.remove(0);
+    assert!(row.version == 2 && row.value == value.as_bytes());
+}
