@@ -32,10 +32,11 @@ pub(crate) struct EtcdClient {
 
 impl EtcdClient {
     pub(crate) fn connect(address: &str) -> Self {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+        // A server closes a connection that does not answer its pings between calls.
+        let runtime =
+            tokio::runtime::Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let uri: http::Uri = format!("http://{address}").parse().unwrap();
-        let connection = runtime
-            .block_on(async { Http2Connection::connect_plaintext(uri.clone()).await.unwrap().shared(1) });
+        let connection = runtime.block_on(async { Http2Connection::lazy_plaintext(uri.clone()).shared(1) });
         let config = ClientConfig::new(uri)
             .with_protocol(Protocol::Grpc)
             .with_default_timeout(TEST_TIMEOUT)

@@ -157,11 +157,13 @@ async fn messages_to_a_disconnected_peer_are_dropped_and_counted() {
 /// the old connection alive.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_new_connection_replaces_one_that_seems_alive() {
+    // Made in advance: all must be sent before the first connection misses its pings.
+    let batches: Vec<_> = (1..=1000).map(|number| batch(vec![forward(number, 100 << 10)])).collect();
     let certificates = Certificates::new("demo");
     let [(one, one_at), (two, two_at)] = [listener().await, listener().await];
     let proxy = Proxy::start(two_at).await;
     let mut frequent_pings = config(1, certificates.of_node(1), &[(2, proxy.address)]);
-    frequent_pings.limits.ping_interval = Duration::from_millis(200);
+    frequent_pings.limits.ping_interval = Duration::from_secs(1);
     let mut rare_pings = config(2, certificates.of_node(2), &[(1, one_at)]);
     rare_pings.limits.ping_interval = Duration::from_secs(3600);
     let (mut one, mut two) = (Server::start(frequent_pings, one), Server::with_inbox(rare_pings, two, 1));
@@ -169,8 +171,8 @@ async fn a_new_connection_replaces_one_that_seems_alive() {
     two.connected().await;
 
     // The old connection still has batches to deliver when the new one arrives, because the inbox is full.
-    for number in 1..=1000 {
-        one.peers.send(NodeId(2), batch(vec![forward(number, 100 << 10)]));
+    for batch in batches {
+        one.peers.send(NodeId(2), batch);
     }
     eventually("the peer's windows are full", || one.peers.status()[0].queued_bytes > 0).await;
     proxy.kill(1);

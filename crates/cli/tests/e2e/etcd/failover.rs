@@ -149,7 +149,8 @@ async fn a_server_that_shuts_down_ends_its_watches() {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]
 async fn a_put_of_32_mib_is_applied_once_when_the_leader_is_killed_between_its_parts() {
-    let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--request-bytes-max", "33554432"]].concat()).await;
+    let mut world =
+        World::start_for_failover(&[&ARGUMENTS[..], &["--request-bytes-max", "33554432"]].concat()).await;
     let leader = world.agree(&world.ids()).await;
     let follower = world.others(&[leader])[0];
     let etcd = Etcd::connect(&world, follower).await;
