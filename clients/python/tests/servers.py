@@ -30,7 +30,7 @@ def until(what: str, condition: Callable[[], object]) -> None:
 
 
 #: Below the ports that the system gives to connections, apart from those of other tests, and none twice.
-_ports = itertools.count(28_000 + random.randrange(3000))
+_ports = itertools.count(int(os.environ.get("FIRST_PORT") or 28_000 + random.randrange(3000)))
 
 
 def free_ports(count: int) -> list[int]:
