@@ -27,8 +27,6 @@ BATCH = 1000
 LOST_SECONDS = 10
 #: The libraries take up to about 2 minutes to recover an interrupted job.
 RECOVERY_SECONDS = 300
-#: By then, a receipt has returned its job, and Sidekiq has retried it.
-RECEIPT_SECONDS = 30
 
 #: Ends all days.
 interrupted = threading.Event()
@@ -46,17 +44,20 @@ class Size:
     kill_pauses: tuple[float, ...]
     #: Each kill under a busy worker can cost minutes of waiting.
     phases_without_kills: tuple[str, ...] = ()
+    #: The run time of a job that is to be drained.
+    slow_seconds: float = 1
 
 
 SIZES = {
     "small": Size(
-        backlog=60,
-        due=10,
-        bulk=10,
-        drained=1000,
+        backlog=30,
+        due=6,
+        bulk=6,
+        drained=50,
         workers=1,
         kill_pauses=(0.3,),
-        phases_without_kills=("schedule", "bulk add", "retry all", "clean"),
+        phases_without_kills=("schedule", "bulk add", "retry all", "clean", "refill"),
+        slow_seconds=30,
     ),
     "medium": Size(backlog=2000, due=1000, bulk=1000, drained=6000, workers=2, kill_pauses=(1, 10)),
     "full": Size(backlog=100_000, due=10_000, bulk=9000, drained=100_000, workers=4, kill_pauses=(3, 30, 60)),
@@ -98,7 +99,7 @@ class Day(ExitStack):
         if kills:
             self._variables["LOST_SECONDS"] = str(LOST_SECONDS)
         self._client = sentinels(store.ports).master_for("mymaster")
-        self._ledger = self.enter_context(closing(Ledger(folder / "ledger")))
+        self._ledger = self.enter_context(closing(Ledger(folder / "ledger", size.slow_seconds)))
         self._producer, self._second_producer = (
             self.enter_context(closing(Producer(library, self._variables, folder / "producers.log"))) for _ in range(2)
         )
@@ -107,7 +108,6 @@ class Day(ExitStack):
         #: Acknowledged jobs that have yet to succeed.
         self._owed: list[Job] = []
         self._fragile: list[Job] = []
-        self._lost = 0
         self._restarts = 0
 
     def run(self) -> Iterator[Phase]:
@@ -163,7 +163,11 @@ class Day(ExitStack):
         self._wait_for_jobs()
 
     def _drain(self) -> None:
+        # The running jobs end now, so that their workers fetch during the drain.
+        self._ledger.hurry.set()
+        self._ledger.hurry.clear()
         self._call("drain")
+        self._ledger.hurry.set()
         drained, self._owed = self._owed, []
         self._wait_for_jobs()
         if all(job.runs for job in drained):
@@ -181,25 +185,12 @@ class Day(ExitStack):
 
     def _wait_for_jobs(self, failed: int = 0) -> None:
         """Waits until each acknowledged job has run, and the library has recorded that."""
-        for seconds in self._while(self._missing_jobs):
-            if seconds > RECEIPT_SECONDS and self._are_lost_by_scheduler():
-                self._lost += len(self._owed)
-                self._owed = []
-        for _ in self._while(lambda: self._unsettled_counts(failed)):
+        for _ in self._while(lambda: self._missing_jobs() or self._unsettled_counts(failed)):
             pass
 
     def _missing_jobs(self) -> str:
         self._owed = [job for job in self._owed if not job.has_succeeded]
         return f"{len(self._owed)} acknowledged jobs are missing, such as {self._owed[0]}" if self._owed else ""
-
-    def _are_lost_by_scheduler(self) -> bool:
-        """Whether the kills explain the missing jobs: each worker's scheduler moves one at a time."""
-        return (
-            self._library.schedules_in_two_steps
-            and len(self._owed) <= self._phase.kills * self._size.workers
-            and all(job.kind is Kind.DUE or (job.fails_once and job.runs > 0) for job in self._owed)
-            and not self._unsettled_counts(0)
-        )
 
     def _unsettled_counts(self, failed: int) -> str:
         counts = self._call("count")
@@ -262,7 +253,6 @@ class Day(ExitStack):
             counts["keys"] = self._despite_kills(lambda: len(set(self._client.scan_iter(pattern, 1000))))
         counts["runs"] = sum(self._ledger.runs[kind] for kind in (Kind.ORDINARY, Kind.DUE, Kind.FRAGILE))
         counts["restarts of workers"] = self._restarts
-        counts["lost by its scheduler"] = self._lost
         return {name: count for name, count in counts.items() if count}
 
     def _write_unrelated_key(self, ended: threading.Event) -> None:

@@ -5,7 +5,6 @@ from __future__ import annotations
 import base64
 import random
 import threading
-import time
 from collections import Counter
 from contextlib import suppress
 from dataclasses import dataclass
@@ -41,9 +40,9 @@ class Job:
         return b"%d:%s\n" % (self.number, base64.b64encode(random.Random(self.number).randbytes(self.size * 3 // 4)))
 
 
-def size_at(position: int) -> int:
-    """The large jobs come early, so that a small day has them, too. Half of those of 100 KB fail once."""
-    if position % 5000 == 10:
+def size_at(kind: Kind, position: int) -> int:
+    """The large jobs come early, so that a small backlog has them, too. Most are among those that fail once."""
+    if position % 5000 == (10 if kind is Kind.ORDINARY else 500):
         return 2_000_000
     return 100_000 if position % 1000 in (5, 20) else 5000
 
@@ -54,19 +53,24 @@ class Ledger(ThreadingUnixStreamServer):
     daemon_threads = True
     request_queue_size = 1024
 
-    def __init__(self, path: Path) -> None:
+    def __init__(self, path: Path, slow_seconds: float) -> None:
         super().__init__(str(path), Run)
         self.jobs: list[Job] = []
         self.runs: Counter[Kind] = Counter()
         self.damaged: list[bytes] = []
         self.has_outage = False
+        #: Ends the runs of slow jobs.
+        self.hurry = threading.Event()
+        self._slow_seconds = slow_seconds
         self._lock = threading.Lock()
         threading.Thread(target=self.serve_forever, daemon=True).start()
 
     def create(self, kind: Kind, count: int) -> list[Job]:
         is_retried = kind in (Kind.ORDINARY, Kind.DUE)
         with self._lock:
-            jobs = [Job(len(self.jobs) + at, kind, size_at(at), is_retried and at % 10 == 0) for at in range(count)]
+            jobs = [
+                Job(len(self.jobs) + at, kind, size_at(kind, at), is_retried and at % 10 == 0) for at in range(count)
+            ]
             self.jobs += jobs
         return jobs
 
@@ -82,7 +86,7 @@ class Ledger(ThreadingUnixStreamServer):
             job.runs += 1
             job.has_succeeded |= not fails
         if job.kind is Kind.SLOW:
-            time.sleep(1)
+            self.hurry.wait(self._slow_seconds)
         return not fails
 
     def close(self) -> None:

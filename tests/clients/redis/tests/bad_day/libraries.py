@@ -50,14 +50,13 @@ class Library:
     #: Delays the recovery of jobs if a kill leaves it behind. No setting shortens that.
     recovery_lock: str | None = None
     awaits_results: bool = False
-    #: The kinds of moves in which the client removes a job, and then adds it elsewhere. A lost reply loses that job.
+    #: Its client removes each failed job, and then queues it. A lost reply loses that job.
     retries_all_in_two_steps: bool = False
-    schedules_in_two_steps: bool = False
 
 
 LIBRARIES = {
     "bullmq": Library(("node", JOBS / "bullmq_day.js"), "bull:day:[0-9]*"),
-    "sidekiq": Library(("ruby", JOBS / "sidekiq_day.rb"), retries_all_in_two_steps=True, schedules_in_two_steps=True),
+    "sidekiq": Library(("ruby", JOBS / "sidekiq_day.rb"), retries_all_in_two_steps=True),
     "celery": Library((sys.executable, "-m", "jobs.celery_day"), awaits_results=True),
     "rq": Library(
         (sys.executable, "-m", "jobs.rq_day"),
