@@ -22,7 +22,7 @@ use super::connect::block_on_all_cores;
 use super::console::{ConsoleProxy, open_browser};
 use super::exit::{self, Failure};
 use super::output;
-use super::serve::{own_entry, read_identity};
+use super::serve::{RedisLimitArgs, own_entry, read_identity};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -56,6 +56,9 @@ pub(crate) struct Dev {
     /// Open the console in the browser
     #[arg(long)]
     open: bool,
+
+    #[command(flatten)]
+    redis_limits: RedisLimitArgs,
 }
 
 const DEFAULT_PORT: u16 = 7000;
@@ -71,6 +74,7 @@ const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 
 impl Dev {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        self.redis_limits.check(true)?;
         logs::init(LogFormat::Text, "warn").map_err(|error| Failure::Usage(error.to_string()))?;
         block_on_all_cores(self.serve())
     }
@@ -101,8 +105,10 @@ impl Dev {
         // All clients are on this machine, so one address may use all connections.
         let local_config =
             ClientPortConfig { connections_per_address_max: config.connections_max, ..config.clone() };
-        let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &local_config);
-        let redis = RedisPort::open(redis_listener, acceptor, &node).map_err(failed)?;
+        let redis_config = self.redis_limits.port_config(&local_config).map_err(failed)?;
+        let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &redis_config);
+        let redis = RedisPort::open_with(redis_listener, acceptor, &node, self.redis_limits.options())
+            .map_err(failed)?;
         let etcd =
             EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, local_config, &node);
         let etcd = etcd.map_err(failed)?;

@@ -9,6 +9,7 @@ use raftmap::node::Node;
 use raftmap::users::Rights;
 use tokio::task::JoinSet;
 
+use crate::limits::Limits;
 use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
 use crate::source::DATABASES;
@@ -18,9 +19,9 @@ use crate::source::DATABASES;
 pub(crate) struct Databases(Arc<[Map]>);
 
 impl Databases {
-    pub(crate) fn new(node: &Node, timeout: Duration) -> Self {
+    pub(crate) fn new(node: &Node, limits: Limits, timeout: Duration) -> Self {
         let last_write = Arc::new(AtomicU64::new(0));
-        let map = |database| Map::new(node, database, Arc::clone(&last_write), timeout);
+        let map = |database| Map::new(node, database, limits, Arc::clone(&last_write), timeout);
         Self((0..DATABASES).map(map).collect())
     }
 

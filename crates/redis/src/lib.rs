@@ -15,6 +15,7 @@
 //! |---|---|
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
+//! | `limits` | how large values and writes may be |
 //! | `shared` | the state that all connections share |
 //! | `run` | runs commands in steps that many clients share, and lets blocked ones wait |
 //! | `relay` | forwards them to the leader |
@@ -50,6 +51,7 @@ pub mod fuzz;
 mod glob;
 mod info;
 mod key_count;
+mod limits;
 mod map;
 mod number;
 mod primary_names;
@@ -90,6 +92,7 @@ pub use self::collection::hash_of;
 pub use self::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, encode_score};
 use self::connection::Connection;
 use self::databases::Databases;
+use self::limits::Limits;
 use self::pubsub::Broker;
 use self::receipts::Receipts;
 use self::relay::Relay;
@@ -116,9 +119,37 @@ pub struct RedisPortOptions {
     /// Whether each pop also writes a receipt, with which its item returns if it does not reach the client, even if
     /// this server dies. So an item can be delivered twice.
     pub receipts: bool,
+    /// The maximum size of a string, item, member, field value, stream entry or message: up to 60 MiB, by default 16.
+    pub value_bytes_max: Option<usize>,
+    /// How much a command, script or transaction may write: up to 256 MiB, by default 64.
+    pub write_bytes_max: Option<usize>,
+    /// How many keys a command, script or transaction may read or write: up to 4 million, by default 1 million.
+    pub write_keys_max: Option<usize>,
     /// If set, the port only tells clients where the primary is, as Sentinels do. The value is the number of this
     /// server's Redis port.
     pub sentinel_for: Option<u16>,
+}
+
+impl RedisPortOptions {
+    fn limits(&self) -> io::Result<Limits> {
+        let default = Limits::default();
+        let limits = Limits {
+            value_bytes_max: self.value_bytes_max.unwrap_or(default.value_bytes_max),
+            write_bytes_max: self.write_bytes_max.unwrap_or(default.write_bytes_max),
+            write_keys_max: self.write_keys_max.unwrap_or(default.write_keys_max),
+        };
+        limits.check().map(|()| limits).map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, reason))
+    }
+
+    /// The `held_bytes_max` that the port's acceptor needs for the largest transaction. With less, such a transaction
+    /// fails with `OOM`.
+    ///
+    /// # Errors
+    /// If a limit is out of its range.
+    pub fn held_bytes_needed(&self) -> io::Result<usize> {
+        // A part of that memory is only for small requests.
+        Ok(self.limits()?.request_bytes_max() / 4 * 5)
+    }
 }
 
 /// The port for Redis clients. Dropping it stops accepting connections, and closes the existing ones.
@@ -167,7 +198,8 @@ impl RedisPort {
     /// Like [`Self::open`], with further options.
     ///
     /// # Errors
-    /// If the address of the listener cannot be determined, or if the options ask for a Sentinel with receipts.
+    /// If the address of the listener cannot be determined, a limit is out of its range, or the options ask for a
+    /// Sentinel with receipts.
     pub fn open_with(
         listener: TcpListener,
         acceptor: ConnectionAcceptor,
@@ -185,11 +217,13 @@ impl RedisPort {
         let address = listener.local_addr()?;
         let drain_timeout = acceptor.drain_timeout();
         let stop = CancellationToken::new();
-        let databases = Databases::new(node, acceptor.request_timeout());
+        let limits = options.limits()?;
+        let databases = Databases::new(node, limits, acceptor.request_timeout());
         let shared = Arc::new(Shared {
             purpose,
             receipts: options.receipts.then(|| Receipts::start(databases.clone())),
             databases,
+            limits,
             relay: Relay::default(),
             runner: Runner::new(),
             cluster: Cluster::new(node.clone()),

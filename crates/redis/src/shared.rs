@@ -9,6 +9,7 @@ use crate::clients::Clients;
 use crate::cluster::Cluster;
 use crate::databases::Databases;
 use crate::key_count::KeyCount;
+use crate::limits::Limits;
 use crate::pubsub::Broker;
 use crate::receipts::Receipts;
 use crate::relay::Relay;
@@ -32,6 +33,7 @@ pub(crate) enum Purpose {
 pub(crate) struct Shared {
     pub(crate) purpose: Purpose,
     pub(crate) databases: Databases,
+    pub(crate) limits: Limits,
     pub(crate) runner: Runner,
     pub(crate) relay: Relay,
     /// `None`: pops write no receipts.

@@ -11,6 +11,7 @@ mod limits;
 mod memory;
 mod ports;
 mod ready_file;
+mod redis_limits;
 mod security;
 mod server;
 mod settings;
@@ -23,6 +24,7 @@ use std::path::PathBuf;
 use clap::Args;
 
 pub(crate) use self::addresses::{own_entry, read_identity};
+pub(crate) use self::redis_limits::RedisLimitArgs;
 use self::security::SecurityArgs;
 use self::settings::ServerSettings;
 use super::exit::{self, Failure};
@@ -88,11 +90,15 @@ pub(crate) struct Serve {
     etcd_listen: Option<SocketAddr>,
 
     #[command(flatten)]
+    redis_limits: RedisLimitArgs,
+
+    #[command(flatten)]
     settings: ServerSettings,
 }
 
 impl Serve {
     pub(crate) fn run(self) -> Result<(), Failure> {
+        self.redis_limits.check(self.redis_listen.is_some())?;
         server::run(&self, &self.settings)
     }
 }

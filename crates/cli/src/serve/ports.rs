@@ -129,11 +129,15 @@ impl Serve {
         let protocol_config = self.settings.protocol_port_config(config.clone());
         let open_redis = |listener: TcpListener, options| {
             let (security, admission) = security::for_protocol(&listener, &security, &admission)?;
-            let acceptor = ConnectionAcceptor::new(security, admission, &protocol_config);
+            let acceptor = ConnectionAcceptor::new(
+                security,
+                admission,
+                &self.redis_limits.port_config(&protocol_config)?,
+            );
             RedisPort::open_with(listener, acceptor, node, options)
         };
         let redis = redis.map(|listener| {
-            let mut options = RedisPortOptions::default();
+            let mut options = self.redis_limits.options();
             options.receipts = self.redis_receipts;
             open_redis(listener, options)
         });

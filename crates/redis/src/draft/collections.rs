@@ -193,7 +193,7 @@ impl Draft {
     pub(crate) fn reserve(&self, elements: usize, bytes: usize) -> Result<(), Refusal> {
         let written = self.written_bytes.get() + elements * ELEMENT_BYTES_MIN + bytes;
         // Earlier commands have changes of their own, and may have undone some.
-        let bytes_max = self.limits.request_bytes_max;
+        let bytes_max = self.map_limits.request_bytes_max;
         if written > 2 * bytes_max {
             return Err(Refusal(
                 format!("ERR a command or transaction can write up to {bytes_max} bytes").into(),

@@ -19,6 +19,7 @@ pub(crate) use self::kept_ranks::KeptRanks;
 use self::slot::{Content, Current, Read, Slot};
 pub(crate) use self::slot::{Expires, KeyState};
 use crate::collection::Type;
+use crate::limits::Limits;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::reply::REPLY_BYTES_MAX;
 use crate::source::Source;
@@ -28,7 +29,8 @@ pub(crate) struct Draft {
     /// The database of the keys.
     pub(crate) database: usize,
     source: Arc<dyn Source>,
-    limits: RequestLimits,
+    map_limits: RequestLimits,
+    limits: Limits,
     now_ms: u64,
     slots: IndexMap<Bytes, Slot, RandomState>,
     /// The operations up to the last rename of stored rows. Later changes become operations in
@@ -56,12 +58,18 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    pub(crate) fn new(source: Arc<dyn Source>, database: usize, limits: RequestLimits, now_ms: u64) -> Self {
+    pub(crate) fn new(
+        source: Arc<dyn Source>,
+        database: usize,
+        map_limits: RequestLimits,
+        now_ms: u64,
+    ) -> Self {
         let (slots, operations, messages, written_bytes) = Default::default();
         Self {
             database,
             source,
-            limits,
+            map_limits,
+            limits: Limits::default(),
             now_ms,
             slots,
             operations,
@@ -78,9 +86,18 @@ impl Draft {
         }
     }
 
+    pub(crate) fn with_limits(self, limits: Limits) -> Self {
+        Self { limits, ..self }
+    }
+
+    pub(crate) fn limits(&self) -> &Limits {
+        &self.limits
+    }
+
     /// An empty draft of another database, at the same revision.
     pub(crate) fn for_database(&self, database: usize) -> Self {
-        let empty = Self::new(Arc::clone(&self.source), database, self.limits, self.now_ms);
+        let empty = Self::new(Arc::clone(&self.source), database, self.map_limits, self.now_ms)
+            .with_limits(self.limits);
         Self { keeps_hashes_whole: self.keeps_hashes_whole, kept_ranks: self.kept_ranks.clone(), ..empty }
     }
 
@@ -102,7 +119,7 @@ impl Draft {
 
     /// Checks that the map can store a key. Call this for each key before a command uses it.
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
-        match (key.len(), self.limits.key_bytes_max) {
+        match (key.len(), self.map_limits.key_bytes_max) {
             (0, _) => Err(Refusal::new("ERR the key is empty")),
             (bytes, limit) if bytes > limit => {
                 Err(Refusal(format!("ERR the key has {bytes} bytes, but the limit is {limit}").into()))

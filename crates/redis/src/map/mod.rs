@@ -22,6 +22,7 @@ pub(crate) use self::write::Committed;
 use crate::collection::Type;
 use crate::command::Command;
 use crate::draft::{Draft, KeyState};
+use crate::limits::Limits;
 use crate::refusal::{NO_PERMISSION, Refusal};
 use crate::source::{Source, ViewSource, map_of_database};
 use crate::timers::{self, is_timer};
@@ -35,6 +36,7 @@ pub(crate) struct Map {
     pub(crate) database: usize,
     name: MapName,
     node: Node,
+    limits: Limits,
     /// The revision of the latest write of this server, which its stale reads include. All databases share it, because
     /// revisions are cluster-wide.
     last_write: Arc<AtomicU64>,
@@ -60,13 +62,20 @@ impl Snapshot {
 }
 
 impl Map {
-    pub(crate) fn new(node: &Node, database: usize, last_write: Arc<AtomicU64>, timeout: Duration) -> Self {
+    pub(crate) fn new(
+        node: &Node,
+        database: usize,
+        limits: Limits,
+        last_write: Arc<AtomicU64>,
+        timeout: Duration,
+    ) -> Self {
         let name = MapName::new(&map_of_database(database)).expect("the names of databases are valid");
         Self {
             client: node.client().map(name.as_str()),
             database,
             name,
             node: node.clone(),
+            limits,
             last_write,
             timeout,
         }
@@ -110,6 +119,7 @@ impl Map {
     pub(crate) fn draft(&self, snapshot: &Snapshot) -> Draft {
         let source: Arc<dyn Source> = Arc::clone(&snapshot.0) as _;
         Draft::new(source, self.database, *self.node.limits(), self.node.cluster_clock().now_ms())
+            .with_limits(self.limits)
     }
 
     /// Runs `read`, which reads about `rows` rows, on a thread where it blocks no other clients.

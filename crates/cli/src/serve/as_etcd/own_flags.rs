@@ -16,7 +16,7 @@ use crate::settings::{is_flag, with_variables};
 const NO_REDIS: &str = "only `raftmap serve` has a Redis port";
 
 /// etcd has flags with the names `config` and `log-format`, so only the variables of these two are refused.
-const REFUSED: [(&str, &str); 22] = [
+const REFUSED: [(&str, &str); 25] = [
     ("data", "use --data-dir"),
     ("config", "use --config-file for etcd's flags, and RAFTMAP_* variables for the other settings"),
     ("certs", "use --cert-file, --key-file and --trusted-ca-file, and their counterparts for peers"),
@@ -33,6 +33,9 @@ const REFUSED: [(&str, &str); 22] = [
     ("redis-listen", NO_REDIS),
     ("redis-sentinel-listen", NO_REDIS),
     ("redis-receipts", NO_REDIS),
+    ("redis-value-bytes-max", NO_REDIS),
+    ("redis-write-bytes-max", NO_REDIS),
+    ("redis-write-keys-max", NO_REDIS),
     ("request-bytes-max", "use --max-request-bytes"),
     ("operations-max", "use --max-txn-ops"),
     ("etcd-history-minutes", "use --auto-compaction-retention"),
