@@ -10,7 +10,6 @@ use tracing::debug;
 
 use crate::databases::Databases;
 use crate::map::MapError;
-use crate::timers::is_timer;
 
 /// A count is reused for this multiple of the time that counting took.
 const REUSE_FACTOR: u32 = 20;
@@ -85,7 +84,7 @@ async fn count(maps: &Databases) -> Result<Counted, MapError> {
             pages => pages?,
         };
         while let Some(page) = pages.next_page().await? {
-            keys += page.entries.iter().filter(|entry| !is_timer(&entry.key)).count() as u64;
+            keys += page.entries.len() as u64;
             expiring += page.entries.iter().filter(|entry| entry.expires_at_ms.is_some()).count() as u64;
         }
         if keys > 0 {

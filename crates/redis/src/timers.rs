@@ -1,16 +1,17 @@
 //! Work that is to be done later, even if this server is gone by then.
 //!
-//! A *timer* is a key of a database that Redis clients do not see. Its name has the time, and its value the work. It is
+//! A *timer* is a key of a database that clients do not see. Its name has the time, and its value the work. It is
 //! written in the transaction that makes the work necessary, and deleted in the one that does it.
 
 use bytes::{Buf, Bytes};
 use raftmap::state::KeyRange;
+use raftmap::state::internal::TIMER_PREFIX;
+pub(crate) use raftmap::state::internal::is_timer;
 use xxhash_rust::xxh3::xxh3_128;
 
 use crate::codec::{encode_all, take_all};
 use crate::collection::due_ms;
 
-const PREFIX: &[u8] = b"\0raftmap timer\0";
 const TEND: &[u8] = b"tend";
 
 /// A receipt that is not deleted within this time puts its elements back.
@@ -37,17 +38,13 @@ impl Action {
     }
 }
 
-pub(crate) fn is_timer(key: &[u8]) -> bool {
-    key.starts_with(PREFIX)
-}
-
 fn name(time_ms: u64, id: u128) -> Bytes {
-    [PREFIX, &time_ms.to_be_bytes(), &id.to_be_bytes()].concat().into()
+    [TIMER_PREFIX, &time_ms.to_be_bytes(), &id.to_be_bytes()].concat().into()
 }
 
 /// The timers whose time has come.
 pub(crate) fn due(now_ms: u64) -> KeyRange {
-    KeyRange { start: Bytes::from_static(PREFIX), end: name(now_ms.saturating_add(1), 0) }
+    KeyRange { start: Bytes::from_static(TIMER_PREFIX), end: name(now_ms.saturating_add(1), 0) }
 }
 
 /// The name and value of the timer that tends a key.

@@ -37,6 +37,8 @@ mod expiry;
 mod expiry_time;
 mod format;
 mod gaps;
+#[doc(hidden)]
+pub mod internal;
 mod invalid_request;
 mod kept;
 mod key_range;

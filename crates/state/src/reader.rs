@@ -22,7 +22,7 @@ use crate::lookup::{live_row, map_id, read_key, read_membership};
 use crate::map_name::MapName;
 use crate::records::{PublishedRecords, Records};
 use crate::request::{Condition, Get, Scan};
-use crate::scan::{ElementsReader, ScanCursor, decode_row, live_rows};
+use crate::scan::{ElementsReader, Extras, ScanCursor, live_rows, visible_rows};
 use crate::snapshot::{SnapshotReader, portable_rows};
 use crate::versioned::{self, Summaries};
 use crate::watch::{ChangeLog, ChangedKeys};
@@ -243,7 +243,16 @@ impl<E: Engine> Reader<E> {
     /// # Errors
     /// If the engine fails; the node must stop.
     pub fn scan_map(&self, map: &MapName, scan: &Scan) -> Result<ScanCursor, StateError> {
-        self.start_scan(map, scan, false)
+        self.start_scan(map, scan, Extras::None)
+    }
+
+    /// Like [`Self::scan_map`], but also returns the timers of the Redis port.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    #[doc(hidden)]
+    pub fn scan_with_timers(&self, map: &MapName, scan: &Scan) -> Result<ScanCursor, StateError> {
+        self.start_scan(map, scan, Extras::Timers)
     }
 
     /// Like [`Self::scan_map`], but also returns elements. The record of a key with elements is followed by extra
@@ -253,10 +262,10 @@ impl<E: Engine> Reader<E> {
     /// # Errors
     /// If the engine fails; the node must stop.
     pub fn scan_with_elements(&self, map: &MapName, scan: &Scan) -> Result<ScanCursor, StateError> {
-        self.start_scan(map, scan, true)
+        self.start_scan(map, scan, Extras::TimersAndElements)
     }
 
-    fn start_scan(&self, map: &MapName, scan: &Scan, with_elements: bool) -> Result<ScanCursor, StateError> {
+    fn start_scan(&self, map: &MapName, scan: &Scan, extras: Extras) -> Result<ScanCursor, StateError> {
         let (snapshot, applied) = self.view()?;
         if map.is_versioned() {
             let view = versioned::View::<E>::new(Arc::new(snapshot), &applied, Arc::default())?;
@@ -270,9 +279,11 @@ impl<E: Engine> Reader<E> {
             let (snapshot, applied) = self.view()?;
             match map_id(&snapshot, &applied, map)? {
                 current if current == id => {
-                    let rows = live_rows(&snapshot, &applied, &gap_scan, (start, end), scan.reverse)?;
+                    let read = |range| live_rows(&snapshot, &applied, &gap_scan, range, scan.reverse);
+                    let rows = visible_rows(id, (start, end), scan.reverse, extras, read)?;
+                    let with_elements = extras == Extras::TimersAndElements;
                     let elements = ElementsReader::new(snapshot, self.hash_bytes_max, with_elements);
-                    return ScanCursor::new(Box::new(rows.map(decode_row)), scan, &applied, elements);
+                    return ScanCursor::new(rows, scan, &applied, elements);
                 }
                 // The map was dropped or created meanwhile.
                 current => id = current,

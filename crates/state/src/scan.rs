@@ -9,6 +9,7 @@ use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
 use crate::format::{Applied, ElementChanges, MapRow, table};
 use crate::gaps::{KeyRange, RegisteredScan};
+use crate::internal::{TIMER_PREFIX, TIMERS_END, is_import_key};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::map_name::MapId;
 use crate::record::Record;
@@ -105,6 +106,38 @@ pub(crate) fn live_rows_of(
         found.push(Ok(row));
     }
     Ok(Box::new(found.into_iter().chain(rows)))
+}
+
+/// What a scan returns besides a user's keys.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Extras {
+    None,
+    Timers,
+    /// All that a copy of the map needs.
+    TimersAndElements,
+}
+
+/// The keys in a range of a map that a scan returns. `read` returns the rows of a part of the range.
+pub(crate) fn visible_rows(
+    map: MapId,
+    (start, end): KeyRange,
+    reverse: bool,
+    extras: Extras,
+    read: impl Fn(KeyRange) -> Result<Rows, StateError>,
+) -> Result<KeyRows, StateError> {
+    let (timers_start, timers_end) = (table::map_key(map, TIMER_PREFIX), table::map_key(map, TIMERS_END));
+    let rows: Rows = if extras != Extras::None || end <= timers_start || timers_end <= start {
+        read((start, end))?
+    } else {
+        // A map can have a timer for each key, so they are not even read.
+        let mut parts = [(start, timers_start), (timers_end, end)];
+        if reverse {
+            parts.reverse();
+        }
+        let parts = parts.into_iter().filter(|(start, end)| start < end).map(read);
+        Box::new(parts.collect::<Result<Vec<_>, _>>()?.into_iter().flatten())
+    };
+    Ok(Box::new(rows.map(decode_row).filter(|row| !row.as_ref().is_ok_and(|(key, _)| is_import_key(key)))))
 }
 
 /// The next row whose key has not expired.

@@ -1,8 +1,8 @@
 //! Returns a Redis hash that is stored as elements as one value.
 //!
 //! In release 71410b1, a hash is one value of up to 1 MiB, so programs copy it with a get or scan and a put. Such a
-//! copy would lose all fields if it got only the header that the key stores. This is the only place where the state
-//! knows the encodings of the Redis port (`docs/format.md`, "Redis collections"). Applying an entry never uses it.
+//! copy would lose all fields if it got only the header that the key stores. `docs/format.md` has the encodings,
+//! under "Redis collections". Applying an entry never uses this.
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 

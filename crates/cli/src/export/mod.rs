@@ -12,6 +12,7 @@ use raftmap::text::{Utf16, strip_bom};
 use raftmap_client::{Client, Entry};
 use raftmap_redis::dump::is_timer_of_key;
 use raftmap_state::MapName;
+use raftmap_state::internal::is_timer;
 use serde_json::{Map, Value, json};
 
 use self::progress::progress_bar;
@@ -268,7 +269,7 @@ async fn export_range(
             line.clear();
             lines.write(entry, written.keys == 0, &mut line).map_err(Stop::Unsupported)?;
             sink.write(&line)?;
-            written.keys += u64::from(entry.revision > 0);
+            written.keys += u64::from(entry.revision > 0 && !is_timer(&entry.key));
             written.bytes += line.len() as u64;
         }
         bar.inc(page.entries.len() as u64);

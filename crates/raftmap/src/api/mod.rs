@@ -15,6 +15,7 @@ use futures::Stream;
 use futures::future::BoxFuture;
 use raftmap_proto::v1;
 use raftmap_raft::{LogIndex, NodeId};
+use raftmap_state::internal::check_headers;
 use raftmap_state::validate::{InvalidRequest, RequestLimits};
 use raftmap_state::versioned::Import;
 use raftmap_state::{
@@ -204,6 +205,7 @@ impl Checked<WriteInput> {
     ) -> Result<Self, InvalidRequest> {
         check_ordinary(&map)?;
         limits.check_write(&input.request, input.session.as_ref())?;
+        check_headers(&input.request)?;
         Ok(Self { map, has_elements: false, input })
     }
 

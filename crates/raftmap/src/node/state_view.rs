@@ -56,7 +56,7 @@ impl Node {
         KeyChanges(self.shared.watches.register(ranges, &self.shared.state))
     }
 
-    /// The first keys in a range, as far as this server has applied the log.
+    /// The first keys in a range, including timers, as far as this server has applied the log.
     ///
     /// # Errors
     /// Fails if the node has stopped.
@@ -66,7 +66,7 @@ impl Node {
             self.shared.state.get(),
             Scan { start: range.start, end: range.end, limit, reverse: false, keys_only: true },
         );
-        let page = self.blocking(move || state.reader.scan_map(&map, &scan)?.next_page(u64::MAX)).await?;
+        let page = self.blocking(move || state.reader.scan_with_timers(&map, &scan)?.next_page(u64::MAX)).await?;
         Ok(page
             .map_err(|error| self.state_failed(error))?
             .records

@@ -11,6 +11,7 @@ use super::page::{Draft, WatchPage};
 use super::position::{self, Position, Sent};
 use crate::engine::Engine;
 use crate::error::StateError;
+use crate::internal::{is_import_key, is_timer};
 use crate::key_range::KeyRange;
 use crate::map_name::MapName;
 use crate::reader::Reader;
@@ -193,6 +194,7 @@ impl Watcher {
         let Some(key) = change.key_in(&self.map) else { return false };
         let is_wanted = match (change.kind, &self.sent) {
             (ChangeKind::Published, _) => self.messages,
+            _ if is_timer(key) || is_import_key(key) => false,
             (_, Sent::Below(end)) => key < &end[..],
             (_, Sent::All) => true,
         };

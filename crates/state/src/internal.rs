@@ -1,0 +1,92 @@
+//! What the Redis port and imports store in a map besides a user's keys and values (`docs/format.md`, "Redis
+//! collections").
+//!
+//! Reads and the check before a proposal use this. Applying an entry never does, so old logs replay unchanged.
+
+use bytes::Bytes;
+
+use crate::invalid_request::InvalidRequest;
+use crate::request::{Operation, WriteRequest};
+
+/// How the keys of timers and receipts begin, and the first key after them.
+pub const TIMER_PREFIX: &[u8] = b"\0raftmap timer\0";
+pub(crate) const TIMERS_END: &[u8] = b"\0raftmap timer\x01";
+
+/// The key of a collection that is being imported ends with this and a number in hexadecimal.
+const IMPORT_MARK: &[u8] = b"\0import ";
+const IMPORT_DIGITS: usize = 16;
+/// Such a key is only longer than its final key up to about this size, because the cluster limits keys.
+const SHORT_KEY_BYTES: usize = 200;
+
+/// Where a stream's header has its length, and the number of groups that it has ever had.
+const STREAM_COUNTS_AT: [usize; 2] = [16, 88];
+
+/// Whether this is the key of a timer or a receipt.
+pub fn is_timer(key: &[u8]) -> bool {
+    key.starts_with(TIMER_PREFIX)
+}
+
+/// The key under which an import collects the elements of `key`. It begins with that, because permissions are granted by
+/// prefix.
+pub fn import_key(key: &[u8], random: u64) -> Bytes {
+    let kept = key.len().saturating_sub(IMPORT_MARK.len() + IMPORT_DIGITS).max(SHORT_KEY_BYTES);
+    [&key[..key.len().min(kept)], IMPORT_MARK, format!("{random:016x}").as_bytes()].concat().into()
+}
+
+pub(crate) fn is_import_key(key: &[u8]) -> bool {
+    key.split_last_chunk::<IMPORT_DIGITS>()
+        .is_some_and(|(rest, digits)| rest.ends_with(IMPORT_MARK) && digits.iter().all(u8::is_ascii_hexdigit))
+}
+
+/// The type and the layout with which the value of a collection begins.
+fn type_and_layout(value: &[u8]) -> Option<(&[u8; 4], u8)> {
+    match value.strip_prefix(b"\0raftmap ")?.split_first_chunk::<4>()? {
+        (kind @ (b"hash" | b"set " | b"zset" | b"list" | b"strm"), [b' ', layout @ b'1'..=b'9', 0, ..]) => {
+            Some((kind, *layout))
+        }
+        _ => None,
+    }
+}
+
+/// Whether the Redis port takes this value for a collection.
+pub fn is_collection(value: &[u8]) -> bool {
+    type_and_layout(value).is_some()
+}
+
+/// Whether this value is the header of a collection whose content is in the elements of its key.
+pub fn needs_elements(value: &[u8]) -> bool {
+    match type_and_layout(value) {
+        None | Some((_, b'1')) => false,
+        Some((b"strm", _)) => STREAM_COUNTS_AT.iter().any(|at| value.get(*at..at + 8) != Some(&[0; 8][..])),
+        Some(_) => true,
+    }
+}
+
+/// Refuses a write that would store the header of a collection without its elements.
+///
+/// # Errors
+/// With the field of the first such value.
+pub fn check_headers(request: &WriteRequest) -> Result<(), InvalidRequest> {
+    let field = match request {
+        WriteRequest::Put(put) => put.entries.iter().any(|entry| needs_elements(&entry.value)).then_some("entries.value"),
+        WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => [("then", &txn.then), ("otherwise", &txn.otherwise)]
+            .into_iter()
+            .find_map(|(field, operations)| has_bare_header(operations, !txn.conditions.is_empty()).then_some(field)),
+        _ => None,
+    };
+    let reason = "the value is only the header of a Redis collection, without its elements. Copy a collection with \
+                  COPY in a Redis client, or with `raftmap export` and `raftmap import`. Change its expiry with `raftmap extend`";
+    field.map_or(Ok(()), |field| Err(InvalidRequest::Number { field, reason }))
+}
+
+fn has_bare_header(operations: &[Operation], has_conditions: bool) -> bool {
+    let adds_elements = |nth: usize, key: &Bytes| {
+        matches!(operations.get(nth), Some(Operation::Elements(entry)) if entry.key == *key && !entry.changes.bytes().is_empty())
+    };
+    operations.iter().enumerate().any(|(nth, operation)| match operation {
+        Operation::Put(entry) => needs_elements(&entry.value) && !adds_elements(nth + 1, &entry.key),
+        // Only with a condition can the writer know that the key has its elements already.
+        Operation::Elements(entry) => !has_conditions && needs_elements(&entry.value) && !adds_elements(nth, &entry.key),
+        _ => false,
+    })
+}
