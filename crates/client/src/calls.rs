@@ -7,13 +7,13 @@ use std::time::Instant as StdInstant;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, ImportEtcdRequest, MapsRequest, MapsResponse,
+    AddMemberRequest, BackupRequest, BackupResponse, CommitRequest, ImportEtcdRequest, MapsRequest, MapsResponse,
     MembersRequest, MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest,
     ScanRequest, ScanResponse, StatusRequest, StatusResponse, WatchRequest, WatchResponse,
 };
 use tokio::time::Instant;
 
-use crate::local_service::{LocalAnswer, LocalMessages, LocalService};
+use crate::local_service::{LocalAnswer, LocalMessages, LocalService, unsupported};
 use crate::message_stream::MessageStream;
 use crate::network::Link;
 use crate::retry::Failed;
@@ -139,6 +139,24 @@ impl Call for ImportEtcdRequest {
 
     fn in_process<'a>(&self, service: &'a dyn LocalService, deadline: StdInstant) -> LocalAnswer<'a, ()> {
         service.import_etcd(self.clone(), deadline)
+    }
+}
+
+impl Call for CommitRequest {
+    /// Whether the conditions held.
+    type Response = bool;
+
+    const FAILURE_IS_HARMLESS: bool = false;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<bool, Failed> {
+        link.call(until, async |calls, options| {
+            Ok(calls.large_keys.commit_with_options(self.clone(), options).await?.into_owned().succeeded)
+        })
+        .await
+    }
+
+    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {
+        unsupported("imports need the client port")
     }
 }
 

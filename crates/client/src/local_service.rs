@@ -82,7 +82,7 @@ pub trait LocalService: Send + Sync + 'static {
 }
 
 /// The default response of methods that older implementations of the trait lack.
-fn unsupported<T: Send + 'static>(reason: &str) -> LocalAnswer<'static, T> {
+pub(crate) fn unsupported<T: Send + 'static>(reason: &str) -> LocalAnswer<'static, T> {
     let failure = Failure {
         reason: reason.to_owned(),
         outcome: Outcome::NOT_APPLIED.into(),

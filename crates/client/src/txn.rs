@@ -244,6 +244,17 @@ pub struct Txn<'a> {
 impl Txn<'_> {
     timeout_option!();
 
+    /// Sends the conditions and `then`, which have about `bytes` bytes, as `LargeKeys/Commit`. They must be safe to
+    /// repeat. Returns whether the conditions held.
+    ///
+    /// # Errors
+    /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].
+    #[doc(hidden)]
+    pub async fn commit_large(self, bytes: usize) -> Result<bool, Error> {
+        let TxnRequest { request_id, conditions, then, map, .. } = self.request;
+        self.client.call_with_size(v1::CommitRequest { request_id, conditions, then, map }, bytes).await
+    }
+
     /// Waits until all conditions hold, for at most `wait`, which is added to the timeout. If they did not hold in that
     /// time, `succeeded` is false in the result. [`Self::otherwise`] cannot be combined with this.
     ///

@@ -138,6 +138,18 @@ pub fn check_introduction(address: &MemberAddress) -> Result<(), InvalidRequest>
 }
 
 impl RequestLimits {
+    /// The limits for imports, which bring in whatever the Redis port stores. A value limit below the default still
+    /// applies, because an operator has chosen it.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn of_imports(self) -> Self {
+        const KEYS_AND_HEADERS_BYTES: usize = 1 << 20;
+        if self.value_bytes_max < Self::default().value_bytes_max {
+            return self;
+        }
+        Self { value_bytes_max: VALUE_BYTES_CEILING, request_bytes_max: VALUE_BYTES_CEILING + KEYS_AND_HEADERS_BYTES, ..self }
+    }
+
     /// Checks a write.
     ///
     /// # Errors

@@ -355,6 +355,22 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         async { Err(Failure::not_applied(Code::Unsupported, "this server has no versioned map")) }
     }
 
+    /// Commits a transaction without results, of any size. Returns its revision, or `None` if a condition did not hold.
+    #[doc(hidden)]
+    fn submit_commit(&self, _txn: Checked<WriteInput>) -> impl Future<Output = Result<Option<LogIndex>, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no large transactions")) }
+    }
+
+    /// Reads the beginning of the only key of a get, and of its first elements in some ranges.
+    #[doc(hidden)]
+    fn submit_preview(
+        &self,
+        _get: Checked<GetValueInput>,
+        _elements: Vec<v1::KeyRange>,
+    ) -> impl Future<Output = Result<v1::PreviewResponse, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no previews")) }
+    }
+
     /// Starts a scan. Its pages are read from one snapshot, which is released when the stream is dropped.
     fn submit_scan(
         &self,

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftmap_proto::v1;
+use raftmap_raft::LogIndex;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::Import;
 use raftmap_state::{
@@ -20,7 +21,7 @@ use super::access::Caller;
 use super::client_text::loggable;
 use super::meters::Kind;
 use crate::api::{
-    Backup, Call, Checked, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite,
+    Backup, Call, Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite,
     ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, random_session_id,
 };
 use crate::users::Rights;
@@ -203,6 +204,30 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
     pub(super) async fn import_etcd(&self, import: Import, call: Call) -> Result<(), Failure> {
         self.caller_rights.rights.in_etcd().check_drop()?;
         self.node.import_etcd(import, call).await
+    }
+
+    /// Only a user who may write all keys of the map may exceed the ordinary limits.
+    pub(super) async fn commit(&self, txn: Checked<WriteInput>, exceeds_limits: bool) -> Result<Option<LogIndex>, Failure> {
+        if exceeds_limits {
+            self.caller_rights.rights.in_map(txn.map()).check_drop().map_err(|failure| {
+                let reason = format!("the write exceeds the ordinary limits, and {}", failure.reason);
+                Failure { reason, ..failure }
+            })?;
+        }
+        let (txn, _) = self.check_write(txn)?;
+        self.node.submit_commit(txn).await
+    }
+
+    pub(super) async fn preview(&self, input: Checked<GetValueInput>, elements: Vec<v1::KeyRange>) -> Result<v1::PreviewResponse, Failure> {
+        let CallerRights { caller, rights } = self.caller_rights;
+        let (map, get) = (input.map().clone(), input.input().get.clone());
+        rights.in_map(&map).check_get(&get)?;
+        if map.is_versioned() {
+            return Err(Failure::not_applied(Code::Unsupported, "the map etcd has no previews: use Get"));
+        }
+        let preview = self.node.submit_preview(input, elements).await?;
+        caller.rights()?.in_map(&map).check_get(&get)?;
+        Ok(preview)
     }
 
     /// Executes a write. A transaction may wait until its conditions hold.

@@ -14,12 +14,16 @@ const TEXT_ITEM_BYTES: usize = 256;
 /// Encoded size of a request besides its items: ID, session, and the frame in a pipeline.
 const BASE_BYTES: usize = 2 << 10;
 
+const COMMIT: &str = "raftmap.v1.LargeKeys/Commit";
+
 /// Maximum sizes of requests, in bytes.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct EncodedSizes {
     binary: usize,
     text: usize,
     keys_and_values: usize,
+    /// The same for imports.
+    imported: usize,
 }
 
 /// Size limit of one message.
@@ -41,14 +45,21 @@ impl EncodedSizes {
             binary: keys_and_values.saturating_add(items(ITEM_BYTES)),
             text: base64.saturating_add(items(TEXT_ITEM_BYTES)),
             keys_and_values,
+            imported: limits.of_imports().request_bytes_max,
         }
     }
 
     /// The limit for a request in this protocol.
     pub(super) fn of(&self, protocol: Option<RequestProtocol>) -> SizeLimit {
-        let is_binary = protocol
-            .is_some_and(|protocol| protocol.codec_format == CodecFormat::Proto && !protocol.is_text_mode);
-        self.of_format(is_binary)
+        self.of_format(is_binary(protocol))
+    }
+
+    /// The limit for the call at `path`. JSON is never larger than usual, because nothing limits its decoded size.
+    pub(super) fn of_call(&self, path: &str, protocol: Option<RequestProtocol>) -> SizeLimit {
+        if path == COMMIT && is_binary(protocol) {
+            return SizeLimit { encoded_bytes: self.imported.saturating_add(BASE_BYTES), stated_bytes: self.imported };
+        }
+        self.of(protocol)
     }
 
     /// The limit for a request in protobuf, or else in JSON.
@@ -56,6 +67,10 @@ impl EncodedSizes {
         let encoded_bytes = if is_binary { self.binary } else { self.text };
         SizeLimit { encoded_bytes, stated_bytes: self.keys_and_values }
     }
+}
+
+fn is_binary(protocol: Option<RequestProtocol>) -> bool {
+    protocol.is_some_and(|protocol| protocol.codec_format == CodecFormat::Proto && !protocol.is_text_mode)
 }
 
 impl SizeLimit {

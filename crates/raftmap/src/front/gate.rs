@@ -133,7 +133,7 @@ impl<D: Dispatcher> Gate<D> {
             }
         };
         parts.extensions.insert(Admitted { caller, rights, deadline, share: Arc::clone(&share) });
-        let limits = self.sizes.of(protocol).of_streams();
+        let limits = self.sizes.of_call(call_path(&parts.uri), protocol).of_streams();
         let unary = message.as_ref().zip(protocol).filter(|_| method.kind == MethodKind::Unary);
         let response = match unary.and_then(|(message, protocol)| UnaryCall::of(&parts, protocol, message)) {
             Some(call) => {
@@ -194,7 +194,7 @@ impl<D: Dispatcher> Gate<D> {
         let framed = protocol.is_some_and(|protocol| protocol.is_streaming && !protocol.is_text_mode);
         if method.kind != MethodKind::BidiStreaming {
             let call_limit = method.limits.map(|limits| SizeLimit::exact(limits.max_message_size()));
-            let limit = call_limit.unwrap_or_else(|| self.sizes.of(protocol));
+            let limit = call_limit.unwrap_or_else(|| self.sizes.of_call(path, protocol));
             let message = body::take(body, framed, limit, share).await?;
             // The body may have taken a while to arrive, so the rights are checked again.
             let rights = caller.check(path, has_side_effects(&method))?;

@@ -39,6 +39,8 @@ pub(super) enum Kind {
     EtcdWrite,
     EtcdWait,
     ImportEtcd,
+    Commit,
+    Preview,
 }
 
 impl Kind {
@@ -54,7 +56,7 @@ impl Kind {
             | Self::Backup
             | Self::Members
             | Self::Status
-            | Self::EtcdRead
+            | Self::EtcdRead | Self::Preview
             | Self::Overview => true,
             Self::Put
             | Self::Delete
@@ -65,12 +67,12 @@ impl Kind {
             | Self::RemoveMember
             | Self::EtcdWrite
             | Self::EtcdWait
-            | Self::ImportEtcd
+            | Self::ImportEtcd | Self::Commit
             | Self::Redis => false,
         }
     }
 
-    const ALL: [Self; 22] = [
+    const ALL: [Self; 24] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -92,7 +94,7 @@ impl Kind {
         Self::EtcdRead,
         Self::EtcdWrite,
         Self::EtcdWait,
-        Self::ImportEtcd,
+        Self::ImportEtcd, Self::Commit, Self::Preview,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -118,7 +120,7 @@ impl Kind {
             Self::EtcdRead => "EtcdRead",
             Self::EtcdWrite => "EtcdWrite",
             Self::EtcdWait => "EtcdWait",
-            Self::ImportEtcd => "ImportEtcd",
+            Self::ImportEtcd => "ImportEtcd", Self::Commit => "Commit", Self::Preview => "Preview",
         }
     }
 }

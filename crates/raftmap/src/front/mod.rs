@@ -61,6 +61,7 @@ mod gate;
 mod handshakes;
 mod http_server;
 mod http_service;
+mod large_keys;
 pub(crate) mod local;
 mod meters;
 mod other_protocols;

@@ -114,6 +114,19 @@ impl Counted for v1::ImportEtcdResponse {
     }
 }
 
+impl Counted for v1::CommitResponse {
+    fn counted_bytes(&self) -> usize {
+        ITEM_BYTES + self.request_id.len()
+    }
+}
+
+impl Counted for v1::PreviewResponse {
+    fn counted_bytes(&self) -> usize {
+        let elements = self.elements.iter().map(|element| ITEM_BYTES + element.name.len() + element.value.len());
+        ITEM_BYTES + self.request_id.len() + optional(self.entry.as_option()) + elements.sum::<usize>()
+    }
+}
+
 impl Counted for v1::RemoveMemberResponse {
     fn counted_bytes(&self) -> usize {
         ITEM_BYTES + self.request_id.len()

@@ -8,6 +8,7 @@ mod describe;
 mod etcd_urls;
 mod interests;
 mod large_writes;
+mod large_keys;
 mod opened;
 mod own_writes;
 mod read_rows;

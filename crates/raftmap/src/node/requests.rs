@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::stream;
 use raftmap_proto::v1;
+use raftmap_raft::LogIndex;
 use raftmap_replica::{Failure as ReplicaFailure, Request, RequestKind};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::{self, Import};
@@ -136,6 +137,14 @@ impl ReadAndWrite for Node {
             };
             Failure { field, ..Failure::not_applied(Code::Invalid, rejection.to_string()) }
         })
+    }
+
+    async fn submit_commit(&self, txn: Checked<WriteInput>) -> Result<Option<LogIndex>, Failure> {
+        self.commit_checked(txn).await
+    }
+
+    async fn submit_preview(&self, get: Checked<GetValueInput>, elements: Vec<v1::KeyRange>) -> Result<v1::PreviewResponse, Failure> {
+        self.preview(get, elements).await
     }
 
     async fn submit_watch(&self, watcher: Watcher, call: Call) -> Result<WatchPages, Failure> {

@@ -12,8 +12,9 @@ use raftmap_proto::v1::failure::Code;
 
 use crate::support::{Certificates, Clients, Connection, TestServer, code, failure, put, soon};
 
-const SERVICES: [&str; 6] = [
+const SERVICES: [&str; 7] = [
     "raftmap.v1.Map",
+    "raftmap.v1.LargeKeys",
     "raftmap.v1.Cluster",
     "raftmap.v1.Console",
     "grpc.health.v1.Health",
