@@ -1,49 +1,75 @@
 //! Dump files of Redis (RDB).
 
-use std::io::BufRead;
+use std::io::{self, BufRead, Read};
 
-use crc::{CRC_64_REDIS, Crc, Table};
-use raftmap_redis::dump::{DumpError, Item, Reader};
+use crc::{CRC_64_REDIS, Crc, Digest, Table};
+use raftmap_redis::dump::{DumpError, Item, Reader, is_dump};
 
 use super::error::ForeignError;
 use crate::import::redis_copy::RedisCopy;
 
-const CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
-const CHECKSUM_BYTES: usize = 8;
+static CHECKSUM: Crc<u64, Table<16>> = Crc::<u64, Table<16>>::new(&CRC_64_REDIS);
+/// Dumps with a lower header have no checksum.
+const FIRST_WITH_CHECKSUM: &[u8] = b"REDIS0005";
+/// How much of what follows a dump is examined.
+const TAIL_BYTES: u64 = 64 << 10;
 
-/// Checks the checksum at the end of a dump: a damaged file could have other keys and values.
-pub(in crate::import) fn check(mut file: impl BufRead) -> Result<(), ForeignError> {
-    let mut checksum = CHECKSUM.digest();
-    let mut end = Vec::new();
-    let mut is_append_only_file = false;
-    loop {
-        let bytes = file.fill_buf()?;
-        if bytes.is_empty() {
-            break;
-        }
-        is_append_only_file |=
-            end.is_empty() && bytes.windows(14).any(|part| part == b"aof-preamble\xc0\x01");
-        checksum.update(bytes);
-        end.extend_from_slice(&bytes[bytes.len().saturating_sub(CHECKSUM_BYTES)..]);
-        end.drain(..end.len().saturating_sub(CHECKSUM_BYTES));
-        let length = bytes.len();
-        file.consume(length);
-    }
-    // The CRC of data followed by its own CRC is 0. Redis writes zeros if checksums are disabled.
-    match () {
-        () if checksum.finalize() == 0 || end == [0; CHECKSUM_BYTES] => Ok(()),
-        () if is_append_only_file => Err(ForeignError::Unusable(
-            "it is an append-only file of Redis: import the dump that BGSAVE writes, or use --from-redis"
-                .to_owned(),
-        )),
-        () => Err(ForeignError::Unusable(
-            "the dump of Redis is damaged or incomplete: its checksum is wrong".to_owned(),
-        )),
+/// Computes the checksum of the bytes that are consumed.
+struct Summed<R> {
+    input: R,
+    checksum: Digest<'static, u64, Table<16>>,
+}
+
+impl<R: BufRead> Read for Summed<R> {
+    fn read(&mut self, out: &mut [u8]) -> io::Result<usize> {
+        self.input.read(out).inspect(|count| self.checksum.update(&out[..*count]))
     }
 }
 
+impl<R: BufRead> BufRead for Summed<R> {
+    fn fill_buf(&mut self) -> io::Result<&[u8]> {
+        self.input.fill_buf()
+    }
+
+    fn consume(&mut self, count: usize) {
+        if let Ok(bytes) = self.input.fill_buf() {
+            self.checksum.update(&bytes[..count]);
+        }
+        self.input.consume(count);
+    }
+}
+
+/// Checks the checksum of a dump: a damaged file could have other keys and values.
+///
+/// Redis ignores what follows it, such as the mark that ends the output of `redis-cli --rdb -`. So does this, unless that
+/// has keys, which would be lost.
+pub(in crate::import) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
+    let has_checksum = input.fill_buf()? >= FIRST_WITH_CHECKSUM;
+    let mut summed = Summed { input, checksum: CHECKSUM.digest() };
+    Reader::new(&mut summed).and_then(|mut items| items.try_for_each(|item| item.map(drop))).map_err(unreadable)?;
+    let (Summed { input, checksum }, mut rest) = (summed, Vec::new());
+    input.take(TAIL_BYTES).read_to_end(&mut rest)?;
+    let refused = |reason: &str| Err(ForeignError::Unusable(reason.to_owned()));
+    let tail = match rest.split_first_chunk() {
+        _ if !has_checksum => &rest[..],
+        // Redis writes zeros if checksums are disabled.
+        Some((stored, tail)) if [0, checksum.clone().finalize()].contains(&u64::from_le_bytes(*stored)) => tail,
+        _ => return refused("the dump of Redis is damaged or incomplete: its checksum is wrong"),
+    };
+    if (0..tail.len()).any(|start| is_dump(&tail[start..])) {
+        return refused("it has several dumps of Redis: import them one by one");
+    }
+    if tail.windows(3).any(|part| part == b"\r\n$") {
+        return refused("it is an append-only file of Redis: import the dump that BGSAVE writes, or use --from-redis");
+    }
+    Ok(())
+}
+
+fn unreadable(error: DumpError) -> ForeignError {
+    ForeignError::Unusable(error.to_string())
+}
+
 pub(in crate::import) fn convert(input: impl BufRead, copy: &mut RedisCopy) -> Result<(), ForeignError> {
-    let unreadable = |error: DumpError| ForeignError::Unusable(error.to_string());
     for item in Reader::new(input).map_err(unreadable)? {
         match item.map_err(unreadable)? {
             Item::Functions => copy.left_out.libraries += 1,

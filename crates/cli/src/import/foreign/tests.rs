@@ -267,10 +267,22 @@ fn damaged_dumps_are_rejected() {
     let mut dump = dump(b"\xfe\0\0\x01a\x011");
     let error = |dump: &[u8]| rdb::check(dump).err().unwrap().to_string();
     assert!(error(&dump[..dump.len() - 1]).contains("damaged or incomplete"));
-    dump[14] ^= 1;
+    dump[15] ^= 1;
     assert!(error(&dump).contains("damaged or incomplete"));
-    let mut with_changes = [b"REDIS0011\xfa\x0caof-preamble\xc0\x01\xff".to_vec(), vec![7; 8]].concat();
-    with_changes.extend_from_slice(b"*1\r\n$4\r\nPING\r\n");
-    assert!(error(&with_changes).contains("append-only file"));
-    assert!(error(b"REDIS0009\xfa\x0caof-preamble\xc0\x00\xfe\0\0\x01a").contains("damaged or incomplete"));
+    assert!(error(&[&dump[..], &[0; 8]].concat()).contains("damaged or incomplete"));
+    assert!(error(b"REDIS0009\xfa\x0caof-preamble\xc0\x00\xfe\0\0\x01a").contains("incomplete or damaged"));
+}
+
+#[test]
+fn what_follows_a_dump_is_ignored_unless_it_has_keys() {
+    let mark = b"0123456789abcdef0123456789abcdef01234567";
+    let without_checksum = b"REDIS0011\0\x01a\x011\xff\0\0\0\0\0\0\0\0";
+    for dump in [&dump(b"\0\x01a\x011")[..], without_checksum, b"REDIS0004\0\x01a\x011\xff"] {
+        let check = |tail: &[u8]| rdb::check(&[dump, tail].concat()[..]).map_err(|error| error.to_string());
+        for tail in [&b""[..], mark, b"\n", &[0; 512], b"Transfer finished with success after 23 bytes\n"] {
+            assert_eq!(check(tail), Ok(()));
+        }
+        assert!(check(b"#TS:1\r\n*1\r\n$4\r\nPING\r\n").unwrap_err().contains("append-only file"));
+        assert!(check(&[&mark[..], dump].concat()).unwrap_err().contains("several dumps"));
+    }
 }
