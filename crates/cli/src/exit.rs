@@ -28,6 +28,7 @@ Exit codes:
   4    no such key (get), the key was not as expected (cas, extend), or it was locked (lock)
   5    the server stopped (serve): its disk failed, an internal error occurred, or it was removed from the cluster
   6    damaged data directory (check, recover) or backup (restore)
+  7    some data was left out, and the rest was written (import)
   130  interrupted";
 
 /// The end of a command's `--help`: the exit codes, then the examples. These come last so that they stay on the screen.
@@ -63,6 +64,9 @@ pub(crate) enum Failure {
     /// The data or the backup is damaged.
     #[error("{0}")]
     Damaged(String),
+    /// An import has left out some data, and written the rest.
+    #[error("{0}")]
+    Incomplete(String),
     #[error("interrupted")]
     Interrupted,
     /// The failure was already reported. Only the exit code remains.
@@ -140,6 +144,7 @@ impl Failure {
             Self::NotAsExpected(_) => 4,
             Self::ServerStopped { .. } => SERVER_STOPPED,
             Self::Damaged(_) => 6,
+            Self::Incomplete(_) => 7,
             Self::Interrupted => 130,
         }
     }

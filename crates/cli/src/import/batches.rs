@@ -4,9 +4,12 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use raftmap_client::{Client, Error, Expected, Operation};
+use raftmap_client::{Client, Error, Expected, Operation, Txn};
 use raftmap_redis::dump::timer_of;
+use raftmap_state::internal::{import_key, needs_elements};
+use raftmap_state::validate::RequestLimits;
 
+use super::features::Features;
 use super::lines::{Line, LineError};
 use super::progress::{Witness, Written};
 use crate::exit::Failure;
@@ -23,8 +26,8 @@ const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 /// The time to live of a temporary key, so that an interrupted import does not leave it behind.
 const TEMPORARY_TTL: Duration = Duration::from_secs(3600);
 
-/// A temporary key is only longer than its final key up to about this size, because the cluster limits keys.
-const SHORT_KEY_BYTES: usize = 200;
+/// The value of a temporary key. It gets the header of its collection together with the last elements.
+const UNFINISHED: &[u8] = b"unfinished import";
 
 /// The requests in flight.
 pub(super) struct InFlight {
@@ -102,14 +105,14 @@ impl<I: Iterator<Item = Result<Line, LineError>>> Iterator for Batches<I> {
 ///
 /// # Errors
 /// With the line that caused the failure, and what to do.
-pub(super) async fn write_batch(client: &Client, request: u64, batch: Vec<Line>) -> Result<Written, Failure> {
+pub(super) async fn write_batch(client: &Client, features: Features, request: u64, batch: Vec<Line>) -> Result<Written, Failure> {
     let (lines, through) = (batch.len() as u64, batch.last().map_or(0, |line| line.number));
     let (permanent, others): (Vec<_>, Vec<_>) =
-        batch.into_iter().partition(|line| line.expires_at_ms.is_none() && line.elements.is_empty());
+        batch.into_iter().partition(|line| line.expires_at_ms.is_none() && !has_elements(line) && !is_large(line.value.len()));
     // A request has one expiry time for all its keys, so each expiring line needs its own request. So does each line
-    // with elements.
+    // with elements or a large value.
     let writes = others.len() + usize::from(!permanent.is_empty());
-    let each = try_join_all(others.iter().map(|line| put_alone(client, line)));
+    let each = try_join_all(others.iter().map(|line| put_alone(client, features, line)));
     let written = tokio::try_join!(put_permanent(client, &permanent), each);
     let (witness, was_written) =
         written.map_err(|failure| if writes > 1 { failure.after_a_write() } else { failure })?;
@@ -141,36 +144,63 @@ async fn put_permanent(client: &Client, lines: &[Line]) -> Result<Option<Witness
     Err(failure(&error, &lines[0]))
 }
 
-/// Writes a line that expires or has elements. Returns `false` if it has already expired.
-async fn put_alone(client: &Client, line: &Line) -> Result<bool, Failure> {
+/// Writes a line that expires, has elements or is large. Returns `false` if it has already expired.
+async fn put_alone(client: &Client, features: Features, line: &Line) -> Result<bool, Failure> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let until = Duration::from_millis(line.expires_at_ms.unwrap_or(u64::MAX));
     let Some(ttl) = until.checked_sub(now).filter(|ttl| ttl.as_millis() > 0) else { return Ok(false) };
-    if line.elements.is_empty() {
-        client
-            .put(line.key.clone(), line.value.clone())
-            .ttl(ttl)
-            .await
-            .map_err(|error| failure(&error, line))?;
-    } else {
-        put_with_elements(client, line, line.expires_at_ms.map(|_| ttl)).await?;
+    let (key, value, ttl) = (line.key.clone(), line.value.clone(), line.expires_at_ms.map(|_| ttl));
+    if has_elements(line) {
+        return put_with_elements(client, features, line, ttl).await.map(|()| true);
     }
-    Ok(true)
+    let written = match (features.has_large_writes() && is_large(value.len()), ttl) {
+        (false, None) => client.put(key, value).await.map(drop),
+        (false, Some(ttl)) => client.put(key, value).ttl(ttl).await.map(drop),
+        (true, ttl) => {
+            let put = match ttl {
+                None => Operation::put(key, value),
+                Some(ttl) => Operation::put_with_ttl(key, value, ttl),
+            };
+            client.txn().then(put).commit_large(line.value.len()).await.map(drop)
+        }
+    };
+    written.map(|()| true).map_err(|error| failure(&error, line))
+}
+
+fn has_elements(line: &Line) -> bool {
+    !line.elements.is_empty() || needs_elements(&line.value)
+}
+
+/// Whether so many bytes can exceed the default limits of ordinary requests.
+fn is_large(bytes: usize) -> bool {
+    bytes > RequestLimits::default().value_bytes_max
+}
+
+/// Whether a line has a value or an element that [`is_large`].
+pub(super) fn has_large_part(line: &Line) -> bool {
+    line.elements.iter().chain([&line.value]).any(|part| is_large(part.len()))
+}
+
+/// Sends a transaction whose largest part has `bytes` bytes. Returns whether its conditions held.
+async fn commit(txn: Txn<'_>, features: Features, bytes: usize) -> Result<bool, Error> {
+    if features.has_large_writes() && is_large(bytes) { txn.commit_large(bytes).await } else { Ok(txn.await?.succeeded) }
 }
 
 /// Writes the elements to a temporary key, part by part, and then renames it. So no client sees half of a collection.
-async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
-    // The temporary key begins with the final key, because permissions are granted by prefix.
-    let suffix = format!("\0import {:016x}", fastrand::u64(..));
-    let prefix_bytes = line.key.len().min(line.key.len().saturating_sub(suffix.len()).max(SHORT_KEY_BYTES));
-    let temporary = Bytes::from([&line.key[..prefix_bytes], suffix.as_bytes()].concat());
-    let mut expected = Expected::Absent;
-    for (nth, part) in line.elements.iter().enumerate() {
-        let elements = Operation::elements(temporary.clone(), line.value.clone(), part.clone());
+async fn put_with_elements(client: &Client, features: Features, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
+    let temporary = import_key(&line.key, fastrand::u64(..));
+    // A large request can be applied twice, so ordinary ones create and rename the key.
+    let padding = |end: Option<&Bytes>| end.is_none_or(|part| is_large(part.len())).then(Bytes::new);
+    let (before, after) = (padding(line.elements.first()), padding(line.elements.last()));
+    let parts: Vec<&Bytes> = before.iter().chain(&line.elements).chain(&after).collect();
+    for (nth, &part) in parts.iter().enumerate() {
+        let is_last = nth + 1 == parts.len();
+        let value = if is_last { line.value.clone() } else { Bytes::from_static(UNFINISHED) };
+        let bytes = value.len().max(part.len());
+        let expected = if nth == 0 { Expected::Absent } else { Expected::Present };
+        let elements = Operation::elements(temporary.clone(), value, part.clone());
         let mut txn = client.txn().when(temporary.clone(), expected).then(elements);
-        if nth + 1 < line.elements.len() {
-            txn = txn.then(Operation::extend(temporary.clone(), TEMPORARY_TTL));
-        } else {
+        if is_last {
             let key = line.key.clone();
             txn = txn.then(Operation::rename(temporary.clone(), key.clone()));
             if let Some((timer, value)) = timer_of(&key, &line.value) {
@@ -180,15 +210,15 @@ async fn put_with_elements(client: &Client, line: &Line, ttl: Option<Duration>) 
                 Some(ttl) => Operation::extend(key, ttl),
                 None => Operation::persist(key),
             });
+        } else {
+            txn = txn.then(Operation::extend(temporary.clone(), TEMPORARY_TTL));
         }
-        let response = txn.await.map_err(|error| failure(&error, line))?;
-        if !response.succeeded {
+        if !commit(txn, features, bytes).await.map_err(|error| failure(&error, line))? {
             let number = line.number;
             return Err(Failure::Failed(format!(
                 "line {number}: its temporary key was deleted\nRun the import again."
             )));
         }
-        expected = Expected::Revision(response.revision);
     }
     Ok(())
 }

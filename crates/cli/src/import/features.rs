@@ -6,7 +6,7 @@ use raftmap_client::{Client, Code, Expected};
 use raftmap_redis::Kind;
 use raftmap_redis::dump::needs_queues;
 use raftmap_state::validate::{KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
-use raftmap_state::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_VERSIONS};
+use raftmap_state::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_VERSIONS};
 
 use crate::exit::Failure;
 
@@ -23,7 +23,11 @@ pub(super) struct Features {
 
 impl Features {
     pub(super) async fn of(client: &Client) -> Result<Self, Failure> {
-        Ok(Self { level: level(client, LEVEL_OF_QUEUES).await? })
+        Ok(Self { level: level(client, LEVEL_OF_LARGE_WRITES).await? })
+    }
+
+    pub(super) fn has_large_writes(self) -> bool {
+        self.level >= LEVEL_OF_LARGE_WRITES
     }
 
     pub(super) fn has_maps(self) -> bool {
@@ -31,7 +35,7 @@ impl Features {
     }
 }
 
-/// The largest keys and values that a cluster accepts.
+/// The largest keys and values that a cluster accepts in ordinary requests.
 #[derive(Clone, Copy)]
 pub(super) struct Limits {
     pub(super) key_bytes_max: usize,
@@ -39,6 +43,12 @@ pub(super) struct Limits {
 }
 
 impl Limits {
+    /// The largest value or element that an import can write.
+    pub(super) fn imported_bytes_max(self, features: Features) -> usize {
+        let ordinary = RequestLimits { value_bytes_max: self.value_bytes_max, ..RequestLimits::default() };
+        if features.has_large_writes() { ordinary.of_imports().value_bytes_max } else { self.value_bytes_max }
+    }
+
     /// Servers name their limits only when they refuse a request. An empty key makes sure that they do.
     pub(super) async fn of(client: &Client) -> Result<Self, Failure> {
         let limit = async |key_bytes: usize, value_bytes: usize| {
@@ -110,6 +120,7 @@ pub(super) async fn check(
     let lacking = match if wanted > LEVEL_FIRST { level(client, wanted).await? } else { wanted } {
         level if level >= wanted => return Ok(()),
         ..LEVEL_OF_MAPS if needs_maps => "named maps".to_owned(),
+        _ if needed == LEVEL_OF_LARGE_WRITES => format!("the form of the collection of line {number}"),
         _ if needed == LEVEL_OF_QUEUES => {
             format!("lists, streams and fields that expire, such as that of line {number}")
         }

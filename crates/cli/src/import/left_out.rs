@@ -8,6 +8,8 @@ use crate::output::counted;
 #[derive(Default)]
 pub(super) struct LeftOut {
     keys: BTreeMap<String, (u64, String)>,
+    /// How many of them are in databases that the user has not selected.
+    pub(super) unselected: u64,
     /// The libraries of Redis functions.
     pub(super) libraries: u64,
     pub(super) has_unread_databases: bool,
@@ -25,6 +27,11 @@ impl LeftOut {
         self.keys.values().map(|(count, _)| count).sum()
     }
 
+    /// Whether anything is missing that the user has asked for.
+    pub(super) fn is_incomplete(&self) -> bool {
+        self.keys() > self.unselected || self.libraries > 0 || self.has_unread_databases
+    }
+
     /// One line of text for each reason.
     pub(super) fn lines(&self) -> impl Iterator<Item = String> {
         self.keys.iter().map(|(why, (count, example))| {
@@ -34,14 +41,19 @@ impl LeftOut {
 
     /// The end of the last line of an import.
     pub(super) fn summary(&self) -> String {
+        let fields = (self.expiring_fields > 0)
+            .then(|| format!("; kept the expiry of {}", counted(self.expiring_fields, "hash field")));
+        fields.unwrap_or_default() + &self.omissions()
+    }
+
+    /// Each kind of omission, after a semicolon.
+    pub(super) fn omissions(&self) -> String {
         let reasons: Vec<_> = self.keys.iter().map(|(why, (count, _))| format!("{count} {why}")).collect();
         let keys = (!reasons.is_empty())
             .then(|| format!("; {} left out: {}", counted(self.keys(), "key"), reasons.join(", ")));
         let libraries =
             (self.libraries > 0).then(|| format!("; libraries of functions left out: {}", self.libraries));
-        let fields = (self.expiring_fields > 0)
-            .then(|| format!("; kept the expiry of {}", counted(self.expiring_fields, "hash field")));
         let databases = self.has_unread_databases.then(|| "; other databases left out".to_owned());
-        [fields, keys, libraries, databases].into_iter().flatten().collect()
+        [keys, libraries, databases].into_iter().flatten().collect()
     }
 }

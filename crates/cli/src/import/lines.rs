@@ -6,7 +6,9 @@ use std::path::Path;
 use bytes::Bytes;
 use data_encoding::{BASE64, DecodeError, HEXLOWER_PERMISSIVE};
 use raftmap::text::strip_bom;
+use raftmap_redis::dump::is_complete;
 use raftmap_state::ElementChanges;
+use raftmap_state::internal::needs_elements;
 use serde::{Deserialize, Serialize};
 
 use crate::text::{self, LINE_BYTES_MAX};
@@ -70,6 +72,11 @@ enum Reason {
     Encoding(&'static str, DecodeError),
     #[error("the elements are damaged: {0}")]
     Elements(#[from] raftmap_state::DecodeError),
+    #[error(
+        "the Redis collection {0} lacks some or all of its elements. Import the whole output of `raftmap export`; that of \
+         `raftmap scan` has no elements. If the key is damaged in the exported map, delete it there and export again"
+    )]
+    Incomplete(String),
 }
 
 impl LineError {
@@ -123,20 +130,30 @@ impl<R: BufRead> Lines<R> {
 
     fn next_line(&mut self) -> Result<Option<Line>, Reason> {
         let Some(text) = self.next_text()? else { return Ok(None) };
-        let (key, value, expires_at_ms) = match self.format {
-            Format::Tsv => split(text)?,
-            Format::Jsonl => serde_json::from_slice::<JsonLine>(&text)?.entry()?,
+        let (is_of_scan, (key, value, expires_at_ms)) = match self.format {
+            Format::Tsv => (false, split(text)?),
+            Format::Jsonl => {
+                let line = serde_json::from_slice::<JsonLine>(&text)?;
+                (line.revision.is_some(), line.entry()?)
+            }
         };
         if key.is_empty() {
             return Err(Reason::EmptyKey);
         }
         let number = self.number;
         let elements = if self.format == Format::Jsonl { self.read_elements()? } else { Vec::new() };
+        let rows = elements.iter().flat_map(ElementChanges::iter).filter_map(|(name, value)| Some((name, value?)));
+        // The header of an empty stream does not tell whether it has groups.
+        if !is_complete(&value, rows) || (is_of_scan && elements.is_empty() && needs_elements(&value)) {
+            self.number = number;
+            return Err(Reason::Incomplete(String::from_utf8_lossy(&key).escape_debug().to_string()));
+        }
+        let elements = elements.iter().map(|part| part.bytes().clone()).collect();
         Ok(Some(Line { number, key, value, expires_at_ms, elements }))
     }
 
     /// Reads the lines with elements that follow an entry.
-    fn read_elements(&mut self) -> Result<Vec<Bytes>, Reason> {
+    fn read_elements(&mut self) -> Result<Vec<ElementChanges>, Reason> {
         let mut elements = Vec::new();
         while let Some(text) = self.next_text()? {
             // This fails at the first field of an entry, so entries are not parsed twice.
@@ -145,7 +162,7 @@ impl<R: BufRead> Lines<R> {
                 break;
             };
             let bytes = decode("list of elements", None, Some(elements_base64), None)?;
-            elements.push(ElementChanges::decode(bytes)?.bytes().clone());
+            elements.push(ElementChanges::decode(bytes)?);
         }
         Ok(elements)
     }
@@ -181,7 +198,7 @@ fn split(text: Vec<u8>) -> Result<Entry, Reason> {
     Ok((key, value, None))
 }
 
-/// An entry in JSON. The output of `raftmap scan` also has a revision, which is ignored.
+/// An entry in JSON. The output of `raftmap scan` also has a revision, which is not imported.
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
 struct JsonLine {
@@ -191,8 +208,7 @@ struct JsonLine {
     value: Option<String>,
     value_base64: Option<String>,
     value_hex: Option<String>,
-    #[serde(rename = "revision")]
-    _revision: Option<u64>,
+    revision: Option<u64>,
     expires_at_ms: Option<u64>,
 }
 

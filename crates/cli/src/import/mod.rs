@@ -34,16 +34,17 @@ use std::time::Instant;
 use clap::Args;
 use futures::stream::{FuturesUnordered, StreamExt};
 use raftmap_client::Client;
-use raftmap_state::MapName;
+use raftmap_state::internal::is_timer;
+use raftmap_state::{LEVEL_FIRST, MapName};
 use serde_json::json;
 
-use self::batches::{Batches, InFlight, bytes_of, write_batch};
+use self::batches::{Batches, InFlight, bytes_of, has_large_part, write_batch};
 use self::features::{Features, Limits};
 use self::hashed::Hashed;
 use self::input_format::InputFormat;
 use self::last_lines::LastLines;
 use self::left_out::LeftOut;
-use self::lines::{Format, Line, Lines};
+use self::lines::{Format, Line, LineError, Lines};
 use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
 use self::redis_copy::{Databases, RedisCopy};
 use self::source::Source;
@@ -92,7 +93,7 @@ Examples:
 /// --from-redis first copies all keys to temporary files, in a Redis Cluster from all primaries. What changes in Redis meanwhile can be
 /// missing: stop the writers first. From a server or a dump, database 0 goes to the default map, database 1 to the map redis-1, and so on.
 /// With --map, or a database in the address, only one database is imported. The last line counts what is left out: values of modules,
-/// what exceeds the cluster's limits, and what servers that are not upgraded yet cannot store.
+/// what exceeds the cluster's limits, and what servers that are not upgraded yet cannot store. The exit code is then 7.
 ///
 /// --from-etcd first copies all keys to temporary files, and then writes them to the map etcd, which must be empty. Keys keep their
 /// revisions, versions and leases; earlier values, users and roles are not imported. Stop etcd's writers first: standard error says if
@@ -209,20 +210,30 @@ impl Import {
         if counts.lines == 0 {
             note!("raftmap: {} has no entries", self.path().display());
         }
-        self.report(&counts, &left_out, began.elapsed().as_secs_f64()).map_err(Failure::after_a_write)
+        let reported = self.report(&counts, &left_out, began.elapsed().as_secs_f64());
+        if left_out.is_incomplete() {
+            return Err(Failure::Incomplete(format!(
+                "the import is incomplete{}\nEverything else was written. Keep the source until you have moved what is missing.",
+                left_out.omissions()
+            )));
+        }
+        reported.map_err(Failure::after_a_write)
     }
 
     /// Writes the lines of one source, and adds to `total`.
     fn import(&self, source: Source, total: &mut Counts) -> Result<(), Failure> {
         let (map, Source { mut file, format, database }) = (source.map(), source);
         let (mut content, mut needed) = (Hashed::new(&file), (0, 0));
+        let (mut timers, mut has_large_parts) = (Vec::new(), false);
         let lines = Lines::new(&mut content, format).inspect(|line| {
+            timers.extend(line.iter().filter(|line| is_timer(&line.key)).cloned());
+            has_large_parts |= line.as_ref().is_ok_and(has_large_part);
             let level = line
                 .as_ref()
                 .map(|line| (features::level_of(&line.value, !line.elements.is_empty()), line.number));
             needed = level.ok().filter(|(level, _)| *level > needed.0).unwrap_or(needed);
         });
-        let last_lines = LastLines::read(lines, fastrand::u64(..)).map_err(|error| self.malformed(&error))?;
+        let last_lines = LastLines::read(lines.filter(is_of_user), fastrand::u64(..)).map_err(|error| self.malformed(&error))?;
         let content = content.digest();
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
@@ -231,15 +242,18 @@ impl Import {
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
             features::check(&client, !self.connect.map()?.is_empty(), needed).await?;
+            // Asking can take seconds during an upgrade.
+            let features = if has_large_parts { Features::of(&client).await? } else { Features { level: LEVEL_FIRST } };
             let mut progress = self.progress(&ImportIdentity::new(content, format, &members), database)?;
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;
             }
             let mut source = Hashed::new(&file);
-            let written = self.write(&client, &mut source, format, &last_lines, progress.as_mut()).await;
+            let written = self.write(&client, features, &mut source, format, &last_lines, progress.as_mut()).await;
             let written = match written {
                 Ok(_) if source.digest() != content => Err(Stop::Changed(String::new())),
-                written => written,
+                Ok(counts) => write_timers(&client, features, timers).await.map(|()| counts),
+                failed => failed,
             };
             if let Some(progress) = progress {
                 save_progress(progress, &written).map_err(Failure::after_a_write)?;
@@ -292,6 +306,7 @@ impl Import {
     async fn write(
         &self,
         client: &Client,
+        features: Features,
         source: &mut Hashed<&File>,
         format: Format,
         last_lines: &LastLines,
@@ -307,7 +322,7 @@ impl Import {
         }
         let bar = progress_bar(last_lines.keys(), counts.skipped);
         let mut check = last_lines.check();
-        let lines = Lines::new(source, format);
+        let lines = Lines::new(source, format).filter(is_of_user);
         let is_done = |line: &Result<Line, _>| line.as_ref().is_ok_and(|line| line.number <= through);
         let batches = Batches::of(lines.filter(|line| check.is_last(line) && !is_done(line)));
         let mut batches = (0..).zip(batches);
@@ -325,7 +340,7 @@ impl Import {
                 let batch = batch.map_err(|error| Stop::Changed(format!(" ({error})")))?;
                 let bytes = bytes_of(&batch);
                 in_flight.begin(bytes);
-                writes.push(async move { (bytes, write_batch(client, request, batch).await) });
+                writes.push(async move { (bytes, write_batch(client, features, request, batch).await) });
             }
             let Some((bytes, written)) = writes.next().await else { break };
             in_flight.end(bytes);
@@ -396,13 +411,26 @@ impl Import {
         }
     }
 
-    fn malformed(&self, error: &lines::LineError) -> Failure {
+    fn malformed(&self, error: &LineError) -> Failure {
         let message = format!("{}, {error}", self.path().display());
         match error.is_malformed() {
             true => Failure::Usage(format!("{message}\nNothing was written.")),
             false => Failure::Failed(message),
         }
     }
+}
+
+/// Whether a line is not a timer of the Redis port.
+fn is_of_user(line: &Result<Line, LineError>) -> bool {
+    !line.as_ref().is_ok_and(|line| is_timer(&line.key))
+}
+
+/// Timers are written last. A receipt puts its job back at once, and the import of its queue would overwrite that.
+async fn write_timers(client: &Client, features: Features, timers: Vec<Line>) -> Result<(), Stop> {
+    for batch in Batches::of(timers.into_iter().map(Ok::<_, LineError>)).flatten() {
+        write_batch(client, features, 0, batch).await.map_err(Failure::after_a_write)?;
+    }
+    Ok(())
 }
 
 /// Saves the progress after an import, or removes it if a later run cannot continue from it.

@@ -10,6 +10,7 @@ use data_encoding::BASE64;
 use raftmap_redis::DATABASES;
 use raftmap_redis::dump::Value;
 use raftmap_state::ElementChanges;
+use raftmap_state::internal::is_collection;
 use serde_json::json;
 
 use super::features::{Features, Limits, level_of};
@@ -35,7 +36,7 @@ pub(super) enum Databases {
 
 pub(super) struct RedisCopy {
     features: Features,
-    pub(super) limits: Limits,
+    limits: Limits,
     pub(super) databases: Databases,
     pub(super) files: BTreeMap<u64, NumberedLines<BufWriter<File>>>,
     pub(super) left_out: LeftOut,
@@ -46,6 +47,11 @@ impl RedisCopy {
         Self { features, limits, databases, files: BTreeMap::new(), left_out: LeftOut::default() }
     }
 
+    /// The largest string or element that is imported.
+    pub(super) fn value_bytes_max(&self) -> usize {
+        self.limits.imported_bytes_max(self.features)
+    }
+
     /// Whether a key with this name is imported. If not, records it as left out.
     pub(super) fn accepts(&mut self, database: u64, key: &[u8]) -> bool {
         if self.databases == Databases::First {
@@ -53,6 +59,7 @@ impl RedisCopy {
         }
         let why = match self.databases {
             Databases::Only(only) if only != database => {
+                self.left_out.unselected += 1;
                 format!("of database {database} (only without --map are all imported)")
             }
             Databases::All if database >= DATABASES as u64 => format!("of database {database}"),
@@ -112,8 +119,12 @@ impl RedisCopy {
 
     fn encode(&self, value: Value) -> Result<(Bytes, Option<ElementChanges>), String> {
         let (name, is_string) = (value.type_name(), matches!(value, Value::String(_)));
-        if value.largest_bytes() > self.limits.value_bytes_max {
-            return Err("whose value is too large".to_owned());
+        if value.largest_bytes() > self.value_bytes_max() {
+            let advice = if self.features.has_large_writes() { "" } else { NEEDS_UPGRADE };
+            return Err(format!("whose value is too large {advice}").trim_end().to_owned());
+        }
+        if matches!(&value, Value::String(string) if is_collection(string)) {
+            return Err("whose string begins as raftmap's collections do".to_owned());
         }
         let (value, elements) = value.encode(self.limits.value_bytes_max)?;
         match () {

@@ -221,7 +221,7 @@ impl<'a> RunningRedis<'a> {
         let (mut types, mut reads, mut read) = (redis::pipe(), redis::pipe(), Vec::new());
         keys.iter().for_each(|key| _ = types.cmd("TYPE").arg(key));
         for (key, kind) in keys.into_iter().zip(types.query::<Vec<String>>(&mut self.redis)?) {
-            match redis_values::command(&key, &kind, self.copy.limits.value_bytes_max) {
+            match redis_values::command(&key, &kind, self.copy.value_bytes_max()) {
                 // In a transaction, so that the value and its expiry time belong together. In a Redis Cluster, that can
                 // only have one key.
                 Some(command) => {

@@ -289,7 +289,7 @@ fn an_import_starts_again_with_a_corrected_file() {
 }
 
 /// A Redis server on a socket, which is stopped on drop.
-pub(crate) struct RealRedis(Child, PathBuf);
+pub(crate) struct RealRedis(Child, pub(crate) PathBuf);
 
 impl RealRedis {
     pub(crate) fn start(folder: &Path) -> Self {
@@ -323,17 +323,18 @@ impl Drop for RealRedis {
 #[test]
 #[ignore = "needs Redis"]
 fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
-    let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
+    let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0", "--value-bytes-max", "1000000"]);
     let redis = RealRedis::start(one.folder.path());
     redis.run(
-        "SET greeting hello\nSET code 1 PX 3600000\nSET \"\\xff\" \"\\x00\"\nHSET ann age 30 town Rome\nSETRANGE big 1048576 x\n\
+        "SET greeting hello\nSET code 1 PX 3600000\nSET \"\\xff\" \"\\x00\"\nHSET ann age 30 town Rome\nSETRANGE big 1000000 x\n\
          RPUSH tasks 1\nRPUSH more-tasks 1\nZADD ranking 1 ann\nEVAL \"for n = 1, 1000 do redis.call('SET', 'many:' .. n, n) end\" 0\n",
     );
     let address = format!("unix://{}", redis.1.display());
     let import = || run(&mut one.command(["import", "--from-redis", &address]));
     let printed = import();
     assert!(printed.err.contains("left out 1 key whose value is too large, such as big"), "{}", printed.err);
-    let text = printed.text();
+    assert_eq!(printed.code, Some(7));
+    let text = String::from_utf8(printed.out).unwrap();
     assert!(text.starts_with("imported 1007 keys from 1007 lines"), "{text}");
     assert!(text.ends_with("; 1 key left out: 1 whose value is too large\n"), "{text}");
     let end = one.run("get code --json").json()["expires_at_ms"].as_u64().unwrap();
@@ -343,7 +344,7 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
     assert_eq!(redis_reply(&one, "hgetall ann"), "age\n30\ntown\nRome\n");
 
     // Imports again, after some keys have changed.
-    redis.run("SET greeting bye\n");
+    redis.run("SET greeting bye\nDEL big\n");
     import().text();
     assert_eq!(one.run("get greeting").text(), "bye");
     drop(redis);
@@ -385,17 +386,22 @@ fn lists_and_streams_arrive_whole_from_redis_its_dump_and_an_export() {
 }
 
 /// What the Redis port of a server replies to a command, with each value in a line.
-fn redis_reply(one: &OneServer, line: &str) -> String {
+pub(crate) fn redis_reply(one: &OneServer, line: &str) -> String {
     redis_reply_in(one, 0, line)
 }
 
 fn redis_reply_in(one: &OneServer, database: u8, line: &str) -> String {
+    let mut client = redis_client(one, database);
+    lines_of(redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(&mut client).unwrap())
+}
+
+pub(crate) fn redis_client(one: &OneServer, database: u8) -> redis::Connection {
     let ready = fs::read(one.cluster.data_dir(SERVER).with_file_name("ready")).unwrap();
     let ready: serde_json::Value = serde_json::from_slice(&ready).unwrap();
     let url = format!("redis://{}/{database}", ready["redis"].as_str().unwrap());
-    let mut client = redis::Client::open(url).unwrap().get_connection_with_timeout(TEST_TIMEOUT).unwrap();
+    let client = redis::Client::open(url).unwrap().get_connection_with_timeout(TEST_TIMEOUT).unwrap();
     client.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
-    lines_of(redis::Cmd::new().arg(line.split(' ').collect::<Vec<_>>()).query(&mut client).unwrap())
+    client
 }
 
 fn lines_of(reply: redis::Value) -> String {
@@ -433,6 +439,7 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
     let address = format!("unix://{}", redis.1.display());
     let only_one = run(&mut one.command(["import", "--from-redis", &address, "--map", "one"]));
     assert!(only_one.err.contains("left out 4 keys of database 3"), "{only_one:?}");
+    assert_eq!(only_one.code, Some(0));
     assert_eq!(one.run("map list").text(), "one\n");
     let text = run(&mut one.command(["import", "--from-redis", &address])).text();
     assert!(text.starts_with("imported 5 keys"), "{text}");
@@ -464,19 +471,6 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
 
 #[test]
 #[ignore = "needs Redis"]
-fn a_hash_of_up_to_1_mib_is_imported_as_one_value() {
-    let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
-    let redis = RealRedis::start(one.folder.path());
-    redis.run("EVAL \"for n = 1, 129 do redis.call('HSET', 'h', n, ('x'):rep(500)) end\" 0\n");
-    run(&mut one.command(["import", "--from-redis", &format!("unix://{}", redis.1.display())])).text();
-    // Only a hash in one value is scanned in one page.
-    assert!(redis_reply(&one, "hscan h 0 count 1").starts_with("0\n"));
-    assert_eq!(redis_reply(&one, "hset h new 1"), "1\n");
-    assert!(!redis_reply(&one, "hscan h 0 count 1").starts_with("0\n"));
-}
-
-#[test]
-#[ignore = "needs Redis"]
 fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
     let one = OneServer::start();
     let redis = RealRedis::start(one.folder.path());
@@ -491,7 +485,8 @@ fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
     );
     let partial = run(import("?user=app").env("REDISCLI_AUTH", "secret"));
     assert!(partial.err.contains("may not use SELECT"), "{}", partial.err);
-    let last = partial.text();
+    assert_eq!(partial.code, Some(7));
+    let last = String::from_utf8(partial.out).unwrap();
     assert!(last.ends_with("; libraries of functions left out: 1; other databases left out\n"), "{last}");
     let error = run(import("?user=app").env("REDISCLI_AUTH", "secret\n")).failure(1);
     assert!(error.contains("ends in a line break"), "{error}");

@@ -5,6 +5,7 @@ mod advice;
 mod as_etcd;
 mod backup;
 mod clocks;
+mod collections;
 mod console;
 mod cron;
 mod demo;

@@ -8,6 +8,7 @@
 //! [`Reader`] holds one value in memory at a time. It does not trust lengths: memory grows in proportion to
 //! the bytes that it has read. It stops at the end marker and does not verify the checksum after it.
 
+mod complete;
 mod encode;
 mod error;
 mod hashes;
@@ -20,6 +21,8 @@ mod streams;
 mod tests;
 mod value;
 
+#[doc(hidden)]
+pub use self::complete::is_complete;
 pub use self::error::DumpError;
 pub use self::reader::{Item, Reader, is_dump};
 pub(crate) use self::value::STREAM_NAME_BYTES_MAX;
