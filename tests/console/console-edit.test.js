@@ -51,14 +51,14 @@ test('the editor of the console', async (context) => {
    */
   const beforeRenewal = async (leftMs) => {
     let isRenewed = false;
-    await page.route('**/raftmap.v1.Map/Get', async (route) => {
+    await page.route('**/raftmap.v1.{Map/Get,LargeKeys/Preview}', async (route) => {
       if (isRenewed) {
         await route.fallback();
         return;
       }
       const response = await route.fetch();
       const answer = await response.json();
-      answer.results[0].entry.expiresAtMs = leftMs === null ? '0' : String(Date.now() + leftMs);
+      (answer.results?.[0] ?? answer).entry.expiresAtMs = leftMs === null ? '0' : String(Date.now() + leftMs);
       await route.fulfill({ response, json: answer });
     });
     return () => { isRenewed = true; };

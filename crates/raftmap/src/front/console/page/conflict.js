@@ -2,6 +2,7 @@
 // highlighted and has the focus.
 
 import { hexDump, isEqual, textOf } from './bytes.js';
+import { collectionOf } from './collections.js';
 import { button, el } from './dom.js';
 import { grouped, span } from './format.js';
 
@@ -83,6 +84,8 @@ function compared(theirs, mine) {
 }
 
 function linesOf(bytes) {
+  const collection = collectionOf(bytes);
+  if (collection) return [`Redis ${collection.type} of length ${grouped(collection.length)}`, ...collection.lines ?? []];
   const text = textOf(bytes);
   return (text ?? hexDump(bytes, BYTES_MAX, 8)).split('\n');
 }

@@ -3,6 +3,7 @@
 // the back button changes the view behind it.
 
 import { decode, isEqual, keyLabel } from './bytes.js';
+import { collectionOf } from './collections.js';
 import * as conflict from './conflict.js';
 import { announce, button, byId, el, setText, toast } from './dom.js';
 import { draftOf, dropDraft, guardDrafts, keepDraft } from './drafts.js';
@@ -58,9 +59,34 @@ export function edit(entry, done) {
   resume(entry, done);
 }
 
+/** Changes only the expiry of an entry. Its revision does not matter, because that of a busy queue changes all the time. */
+export function expire({ map, key, expiresAtMs }, done) {
+  const expiry = new ExpiryField(expiresAtMs);
+  const place = el('div', { class: 'sheet-state' });
+  const submitter = el('button', { type: 'submit', class: 'primary' }, 'Save');
+  const task = {
+    place, submitter, done, map, key, isRemoval: false,
+    fields: [expiry.choice, expiry.count, expiry.unit], verb: 'Save',
+    write: () => {
+      const ttlMs = expiry.read();
+      if (ttlMs === write.UNCHANGED) return close();
+      return ttlMs === null ? null : write.expire({ map, key }, ttlMs);
+    },
+    onConflict: () => finish(task, 'The expiry was not changed: the key no longer exists.'),
+  };
+  show(el('form', { submit: (event) => submit(event, task), keydown: submitByKeys },
+    el('h2', { id: 'editor-title' }, 'Change expiry'),
+    mapNote({ map }),
+    el('p', { class: 'sheet-key' }, keyLabel(key).label),
+    expiry.element, place, footer(submitter, close)));
+  expiry.choice.focus();
+}
+
 /** Deletes an entry after a confirmation, if it still has this revision. */
 export function remove(entry, done) {
   const { label } = keyLabel(entry.key);
+  const collection = collectionOf(entry.value);
+  const extent = collection ? `Redis ${collection.type} of length ${grouped(collection.length)}` : size(entry.valueBytes);
   const place = el('div', { class: 'sheet-state' });
   const submitter = el('button', { type: 'submit', class: 'danger filled' }, 'Delete');
   const task = {
@@ -80,7 +106,7 @@ export function remove(entry, done) {
     mapNote(entry),
     el('p', { class: 'sheet-key' }, label),
     el('p', { class: 'note' },
-      `Revision ${grouped(entry.revision)}, ${size(entry.value.length)}. It is deleted only if it has not changed.`),
+      `Revision ${grouped(entry.revision)}, ${extent}. It is deleted only if it has not changed.`),
     place, footer(submitter, close));
   show(content);
   // Pressing Enter once too often must not delete anything.
@@ -110,6 +136,7 @@ function openForm(base, done, fields = null) {
         return null;
       }
       Object.assign(task, wanted);
+      if (!isNew && !value.isChanged() && wanted.ttlMs !== write.UNCHANGED) return write.expire(base, wanted.ttlMs);
       return write.put({ ...base, key: wanted.key }, wanted.value, wanted.ttlMs);
     },
     onConflict: (current) => meet(task, base, current),
@@ -207,6 +234,7 @@ async function submit(event, task) {
     if (answer.isExpiring) task.onExpiring();
     else if (!answer.succeeded) task.onConflict(answer.current);
     else if (task.isRemoval) finish(task, 'The key was deleted.');
+    else if (asked.operation.extend) finish(task, 'The expiry was changed.');
     else finish(task, `Saved at revision ${grouped(answer.revision)}.`);
   } catch (failure) {
     work = null;
@@ -266,7 +294,7 @@ function refuse(task, asked, failure) {
 
 /** Shows the current state of the key. Entered text is kept. */
 function look(task) {
-  if (!task.isRemoval) {
+  if (task.typed) {
     task.drop();
     // The new key has a name by now.
     keepDraft({ base: { ...task.base, key: task.key }, fields: task.typed() });

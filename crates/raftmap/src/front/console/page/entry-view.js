@@ -1,14 +1,14 @@
 // Shows a key: its value as text, JSON, items, hex or base64, its revision and expiry, and the available actions.
 
 import { encode, hexDump, isEqual, keyLabel, textOf, toBase64 } from './bytes.js';
+import { collectionOf, linesOf } from './collections.js';
 import { button, byId, el, setText, toast } from './dom.js';
 import * as editor from './editor.js';
 import { failurePanel } from './explain.js';
 import { Failure } from './failure.js';
 import { dayAndClock, grouped, size, span } from './format.js';
 import { indented, indentedText, isJson } from './json.js';
-import { get } from './map.js';
-import { firstLines, queueOf } from './queues.js';
+import { get, isWritable, preview } from './map.js';
 
 const FORMS = { items: 'Items', text: 'Text', json: 'JSON', hex: 'Hex', base64: 'Base64' };
 /** How much of a value is shown at first. */
@@ -16,7 +16,7 @@ const SHOWN_BYTES = 64 << 10;
 /** Longer JSON is not colored, since each colored part needs an element. */
 const COLOURED_BYTES = 128 << 10;
 
-const ITEMS_TIMEOUT_MS = 10_000;
+const WHOLE_TIMEOUT_MS = 60_000;
 
 /** Longer keys are shown in a smaller font. */
 const LONG_KEY = 80;
@@ -52,7 +52,7 @@ export async function show(map, key) {
     byId('entry').replaceChildren(back(), title(key), el('p', { class: 'note' }, 'Loading'));
   }
   try {
-    const entry = await get(map, key, { isStale: isStale(), signal });
+    const entry = await preview(map, key, { isStale: isStale(), signal });
     if (signal.aborted) return;
     const isDrawn = entry && shown?.revision === entry.revision && byId('value');
     shown = entry;
@@ -68,14 +68,24 @@ export async function show(map, key) {
   }
 }
 
+/** Why the value of an entry cannot be edited here, if so. */
+function whyFixed({ map, value, isTooLarge, hasElements }) {
+  if (!isWritable(map)) return 'Use an etcd client to change this key.';
+  if (hasElements || collectionOf(value)) return 'Use a Redis client to change its items.';
+  return isTooLarge ? 'This value is too large to be edited here.' : null;
+}
+
 /** Opens the editor for the current key. */
 export function edit() {
-  if (shown) editor.edit(shown, changed);
+  if (!shown) return;
+  const why = whyFixed(shown);
+  if (why) toast(why);
+  else editor.edit(shown, changed);
 }
 
 /** Asks for confirmation and deletes the current key. */
 export function remove() {
-  if (shown) editor.remove(shown, changed);
+  if (shown && isWritable(shown.map)) editor.remove(shown, changed);
 }
 
 function back() {
@@ -90,35 +100,55 @@ function title(key) {
 function drawAbsent(map, key) {
   byId('entry').replaceChildren(back(), title(key),
     el('p', { class: 'note' }, isStale() ? 'This server does not have this key.' : 'This key does not exist.'),
-    el('div', { class: 'buttons' }, button('Create it', () => editor.createKey(map, key, changed))));
+    el('div', { class: 'buttons' }, isWritable(map) && button('Create it', () => editor.createKey(map, key, changed))));
 }
 
 function draw(entry) {
-  const text = textOf(entry.value);
-  const forms = ['hex', 'base64'];
+  const [collection, why] = [collectionOf(entry.value), whyFixed(entry)];
+  // A cut value can end within a character.
+  const end = isWhole(entry) ? entry.value.length : entry.value.findLastIndex((byte) => byte >> 6 !== 2);
+  const text = textOf(entry.value.subarray(0, end));
+  const forms = collection ? ['items'] : ['hex', 'base64'];
   if (text !== null) forms.unshift('text');
-  if (text !== null && isJson(text)) forms.unshift('json');
-  const queue = queueOf(entry.value);
-  if (queue) forms.unshift('items');
+  if (text !== null && isWhole(entry) && isJson(text)) forms.unshift('json');
   const form = forms.includes(formChosen) ? formChosen : forms[0];
   const facts = el('dl', { class: 'entry-facts' },
     entry.map ? fact('Map', entry.map) : null,
     fact('Revision', grouped(entry.revision)),
-    queue ? fact('Length', grouped(queue.length)) : fact('Size', size(entry.value.length)),
-    fact('Content', queue ? `Redis ${queue.type}` : text === null ? 'binary' : forms[0] === 'json' ? 'JSON' : 'text'),
+    collection ? fact('Length', grouped(collection.length)) : fact('Size', size(entry.valueBytes)),
+    fact('Content', collection ? `Redis ${collection.type}` : text === null ? 'binary' : forms[0] === 'json' ? 'JSON' : 'text'),
     fact('Expires', '', 'entry-expiry'));
   const actions = el('div', { class: 'buttons' },
-    button('Edit', edit, 'primary'),
-    button('Copy', () => copy(entry)),
+    !why && button('Edit', edit, 'primary'),
+    isWritable(entry.map) && button('Change expiry', () => editor.expire(shown, changed)),
+    (collection || isWhole(entry)) && button('Copy', () => copy(entry)),
     button('Reload', () => show(entry.map, entry.key)),
-    button('Delete', remove, 'danger'));
+    isWritable(entry.map) && button('Delete', remove, 'danger'));
   const place = byId('entry');
   const focused = place.contains(document.activeElement) ? document.activeElement.textContent : null;
   place.replaceChildren(back(), title(entry.key), facts, actions, chooser(forms, form), el('div', { id: 'value' }));
+  if (why) actions.after(el('p', { class: 'note' }, why));
   // Restores the focus on the same button.
   if (focused) [...place.querySelectorAll('button')].find((one) => one.textContent === focused)?.focus();
   drawValue(entry, form);
   drawExpiry();
+}
+
+function isWhole({ value, valueBytes }) {
+  return value.length === valueBytes;
+}
+
+/** Reads and shows all of a value of which only the beginning is known. */
+async function drawWhole(entry) {
+  try {
+    const whole = await get(entry.map, entry.key, { isStale: isStale(), signal: loading.signal, timeoutMs: WHOLE_TIMEOUT_MS });
+    if (!whole || shown?.revision !== whole.revision) return;
+    shown = { ...shown, ...whole };
+    draw(shown);
+  } catch (failure) {
+    if (!(failure instanceof Failure)) throw failure;
+    toast(`The value was not loaded: ${failure.reason}.`);
+  }
 }
 
 function fact(name, value, id = null) {
@@ -141,8 +171,15 @@ async function drawItems(entry) {
   const place = el('div', {}, el('p', { class: 'note' }, 'Loading'));
   byId('value').replaceChildren(place);
   try {
-    const lines = await firstLines(entry, { isStale: isStale(), signal: AbortSignal.timeout(ITEMS_TIMEOUT_MS) });
-    const { length } = queueOf(entry.value);
+    const collection = collectionOf(entry.value);
+    const { length, ranges } = collection;
+    if (ranges && length > 0 && entry.hasElements === false) {
+      place.replaceChildren(el('p', { class: 'field-error' },
+        'This key has lost its items: its header was written without them. Delete it, or import it from an earlier export.'));
+      return;
+    }
+    const read = async (ranges) => (await preview(entry.map, entry.key, { isStale: isStale(), ranges }))?.elements ?? [];
+    const lines = await linesOf(collection, read);
     const text = length === 0 ? el('span', { class: 'faint' }, 'empty') : lines.join('\n');
     place.replaceChildren(el('pre', { class: 'value', tabindex: 0, role: 'region', 'aria-label': 'Value as Items' }, text));
     if (lines.length < length) place.append(el('p', { class: 'note' }, `${grouped(lines.length)} of ${grouped(length)}. A Redis client can read all.`));
@@ -168,8 +205,8 @@ function drawValue(entry, form, count = SHOWN_BYTES) {
   else if (form === 'json' && !isCut && value.length > COLOURED_BYTES) pre.append(indentedText(textOf(value)));
   else if (form === 'json' && !isCut) pre.append(...indented(textOf(value)).map(part));
   else pre.append(new TextDecoder('utf-8', { ignoreBOM: true }).decode(bytes, { stream: isCut }));
-  const more = isCut && el('p', { class: 'note' }, `The first ${size(count)} of ${size(value.length)}. `,
-    button('Show all', () => drawValue(entry, form, Infinity)));
+  const more = isCut && el('p', { class: 'note' }, `The first ${size(count)} of ${size(entry.valueBytes)}. `,
+    isWhole(entry) ? button('Show all', () => drawValue(entry, form, Infinity)) : button('Load all', () => drawWhole(entry)));
   byId('value').replaceChildren(pre, ...(more ? [more] : []));
 }
 

@@ -11,7 +11,7 @@ import { MALFORMED } from './fields.js';
 import { counted } from './format.js';
 import { KeyList } from './key-list.js';
 import { KeyTree, isFolder } from './key-tree.js';
-import { scanner } from './map.js';
+import { isWritable, scanner } from './map.js';
 import * as mapChooser from './map-chooser.js';
 import { current, go, onRoute, toKeys } from './route.js';
 
@@ -60,6 +60,7 @@ export function reload() {
 
 /** Creates a new key, which starts with the current prefix. */
 export function create() {
+  if (!isWritable(shown.map)) return;
   const prefix = decode(shown.prefix, shown.encoding);
   editor.create(shown.map, prefix ?? new Uint8Array(), changed);
 }
@@ -81,6 +82,7 @@ function follow({ view, map, key, ...asked }) {
   if (isOtherMap || !(search || shown.tree)) mapChooser.load();
   Object.assign(shown, { map, prefix, encoding });
   mapChooser.show(map);
+  byId('new-key').disabled = !isWritable(map);
   // Unlike those of another prefix, the keys of another map must not stay in the list while it loads.
   if (isOtherMap) replace(null, null);
   if (document.activeElement !== byId('prefix')) byId('prefix').value = prefix;

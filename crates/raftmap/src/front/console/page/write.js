@@ -5,9 +5,11 @@
 import { call } from './call.js';
 import { Failure } from './failure.js';
 import { toBase64 } from './bytes.js';
-import { entryOf, get } from './map.js';
+import { entryOf, get, preview } from './map.js';
 
 const ATTEMPT_MS = 5000;
+/** The servers rewrite a large value with its new expiry. */
+const LARGE_ATTEMPT_MS = 30_000;
 /** How long a write is retried automatically. */
 const PATIENCE_MS = 20_000;
 const PAUSE_FIRST_MS = 200;
@@ -42,13 +44,20 @@ export function remove({ map, key, revision }) {
   return new Write({ map, key, revision }, { delete: toBase64(key) });
 }
 
+/**
+ * Changes only the expiry of `key` in `map`, if its revision still equals `revision`; without a revision, if it exists.
+ */
+export function expire({ map, key, revision }, ttlMs) {
+  return new Write({ map, key, revision }, { extend: { key: toBase64(key), ttlMs: String(ttlMs) } });
+}
+
 /** A write, from the first attempt to its result. */
 class Write {
   constructor({ map, key, revision }, operation, keepsExpiry = false) {
     Object.assign(this, { map, key, revision, operation, keepsExpiry });
     this.request = {
       map,
-      conditions: [{ key: toBase64(key), revision }],
+      conditions: [{ key: toBase64(key), ...(revision ? { revision } : { exists: true }) }],
       then: [operation],
       otherwise: [{ get: toBase64(key) }],
     };
@@ -88,7 +97,7 @@ class Write {
       if (refusal) return refusal;
     }
     const options = { timeoutMs: ATTEMPT_MS, signal };
-    const answer = await call('Map/Txn', { ...this.request, session: this.tag }, options).catch((failure) => {
+    const answer = await this.send(options).catch((failure) => {
       // A write in an unknown session is not applied, but an earlier attempt may have been.
       this.maybeApplied ||= failure.maybeApplied && failure.code !== 'SESSION_UNKNOWN';
       throw failure;
@@ -96,8 +105,25 @@ class Write {
     return {
       succeeded: answer.succeeded === true,
       revision: answer.revision ?? '0',
-      current: answer.succeeded ? null : entryIn(this.map, answer),
+      current: answer.succeeded ? null : await this.conflictOf(answer, signal),
     };
+  }
+
+  async send(options) {
+    try {
+      return await call('Map/Txn', { ...this.request, session: this.tag }, options);
+    } catch (failure) {
+      if (failure.code !== 'TOO_LARGE' || this.operation.put) throw failure;
+      // The value does not fit into the response. Deleting it and setting its expiry are safe to repeat without a session.
+      const { map, conditions, then } = this.request;
+      return call('LargeKeys/Commit', { map, conditions, then }, { ...options, timeoutMs: LARGE_ATTEMPT_MS });
+    }
+  }
+
+  /** The entry for which the condition did not hold. */
+  conflictOf({ results }, signal) {
+    if (!results) return preview(this.map, this.key, { isStale: false, signal });
+    return results[0]?.entry ? entryOf(this.map, results[0].entry) : null;
   }
 
   /**
@@ -125,10 +151,6 @@ class Write {
     this.tag = null;
     return true;
   }
-}
-
-function entryIn(map, { results = [] }) {
-  return results[0]?.entry ? entryOf(map, results[0].entry) : null;
 }
 
 /** The page runs one write at a time, so the server need not remember earlier ones. */
