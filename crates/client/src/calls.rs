@@ -7,9 +7,10 @@ use std::time::Instant as StdInstant;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, CommitRequest, ImportEtcdRequest, MapsRequest, MapsResponse,
-    MembersRequest, MembersResponse, OpenSessionRequest, OpenSessionResponse, RemoveMemberRequest,
-    ScanRequest, ScanResponse, StatusRequest, StatusResponse, WatchRequest, WatchResponse,
+    AddMemberRequest, BackupRequest, BackupResponse, CommitRequest, ImportEtcdRequest, MapsRequest,
+    MapsResponse, MembersRequest, MembersResponse, OpenSessionRequest, OpenSessionResponse,
+    RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest, StatusResponse, WatchRequest,
+    WatchResponse,
 };
 use tokio::time::Instant;
 

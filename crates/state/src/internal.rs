@@ -68,10 +68,16 @@ pub fn needs_elements(value: &[u8]) -> bool {
 /// With the field of the first such value.
 pub fn check_headers(request: &WriteRequest) -> Result<(), InvalidRequest> {
     let field = match request {
-        WriteRequest::Put(put) => put.entries.iter().any(|entry| needs_elements(&entry.value)).then_some("entries.value"),
-        WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => [("then", &txn.then), ("otherwise", &txn.otherwise)]
-            .into_iter()
-            .find_map(|(field, operations)| has_bare_header(operations, !txn.conditions.is_empty()).then_some(field)),
+        WriteRequest::Put(put) => {
+            put.entries.iter().any(|entry| needs_elements(&entry.value)).then_some("entries.value")
+        }
+        WriteRequest::Txn(txn) | WriteRequest::AwaitedTxn(txn) => {
+            [("then", &txn.then), ("otherwise", &txn.otherwise)].into_iter().find_map(
+                |(field, operations)| {
+                    has_bare_header(operations, !txn.conditions.is_empty()).then_some(field)
+                },
+            )
+        }
         _ => None,
     };
     let reason = "the value is only the header of a Redis collection, without its elements. Copy a collection with \
@@ -80,13 +86,13 @@ pub fn check_headers(request: &WriteRequest) -> Result<(), InvalidRequest> {
 }
 
 fn has_bare_header(operations: &[Operation], has_conditions: bool) -> bool {
-    let adds_elements = |nth: usize, key: &Bytes| {
-        matches!(operations.get(nth), Some(Operation::Elements(entry)) if entry.key == *key && !entry.changes.bytes().is_empty())
-    };
+    let adds_elements = |nth: usize, key: &Bytes| matches!(operations.get(nth), Some(Operation::Elements(entry)) if entry.key == *key && !entry.changes.bytes().is_empty());
     operations.iter().enumerate().any(|(nth, operation)| match operation {
         Operation::Put(entry) => needs_elements(&entry.value) && !adds_elements(nth + 1, &entry.key),
         // Only with a condition can the writer know that the key has its elements already.
-        Operation::Elements(entry) => !has_conditions && needs_elements(&entry.value) && !adds_elements(nth, &entry.key),
+        Operation::Elements(entry) => {
+            !has_conditions && needs_elements(&entry.value) && !adds_elements(nth, &entry.key)
+        }
         _ => false,
     })
 }

@@ -147,7 +147,11 @@ impl RequestLimits {
         if self.value_bytes_max < Self::default().value_bytes_max {
             return self;
         }
-        Self { value_bytes_max: VALUE_BYTES_CEILING, request_bytes_max: VALUE_BYTES_CEILING + KEYS_AND_HEADERS_BYTES, ..self }
+        Self {
+            value_bytes_max: VALUE_BYTES_CEILING,
+            request_bytes_max: VALUE_BYTES_CEILING + KEYS_AND_HEADERS_BYTES,
+            ..self
+        }
     }
 
     /// Checks a write.

@@ -105,10 +105,16 @@ impl<I: Iterator<Item = Result<Line, LineError>>> Iterator for Batches<I> {
 ///
 /// # Errors
 /// With the line that caused the failure, and what to do.
-pub(super) async fn write_batch(client: &Client, features: Features, request: u64, batch: Vec<Line>) -> Result<Written, Failure> {
+pub(super) async fn write_batch(
+    client: &Client,
+    features: Features,
+    request: u64,
+    batch: Vec<Line>,
+) -> Result<Written, Failure> {
     let (lines, through) = (batch.len() as u64, batch.last().map_or(0, |line| line.number));
-    let (permanent, others): (Vec<_>, Vec<_>) =
-        batch.into_iter().partition(|line| line.expires_at_ms.is_none() && !has_elements(line) && !is_large(line.value.len()));
+    let (permanent, others): (Vec<_>, Vec<_>) = batch
+        .into_iter()
+        .partition(|line| line.expires_at_ms.is_none() && !has_elements(line) && !is_large(line.value.len()));
     // A request has one expiry time for all its keys, so each expiring line needs its own request. So does each line
     // with elements or a large value.
     let writes = others.len() + usize::from(!permanent.is_empty());
@@ -183,11 +189,20 @@ pub(super) fn has_large_part(line: &Line) -> bool {
 
 /// Sends a transaction whose largest part has `bytes` bytes. Returns whether its conditions held.
 async fn commit(txn: Txn<'_>, features: Features, bytes: usize) -> Result<bool, Error> {
-    if features.has_large_writes() && is_large(bytes) { txn.commit_large(bytes).await } else { Ok(txn.await?.succeeded) }
+    if features.has_large_writes() && is_large(bytes) {
+        txn.commit_large(bytes).await
+    } else {
+        Ok(txn.await?.succeeded)
+    }
 }
 
 /// Writes the elements to a temporary key, part by part, and then renames it. So no client sees half of a collection.
-async fn put_with_elements(client: &Client, features: Features, line: &Line, ttl: Option<Duration>) -> Result<(), Failure> {
+async fn put_with_elements(
+    client: &Client,
+    features: Features,
+    line: &Line,
+    ttl: Option<Duration>,
+) -> Result<(), Failure> {
     let temporary = import_key(&line.key, fastrand::u64(..));
     // A large request can be applied twice, so ordinary ones create and rename the key.
     let padding = |end: Option<&Bytes>| end.is_none_or(|part| is_large(part.len())).then(Bytes::new);

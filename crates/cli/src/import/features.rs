@@ -6,7 +6,9 @@ use raftmap_client::{Client, Code, Expected};
 use raftmap_redis::Kind;
 use raftmap_redis::dump::needs_queues;
 use raftmap_state::validate::{KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
-use raftmap_state::{LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_VERSIONS};
+use raftmap_state::{
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_VERSIONS,
+};
 
 use crate::exit::Failure;
 

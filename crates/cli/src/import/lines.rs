@@ -142,7 +142,8 @@ impl<R: BufRead> Lines<R> {
         }
         let number = self.number;
         let elements = if self.format == Format::Jsonl { self.read_elements()? } else { Vec::new() };
-        let rows = elements.iter().flat_map(ElementChanges::iter).filter_map(|(name, value)| Some((name, value?)));
+        let rows =
+            elements.iter().flat_map(ElementChanges::iter).filter_map(|(name, value)| Some((name, value?)));
         // The header of an empty stream does not tell whether it has groups.
         if !is_complete(&value, rows) || (is_of_scan && elements.is_empty() && needs_elements(&value)) {
             self.number = number;

@@ -233,7 +233,8 @@ impl Import {
                 .map(|line| (features::level_of(&line.value, !line.elements.is_empty()), line.number));
             needed = level.ok().filter(|(level, _)| *level > needed.0).unwrap_or(needed);
         });
-        let last_lines = LastLines::read(lines.filter(is_of_user), fastrand::u64(..)).map_err(|error| self.malformed(&error))?;
+        let last_lines = LastLines::read(lines.filter(is_of_user), fastrand::u64(..))
+            .map_err(|error| self.malformed(&error))?;
         let content = content.digest();
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
@@ -243,13 +244,15 @@ impl Import {
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
             features::check(&client, !self.connect.map()?.is_empty(), needed).await?;
             // Asking can take seconds during an upgrade.
-            let features = if has_large_parts { Features::of(&client).await? } else { Features { level: LEVEL_FIRST } };
+            let features =
+                if has_large_parts { Features::of(&client).await? } else { Features { level: LEVEL_FIRST } };
             let mut progress = self.progress(&ImportIdentity::new(content, format, &members), database)?;
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;
             }
             let mut source = Hashed::new(&file);
-            let written = self.write(&client, features, &mut source, format, &last_lines, progress.as_mut()).await;
+            let written =
+                self.write(&client, features, &mut source, format, &last_lines, progress.as_mut()).await;
             let written = match written {
                 Ok(_) if source.digest() != content => Err(Stop::Changed(String::new())),
                 Ok(counts) => write_timers(&client, features, timers).await.map(|()| counts),

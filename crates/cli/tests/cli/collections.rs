@@ -63,7 +63,10 @@ fn collections_are_complete_while_their_removed_rows_are_freed() {
          redis.call('lrem', 'list', 0, 1) redis.call('zremrangebyrank', 'zset', 0, 1099)";
     redis::cmd("EVAL").arg(script).arg(0).exec(&mut redis_client(&one, 0)).unwrap();
     import(&one, one.run("export").out).text();
-    assert_eq!(["llen list", "xlen stream", "zcard zset"].map(|line| redis_reply(&one, line)).concat(), "1200\n9\n100\n");
+    assert_eq!(
+        ["llen list", "xlen stream", "zcard zset"].map(|line| redis_reply(&one, line)).concat(),
+        "1200\n9\n100\n"
+    );
 }
 
 #[test]
@@ -77,7 +80,8 @@ fn timers_are_not_among_the_keys_and_work_after_an_import() {
     let line = |key: &[u8], value: Value| {
         let (value, elements) = value.encode(1 << 20).unwrap();
         let entry = json!({ "key_base64": BASE64.encode(key), "value_base64": BASE64.encode(&value) });
-        let elements = elements.map(|all| json!({ "elements_base64": BASE64.encode(all.bytes()) }).to_string());
+        let elements =
+            elements.map(|all| json!({ "elements_base64": BASE64.encode(all.bytes()) }).to_string());
         format!("{entry}\n{}\n", elements.unwrap_or_default())
     };
     let receipt = |time: u8| {
@@ -88,7 +92,9 @@ fn timers_are_not_among_the_keys_and_work_after_an_import() {
     let summary = import(&one, [receipt(0), receipt(1), expired, one.run("export").text()].concat()).text();
     assert!(summary.starts_with("imported 3 keys from 3 lines"), "{summary}");
     wait_until("the timer has removed the last field", || one.run("count").text() == "2\n");
-    wait_until("the receipt has put its job back", || redis_reply(&one, "lrange jobs 0 -1") == "waiting\npopped\n");
+    wait_until("the receipt has put its job back", || {
+        redis_reply(&one, "lrange jobs 0 -1") == "waiting\npopped\n"
+    });
     let exported = one.run("export");
     assert!(exported.err.contains(" 2 keys"), "{exported:?}");
 }

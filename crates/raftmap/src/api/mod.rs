@@ -357,7 +357,10 @@ pub trait ReadAndWrite: Send + Sync + 'static {
 
     /// Commits a transaction without results, of any size. Returns its revision, or `None` if a condition did not hold.
     #[doc(hidden)]
-    fn submit_commit(&self, _txn: Checked<WriteInput>) -> impl Future<Output = Result<Option<LogIndex>, Failure>> + Send {
+    fn submit_commit(
+        &self,
+        _txn: Checked<WriteInput>,
+    ) -> impl Future<Output = Result<Option<LogIndex>, Failure>> + Send {
         async { Err(Failure::not_applied(Code::Unsupported, "this server has no large transactions")) }
     }
 

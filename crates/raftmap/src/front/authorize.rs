@@ -21,8 +21,8 @@ use super::access::Caller;
 use super::client_text::loggable;
 use super::meters::Kind;
 use crate::api::{
-    Backup, Call, Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange, ReadAndWrite,
-    ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, random_session_id,
+    Backup, Call, Checked, Code, Failure, FailureOutcome, GetValueInput, MapsView, MembersChange,
+    ReadAndWrite, ReadOptions, ScanInput, ScanPages, WatchInput, WatchPages, WriteInput, random_session_id,
 };
 use crate::users::Rights;
 
@@ -207,7 +207,11 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
     }
 
     /// Only a user who may write all keys of the map may exceed the ordinary limits.
-    pub(super) async fn commit(&self, txn: Checked<WriteInput>, exceeds_limits: bool) -> Result<Option<LogIndex>, Failure> {
+    pub(super) async fn commit(
+        &self,
+        txn: Checked<WriteInput>,
+        exceeds_limits: bool,
+    ) -> Result<Option<LogIndex>, Failure> {
         if exceeds_limits {
             self.caller_rights.rights.in_map(txn.map()).check_drop().map_err(|failure| {
                 let reason = format!("the write exceeds the ordinary limits, and {}", failure.reason);
@@ -218,7 +222,11 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         self.node.submit_commit(txn).await
     }
 
-    pub(super) async fn preview(&self, input: Checked<GetValueInput>, elements: Vec<v1::KeyRange>) -> Result<v1::PreviewResponse, Failure> {
+    pub(super) async fn preview(
+        &self,
+        input: Checked<GetValueInput>,
+        elements: Vec<v1::KeyRange>,
+    ) -> Result<v1::PreviewResponse, Failure> {
         let CallerRights { caller, rights } = self.caller_rights;
         let (map, get) = (input.map().clone(), input.input().get.clone());
         rights.in_map(&map).check_get(&get)?;

@@ -57,7 +57,10 @@ impl EncodedSizes {
     /// The limit for the call at `path`. JSON is never larger than usual, because nothing limits its decoded size.
     pub(super) fn of_call(&self, path: &str, protocol: Option<RequestProtocol>) -> SizeLimit {
         if path == COMMIT && is_binary(protocol) {
-            return SizeLimit { encoded_bytes: self.imported.saturating_add(BASE_BYTES), stated_bytes: self.imported };
+            return SizeLimit {
+                encoded_bytes: self.imported.saturating_add(BASE_BYTES),
+                stated_bytes: self.imported,
+            };
         }
         self.of(protocol)
     }

@@ -56,7 +56,8 @@ impl Kind {
             | Self::Backup
             | Self::Members
             | Self::Status
-            | Self::EtcdRead | Self::Preview
+            | Self::EtcdRead
+            | Self::Preview
             | Self::Overview => true,
             Self::Put
             | Self::Delete
@@ -67,7 +68,8 @@ impl Kind {
             | Self::RemoveMember
             | Self::EtcdWrite
             | Self::EtcdWait
-            | Self::ImportEtcd | Self::Commit
+            | Self::ImportEtcd
+            | Self::Commit
             | Self::Redis => false,
         }
     }
@@ -94,7 +96,9 @@ impl Kind {
         Self::EtcdRead,
         Self::EtcdWrite,
         Self::EtcdWait,
-        Self::ImportEtcd, Self::Commit, Self::Preview,
+        Self::ImportEtcd,
+        Self::Commit,
+        Self::Preview,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -120,7 +124,9 @@ impl Kind {
             Self::EtcdRead => "EtcdRead",
             Self::EtcdWrite => "EtcdWrite",
             Self::EtcdWait => "EtcdWait",
-            Self::ImportEtcd => "ImportEtcd", Self::Commit => "Commit", Self::Preview => "Preview",
+            Self::ImportEtcd => "ImportEtcd",
+            Self::Commit => "Commit",
+            Self::Preview => "Preview",
         }
     }
 }

@@ -122,7 +122,8 @@ impl Counted for v1::CommitResponse {
 
 impl Counted for v1::PreviewResponse {
     fn counted_bytes(&self) -> usize {
-        let elements = self.elements.iter().map(|element| ITEM_BYTES + element.name.len() + element.value.len());
+        let elements =
+            self.elements.iter().map(|element| ITEM_BYTES + element.name.len() + element.value.len());
         ITEM_BYTES + self.request_id.len() + optional(self.entry.as_option()) + elements.sum::<usize>()
     }
 }

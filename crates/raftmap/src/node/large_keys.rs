@@ -7,11 +7,15 @@ use bytes::Bytes;
 use raftmap_proto::v1;
 use raftmap_raft::LogIndex;
 use raftmap_state::validate::InvalidRequest;
-use raftmap_state::{ElementsId, LEVEL_OF_LARGE_WRITES, PackedTxn, StateError, WHOLE_HASH_BYTES_MAX, WriteRequest};
+use raftmap_state::{
+    ElementsId, LEVEL_OF_LARGE_WRITES, PackedTxn, StateError, WHOLE_HASH_BYTES_MAX, WriteRequest,
+};
 
 use super::Node;
 use super::state_view::StateView;
-use crate::api::{Checked, Code, Failure, FailureOutcome, GetValueInput, ReadAndWrite, WriteInput, by_deadline};
+use crate::api::{
+    Checked, Code, Failure, FailureOutcome, GetValueInput, ReadAndWrite, WriteInput, by_deadline,
+};
 
 /// How many elements a preview has, and how much of each name and value.
 const ELEMENTS_MAX: usize = 100;
@@ -20,7 +24,10 @@ const ELEMENT_BYTES_MAX: usize = 1 << 10;
 const READ_BYTES_MAX: usize = 32 << 20;
 
 impl Node {
-    pub(super) async fn commit_checked(&self, write: Checked<WriteInput>) -> Result<Option<LogIndex>, Failure> {
+    pub(super) async fn commit_checked(
+        &self,
+        write: Checked<WriteInput>,
+    ) -> Result<Option<LogIndex>, Failure> {
         if self.feature_level() < LEVEL_OF_LARGE_WRITES {
             let reason = "large keys cannot be written until all servers are upgraded";
             return Err(Failure::not_applied(Code::Unsupported, reason));
@@ -36,7 +43,11 @@ impl Node {
         by_deadline(call.deadline, FailureOutcome::Unknown, Box::pin(commit)).await
     }
 
-    pub(super) async fn preview(&self, get: Checked<GetValueInput>, ranges: Vec<v1::KeyRange>) -> Result<v1::PreviewResponse, Failure> {
+    pub(super) async fn preview(
+        &self,
+        get: Checked<GetValueInput>,
+        ranges: Vec<v1::KeyRange>,
+    ) -> Result<v1::PreviewResponse, Failure> {
         let (map, limits) = (get.map().clone(), self.shared.limits);
         let GetValueInput { get, options, call } = get.into_inner();
         let (deadline, request_id) = (call.deadline, call.request_id.clone());
@@ -46,10 +57,15 @@ impl Node {
                 return Ok(v1::PreviewResponse { request_id, ..v1::PreviewResponse::default() });
             };
             let bytes = record.value.len();
-            let too_large_for_put = bytes > limits.value_bytes_max || record.key.len() + bytes > limits.request_bytes_max;
+            let too_large_for_put =
+                bytes > limits.value_bytes_max || record.key.len() + bytes > limits.request_bytes_max;
             let entry = v1::Entry {
                 key: record.key,
-                value: if too_large_for_put { beginning(&record.value, WHOLE_HASH_BYTES_MAX) } else { record.value },
+                value: if too_large_for_put {
+                    beginning(&record.value, WHOLE_HASH_BYTES_MAX)
+                } else {
+                    record.value
+                },
                 revision: record.revision.0,
                 expires_at_ms: record.expires_at_ms.map_or(0, NonZeroU64::get),
             };
@@ -66,7 +82,11 @@ impl Node {
     }
 }
 
-fn first_elements(view: &StateView, id: ElementsId, ranges: &[v1::KeyRange]) -> Result<Vec<v1::ElementPreview>, StateError> {
+fn first_elements(
+    view: &StateView,
+    id: ElementsId,
+    ranges: &[v1::KeyRange],
+) -> Result<Vec<v1::ElementPreview>, StateError> {
     let (mut elements, mut read_bytes) = (Vec::new(), 0);
     for range in ranges.iter().filter(|range| range.start < range.end) {
         for element in view.elements(id, (&range.start[..], &range.end[..]), false)? {

@@ -143,7 +143,11 @@ impl ReadAndWrite for Node {
         self.commit_checked(txn).await
     }
 
-    async fn submit_preview(&self, get: Checked<GetValueInput>, elements: Vec<v1::KeyRange>) -> Result<v1::PreviewResponse, Failure> {
+    async fn submit_preview(
+        &self,
+        get: Checked<GetValueInput>,
+        elements: Vec<v1::KeyRange>,
+    ) -> Result<v1::PreviewResponse, Failure> {
         self.preview(get, elements).await
     }
 

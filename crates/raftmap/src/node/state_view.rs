@@ -66,7 +66,8 @@ impl Node {
             self.shared.state.get(),
             Scan { start: range.start, end: range.end, limit, reverse: false, keys_only: true },
         );
-        let page = self.blocking(move || state.reader.scan_with_timers(&map, &scan)?.next_page(u64::MAX)).await?;
+        let page =
+            self.blocking(move || state.reader.scan_with_timers(&map, &scan)?.next_page(u64::MAX)).await?;
         Ok(page
             .map_err(|error| self.state_failed(error))?
             .records

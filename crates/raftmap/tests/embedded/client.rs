@@ -57,6 +57,36 @@ async fn value(client: &Client, key: &'static str) -> Option<Vec<u8>> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn internal_forms_are_neither_values_nor_keys() {
+    let cluster = Cluster::start(1).await;
+    let client = cluster.nodes[0].client();
+    let header = &b"\0raftmap set  2\0\x01\0\0\0\0\0\0\0"[..];
+    for refused in [
+        client.put("a", header).await.map(drop),
+        client.compare_and_swap("a", Expected::Absent, header).await.map(drop),
+        client.txn().when("a", Expected::Present).otherwise(Operation::put("a", header)).await.map(drop),
+        client.txn().then(Operation::elements("a", header, "".into())).await.map(drop),
+    ] {
+        assert_eq!(refused.unwrap_err().cause().code, Some(Code::INVALID));
+    }
+
+    let keys = ["\0a", "\0raftmap timer\0x", "\0z", "jobs\0import 0123456789abcdef"];
+    let revision = client.put_many(keys.map(|key| (key, "v"))).await.unwrap().revision;
+    for (scan, expected) in
+        [(client.scan(), ["\0a", "\0z", "first"]), (client.scan().reverse(), ["first", "\0z", "\0a"])]
+    {
+        let page = scan.await.unwrap().next_page().await.unwrap().unwrap();
+        assert_eq!(page.entries.into_iter().map(|entry| entry.key).collect::<Vec<_>>(), expected);
+    }
+    let watch = Watch { from: WatchFrom::After(LogIndex(revision - 1)), ..Watch::default() };
+    let call = Call { request_id: String::new(), deadline: Instant::now() + LONG, trace: None };
+    let mut pages = cluster.nodes[0].watch(WatchInput { watch, call }).await.unwrap();
+    let changes = pages.next(1 << 20, LONG).await.unwrap().changes;
+    assert_eq!(changes.into_iter().map(|change| change.record.key).collect::<Vec<_>>(), ["\0a", "\0z"]);
+    cluster.stop().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn every_call_works_at_every_node() {
     let cluster = Cluster::start(3).await;
     for (node, name) in cluster.nodes.iter().zip(["a", "b", "c"]) {

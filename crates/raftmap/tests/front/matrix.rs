@@ -158,6 +158,9 @@ enum Call {
     Scan(v1::ScanRequest),
     WatchPage(v1::WatchRequest),
     Watch(v1::WatchRequest),
+    Preview(Bytes),
+    /// Puts a value of this size.
+    Commit(Bytes, usize),
     Maps,
     OpenSession,
     Members,
@@ -211,6 +214,11 @@ fn calls() -> Vec<(String, Call, Needs)> {
             calls.push((format!("Pipeline: {name}"), Call::Pipeline(request.clone()), needs));
             calls.push((name, Call::Map(request), needs));
         }
+    }
+    for keys in KEYS.chunks(1) {
+        let key = Bytes::from_static(keys[0]);
+        calls.push((format!("Preview {key:?}"), Call::Preview(key.clone()), Needs::Read(keys)));
+        calls.push((format!("Commit {key:?}"), Call::Commit(key, 0), Needs::ReadAndWrite(keys)));
     }
     calls
 }
@@ -273,8 +281,18 @@ impl From<ConnectError> for Failed {
 /// Makes a call. Returns the keys of all entries in the response.
 async fn ask(clients: &Clients, call: Call) -> Result<Vec<Bytes>, Failed> {
     let Clients { map, cluster, console, health, reflection, .. } = clients;
+    let large_keys = || v1::LargeKeysClient::new(clients.transport.0.clone(), clients.transport.1.clone());
     let mut entries: Vec<v1::Entry> = Vec::new();
     match call {
+        Call::Preview(key) => {
+            let preview = large_keys().preview(v1::PreviewRequest { key, ..Default::default() }).await?;
+            entries.extend(preview.into_owned().entry.into_option());
+        }
+        Call::Commit(key, bytes) => {
+            let put = Operation::Put(v1::PutEntry { value: vec![0; bytes].into(), ..entry(key) });
+            let then = vec![v1::Operation { operation: Some(put) }];
+            large_keys().commit(v1::CommitRequest { then, ..Default::default() }).await?;
+        }
         Call::Map(Request::Get(get)) => {
             return returned_keys(Response::Get(map.get(get).await?.into_owned()));
         }
@@ -424,4 +442,11 @@ async fn each_caller_may_do_what_its_roles_allow_and_nothing_else() {
     let shown = wrong[..wrong.len().min(40)].join("\n");
     assert!(wrong.is_empty(), "{} of {cells} cells differ:\n{shown}", wrong.len());
     assert!(entries_returned > 0, "no response had an entry");
+
+    // Only a user who may write the whole map may exceed the limit of values.
+    for (user, is_denied) in [("shop", true), ("all", false)] {
+        let clients = connect(&server, user, None).await;
+        let response = soon(ask(&clients, Call::Commit("orders/1".into(), (1 << 20) + 1))).await;
+        assert_eq!(matches!(response, Err(Failed(Code::DENIED))), is_denied, "{user}: {response:?}");
+    }
 }

@@ -37,7 +37,9 @@ impl Header {
         let mut header = Self { kind, len, expiring_fields: 0, holes: 0, garbage: Vec::new() };
         match kind {
             Type::String => return None,
-            Type::Collection(Kind::Hash) => return Some(Self { expiring_fields: take_u64(rest).unwrap_or(0), ..header }),
+            Type::Collection(Kind::Hash) => {
+                return Some(Self { expiring_fields: take_u64(rest).unwrap_or(0), ..header });
+            }
             Type::Collection(_) => return Some(header),
             Type::Stream => rest.try_copy_to_slice(&mut [0; STREAM_HEAD_BYTES]).ok()?,
             Type::List => {
@@ -68,18 +70,25 @@ impl Header {
             rows[usize::from(first)] += 1;
             match (self.kind, first) {
                 (Type::Collection(Kind::SortedSet), 1) => long_members += u64::from(!value.is_empty()),
-                (Type::Collection(Kind::SortedSet), TOP_RANKS) => ranked = ranked.checked_add(take_u64(&mut value)?)?,
-                (Type::List, 1) => holes += value.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>(),
+                (Type::Collection(Kind::SortedSet), TOP_RANKS) => {
+                    ranked = ranked.checked_add(take_u64(&mut value)?)?
+                }
+                (Type::List, 1) => {
+                    holes += value.iter().map(|byte| u64::from(byte.count_ones())).sum::<u64>()
+                }
                 (Type::Stream, 1) => {
                     let [_number, _read, pending, consumers] = [(); 4].map(|()| take_u64(&mut value));
-                    rows_of_groups = pending?.checked_mul(2)?.checked_add(consumers?)?.checked_add(rows_of_groups)?;
+                    rows_of_groups =
+                        pending?.checked_mul(2)?.checked_add(consumers?)?.checked_add(rows_of_groups)?;
                 }
                 _ => {}
             }
         }
         let has_others = match self.kind {
             Type::Collection(Kind::Hash) => rows[1].min(rows[2]) >= self.expiring_fields,
-            Type::Collection(Kind::SortedSet) => rows[1].min(ranked) >= rows[0] && rows[LONG_MEMBERS] >= long_members,
+            Type::Collection(Kind::SortedSet) => {
+                rows[1].min(ranked) >= rows[0] && rows[LONG_MEMBERS] >= long_members
+            }
             Type::List => holes >= self.holes,
             Type::Stream => rows[2] >= rows_of_groups,
             Type::Collection(Kind::Set) | Type::String => true,

@@ -46,21 +46,27 @@ impl<R: BufRead> BufRead for Summed<R> {
 pub(in crate::import) fn check(mut input: impl BufRead) -> Result<(), ForeignError> {
     let has_checksum = input.fill_buf()? >= FIRST_WITH_CHECKSUM;
     let mut summed = Summed { input, checksum: CHECKSUM.digest() };
-    Reader::new(&mut summed).and_then(|mut items| items.try_for_each(|item| item.map(drop))).map_err(unreadable)?;
+    Reader::new(&mut summed)
+        .and_then(|mut items| items.try_for_each(|item| item.map(drop)))
+        .map_err(unreadable)?;
     let (Summed { input, checksum }, mut rest) = (summed, Vec::new());
     input.take(TAIL_BYTES).read_to_end(&mut rest)?;
     let refused = |reason: &str| Err(ForeignError::Unusable(reason.to_owned()));
     let tail = match rest.split_first_chunk() {
         _ if !has_checksum => &rest[..],
         // Redis writes zeros if checksums are disabled.
-        Some((stored, tail)) if [0, checksum.clone().finalize()].contains(&u64::from_le_bytes(*stored)) => tail,
+        Some((stored, tail)) if [0, checksum.clone().finalize()].contains(&u64::from_le_bytes(*stored)) => {
+            tail
+        }
         _ => return refused("the dump of Redis is damaged or incomplete: its checksum is wrong"),
     };
     if (0..tail.len()).any(|start| is_dump(&tail[start..])) {
         return refused("it has several dumps of Redis: import them one by one");
     }
     if tail.windows(3).any(|part| part == b"\r\n$") {
-        return refused("it is an append-only file of Redis: import the dump that BGSAVE writes, or use --from-redis");
+        return refused(
+            "it is an append-only file of Redis: import the dump that BGSAVE writes, or use --from-redis",
+        );
     }
     Ok(())
 }
