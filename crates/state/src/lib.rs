@@ -130,6 +130,6 @@ pub use space::DiskSpace;
 pub use time_offset::TimeOffset;
 pub use trace::TraceContext;
 #[doc(hidden)]
-pub use watch::{Awaited, ChangedKeys, Watcher};
+pub use watch::{Awaited, ChangedKeys, Fed, Feed, Watcher};
 pub use watch::{ChangeCause, MapChange, Moment, WatchPage};
 pub use whole_hash::WHOLE_HASH_BYTES_MAX;

@@ -428,7 +428,7 @@ impl<E: Engine> StateMachine<E> {
         )?;
         self.sessions.remove_expired(overlay, self.applied.expiry);
 
-        if self.keeps_changes {
+        if self.keeps_changes || self.changes.has_listeners() {
             let offset = self.applied.offset;
             let at = Moment::new(position.index, self.applied.expiry, offset);
             let (changed, buffer) = (overlay.map_changes(&self.maps), &mut self.change_buffer);

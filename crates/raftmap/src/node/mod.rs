@@ -9,6 +9,7 @@ mod etcd_urls;
 mod interests;
 mod large_keys;
 mod large_writes;
+mod messages;
 mod opened;
 mod own_writes;
 mod read_rows;
@@ -49,6 +50,8 @@ pub use self::check::SettingsError;
 pub use self::config::EtcdTrust;
 pub use self::config::{NodeConfig, NodeOptions, StartFailure};
 pub use self::etcd_urls::EtcdListen;
+#[doc(hidden)]
+pub use self::messages::MessageFeed;
 #[doc(hidden)]
 pub use self::redis_servers::RedisServer;
 #[doc(hidden)]

@@ -43,6 +43,12 @@ impl Node {
         all
     }
 
+    /// The other servers whose addresses are known, whether or not they are connected.
+    #[doc(hidden)]
+    pub fn other_servers(&self) -> Vec<NodeId> {
+        self.shared.peers.status().into_iter().map(|peer| peer.id).collect()
+    }
+
     /// Opens a link to another server, which needs feature level 13.
     ///
     /// # Errors

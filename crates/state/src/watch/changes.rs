@@ -1,7 +1,7 @@
 //! The latest changes of the map, in the order of the log.
 
 use std::collections::VecDeque;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use bytes::{Bytes, BytesMut};
 use raftmap_raft::LogIndex;
@@ -124,6 +124,18 @@ fn batch_bytes(batch: &Vec<Change>) -> usize {
     batch.capacity() * size_of::<Change>() + batch.iter().map(|change| change.bytes.len()).sum::<usize>()
 }
 
+/// The changes of the entries that the engine commits together.
+pub(super) type Batch = Arc<Vec<Change>>;
+
+/// Receives each batch, whether or not the change log keeps it. Applying entries waits for these calls.
+pub(super) trait Listener: Send + Sync {
+    /// The engine is about to commit this batch, which takes `bytes` of memory.
+    fn add(&self, batch: &Batch, bytes: usize);
+
+    /// Readers of the map now see the entries up to `index`.
+    fn applied_to(&self, index: LogIndex);
+}
+
 /// The latest changes, up to a size limit.
 #[derive(Debug)]
 pub(crate) struct ChangeLog(Mutex<Kept>);
@@ -133,7 +145,8 @@ struct Kept {
     bytes_max: usize,
     bytes: usize,
     /// Non-empty batches, in order. A single queue of changes would be copied each time it grows.
-    batches: VecDeque<Vec<Change>>,
+    batches: VecDeque<Batch>,
+    listeners: Vec<Weak<dyn Listener>>,
     /// The change log has all changes of the entries after this index.
     complete_after: LogIndex,
     /// The moment that readers of the map see. Changes are added to the log before they become visible.
@@ -163,7 +176,7 @@ impl ChangeLog {
     /// Creates an empty log for a map at `applied`. It keeps nothing until [`Self::keep`] sets a limit.
     pub(crate) fn new(applied: Moment) -> Self {
         let (batches, complete_after) = (VecDeque::new(), applied.index);
-        Self(Mutex::new(Kept { bytes_max: 0, bytes: 0, batches, complete_after, applied }))
+        Self(Mutex::new(Kept { bytes_max: 0, bytes: 0, batches, listeners: Vec::new(), complete_after, applied }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
@@ -175,13 +188,26 @@ impl ChangeLog {
         self.lock().bytes_max = bytes_max;
     }
 
+    /// Passes all further batches to a listener, as long as it exists.
+    pub(super) fn listen(&self, listener: Weak<dyn Listener>) {
+        let mut kept = self.lock();
+        kept.listeners.retain(|listener| listener.strong_count() > 0);
+        kept.listeners.push(listener);
+    }
+
+    pub(crate) fn has_listeners(&self) -> bool {
+        self.lock().listeners.iter().any(|listener| listener.strong_count() > 0)
+    }
+
     /// Adds the changes of a batch that the engine is about to commit.
     pub(crate) fn add(&self, batch: Vec<Change>) {
         if batch.is_empty() {
             return;
         }
+        let (bytes, batch) = (batch_bytes(&batch), Arc::new(batch));
         let mut kept = self.lock();
-        kept.bytes += batch_bytes(&batch);
+        kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.add(&batch, bytes));
+        kept.bytes += bytes;
         kept.batches.push_back(batch);
         while kept.bytes > kept.bytes_max
             && let Some(oldest) = kept.batches.pop_front()
@@ -197,6 +223,7 @@ impl ChangeLog {
     pub(crate) fn applied_to(&self, applied: Moment, times_changed_at: Option<LogIndex>) {
         let mut kept = self.lock();
         kept.applied = applied;
+        kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.applied_to(applied.index));
         kept.complete_after = kept.complete_after.max(times_changed_at.unwrap_or_default());
         if kept.bytes_max == 0 {
             kept.complete_after = applied.index;
@@ -250,7 +277,7 @@ impl ChangeLog {
         let is_before = |change: &Change| change.at.index <= from.index;
         let first = kept.batches.partition_point(|batch| batch.last().is_some_and(is_before));
         let passed = kept.batches.get(first).map_or(0, |batch| batch.partition_point(is_before));
-        let rest = kept.batches.range(first..).flatten().skip(passed + from.part);
+        let rest = kept.batches.range(first..).flat_map(|batch| batch.iter()).skip(passed + from.part);
         let mut rest = rest.take_while(|change| change.at.index <= to.index).peekable();
         let (mut position, mut at) = (from, Moment::default());
         for _ in 0..READ_MAX {

@@ -7,6 +7,7 @@
 mod awaited;
 mod changed_keys;
 mod changes;
+mod feed;
 mod page;
 mod position;
 mod watcher;
@@ -16,5 +17,6 @@ pub use awaited::Awaited;
 pub use changed_keys::ChangedKeys;
 pub use changes::Moment;
 pub(crate) use changes::{Change, ChangeKind, ChangeLog, KeyChange};
+pub use feed::{Fed, Feed};
 pub use page::{ChangeCause, MapChange, WatchPage};
 pub use watcher::Watcher;

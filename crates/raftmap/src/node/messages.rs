@@ -1,0 +1,98 @@
+//! The published messages, for a port that delivers them to its own subscribers.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use raftmap_state::{ChangedKeys, Fed, Feed, KeyRange};
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+use super::watches::Interest;
+use super::{Node, POLL_INTERVAL};
+
+/// A [`Feed`] that follows the state machine of a node. It costs nothing while it is stopped.
+pub struct MessageFeed {
+    node: Node,
+    bytes_max: usize,
+    started: Mutex<Option<Started>>,
+    woken: Arc<Notify>,
+}
+
+struct Started {
+    feed: Arc<Feed>,
+    with_keys: bool,
+    /// Identifies the state machine of the feed.
+    changed: ChangedKeys,
+    /// Makes a follower apply entries without delay, and signals when a snapshot replaces the state machine.
+    interest: Interest,
+}
+
+impl MessageFeed {
+    /// Creates a stopped feed. See [`Feed::start`] for `bytes_max`.
+    pub fn new(node: Node, bytes_max: usize) -> Self {
+        Self { node, bytes_max, started: Mutex::default(), woken: Arc::default() }
+    }
+
+    fn started(&self) -> MutexGuard<'_, Option<Started>> {
+        self.started.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Starts the feed, unless it runs, and sets whether it also returns the changes of keys.
+    pub fn start(&self, with_keys: bool) {
+        let mut started = self.started();
+        let started = started.get_or_insert_with(|| self.attach(with_keys));
+        started.with_keys = with_keys;
+        started.feed.set_with_keys(with_keys);
+    }
+
+    /// Stops the feed, and discards what was not read.
+    pub fn stop(&self) {
+        *self.started() = None;
+    }
+
+    fn attach(&self, with_keys: bool) -> Started {
+        let (shared, woken) = (&self.node.shared, Arc::clone(&self.woken));
+        // No key is empty.
+        let no_key = KeyRange { start: Bytes::new(), end: Bytes::from_static(&[0]) };
+        let interest = shared.watches.register(vec![no_key], &shared.state);
+        let changed = shared.state.get().reader.changed_keys();
+        let feed = Feed::start(&changed, self.bytes_max, Box::new(move || woken.notify_one()));
+        feed.set_with_keys(with_keys);
+        // The reader has to wait for the new signal.
+        self.woken.notify_one();
+        Started { feed, with_keys, changed, interest }
+    }
+
+    fn take(&self) -> Option<Fed> {
+        let mut started = self.started();
+        let started = started.as_mut()?;
+        if started.changed.is_same(&self.node.shared.state.get().reader.changed_keys()) {
+            return started.feed.take();
+        }
+        // A snapshot contains no messages.
+        *started = self.attach(started.with_keys);
+        Some(Fed::Gap)
+    }
+
+    /// Waits for the next changes. Only one task may call this.
+    pub async fn next(&self) -> Fed {
+        loop {
+            let signal = self.started().as_ref().map(|started| Arc::clone(&started.interest.signal));
+            let Some(signal) = signal else {
+                self.woken.notified().await;
+                continue;
+            };
+            if !self.node.shared.state.get().is_readable() {
+                sleep(POLL_INTERVAL).await;
+                continue;
+            }
+            if let Some(fed) = self.take() {
+                return fed;
+            }
+            tokio::select! {
+                () = self.woken.notified() => {}
+                () = signal.raised() => {}
+            }
+        }
+    }
+}

@@ -1,0 +1,171 @@
+//! A queue of the messages that are published in the default map.
+//!
+//! A watcher that misses changes can read the records again, but a message is stored nowhere. So a feed keeps the
+//! batches that it needs until they are read, even if the change log has dropped them.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use raftmap_raft::LogIndex;
+
+use super::changed_keys::ChangedKeys;
+use super::changes::{Batch, Change, ChangeKind, Listener};
+use super::page::{Draft, MapChange};
+use crate::map_name::MapName;
+
+/// How many changes one read looks at.
+const STEP_CHANGES: usize = 256;
+
+/// What a [`Feed`] returns.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Fed {
+    /// The next changes, in the order of the log. There may be none.
+    Changes(Vec<MapChange>),
+    /// Some changes are lost.
+    Gap,
+}
+
+/// The messages of the default map, and optionally the changes of its keys. It has one reader.
+pub struct Feed {
+    queue: Mutex<Queue>,
+    bytes_max: usize,
+    wake: Box<dyn Fn() + Send + Sync>,
+}
+
+#[derive(Default)]
+struct Queue {
+    with_keys: bool,
+    /// The batches with their sizes.
+    batches: VecDeque<(Batch, usize)>,
+    bytes: usize,
+    /// How many changes of the first batch were read.
+    read: usize,
+    applied: LogIndex,
+    has_gap: bool,
+}
+
+fn is_wanted(change: &Change, with_keys: bool) -> bool {
+    let is_of_kind = match change.kind {
+        ChangeKind::Published => true,
+        ChangeKind::Set | ChangeKind::Deleted | ChangeKind::Expired => with_keys,
+        ChangeKind::MapDropped => false,
+    };
+    is_of_kind && change.key_in(&MapName::default()).is_some()
+}
+
+impl Feed {
+    /// Starts with the next batch of the state machine of `changed`, which calls `wake` when there is something to
+    /// [take](Self::take). Up to `bytes_max` can wait between the oldest batch and the newest.
+    pub fn start(changed: &ChangedKeys, bytes_max: usize, wake: Box<dyn Fn() + Send + Sync>) -> Arc<Self> {
+        let feed = Arc::new(Self { queue: Mutex::default(), bytes_max, wake });
+        changed.0.listen(Arc::<Self>::downgrade(&feed));
+        feed
+    }
+
+    fn queue(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Sets whether it also returns the changes of keys.
+    pub fn set_with_keys(&self, with_keys: bool) {
+        self.queue().with_keys = with_keys;
+    }
+
+    /// Reads one step. `None`: everything that is applied was read.
+    pub fn take(&self) -> Option<Fed> {
+        let mut queue = self.queue();
+        if std::mem::take(&mut queue.has_gap) {
+            return Some(Fed::Gap);
+        }
+        let (batch, bytes) = queue.batches.front()?.clone();
+        if batch.last()?.at.index > queue.applied {
+            return None;
+        }
+        let (step, with_keys) = (queue.read..batch.len().min(queue.read + STEP_CHANGES), queue.with_keys);
+        queue.read = step.end;
+        if step.end == batch.len() {
+            queue.batches.pop_front();
+            queue.bytes -= bytes;
+            queue.read = 0;
+        }
+        drop(queue);
+        let mut page = Draft::new(false, u64::MAX);
+        let mut wanted = batch[step].iter().filter(|change| is_wanted(change, with_keys));
+        let is_complete = wanted.all(|change| page.push_change(change).is_ok());
+        Some(if is_complete { Fed::Changes(page.changes) } else { Fed::Gap })
+    }
+}
+
+impl Listener for Feed {
+    fn add(&self, batch: &Batch, bytes: usize) {
+        let mut queue = self.queue();
+        if !batch.iter().any(|change| is_wanted(change, queue.with_keys)) {
+            return;
+        }
+        if queue.bytes - queue.batches.front().map_or(0, |(_, bytes)| *bytes) > self.bytes_max {
+            *queue = Queue { with_keys: queue.with_keys, has_gap: true, ..Queue::default() };
+        }
+        queue.batches.push_back((Arc::clone(batch), bytes));
+        queue.bytes += bytes;
+    }
+
+    fn applied_to(&self, index: LogIndex) {
+        let mut queue = self.queue();
+        queue.applied = index;
+        if !queue.batches.is_empty() {
+            (self.wake)();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::BytesMut;
+
+    use super::*;
+    use crate::time_offset::TimeOffset;
+    use crate::watch::{ChangeLog, KeyChange, Moment};
+
+    fn at(index: u64) -> Moment {
+        Moment { index: LogIndex(index), expired_ms: 0 }
+    }
+
+    /// An entry that deletes 1,000 keys, and publishes so many messages.
+    fn entry(index: u64, messages: usize) -> Vec<Change> {
+        let (mut buffer, map) = (BytesMut::new(), MapName::default());
+        let kinds = [vec![ChangeKind::Deleted; 1000], vec![ChangeKind::Published; messages]].concat();
+        let changes = kinds.into_iter().map(|kind| KeyChange { kind, map: &map, key: b"k", row: None });
+        changes.map(|change| Change::new(&mut buffer, at(index), TimeOffset::default(), change)).collect()
+    }
+
+    /// The revisions of the waiting changes, with 0 for a gap.
+    fn take_all(feed: &Feed) -> Vec<u64> {
+        let revisions = |fed| match fed {
+            Fed::Changes(changes) => changes.iter().map(|change| change.revision.0).collect(),
+            Fed::Gap => vec![0],
+        };
+        std::iter::from_fn(|| feed.take()).flat_map(revisions).collect()
+    }
+
+    #[test]
+    fn a_feed_outlasts_the_change_log_and_reports_its_own_overflow() {
+        let log = Arc::new(ChangeLog::new(at(0)));
+        let feed = Feed::start(&ChangedKeys(Arc::clone(&log)), 100, Box::new(|| ()));
+        for (index, messages) in [(1, 2), (2, 0), (3, 0), (4, 1)] {
+            log.add(entry(index, messages));
+        }
+        log.applied_to(at(3), None);
+        assert_eq!(take_all(&feed), [1, 1]);
+        log.applied_to(at(4), None);
+        assert_eq!(take_all(&feed), [4]);
+
+        (5..8).for_each(|index| log.add(entry(index, 1)));
+        log.applied_to(at(7), None);
+        assert_eq!(take_all(&feed), [0, 7]);
+
+        feed.set_with_keys(true);
+        log.add(entry(8, 0));
+        log.applied_to(at(8), None);
+        assert_eq!(take_all(&feed), [8; 1000]);
+    }
+}
