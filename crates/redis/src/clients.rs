@@ -1,17 +1,37 @@
 //! The connected clients: `CLIENT LIST`, `CLIENT KILL`, and their numbers for `INFO`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
+use raftmap::node::NodeId;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use crate::command::{is, wrong_number};
 use crate::refusal::{Refusal, SYNTAX};
 use crate::request::integer;
+
+/// Each server takes the IDs of its clients from a range of its own. All are below 2⁵³, so that JavaScript and Lua
+/// represent them exactly.
+const IDS_PER_RANGE: u64 = 1_000_000_000_000;
+const ID_RANGES: u64 = 8999;
+
+/// The range of a server follows from its ID. If a server with a lower ID has that range, it takes the next free one.
+fn id_range(own: NodeId, mut others: Vec<NodeId>) -> u64 {
+    others.retain(|other| *other < own);
+    others.sort_unstable();
+    let (mut taken, mut range) = (BTreeSet::new(), 0);
+    for server in others.into_iter().chain([own]) {
+        range = server.0.wrapping_sub(1) % ID_RANGES;
+        while !taken.insert(range) {
+            range = (range + 1) % ID_RANGES;
+        }
+    }
+    range
+}
 
 /// What other clients can see of a connection.
 #[derive(Clone, Debug)]
@@ -23,6 +43,7 @@ pub(crate) struct ClientState {
     pub(crate) protocol: i64,
     pub(crate) channels: usize,
     pub(crate) patterns: usize,
+    pub(crate) shard_channels: usize,
     /// The number of commands since `MULTI`.
     pub(crate) queued: Option<usize>,
     pub(crate) watched: usize,
@@ -42,8 +63,8 @@ pub(crate) struct ClientEntry {
     pub(crate) killed: CancellationToken,
 }
 
-#[derive(Default)]
 pub(crate) struct Clients {
+    id_range: u64,
     all: Mutex<BTreeMap<u64, Arc<ClientEntry>>>,
 }
 
@@ -92,21 +113,21 @@ impl ClientEntry {
 
     fn is_subscriber(&self) -> bool {
         let state = self.state();
-        state.channels + state.patterns > 0
+        state.channels + state.patterns + state.shard_channels > 0
     }
 
     /// A line of `CLIENT LIST`.
     pub(crate) fn describe(&self) -> String {
         let state = self.state().clone();
         let text = |bytes: &Bytes| String::from_utf8_lossy(bytes).into_owned();
-        let flags = match (state.queued, state.channels + state.patterns) {
+        let flags = match (state.queued, state.channels + state.patterns + state.shard_channels) {
             _ if self.is_blocked.load(Ordering::Relaxed) => "b",
             (Some(_), _) => "x",
             (None, 0) => "N",
             (None, _) => "P",
         };
         format!(
-            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub=0 multi={} \
+            "id={} addr={} laddr={} fd=0 name={} age={} idle={} flags={flags} db={} sub={} psub={} ssub={} multi={} \
              watch={} qbuf=0 qbuf-free=0 argv-mem=0 multi-mem=0 rbs=0 rbp=0 obl=0 oll=0 omem=0 tot-mem=0 events=r \
              cmd={} user=default redir=-1 resp={} lib-name={} lib-ver={}\n",
             self.id,
@@ -118,6 +139,7 @@ impl ClientEntry {
             state.database,
             state.channels,
             state.patterns,
+            state.shard_channels,
             state.queued.map_or(-1, |queued| i64::try_from(queued).unwrap_or(i64::MAX)),
             state.watched,
             state.last_command,
@@ -204,11 +226,6 @@ impl ClientFilter {
         Ok(filter)
     }
 
-    /// The client at this address, as in the first form of `CLIENT KILL`.
-    pub(crate) fn at(address: &Bytes) -> Self {
-        Self { address: Some(address.clone()), ..Self::default() }
-    }
-
     /// Restricts the filter to the client with this ID.
     pub(crate) fn only(self, id: u64) -> Self {
         let ids = self.ids.is_none_or(|ids| ids.contains(&id)).then_some(id);
@@ -217,6 +234,15 @@ impl ClientFilter {
 }
 
 impl Clients {
+    pub(crate) fn new(own: NodeId, others: Vec<NodeId>) -> Self {
+        Self { id_range: id_range(own, others), all: Mutex::default() }
+    }
+
+    /// The ID of this server's `nth` connection.
+    pub(crate) fn id_of(&self, nth: u64) -> u64 {
+        self.id_range * IDS_PER_RANGE + nth
+    }
+
     pub(crate) fn blocked(&self) -> usize {
         self.all().values().filter(|client| client.is_blocked.load(Ordering::Relaxed)).count()
     }
@@ -235,6 +261,7 @@ impl Clients {
             protocol: 2,
             channels: 0,
             patterns: 0,
+            shard_channels: 0,
             queued: None,
             watched: 0,
             last_command: "NULL",
@@ -255,7 +282,10 @@ impl Clients {
     }
 
     fn matching(&self, filter: &ClientFilter, own_id: u64) -> Vec<Arc<ClientEntry>> {
-        self.all().values().filter(|client| filter.is_match(client, own_id)).cloned().collect()
+        let all = self.all();
+        // A killed client may take a moment to end.
+        let open = all.values().filter(|client| !client.killed.is_cancelled());
+        open.filter(|client| filter.is_match(client, own_id)).cloned().collect()
     }
 
     pub(crate) fn list(&self, filter: &ClientFilter, own_id: u64) -> String {
@@ -273,5 +303,16 @@ impl Clients {
     pub(crate) fn count(&self) -> (usize, usize) {
         let all = self.all();
         (all.len(), all.values().filter(|client| client.is_subscriber()).count())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn each_server_has_its_own_range_of_ids() {
+        let servers = [1, 2, ID_RANGES, ID_RANGES + 1, 2 * ID_RANGES].map(NodeId);
+        assert_eq!(servers.map(|own| id_range(own, servers.to_vec())), [0, 1, ID_RANGES - 1, 2, 3]);
     }
 }

@@ -10,10 +10,10 @@ mod measured;
 mod output;
 mod pipeline;
 mod queued;
+mod subscribed;
 mod subscriptions;
 mod transactions;
 
-use std::collections::BTreeSet;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -29,10 +29,12 @@ use tracing::info;
 
 use self::deliveries::Deliveries;
 use self::queued::Queued;
+use self::subscribed::Subscribed;
 use crate::clients::Listed;
 use crate::draft::KeyState;
 use crate::map::Map;
-use crate::pubsub::{Messages, Topic};
+use crate::pubsub::Queue;
+use crate::relay::Answers;
 use crate::reply::{Reply, Version};
 use crate::request::{ProtocolError, Request, Requests};
 use crate::sentinel::ClientRoute;
@@ -67,11 +69,11 @@ pub(crate) struct Connection<'a> {
     watched: Vec<(Bytes, KeyState)>,
     /// The database of the watched keys.
     watched_database: usize,
-    topics: BTreeSet<Topic>,
-    topics_bytes: usize,
-    /// How many of the topics are channels, not patterns.
-    channels: usize,
-    messages: Messages,
+    topics: Subscribed,
+    messages: Arc<Queue>,
+    /// The last change of the topics. Its confirmation is sent once the other servers count it.
+    announced: Option<Answers>,
+    has_sent_readonly: bool,
     /// How the client has reached this server.
     route: ClientRoute,
     deliveries: Deliveries,
@@ -101,7 +103,7 @@ impl<'a> Connection<'a> {
         local_address: SocketAddr,
         route: ClientRoute,
     ) -> Self {
-        let id = shared.server.connected();
+        let id = shared.clients.id_of(shared.server.connected());
         Self {
             shared,
             accepted,
@@ -117,10 +119,10 @@ impl<'a> Connection<'a> {
             queued: None,
             watched: Vec::new(),
             watched_database: 0,
-            topics: BTreeSet::new(),
-            topics_bytes: 0,
-            channels: 0,
-            messages: Messages::default(),
+            topics: Subscribed::default(),
+            messages: Arc::default(),
+            announced: None,
+            has_sent_readonly: false,
             route,
             deliveries: Deliveries::default(),
             is_closing: false,
@@ -179,19 +181,9 @@ impl<'a> Connection<'a> {
                         return Ok(());
                     }
                     () = self.listed.entry.killed.cancelled() => return Ok(()),
-                    message = self.messages.next(), if !self.topics.is_empty() => {
-                        let Some((topic, message)) = message else {
-                            info!(address = %self.address, "closing a Redis connection: it has missed messages, because it or this server was too slow");
+                    () = self.messages.filled(), if !self.topics.is_empty() => {
+                        if !self.send_messages(io).await? {
                             return Ok(());
-                        };
-                        // The client may have unsubscribed since the message was queued.
-                        if self.topics.contains(&topic) {
-                            if !self.accepted.rights().is_ok_and(|rights| topic.is_readable_by(&rights)) {
-                                info!(address = %self.address, "closing a Redis connection: its user may not read what it is subscribed to");
-                                return Ok(());
-                            }
-                            message.put(&mut self.out, self.version);
-                            self.send(io).await?;
                         }
                     }
                     () = self.shared.stop.cancelled() => return Ok(()),
@@ -233,7 +225,7 @@ impl<'a> Connection<'a> {
         let queued = self.queued.as_ref().map_or(0, |queued| queued.bytes);
         self.requests.bytes()
             + queued
-            + self.topics_bytes
+            + self.topics.bytes()
             + self.watched.iter().map(|(key, _)| key.len()).sum::<usize>()
     }
 

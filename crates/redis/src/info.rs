@@ -112,7 +112,7 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
         .map(str::to_owned)
         .to_vec(),
         "Stats" => {
-            let (channels, patterns) = shared.broker.describe();
+            let [channels, patterns, shard_channels] = shared.broker.describe();
             vec![
                 format!("total_connections_received:{}", server.connections()),
                 format!("total_commands_processed:{}", stats.total()),
@@ -121,8 +121,9 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
                 format!("total_error_replies:{}", stats.total_errors()),
                 format!("raftmap_pops_put_back:{}", stats.put_back()),
                 "evicted_keys:0".to_owned(),
-                format!("pubsub_channels:{}", channels.len()),
+                format!("pubsub_channels:{channels}"),
                 format!("pubsub_patterns:{patterns}"),
+                format!("pubsubshard_channels:{shard_channels}"),
             ]
         }
         "Replication" => {

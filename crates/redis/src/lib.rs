@@ -18,7 +18,7 @@
 //! | `limits` | how large values and writes may be |
 //! | `shared` | the state that all connections share |
 //! | `run` | runs commands in steps that many clients share, and lets blocked ones wait |
-//! | `relay` | forwards them to the leader |
+//! | `relay` | forwards them to the leader, and shares subscribers and clients among all servers |
 //! | `timers`, `upkeep` | later work: expiring fields, large removals, receipts |
 //! | `command` | the table of commands, and those on keys, which change a `draft` |
 //! | `collection` | how all types but strings are stored |
@@ -95,7 +95,7 @@ use self::databases::Databases;
 use self::limits::Limits;
 use self::pubsub::Broker;
 use self::receipts::Receipts;
-use self::relay::Relay;
+use self::relay::{Mesh, Relay};
 use self::run::Runner;
 use self::scan::Cursors;
 use self::script::Scripts;
@@ -225,14 +225,15 @@ impl RedisPort {
             databases,
             limits,
             relay: Relay::default(),
+            mesh: Mesh::default(),
             runner: Runner::new(),
             cluster: Cluster::new(node.clone()),
-            clients: Clients::default(),
+            clients: Clients::new(node.identity().node(), node.other_servers()),
             stats: Stats::default(),
             key_count: Arc::default(),
             cursors: Cursors::default(),
             scripts: Scripts::default(),
-            broker: Broker::default(),
+            broker: Broker::new((purpose == Purpose::Data).then_some(node), limits.write_bytes_max),
             server: Server::new(address),
             acceptor: acceptor.reject_with(TOO_MANY_CLIENTS),
             stop: stop.clone(),
@@ -244,11 +245,10 @@ impl RedisPort {
         if purpose == Purpose::Data {
             port.run_while_open(relay::accept(Arc::clone(&shared), node.clone()));
             port.run_while_open(relay::follow_leader(Arc::clone(&shared), node.clone()));
+            port.run_while_open(relay::link_servers(Arc::clone(&shared), node.clone()));
             port.run_while_open(upkeep::run_timers(Arc::clone(&shared)));
             let shared = Arc::clone(&shared);
-            port.run_while_open(
-                async move { shared.broker.run(&shared.databases.default_map().client).await },
-            );
+            port.run_while_open(async move { shared.broker.run().await });
         }
         port.run_while_open(async move {
             tokio::join!(shared.cluster.follow(&shared.broker), sample(&shared.stats));

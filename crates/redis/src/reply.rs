@@ -93,6 +93,13 @@ impl Reply {
         OWN_BYTES + content
     }
 
+    /// Starts a push of `first` and one more string. The caller adds the `last_bytes` of that, and a line end.
+    pub(crate) fn put_push_head(first: &[Self], last_bytes: usize, out: &mut BytesMut, version: Version) {
+        put_length(out, if version == Version::Three { b'>' } else { b'*' }, first.len() + 1);
+        first.iter().for_each(|reply| reply.put(out, version));
+        put_length(out, b'$', last_bytes);
+    }
+
     pub(crate) fn put(&self, out: &mut BytesMut, version: Version) {
         let is_version_three = version == Version::Three;
         match self {

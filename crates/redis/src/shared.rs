@@ -12,7 +12,7 @@ use crate::key_count::KeyCount;
 use crate::limits::Limits;
 use crate::pubsub::Broker;
 use crate::receipts::Receipts;
-use crate::relay::Relay;
+use crate::relay::{Mesh, Relay};
 use crate::run::Runner;
 use crate::scan::Cursors;
 use crate::script::Scripts;
@@ -36,6 +36,7 @@ pub(crate) struct Shared {
     pub(crate) limits: Limits,
     pub(crate) runner: Runner,
     pub(crate) relay: Relay,
+    pub(crate) mesh: Mesh,
     /// `None`: pops write no receipts.
     pub(crate) receipts: Option<Receipts>,
     pub(crate) cluster: Cluster,

@@ -30,13 +30,17 @@ pub(crate) enum ConnectionCommand {
     PubSub,
     Quit,
     RandomKey,
+    ReadOnly,
+    ReadWrite,
     Reset,
     Role,
     Scan,
     Script,
     Select,
     Sentinel,
+    SSubscribe,
     Subscribe,
+    SUnsubscribe,
     Time,
     Unsubscribe,
     Unwatch,
@@ -54,6 +58,11 @@ impl ConnectionCommand {
     /// Whether it starts or ends a session. Such a command needs no permission, and is never queued.
     pub(crate) fn is_handshake(self) -> bool {
         matches!(self, Self::Auth | Self::Hello | Self::Quit | Self::Reset)
+    }
+
+    pub(crate) fn changes_subscriptions(self) -> bool {
+        matches!(self, Self::Subscribe | Self::PSubscribe | Self::SSubscribe)
+            || matches!(self, Self::Unsubscribe | Self::PUnsubscribe | Self::SUnsubscribe)
     }
 
     /// Whether the port for Sentinel clients accepts it.
@@ -91,8 +100,10 @@ impl ConnectionCommand {
                 | Self::Keys
                 | Self::Ping
                 | Self::PSubscribe
+                | Self::PubSub
                 | Self::RandomKey
                 | Self::Scan
+                | Self::SSubscribe
                 | Self::Subscribe
                 | Self::Wait
                 | Self::WaitAof

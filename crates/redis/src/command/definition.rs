@@ -28,6 +28,15 @@ pub(crate) struct Command {
 }
 
 impl Command {
+    pub(crate) fn publishes(&self) -> bool {
+        matches!(self.name, "publish" | "spublish")
+    }
+
+    /// Whether its "keys" are channels.
+    pub(crate) fn names_channels(&self) -> bool {
+        self.publishes() || matches!(self.run, Run::Connection(of) if of.changes_subscriptions())
+    }
+
     /// Runs a command on keys with its arguments.
     pub(crate) fn run_on(&self, draft: &mut Draft, words: &[Bytes]) -> Outcome {
         let Run::Draft(run) = self.run else { unreachable!("a connection runs its own commands") };

@@ -6,6 +6,7 @@ use super::definition::Outcome;
 use super::words::{is, number};
 use crate::collection::Type;
 use crate::draft::Draft;
+use crate::pubsub::TopicKind;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::source::database_of;
@@ -60,10 +61,12 @@ pub(super) fn copy(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     draft.copy(&words[0], &words[1]).map(|()| Reply::Integer(1))
 }
 
-/// The connection replaces the reply with the number of subscribers.
 pub(super) fn publish(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    draft.publish(words[0].clone(), words[1].clone());
-    Ok(Reply::Integer(0))
+    draft.publish_to(&TopicKind::Channel.named(words[0].clone()), &words[1]).map(Reply::count)
+}
+
+pub(super) fn publish_to_shard(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    draft.publish_to(&TopicKind::Shard.named(words[0].clone()), &words[1]).map(Reply::count)
 }
 
 /// `MEMORY USAGE`: about the bytes of a key and its data, which are on disk.

@@ -9,6 +9,7 @@ use tokio::time::Instant;
 use super::Connection;
 use crate::clients::{ClientFilter, ClientState};
 use crate::command::{Outcome, is, wrong_number};
+use crate::pubsub::TopicKind;
 use crate::refusal::{NO_PERMISSION, NOT_AN_INTEGER, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::request::integer;
@@ -34,8 +35,9 @@ impl Connection<'_> {
             library: self.library.0.clone(),
             library_version: self.library.1.clone(),
             protocol: self.version_number(),
-            channels: self.channels,
-            patterns: self.topics.len() - self.channels,
+            channels: self.topics.names(TopicKind::Channel).len(),
+            patterns: self.topics.names(TopicKind::Pattern).len(),
+            shard_channels: self.topics.names(TopicKind::Shard).len(),
             queued: self.queued.as_ref().map(|queued| queued.len()),
             watched: self.watched.len(),
             last_command: self.last_command,
@@ -44,11 +46,10 @@ impl Connection<'_> {
         self.listed.entry.set(state);
     }
 
-    pub(super) fn client(&mut self, words: &[Bytes], rights: &Rights) -> Outcome {
+    pub(super) async fn client(&mut self, words: &[Bytes], rights: &Rights) -> Outcome {
         let is_one_of = |names: &[&str]| names.iter().any(|name| is(&words[0], name));
         // A user with write permission for all keys may see and disconnect all clients. Others see their own connection.
         let is_operator = rights.write().cover(b"", b"");
-        let visible = |filter: ClientFilter, id: u64| if is_operator { filter } else { filter.only(id) };
         match words {
             [_] if is_one_of(&["ID"]) => Ok(Reply::Integer(self.id.cast_signed())),
             [_] if is_one_of(&["GETNAME"]) && self.name.is_empty() => Ok(Reply::Null),
@@ -61,24 +62,18 @@ impl Connection<'_> {
                 self.report();
                 Ok(Reply::text(self.listed.entry.describe()))
             }
-            [_, options @ ..] if is_one_of(&["LIST"]) => {
-                self.report();
-                let filter = visible(ClientFilter::of_list(options)?, self.id);
-                Ok(Reply::text(self.shared.clients.list(&filter, self.id)))
-            }
+            [_, options @ ..] if is_one_of(&["LIST"]) => self.list_clients(options, is_operator).await,
             [_, address] if is_one_of(&["KILL"]) => {
-                match self.shared.clients.kill(&visible(ClientFilter::at(address), self.id), self.id) {
+                let options = ["ADDR".into(), address.clone(), "SKIPME".into(), "no".into()];
+                match self.kill_clients(&options, is_operator).await? {
                     0 => Err(Refusal("ERR No such client".into())),
                     _ => Ok(OK),
                 }
             }
-            [_, options @ ..] if is_one_of(&["KILL"]) => {
-                let filter = ClientFilter::of_kill(options)?;
-                if !is_operator {
-                    return Err(NO_PERMISSION);
-                }
-                Ok(Reply::count(self.shared.clients.kill(&filter, self.id)))
-            }
+            [_, options @ ..] if is_one_of(&["KILL"]) => match is_operator {
+                true => self.kill_clients(options, true).await.map(Reply::count),
+                false => ClientFilter::of_kill(options).and(Err(NO_PERMISSION)),
+            },
             [_, attribute, value] if is_one_of(&["SETINFO"]) => {
                 let value = client_name(value)?;
                 if is(attribute, "LIB-NAME") {
@@ -102,6 +97,33 @@ impl Connection<'_> {
                 let name = String::from_utf8_lossy(&words[0]).into_owned();
                 Err(Refusal(format!("ERR CLIENT {name} is not supported with these arguments").into()))
             }
+        }
+    }
+
+    async fn list_clients(&self, options: &[Bytes], is_operator: bool) -> Outcome {
+        self.report();
+        let (clients, filter) = (&self.shared.clients, ClientFilter::of_list(options)?);
+        if !is_operator {
+            return Ok(Reply::text(clients.list(&filter.only(self.id), self.id)));
+        }
+        self.wait_for_mesh().await;
+        let others = self.shared.mesh.list_clients(options).await;
+        Ok(Reply::text(clients.list(&filter, self.id) + others.as_str()))
+    }
+
+    async fn kill_clients(&self, options: &[Bytes], is_operator: bool) -> Result<usize, Refusal> {
+        let (clients, filter) = (&self.shared.clients, ClientFilter::of_kill(options)?);
+        if !is_operator {
+            return Ok(clients.kill(&filter.only(self.id), self.id));
+        }
+        self.wait_for_mesh().await;
+        Ok(clients.kill(&filter, self.id) + self.shared.mesh.kill_clients(options).await)
+    }
+
+    /// A server that is not ready still shows its own clients at once.
+    async fn wait_for_mesh(&self) {
+        if !self.shared.is_sentinel() && self.shared.cluster.is_ready() {
+            self.shared.mesh.joined().await;
         }
     }
 

@@ -8,7 +8,7 @@ use raftmap::users::Rights;
 use super::Connection;
 use crate::command::{ConnectionCommand, Outcome, is};
 use crate::map::MapError;
-use crate::pubsub::Topic;
+use crate::pubsub::TopicKind;
 use crate::refusal::{NO_PERMISSION, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::request::integer;
@@ -40,11 +40,15 @@ impl Connection<'_> {
                 Err(refusal) => Err(refusal),
             },
             ConnectionCommand::Asking => Ok(OK),
+            ConnectionCommand::ReadOnly | ConnectionCommand::ReadWrite => {
+                self.has_sent_readonly = connection_command == ConnectionCommand::ReadOnly;
+                Ok(OK)
+            }
             ConnectionCommand::Unwatch => {
                 self.watched.clear();
                 Ok(OK)
             }
-            ConnectionCommand::Client => self.client(&words, &rights),
+            ConnectionCommand::Client => self.client(&words, &rights).await,
             ConnectionCommand::Cluster => {
                 self.shared.cluster.wait_for_start().await;
                 self.cluster(&words)
@@ -72,14 +76,12 @@ impl Connection<'_> {
                 self.shared.cluster.wait_for_start().await;
                 sentinel::sentinel(&words, self.shared, &self.route)
             }
-            ConnectionCommand::Subscribe => {
-                return self.subscribe(words.into_iter().map(Topic::Channel).collect(), &rights).await;
-            }
-            ConnectionCommand::PSubscribe => {
-                return self.subscribe(words.into_iter().map(Topic::Pattern).collect(), &rights).await;
-            }
-            ConnectionCommand::Unsubscribe => Ok(self.unsubscribe(words, Topic::Channel)),
-            ConnectionCommand::PUnsubscribe => Ok(self.unsubscribe(words, Topic::Pattern)),
+            ConnectionCommand::Subscribe => self.subscribe(TopicKind::Channel, &words, &rights).await?,
+            ConnectionCommand::PSubscribe => self.subscribe(TopicKind::Pattern, &words, &rights).await?,
+            ConnectionCommand::SSubscribe => self.subscribe(TopicKind::Shard, &words, &rights).await?,
+            ConnectionCommand::Unsubscribe => Ok(self.unsubscribe(TopicKind::Channel, words)),
+            ConnectionCommand::PUnsubscribe => Ok(self.unsubscribe(TopicKind::Pattern, words)),
+            ConnectionCommand::SUnsubscribe => Ok(self.unsubscribe(TopicKind::Shard, words)),
             ConnectionCommand::PubSub => self.about_topics(&words, &rights),
             ConnectionCommand::Role => Ok(sentinel::role(self.shared)),
             ConnectionCommand::Wait => self.wait(&words).await.map(Reply::count),

@@ -9,7 +9,7 @@ use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
 use crate::command::{self, Command, ConnectionCommand as Of, Run, is};
 use crate::map::MapError;
-use crate::pubsub::Topic;
+use crate::pubsub::TopicKind;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::request::Request;
@@ -81,7 +81,10 @@ impl<'a> Connection<'a> {
             Run::Draft(_) => {
                 // A message is published in the default map, so it can run with commands for any database.
                 let (map, finish) = match command.name {
-                    "publish" => (None, ReplyKind::Publish(words[0].clone())),
+                    "publish" if !self.shared.mesh.has_links() && self.shared.relay.link().is_some() => {
+                        (None, ReplyKind::Publish(words[0].clone()))
+                    }
+                    _ if command.publishes() => (None, ReplyKind::Single),
                     _ => (Some(self.map), ReplyKind::Single),
                 };
                 let (step, needs_receipt) = (Step::new(command, words), self.shared.receipts.is_some());
@@ -120,10 +123,7 @@ impl<'a> Connection<'a> {
         if self.is_select_refused && !self.is_allowed_without_database(command) {
             return Err(databases::none_selected());
         }
-        let is_for_subscribers = matches!(
-            of,
-            Some(Of::Ping | Of::Subscribe | Of::PSubscribe | Of::Unsubscribe | Of::PUnsubscribe)
-        );
+        let is_for_subscribers = of.is_some_and(|of| of == Of::Ping || of.changes_subscriptions());
         if self.is_subscribed_mode() && !is_for_subscribers && !of.is_some_and(Of::is_handshake) {
             let reason = format!(
                 "ERR Can't execute '{}': only (P|S)SUBSCRIBE / (P|S)UNSUBSCRIBE / PING / QUIT / RESET are allowed in this \
@@ -144,6 +144,7 @@ impl<'a> Connection<'a> {
         }
         if self.needs_ready_server(command, words) {
             self.shared.cluster.check_ready().await?;
+            self.shared.mesh.joined().await;
         }
         Ok(rights)
     }
@@ -164,7 +165,7 @@ impl<'a> Connection<'a> {
             _ if self.queued.is_some() || self.shared.is_sentinel() => false,
             Run::Draft(_) => true,
             Run::Connection(Of::Subscribe) => {
-                !words.iter().all(|name| Topic::Channel(name.clone()).is_primary_channel())
+                !words.iter().all(|name| TopicKind::Channel.named(name.clone()).is_primary_channel())
             }
             Run::Connection(of) => of.needs_ready_server(),
         }

@@ -22,6 +22,7 @@ impl Connection<'_> {
                 (self.queued, self.watched, self.name) = (None, Vec::new(), Bytes::new());
                 (self.map, self.is_select_refused) = (self.shared.databases.default_map(), false);
                 self.unsubscribe_from_all();
+                self.has_sent_readonly = false;
                 self.accepted.forget_token();
                 self.version = Version::Two;
                 Ok(Reply::Status("RESET".into()))

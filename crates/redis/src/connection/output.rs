@@ -22,6 +22,9 @@ pub(super) const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
 impl Connection<'_> {
     pub(super) async fn send(&mut self, io: &mut Io) -> io::Result<()> {
         self.report();
+        if let Some(announced) = self.announced.take() {
+            announced.wait().await;
+        }
         let mut out = self.out.split();
         if out.is_empty() {
             return Ok(());
@@ -68,6 +71,7 @@ impl Connection<'_> {
             tokio::select! {
                 biased;
                 done = &mut step => return done.map_err(|_| self.gave_way())?,
+                () = self.listed.entry.killed.cancelled() => return Err(ErrorKind::ConnectionAborted.into()),
                 () = sleep_until(count_at) => {
                     if began.elapsed() >= SEND_TIMEOUT {
                         return Err(io::Error::new(ErrorKind::TimedOut, "the client does not read its replies"));

@@ -13,6 +13,7 @@ use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
 use crate::command::{self, Wait};
 use crate::map::{Map, MapError};
+use crate::pubsub::TopicKind;
 use crate::reply::Reply;
 use crate::request::Request;
 use crate::run::{self, Origin, Unit, UnitResult};
@@ -35,7 +36,7 @@ pub(super) enum Planned<'a> {
 pub(super) enum ReplyKind {
     /// It has one task.
     Single,
-    /// The reply is the number of subscribers to this channel.
+    /// The reply is the number of subscribers to this channel. A leader that ran the unit would not know them yet.
     Publish(Bytes),
     /// `EXEC`, with the commands of its transaction that do not use keys.
     Transaction(KeylessCommands, Arc<Rights>),
@@ -176,7 +177,7 @@ impl<'a> Connection<'a> {
                 Reply::Array(self.add_keyless_replies(replies, others, rights).await?)
             }
             (ReplyKind::Publish(channel), Some(Reply::Integer(_))) => {
-                Reply::count(self.shared.broker.count(&channel))
+                Reply::count(self.shared.broker.counts.receivers(&TopicKind::Channel.named(channel)))
             }
             (ReplyKind::Single | ReplyKind::Publish(_), _) => replies.pop().unwrap_or(Reply::Null),
         })

@@ -1,15 +1,38 @@
-//! The subscriptions of a connection.
+//! Changes the subscriptions of a connection, and sends their messages.
+
+use std::io;
 
 use bytes::Bytes;
+use raftmap::front::Io;
 use raftmap::users::Rights;
+use tracing::info;
 
 use super::Connection;
-use crate::command::{Outcome, is};
-use crate::glob::matches;
+use crate::cluster::Primary;
+use crate::command::Outcome;
 use crate::map::MapError;
-use crate::pubsub::Topic;
-use crate::refusal::{NO_PERMISSION, SYNTAX};
+use crate::pubsub::{self, Message, Numbers, Topic, TopicKind};
+use crate::refusal::NO_PERMISSION;
 use crate::reply::{Reply, Version};
+
+/// About how much is sent at once. Larger messages are sent in parts, so that no subscriber needs a copy of all.
+const SEND_BYTES: usize = 256 << 10;
+
+/// The first words of the pushes for one kind of topic.
+struct Pushes {
+    subscribe: &'static str,
+    unsubscribe: &'static str,
+    message: &'static str,
+}
+
+fn pushes(kind: TopicKind) -> Pushes {
+    let [subscribe, unsubscribe, message] = match kind {
+        TopicKind::Channel => ["subscribe", "unsubscribe", "message"],
+        TopicKind::Pattern => ["psubscribe", "punsubscribe", "pmessage"],
+        TopicKind::Shard => ["ssubscribe", "sunsubscribe", "smessage"],
+    };
+    Pushes { subscribe, unsubscribe, message }
+}
 
 impl Connection<'_> {
     /// In protocol version 2, a client with subscriptions can only receive messages and change its subscriptions.
@@ -19,86 +42,125 @@ impl Connection<'_> {
 
     pub(super) async fn subscribe(
         &mut self,
-        topics: Vec<Topic>,
+        kind: TopicKind,
+        names: &[Bytes],
         rights: &Rights,
     ) -> Result<Outcome, MapError> {
+        // Copies, since slices would keep the buffer of the request.
+        let topics: Vec<Topic> = names.iter().map(|name| kind.named(Bytes::copy_from_slice(name))).collect();
         if !topics.iter().all(|topic| topic.is_readable_by(rights)) {
             return Ok(Err(NO_PERMISSION));
         }
-        // The client gets everything that is published after the revision `since`. Announcements of a new primary, for
-        // clients of Sentinels, do not come from the map and need no revision.
+        // A server that lags must not deliver what was published before. Announcements of a new primary, for clients of
+        // Sentinels, do not come from the map and need no revision.
         let needs_map = !self.shared.is_sentinel() && !topics.iter().all(Topic::is_primary_channel);
         let since = if needs_map { self.shared.databases.default_map().revision().await? } else { 0 };
-        let mut replies = Vec::with_capacity(topics.len());
+        let (mut replies, mut added) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
-            self.shared.broker.subscribe(topic.clone(), self.id, since, &self.messages);
-            let kind = if matches!(topic, Topic::Channel(_)) { "subscribe" } else { "psubscribe" };
-            let name = Reply::Bulk(topic.name().clone());
-            let bytes = topic.bytes();
-            self.topics_bytes += if self.topics.insert(topic) { bytes } else { 0 };
-            replies.push(Reply::Push(vec![Reply::text(kind), name, Reply::count(self.topics.len())]));
+            if self.topics.insert(&topic) {
+                self.shared.broker.subscribe(&topic, self.id, since, &self.messages);
+                added.push(topic.clone());
+            }
+            replies.push(self.confirmation(pushes(kind).subscribe, kind, Reply::Bulk(topic.name)));
         }
-        self.count_channels();
+        self.announce(added);
         Ok(Ok(Reply::Multiple(replies)))
     }
 
-    /// Removes these topics, or all topics of the same kind if none is named.
-    pub(super) fn unsubscribe(&mut self, names: Vec<Bytes>, topic: fn(Bytes) -> Topic) -> Reply {
-        let is_channel = matches!(topic(Bytes::new()), Topic::Channel(_));
-        let kind = if is_channel { "unsubscribe" } else { "punsubscribe" };
-        let topics: Vec<Topic> = if names.is_empty() {
-            let is_of_kind = |topic: &&Topic| matches!(topic, Topic::Channel(_)) == is_channel;
-            self.topics.iter().filter(is_of_kind).cloned().collect()
-        } else {
-            names.into_iter().map(topic).collect()
-        };
-        let reply = |name, count| Reply::Push(vec![Reply::text(kind), name, Reply::count(count)]);
-        if topics.is_empty() {
-            return reply(Reply::Null, self.topics.len());
+    /// Removes these topics, or all topics of this kind if none is named.
+    pub(super) fn unsubscribe(&mut self, kind: TopicKind, mut names: Vec<Bytes>) -> Reply {
+        if names.is_empty() {
+            names.extend(self.topics.names(kind).iter().cloned());
         }
-        let mut replies = Vec::with_capacity(topics.len());
-        for topic in topics {
-            self.shared.broker.unsubscribe(&topic, self.id);
-            self.topics_bytes -= if self.topics.remove(&topic) { topic.bytes() } else { 0 };
-            replies.push(reply(Reply::Bulk(topic.name().clone()), self.topics.len()));
+        if names.is_empty() {
+            return self.confirmation(pushes(kind).unsubscribe, kind, Reply::Null);
         }
-        self.count_channels();
+        let (mut replies, mut removed) = (Vec::with_capacity(names.len()), Vec::new());
+        for topic in names.into_iter().map(|name| kind.named(name)) {
+            if self.topics.remove(&topic) {
+                self.shared.broker.unsubscribe(&topic, self.id);
+                removed.push(topic.clone());
+            }
+            replies.push(self.confirmation(pushes(kind).unsubscribe, kind, Reply::Bulk(topic.name)));
+        }
+        self.announce(removed);
         if self.topics.is_empty() {
             self.messages.clear();
         }
         Reply::Multiple(replies)
     }
 
-    fn count_channels(&mut self) {
-        self.channels = self.topics.iter().filter(|topic| matches!(topic, Topic::Channel(_))).count();
-    }
-
-    /// `PUBSUB CHANNELS`, `PUBSUB NUMSUB` and `PUBSUB NUMPAT`.
-    pub(super) fn about_topics(&self, words: &[Bytes], rights: &Rights) -> Outcome {
-        let (mut channels, patterns) = self.shared.broker.describe();
-        channels.retain(|(name, _)| rights.read().contains(name));
-        match words {
-            [subcommand, patterns @ ..] if is(subcommand, "CHANNELS") && patterns.len() <= 1 => {
-                let is_match = |name: &Bytes| patterns.first().is_none_or(|pattern| matches(pattern, name));
-                let names = channels.into_iter().map(|(name, _)| name).filter(is_match);
-                Ok(Reply::Array(names.map(Reply::Bulk).collect()))
-            }
-            [subcommand, names @ ..] if is(subcommand, "NUMSUB") => {
-                let count =
-                    |name: &Bytes| channels.iter().find(|(channel, _)| channel == name).map_or(0, |it| it.1);
-                let pair = |name: &Bytes| [Reply::Bulk(name.clone()), Reply::count(count(name))];
-                Ok(Reply::Array(names.iter().flat_map(pair).collect()))
-            }
-            [subcommand] if is(subcommand, "NUMPAT") => Ok(Reply::count(patterns)),
-            _ => Err(SYNTAX),
+    pub(super) fn unsubscribe_from_all(&mut self) {
+        for kind in TopicKind::ALL {
+            self.unsubscribe(kind, Vec::new());
         }
     }
 
-    pub(super) fn unsubscribe_from_all(&mut self) {
-        std::mem::take(&mut self.topics)
-            .iter()
-            .for_each(|topic| self.shared.broker.unsubscribe(topic, self.id));
-        (self.topics_bytes, self.channels) = (0, 0);
-        self.messages.clear();
+    fn confirmation(&self, word: &'static str, kind: TopicKind, name: Reply) -> Reply {
+        Reply::Push(vec![Reply::text(word), name, Reply::count(self.topics.confirmed(kind))])
+    }
+
+    /// Sends the new counts of these topics to the other servers. They answer in order, so the connection only has to
+    /// wait for the last announcement of a pipeline.
+    fn announce(&mut self, mut topics: Vec<Topic>) {
+        topics.retain(|topic| !topic.is_primary_channel());
+        if !topics.is_empty() {
+            self.announced = Some(self.shared.mesh.announce(&self.shared.broker, &topics));
+        }
+    }
+
+    /// `PUBSUB`.
+    pub(super) fn about_topics(&self, words: &[Bytes], rights: &Rights) -> Outcome {
+        let numbers = if self.is_to_replica() { Numbers::Zero } else { Numbers::OfCluster };
+        pubsub::report(&self.shared.broker.counts, words, rights, numbers)
+    }
+
+    /// Whether a client in cluster mode uses this server as a replica. Most libraries send `READONLY` to all servers or
+    /// to none. ioredis sends it only to replicas, and may never notice that one has become the primary.
+    fn is_to_replica(&self) -> bool {
+        let cluster = &self.shared.cluster;
+        self.has_sent_readonly
+            && (self.library.0.starts_with(b"ioredis")
+                || matches!(cluster.primary(), Some(Primary::At(primary)) if primary.id != cluster.own_id()))
+    }
+
+    /// Sends some of the queued messages. Returns `false` if the connection must be closed.
+    pub(super) async fn send_messages(&mut self, io: &mut Io) -> io::Result<bool> {
+        if self.messages.has_gap() {
+            info!(address = %self.address, "closing a Redis connection: it has missed messages, because it or this server was too slow");
+            return Ok(false);
+        }
+        let (rights, mut bytes) = (self.accepted.rights().ok(), 0);
+        while bytes < SEND_BYTES
+            && let Some(message) = self.messages.pop()
+        {
+            bytes += message.bytes();
+            // The client may have unsubscribed since the message was queued.
+            if !self.topics.names(message.topic.kind).contains(&message.topic.name) {
+                continue;
+            }
+            if !rights.as_ref().is_some_and(|rights| message.topic.is_readable_by(rights)) {
+                info!(address = %self.address, "closing a Redis connection: its user may not read what it is subscribed to");
+                return Ok(false);
+            }
+            self.put_message(&message, io).await?;
+        }
+        self.send(io).await.map(|()| true)
+    }
+
+    async fn put_message(&mut self, message: &Message, io: &mut Io) -> io::Result<()> {
+        let Message { topic, channel, payload, .. } = message;
+        let mut words = vec![Reply::text(pushes(topic.kind).message)];
+        words.extend((topic.kind == TopicKind::Pattern).then(|| Reply::Bulk(topic.name.clone())));
+        words.push(Reply::Bulk(channel.clone()));
+        Reply::put_push_head(&words, payload.len(), &mut self.out, self.version);
+        for part in payload.chunks(SEND_BYTES) {
+            self.out.extend_from_slice(part);
+            if part.len() == SEND_BYTES {
+                self.send(io).await?;
+            }
+        }
+        self.out.extend_from_slice(b"\r\n");
+        Ok(())
     }
 }

@@ -145,6 +145,7 @@ impl<'a> Connection<'a> {
         steps.iter().try_for_each(|(command, words)| map.check_rights(&rights, command, words))?;
         if !steps.is_empty() {
             self.shared.cluster.check_ready().await?;
+            self.shared.mesh.joined().await;
         }
         let task = |(command, words): (&'static Command, Vec<Bytes>)| match command.run {
             Run::Draft(_) => Task::Command(Step::new(command, words)),

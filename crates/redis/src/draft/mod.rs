@@ -1,6 +1,7 @@
 //! Changes that commands make before they are committed. The commands read the state at one revision, and see each
 //! other's changes. The result is one transaction, with the condition that the keys they have read are unchanged.
 
+mod channels;
 mod collections;
 mod kept_ranks;
 mod slot;
@@ -20,6 +21,7 @@ use self::slot::{Content, Current, Read, Slot};
 pub(crate) use self::slot::{Expires, KeyState};
 use crate::collection::Type;
 use crate::limits::Limits;
+use crate::pubsub::Counts;
 use crate::refusal::{Refusal, WRONG_TYPE};
 use crate::reply::REPLY_BYTES_MAX;
 use crate::source::Source;
@@ -37,6 +39,8 @@ pub(crate) struct Draft {
     /// [`Self::take_transaction`], key by key.
     operations: Vec<Operation>,
     messages: Vec<PublishEntry>,
+    /// For the reply of `PUBLISH`.
+    pub(crate) subscribers: Option<Arc<Counts>>,
     /// The size of the values that were read. Above [`REPLY_BYTES_MAX`], no more are read, and the draft is invalid.
     pub(crate) read_bytes: usize,
     /// The size of the changes that [`Self::reserve`] has counted.
@@ -74,6 +78,7 @@ impl Draft {
             slots,
             operations,
             messages,
+            subscribers: None,
             read_bytes: 0,
             written_bytes,
             string_bytes: 0,
@@ -98,7 +103,12 @@ impl Draft {
     pub(crate) fn for_database(&self, database: usize) -> Self {
         let empty = Self::new(Arc::clone(&self.source), database, self.map_limits, self.now_ms)
             .with_limits(self.limits);
-        Self { keeps_hashes_whole: self.keeps_hashes_whole, kept_ranks: self.kept_ranks.clone(), ..empty }
+        Self {
+            keeps_hashes_whole: self.keeps_hashes_whole,
+            kept_ranks: self.kept_ranks.clone(),
+            subscribers: self.subscribers.clone(),
+            ..empty
+        }
     }
 
     /// Combines the drafts of a script for several databases. Only one of them can have used keys, because a transaction

@@ -94,7 +94,7 @@ impl Map {
         command: &Command,
         words: &[Bytes],
     ) -> Result<(), Refusal> {
-        let is_channel = command.name == "publish";
+        let is_channel = command.names_channels();
         let rights = if is_channel { rights.in_map(&MapName::default()) } else { self.rights(rights) };
         let may = |key: &Bytes| {
             rights.read().contains(key) && (!command.writes || rights.write().contains(key)) && !is_timer(key)

@@ -10,6 +10,7 @@ use raftmap::peers::{LinkReader, LinkWriter};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
+use super::mesh;
 use super::messages::{ToFollower, ToLeader};
 use super::transport::{Inbox, Outbox};
 use super::units::Receiver;
@@ -60,7 +61,17 @@ impl Accepted {
     async fn read(self: &Arc<Self>, mut inbox: Inbox) -> Option<()> {
         let mut receiver = Receiver::default();
         loop {
-            let (number, message) = ToLeader::decode(inbox.next().await?, &mut receiver)?;
+            let message = inbox.next().await?;
+            if let Some(server) = mesh::hello_of(&message) {
+                let followers = &self.shared.relay.followers;
+                followers
+                    .lock()
+                    .unwrap_or_else(PoisonError::into_inner)
+                    .retain(|it| !it.is_same(&self.outbox));
+                mesh::answer(&self.shared, server, inbox, &self.outbox).await;
+                return None;
+            }
+            let (number, message) = ToLeader::decode(message, &mut receiver)?;
             let (this, mut waiting) =
                 (Arc::clone(self), self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
             match message {

@@ -92,6 +92,7 @@ impl ToFollower {
 
 /// Checks that bytes are no message, or one whose encoding is decoded to the same again.
 pub(crate) fn fuzz(bytes: &[u8]) {
+    super::mesh::fuzz(bytes);
     let to_leader = |bytes: Bytes| {
         let (number, message) = ToLeader::decode(bytes, &mut Receiver::default())?;
         Some(message.encode(number, &mut Sender::default()))

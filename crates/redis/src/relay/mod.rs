@@ -10,10 +10,12 @@
 //! | `accepted` | the leader's end |
 //! | `messages`, `units`, `results` | their encodings |
 //! | `transport` | sends and receives messages |
+//! | `mesh` | further links between all servers, for their subscribers and clients |
 
 mod accepted;
 mod following;
 mod link;
+mod mesh;
 mod messages;
 mod results;
 mod transport;
@@ -29,6 +31,7 @@ use tokio::sync::watch;
 pub(crate) use self::accepted::accept;
 pub(crate) use self::following::follow_leader;
 use self::link::Link;
+pub(crate) use self::mesh::{Answers, Mesh, link_servers};
 use self::messages::ToFollower;
 pub(crate) use self::messages::fuzz;
 use self::transport::Outbox;

@@ -36,6 +36,10 @@ impl Outbox {
         (Self(sender), write)
     }
 
+    pub(super) fn is_same(&self, other: &Self) -> bool {
+        self.0.same_channel(&other.0)
+    }
+
     /// Returns `false` if the link has failed, so that the message is certainly not sent.
     pub(super) fn send(&self, message: Vec<u8>) -> bool {
         self.0.send(message).is_ok()

@@ -301,6 +301,7 @@ impl<'a> Run<'a> {
         let (units, mut draft) = (self.units.to_vec(), self.map.draft(snapshot));
         draft.keeps_hashes_whole = self.refused_rows.is_some();
         let (runner, waiters) = (&self.shared.runner, &self.shared.runner.of(self.map.database).waiters);
+        draft.subscribers = Some(Arc::clone(&self.shared.broker.counts));
         draft.kept_ranks = self.lane.map(|_| Arc::clone(&runner.kept_ranks));
         let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
         let serving = serves.then(|| Serving::new(waiters.clone()));

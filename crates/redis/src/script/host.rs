@@ -17,6 +17,7 @@ use crate::databases::none_selected;
 use crate::draft::Draft;
 use crate::map::MapError;
 use crate::number::format_double;
+use crate::pubsub::{self, Numbers};
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply, Version};
 use crate::scan::{self, KeyFilter};
@@ -201,6 +202,9 @@ impl Running {
         };
         match connection_command {
             ConnectionCommand::Ping => server::ping(words),
+            ConnectionCommand::PubSub => {
+                pubsub::report(&self.shared.broker.counts, words, &self.call.rights, Numbers::OfCluster)
+            }
             ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
             ConnectionCommand::Time => Ok(server::time()),
             ConnectionCommand::Select => {

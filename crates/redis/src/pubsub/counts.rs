@@ -1,0 +1,44 @@
+//! The numbers of subscribers at all servers. Each server has a copy, so that counting takes no round trip.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+
+use super::topic::{Topic, TopicKind};
+use super::topic_map::TopicMap;
+
+#[derive(Default)]
+pub(crate) struct Counts(Mutex<TopicMap<usize>>);
+
+impl Counts {
+    fn topics(&self) -> MutexGuard<'_, TopicMap<usize>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Replaces `before` subscribers of a topic, which were counted, with `now`.
+    pub(crate) fn replace(&self, topic: &Topic, before: usize, now: usize) {
+        let mut topics = self.topics();
+        let count = topics.entry(topic);
+        *count = *count - before + now;
+        if *count == 0 {
+            topics.remove(topic);
+        }
+    }
+
+    /// How often a message to this channel is delivered.
+    pub(crate) fn receivers(&self, channel: &Topic) -> usize {
+        self.topics().matching(channel).map(|(_, count)| count).sum()
+    }
+
+    pub(super) fn subscribers(&self, topic: &Topic) -> usize {
+        self.topics().get(topic).copied().unwrap_or(0)
+    }
+
+    pub(super) fn patterns(&self) -> usize {
+        self.topics().of_kind(TopicKind::Pattern).len()
+    }
+
+    pub(super) fn names(&self, kind: TopicKind) -> Vec<Bytes> {
+        self.topics().of_kind(kind).keys().map(|topic| topic.name.clone()).collect()
+    }
+}

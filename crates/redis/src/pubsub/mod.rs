@@ -1,0 +1,25 @@
+//! Publish and subscribe. A message is part of a transaction of the map, and each server delivers it when it applies
+//! that. So subscribers get all messages since they subscribed, in order, and after the changes of the same transaction.
+//!
+//! | module | task |
+//! |---|---|
+//! | `topic` | channels, patterns and shard channels, and their keys in the map |
+//! | `topic_map` | finds the topics that match a channel |
+//! | `subscribers` | decides which connections of this server get a change |
+//! | `queue` | the messages that wait for a connection |
+//! | `broker` | connects the subscribers to the node |
+//! | `counts`, `report` | the numbers of subscribers at all servers, and `PUBSUB` |
+
+mod broker;
+mod counts;
+mod queue;
+mod report;
+mod subscribers;
+mod topic;
+mod topic_map;
+
+pub(crate) use self::broker::Broker;
+pub(crate) use self::counts::Counts;
+pub(crate) use self::queue::{Message, Queue};
+pub(crate) use self::report::{Numbers, report};
+pub(crate) use self::topic::{Topic, TopicKind};

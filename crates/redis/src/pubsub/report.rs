@@ -1,0 +1,63 @@
+//! `PUBSUB`.
+
+use bytes::Bytes;
+use raftmap::users::Rights;
+
+use super::counts::Counts;
+use super::topic::TopicKind;
+use crate::command::{Outcome, wrong_number};
+use crate::glob::matches;
+use crate::refusal::Refusal;
+use crate::reply::Reply;
+
+const HELP: [&str; 6] = [
+    "PUBSUB describes the subscriptions at all servers:",
+    "CHANNELS [pattern]: the channels with subscribers",
+    "NUMSUB [channel ...]: the number of subscribers of each channel",
+    "NUMPAT: the number of different patterns",
+    "SHARDCHANNELS [pattern]: the shard channels with subscribers",
+    "SHARDNUMSUB [channel ...]: the number of subscribers of each shard channel",
+];
+
+/// Which numbers a client gets.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Numbers {
+    OfCluster,
+    /// For a client that adds them to those of the primary.
+    Zero,
+}
+
+/// Runs `PUBSUB`. Channels that the user may not read appear to have no subscribers.
+pub(crate) fn report(counts: &Counts, words: &[Bytes], rights: &Rights, numbers: Numbers) -> Outcome {
+    let number = |count| Reply::count(if numbers == Numbers::Zero { 0 } else { count });
+    let given = String::from_utf8_lossy(&words[0][..words[0].len().min(128)]);
+    let subcommand = given.to_ascii_lowercase();
+    let kind = if subcommand.starts_with("shard") { TopicKind::Shard } else { TopicKind::Channel };
+    match (subcommand.as_str(), &words[1..]) {
+        ("channels" | "shardchannels", patterns @ ([] | [_])) => {
+            let mut names = counts.names(kind);
+            names.retain(|name| rights.read().contains(name) && patterns.iter().all(|it| matches(it, name)));
+            names.sort_unstable();
+            Ok(Reply::Array(names.into_iter().map(Reply::Bulk).collect()))
+        }
+        ("numsub" | "shardnumsub", names) => {
+            let pair = |name: &Bytes| {
+                let count = if rights.read().contains(name) {
+                    counts.subscribers(&kind.named(name.clone()))
+                } else {
+                    0
+                };
+                [Reply::Bulk(name.clone()), number(count)]
+            };
+            Ok(Reply::Array(names.iter().flat_map(pair).collect()))
+        }
+        ("numpat", []) => Ok(number(counts.patterns())),
+        ("help", []) => Ok(Reply::Array(HELP.map(|line| Reply::Status(line.into())).to_vec())),
+        ("numpat" | "help", _) => Err(wrong_number(&format!("pubsub|{subcommand}"))),
+        ("channels" | "shardchannels", _) => Err(Refusal(
+            format!("ERR unknown subcommand or wrong number of arguments for '{given}'. Try PUBSUB HELP.")
+                .into(),
+        )),
+        _ => Err(Refusal(format!("ERR unknown subcommand '{given}'. Try PUBSUB HELP.").into())),
+    }
+}

@@ -1,0 +1,73 @@
+//! Answers the requests of another server.
+
+use std::collections::HashMap;
+
+use raftmap::node::NodeId;
+use tokio::time::timeout;
+
+use super::messages::{Answer, Request, SILENCE_MAX};
+use crate::clients::ClientFilter;
+use crate::pubsub::{Counts, Topic};
+use crate::relay::transport::{Inbox, Outbox};
+use crate::shared::Shared;
+
+/// The client that asks is not among those of this server.
+const NO_CLIENT: u64 = 0;
+
+/// Another server's part of the counts. It is subtracted on drop.
+struct Reported<'a> {
+    counts: &'a Counts,
+    topics: HashMap<Topic, usize>,
+}
+
+impl Reported<'_> {
+    fn set(&mut self, topic: &Topic, count: usize) {
+        let before =
+            if count == 0 { self.topics.remove(topic) } else { self.topics.insert(topic.clone(), count) };
+        self.counts.replace(topic, before.unwrap_or(0), count);
+    }
+}
+
+impl Drop for Reported<'_> {
+    fn drop(&mut self) {
+        self.topics.iter().for_each(|(topic, count)| self.counts.replace(topic, *count, 0));
+    }
+}
+
+/// Serves a link whose hello was read, until it fails, the server opens another one, or the port closes.
+pub(in crate::relay) async fn answer(shared: &Shared, server: NodeId, inbox: Inbox, outbox: &Outbox) {
+    let ended = shared.stop.child_token();
+    shared.mesh.update(server, |contact| {
+        contact.hellos += 1;
+        std::mem::replace(&mut contact.incoming, ended.clone()).cancel();
+    });
+    outbox.send(Answer::Done.encode());
+    ended.run_until_cancelled(answer_requests(shared, server, inbox, outbox)).await;
+}
+
+async fn answer_requests(shared: &Shared, server: NodeId, mut inbox: Inbox, outbox: &Outbox) -> Option<()> {
+    let mut reported = Reported { counts: &shared.broker.counts, topics: HashMap::new() };
+    let (clients, mut has_reported) = (&shared.clients, false);
+    loop {
+        let answer = match Request::decode(timeout(SILENCE_MAX, inbox.next()).await.ok()??)? {
+            Request::Hello(_) => return None,
+            Request::Counts(counts) => {
+                counts.iter().for_each(|(topic, count)| reported.set(topic, *count));
+                Answer::Done
+            }
+            Request::Heartbeat => {
+                if !std::mem::replace(&mut has_reported, true) {
+                    shared.mesh.update(server, |contact| contact.has_reported = true);
+                }
+                Answer::Done
+            }
+            Request::List(options) => {
+                Answer::Listed(clients.list(&ClientFilter::of_list(&options).ok()?, NO_CLIENT).into())
+            }
+            Request::Kill(options) => {
+                Answer::Killed(clients.kill(&ClientFilter::of_kill(&options).ok()?, NO_CLIENT))
+            }
+        };
+        outbox.send(answer.encode());
+    }
+}

@@ -1,0 +1,24 @@
+//! Links between all Redis ports, by which each server knows the subscribers and clients of the others.
+//!
+//! Each server opens a link to every other one. It sends its numbers of subscribers, then each change of them, and its
+//! clients' `CLIENT LIST` and `CLIENT KILL`. The other server answers each request, in order, and forgets the numbers
+//! when the link ends. Published messages never depend on these links.
+//!
+//! | module | task |
+//! |---|---|
+//! | `servers` | the other servers, and requests to all of them |
+//! | `dialing`, `outgoing` | the end that sends requests |
+//! | `answering` | the other end |
+//! | `messages` | the encodings |
+
+mod answering;
+mod dialing;
+mod messages;
+mod outgoing;
+mod servers;
+
+pub(super) use self::answering::answer;
+pub(crate) use self::dialing::link_servers;
+pub(super) use self::messages::{fuzz, hello_of};
+pub(crate) use self::outgoing::Answers;
+pub(crate) use self::servers::Mesh;

@@ -1,0 +1,117 @@
+//! The other servers with a Redis port, and requests to all of them.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use raftmap::node::NodeId;
+use tokio::sync::watch;
+use tokio::time::timeout;
+use tokio_util::sync::CancellationToken;
+
+use super::messages::{Answer, Request};
+use super::outgoing::{ANSWER_TIMEOUT, Answers, Outgoing};
+use crate::pubsub::{Broker, Topic};
+
+/// No further topic joins a request whose topics have this size.
+const REQUEST_BYTES: usize = 256 << 10;
+
+/// The state of both links with another server.
+#[derive(Default)]
+pub(super) struct Contact {
+    /// Whether the last attempt to open a link to it has succeeded; `None` before the first one has ended.
+    pub(super) is_reached: Option<bool>,
+    /// How many links it has opened to this server.
+    pub(super) hellos: u64,
+    /// Ends the last of them.
+    pub(super) incoming: CancellationToken,
+    /// Whether all its counts have arrived once.
+    pub(super) has_reported: bool,
+}
+
+#[derive(Default)]
+pub(crate) struct Mesh {
+    /// Counts are read and sent under this lock, so that an older one never follows a newer one.
+    links: Mutex<BTreeMap<NodeId, Outgoing>>,
+    pub(super) contacts: watch::Sender<BTreeMap<NodeId, Contact>>,
+    /// Whether this server has exchanged counts with the others since its start, or has stopped waiting for that.
+    pub(super) has_joined: watch::Sender<bool>,
+}
+
+/// The encoded requests with this server's counts of some topics.
+fn counts<'a>(broker: &'a Broker, topics: &'a [Topic]) -> impl Iterator<Item = Vec<u8>> {
+    let mut bytes = 0;
+    let ends_request = move |topic: &Topic| {
+        bytes = topic.bytes() + if bytes < REQUEST_BYTES { bytes } else { 0 };
+        bytes >= REQUEST_BYTES
+    };
+    topics.split_inclusive(ends_request).map(move |topics| {
+        Request::Counts(topics.iter().map(|topic| (topic.clone(), broker.local_count(topic))).collect())
+            .encode()
+    })
+}
+
+impl Mesh {
+    pub(super) fn links(&self) -> MutexGuard<'_, BTreeMap<NodeId, Outgoing>> {
+        self.links.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn update(&self, server: NodeId, change: impl FnOnce(&mut Contact)) {
+        self.contacts.send_modify(|contacts| change(contacts.entry(server).or_default()));
+    }
+
+    /// Adds the link to a server, and sends it all counts.
+    pub(super) fn add(&self, server: NodeId, mut link: Outgoing, broker: &Broker) {
+        let mut links = self.links();
+        counts(broker, &broker.local_topics()).for_each(|request| drop(link.send(request)));
+        links.insert(server, link);
+    }
+
+    /// Whether any other server knows the subscribers of this one.
+    pub(crate) fn has_links(&self) -> bool {
+        !self.links().is_empty()
+    }
+
+    /// Waits for the links to the other servers, if this one has just become ready for the first time.
+    pub(crate) async fn joined(&self) {
+        if !*self.has_joined.borrow() {
+            let mut has_joined = self.has_joined.subscribe();
+            drop(timeout(ANSWER_TIMEOUT, has_joined.wait_for(|has_joined| *has_joined)).await);
+        }
+    }
+
+    /// Sends this server's counts of some topics. A server includes them once it has answered.
+    pub(crate) fn announce(&self, broker: &Broker, topics: &[Topic]) -> Answers {
+        let (mut links, mut last) = (self.links(), Answers::default());
+        if !links.is_empty() {
+            for request in counts(broker, topics) {
+                last = Answers(links.values_mut().filter_map(|link| link.send(request.clone())).collect());
+            }
+        }
+        last
+    }
+
+    /// Sends a request to the servers that are not late.
+    fn ask(&self, request: &Request) -> Answers {
+        let mut links = self.links();
+        let prompt = links.values_mut().filter(|link| !link.is_late());
+        Answers(prompt.filter_map(|link| link.send(request.encode())).collect())
+    }
+
+    /// The lines of `CLIENT LIST` from the other servers. The options must be valid.
+    pub(crate) async fn list_clients(&self, options: &[Bytes]) -> String {
+        let mut all = String::new();
+        for answer in self.ask(&Request::List(options.to_vec())).collect().await {
+            if let Answer::Listed(lines) = answer {
+                all.push_str(&String::from_utf8_lossy(&lines));
+            }
+        }
+        all
+    }
+
+    /// Runs `CLIENT KILL` at the other servers, and returns the sum of their replies. The options must be valid.
+    pub(crate) async fn kill_clients(&self, options: &[Bytes]) -> usize {
+        let answers = self.ask(&Request::Kill(options.to_vec())).collect().await;
+        answers.into_iter().map(|answer| if let Answer::Killed(count) = answer { count } else { 0 }).sum()
+    }
+}
