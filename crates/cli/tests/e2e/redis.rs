@@ -171,7 +171,7 @@ async fn subscribers_get_each_message_once_and_in_order_when_leaders_are_killed(
             world.kill(leader).unwrap();
         }
         // Without a leader, the message is not published.
-        while publisher.ask(&format!("PUBLISH news {message}")).await.unwrap() != ":1" {}
+        while publisher.ask(&format!("PUBLISH news {message}")).await.unwrap().starts_with('-') {}
     }
     for message in 0..MESSAGES {
         assert_eq!(by_name.message().await, ["message", "news", &message.to_string()]);
@@ -265,6 +265,9 @@ async fn beyond_loopback_clients_need_tls_and_a_token_with_permissions() {
             redis::cmd("RENAME").arg("orders/1").arg("stock/1").clone(),
             redis::cmd("EVAL").arg("return redis.call('DEL', 'prices/tea')").arg(0).clone(),
             redis::cmd("FLUSHALL").clone(),
+            redis::cmd("SSUBSCRIBE").arg("stock/tea").clone(),
+            redis::cmd("SPUBLISH").arg("prices/tea").arg(0).clone(),
+            redis::cmd("CLIENT").arg("KILL").arg("TYPE").arg("normal").clone(),
             redis::cmd("WATCH").arg("stock/tea").clone(),
             redis::cmd("CONFIG").arg("SET").arg("maxmemory").arg(1).clone(),
         ];
@@ -274,6 +277,9 @@ async fn beyond_loopback_clients_need_tls_and_a_token_with_permissions() {
         }
         let keys: Vec<String> = redis::cmd("KEYS").arg("*").query(&mut till).unwrap();
         assert_eq!(keys, ["orders/1"]);
+        redis::cmd("SPUBLISH").arg("orders/1").arg("paid").exec(&mut till).unwrap();
+        let clients: String = redis::cmd("CLIENT").arg("LIST").query(&mut till).unwrap();
+        assert_eq!(clients.lines().count(), 1, "{clients}");
         let tea: String = redis::cmd("GET").arg("orders/1").query(&mut till).unwrap();
         redis::cmd("RESET").exec(&mut till).unwrap();
         let reset = redis::cmd("GET").arg("orders/1").exec(&mut till);

@@ -18,7 +18,7 @@ use crate::support::{TEST_TIMEOUT, World};
 
 /// Waits until the reply to a command contains `expected`.
 #[track_caller]
-fn wait_for(server: &str, line: &str, expected: &str) {
+pub(crate) fn wait_for(server: &str, line: &str, expected: &str) {
     let (began, mut client) = (Instant::now(), connect(server, 0));
     while !send(&mut client, line)[0].contains(expected) {
         assert!(began.elapsed() < TEST_TIMEOUT, "{line}: {:?}", send(&mut client, line));
@@ -27,7 +27,7 @@ fn wait_for(server: &str, line: &str, expected: &str) {
 }
 
 /// Returns a client that is blocked in a command.
-fn block(server: &str, line: &str) -> Connection {
+pub(crate) fn block(server: &str, line: &str) -> Connection {
     block_in(0, server, line)
 }
 
@@ -39,7 +39,7 @@ fn block_in(database: u8, server: &str, line: &str) -> Connection {
     client
 }
 
-fn reply(client: &mut Connection) -> String {
+pub(crate) fn reply(client: &mut Connection) -> String {
     text(client.recv_response().unwrap())
 }
 
