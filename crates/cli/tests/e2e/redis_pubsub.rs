@@ -40,7 +40,8 @@ fn counts_follow_each_confirmation(servers: &[String]) {
     let mut by_name = [1, 2].map(|nth| subscriber(&servers[nth], "SUBSCRIBE news"));
     let by_pattern = [0, 1].map(|nth| subscriber(&servers[nth], "PSUBSCRIBE n*"));
     for client in &mut clients {
-        let replies = send(client, "PUBSUB NUMSUB news none, PUBSUB CHANNELS n*, PUBSUB NUMPAT, PUBLISH news a");
+        let replies =
+            send(client, "PUBSUB NUMSUB news none, PUBSUB CHANNELS n*, PUBSUB NUMPAT, PUBLISH news a");
         assert_eq!(replies, ["[news 2 none 0]", "[news]", "1", "4"]);
         assert_eq!(send(client, "MULTI, PUBLISH news b, PUBSUB NUMPAT, EXEC")[3], "[4 1]");
         let script = "EVAL return{redis.call('publish','news','c'),redis.call('pubsub','numsub','news')} 0";
@@ -56,7 +57,8 @@ fn counts_follow_each_confirmation(servers: &[String]) {
         }
     }
     // In cluster mode, this library adds the numbers of its replicas to that of its primary.
-    let lines = "CLIENT SETINFO LIB-NAME ioredis, READONLY, PUBSUB NUMSUB news, READWRITE, PUBSUB NUMSUB news";
+    let lines =
+        "CLIENT SETINFO LIB-NAME ioredis, READONLY, PUBSUB NUMSUB news, READWRITE, PUBSUB NUMSUB news";
     assert_eq!(send(&mut clients[1], lines)[2..], ["[news 0]", "OK", "[news 2]"]);
     assert_eq!(send(&mut clients[0], "READONLY, PUBSUB NUMSUB news")[1], "[news 2]");
     drop((by_name, by_pattern));
@@ -78,10 +80,14 @@ fn shard_channels_have_their_own_names(servers: &[String]) {
         }
     };
     read_until(">3 $10 ssubscribe $4 room :1 ");
-    let lines = "SPUBLISH room a, PUBLISH room b, PUBSUB SHARDNUMSUB room, PUBSUB NUMSUB room, PUBSUB SHARDCHANNELS";
+    let lines =
+        "SPUBLISH room a, PUBLISH room b, PUBSUB SHARDNUMSUB room, PUBSUB NUMSUB room, PUBSUB SHARDCHANNELS";
     assert_eq!(send(&mut client, lines), ["2", "2", "[room 2]", "[room 1]", "[room]"]);
     read_until(">3 $8 smessage $4 room $1 a ");
-    assert_eq!([(); 3].map(|()| reply(&mut two)), ["[smessage room a]", "[message room b]", "[pmessage * room b]"]);
+    assert_eq!(
+        [(); 3].map(|()| reply(&mut two)),
+        ["[smessage room a]", "[message room b]", "[pmessage * room b]"]
+    );
     assert_eq!(change(&mut two, "SUNSUBSCRIBE"), ["[sunsubscribe room 0]"]);
     assert_eq!(change(&mut two, "SUNSUBSCRIBE"), ["[sunsubscribe nil 0]"]);
     assert_eq!(send(&mut client, "SPUBLISH room c"), ["1"]);
@@ -97,7 +103,8 @@ fn clients_are_listed_and_killed_anywhere(servers: &[String]) {
         let listed: String = ask(&mut client, &format!("CLIENT LIST ID {id}"));
         assert_eq!(listed.lines().count(), 1, "{listed}");
         let address = listed.split(' ').find_map(|field| field.strip_prefix("addr=")).unwrap();
-        let (options, expected) = if nth == 0 { (address.to_owned(), "OK") } else { (format!("ID {id}"), "1") };
+        let (options, expected) =
+            if nth == 0 { (address.to_owned(), "OK") } else { (format!("ID {id}"), "1") };
         assert_eq!(send(&mut client, &format!("CLIENT KILL {options}")), [expected]);
         assert!(!worker.recv_response().unwrap_err().is_timeout());
     }
@@ -110,7 +117,8 @@ async fn a_failed_server_drops_out_of_the_counts_and_returns() {
     let leader = world.leader().await.unwrap();
     let other = world.others(&[leader])[0];
     let [here, there] = [leader, other].map(|id| Redis::address_of(&world, id).unwrap());
-    let [mut near, _far] = block_in_place(|| [&here, &there].map(|server| subscriber(server, "SUBSCRIBE news")));
+    let [mut near, _far] =
+        block_in_place(|| [&here, &there].map(|server| subscriber(server, "SUBSCRIBE news")));
     world.pause(other).unwrap();
     block_in_place(|| {
         // If each of these waited for the server, it would drop out meanwhile.
@@ -140,7 +148,9 @@ async fn subscribers_outlast_writes_that_reset_watches() {
         let mut all = [0, 1, 2].map(|nth| subscriber(&servers[nth], "SUBSCRIBE news"));
         let mut of_key = subscriber(&servers[1], "SUBSCRIBE __keyspace@0__:b");
         let large = "x".repeat(600_000);
-        let lines = format!("MULTI, SET a {large}, SET b {large}, PUBLISH news {large}, EXEC, FLUSHALL, PUBLISH news end");
+        let lines = format!(
+            "MULTI, SET a {large}, SET b {large}, PUBLISH news {large}, EXEC, FLUSHALL, PUBLISH news end"
+        );
         assert_eq!(send(&mut connect(&servers[0], 0), &lines)[4..], ["[OK OK 3]", "OK", "3"]);
         for client in &mut all {
             assert!(reply(client) == format!("[message news {large}]"));
@@ -157,7 +167,8 @@ async fn the_largest_messages_reach_all_servers_in_a_row() {
     let world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
         let mut all = [0, 1, 2].map(|nth| subscriber(&servers[nth], "SUBSCRIBE news"));
-        let (mut client, payloads) = (connect(&servers[1], 0), ["a", "b", "c"].map(|it| it.repeat(16 << 20)));
+        let (mut client, payloads) =
+            (connect(&servers[1], 0), ["a", "b", "c", "d"].map(|it| it.repeat(16 << 20)));
         for payload in &payloads {
             assert_eq!(redis::cmd("PUBLISH").arg("news").arg(payload).query::<u8>(&mut client).unwrap(), 3);
         }
@@ -215,7 +226,8 @@ fn cost(server: &str, results: &mut Connection) -> f64 {
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: 20,000 channels, and 4,000 patterns and waited keys"]
 async fn other_subscriptions_and_waiters_cost_nothing() {
-    let mut world = World::create_with(1, |plan| plan.serve_arguments.extend(ARGUMENTS.map(Into::into))).await;
+    let mut world =
+        World::create_with(1, |plan| plan.serve_arguments.extend(ARGUMENTS.map(Into::into))).await;
     world.form().await;
     with_addresses(&world, |servers| {
         let (server, mut results, mut waiters) = (&servers[0], connect(&servers[0], 0), Vec::new());

@@ -176,7 +176,14 @@ impl ChangeLog {
     /// Creates an empty log for a map at `applied`. It keeps nothing until [`Self::keep`] sets a limit.
     pub(crate) fn new(applied: Moment) -> Self {
         let (batches, complete_after) = (VecDeque::new(), applied.index);
-        Self(Mutex::new(Kept { bytes_max: 0, bytes: 0, batches, listeners: Vec::new(), complete_after, applied }))
+        Self(Mutex::new(Kept {
+            bytes_max: 0,
+            bytes: 0,
+            batches,
+            listeners: Vec::new(),
+            complete_after,
+            applied,
+        }))
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {
@@ -223,7 +230,10 @@ impl ChangeLog {
     pub(crate) fn applied_to(&self, applied: Moment, times_changed_at: Option<LogIndex>) {
         let mut kept = self.lock();
         kept.applied = applied;
-        kept.listeners.iter().filter_map(Weak::upgrade).for_each(|listener| listener.applied_to(applied.index));
+        kept.listeners
+            .iter()
+            .filter_map(Weak::upgrade)
+            .for_each(|listener| listener.applied_to(applied.index));
         kept.complete_after = kept.complete_after.max(times_changed_at.unwrap_or_default());
         if kept.bytes_max == 0 {
             kept.complete_after = applied.index;
