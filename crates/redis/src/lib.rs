@@ -22,6 +22,7 @@
 //! | `timers`, `upkeep` | later work: expiring fields, large removals, receipts |
 //! | `command` | the table of commands, and those on keys, which change a `draft` |
 //! | `collection` | how all types but strings are stored |
+//! | `hyperloglog` | the strings that `PFADD` changes |
 //! | `dump` | reads the dump files of Redis, and encodes values for imports |
 //! | `databases`, `map`, `source` | which map of the cluster a database is, and how it is read and written |
 //! | `scan` | keys in order: `SCAN`, `KEYS`, `DBSIZE` |
@@ -49,6 +50,7 @@ pub mod dump;
 #[doc(hidden)]
 pub mod fuzz;
 mod glob;
+mod hyperloglog;
 mod info;
 mod key_count;
 mod limits;

@@ -38,8 +38,6 @@ pub(crate) const NOT_A_FLOAT: Refusal = Refusal::new("ERR value is not a valid f
 pub(crate) const NOT_FINITE: Refusal = Refusal::new("ERR increment would produce NaN or Infinity");
 pub(crate) const NO_SUCH_KEY: Refusal = Refusal::new("ERR no such key");
 pub(crate) const OFFSET: Refusal = Refusal::new("ERR offset is out of range");
-pub(crate) const TOO_LONG: Refusal =
-    Refusal::new("ERR string exceeds maximum allowed size (proto-max-bulk-len)");
 pub(crate) const BIT_OFFSET: Refusal = Refusal::new("ERR bit offset is not an integer or out of range");
 pub(crate) const BIT: Refusal = Refusal::new("ERR bit is not an integer or out of range");
 pub(crate) const HASH_NOT_AN_INTEGER: Refusal = Refusal::new("ERR hash value is not an integer");

@@ -471,6 +471,18 @@ fn all_databases_and_large_collections_of_redis_are_imported_and_can_be_exported
 
 #[test]
 #[ignore = "needs Redis"]
+fn imported_hyperloglogs_keep_counting() {
+    let one = OneServer::start_with(&["--redis-listen", "127.0.0.1:0"]);
+    let redis = RealRedis::start(one.folder.path());
+    redis.run("EVAL \"for n = 0, 4999 do redis.call('PFADD', 'dense', n) end\" 0\n");
+    redis.run("PFADD sparse a b c\nPFCOUNT sparse\n");
+    run(&mut one.command(["import", "--from-redis", &format!("unix://{}", redis.1.display())])).text();
+    let commands = ["pfcount dense", "pfadd dense 7", "pfadd sparse c d", "pfcount sparse"];
+    assert_eq!(commands.map(|command| redis_reply(&one, command)), ["@DENSE@\n", "0\n", "1\n", "4\n"]);
+}
+
+#[test]
+#[ignore = "needs Redis"]
 fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
     let one = OneServer::start();
     let redis = RealRedis::start(one.folder.path());

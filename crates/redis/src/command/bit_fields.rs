@@ -2,11 +2,12 @@
 
 use bytes::Bytes;
 
+use super::bits;
 use super::definition::Outcome;
-use super::strings::{STRING_BYTES_MAX, string};
+use super::strings::{padded, string};
 use super::words::{is, number};
 use crate::draft::Draft;
-use crate::refusal::{BIT_OFFSET, Refusal, SYNTAX};
+use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
 use crate::request::integer;
 
@@ -44,10 +45,7 @@ impl Field {
         };
         let offset =
             offset.strip_prefix(b"#").map_or_else(|| integer(offset), |nth| integer(nth)?.checked_mul(bits));
-        let offset = offset
-            .and_then(|offset| usize::try_from(offset).ok())
-            .filter(|offset| offset / 8 < STRING_BYTES_MAX);
-        Ok(Self { is_signed, bits: usize::try_from(bits).unwrap_or(0), offset: offset.ok_or(BIT_OFFSET)? })
+        Ok(Self { is_signed, bits: usize::try_from(bits).unwrap_or(0), offset: bits::offset(offset)? })
     }
 
     /// The index of the byte and the mask of each bit, from the highest one.
@@ -112,8 +110,11 @@ pub(super) fn run(draft: &mut Draft, words: &[Bytes], may_write: bool) -> Outcom
         return Err(Refusal::new("ERR BITFIELD_RO only supports the GET subcommand"));
     }
     let before = draft.string(&words[0])?.unwrap_or_default();
-    let mut value = before.to_vec();
-    value.resize(value.len().max(bytes.unwrap_or(0)), 0);
+    let reply = |number: i128| i64::try_from(number).map_or(Reply::Null, Reply::Integer);
+    let Some(bytes) = bytes else {
+        return Ok(Reply::Array(all.iter().map(|(field, ..)| reply(field.read(&before))).collect()));
+    };
+    let mut value = padded(draft, &before, bytes)?;
     let apply = |(field, action, overflow): (Field, Action, Overflow)| {
         let old = field.read(&value);
         let new = match action {
@@ -126,8 +127,7 @@ pub(super) fn run(draft: &mut Draft, words: &[Bytes], may_write: bool) -> Outcom
         field.write(&mut value, new);
         Some(if matches!(action, Action::Set(_)) { old } else { new })
     };
-    let results = all.into_iter().map(apply).map(|number| i64::try_from(number?).ok());
-    let replies = results.map(|number| number.map_or(Reply::Null, Reply::Integer)).collect();
+    let replies = all.into_iter().map(apply).map(|number| number.map_or(Reply::Null, reply)).collect();
     if value != before {
         draft.replace(&words[0], string(&value.into())?);
     }

@@ -14,6 +14,8 @@ pub(crate) enum Keys {
     /// The one after a subcommand.
     Second,
     All,
+    /// All after an operator.
+    AllButFirst,
     /// All before a timeout.
     AllButLast,
     /// Every other one; each is followed by its value.
@@ -55,6 +57,7 @@ impl Keys {
             Self::First(count) => (first(count), &[]),
             Self::Second => (words.get(1..2).unwrap_or_default(), &[]),
             Self::All | Self::WithValues => (words, &[]),
+            Self::AllButFirst => (words.get(1..).unwrap_or_default(), &[]),
             Self::AllButLast => (first(words.len().saturating_sub(1)), &[]),
             Self::Counted(count) => (first(count), counted(words.get(count..))),
             Self::CountedSecond => (counted(words.get(1..)), &[]),
@@ -73,6 +76,7 @@ impl Keys {
             Self::First(count) | Self::Counted(count) => [1, i64::try_from(count).unwrap_or(1), 1],
             Self::Second => [2, 2, 1],
             Self::All => [1, -1, 1],
+            Self::AllButFirst => [2, -1, 1],
             Self::AllButLast => [1, -2, 1],
             Self::WithValues => [1, -1, 2],
         }

@@ -2,6 +2,7 @@
 
 mod algebra;
 mod bit_fields;
+mod bits;
 mod blocking;
 mod collections;
 mod connection;
@@ -9,6 +10,7 @@ mod definition;
 mod expiry;
 mod field_expiry;
 mod hashes;
+mod hyperloglogs;
 mod key_positions;
 mod keys;
 mod lists;

@@ -1,6 +1,6 @@
 //! Commands on strings and on numbers in them.
 
-use bytes::{Bytes, BytesMut};
+use bytes::Bytes;
 
 use super::definition::Outcome;
 use super::expiry::ExpiryOption;
@@ -9,14 +9,19 @@ use crate::collection::Type;
 use crate::decimal::{self, SumError};
 use crate::draft::{Draft, Expires};
 use crate::refusal::{
-    BIT, BIT_OFFSET, NOT_A_FLOAT, NOT_AN_INTEGER, NOT_FINITE, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX,
-    TOO_LONG,
+    NOT_A_FLOAT, NOT_AN_INTEGER, NOT_FINITE, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX,
 };
 use crate::reply::{OK, Reply};
 use crate::request::integer;
 
-/// Longer strings are rejected before they use memory. The limit of a server is usually lower.
-pub(super) const STRING_BYTES_MAX: usize = 8 << 20;
+/// A copy of a string, padded with zeros to at least this length. The limit is checked before it takes memory.
+pub(super) fn padded(draft: &Draft, value: &[u8], length: usize) -> Result<Vec<u8>, Refusal> {
+    let length = length.max(value.len());
+    draft.limits().check_value(length)?;
+    let mut padded = vec![0; length];
+    padded[..value.len()].copy_from_slice(value);
+    Ok(padded)
+}
 
 /// Checks that a value from a client is not in the format of a collection.
 pub(super) fn string(value: &Bytes) -> Result<Bytes, Refusal> {
@@ -136,9 +141,7 @@ pub(super) fn set_many_new(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 pub(super) fn append(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let before = draft.string(&words[0])?.unwrap_or_default();
-    if before.len() + words[1].len() > STRING_BYTES_MAX {
-        return Err(TOO_LONG);
-    }
+    draft.limits().check_value(before.len() + words[1].len())?;
     let after = Bytes::from([&before[..], &words[1]].concat());
     let length = after.len();
     draft.replace(&words[0], string(&after)?);
@@ -170,51 +173,12 @@ pub(super) fn set_range(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if words[2].is_empty() {
         return Ok(Reply::count(before.map_or(0, |value| value.len())));
     }
-    let end = offset.checked_add(words[2].len()).filter(|end| *end <= STRING_BYTES_MAX).ok_or(TOO_LONG)?;
-    let mut after = BytesMut::from(&before.unwrap_or_default()[..]);
-    if after.len() < end {
-        after.resize(end, 0);
-    }
+    let end = offset.saturating_add(words[2].len());
+    let mut after = padded(draft, &before.unwrap_or_default(), end)?;
     after[offset..end].copy_from_slice(&words[2]);
     let length = after.len();
-    draft.replace(&words[0], string(&after.freeze())?);
+    draft.replace(&words[0], string(&after.into())?);
     Ok(Reply::count(length))
-}
-
-/// The index of the byte, and the mask of the bit in it. Bits are numbered from the highest one.
-fn bit(word: &[u8]) -> Result<(usize, u8), Refusal> {
-    let offset = integer(word).and_then(|offset| usize::try_from(offset).ok()).ok_or(BIT_OFFSET)?;
-    if offset / 8 >= STRING_BYTES_MAX {
-        return Err(BIT_OFFSET);
-    }
-    Ok((offset / 8, 0x80 >> (offset % 8)))
-}
-
-pub(super) fn get_bit(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let (byte, mask) = bit(&words[1])?;
-    let value = draft.string(&words[0])?.unwrap_or_default();
-    Ok(Reply::bool(value.get(byte).is_some_and(|byte| byte & mask != 0)))
-}
-
-pub(super) fn set_bit(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let (byte, mask) = bit(&words[1])?;
-    let is_set = match &words[2][..] {
-        b"0" => false,
-        b"1" => true,
-        _ => return Err(BIT),
-    };
-    let mut value = BytesMut::from(&draft.string(&words[0])?.unwrap_or_default()[..]);
-    if value.len() <= byte {
-        value.resize(byte + 1, 0);
-    }
-    let was_set = value[byte] & mask != 0;
-    if is_set {
-        value[byte] |= mask
-    } else {
-        value[byte] &= !mask
-    }
-    draft.replace(&words[0], string(&value.freeze())?);
-    Ok(Reply::bool(was_set))
 }
 
 pub(super) fn incr(draft: &mut Draft, words: &[Bytes]) -> Outcome {

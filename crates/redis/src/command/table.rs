@@ -12,7 +12,7 @@ use super::lists::End::{Left, Right};
 use super::ranges::By;
 use super::streams::{claims, entries, groups, info};
 use super::{
-    algebra, bit_fields, blocking, collections, expiry, field_expiry, hashes, keys, lists, ranges, sets,
+    algebra, bit_fields, bits, blocking, collections, expiry, field_expiry, hashes, hyperloglogs, keys, lists, ranges, sets,
     sorted_sets, streams, strings,
 };
 use crate::collection::Kind::{Hash, Set, SortedSet};
@@ -71,8 +71,11 @@ const GROWS: (bool, bool) = (true, true);
 #[rustfmt::skip]
 pub(crate) static COMMANDS: &[Command] = &[
     draft("append", 3, ONE, GROWS, strings::append),
+    ranged("bitcount", -2, ONE, READS, bits::count),
     draft("bitfield", -2, ONE, GROWS, |d, w| bit_fields::run(d, w, true)),
     draft("bitfield_ro", -2, ONE, READS, |d, w| bit_fields::run(d, w, false)),
+    ranged("bitop", -4, Keys::AllButFirst, GROWS, bits::combine),
+    ranged("bitpos", -3, ONE, READS, bits::position),
     draft("blmove", 6, TWO, GROWS, blocking::move_between),
     ranged("blmpop", -5, Keys::CountedSecond, CHANGES, |d, w| timeout_first(d, w, lists::pop_first)),
     draft("blpop", -3, Keys::AllButLast, CHANGES, |d, w| timeout_last(d, w, |d, w| lists::pop_any(d, w, Left))),
@@ -90,7 +93,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     draft("expireat", -3, ONE, CHANGES, expiry::expire_at),
     draft("expiretime", 2, ONE, READS, expiry::expire_time),
     draft("get", 2, ONE, READS, strings::get),
-    draft("getbit", 3, ONE, READS, strings::get_bit),
+    draft("getbit", 3, ONE, READS, bits::get),
     draft("getdel", 2, ONE, CHANGES, strings::get_del),
     draft("getex", -2, ONE, CHANGES, strings::get_ex),
     draft("getrange", 4, ONE, READS, strings::get_range),
@@ -147,6 +150,9 @@ pub(crate) static COMMANDS: &[Command] = &[
     draft("pexpire", -3, ONE, CHANGES, expiry::pexpire),
     draft("pexpireat", -3, ONE, CHANGES, expiry::pexpire_at),
     draft("pexpiretime", 2, ONE, READS, expiry::pexpire_time),
+    draft("pfadd", -2, ONE, GROWS, hyperloglogs::add),
+    ranged("pfcount", -2, Keys::All, READS, hyperloglogs::count),
+    ranged("pfmerge", -2, Keys::All, GROWS, hyperloglogs::merge),
     draft("psetex", 4, ONE, GROWS, strings::pset_ex),
     draft("pttl", 2, ONE, READS, expiry::pttl),
     draft("publish", 3, ONE, CHANGES, keys::publish),
@@ -161,7 +167,7 @@ pub(crate) static COMMANDS: &[Command] = &[
     ranged("sdiff", -2, Keys::All, READS, |d, w| algebra::of_sets(d, w, Difference)),
     ranged("sdiffstore", -3, Keys::All, GROWS, |d, w| algebra::store_sets(d, w, Difference)),
     draft("set", -3, ONE, GROWS, strings::set),
-    draft("setbit", 4, ONE, GROWS, strings::set_bit),
+    draft("setbit", 4, ONE, GROWS, bits::set),
     draft("setex", 4, ONE, GROWS, strings::set_ex),
     draft("setnx", 3, ONE, GROWS, strings::set_new),
     draft("setrange", 4, ONE, GROWS, strings::set_range),

@@ -179,3 +179,38 @@ class Commands:
             return [*overflow, *self.one_of(f"GET {field}", f"SET {field} {value}", f"INCRBY {field} {value}")]
 
         return [*self.one_of("BITFIELD", "BITFIELD", "BITFIELD_RO"), "bits", *self.several(operation, 3)]
+
+    def of_bitmaps(self) -> Command:
+        key = self.key("bitmap")
+        span = [self.index(), self.index(), *self.one_of("BIT", "bit", "BYTE", "word"), "extra"]
+        span = span[: self.random.choice([0, 1, 2, 2, 3, 3, 3, 3, 4])]
+        operator = self.one_of("AND", "or", "XOR", "NOT", "NOT", "DIFF", "DIFF1", "ANDOR", "ONE", "NAND")
+        sources = self.several(lambda: self.one_of(self.key("bitmap"), "bitmap3", "none"), 3)
+        return self.random.choice(
+            [
+                *[["SETBIT", key, self.score(), *self.one_of(0, 1, 1, 2)]] * 2,
+                ["SETRANGE", key, str(self.random.randrange(self.size)), self.item()],
+                ["GETBIT", key, *self.one_of(self.index(), 2**32 - 1, 2**32)],
+                ["GET", key],
+                *[["BITCOUNT", key, *span]] * 2,
+                *[["BITPOS", key, *self.one_of(0, 0, 1, 1, self.number()), *span]] * 3,
+                *[["BITOP", *operator, key, *sources]] * 2,
+                self.of_keys("bitmap"),
+                self.random.choice([["SET", key, ""], ["LPUSH", key, "item"], *[["STRLEN", key]] * 5]),
+            ]
+        )
+
+    def of_hyperloglogs(self) -> Command:
+        keys = self.several(lambda: [self.key("sketch")], 3)
+
+        def element() -> Command:
+            return [self.random.randbytes(12).hex()[: self.random.randrange(25)]]
+
+        return self.random.choice(
+            [
+                *[lambda: ["PFADD", keys[0], *self.several(element)[1:]]] * 4,
+                *[lambda: ["PFCOUNT", *keys]] * 2,
+                lambda: ["PFMERGE", *keys],
+                lambda: self.of_keys("sketch"),
+            ]
+        )()

@@ -14,6 +14,7 @@ from pathlib import Path
 import pytest
 from ports import address
 from random_commands import Command, Commands
+from redis import Redis
 from servers import PATIENCE, Servers, free_ports, until
 
 REDIS = os.environ.get("REDIS_SERVER")
@@ -29,6 +30,8 @@ CONTENTS = {
     "streams": [["XRANGE", f"stream{n}", "-", "+"] for n in (1, 2, 3)],
     "hashes": [["HLEN", f"hash{n}"] for n in (1, 2, 3)],
     "bits": [["GET", "bits"]],
+    "bitmaps": [["GET", f"bitmap{n}"] for n in (1, 2, 3)],
+    "hyperloglogs": [["PFCOUNT", f"sketch{n}"] for n in (1, 2, 3)],
 }
 Reply = bytes | list["Reply"]
 
@@ -102,3 +105,15 @@ def test_random_commands(both: list[tuple[str, int]], kind: str, size: int, seed
         # The commands of a pipeline see the unwritten changes of those before.
         compare([next_command() for _ in range(commands.random.choice([1, 3, 30]))])
     compare(CONTENTS[kind])
+
+
+@pytest.mark.parametrize("elements", [0, 100, 1500, 2000, 100_000])
+def test_each_reads_the_hyperloglogs_of_the_other(both: list[tuple[str, int]], elements: int) -> None:
+    clients = [Redis(*server) for server in both]
+    for client in clients:
+        client.delete("own")
+        client.pfadd("own", *range(elements))
+    for client, other in zip(clients, reversed(clients), strict=True):
+        client.set("copy", other.get("own"))
+        assert client.pfadd("copy", *range(elements)) == 0
+        assert client.pfcount("copy") == other.pfcount("own")

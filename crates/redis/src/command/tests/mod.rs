@@ -1,5 +1,6 @@
 //! Runs commands on a real state machine in memory, without a cluster.
 
+mod bits;
 mod queues;
 
 use std::collections::{BTreeMap, BTreeSet};
