@@ -1,0 +1,59 @@
+/* What build.rs adds to Lua 5.1. It is included at the end of lstate.h.
+ *
+ * Lua calls its hook after a number of instructions, but one instruction can take hours or allocate gigabytes. With these
+ * additions, it also calls the hook in each second and after each allocated MiB. src/script/budget.rs decides the rest. */
+
+#include <stdint.h>
+#include <string.h>
+#include <time.h>
+
+#define CHECK_INTERVAL_BYTES (1 << 20)
+/* Up to this length, strings have the same hash as in Redis, so tables have the same order. */
+#define SHORT_STRING_BYTES 256
+
+LUAI_FUNC void luaD_callhook(lua_State *L, int event, int line);
+LUAI_FUNC void luaD_throw(lua_State *L, int errcode);
+
+/* Calls the hook if it is due. For library functions, at places where they could also call Lua code. */
+static inline void check_now(lua_State *L) {
+  if (G(L)->checked_at != time(NULL)) luaD_callhook(L, LUA_HOOKCOUNT, -1);
+}
+
+/* If the hook is due, lets it run before the next instruction. This is safe anywhere. */
+static inline void check_soon(lua_State *L) {
+  if (G(L)->checked_at != time(NULL)) L->hookcount = 1;
+}
+
+static inline void request_check(lua_State *L) {
+  G(L)->checked_at = 0;
+  L->hookcount = 1;
+}
+
+static inline void note_allocation(lua_State *L, size_t bytes, int has_failed) {
+  G(L)->unchecked_bytes += bytes;
+  G(L)->is_out_of_memory |= has_failed;
+  if (has_failed || G(L)->unchecked_bytes > CHECK_INTERVAL_BYTES) request_check(L);
+  if (has_failed) request_check(G(L)->mainthread);
+}
+
+/* After a failed allocation, every further instruction fails, so that a script cannot catch the error. */
+static inline void before_hook(lua_State *L) {
+  if (G(L)->is_out_of_memory) {
+    request_check(L);
+    luaD_throw(L, LUA_ERRMEM);
+  }
+  G(L)->checked_at = time(NULL);
+  G(L)->unchecked_bytes = 0;
+}
+
+/* Hashes the end of a long string, eight bytes at a time. Returns how many bytes before that remain to be hashed. */
+static inline size_t hash_end(const char *text, size_t length, unsigned int *hash) {
+  uint64_t state = *hash, word;
+  for (; length > SHORT_STRING_BYTES; length -= sizeof word) {
+    memcpy(&word, text + length - sizeof word, sizeof word);
+    state = (state ^ word) * UINT64_C(0x9e3779b97f4a7c15);
+    state ^= state >> 32;
+  }
+  *hash = (unsigned int)state;
+  return length;
+}
