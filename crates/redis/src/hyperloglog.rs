@@ -60,7 +60,9 @@ impl HyperLogLog {
     pub(crate) fn encode(self) -> Vec<u8> {
         let (encoding, registers) = match self {
             Self::Dense(packed) => (DENSE, packed),
-            Self::Sparse(used) => encode_runs(&used).map_or_else(|| (DENSE, pack(&used)), |runs| (SPARSE, runs)),
+            Self::Sparse(used) => {
+                encode_runs(&used).map_or_else(|| (DENSE, pack(&used)), |runs| (SPARSE, runs))
+            }
         };
         [MAGIC, &[encoding, 0, 0, 0], &STALE_COUNT.to_le_bytes(), &registers].concat()
     }

@@ -478,7 +478,7 @@ fn imported_hyperloglogs_keep_counting() {
     redis.run("PFADD sparse a b c\nPFCOUNT sparse\n");
     run(&mut one.command(["import", "--from-redis", &format!("unix://{}", redis.1.display())])).text();
     let commands = ["pfcount dense", "pfadd dense 7", "pfadd sparse c d", "pfcount sparse"];
-    assert_eq!(commands.map(|command| redis_reply(&one, command)), ["@DENSE@\n", "0\n", "1\n", "4\n"]);
+    assert_eq!(commands.map(|command| redis_reply(&one, command)), ["4985\n", "0\n", "1\n", "4\n"]);
 }
 
 #[test]

@@ -49,6 +49,7 @@ mod redis_databases;
 mod redis_pipelines;
 mod redis_pubsub;
 mod redis_queues;
+mod redis_scripts;
 mod renewals;
 mod retries;
 mod scans;

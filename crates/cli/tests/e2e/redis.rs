@@ -401,7 +401,7 @@ async fn large_results_are_read_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs time: a real timeout"]
+#[ignore = "needs time: the largest reply"]
 async fn scripts_are_atomic_and_limited() {
     let world = World::start_with(&ARGUMENTS).await;
     let mut adding = tokio::task::JoinSet::new();
@@ -424,28 +424,12 @@ async fn scripts_are_atomic_and_limited() {
     assert_eq!(sums, (1..=180).map(|sum| format!(":{sum}")).collect());
     let leader = world.leader().await.unwrap();
     let mut client = Redis::connect(&world, leader).await.unwrap();
-    let endless = "while true do pcall(function() while true do end end) end";
-    let alone = format!("EVAL \"redis.call('SET', 'n', 0) {endless}\" 0");
-    let in_coroutine =
-        format!("EVAL \"while true do pcall(coroutine.wrap(function() {endless} end)) end\" 0");
-    let in_handler = "EVAL \"local function loop() while true do end end xpcall(loop, loop)\" 0";
-    let mut second = Redis::connect(&world, leader).await.unwrap();
-    let mut third = Redis::connect(&world, leader).await.unwrap();
-    for reply in
-        <[_; 3]>::from(tokio::join!(client.ask(&alone), second.ask(&in_coroutine), third.ask(in_handler)))
-    {
-        let reply = reply.unwrap();
-        assert!(reply.starts_with("-ERR the script ran for more than 5 s"), "{reply}");
-    }
-    let endless_reply = "EVAL \"local t = {('x'):rep(9999)} for i = 1, 40 do t = {t, t} end return t\" 0";
+    let endless_reply = "EVAL \"local t = {('x'):rep(999999)} for i = 1, 40 do t = {t, t} end return t\" 0";
     let reply = client.ask(endless_reply).await.unwrap();
     assert!(reply.starts_with("-ERR the reply is limited to"), "{reply}");
     let many =
         "EVAL \"local t = {} for i = 1, 20000 do t[i] = i end return #cjson.decode(cjson.encode(t))\" 0";
     assert_eq!(client.ask(many).await.unwrap(), ":20000");
-    let greedy = "EVAL \"return #('x'):rep(100000000)\" 0";
-    let reply = client.ask(greedy).await.unwrap();
-    assert!(reply.starts_with("-ERR not enough memory"), "{reply}");
     assert_eq!(client.ask("GET n").await.unwrap(), "180");
     let other = "EVAL \"string.rep = nil math.pi = 3 return 1\" 0";
     assert_eq!(client.ask(other).await.unwrap(), ":1");

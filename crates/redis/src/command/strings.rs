@@ -8,9 +8,7 @@ use super::words::{bulk, is, number};
 use crate::collection::Type;
 use crate::decimal::{self, SumError};
 use crate::draft::{Draft, Expires};
-use crate::refusal::{
-    NOT_A_FLOAT, NOT_AN_INTEGER, NOT_FINITE, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX,
-};
+use crate::refusal::{NOT_A_FLOAT, NOT_AN_INTEGER, NOT_FINITE, OFFSET, OVERFLOW, RESERVED, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 use crate::request::integer;
 

@@ -12,8 +12,8 @@ use super::lists::End::{Left, Right};
 use super::ranges::By;
 use super::streams::{claims, entries, groups, info};
 use super::{
-    algebra, bit_fields, bits, blocking, collections, expiry, field_expiry, hashes, hyperloglogs, keys, lists, ranges, sets,
-    sorted_sets, streams, strings,
+    algebra, bit_fields, bits, blocking, collections, expiry, field_expiry, hashes, hyperloglogs, keys,
+    lists, ranges, sets, sorted_sets, streams, strings,
 };
 use crate::collection::Kind::{Hash, Set, SortedSet};
 use crate::draft::Draft;

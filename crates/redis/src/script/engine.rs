@@ -2,30 +2,25 @@
 
 use std::cell::RefCell;
 use std::sync::{Arc, OnceLock};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use mlua::chunk::ChunkMode;
-use mlua::debug::Debug;
-use mlua::{Function, HookTriggers, Lua, LuaOptions, LuaString, StdLib, Table, Value, VmState};
+use mlua::{Function, Lua, LuaOptions, LuaString, StdLib, Table, Value};
 use raftmap::users::Rights;
 use tokio::runtime::Handle;
 
 use super::call::{Call, Script, hash};
+use super::deadline::Work;
 use super::header::Header;
 use super::tables::{build, sequence};
 use super::values::to_reply;
-use super::{MEMORY_BYTES_MAX, bits, host, json, pack, structs};
+use super::{bits, budget, host, json, pack, structs};
 use crate::draft::Draft;
 use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::shared::Shared;
-
-/// How many instructions run between two checks of the time.
-const CHECK_INTERVAL: u32 = 10_000;
-/// The error that ends a script whose time is used up.
-const TIMED_OUT: &str = "the script has timed out";
 
 /// The maximum number of engines that a thread keeps, and the memory that each may use between runs.
 const KEPT_MAX: usize = 32;
@@ -64,14 +59,16 @@ impl Interpreter {
 
     /// Runs a script. Returns its reply, and the draft with its changes.
     pub(crate) fn run(&mut self, call: &Arc<Call>, draft: Draft) -> Result<(Reply, Draft), MapError> {
+        let _budget = budget::begin(draft.limits());
         let loaded = match self.load(call) {
             Ok(loaded) => loaded,
             Err(refusal) => return Ok((Reply::Error(refusal.0), draft)),
         };
-        let run = || evaluate(&loaded, call).unwrap_or_else(|error| failed(call, &error.to_string()));
+        let run = || evaluate(&loaded.lua, &loaded.script, call);
         let result = host::with_script(draft, (&self.shared, &self.runtime), call, run)?;
         let is_small = || loaded.lua.used_memory() <= KEPT_BYTES_MAX;
-        if is_small() || (loaded.lua.gc_collect().is_ok() && is_small()) {
+        // A stop can leave an engine that fails at every instruction.
+        if budget::stopped().is_none() && (is_small() || (loaded.lua.gc_collect().is_ok() && is_small())) {
             self.engines.drain(..(self.engines.len() + 1).saturating_sub(KEPT_MAX));
             self.engines.push(Loaded { is_used: true, ..loaded });
         }
@@ -107,13 +104,6 @@ pub(super) fn drop_changed_engines() {
         engines
             .retain_mut(|loaded| !std::mem::take(&mut loaded.is_used) || is_as_new(loaded).unwrap_or(false));
     });
-}
-
-/// Raises an error at every following instruction. A single error would not be enough, because the script could catch
-/// it, also in other coroutines.
-fn raise_timeout(lua: &Lua, _: &Debug<'_>) -> mlua::Result<VmState> {
-    lua.set_global_hook(HookTriggers::new().every_nth_instruction(1), raise_timeout)?;
-    Err(mlua::Error::runtime(TIMED_OUT))
 }
 
 fn failed(call: &Call, message: &str) -> Reply {
@@ -160,13 +150,23 @@ fn no_engine(error: mlua::Error) -> Refusal {
     Refusal(format!("ERR cannot start a script: {error}").into())
 }
 
-fn evaluate(Loaded { lua, script, .. }: &Loaded, call: &Call) -> mlua::Result<Reply> {
-    lua.set_global_hook(HookTriggers::new().every_nth_instruction(CHECK_INTERVAL), |lua, debug| {
-        if host::is_timed_out() { raise_timeout(lua, debug) } else { Ok(VmState::Continue) }
-    })?;
+/// Runs a script within the budget of this thread. Fails if it is stopped.
+pub(super) fn evaluate(lua: &Lua, script: &Function, call: &Call) -> Result<Reply, Refusal> {
+    let reply = reply_of(lua, script, call).unwrap_or_else(|error| {
+        if matches!(error, mlua::Error::MemoryError(_)) {
+            budget::out_of_memory();
+        }
+        failed(call, &error.to_string())
+    });
+    budget::stopped().map_or(Ok(reply), Err)
+}
+
+fn reply_of(lua: &Lua, script: &Function, call: &Call) -> mlua::Result<Reply> {
+    budget::enforce(lua)?;
     let strings = |all: &[Bytes]| sequence(lua, all.iter().map(|word| lua.create_string(word)));
     let globals = lua.globals();
     let bytes = call.keys.iter().chain(&call.arguments).map(|word| size_of_val(word) + word.len()).sum();
+    budget::earn(Work { items: 0, bytes }, Duration::ZERO);
     build(lua, bytes, || {
         globals.raw_set("KEYS", strings(&call.keys)?)?;
         globals.raw_set("ARGV", strings(&call.arguments)?)
@@ -201,12 +201,12 @@ pub(super) fn engine() -> mlua::Result<Lua> {
     // After a panic, the draft may be half changed, so the script must not go on.
     let options = LuaOptions::default().catch_rust_panics(false);
     let lua = Lua::new_with(StdLib::TABLE | StdLib::STRING | StdLib::MATH, options)?;
-    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    budget::limit_allocations(&lua)?;
     let globals = lua.globals();
     let redis = lua.create_table()?;
     redis.raw_set("raw", lua.create_function(host::run_command)?)?;
     redis.raw_set("protocol", lua.create_function(host::set_protocol)?)?;
-    redis.raw_set("timed_out", TIMED_OUT)?;
+    redis.raw_set("stop", lua.create_function(|_, reason: String| Err::<(), _>(budget::stop(&reason)))?)?;
     redis.raw_set("may_run", lua.create_function(host::may_run)?)?;
     redis.raw_set("sha1hex", lua.create_function(|_, text: LuaString| Ok(hash(&text.as_bytes())))?)?;
     globals.raw_set("redis", redis)?;

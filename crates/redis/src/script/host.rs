@@ -2,39 +2,40 @@
 
 use std::cell::RefCell;
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use bytes::Bytes;
 use mlua::{Lua, Table, Value};
 use tokio::runtime::Handle;
 
-use super::MEMORY_BYTES_MAX;
+use super::budget;
 use super::call::Call;
+use super::progress::Progress;
 use super::tables::build;
 use super::values::from_reply;
 use crate::command::{self, Command, ConnectionCommand, Run};
 use crate::databases::none_selected;
 use crate::draft::Draft;
+use crate::info::info;
 use crate::map::MapError;
 use crate::number::format_double;
 use crate::pubsub::{self, Numbers};
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, reply_too_large};
 use crate::reply::{OK, Reply, Version};
 use crate::scan::{self, KeyFilter};
+use crate::sentinel::ClientRoute;
 use crate::server;
 use crate::shared::Shared;
 use crate::source::database_of;
 
-/// The maximum run time of a script.
-const TIME_MAX: Duration = Duration::from_secs(5);
-const TIMED_OUT: Refusal = Refusal::new("ERR the script ran for more than 5 s: nothing of it was written");
+const MEMORY_BYTES_MAX: usize = 64 << 20;
 const TOO_LARGE: Refusal = Refusal::new("ERR the script's changes exceed 64 MiB: nothing of it was written");
 /// The drafts are measured whenever they may have grown by this much.
 const MEASURE_STEP_BYTES: usize = 16 << 20;
 /// About what a draft needs for a key or an element, besides its bytes.
 const WORD_BYTES: usize = 128;
-/// The maximum number of keys that a script gets at once.
-const SCRIPT_KEYS_MAX: usize = 1 << 20;
+/// A script can list this many keys at once, or as many as it may use if that is more.
+const LISTED_KEYS_MIN: usize = 1 << 20;
 /// How often `RANDOMKEY` looks for a key that the script has not deleted.
 const RANDOM_ATTEMPTS_MAX: usize = 100;
 
@@ -53,7 +54,8 @@ struct Running {
     version: Version,
     /// An error that ends the run, whatever the script returns.
     error: Option<MapError>,
-    began: Instant,
+    progress: Progress,
+    has_written: bool,
     /// By how much the drafts may have grown since they were last measured.
     unmeasured_bytes: usize,
 }
@@ -67,9 +69,10 @@ pub(super) fn with_script(
     draft: Draft,
     (shared, runtime): (&Arc<Shared>, &Handle),
     call: &Arc<Call>,
-    run: impl FnOnce() -> Reply,
+    run: impl FnOnce() -> Result<Reply, Refusal>,
 ) -> Result<(Reply, Draft), MapError> {
     let database = draft.database;
+    let progress = Progress::new(draft.len(), draft.limits().write_keys_max);
     RUNNING.replace(Some(Running {
         draft,
         others: Vec::new(),
@@ -79,7 +82,8 @@ pub(super) fn with_script(
         runtime: runtime.clone(),
         version: Version::Two,
         error: None,
-        began: Instant::now(),
+        progress,
+        has_written: false,
         unmeasured_bytes: 0,
     }));
     let reply = run();
@@ -87,12 +91,7 @@ pub(super) fn with_script(
     running.select(database);
     let Running { draft, others, error, .. } = running;
     error.map_or(Ok(()), Err)?;
-    Ok((reply, draft.combine(others).map_err(MapError::Invalid)?))
-}
-
-/// Whether the running script has used up its time.
-pub(super) fn is_timed_out() -> bool {
-    RUNNING.with_borrow_mut(|running| running.as_mut().is_some_and(|running| running.check_time().is_err()))
+    Ok((reply.map_err(MapError::Invalid)?, draft.combine(others).map_err(MapError::Invalid)?))
 }
 
 /// The number of words in a command, and a list of them. Lua passes up to 8,000 arguments, but `mlua` takes fewer.
@@ -100,11 +99,13 @@ type Arguments = (usize, Table);
 
 /// `redis.call`, which returns errors as values.
 pub(super) fn run_command(lua: &Lua, arguments: Arguments) -> mlua::Result<Value> {
-    let outcome = match words(&arguments) {
-        Ok(words) => RUNNING.with_borrow_mut(|running| running.as_mut().map(|running| running.run(&words))),
-        Err(refusal) => Some(Err(refusal)),
-    };
-    let reply = outcome.unwrap_or(Ok(Reply::Null)).unwrap_or_else(|refusal| Reply::Error(refusal.0));
+    let outcome = words(&arguments)?.and_then(|words| {
+        RUNNING.with_borrow_mut(|running| {
+            running.as_mut().map_or(Ok(Reply::Null), |running| running.run(&words))
+        })
+    });
+    budget::check()?;
+    let reply = outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0));
     let version = RUNNING.with_borrow(|running| running.as_ref().map_or(Version::Two, |it| it.version));
     build(lua, reply.bytes(), || from_reply(lua, &reply, version))
 }
@@ -118,7 +119,7 @@ pub(super) fn set_protocol(_: &Lua, version: f64) -> mlua::Result<()> {
 
 /// `redis.acl_check_cmd`: whether the user may run a command. `None`: it is not a valid command.
 pub(super) fn may_run(_: &Lua, arguments: Arguments) -> mlua::Result<Option<bool>> {
-    let Ok(words) = words(&arguments) else { return Ok(None) };
+    let Ok(words) = words(&arguments)? else { return Ok(None) };
     let Ok(command) = command::find(&words) else { return Ok(None) };
     Ok(RUNNING.with_borrow(|running| {
         Some(running.as_ref().is_some_and(|running| running.check_rights(command, &words[1..]).is_ok()))
@@ -126,23 +127,20 @@ pub(super) fn may_run(_: &Lua, arguments: Arguments) -> mlua::Result<Option<bool
 }
 
 /// Copies a command and its arguments out of the engine.
-fn words((count, list): &Arguments) -> Result<Vec<Bytes>, Refusal> {
+fn words((count, list): &Arguments) -> mlua::Result<Result<Vec<Bytes>, Refusal>> {
     if *count == 0 {
-        return Err(Refusal::new("ERR Please specify at least one argument for this redis.call() call"));
+        return Ok(Err(Refusal::new("ERR Please specify at least one argument for this redis.call() call")));
     }
     let (mut words, mut bytes) = (Vec::with_capacity(*count), 0);
     for index in 1..=*count {
-        let word = list.raw_get(index).ok().as_ref().and_then(word);
-        let word =
-            word.ok_or(Refusal::new("ERR Lua redis lib command arguments must be strings or integers"))?;
-        // The same long string can be passed thousands of times.
+        let Some(word) = word(&list.raw_get(index)?) else {
+            return Ok(Err(Refusal::new("ERR Lua redis lib command arguments must be strings or integers")));
+        };
         bytes += word.len();
-        if bytes > MEMORY_BYTES_MAX {
-            return Err(Refusal::new("ERR the arguments of a command exceed 64 MiB"));
-        }
+        budget::check_buffer(bytes)?;
         words.push(word);
     }
-    Ok(words)
+    Ok(Ok(words))
 }
 
 fn word(value: &Value) -> Option<Bytes> {
@@ -155,15 +153,6 @@ fn word(value: &Value) -> Option<Bytes> {
 }
 
 impl Running {
-    /// Fails once the time is used up. The script then fails as a whole, even if it catches all errors.
-    fn check_time(&mut self) -> Result<(), Refusal> {
-        if self.began.elapsed() < TIME_MAX {
-            return Ok(());
-        }
-        self.error = Some(MapError::Invalid(TIMED_OUT));
-        Err(TIMED_OUT)
-    }
-
     /// Counts a command. The script fails as a whole once its drafts hold far more than a transaction can write.
     fn check_size(&mut self, words: &[Bytes]) -> Result<(), Refusal> {
         // Strings can be longer than the arguments from which they result.
@@ -181,10 +170,27 @@ impl Running {
     }
 
     fn run(&mut self, request: &Vec<Bytes>) -> Result<Reply, Refusal> {
-        // A command on a large collection takes long, but counts as few instructions.
-        self.check_time()?;
-        let command = command::find(request)?;
-        let words = &request[1..];
+        let (command, words, began) = (command::find(request)?, &request[1..], Instant::now());
+        let reply = self.dispatch(command, words).inspect_err(|refusal| {
+            // A script does not expect errors that Redis does not have, and may have popped a job already.
+            if self.error.is_some() || self.is_of_limit(refusal) {
+                budget::stop(&refusal.0);
+            }
+        })?;
+        self.has_written |= command.writes;
+        let keys = self.others.iter().chain([&self.draft]).map(Draft::len).sum();
+        if let Some(work) = self.progress.note(command, words, &reply, keys) {
+            budget::earn(work, began.elapsed());
+        }
+        Ok(reply)
+    }
+
+    fn is_of_limit(&self, refusal: &Refusal) -> bool {
+        [self.draft.limits().value_too_large(), reply_too_large()].contains(refusal)
+            || refusal.0.ends_with("are upgraded")
+    }
+
+    fn dispatch(&mut self, command: &Command, words: &[Bytes]) -> Result<Reply, Refusal> {
         if self.is_select_refused && command.name != "select" {
             return Err(none_selected());
         }
@@ -193,7 +199,8 @@ impl Running {
             return Err(Refusal("ERR Write commands are not allowed from read-only scripts.".into()));
         }
         self.check_size(words)?;
-        if command.grows && !self.call.script.header.allows_oom {
+        // As in Redis, a script that has begun to write can finish.
+        if command.grows && !self.has_written && !self.call.script.header.allows_oom {
             self.shared.server.check_memory()?;
         }
         let connection_command = match command.run {
@@ -207,6 +214,10 @@ impl Running {
             }
             ConnectionCommand::Echo => Ok(Reply::Bulk(words[0].clone())),
             ConnectionCommand::Time => Ok(server::time()),
+            ConnectionCommand::Info => {
+                let route = ClientRoute::new(None, self.shared.server.address());
+                Ok(self.runtime.block_on(info(&self.shared, &route, words)))
+            }
             ConnectionCommand::Select => {
                 let database = database_of(&words[0]);
                 self.is_select_refused = database.is_err();
@@ -264,11 +275,15 @@ impl Running {
                 (0, found.into_iter().collect())
             }
             _ => {
-                let mut keys = Vec::new();
+                let (mut keys, keys_max) =
+                    (Vec::new(), self.draft.limits().write_keys_max.max(LISTED_KEYS_MIN));
                 let mut take = |key: Bytes| {
                     keys.push(Bytes::copy_from_slice(&key));
-                    if keys.len() > SCRIPT_KEYS_MAX {
-                        return Err(Refusal("ERR too many keys match: use SCAN".into()));
+                    if keys.len() > keys_max {
+                        let reason =
+                            format!("ERR more than {keys_max} keys match (--redis-write-keys-max): use SCAN");
+                        budget::stop(&reason);
+                        return Err(Refusal(reason.into()));
                     }
                     Ok(())
                 };

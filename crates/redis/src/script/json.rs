@@ -5,13 +5,14 @@ use std::rc::Rc;
 
 use mlua::{Lua, Table, Value};
 
+use super::budget;
 use super::json_decode::decode;
 use super::json_settings::{InvalidNumbers, JsonSettings, functions};
-use super::tables::table;
+use super::tables::{build, table};
 use crate::number::general;
 
-/// The maximum size of encoded data, in bytes.
-pub(super) const BYTES_MAX: usize = 16 << 20;
+/// A text is escaped in parts of this size, because that can make it six times as long.
+const PART_BYTES: usize = 16 << 10;
 
 pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
     let settings = Rc::new(RefCell::new(JsonSettings::new(lua)?));
@@ -21,11 +22,11 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         let settings = of_encode.borrow();
         let mut writer = Writer { out: Vec::new(), settings: &settings };
         // `Table::metatable` panics if Lua refuses memory. The writer creates no values, only references.
-        let limit = lua.set_memory_limit(0)?;
+        lua.set_memory_limit(0)?;
         let written = writer.put(&value, 0);
-        lua.set_memory_limit(limit)?;
+        budget::limit_allocations(lua)?;
         written?;
-        lua.create_string(writer.out)
+        build(lua, writer.out.len(), || lua.create_string(writer.out))
     })?;
     let of_decode = Rc::clone(&settings);
     let decode = lua.create_function(move |lua, text: mlua::LuaString| {
@@ -60,17 +61,14 @@ fn refused<T>(reason: &str) -> mlua::Result<T> {
 
 impl Writer<'_> {
     fn put(&mut self, value: &Value, depth: usize) -> mlua::Result<()> {
-        // A table may contain the same table several times, so a small one can have a large encoding.
-        if self.out.len() > BYTES_MAX {
-            return refused("so much at once");
-        }
+        budget::check_buffer(self.out.len())?;
         match value {
             Value::Nil => self.out.extend(b"null"),
             value if *value == Value::NULL => self.out.extend(b"null"),
             Value::Boolean(is_true) => self.out.extend(is_true.to_string().bytes()),
             Value::Integer(number) => self.out.extend(number.to_string().bytes()),
             Value::Number(number) => self.put_number(*number)?,
-            Value::String(text) => put_text(&mut self.out, &text.as_bytes()),
+            Value::String(text) => put_text(&mut self.out, &text.as_bytes())?,
             Value::Table(_) if depth >= self.settings.encode_depth_max => {
                 return refused(&format!("a table: excessive depth ({})", depth + 1));
             }
@@ -132,9 +130,9 @@ impl Writer<'_> {
                 self.out.push(b',');
             }
             match key {
-                Value::String(key) => put_text(&mut self.out, &key.as_bytes()),
-                Value::Integer(key) => put_text(&mut self.out, key.to_string().as_bytes()),
-                Value::Number(key) => put_text(&mut self.out, general(key, self.settings.digits).as_bytes()),
+                Value::String(key) => put_text(&mut self.out, &key.as_bytes())?,
+                Value::Integer(key) => put_text(&mut self.out, key.to_string().as_bytes())?,
+                Value::Number(key) => put_text(&mut self.out, general(key, self.settings.digits).as_bytes())?,
                 _ => return refused("table: table key must be a number or string"),
             }
             self.out.push(b':');
@@ -145,9 +143,18 @@ impl Writer<'_> {
     }
 }
 
-/// Invalid UTF-8 is written unchanged, as in Redis.
-fn put_text(out: &mut Vec<u8>, text: &[u8]) {
+fn put_text(out: &mut Vec<u8>, text: &[u8]) -> mlua::Result<()> {
     out.push(b'"');
+    for part in text.chunks(PART_BYTES) {
+        escape(out, part);
+        budget::check_buffer(out.len())?;
+    }
+    out.push(b'"');
+    Ok(())
+}
+
+/// Invalid UTF-8 is written unchanged, as in Redis.
+fn escape(out: &mut Vec<u8>, text: &[u8]) {
     for byte in text {
         match byte {
             b'"' | b'\\' | b'/' => out.extend([b'\\', *byte]),
@@ -160,5 +167,4 @@ fn put_text(out: &mut Vec<u8>, text: &[u8]) {
             byte => out.push(*byte),
         }
     }
-    out.push(b'"');
 }

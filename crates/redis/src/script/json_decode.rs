@@ -126,7 +126,7 @@ impl<'a> Parser<'a> {
     fn string(&mut self) -> mlua::Result<LuaString> {
         let mut text = Vec::new();
         loop {
-            text.extend(self.take_while(|byte| !b"\"\\\0".contains(&byte)));
+            text.extend(self.take_while(|byte| !matches!(byte, b'"' | b'\\' | 0)));
             match self.rest {
                 [b'"', rest @ ..] => {
                     self.rest = rest;

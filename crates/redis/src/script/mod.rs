@@ -1,7 +1,9 @@
 //! Lua 5.1 scripts, with the libraries that Redis provides. Like a command, a script runs on a draft and is atomic.
 
 mod bits;
+mod budget;
 mod call;
+mod deadline;
 mod engine;
 mod header;
 mod host;
@@ -9,6 +11,7 @@ mod json;
 mod json_decode;
 mod json_settings;
 mod pack;
+mod progress;
 mod structs;
 mod tables;
 #[cfg(test)]
@@ -25,7 +28,6 @@ use raftmap::users::Rights;
 use self::call::hash;
 pub(crate) use self::call::{Call as ScriptCall, Script};
 pub(crate) use self::engine::{Interpreter, check, round_trip};
-use self::tables::MEMORY_BYTES_MAX;
 pub(crate) use self::threads::spawn;
 use crate::command::{ConnectionCommand, wrong_number};
 use crate::refusal::{NOT_AN_INTEGER, Refusal};

@@ -2,7 +2,7 @@
 
 use mlua::{Lua, MultiValue, Table, Value, Variadic};
 
-use super::json::BYTES_MAX;
+use super::budget;
 use super::tables::{build, push_result, table};
 
 /// Tables that are nested more deeply are encoded as nil, as in Redis.
@@ -17,13 +17,13 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         }
         let mut out = Vec::new();
         values.iter().try_for_each(|value| encode(&mut out, value, 0))?;
-        lua.create_string(out)
+        build(lua, out.len(), || lua.create_string(out))
     })?;
     let unpack = lua.create_function(|lua, text: mlua::LuaString| {
         let text = text.as_bytes();
         let (mut rest, mut all) = (&text[..], Vec::new());
         while !rest.is_empty() {
-            push_result(&mut all, build(lua, text.len(), || decode(lua, &mut rest, 0))?)?;
+            push_result(&mut all, build(lua, rest.len(), || decode(lua, &mut rest, 0))?)?;
         }
         Ok(MultiValue::from_iter(all))
     })?;
@@ -84,10 +84,7 @@ fn put_length(
 }
 
 fn encode(out: &mut Vec<u8>, value: &Value, depth: usize) -> mlua::Result<()> {
-    // A table may contain the same table several times, so a small one can have a large encoding.
-    if out.len() > BYTES_MAX {
-        return Err(mlua::Error::runtime("too much to be packed"));
-    }
+    budget::check_buffer(out.len())?;
     match value {
         Value::Boolean(is_true) => out.push(if *is_true { 0xc3 } else { 0xc2 }),
         Value::Integer(number) => put_integer(out, *number),
@@ -177,7 +174,9 @@ fn length(rest: &mut &[u8], count: usize) -> mlua::Result<usize> {
 #[expect(clippy::cast_precision_loss, reason = "all Lua 5.1 numbers are f64")]
 fn decode(lua: &Lua, rest: &mut &[u8], depth: usize) -> mlua::Result<Value> {
     if depth > DECODE_DEPTH_MAX {
-        return Err(mlua::Error::runtime("the input is nested too deeply"));
+        return Err(budget::stop(&format!(
+            "ERR the input is nested too deeply: cmsgpack takes {DECODE_DEPTH_MAX} levels"
+        )));
     }
     let kind = bytes(rest, 1)?[0];
     let text = |rest: &mut &[u8], length| Ok(Value::String(lua.create_string(bytes(rest, length)?)?));

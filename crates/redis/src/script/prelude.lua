@@ -1,10 +1,10 @@
 -- Runs in each new engine, and removes what scripts must not use. Redis has a modified Lua for the same purpose.
-local raw, protocol, may_run, timed_out = redis.raw, redis.protocol, redis.may_run, redis.timed_out
+local raw, protocol, may_run, stop = redis.raw, redis.protocol, redis.may_run, redis.stop
 local protected, handled, resume, compile = pcall, xpcall, coroutine.resume, loadstring
 local byte, find, match, gmatch, gsub = string.byte, string.find, string.match, string.gmatch, string.gsub
 -- Scripts can replace global functions, but must not change what the checks below do.
 local error, select, tostring, type, null = error, select, tostring, type, cjson.null
-redis.raw, redis.protocol, redis.may_run, redis.timed_out = nil, nil, nil, nil
+redis.raw, redis.protocol, redis.may_run, redis.stop = nil, nil, nil, nil
 function redis.pcall(...) return raw(select('#', ...), {...}) end
 function redis.call(...)
     local reply = raw(select('#', ...), {...})
@@ -38,12 +38,7 @@ local function caught(is_done, ...)
 end
 function pcall(...) return caught(protected(...)) end
 function xpcall(run, handler)
-    return handled(run, function(reason)
-        local text = as_text(reason)
-        -- Lua would run the handler of this error without any checks of the time.
-        if is_object(reason) and text == timed_out then return text end
-        return handler(text)
-    end)
+    return handled(run, function(reason) return handler(as_text(reason)) end)
 end
 local function resumed(is_done, ...)
     if is_done then return true, ... end
@@ -54,7 +49,9 @@ function coroutine.resume(...) return resumed(resume(...)) end
 local REPETITIONS_MAX = 50000
 local function checked(pattern)
     local is_long = type(pattern) == 'string' and #pattern > REPETITIONS_MAX
-    if is_long and select(2, gsub(pattern, '[?*+-]', '')) > REPETITIONS_MAX then error('pattern too complex') end
+    if is_long and select(2, gsub(pattern, '[?*+-]', '')) > REPETITIONS_MAX then
+        stop('ERR pattern too complex: it is limited to ' .. REPETITIONS_MAX .. ' repetitions')
+    end
     return pattern
 end
 function string.find(text, pattern, from, is_plain)

@@ -2,8 +2,8 @@
 
 use mlua::{Lua, MultiValue, Table, Value};
 
-use super::MEMORY_BYTES_MAX;
-use super::tables::{push_result, table};
+use super::budget;
+use super::tables::{build, push_result, table};
 
 /// One element of a format.
 enum Part {
@@ -73,7 +73,7 @@ impl<'a> Format<'a> {
                 b'x' => Part::Padding,
                 b's' => Part::ZeroEnded,
                 b'c' => match self.number().unwrap_or(1) {
-                    bytes if bytes <= MEMORY_BYTES_MAX => Part::Text(bytes),
+                    bytes if i32::try_from(bytes).is_ok() => Part::Text(bytes),
                     _ => return refused("integer overflow in option".to_owned()),
                 },
                 other => return refused(format!("invalid format option '{}'", other.escape_ascii())),
@@ -116,7 +116,8 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
         let mut arguments = arguments.into_iter();
         let format = arguments.next().and_then(|format| format.as_string().cloned());
         let format = format.ok_or_else(|| mlua::Error::runtime("bad argument #1 (string expected)"))?;
-        lua.create_string(packed(lua, &format.as_bytes(), arguments)?)
+        let out = packed(lua, &format.as_bytes(), arguments)?;
+        build(lua, out.len(), || lua.create_string(out))
     })?;
     let unpack = lua.create_function(
         |lua, (format, data, from): (mlua::LuaString, mlua::LuaString, Option<usize>)| {
@@ -145,10 +146,7 @@ pub(super) fn library(lua: &Lua) -> mlua::Result<Table> {
 fn packed(lua: &Lua, format: &[u8], mut values: impl Iterator<Item = Value>) -> mlua::Result<Vec<u8>> {
     let (mut format, mut out) = (Format::new(format), Vec::new());
     while let Some((part, align)) = format.next()? {
-        // The same long string can be passed thousands of times.
-        if out.len() > MEMORY_BYTES_MAX {
-            return Err(mlua::Error::runtime("too much to be packed"));
-        }
+        budget::check_buffer(out.len())?;
         out.resize(aligned(out.len(), align), 0);
         if let Part::Padding = part {
             out.push(0);

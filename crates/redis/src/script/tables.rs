@@ -2,21 +2,22 @@
 
 use mlua::{Function, IntoLua, Lua, Table};
 
-/// The maximum memory of a script's engine. Its changes, and the arguments of a command, have the same limit.
-pub(super) const MEMORY_BYTES_MAX: usize = 64 << 20;
+use super::budget;
+
 const SMALL_BYTES_MAX: usize = 16 << 10;
 
 /// Creates Lua values from data of this size. `create` must run no Lua code.
 ///
 /// Under a memory limit, `mlua` protects each step with a call, which takes longer than the step. So the limit is
-/// lifted for values that cannot reach it.
+/// lifted for small values.
 pub(super) fn build<T>(lua: &Lua, bytes: usize, create: impl FnOnce() -> mlua::Result<T>) -> mlua::Result<T> {
-    if bytes > SMALL_BYTES_MAX || lua.used_memory() > MEMORY_BYTES_MAX / 2 {
+    if bytes > SMALL_BYTES_MAX {
+        budget::make_room(lua, bytes)?;
         return create();
     }
     lua.set_memory_limit(0)?;
     let created = create();
-    lua.set_memory_limit(MEMORY_BYTES_MAX)?;
+    budget::limit_allocations(lua)?;
     created
 }
 

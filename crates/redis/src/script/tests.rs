@@ -1,26 +1,43 @@
 //! Tests of the Lua libraries. Unless a test says otherwise, the expected results are those of Redis.
 
-use std::sync::mpsc;
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
 
-use mlua::{Function, LuaString};
+use bytes::Bytes;
+use raftmap::users::Rights;
 
-use super::engine::{compile, engine};
-use super::spawn;
+use super::engine::{compile, engine, evaluate};
+use super::{Script, ScriptCall, budget, spawn};
+use crate::limits::Limits;
+use crate::reply::Reply;
 
-/// Runs a script that uses no commands. Returns its text or its error, with escapes for bytes that are not printable.
-fn run(code: &str) -> Result<String, String> {
+/// Runs a script that uses no commands. Returns its text, with escapes for bytes that are not printable, or its error.
+fn run_with(limits: Limits, code: &str, arguments: Vec<Bytes>) -> Result<String, String> {
     let (sender, result) = mpsc::channel();
-    let code = code.to_owned();
+    let (script, rights) =
+        (Arc::new(Script::parse(code.as_bytes()).unwrap()), Arc::new(Rights::of_maps(Vec::new())));
+    let call = ScriptCall { script, keys: Vec::new(), arguments, rights, writes: false };
     let run = move || {
+        let _budget = budget::begin(&limits);
         let lua = engine().unwrap();
-        let run: Function = lua.named_registry_value("run").unwrap();
-        let script = compile(&lua, code.as_bytes()).unwrap();
-        let (is_done, text): (bool, LuaString) = run.call(script).unwrap();
-        let text = text.as_bytes().escape_ascii().to_string().replace("\\\"", "\"").replace("\\'", "'");
-        if is_done { Ok(text) } else { Err(text) }
+        evaluate(&lua, &compile(&lua, &call.script.code).unwrap(), &call)
     };
     spawn(run, move |result| sender.send(result).unwrap());
-    result.recv().unwrap()
+    match result.recv_timeout(Duration::from_secs(60)).unwrap().map_err(|stopped| stopped.0.into_owned())? {
+        Reply::Bulk(text) => Ok(text.escape_ascii().to_string().replace("\\\"", "\"").replace("\\'", "'")),
+        Reply::Integer(number) => Ok(number.to_string()),
+        Reply::Error(error) => Err(error.into_owned()),
+        other => panic!("{code}: {other:?}"),
+    }
+}
+
+/// Runs a script with 8 MiB of memory.
+fn run(code: &str) -> Result<String, String> {
+    run_with(
+        Limits { value_bytes_max: 1 << 20, write_bytes_max: 2 << 20, ..Limits::default() },
+        code,
+        Vec::new(),
+    )
 }
 
 fn assert_values(cases: &[(&str, &str)]) {
@@ -171,18 +188,58 @@ fn no_script_overflows_the_stack() {
     assert_eq!(nested("#('a'):rep(50000):match(('a?'):rep(50000))").unwrap(), "50000");
     for function in ["find", "match", "gmatch", "gfind", "gsub"] {
         let code = format!("type = tostring string.{function}(('a'):rep(1e6), ('a?'):rep(1e6), 1)");
-        assert_errors(&[(&code, "user_script:1: pattern too complex")]);
+        assert_errors(&[(&code, "ERR pattern too complex")]);
     }
     assert_values(&[("(('-'):rep(1e6):find(('-'):rep(1e6), 1, true))", "1")]);
 }
 
-/// Without the limit, the server would allocate gigabytes before the engine refuses the result.
+/// The encoders fill buffers outside of Lua, and a concatenation allocates its result in one step.
 #[test]
-fn a_struct_is_limited_while_it_is_packed() {
-    let code = "local text, all = ('a'):rep(2^20), {}
-        for i = 1, 200 do all[i] = text end
-        struct.pack(('c0'):rep(200), unpack(all))";
-    assert_errors(&[(code, "too much to be packed")]);
+fn a_script_cannot_catch_the_lack_of_memory() {
+    let at_once = format!("return {}", ["text"; 100].join(" .. "));
+    for greedy in [
+        "struct.pack(('c0'):rep(200), unpack(all))",
+        "cjson.encode(all)",
+        "cmsgpack.pack(all)",
+        "for i = 1, 20 do all[i] = text .. i end",
+        &at_once,
+        &format!("coroutine.resume(coroutine.create(function() {at_once} end))"),
+    ] {
+        let code = format!(
+            "local text, all = ('a'):rep(2^20), {{}}
+            for i = 1, 200 do all[i] = text end
+            pcall(function() {greedy} end)
+            return 'caught'"
+        );
+        assert_errors(&[(&code, "8388608 bytes of memory, a limit that grows with --redis-write-bytes-max")]);
+    }
+}
+
+#[test]
+fn garbage_does_not_count() {
+    let code = "collectgarbage('stop')
+        local text, last = ('a'):rep(2^20)
+        for i = 1, 100 do last = text .. i end
+        return #last";
+    assert_eq!(run(code).unwrap(), "1048579");
+}
+
+/// With colliding hashes, these would exceed the limit of time by minutes.
+#[test]
+fn a_script_holds_100_000_similar_jobs() {
+    let half = "t".repeat(500);
+    let jobs = (100_000..200_000).map(|user| format!("{half}{user}{half}").into()).collect();
+    assert_eq!(run_with(Limits::default(), "return #ARGV", jobs).unwrap(), "100000");
+}
+
+#[test]
+#[ignore = "needs time: a job of 16 MiB"]
+fn the_largest_job_is_decoded_changed_and_encoded() {
+    let job = format!(r#"{{"text":"{}"}}"#, "t".repeat(16 << 20));
+    let code = "local job = cjson.decode(ARGV[1])
+        job.text, job.attempts = job.text .. '!', 1
+        return #struct.pack('c0b', cjson.encode(cmsgpack.unpack(cmsgpack.pack(job))), 0) - #ARGV[1]";
+    assert_eq!(run_with(Limits::default(), code, vec![job.into()]).unwrap(), "15");
 }
 
 #[test]
@@ -195,6 +252,14 @@ fn the_number_of_results_is_limited() {
 }
 
 #[test]
+fn unpack_refuses_a_range_whose_length_overflows() {
+    assert_errors(&[
+        ("unpack({}, 0, 2^31 - 1)", "too many results"),
+        ("unpack({}, -2^31, 2^31 - 1)", "too many results"),
+    ]);
+}
+
+#[test]
 fn encoding_at_the_limit_of_memory_does_not_panic() {
     let code = "collectgarbage('stop')
         local empty, nested, filler = setmetatable({}, {}), {}, nil
@@ -202,5 +267,10 @@ fn encoding_at_the_limit_of_memory_does_not_panic() {
         cjson.encode(1)
         while collectgarbage('count') < 65532 do filler = {filler} end
         return cjson.encode(nested)";
-    assert_errors(&[(code, "not enough memory")]);
+    // Without a budget, nothing stops the script before its allocations fail.
+    let (sender, result) = mpsc::channel();
+    let run = move || engine().unwrap().load(code).exec().map_err(|error| error.to_string());
+    spawn(run, move |result| sender.send(result).unwrap());
+    let result = result.recv().unwrap();
+    assert!(result.as_ref().err().is_none_or(|error| error.contains("not enough memory")), "{result:?}");
 }

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 use mlua::{Lua, Value};
 
+use super::budget;
 use super::tables::sequence;
 use crate::number::format_double;
 use crate::reply::{REPLY_BYTES_MAX, Reply, Version};
@@ -111,11 +112,11 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
 }
 
 fn counted(reply: Reply, bytes: &mut usize) -> mlua::Result<Reply> {
-    *bytes += reply.bytes();
+    *bytes += reply.bytes().max(size_of::<Reply>());
     if *bytes > REPLY_BYTES_MAX {
-        return Err(mlua::Error::runtime(format!("the reply is limited to {REPLY_BYTES_MAX} bytes")));
+        return Err(budget::stop(&format!("ERR the reply is limited to {REPLY_BYTES_MAX} bytes")));
     }
-    Ok(reply)
+    budget::note_buffer(*bytes).map(|()| reply)
 }
 
 #[cfg(test)]

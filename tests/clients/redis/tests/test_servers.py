@@ -151,14 +151,14 @@ def test_scripts_have_the_results_of_redis(shared: Redis, script: str, result: o
 @pytest.mark.parametrize(
     "commands",
     [
-        "local all = {} for i = 1, 100 do all[i] = text end redis.call('exists', unpack(all))",
+        "local all = {} for i = 1, 200 do all[i] = text end redis.call('exists', unpack(all))",
         "for i = 1, 100 do redis.call('hset', 'hash', i, text) end",
         "for i = 1, 100 do redis.call('publish', 'channel', text) end",
         "for i = 1, 100 do redis.call('setrange', i, #text, 'x') end",
     ],
 )
 def test_the_memory_for_the_commands_of_a_script_is_limited(shared: Redis, commands: str) -> None:
-    with pytest.raises(ResponseError, match="exceed 64 MiB"):
+    with pytest.raises(ResponseError, match="--redis-write-bytes-max"):
         shared.eval(f"local text = ('x'):rep(1000000) {commands}", 0)
 
 

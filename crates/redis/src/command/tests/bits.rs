@@ -32,11 +32,11 @@ fn hyperloglogs_count_as_those_of_redis() {
         r"PFCOUNT logins -> 0
         PFADD logins 7 someone@example.com -> 1
         PFADD logins 7 -> 0
-        GET logins -> @SPARSE@
+        GET logins -> HYLL\x01\x00\x00\x00\x00\x00\x00\x00\x00\x00\x00\x80^{\x84[y\x80F\x07
         PFCOUNT logins -> 2
-        PFCOUNT dense -> @DENSE@
+        PFCOUNT dense -> 4985
         PFMERGE logins dense none -> OK
-        PFCOUNT logins -> @BOTH@
+        PFCOUNT logins -> 4986
         APPEND dense x -> 12305
         PFADD dense 1 -> WRONGTYPE Key is not a valid HyperLogLog string value.",
     );

@@ -1,0 +1,211 @@
+//! Limits the time and the memory of the script that runs on this thread.
+//!
+//! A script that reaches a limit is *stopped*: it fails as a whole and changes nothing, even if it catches the error.
+
+use std::cell::RefCell;
+use std::sync::{Condvar, Mutex, PoisonError};
+use std::time::{Duration, Instant};
+
+use mlua::debug::Debug;
+use mlua::{HookTriggers, Lua, VmState};
+
+use super::deadline::{Deadline, Work};
+use crate::limits::Limits;
+use crate::refusal::Refusal;
+
+/// Lua calls the hook after this many instructions, and at the times that `lua/additions.h` describes.
+const HOOK_INSTRUCTIONS: u32 = 10_000;
+/// An encoder checks the time after this many values.
+const ENCODER_STEPS: usize = 1024;
+
+/// A script whose values exceed this size needs one of a few turns. That bounds the memory of all scripts together.
+const SMALL_BYTES_MAX: usize = 8 << 20;
+const TURNS: usize = 2;
+/// What Lua can allocate for a script without a turn. A single step can get that far before the hook runs.
+const SMALL_ALLOCATION_BYTES_MAX: usize = 64 << 20;
+/// A script holds its input, a decoded form, a changed one and its output.
+const COPIES: usize = 4;
+
+static TAKEN_TURNS: Mutex<usize> = Mutex::new(0);
+static TURN_IS_FREE: Condvar = Condvar::new();
+
+/// The permission to use much memory. Its holder waits for no other script.
+struct Turn;
+
+impl Turn {
+    fn wait() -> Self {
+        let taken = TAKEN_TURNS.lock().unwrap_or_else(PoisonError::into_inner);
+        *TURN_IS_FREE.wait_while(taken, |taken| *taken >= TURNS).unwrap_or_else(PoisonError::into_inner) += 1;
+        Self
+    }
+}
+
+impl Drop for Turn {
+    fn drop(&mut self) {
+        *TAKEN_TURNS.lock().unwrap_or_else(PoisonError::into_inner) -= 1;
+        TURN_IS_FREE.notify_one();
+    }
+}
+
+struct Budget {
+    /// Moves forward by the wait for a turn.
+    began: Instant,
+    deadline: Deadline,
+    /// The limit of Lua's values, without garbage.
+    bytes_max: usize,
+    /// Lua 5.1 collects by the number of objects, and never because memory is short. So this size forces a collection.
+    collect_at_bytes: usize,
+    turn: Option<Turn>,
+    encoded_values: usize,
+    stopped: Option<Refusal>,
+}
+
+thread_local! {
+    /// Any call of Lua can run the hook, so this must not be borrowed meanwhile.
+    static BUDGET: RefCell<Option<Budget>> = const { RefCell::new(None) };
+}
+
+fn with<T>(run: impl FnOnce(&mut Budget) -> T) -> Option<T> {
+    BUDGET.with_borrow_mut(|budget| budget.as_mut().map(run))
+}
+
+impl Budget {
+    /// Notes that the script needs this much memory.
+    fn hold(&mut self, bytes: usize) {
+        if bytes > SMALL_BYTES_MAX && self.turn.is_none() && self.stopped.is_none() {
+            let asked = Instant::now();
+            self.turn = Some(Turn::wait());
+            self.began += asked.elapsed();
+        }
+    }
+
+    fn out_of_memory(&mut self) {
+        let bytes = self.bytes_max;
+        self.stop(&match self.turn.is_none() && bytes > SMALL_ALLOCATION_BYTES_MAX {
+            true => format!("ERR a small script cannot grow to {SMALL_ALLOCATION_BYTES_MAX} bytes of memory in one step"),
+            false => format!("ERR the script needs more than {bytes} bytes of memory, a limit that grows with --redis-write-bytes-max"),
+        });
+    }
+
+    fn stop(&mut self, reason: &str) {
+        self.stopped
+            .get_or_insert_with(|| Refusal(format!("{reason}; the script has changed nothing").into()));
+    }
+}
+
+/// Ends the budget on drop. Drop a large engine first, because that lets the next one grow.
+pub(super) struct Guard;
+
+impl Drop for Guard {
+    fn drop(&mut self) {
+        BUDGET.set(None);
+    }
+}
+
+pub(super) fn begin(limits: &Limits) -> Guard {
+    let largest = limits.write_bytes_max.max(limits.value_bytes_max);
+    BUDGET.set(Some(Budget {
+        began: Instant::now(),
+        deadline: Deadline::new(limits.write_keys_max),
+        bytes_max: largest.saturating_mul(COPIES).max(SMALL_BYTES_MAX),
+        collect_at_bytes: SMALL_BYTES_MAX,
+        turn: None,
+        encoded_values: 0,
+        stopped: None,
+    }));
+    Guard
+}
+
+/// Subjects an engine to the budget.
+pub(super) fn enforce(lua: &Lua) -> mlua::Result<()> {
+    limit_allocations(lua)?;
+    lua.set_global_hook(HookTriggers::new().every_nth_instruction(HOOK_INSTRUCTIONS), hook)
+}
+
+fn hook(lua: &Lua, _: &Debug<'_>) -> mlua::Result<VmState> {
+    let checked = make_room(lua, 0).and_then(|()| check());
+    if checked.is_err() {
+        // The script can catch an error, so every further instruction raises one.
+        lua.set_global_hook(HookTriggers::new().every_nth_instruction(1), hook)?;
+    }
+    checked.map(|()| VmState::Continue)
+}
+
+/// Sets the size at which allocations fail. It leaves room for garbage, and for the step that exceeds the limit.
+pub(super) fn limit_allocations(lua: &Lua) -> mlua::Result<()> {
+    let large = with(|budget| budget.turn.as_ref().map(|_| budget.bytes_max.saturating_mul(3) / 2));
+    lua.set_memory_limit(large.flatten().unwrap_or(0).max(SMALL_ALLOCATION_BYTES_MAX)).map(drop)
+}
+
+/// Prepares for new values of this size: collects garbage and waits for a turn, if necessary.
+pub(super) fn make_room(lua: &Lua, bytes: usize) -> mlua::Result<()> {
+    let needed = lua.used_memory() + bytes;
+    if with(|budget| needed > budget.collect_at_bytes && budget.stopped.is_none()) != Some(true) {
+        return Ok(());
+    }
+    lua.gc_collect()?;
+    let live = lua.used_memory();
+    with(|budget| {
+        budget.hold(live + bytes);
+        if live > budget.bytes_max {
+            budget.out_of_memory();
+        }
+        let allowed = if budget.turn.is_some() { budget.bytes_max } else { SMALL_BYTES_MAX };
+        // The margin keeps a script near its limit from collecting at every step.
+        budget.collect_at_bytes =
+            (2 * live + bytes).clamp(SMALL_BYTES_MAX, allowed.saturating_add(allowed / 8));
+    });
+    limit_allocations(lua)?;
+    check()
+}
+
+/// Checks a buffer outside of Lua while it is filled. A small table can contain a long string thousands of times.
+pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
+    with(|budget| {
+        // Its content will be copied once more.
+        if bytes > budget.bytes_max / 2 {
+            budget.hold(bytes);
+            budget.out_of_memory();
+        }
+    });
+    note_buffer(bytes)
+}
+
+/// Like [`check_buffer`], for a buffer that has its own limit.
+pub(super) fn note_buffer(bytes: usize) -> mlua::Result<()> {
+    let is_due = with(|budget| {
+        budget.hold(bytes);
+        budget.encoded_values += 1;
+        budget.stopped.is_some() || budget.encoded_values.is_multiple_of(ENCODER_STEPS)
+    });
+    if is_due == Some(true) { check() } else { Ok(()) }
+}
+
+/// Fails if the script is stopped, or its time is used up.
+pub(super) fn check() -> mlua::Result<()> {
+    with(|budget| {
+        budget.deadline.check(budget.began.elapsed()).unwrap_or_else(|reason| budget.stop(&reason))
+    });
+    stopped().map_or(Ok(()), |refusal| Err(mlua::Error::runtime(refusal.0)))
+}
+
+/// Gives the script more time for work that took this long.
+pub(super) fn earn(work: Work, took: Duration) {
+    with(|budget| budget.deadline.extend(budget.began.elapsed(), work, took));
+}
+
+/// Stops the script. The reason starts with an error code.
+pub(super) fn stop(reason: &str) -> mlua::Error {
+    with(|budget| budget.stop(reason));
+    mlua::Error::runtime(reason)
+}
+
+/// Stops the script, because an allocation has failed.
+pub(super) fn out_of_memory() {
+    with(Budget::out_of_memory);
+}
+
+/// Why the script is stopped, if it is.
+pub(super) fn stopped() -> Option<Refusal> {
+    with(|budget| budget.stopped.clone()).flatten()
+}
