@@ -22,18 +22,20 @@ use super::connect::block_on_all_cores;
 use super::console::{ConsoleProxy, open_browser};
 use super::exit::{self, Failure};
 use super::output;
-use super::serve::{RedisLimitArgs, own_entry, read_identity};
+use super::serve::{RedisAccessArgs, RedisLimitArgs, own_entry, read_identity};
 
 const EXAMPLES: &str = "\
 Examples:
     raftmap dev
   Keep the data, and continue with it next time:
-    raftmap dev --data dev-data";
+    raftmap dev --data dev-data
+  For Redis clients in other containers, at redis://:secret@HOST:
+    RAFTMAP_REDIS_PASSWORD=secret raftmap dev --redis-listen 0.0.0.0:6379";
 
 /// Run one server on this machine, for development
 ///
-/// The server listens on the loopback interface only, without TLS. Every program on this machine can use it. Browsers can only use the
-/// printed address of the console, which contains a random token.
+/// The server listens on the loopback interface, without TLS. Every program on this machine can use it. Only the Redis port can
+/// listen elsewhere. Browsers can only use the printed address of the console, which contains a random token.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Dev {
@@ -44,6 +46,13 @@ pub(crate) struct Dev {
     /// Port for Redis clients on 127.0.0.1 [default: 6379, or a free one if that is taken]
     #[arg(long, value_name = "PORT")]
     redis_port: Option<u16>,
+
+    /// Where to serve Redis clients instead; beyond loopback, this requires a password
+    #[arg(long, value_name = "IP:PORT", conflicts_with = "redis_port")]
+    redis_listen: Option<SocketAddr>,
+
+    #[command(flatten)]
+    redis_access: RedisAccessArgs,
 
     /// Port for etcd clients on 127.0.0.1 [default: 2379, or a free one if that is taken]
     #[arg(long, value_name = "PORT")]
@@ -91,11 +100,17 @@ impl Dev {
                 _ = hangup.recv() => {}
             }
         };
+        self.redis_listen.map_or(Ok(()), |address| self.redis_access.check_protects(address))?;
+        let mut redis_options = self.redis_limits.options();
+        redis_options.password = self.redis_access.password()?;
         // Deleted when this function returns.
         let temporary = if self.data.is_none() { Some(TempDir::new().map_err(failed)?) } else { None };
         let data = self.data.as_deref().or(temporary.as_ref().map(TempDir::path)).unwrap_or(Path::new("."));
         let (listener, peer_listen) = self.prepare(data).await?;
-        let redis_listener = bind_or_default(self.redis_port, REDIS_PORT, REDIS_PORT_HINT).await?;
+        let redis_listener = match self.redis_listen {
+            Some(address) => bind(address, ", or set another --redis-listen").await?,
+            None => bind_or_default(self.redis_port, REDIS_PORT, REDIS_PORT_HINT).await?,
+        };
         let etcd_listener = bind_or_default(self.etcd_port, ETCD_PORT, ETCD_PORT_HINT).await?;
         let mut config = NodeConfig::new(data, peer_listen, None);
         config.etcd_listen =
@@ -107,8 +122,7 @@ impl Dev {
             ClientPortConfig { connections_per_address_max: config.connections_max, ..config.clone() };
         let redis_config = self.redis_limits.port_config(&local_config).map_err(failed)?;
         let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &redis_config);
-        let redis = RedisPort::open_with(redis_listener, acceptor, &node, self.redis_limits.options())
-            .map_err(failed)?;
+        let redis = RedisPort::open_with(redis_listener, acceptor, &node, redis_options).map_err(failed)?;
         let etcd =
             EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, local_config, &node);
         let etcd = etcd.map_err(failed)?;
@@ -183,9 +197,12 @@ impl Dev {
             Some(folder) => format!("The data is in {}.", folder.display()),
             None => "The data is deleted at the end; --data DIR keeps it.".to_owned(),
         };
+        let is_default_host = redis.ip().is_unspecified() || redis.ip() == Ipv4Addr::LOCALHOST;
+        let host = if is_default_host { String::new() } else { format!(" -h {}", redis.ip()) };
+        let password = if self.redis_access.has_password() { " --askpass" } else { "" };
         output::line(&format!(
             "A server is ready at {address}. {storage}\n\nConsole: {console}\n\nFrom other terminals and programs:\n  \
-             export RAFTMAP_ENDPOINTS={address} RAFTMAP_INSECURE=true\n  raftmap put greeting hello\n  redis-cli -p {} get greeting\n  \
+             export RAFTMAP_ENDPOINTS={address} RAFTMAP_INSECURE=true\n  raftmap put greeting hello\n  redis-cli -p {}{host}{password} get greeting\n  \
              etcdctl --endpoints {etcd} put color blue\n  raftmap get --map etcd color\n\nPress Ctrl-C to stop.",
             redis.port()
         ))

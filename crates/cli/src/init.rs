@@ -98,7 +98,7 @@ pub(super) fn parse_member(text: &str) -> Result<ServerAddresses, String> {
 
 /// Other servers connect to this address. So it needs a host and a port, and must not be an unspecified address such as
 /// 0.0.0.0.
-fn check_address(address: &str) -> Result<(), String> {
+pub(super) fn check_address(address: &str) -> Result<(), String> {
     let syntax_error = || format!("{address:?} is not host:port (write IPv6 addresses in brackets)");
     let (host, port) = address.rsplit_once(':').ok_or_else(syntax_error)?;
     let port: u16 = port.parse().map_err(|_| syntax_error())?;

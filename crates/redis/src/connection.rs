@@ -198,6 +198,7 @@ impl<'a> Connection<'a> {
                 }
             }
             if let Some(error) = error {
+                self.shared.acceptor.log(self.address, "closing a Redis connection", &error.to_string());
                 Reply::Error(error.to_string().into()).put(&mut self.out, self.version);
                 self.is_closing = true;
             }

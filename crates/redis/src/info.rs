@@ -146,7 +146,7 @@ async fn section(shared: &Arc<Shared>, route: &ClientRoute, name: &str) -> Vec<S
         "CPU" => cpu_lines(),
         "Commandstats" => stats.command_lines(),
         "Errorstats" => stats.error_lines(),
-        "Cluster" => vec!["cluster_enabled:0".to_owned()],
+        "Cluster" => vec![format!("cluster_enabled:{}", u8::from(server.is_cluster_enabled()))],
         "Sentinel" => info_lines(cluster, route),
         // The keys cannot be counted without a leader.
         _ if !is_ready => Vec::new(),

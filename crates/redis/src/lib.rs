@@ -16,6 +16,7 @@
 //! | `request`, `reply` | the protocol, versions 2 and 3 |
 //! | `connection` | one client: its requests in order, transactions and subscriptions |
 //! | `limits` | how large values and writes may be |
+//! | `password`, `plaintext` | the password and the limits on guessing it; the error for clients without TLS |
 //! | `shared` | the state that all connections share |
 //! | `run` | runs commands in steps that many clients share, and lets blocked ones wait |
 //! | `relay` | forwards them to the leader, and shares subscribers and clients among all servers |
@@ -56,6 +57,8 @@ mod key_count;
 mod limits;
 mod map;
 mod number;
+mod password;
+mod plaintext;
 mod primary_names;
 mod pubsub;
 mod receipts;
@@ -95,6 +98,7 @@ pub use self::collection::{Kind, SORTED_MEMBER_BYTES_MAX, encode_collection, enc
 use self::connection::Connection;
 use self::databases::Databases;
 use self::limits::Limits;
+pub use self::password::RedisPassword;
 use self::pubsub::Broker;
 use self::receipts::Receipts;
 use self::relay::{Mesh, Relay};
@@ -127,6 +131,11 @@ pub struct RedisPortOptions {
     pub write_bytes_max: Option<usize>,
     /// How many keys a command, script or transaction may read or write: up to 4 million, by default 1 million.
     pub write_keys_max: Option<usize>,
+    /// If set, clients without a certificate or a token must send this password.
+    pub password: Option<RedisPassword>,
+    /// Whether `INFO` reports `cluster_enabled:1`. `redis-cli --cluster` requires that, but some programs then switch to
+    /// cluster mode.
+    pub cluster_enabled: bool,
     /// If set, the port only tells clients where the primary is, as Sentinels do. The value is the number of this
     /// server's Redis port.
     pub sentinel_for: Option<u16>,
@@ -236,8 +245,12 @@ impl RedisPort {
             cursors: Cursors::default(),
             scripts: Scripts::default(),
             broker: Broker::new((purpose == Purpose::Data).then_some(node), limits.write_bytes_max),
-            server: Server::new(address),
-            acceptor: acceptor.reject_with(TOO_MANY_CLIENTS),
+            server: Server::new(address, options.cluster_enabled),
+            acceptor: acceptor
+                .reject_with(TOO_MANY_CLIENTS)
+                .refuse_plaintext_with(|socket| Box::pin(plaintext::refuse(socket)))
+                .with_password(options.password.is_some()),
+            password: options.password,
             stop: stop.clone(),
         });
         let served = Arc::clone(&shared);

@@ -76,7 +76,9 @@ impl Requests {
                     self.missing = usize::try_from(count).unwrap_or(0);
                     self.bytes = 0;
                 }
-                Some(&TLS) => return error("this port does not take TLS"),
+                Some(&TLS) => {
+                    return error("this port does not take TLS: connect with redis://, not rediss://");
+                }
                 Some(_) => {
                     let Some((line, end)) = self.line("too big inline request")? else { return Ok(None) };
                     let Some(words) = words(line) else { return error("unbalanced quotes in request") };
@@ -240,7 +242,7 @@ mod tests {
     fn invalid_requests_are_rejected_like_in_redis() {
         let long = [b'a'; LINE_BYTES_MAX];
         let cases: [(&[u8], &str); 10] = [
-            (b"\x16\x03\x01", "this port does not take TLS"),
+            (b"\x16\x03\x01", "this port does not take TLS: connect with redis://, not rediss://"),
             (b"*9223372036854775807\r\n", "invalid multibulk length"),
             (b"*20000000\r\n", "invalid multibulk length"),
             (b"*x\r\n", "invalid multibulk length"),

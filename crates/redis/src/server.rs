@@ -17,6 +17,7 @@ pub(crate) const VERSION: &str = "7.2.0";
 /// The server state that commands such as `HELLO` and `CONFIG` report.
 pub(crate) struct Server {
     address: SocketAddr,
+    is_cluster_enabled: bool,
     began: Instant,
     connections: AtomicU64,
     /// If this process uses more memory than this, commands that need more are rejected; 0 means no limit.
@@ -35,8 +36,14 @@ const SETTINGS: [(&str, &str); 7] = [
 ];
 
 impl Server {
-    pub(crate) fn new(address: SocketAddr) -> Self {
-        Self { address, began: Instant::now(), connections: AtomicU64::new(0), maxmemory: AtomicU64::new(0) }
+    pub(crate) fn new(address: SocketAddr, is_cluster_enabled: bool) -> Self {
+        Self {
+            address,
+            is_cluster_enabled,
+            began: Instant::now(),
+            connections: AtomicU64::new(0),
+            maxmemory: AtomicU64::new(0),
+        }
     }
 
     /// Returns the ID for a new connection.
@@ -59,6 +66,10 @@ impl Server {
 
     pub(crate) fn address(&self) -> SocketAddr {
         self.address
+    }
+
+    pub(crate) fn is_cluster_enabled(&self) -> bool {
+        self.is_cluster_enabled
     }
 
     pub(crate) fn uptime(&self) -> Duration {

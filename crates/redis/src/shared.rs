@@ -10,6 +10,7 @@ use crate::cluster::Cluster;
 use crate::databases::Databases;
 use crate::key_count::KeyCount;
 use crate::limits::Limits;
+use crate::password::RedisPassword;
 use crate::pubsub::Broker;
 use crate::receipts::Receipts;
 use crate::relay::{Mesh, Relay};
@@ -48,6 +49,7 @@ pub(crate) struct Shared {
     pub(crate) broker: Broker,
     pub(crate) server: Server,
     pub(crate) acceptor: ConnectionAcceptor,
+    pub(crate) password: Option<RedisPassword>,
     pub(crate) stop: CancellationToken,
 }
 

@@ -7,6 +7,7 @@ use raftmap::users::Remarks;
 use raftmap_log::Identity;
 
 use super::addresses::{listen_address, own_entry, read_identity};
+use super::redis_access::PASSWORD_VARIABLE;
 use super::security::Checked;
 use super::{Failure, Serve};
 
@@ -18,6 +19,12 @@ impl Serve {
         let warnings = self.settings.check()?;
         let mut remarks = self.security.remarks_on_users()?;
         remarks.warnings.extend(warnings);
+        remarks.extend(self.check_redis()?);
+        if self.redis_listen.is_some() && self.redis_access.read_password()?.is_some() {
+            remarks
+                .notes
+                .push("the Redis port has a password: it must be the same on all servers".to_owned());
+        }
         let node = NodeConfig { data_dir: self.data.clone(), ..self.settings.node_config() };
         remarks.warnings.extend(node.check().map_err(|error| Failure::Usage(error.to_string()))?);
         if !self.data.try_exists().unwrap_or(true) {
@@ -30,6 +37,35 @@ impl Serve {
         remarks.extend(self.check_identity(&identity, listen)?.remarks());
         remarks.warnings.extend(self.settings.accept_loss_warning());
         Ok((format!("valid: the data directory belongs to server {}", identity.node()), remarks))
+    }
+
+    /// Checks how the settings of the Redis port fit together. clap cannot, because it takes those of a file as defaults.
+    pub(super) fn check_redis(&self) -> Result<Remarks, Failure> {
+        let (access, mut remarks) = (&self.redis_access, Remarks::default());
+        if self.redis_listen.is_none() {
+            let settings = [
+                ("redis-password-file", access.redis_password_file.is_some()),
+                ("redis-plaintext", access.redis_plaintext),
+                ("redis-advertise", self.redis_advertise.is_some()),
+                ("redis-cluster-enabled", self.redis_cluster_enabled),
+            ];
+            if let Some((name, _)) = settings.into_iter().find(|(_, is_set)| *is_set) {
+                return Err(Failure::Usage(format!("--{name} requires --redis-listen IP:PORT")));
+            }
+            if access.has_password() {
+                remarks.warnings.push(format!("{PASSWORD_VARIABLE} has no effect without --redis-listen"));
+            }
+        }
+        if access.redis_plaintext {
+            if self.security.plaintext_needs_password() {
+                let mut addresses = self.redis_listen.into_iter().chain(self.redis_sentinel_listen);
+                addresses.try_for_each(|address| access.check_protects(address))?;
+            }
+            remarks
+                .notes
+                .push("--redis-plaintext: Redis clients send passwords and data unencrypted".to_owned());
+        }
+        Ok(remarks)
     }
 
     /// Checks the settings that depend on the data directory: the certificates, and that all ports differ.

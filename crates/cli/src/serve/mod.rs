@@ -11,6 +11,7 @@ mod limits;
 mod memory;
 mod ports;
 mod ready_file;
+mod redis_access;
 mod redis_limits;
 mod security;
 mod server;
@@ -24,10 +25,12 @@ use std::path::PathBuf;
 use clap::Args;
 
 pub(crate) use self::addresses::{own_entry, read_identity};
+pub(crate) use self::redis_access::RedisAccessArgs;
 pub(crate) use self::redis_limits::RedisLimitArgs;
 use self::security::SecurityArgs;
 use self::settings::ServerSettings;
 use super::exit::{self, Failure};
+use super::init::check_address;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -39,6 +42,8 @@ Examples:
     raftmap serve --config raftmap.toml --log-mib 256
   With users who can access only some keys, by token or certificate, and an audit log:
     raftmap serve --data data --certs certs --users users.toml --client-auth optional --audit-log audit.log
+  For Redis clients at redis://:PASSWORD@HOST, in a private network:
+    raftmap serve --data data --certs certs --redis-listen 0.0.0.0:6379 --redis-plaintext --redis-password-file password
   In a container, on all addresses:
     raftmap serve --data /data --certs /certs --client-listen 0.0.0.0:7000 --peer-listen 0.0.0.0:7001";
 
@@ -62,6 +67,9 @@ pub(crate) struct Serve {
     #[command(flatten)]
     security: SecurityArgs,
 
+    #[command(flatten)]
+    redis_access: RedisAccessArgs,
+
     /// Client port: where to listen for clients [default: the client address given to `init`; for a host name its port on all addresses, or
     /// on loopback if that is all the name means]
     #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
@@ -75,9 +83,17 @@ pub(crate) struct Serve {
     #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
     metrics_listen: Option<SocketAddr>,
 
-    /// Where to serve Redis clients: in plain text on loopback or with --insecure, otherwise with TLS [default: off]
+    /// Where to serve Redis clients: in plain text on loopback or with --redis-plaintext or --insecure, otherwise with TLS [default: off]
     #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
     redis_listen: Option<SocketAddr>,
+
+    /// Address of this server in replies to Sentinel and cluster clients [default: the host of its client address, with the port of --redis-listen]
+    #[arg(long, value_name = "HOST:PORT", value_parser = parse_address, help_heading = "Addresses")]
+    redis_advertise: Option<String>,
+
+    /// Report cluster_enabled:1 in INFO, as `redis-cli --cluster` requires; programs that read it may switch to cluster mode
+    #[arg(long, help_heading = "Addresses")]
+    redis_cluster_enabled: bool,
 
     /// Where to tell Redis clients which server is the primary, as a Sentinel does; few libraries need it besides --redis-listen
     #[arg(long, value_name = "IP:PORT", requires = "redis_listen", help_heading = "Addresses")]
@@ -94,6 +110,10 @@ pub(crate) struct Serve {
 
     #[command(flatten)]
     settings: ServerSettings,
+}
+
+fn parse_address(text: &str) -> Result<String, String> {
+    check_address(text).map(|()| text.to_owned())
 }
 
 impl Serve {

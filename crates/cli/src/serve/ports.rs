@@ -12,7 +12,7 @@ use raftmap::node::{EtcdListen, Node, NodeConfig, NodeOptions, NodeStop, StartFa
 use raftmap::observe::http::{Observation, Readiness, upkeep};
 use raftmap::observe::metrics;
 use raftmap_etcd::EtcdPort;
-use raftmap_redis::{RedisPort, RedisPortOptions};
+use raftmap_redis::{RedisPassword, RedisPort, RedisPortOptions};
 use tokio::net::TcpListener;
 
 use super::addresses::{bind_for_clients, bind_if_set, read_identity};
@@ -26,6 +26,7 @@ pub(super) struct Listeners {
     metrics: Option<TcpListener>,
     redis: Option<TcpListener>,
     sentinel: Option<TcpListener>,
+    redis_password: Option<RedisPassword>,
     etcd: Option<TcpListener>,
     peer_address: SocketAddr,
     /// Of the client port.
@@ -60,8 +61,12 @@ impl Kind for Serve {
     async fn prepare(
         &self,
         config: &mut NodeConfig,
-        _: &mut NodeOptions,
+        options: &mut NodeOptions,
     ) -> Result<(Listeners, Addresses), Failure> {
+        let remarks = self.check_redis()?;
+        remarks.notes.iter().for_each(|note| tracing::info!("{note}"));
+        remarks.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        options.redis_advertise.clone_from(&self.redis_advertise);
         let identity = read_identity(&self.data)?;
         let (client_listen, peer_address) = (self.client_listen(&identity)?, self.peer_listen(&identity)?);
         let checked = self.check_identity(&identity, [client_listen, peer_address])?;
@@ -75,6 +80,7 @@ impl Kind for Serve {
         let sentinel = bind_if_set(self.redis_sentinel_listen, "--redis-sentinel-listen").await?;
         let etcd = bind_if_set(self.etcd_listen, "--etcd-listen").await?;
         let (security, admission) = checked.client_port()?;
+        let redis_password = if redis.is_some() { self.redis_access.password()? } else { None };
 
         let address_of = |listener: &Option<TcpListener>| listener.as_ref()?.local_addr().ok();
         let addresses = Addresses {
@@ -91,8 +97,18 @@ impl Kind for Serve {
             let (security, _) = security::for_protocol(listener, &security, &admission).map_err(unusable)?;
             config.etcd_listen = Some(EtcdListen { address, has_tls: matches!(security, Security::Tls(_)) });
         }
-        let listeners =
-            Listeners { client, metrics, redis, sentinel, etcd, peer_address, security, admission, recorder };
+        let listeners = Listeners {
+            client,
+            metrics,
+            redis,
+            sentinel,
+            redis_password,
+            etcd,
+            peer_address,
+            security,
+            admission,
+            recorder,
+        };
         Ok((listeners, addresses))
     }
 
@@ -124,11 +140,26 @@ impl Kind for Serve {
 
 impl Serve {
     fn open_ports(&self, listeners: Listeners, node: &Node, config: ClientPortConfig) -> io::Result<Ports> {
-        let Listeners { client, metrics, redis, sentinel, etcd, security, admission, recorder, .. } =
-            listeners;
+        let Listeners {
+            client,
+            metrics,
+            redis,
+            sentinel,
+            redis_password,
+            etcd,
+            security,
+            admission,
+            recorder,
+            ..
+        } = listeners;
         let protocol_config = self.settings.protocol_port_config(config.clone());
-        let open_redis = |listener: TcpListener, options| {
-            let (security, admission) = security::for_protocol(&listener, &security, &admission)?;
+        let open_redis = |listener: TcpListener, mut options: RedisPortOptions| {
+            let (security, admission) = match self.redis_access.redis_plaintext {
+                true => security::in_plaintext(&admission),
+                false => security::for_protocol(&listener, &security, &admission)?,
+            };
+            (options.password, options.cluster_enabled) =
+                (redis_password.clone(), self.redis_cluster_enabled);
             let acceptor = ConnectionAcceptor::new(
                 security,
                 admission,

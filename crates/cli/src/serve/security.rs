@@ -66,14 +66,17 @@ pub(super) fn for_protocol(
     security: &Security,
     admission: &Admission,
 ) -> io::Result<(Security, Admission)> {
-    if !listener.local_addr()?.ip().is_loopback() {
-        return Ok((security.clone(), admission.clone()));
-    }
+    let is_loopback = listener.local_addr()?.ip().is_loopback();
+    Ok(if is_loopback { in_plaintext(admission) } else { (security.clone(), admission.clone()) })
+}
+
+/// The security of a port without TLS, where only tokens identify users.
+pub(super) fn in_plaintext(admission: &Admission) -> (Security, Admission) {
     let admission = match admission {
         Admission::Users { users, .. } => Admission::Users { cluster: None, users: users.clone() },
         _ => Admission::Everyone,
     };
-    Ok((Security::Plaintext, admission))
+    (Security::Plaintext, admission)
 }
 
 /// Valid security settings: how the server authenticates, and what it requires of clients.
@@ -87,6 +90,11 @@ pub(super) struct Checked {
 }
 
 impl SecurityArgs {
+    /// Whether a port without TLS needs a password: there are no tokens, and the server is not meant to be open.
+    pub(super) fn plaintext_needs_password(&self) -> bool {
+        self.users.is_none() && !self.insecure
+    }
+
     /// Loads all files that the settings name, and checks them.
     pub(super) fn check(&self, identity: &Identity) -> Result<Checked, Failure> {
         if self.insecure

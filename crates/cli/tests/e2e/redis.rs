@@ -238,9 +238,7 @@ async fn beyond_loopback_clients_need_tls_and_a_token_with_permissions() {
     let port: u16 = address.rsplit(':').next().unwrap().parse().unwrap();
 
     let mut plain = Redis::connect_to(&format!("127.0.0.1:{port}")).await.unwrap();
-    // A TLS response can look like a line.
-    let response = plain.ask("PING").await.unwrap_or_default();
-    assert!(!response.contains("PONG"), "the port accepts plaintext beyond loopback");
+    assert!(plain.ask("PING").await.unwrap().starts_with("-ERR this port requires TLS"));
 
     let ca = fs::read(world.certs_dir().join("ca.pem")).unwrap();
     let secret = till.secret_text().to_owned();
@@ -300,7 +298,10 @@ async fn clients_with_another_protocol_get_an_error_and_are_disconnected() {
     let address = Redis::connect(&world, leader).await.unwrap().address();
     let cases = [
         ("POST / HTTP/1.1\r\nHost: a\r\n\r\nSET stolen 1\r\n", "-ERR this port does not take HTTP"),
-        ("\u{16}\u{3}\u{1}", "-ERR Protocol error: this port does not take TLS"),
+        (
+            "\u{16}\u{3}\u{1}",
+            "-ERR Protocol error: this port does not take TLS: connect with redis://, not rediss://",
+        ),
         ("*3\r\n$9000000000000000000\r\n", "-ERR Protocol error: a request is limited to 8388608 bytes"),
     ];
     for (sent, reply) in cases {

@@ -97,6 +97,8 @@ pub(super) struct Acceptor {
     unidentified: Arc<ConnectionLimit>,
     rejected: Mutex<VecDeque<Weak<Notify>>>,
     refused_total: AtomicU64,
+    /// Whether a password of the port's protocol can replace a certificate.
+    pub(super) has_password: bool,
 }
 
 impl Acceptor {
@@ -115,6 +117,7 @@ impl Acceptor {
             unidentified: ConnectionLimit::new(unidentified_max, unidentified_max),
             rejected: Mutex::default(),
             refused_total: AtomicU64::new(0),
+            has_password: false,
         }
     }
 
@@ -127,12 +130,12 @@ impl Acceptor {
     ///
     /// # Errors
     /// Fails if the handshake fails, or does not get its turn. Both are logged.
-    pub(super) async fn admit<T, S: AsyncRead + AsyncWrite + Unpin>(
+    pub(super) async fn admit<T, S: AsyncRead + AsyncWrite + Unpin, F: Future<Output = io::Result<S>>>(
         &self,
         (socket, address): (T, SocketAddr),
         (counted, exceeded): (Counted, Option<LimitReached>),
         security: &Security,
-        under_tls: impl FnOnce(T) -> S,
+        under_tls: impl FnOnce(T) -> F,
     ) -> io::Result<(Stream<T, S>, Verdict, Counted)> {
         let Security::Tls(tls) = security else {
             let (caller, trust) = (Caller::new(address, &self.directory, None), Trust::without_certificate());
@@ -147,7 +150,8 @@ impl Acceptor {
             let permit = self.handshakes.take(address.ip(), HANDSHAKE_WAIT_MAX).await.map_err(refuse)?;
             let (settings, changes) = tls.for_new_connection();
             // Boxed, so that connections that wait for their turn are small.
-            let accept = Box::pin(TlsAcceptor::from(settings.config).accept(under_tls(socket)));
+            let accept =
+                Box::pin(async { TlsAcceptor::from(settings.config).accept(under_tls(socket).await?).await });
             let stream = self.report_handshake(address, limit, timeout(limit, accept).await)?;
             Ok::<_, io::Error>((stream, permit, settings.requires_certificate, changes))
         };
@@ -159,7 +163,9 @@ impl Acceptor {
         let chain = stream.get_ref().1.peer_certificates();
         let without_certificate = (requires_certificate && chain.is_none()).then_some(permit);
         let caller = if without_certificate.is_some() {
-            self.meters.handshakes_refused.increment(1);
+            if !self.has_password {
+                self.meters.handshakes_refused.increment(1);
+            }
             Caller::without_certificate(address)
         } else {
             let caller = Caller::new(address, &self.directory, chain);
@@ -228,7 +234,7 @@ impl Acceptor {
 
     /// Logs a connection event at level `info`, or at `debug` if the same happened recently to others from this
     /// address.
-    fn log(&self, address: SocketAddr, what: &'static str, reason: &str) {
+    pub(super) fn log(&self, address: SocketAddr, what: &'static str, reason: &str) {
         match self.meters.repeats.log(Some(address.ip()), &format!("{what}: {reason}"), Instant::now()) {
             Some(repeats) => info!(%address, reason, repeats = repeats.field(), "{what}"),
             None => debug!(%address, reason, "{what}"),

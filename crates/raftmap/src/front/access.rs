@@ -136,6 +136,11 @@ impl Caller {
         }
     }
 
+    /// Whether the caller has presented neither a certificate nor a token.
+    pub(super) fn is_anonymous(&self) -> bool {
+        matches!(self.0.authentication, Authentication::Anonymous)
+    }
+
     /// The client's port number.
     pub(super) fn port(&self) -> u16 {
         self.0.address.port()

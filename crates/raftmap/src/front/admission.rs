@@ -13,7 +13,7 @@ use crate::users::{Rights, Token, Users};
 
 // The most common rights, allocated once, because they are needed for each message.
 static EVERYTHING: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::everything()));
-static ALL_KEYS: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::all_keys()));
+pub(super) static ALL_KEYS: LazyLock<Arc<Rights>> = LazyLock::new(|| Arc::new(Rights::all_keys()));
 
 /// Which clients the port admits.
 #[derive(Clone, Debug)]

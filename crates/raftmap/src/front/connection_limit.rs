@@ -114,7 +114,8 @@ impl Drop for ConnectionPermit {
 
 /// The address under which connections are counted: an IPv4 address, or the /64 network of an IPv6 address, since
 /// networks are assigned as a whole (RFC 6177).
-pub(super) fn counted_address(address: IpAddr) -> IpAddr {
+#[doc(hidden)]
+pub fn counted_address(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V6(v6) => {
             let network = v6.to_bits() & !u128::from(u64::MAX);

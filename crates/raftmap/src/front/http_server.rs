@@ -156,7 +156,7 @@ impl<H: Handler> HttpServer<H> {
         counted: (Counted, Option<LimitReached>),
         security: Security,
     ) {
-        let buffered = |socket| BufReader::with_capacity(SOCKET_READ_BYTES, socket);
+        let buffered = |socket| futures::future::ok(BufReader::with_capacity(SOCKET_READ_BYTES, socket));
         let admit = Box::pin(self.acceptor.admit((socket, address), counted, &security, buffered));
         let served: BoxFuture<'_, ()> = match self.settings.stop.run_until_cancelled(admit).await {
             Some(Ok((Either::Left(socket), verdict, counted))) => {

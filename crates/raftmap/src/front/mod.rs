@@ -97,7 +97,7 @@ use crate::api::ReadAndWrite;
 pub use self::admission::Admission;
 pub use self::config::{ClientPortConfig, PipelineLimits, Security};
 #[doc(hidden)]
-pub use self::connection_limit::{OWN_CONNECTIONS, share_open_files};
+pub use self::connection_limit::{OWN_CONNECTIONS, counted_address, share_open_files};
 #[doc(hidden)]
 #[doc(hidden)]
 pub use self::console::is_from_browser;

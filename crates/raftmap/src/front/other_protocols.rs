@@ -6,14 +6,16 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use futures::future::BoxFuture;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::time::timeout;
 use tokio_rustls::server::TlsStream;
 use tokio_util::either::Either;
 
 use super::accept::{Acceptor, Admitted, Counted, Verdict, set_socket_options};
 use super::access::Caller;
-use super::admission::Admission;
+use super::admission::{ALL_KEYS, Admission};
 use super::budget::{Budget, Reservation};
 use super::config::{ClientPortConfig, Security};
 use super::meters::{Kind, Meters};
@@ -26,6 +28,14 @@ use crate::users::Rights;
 /// A plaintext connection, or a TLS connection after its handshake.
 pub type Io = Either<TcpStream, TlsStream<TcpStream>>;
 
+/// Answers a client that has sent plain text instead of a TLS handshake.
+type PlaintextRefusal = fn(TcpStream) -> BoxFuture<'static, io::Result<()>>;
+
+/// The first byte of a TLS connection (RFC 8446, section 5.1).
+const TLS_HANDSHAKE: u8 = 22;
+/// How long a client without TLS is answered. Meanwhile, it counts as a handshake.
+const PLAINTEXT_TIMEOUT: Duration = Duration::from_secs(2);
+
 /// Accepts connections: checks limits, performs the TLS handshake and identifies the client.
 pub struct ConnectionAcceptor {
     acceptor: Acceptor,
@@ -35,6 +45,7 @@ pub struct ConnectionAcceptor {
     connections_max: usize,
     /// The response to a connection that exceeds a limit.
     rejection: &'static [u8],
+    refuse_plaintext: Option<PlaintextRefusal>,
     meters: Arc<Meters>,
     tracer: Tracer,
     audit: Audit,
@@ -46,6 +57,8 @@ pub struct AcceptedConnection {
     /// The identity by certificate. `caller` is the one in use, which may come from a token.
     by_certificate: Caller,
     caller: Caller,
+    port_has_password: bool,
+    knows_password: bool,
     audit: Audit,
     meters: Arc<Meters>,
     tracer: Tracer,
@@ -73,6 +86,7 @@ impl ConnectionAcceptor {
             drain_timeout: config.drain_timeout,
             connections_max: config.connections_max,
             rejection: b"",
+            refuse_plaintext: None,
             meters,
             tracer: config.tracer.clone(),
             audit: config.audit.clone(),
@@ -84,6 +98,28 @@ impl ConnectionAcceptor {
     #[must_use]
     pub fn reject_with(self, rejection: &'static [u8]) -> Self {
         Self { rejection, ..self }
+    }
+
+    /// Lets `refuse` answer the clients that send plain text although the port has TLS.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn refuse_plaintext_with(self, refuse: PlaintextRefusal) -> Self {
+        Self { refuse_plaintext: Some(refuse), ..self }
+    }
+
+    /// If the port has a password, clients without a certificate or a token have no rights until
+    /// [`AcceptedConnection::admit_by_password`].
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_password(mut self, has_password: bool) -> Self {
+        self.acceptor.has_password = has_password;
+        self
+    }
+
+    /// Logs an event of a connection, unless its address has caused the same one recently.
+    #[doc(hidden)]
+    pub fn log(&self, address: SocketAddr, what: &'static str, reason: &str) {
+        self.acceptor.log(address, what, reason);
     }
 
     /// The time limit for requests that set none.
@@ -117,7 +153,8 @@ impl ConnectionAcceptor {
     ) -> io::Result<(Io, AcceptedConnection)> {
         set_socket_options(&socket)?;
         let counted = self.acceptor.count(address);
-        match self.acceptor.admit((socket, address), counted, &self.security, |socket| socket).await? {
+        let expect_tls = |socket| self.expect_tls(socket);
+        match self.acceptor.admit((socket, address), counted, &self.security, expect_tls).await? {
             (io, Verdict { admitted, exceeded: None }, counted) => {
                 Ok((io, self.connection(admitted, counted)))
             }
@@ -126,6 +163,17 @@ impl ConnectionAcceptor {
                 Err(io::Error::other(limit))
             }
         }
+    }
+
+    /// Refuses plain text in the protocol of the port, because its client could not read a TLS alert.
+    async fn expect_tls(&self, socket: TcpStream) -> io::Result<TcpStream> {
+        let Some(refuse) = self.refuse_plaintext else { return Ok(socket) };
+        let mut first = [0];
+        if socket.peek(&mut first).await? == 0 || first == [TLS_HANDSHAKE] {
+            return Ok(socket);
+        }
+        let _ended = timeout(PLAINTEXT_TIMEOUT, refuse(socket)).await;
+        Err(io::Error::other("the client sent plain text, but this port requires TLS"))
     }
 
     /// Tells a client that a limit is reached.
@@ -141,6 +189,8 @@ impl ConnectionAcceptor {
         AcceptedConnection {
             by_certificate: caller.clone(),
             caller,
+            port_has_password: self.acceptor.has_password,
+            knows_password: false,
             audit: self.audit.clone(),
             meters: Arc::clone(&self.meters),
             tracer: self.tracer.clone(),
@@ -158,12 +208,21 @@ impl AcceptedConnection {
     /// Fails if the token is malformed, unknown or revoked.
     pub fn authenticate(&mut self, token: &str) -> Result<(), Failure> {
         self.caller = self.caller.with_token(token)?;
+        self.knows_password = false;
         Ok(())
+    }
+
+    /// Allows all keys to a client that has sent the password of the port.
+    #[doc(hidden)]
+    pub fn admit_by_password(&mut self) {
+        self.forget_token();
+        self.knows_password = true;
     }
 
     /// Returns to the rights of the certificate.
     pub fn forget_token(&mut self) {
         self.caller = self.by_certificate.clone();
+        self.knows_password = false;
     }
 
     /// Records a refused call in the audit log.
@@ -224,6 +283,12 @@ impl AcceptedConnection {
     /// # Errors
     /// Fails if the client may do nothing at all.
     pub fn rights(&self) -> Result<Arc<Rights>, Failure> {
+        if self.knows_password {
+            return Ok(Arc::clone(&ALL_KEYS));
+        }
+        if self.port_has_password && self.caller.is_anonymous() {
+            return Err(Failure::not_applied(Code::Unauthenticated, "this port requires a password"));
+        }
         self.caller.rights()
     }
 

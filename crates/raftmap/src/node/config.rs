@@ -132,6 +132,9 @@ pub struct NodeOptions {
     /// Whether to refuse puts on a nearly full disk, instead of compacting the oldest history of etcd clients. Use the
     /// same value on all servers.
     pub keep_etcd_history: bool,
+    /// The `HOST:PORT` at which clients reach this server's Redis port. `None`: the host of its client address, with the
+    /// port of [`NodeConfig::redis_listen`].
+    pub redis_advertise: Option<String>,
     /// Required for a data directory with etcd's kind of trust, and refused for any other.
     #[doc(hidden)]
     pub etcd_trust: Option<EtcdTrust>,

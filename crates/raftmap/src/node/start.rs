@@ -87,7 +87,10 @@ fn connect(
         Some(trust) => (trust.security, trust.more_peer_listen),
         None => (security(config, identity)?, Vec::new()),
     };
-    let peers_config = peers_config(config, security, identity, replica.status().raft.damaged);
+    let mut peers_config = peers_config(config, security, identity, replica.status().raft.damaged);
+    if let Some(address) = options.redis_advertise {
+        peers_config.redis_address = address;
+    }
     let (redis_address, etcd_url) = (peers_config.redis_address.clone(), peers_config.etcd_url.clone());
     let (runtimes, address) = (Runtimes::start(Threading::for_cores(config.cores))?, config.peer_listen);
     let peers = runtimes

@@ -10,11 +10,11 @@ use super::pipeline::{Planned, ReplyKind};
 use crate::command::{self, Command, ConnectionCommand as Of, Run, is};
 use crate::map::MapError;
 use crate::pubsub::TopicKind;
-use crate::refusal::Refusal;
+use crate::refusal::{NO_PERMISSION, Refusal};
 use crate::reply::Reply;
 use crate::request::Request;
 use crate::run::{Step, Task, Unit};
-use crate::source::database_of;
+use crate::source::{database_of, map_of_database};
 use crate::{databases, script};
 
 impl<'a> Connection<'a> {
@@ -67,7 +67,8 @@ impl<'a> Connection<'a> {
         if let Run::Connection(of) = command.run
             && of.is_handshake()
         {
-            return Ok(self.handshake(of, &words).map(Planned::Reply));
+            // Boxed, so that the future of other requests is small.
+            return Ok(Box::pin(self.handshake(of, &words)).await.map(Planned::Reply));
         }
         let rights = match self.admit(command, &words).await {
             Ok(rights) => rights,
@@ -138,7 +139,15 @@ impl<'a> Connection<'a> {
     /// Checks that the user may run a command, and that this server can. Returns the user's rights.
     async fn admit(&mut self, command: &Command, words: &[Bytes]) -> Result<Arc<Rights>, Refusal> {
         let rights = self.accepted.rights().map_err(|failure| self.unauthenticated(&failure))?;
-        self.map_for_keys().check_rights(&rights, command, words)?;
+        let map = self.map_for_keys();
+        map.check_rights(&rights, command, words).map_err(|refusal| match map.database {
+            // Roles name maps, and their `read` and `write` are only for database 0.
+            database @ 1.. if refusal == NO_PERMISSION && !command.name.ends_with("publish") => {
+                let name = map_of_database(database);
+                Refusal(format!("{}: the user's roles need it in `maps.{name}`", refusal.0).into())
+            }
+            _ => refusal,
+        })?;
         if command.grows {
             self.shared.server.check_memory()?;
         }

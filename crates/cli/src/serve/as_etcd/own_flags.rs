@@ -10,13 +10,14 @@ use raftmap_state::validate::KEY_BYTES_CEILING;
 use crate::arguments::error_text;
 use crate::connect::ConnectArgs;
 use crate::serve::Serve;
+use crate::serve::redis_access::PASSWORD_VARIABLE;
 use crate::serve::settings::{Format, ServerSettings};
 use crate::settings::{is_flag, with_variables};
 
 const NO_REDIS: &str = "only `raftmap serve` has a Redis port";
 
 /// etcd has flags with the names `config` and `log-format`, so only the variables of these two are refused.
-const REFUSED: [(&str, &str); 25] = [
+const REFUSED: [(&str, &str); 29] = [
     ("data", "use --data-dir"),
     ("config", "use --config-file for etcd's flags, and RAFTMAP_* variables for the other settings"),
     ("certs", "use --cert-file, --key-file and --trusted-ca-file, and their counterparts for peers"),
@@ -31,6 +32,10 @@ const REFUSED: [(&str, &str); 25] = [
     ("metrics-listen", "use --listen-metrics-urls"),
     ("etcd-listen", "use --listen-client-urls"),
     ("redis-listen", NO_REDIS),
+    ("redis-password-file", NO_REDIS),
+    ("redis-plaintext", NO_REDIS),
+    ("redis-advertise", NO_REDIS),
+    ("redis-cluster-enabled", NO_REDIS),
     ("redis-sentinel-listen", NO_REDIS),
     ("redis-receipts", NO_REDIS),
     ("redis-value-bytes-max", NO_REDIS),
@@ -134,6 +139,9 @@ impl OwnFlags {
                 // Version 0.2.0 started with such a variable, so an upgraded member must, too.
                 Some(instead) => warnings.push(format!("{source} has no effect in place of etcd: {instead}")),
             }
+        }
+        if variables.iter().any(|(name, value)| name == PASSWORD_VARIABLE && !value.is_empty()) {
+            warnings.push(format!("{PASSWORD_VARIABLE} has no effect in place of etcd: {NO_REDIS}"));
         }
         Ok(given)
     }

@@ -1,0 +1,214 @@
+//! The password of a port, and the limits on guessing it.
+//!
+//! Delaying only the reply to a wrong password would not help: a guesser could take the silence as its answer, and try
+//! again on another connection. So checks take turns, and a wrong password delays the next turn. A right one delays
+//! nobody.
+
+use std::collections::{HashMap, VecDeque};
+use std::fmt;
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use aws_lc_rs::constant_time::verify_slices_are_equal;
+use aws_lc_rs::digest::{Digest, SHA256, digest};
+use raftmap::front::counted_address;
+use tokio::sync::{Mutex as Queue, watch};
+use tokio::time::{Instant, sleep, timeout_at};
+
+/// How long a wrong password delays the next check for its address.
+const ADDRESS_PAUSE: Duration = Duration::from_millis(50);
+/// How long it delays the next check for all addresses that have not sent the right one.
+const STRANGERS_PAUSE: Duration = Duration::from_millis(10);
+/// How long a check waits for its turn, and so how long guesses can delay others after they have stopped.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// How many addresses with the right password are remembered, and how many wrong attempts.
+const REMEMBERED_MAX: usize = 1024;
+
+/// The password of the user `default`, who may read and write all databases. Clones share the limits on guessing.
+#[derive(Clone)]
+pub struct RedisPassword(Arc<Inner>);
+
+struct Inner {
+    password: watch::Receiver<String>,
+    /// Each address has at most one check in this queue, so addresses take turns.
+    strangers: Queue<()>,
+    history: Mutex<History>,
+}
+
+/// The result of an attempt to authenticate.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    Right,
+    Wrong,
+    /// It was not checked, because of too many wrong attempts before it.
+    Throttled,
+}
+
+impl RedisPassword {
+    /// A fixed password. An empty one admits nobody.
+    pub fn new(password: impl Into<String>) -> Self {
+        Self::reloaded(watch::channel(password.into()).1)
+    }
+
+    /// A password that the caller reloads.
+    #[doc(hidden)]
+    pub fn reloaded(password: watch::Receiver<String>) -> Self {
+        Self(Arc::new(Inner { password, strangers: Queue::default(), history: Mutex::default() }))
+    }
+
+    /// Checks what a client has sent, once it is its turn.
+    pub(crate) async fn check(&self, address: IpAddr, sent: &[u8]) -> Verdict {
+        let attempt = Attempt { address: counted_address(address), hash: digest(&SHA256, sent) };
+        let (deadline, queue) = (Instant::now() + WAIT_MAX, self.history().queue_of(attempt.address));
+        let Ok(turn) = timeout_at(deadline, queue.lock()).await else { return Verdict::Throttled };
+        // A program with an outdated password repeats it. That is no new guess, and must not delay its neighbors.
+        let is_new = !self.history().is_repeated(&attempt);
+        let _turn = is_new.then_some(turn);
+        let is_stranger = is_new && !self.history().admitted.contains(&attempt.address);
+        let mut strangers_turn = None;
+        if is_stranger {
+            let Ok(turn) = timeout_at(deadline, self.0.strangers.lock()).await else {
+                return Verdict::Throttled;
+            };
+            strangers_turn = Some(turn);
+        }
+        let expected = digest(&SHA256, self.0.password.borrow().as_bytes());
+        if !sent.is_empty() && is_same(&attempt.hash, &expected) {
+            remember(&mut self.history().admitted, attempt.address);
+            return Verdict::Right;
+        }
+        remember(&mut self.history().wrong, attempt);
+        sleep(STRANGERS_PAUSE).await;
+        drop(strangers_turn);
+        sleep(ADDRESS_PAUSE - STRANGERS_PAUSE).await;
+        Verdict::Wrong
+    }
+
+    fn history(&self) -> MutexGuard<'_, History> {
+        self.0.history.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for RedisPassword {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RedisPassword")
+    }
+}
+
+struct Attempt {
+    address: IpAddr,
+    hash: Digest,
+}
+
+impl PartialEq for Attempt {
+    fn eq(&self, other: &Self) -> bool {
+        self.address == other.address && is_same(&self.hash, &other.hash)
+    }
+}
+
+/// Compares in constant time. Hashes also hide the length of the password.
+fn is_same(one: &Digest, other: &Digest) -> bool {
+    verify_slices_are_equal(one.as_ref(), other.as_ref()).is_ok()
+}
+
+#[derive(Default)]
+struct History {
+    queues: HashMap<IpAddr, Weak<Queue<()>>>,
+    admitted: VecDeque<IpAddr>,
+    wrong: VecDeque<Attempt>,
+}
+
+impl History {
+    fn queue_of(&mut self, address: IpAddr) -> Arc<Queue<()>> {
+        if let Some(queue) = self.queues.get(&address).and_then(Weak::upgrade) {
+            return queue;
+        }
+        if self.queues.len() == self.queues.capacity() {
+            self.queues.retain(|_, queue| queue.strong_count() > 0);
+        }
+        let queue = Arc::default();
+        self.queues.insert(address, Arc::downgrade(&queue));
+        queue
+    }
+
+    fn is_repeated(&self, attempt: &Attempt) -> bool {
+        self.wrong.contains(attempt)
+    }
+}
+
+fn remember<T: PartialEq>(latest: &mut VecDeque<T>, item: T) {
+    if !latest.contains(&item) {
+        latest.truncate(REMEMBERED_MAX - 1);
+        latest.push_front(item);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::task::JoinSet;
+
+    use super::*;
+
+    fn host(number: u32) -> IpAddr {
+        IpAddr::V4(number.into())
+    }
+
+    /// Starts attempts, as if each had its own connection.
+    async fn start(password: &RedisPassword, attempts: impl Iterator<Item = (u32, u32)>) -> JoinSet<Verdict> {
+        let attempt = |(from, guess): (u32, u32)| {
+            let password = password.clone();
+            async move { password.check(host(from), &guess.to_be_bytes()).await }
+        };
+        let running = attempts.map(attempt).collect();
+        sleep(Duration::from_millis(1)).await;
+        running
+    }
+
+    async fn time_to_admit(password: &RedisPassword, from: u32) -> Duration {
+        let began = Instant::now();
+        assert_eq!(password.check(host(from), b"secret").await, Verdict::Right);
+        began.elapsed()
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_connections_of_one_address_get_twenty_guesses_a_second() {
+        let (password, began) = (RedisPassword::new("secret"), Instant::now());
+        let guesses = start(&password, (0..500).map(|guess| (1, guess))).await;
+        assert!(time_to_admit(&password, 2).await <= STRANGERS_PAUSE);
+        let checked =
+            guesses.join_all().await.into_iter().filter(|verdict| *verdict == Verdict::Wrong).count();
+        assert!((190..=210).contains(&checked), "{checked}");
+        assert!(began.elapsed() < Duration::from_secs(11));
+        assert_eq!(time_to_admit(&password, 1).await, Duration::ZERO, "nobody stays locked out");
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn a_right_guess_is_not_revealed_before_its_turn() {
+        let password = RedisPassword::new("secret");
+        let _guesses = start(&password, (0..21).map(|guess| (1, guess))).await;
+        assert!(time_to_admit(&password, 1).await >= Duration::from_secs(1));
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn many_addresses_share_a_limit_that_spares_known_clients() {
+        let password = RedisPassword::new("secret");
+        time_to_admit(&password, 1).await;
+        let _guesses = start(&password, (100..=200).map(|number| (number, number))).await;
+        assert_eq!(time_to_admit(&password, 1).await, Duration::ZERO);
+        assert_eq!(time_to_admit(&password, 2).await.as_secs(), 1);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_outdated_password_delays_its_address_only_once() {
+        let password = RedisPassword::new("secret");
+        let repeats = start(&password, (0..500).map(|_| (1, 7))).await;
+        assert!(time_to_admit(&password, 1).await < 2 * ADDRESS_PAUSE);
+        assert_eq!(repeats.join_all().await, [Verdict::Wrong; 500]);
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn an_empty_password_admits_nobody() {
+        assert_eq!(RedisPassword::new("").check(host(1), b"").await, Verdict::Wrong);
+    }
+}
