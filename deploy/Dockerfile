@@ -11,7 +11,7 @@ RUN useradd --uid 10001 --no-create-home --shell /usr/sbin/nologin raftmap && in
 COPY --from=build /src/target/release/raftmap /usr/local/bin/raftmap
 USER raftmap
 VOLUME /data
-# Client, peer and metrics port.
-EXPOSE 7000 7001 7002
+# Client, peer and metrics port, and the usual one for --redis-listen.
+EXPOSE 7000 7001 7002 6379
 ENTRYPOINT ["/usr/local/bin/raftmap"]
 CMD ["serve", "--data", "/data/node", "--certs", "/certs", "--client-listen", "0.0.0.0:7000", "--peer-listen", "0.0.0.0:7001", "--metrics-listen", "0.0.0.0:7002"]

@@ -1,9 +1,10 @@
 #!/usr/bin/env bash
-# Creates the certificates and data directories for the servers of compose.yaml. Keeps those that exist.
+# Creates the certificates, the Redis password and the data directories for the servers of compose.yaml. Keeps those that exist.
 #
 #   RAFTMAP_IDS="1 2 3" bash compose-setup.sh DIR
 #
 # DIR contains the volumes authority, clients and server-1 to server-3. RAFTMAP_IDS are the IDs of the three servers.
+# RAFTMAP_REDIS_PASSWORD, if set, replaces the password.
 #
 # A server that lost its volume gets no new data directory under its old ID: the others would refuse it, because its votes and acknowledged
 # entries are gone.
@@ -43,14 +44,28 @@ found_or_join() {
   fi
 }
 
+password=$clients/redis-password
+
+# make_password: stores the chosen password, or a random one if there is none yet.
+make_password() (
+  umask 077
+  if [ -n "${RAFTMAP_REDIS_PASSWORD:-}" ]; then
+    printf '%s\n' "$RAFTMAP_REDIS_PASSWORD" >"$password"
+  elif [ ! -s "$password" ]; then
+    od -An -v -N24 -tx1 /dev/urandom | tr -d ' \n' >"$password"
+  fi
+)
+
 make app --client app
 make admin --operator admin
 copy "$clients" app
 copy "$clients" admin
+make_password
 for place in 1 2 3; do
   id=${ids[place - 1]} server=$dir/server-$place
   make "node-$id" --server "$id=server-$place,127.0.0.1"
   copy "$server/certs" "node-$id"
+  cp "$password" "$server"
   if [ -e "$server/node/identity" ]; then
     touch "$authority/began-$id"
   elif [ -e "$authority/began-$id" ]; then

@@ -48,6 +48,8 @@ services:
     environment:
       # To replace a server that lost its volume, change its ID: see docs/deploy.md.
       RAFTMAP_IDS: ${RAFTMAP_IDS:-1 2 3}
+      # If it is empty, the previous password stays. The first one is then random.
+      RAFTMAP_REDIS_PASSWORD: ${RAFTMAP_REDIS_PASSWORD:-}
     # To give each server ownership of its files.
     cap_add: [CHOWN, DAC_OVERRIDE, FOWNER]
     entrypoint: [bash, /setup.sh, /setup]
@@ -61,21 +63,28 @@ services:
       - server-3:/setup/server-3
 
   # Each server has its own client port, so that clients on this machine reach it at the address from compose-setup.sh.
+  # The same holds for its Redis port. For Sentinel clients in other containers, set REDIS_HOST_1=server-1, and so on.
   server-1:
     <<: *server
-    command: serve --data /data/node --certs /data/certs --client-listen 0.0.0.0:7100 --peer-listen 0.0.0.0:7001 --metrics-listen 0.0.0.0:7002
+    command: >-
+      serve --data /data/node --certs /data/certs --client-listen 0.0.0.0:7100 --peer-listen 0.0.0.0:7001 --metrics-listen 0.0.0.0:7002
+      --redis-listen 0.0.0.0:7179 --redis-advertise ${REDIS_HOST_1:-127.0.0.1}:7179 --redis-plaintext --redis-password-file /data/redis-password
     volumes: ["server-1:/data"]
-    ports: ["127.0.0.1:7100:7100"]
+    ports: ["127.0.0.1:7100:7100", "127.0.0.1:7179:7179"]
   server-2:
     <<: *server
-    command: serve --data /data/node --certs /data/certs --client-listen 0.0.0.0:7200 --peer-listen 0.0.0.0:7001 --metrics-listen 0.0.0.0:7002
+    command: >-
+      serve --data /data/node --certs /data/certs --client-listen 0.0.0.0:7200 --peer-listen 0.0.0.0:7001 --metrics-listen 0.0.0.0:7002
+      --redis-listen 0.0.0.0:7279 --redis-advertise ${REDIS_HOST_2:-127.0.0.1}:7279 --redis-plaintext --redis-password-file /data/redis-password
     volumes: ["server-2:/data"]
-    ports: ["127.0.0.1:7200:7200"]
+    ports: ["127.0.0.1:7200:7200", "127.0.0.1:7279:7279"]
   server-3:
     <<: *server
-    command: serve --data /data/node --certs /data/certs --client-listen 0.0.0.0:7300 --peer-listen 0.0.0.0:7001 --metrics-listen 0.0.0.0:7002
+    command: >-
+      serve --data /data/node --certs /data/certs --client-listen 0.0.0.0:7300 --peer-listen 0.0.0.0:7001 --metrics-listen 0.0.0.0:7002
+      --redis-listen 0.0.0.0:7379 --redis-advertise ${REDIS_HOST_3:-127.0.0.1}:7379 --redis-plaintext --redis-password-file /data/redis-password
     volumes: ["server-3:/data"]
-    ports: ["127.0.0.1:7300:7300"]
+    ports: ["127.0.0.1:7300:7300", "127.0.0.1:7379:7379"]
 
   # Runs a command: docker compose -f deploy/compose.yaml run --rm cli status
   cli:

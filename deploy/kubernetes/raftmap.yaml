@@ -68,6 +68,19 @@ spec:
     - {name: clients, port: 7000, targetPort: clients}
     - {name: servers, port: 7001, targetPort: servers}
     - {name: metrics, port: 7002, targetPort: metrics}
+    - {name: redis, port: 6379, targetPort: redis}
+---
+# For Redis clients that take one address. It leads to any ready server, and each one takes all commands.
+apiVersion: v1
+kind: Service
+metadata:
+  name: redis
+  namespace: raftmap
+  labels: {app.kubernetes.io/name: raftmap}
+spec:
+  selector: {app.kubernetes.io/name: raftmap}
+  ports:
+    - {name: redis, port: 6379, targetPort: redis}
 ---
 # Node drains evict one server at a time, so that a majority keeps running.
 apiVersion: policy/v1
@@ -93,7 +106,7 @@ spec:
     matchLabels: {app.kubernetes.io/name: raftmap}
   policyTypes: [Ingress]
   ingress:
-    - ports: [{port: clients}, {port: metrics}]
+    - ports: [{port: clients}, {port: metrics}, {port: redis}]
     - ports: [{port: servers}]
       from:
         - podSelector:
@@ -179,11 +192,19 @@ spec:
             - '--client-listen=[::]:7000'
             - '--peer-listen=[::]:7001'
             - '--metrics-listen=[::]:7002'
+            - '--redis-listen=[::]:6379'
             - --log-format=json
+          # Without the Secret raftmap-redis, Redis clients need TLS and a client certificate.
+          env:
+            - name: RAFTMAP_REDIS_PASSWORD
+              valueFrom: {secretKeyRef: {name: raftmap-redis, key: password, optional: true}}
+            - name: RAFTMAP_REDIS_PLAINTEXT
+              valueFrom: {secretKeyRef: {name: raftmap-redis, key: plaintext, optional: true}}
           ports:
             - {name: clients, containerPort: 7000}
             - {name: servers, containerPort: 7001}
             - {name: metrics, containerPort: 7002}
+            - {name: redis, containerPort: 6379}
           # A server responds after it has read its log. Half an hour is enough for a large log on a slow disk. Without this probe, the
           # liveness probe would kill a starting server.
           startupProbe:
