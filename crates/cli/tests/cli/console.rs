@@ -11,7 +11,7 @@ use raftmap_raft::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::etcd_client::EtcdClient;
-use crate::support::{OneServer, TEST_TIMEOUT, raftmap, run, wait_exit, wait_until, write};
+use crate::support::{OneServer, TEST_TIMEOUT, raftmap, redis_set, run, wait_exit, wait_until, write};
 
 /// A command that runs until it is stopped, and its output.
 struct Running {
@@ -126,6 +126,21 @@ fn a_development_server_serves_etcd_clients() {
     assert!(error.contains("set another --etcd-port"), "{error}");
     dev.interrupt();
     assert!(TcpStream::connect(&etcd).is_err());
+}
+
+#[test]
+fn a_development_server_serves_redis_clients_of_other_hosts_only_with_a_password() {
+    let mut command = raftmap();
+    command.args(["dev", "--port", "0", "--etcd-port", "0", "--redis-listen", "0.0.0.0:0"]);
+    assert!(run(&mut command).failure(2).contains("RAFTMAP_REDIS_PASSWORD"));
+    command.env("RAFTMAP_REDIS_PASSWORD", "secret");
+    let mut dev = Running::start(command);
+    let port = dev.wait_for("redis-cli -p ").split(' ').next().unwrap().to_owned();
+    // A port on 127.0.0.1 does not have this address.
+    let set = |user| redis_set(&format!("redis://{user}127.0.0.2:{port}"));
+    set(":secret@").unwrap();
+    assert!(set("").is_err() && set(":other@").is_err());
+    dev.interrupt();
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod collections;
 mod console;
 mod cron;
 mod demo;
+mod deploy;
 mod etcd;
 mod etcd_client;
 mod etcd_export;

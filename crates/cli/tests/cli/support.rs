@@ -109,6 +109,13 @@ pub(crate) fn wait_exit(child: &mut Child) -> ExitStatus {
     status.unwrap()
 }
 
+/// Writes a key with a Redis library.
+pub(crate) fn redis_set(url: &str) -> redis::RedisResult<()> {
+    let mut connection = redis::Client::open(url)?.get_connection_with_timeout(TEST_TIMEOUT)?;
+    connection.set_read_timeout(Some(TEST_TIMEOUT))?;
+    redis::cmd("SET").arg("greeting").arg("hello").exec(&mut connection)
+}
+
 /// A full pipe, which nothing reads.
 pub(crate) fn full_pipe() -> (PipeReader, PipeWriter) {
     let (reader, mut writer) = io::pipe().unwrap();

@@ -45,6 +45,7 @@ mod neighbors;
 mod partitions;
 mod ports;
 mod redis;
+mod redis_access;
 mod redis_databases;
 mod redis_pipelines;
 mod redis_pubsub;

@@ -33,7 +33,7 @@ impl Redis {
         Ok(ready["redis"].as_str().unwrap().to_owned())
     }
 
-    async fn connect_to(address: &str) -> io::Result<Self> {
+    pub(crate) async fn connect_to(address: &str) -> io::Result<Self> {
         Ok(Self(BufReader::new(TcpStream::connect(address).await?)))
     }
 
@@ -208,7 +208,7 @@ async fn a_client_that_reads_no_replies_does_not_block_others() {
 }
 
 /// A TLS connection, as this user or without one.
-fn connect_tls(port: u16, user: &str, ca: &[u8]) -> RedisResult<redis::Connection> {
+pub(crate) fn connect_tls(port: u16, user: &str, ca: &[u8]) -> RedisResult<redis::Connection> {
     let certificates = TlsCertificates { client_tls: None, root_cert: Some(ca.to_vec()) };
     let client = redis::Client::build_with_tls(format!("rediss://{user}127.0.0.1:{port}"), certificates)?;
     let connection = client.get_connection_with_timeout(TEST_TIMEOUT)?;

@@ -20,5 +20,6 @@ macro_rules! under_both_commands {
 
 mod coverage;
 mod followed;
+mod redis_access;
 mod server;
 mod settings;
