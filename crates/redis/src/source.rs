@@ -40,6 +40,9 @@ pub(crate) trait Source: Send + Sync {
 
     /// The elements from the first name (inclusive) to the second (exclusive).
     fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_>;
+
+    /// Like [`Self::elements`], with empty values. The cost does not depend on the sizes of the stored ones.
+    fn element_names(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_>;
 }
 
 /// A view of the state machine as a [`Source`].
@@ -84,6 +87,11 @@ impl<E: Engine, V: Deref<Target = ElementView<E>> + Send + Sync> Source for View
     fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
         let elements = self.ok(self.view.elements(id, range, reverse));
         Box::new(elements.into_iter().flatten().map_while(|element| self.ok(element)))
+    }
+
+    fn element_names(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
+        let names = self.ok(self.view.element_names(id, range, reverse));
+        Box::new(names.into_iter().flatten().map_while(|name| self.ok(name)))
     }
 }
 

@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes};
 
-use super::large::{Large, digest_of, row_name};
+use super::large::{Large, digest_of};
 use super::rows::one_step;
 use super::{Collection, Form};
 
@@ -50,9 +50,7 @@ impl Large {
     pub(super) fn expire(&mut self, now_ms: u64) {
         let due = one_step(self.rows.range(&[BY_TIME], &time_row(now_ms.saturating_add(1), 0), false));
         for (_, digest) in due.iter().filter_map(|(name, _)| decode_time_row(name)) {
-            self.set_expiry(digest, None);
-            self.rows.remove(row_name(digest));
-            self.len = self.len.saturating_sub(1);
+            self.remove(digest);
         }
     }
 }

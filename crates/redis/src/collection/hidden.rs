@@ -4,9 +4,8 @@
 use bytes::{BufMut, Bytes};
 
 use super::large::{Hidden, Large};
-use super::ranks::LAST_POSITION;
-use super::rows::{after, one_step};
-use super::score::SCORE_BYTES;
+use super::ranks::{self, LAST_POSITION};
+use super::rows::{REMOVED_MAX, after, one_step};
 use crate::codec::{put_bytes, put_len, take_bytes, take_count, take_each};
 use crate::source::Pairs;
 
@@ -28,17 +27,18 @@ impl Large {
         Some(())
     }
 
-    /// The index of the range that hides a member with this score.
-    pub(super) fn hidden_at(&self, score: &[u8], member: &[u8]) -> Option<usize> {
-        let is_at_or_before = |bound: &Bytes| bound.iter().le(score.iter().chain(member));
-        let index = self.hidden.partition_point(|hidden| is_at_or_before(&hidden.end));
-        self.hidden.get(index).is_some_and(|hidden| is_at_or_before(&hidden.start)).then_some(index)
+    /// The index of the range that hides a position.
+    pub(super) fn hidden_at(&self, position: &[u8]) -> Option<usize> {
+        let index = self.hidden.partition_point(|hidden| hidden.end <= position);
+        self.hidden.get(index).is_some_and(|hidden| hidden.start <= position).then_some(index)
     }
 
     /// Notes that the rows of a hidden member are gone.
     pub(super) fn forget_hidden(&mut self, index: usize) {
         self.hidden[index].len = self.hidden[index].len.saturating_sub(1);
-        self.hidden.retain(|hidden| hidden.len > 0);
+        if self.hidden[index].len == 0 {
+            self.hidden.remove(index);
+        }
     }
 
     /// Splits a range around the position of a member that is about to be added.
@@ -53,7 +53,21 @@ impl Large {
     }
 
     /// Removes the members from `start` (inclusive) to `end` (exclusive). Returns their number.
-    pub(super) fn hide(&mut self, start: Bytes, end: Bytes) -> usize {
+    pub(super) fn remove_range(&mut self, start: Bytes, end: Bytes) -> usize {
+        let mut seen = 0;
+        let few = one_step(self.links((&start, &end), false).take(REMOVED_MAX + 1).inspect(|_| seen += 1));
+        if seen > few.len().min(REMOVED_MAX) {
+            return self.hide(start, end);
+        }
+        self.len = self.len.saturating_sub(few.len());
+        // The rows of an empty set go with its key.
+        if self.len > 0 {
+            self.remove_members(&few);
+        }
+        few.len()
+    }
+
+    fn hide(&mut self, start: Bytes, end: Bytes) -> usize {
         let removed = self.rank(&end).saturating_sub(self.rank(&start));
         if removed == 0 {
             return 0;
@@ -70,15 +84,9 @@ impl Large {
 
     /// Removes the rows of some hidden members.
     pub(super) fn sweep_hidden(&mut self) {
-        let of_range =
-            |Hidden { start, end, .. }: &Hidden| self.ranks.level(&self.rows, 0, (start, end), false);
-        let step =
-            one_step(self.hidden.iter().flat_map(of_range).map(|(position, _)| (position, Bytes::new())));
-        // Each removal searches the preceding rows, and would have to skip those removed so far.
-        for (position, _) in step.iter().rev() {
-            let (score, member) = position.split_at(SCORE_BYTES.min(position.len()));
-            self.remove_member(score, member);
-        }
+        let of_range = |Hidden { start, end, .. }: &Hidden| ranks::links(&self.rows, (start, end), false);
+        let step = one_step(self.hidden.iter().flat_map(of_range));
+        self.remove_members(&step);
         let Some((last, _)) = step.last() else { return self.hidden.clear() };
         let mut removed = step.len();
         self.hidden.retain_mut(|hidden| {
@@ -112,22 +120,19 @@ impl Large {
         self.ranks.position_at(&self.rows, rank + before.iter().map(|hidden| hidden.len).sum::<usize>())
     }
 
-    /// The members and their scores from the position `start` (inclusive) to `end` (exclusive).
-    pub(super) fn range<'a>(&'a self, (start, end): (&[u8], &[u8]), reverse: bool) -> Pairs<'a> {
-        let read = move |start: &[u8], end: &[u8]| {
-            let positions = self.ranks.level(&self.rows, 0, (start, end), reverse);
-            positions.map(|(mut score, _)| (score.split_off(SCORE_BYTES.min(score.len())), score))
-        };
-        if self.hidden.is_empty() {
-            return Box::new(read(start, end));
+    /// Like [`ranks::links`], without hidden members.
+    pub(super) fn links<'a>(&'a self, (start, end): (&[u8], &[u8]), reverse: bool) -> Pairs<'a> {
+        let later = &self.hidden[self.hidden.partition_point(|hidden| hidden.end <= start)..];
+        let within = &later[..later.partition_point(|hidden| hidden.start < end)];
+        if within.is_empty() {
+            return ranks::links(&self.rows, (start, end), reverse);
         }
-        let starts = [start].into_iter().chain(self.hidden.iter().map(|hidden| start.max(&hidden.end)));
-        let ends = self.hidden.iter().map(|hidden| end.min(&hidden.start)).chain([end]);
-        let parts = starts.zip(ends).filter(|(start, end)| start < end);
-        let mut parts: Vec<_> = parts.map(|(start, end)| (start.to_vec(), end.to_vec())).collect();
-        if reverse {
-            parts.reverse();
-        }
-        Box::new(parts.into_iter().flat_map(move |(start, end)| read(&start, &end)))
+        let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
+        Box::new((0..=within.len()).flat_map(move |nth| {
+            let (before, later) = within.split_at(if reverse { within.len() - nth } else { nth });
+            let from = before.last().map_or(&start, |hidden| &hidden.end);
+            let to = later.first().map_or(&end, |hidden| &hidden.start);
+            ranks::links(&self.rows, (from, to), reverse)
+        }))
     }
 }

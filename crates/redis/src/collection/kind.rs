@@ -1,6 +1,7 @@
 //! The types of keys, and how the value of a key shows its type.
 
 use bytes::BufMut;
+use raftmap::state::{LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES};
 
 /// The type of a collection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,9 +38,39 @@ pub(super) enum Layout {
     Rows,
     /// In separate rows. The value holds the number of elements, the due time, and what else its type needs.
     Extended,
+    /// Like `Extended`, for a sorted set with long members, a list with holes, or a stream with deleted consumers.
+    Unlimited,
 }
 
-const HEADERS: [(&[u8; HEADER_BYTES], Type, Layout); 11] = [
+/// The forms in which a key may be written. Each includes those before it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Forms {
+    /// One value, whatever its size.
+    Inline,
+    Rows,
+    /// Those of [`Layout::Unlimited`]. Hashes with a long value get rows early.
+    All,
+}
+
+impl Forms {
+    /// Those that all servers of a cluster at this feature level know.
+    pub(crate) fn at_level(level: u8) -> Self {
+        match level {
+            LEVEL_OF_LARGE_WRITES.. => Self::All,
+            LEVEL_OF_ELEMENTS..LEVEL_OF_LARGE_WRITES => Self::Rows,
+            _ => Self::Inline,
+        }
+    }
+}
+
+impl Layout {
+    /// Whether the value holds a due time.
+    pub(super) fn is_extended(self) -> bool {
+        matches!(self, Self::Extended | Self::Unlimited)
+    }
+}
+
+const HEADERS: [(&[u8; HEADER_BYTES], Type, Layout); 14] = [
     (b"\0raftmap hash 1\0", Type::Collection(Kind::Hash), Layout::Inline),
     (b"\0raftmap hash 2\0", Type::Collection(Kind::Hash), Layout::Rows),
     (b"\0raftmap hash 3\0", Type::Collection(Kind::Hash), Layout::Extended),
@@ -51,6 +82,9 @@ const HEADERS: [(&[u8; HEADER_BYTES], Type, Layout); 11] = [
     (b"\0raftmap list 1\0", Type::List, Layout::Inline),
     (b"\0raftmap list 3\0", Type::List, Layout::Extended),
     (b"\0raftmap strm 3\0", Type::Stream, Layout::Extended),
+    (b"\0raftmap zset 4\0", Type::Collection(Kind::SortedSet), Layout::Unlimited),
+    (b"\0raftmap list 4\0", Type::List, Layout::Unlimited),
+    (b"\0raftmap strm 4\0", Type::Stream, Layout::Unlimited),
 ];
 
 pub(super) fn parse_header(value: &[u8]) -> Option<(Type, Layout)> {
@@ -60,14 +94,19 @@ pub(super) fn parse_header(value: &[u8]) -> Option<(Type, Layout)> {
 
 /// When the key with this value next needs a [timer](crate::timers), in cluster time.
 pub(crate) fn due_ms(value: &[u8]) -> Option<u64> {
-    parse_header(value).filter(|(_, layout)| *layout == Layout::Extended)?;
+    parse_header(value).filter(|(_, layout)| layout.is_extended())?;
     let due_ms = value.get(HEADER_BYTES + size_of::<u64>()..)?.first_chunk()?;
     Some(u64::from_le_bytes(*due_ms)).filter(|due_ms| *due_ms > 0)
 }
 
 /// Whether only clusters at [`raftmap::state::LEVEL_OF_QUEUES`] can store this value.
 pub fn needs_queues(value: &[u8]) -> bool {
-    matches!(parse_header(value), Some((Type::List, _) | (_, Layout::Extended)))
+    matches!(parse_header(value), Some((Type::List, _) | (_, Layout::Extended | Layout::Unlimited)))
+}
+
+/// Whether only clusters at `LEVEL_OF_LARGE_WRITES` can store this value.
+pub fn needs_large_writes(value: &[u8]) -> bool {
+    matches!(parse_header(value), Some((_, Layout::Unlimited)))
 }
 
 impl Kind {
@@ -100,9 +139,9 @@ impl Type {
         found.expect("the type has this layout").0.to_vec()
     }
 
-    /// Starts a value of the layout [`Layout::Extended`].
-    pub(super) fn extended_header(self, len: usize, due_ms: Option<u64>) -> Vec<u8> {
-        let mut out = self.header(Layout::Extended);
+    /// Starts a value of the layout [`Layout::Extended`] or [`Layout::Unlimited`].
+    pub(super) fn extended_header(self, is_unlimited: bool, len: usize, due_ms: Option<u64>) -> Vec<u8> {
+        let mut out = self.header(if is_unlimited { Layout::Unlimited } else { Layout::Extended });
         out.put_u64_le(len as u64);
         out.put_u64_le(due_ms.unwrap_or(0));
         out

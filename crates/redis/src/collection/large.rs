@@ -6,10 +6,10 @@
 use aws_lc_rs::digest::{SHA256, digest};
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 
-use super::kind::{DUE_NOW, Kind, Layout, Type};
-use super::ranks::{self, LAST_POSITION, Ranks};
+use super::kind::{DUE_NOW, Forms, Kind, Layout, Type};
+use super::ranks::{LAST_POSITION, Ranks};
 use super::rows::{Encoded, Rows};
-use super::score::SCORE_BYTES;
+use super::score::{position, score_at};
 use crate::codec::{take_count, take_u64};
 use crate::source::Pairs;
 
@@ -18,9 +18,8 @@ const ELEMENTS: u8 = 0;
 const END: &[u8] = &[ELEMENTS + 1];
 /// A cursor has the highest bits of a digest. Some clients can only store integers up to 2⁵³.
 const CURSOR_SHIFT: u32 = u128::BITS - 52;
-/// A random element is chosen among this many elements after a random digest. This reduces the bias from unequal gaps
-/// between digests.
-pub(super) const RANDOM_WINDOW: usize = 32;
+/// In the row of a long member, this replaces the length of the name.
+const LONG: u32 = u32::MAX;
 
 #[derive(Default)]
 pub(super) struct Large {
@@ -31,6 +30,15 @@ pub(super) struct Large {
     /// Of a sorted set: its order, and the removed ranges that still have rows, in that order.
     pub(super) ranks: Ranks,
     pub(super) hidden: Vec<Hidden>,
+    /// Of a sorted set: whether all servers know [long members](super::members), and whether it has ever had one.
+    pub(super) may_add_long: bool,
+    pub(super) has_long: bool,
+}
+
+/// The row of an element.
+pub(super) enum Element {
+    Whole { name: Bytes, value: Bytes },
+    Long { position: Bytes },
 }
 
 /// A range of positions with `len` removed members, and no others.
@@ -50,25 +58,63 @@ pub(super) fn row_name(digest: u128) -> Bytes {
     [&[ELEMENTS][..], &digest.to_be_bytes()].concat().into()
 }
 
-fn encode_row(name: &[u8], value: &[u8]) -> Bytes {
-    let mut row = BytesMut::with_capacity(size_of::<u32>() + name.len() + value.len());
-    // A request is far smaller than `u32::MAX`.
-    row.put_u32_le(u32::try_from(name.len()).unwrap_or(u32::MAX));
-    row.put_slice(name);
-    row.put_slice(value);
-    row.freeze()
+fn digest_in(row_name: &[u8]) -> u128 {
+    row_name.last_chunk().map_or(0, |digest| u128::from_be_bytes(*digest))
 }
 
-fn decode_row(mut row: Bytes) -> (Bytes, Bytes) {
-    let name_bytes = row.try_get_u32_le().unwrap_or(0) as usize;
-    (row.split_to(name_bytes.min(row.len())), row)
+impl Element {
+    pub(super) fn encode_whole(name: &[u8], value: &[u8]) -> Bytes {
+        let mut row = BytesMut::with_capacity(size_of::<u32>() + name.len() + value.len());
+        // A request is far smaller than `u32::MAX`.
+        row.put_u32_le(u32::try_from(name.len()).unwrap_or(u32::MAX));
+        row.put_slice(name);
+        row.put_slice(value);
+        row.freeze()
+    }
+
+    pub(super) fn encode_long(position: &[u8]) -> Bytes {
+        [&LONG.to_le_bytes(), position].concat().into()
+    }
+
+    fn decode(mut row: Bytes) -> Self {
+        match row.try_get_u32_le().unwrap_or(0) {
+            LONG => Self::Long { position: row },
+            name_bytes => Self::Whole { name: row.split_to(row.len().min(name_bytes as usize)), value: row },
+        }
+    }
+
+    pub(super) fn value(&self) -> Bytes {
+        match self {
+            Self::Whole { value, .. } => value.clone(),
+            Self::Long { position } => score_at(position),
+        }
+    }
+
+    /// Of a member of a sorted set.
+    pub(super) fn position(&self) -> Bytes {
+        match self {
+            Self::Whole { name, value } => position(value, name),
+            Self::Long { position } => position.clone(),
+        }
+    }
 }
 
 impl Large {
+    pub(super) fn new(forms: Forms) -> Self {
+        Self { may_add_long: forms == Forms::All, ..Self::default() }
+    }
+
     /// Decodes a value after its header.
-    pub(super) fn decode(kind: Kind, layout: Layout, mut rest: Bytes, rows: Rows) -> Option<Self> {
-        let mut large = Self { len: take_count(&mut rest)?, rows, ..Self::default() };
-        if layout == Layout::Extended {
+    pub(super) fn decode(
+        kind: Kind,
+        layout: Layout,
+        mut rest: Bytes,
+        rows: Rows,
+        forms: Forms,
+    ) -> Option<Self> {
+        let has_long = layout == Layout::Unlimited;
+        let mut large = Self { len: take_count(&mut rest)?, rows, has_long, ..Self::new(forms) };
+        if layout.is_extended() {
             let _due_ms = take_u64(&mut rest)?;
             match kind {
                 Kind::Hash => large.expiring = take_count(&mut rest)?,
@@ -80,12 +126,13 @@ impl Large {
 
     pub(super) fn encode(&mut self, kind: Kind) -> Encoded {
         self.ranks.write(&mut self.rows);
-        let Some(due_ms) = self.due_ms() else {
+        let due_ms = self.due_ms();
+        if due_ms.is_none() && !self.has_long {
             let mut out = Type::Collection(kind).header(Layout::Rows);
             out.put_u64_le(self.len as u64);
             return self.rows.encode(out);
-        };
-        let mut out = Type::Collection(kind).extended_header(self.len, Some(due_ms));
+        }
+        let mut out = Type::Collection(kind).extended_header(self.has_long, self.len, due_ms);
         match kind {
             Kind::Hash => out.put_u64_le(self.expiring as u64),
             Kind::Set | Kind::SortedSet => self.put_hidden(&mut out),
@@ -97,9 +144,28 @@ impl Large {
         if self.hidden.is_empty() { self.next_expiry_ms() } else { Some(DUE_NOW) }
     }
 
-    pub(super) fn get(&self, name: &[u8]) -> Option<Bytes> {
-        let value = decode_row(self.rows.get(&row_name(digest_of(name)))?).1;
-        self.hidden_at(&value, name).is_none().then_some(value)
+    fn is_visible(&self, element: &Element) -> bool {
+        self.hidden.is_empty() || self.hidden_at(&element.position()).is_none()
+    }
+
+    pub(super) fn get(&self, digest: u128) -> Option<Element> {
+        self.rows.get(&row_name(digest)).map(Element::decode).filter(|element| self.is_visible(element))
+    }
+
+    pub(super) fn contains(&self, digest: u128) -> bool {
+        if self.hidden.is_empty() {
+            self.rows.contains(&row_name(digest))
+        } else {
+            self.get(digest).is_some()
+        }
+    }
+
+    /// The name and the value of an element.
+    pub(super) fn pair(&self, digest: u128, element: Element) -> (Bytes, Bytes) {
+        match element {
+            Element::Whole { name, value } => (name, value),
+            Element::Long { position } => (self.long_member(digest), score_at(&position)),
+        }
     }
 
     /// Sets or removes an element, as `change` says for its present value. Returns that value. A field loses its expiry
@@ -112,79 +178,65 @@ impl Large {
     ) -> Option<Bytes> {
         let digest = digest_of(name);
         let row_name = row_name(digest);
-        let stored = self.rows.get(&row_name).map(|row| decode_row(row).1);
-        let hidden_at = stored.as_ref().and_then(|score| self.hidden_at(score, name));
-        let previous = stored.clone().filter(|_| hidden_at.is_none());
+        let stored = self.rows.get(&row_name).map(Element::decode);
+        let previous = stored.as_ref().filter(|stored| self.is_visible(stored)).map(Element::value);
         self.set_expiry(digest, None);
         let value = change(previous.as_ref());
         if previous == value {
             return previous;
         }
-        if let Some((index, score)) = hidden_at.zip(stored) {
-            self.remove_member(&score, name);
-            self.forget_hidden(index);
-        }
-        match &value {
-            Some(value) => self.rows.set(row_name, encode_row(name, value)),
-            None => self.rows.remove(row_name),
-        }
         self.len = (self.len + usize::from(value.is_some())).saturating_sub(previous.is_some().into());
-        if kind == Kind::SortedSet {
-            self.ranks.prepare(&self.rows, self.len);
-            if let Some(score) = &previous {
-                self.ranks.remove(&mut self.rows, &[score, name].concat(), ranks::height(digest));
-            }
-            if let Some(score) = &value {
-                let position = [score, name].concat();
-                self.hidden_at(score, name).into_iter().for_each(|index| self.split_hidden(index, &position));
-                self.ranks.insert(&mut self.rows, &position, ranks::height(digest));
-            }
+        match &value {
+            _ if kind == Kind::SortedSet => self.move_member(name, digest, stored.as_ref(), value.as_ref()),
+            Some(value) => self.rows.set(row_name, Element::encode_whole(name, value)),
+            None => self.rows.remove(row_name),
         }
         previous
     }
 
-    /// Removes the rows of a hidden member.
-    pub(super) fn remove_member(&mut self, score: &[u8], member: &[u8]) {
-        let digest = digest_of(member);
+    /// Removes an element of a hash or a set, which must exist.
+    pub(super) fn remove(&mut self, digest: u128) {
+        self.set_expiry(digest, None);
         self.rows.remove(row_name(digest));
-        self.ranks.prepare(&self.rows, self.len);
-        self.ranks.remove(&mut self.rows, &[score, member].concat(), ranks::height(digest));
+        self.len = self.len.saturating_sub(1);
     }
 
     /// All elements, in no meaningful order.
     pub(super) fn iter(&self) -> Pairs<'_> {
         if !self.hidden.is_empty() {
-            return self.range((&[], LAST_POSITION), false);
+            let links = self.links((&[], LAST_POSITION), false);
+            return Box::new(links.map(|(position, link)| self.member(&position, &link)));
         }
-        Box::new(self.rows.range(&[ELEMENTS], END, false).map(|(_, row)| decode_row(row)))
+        let rows = self.rows.range(&[ELEMENTS], END, false);
+        Box::new(rows.map(|(name, row)| self.pair(digest_in(&name), Element::decode(row))))
     }
 
-    /// About `count` elements from a cursor on, and the next cursor; 0 at the end.
+    /// The digests of the elements from `first` on, also of hidden ones.
+    pub(super) fn digests(&self, first: u128) -> impl Iterator<Item = u128> + use<'_> {
+        self.rows.names(&row_name(first), END, false).map(|name| digest_in(&name))
+    }
+
+    /// About `count` elements from a cursor on, and the next cursor; 0 at the end. Only a single element can exceed
+    /// `bytes_max`.
     pub(super) fn page(&self, cursor: u64, count: usize, bytes_max: usize) -> (u64, Vec<(Bytes, Bytes)>) {
         let Some(first) = u128::from(cursor).checked_mul(1 << CURSOR_SHIFT) else { return (0, Vec::new()) };
-        let (mut elements, mut bytes, mut last) = (Vec::new(), 0, cursor);
+        let (mut elements, mut bytes, mut last) = (Vec::new(), 0, None);
         for (read, (name, row)) in self.rows.range(&row_name(first), END, false).enumerate() {
-            let next = name.slice(1..).try_get_u128().map_or(0, |digest| digest >> CURSOR_SHIFT);
-            let next = u64::try_from(next).unwrap_or(0);
+            let (digest, row_bytes) = (digest_in(&name), row.len());
+            let next = u64::try_from(digest >> CURSOR_SHIFT).unwrap_or(0);
             // Elements with the same cursor are on the same page.
-            if (read >= count || bytes >= bytes_max) && next > last {
+            let may_end = last.replace(next).is_some_and(|last| next > last);
+            if may_end && (read >= count || bytes >= bytes_max) {
                 return (next, elements);
             }
-            (bytes, last) = (bytes + row.len(), next);
-            elements
-                .extend(Some(decode_row(row)).filter(|(name, value)| self.hidden_at(value, name).is_none()));
+            let pair =
+                Some(Element::decode(row)).filter(|it| self.is_visible(it)).map(|it| self.pair(digest, it));
+            bytes += pair.as_ref().map_or(row_bytes, |(name, value)| name.len() + value.len());
+            if may_end && bytes > bytes_max {
+                return (next, elements);
+            }
+            elements.extend(pair);
         }
         (0, elements)
-    }
-
-    pub(super) fn random(&self) -> Option<(Bytes, Bytes)> {
-        if !self.hidden.is_empty() {
-            let mut score = self.position_at(fastrand::usize(..self.len.max(1)));
-            return Some((score.split_off(SCORE_BYTES.min(score.len())), score));
-        }
-        let start = row_name(fastrand::u128(..));
-        let wrapped = std::iter::once_with(|| self.rows.range(&[ELEMENTS], &start, false)).flatten();
-        let nth = fastrand::usize(..self.len.clamp(1, RANDOM_WINDOW));
-        self.rows.range(&start, END, false).chain(wrapped).nth(nth).map(|(_, row)| decode_row(row))
     }
 }

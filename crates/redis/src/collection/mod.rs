@@ -8,12 +8,15 @@
 mod field_expiry;
 mod hidden;
 mod kind;
+mod label;
 mod large;
 mod list;
+mod members;
 mod random;
 mod ranks;
 mod rows;
 mod score;
+mod skipped;
 mod sorted;
 mod stream;
 mod structure;
@@ -22,16 +25,17 @@ use bytes::Bytes;
 use indexmap::IndexMap;
 use raftmap::state::{ElementChanges, WHOLE_HASH_BYTES_MAX};
 
-pub(crate) use self::kind::{HEADER_BYTES, Type, due_ms};
-pub use self::kind::{Kind, needs_queues};
+pub(crate) use self::kind::{Forms, HEADER_BYTES, Type, due_ms};
+pub use self::kind::{Kind, needs_large_writes, needs_queues};
 use self::kind::{Layout, parse_header};
-use self::large::Large;
+use self::large::{Large, digest_of};
 pub(crate) use self::list::List;
 pub(crate) use self::ranks::{LAST_POSITION, Ranks};
-pub(crate) use self::rows::{Encoded, REMOVED_MAX};
+pub(crate) use self::rows::Encoded;
 use self::rows::{Rows, Stored};
+use self::score::position;
 pub use self::score::{SORTED_MEMBER_BYTES_MAX, encode_score};
-pub(crate) use self::score::{after_score, decode_score, position};
+pub(crate) use self::score::{after_score, decode_score};
 pub(crate) use self::stream::{Consumer, Entry, Group, Pending, Stream, Trim};
 pub(crate) use self::structure::Structure;
 use crate::codec::{LENGTH_BYTES, put_bytes, take_bytes};
@@ -41,15 +45,17 @@ use crate::source::Pairs;
 /// The limits of a small collection. Each change rewrites it as a whole.
 const SMALL_LEN_MAX: usize = 128;
 const SMALL_BYTES_MAX: usize = 8 << 10;
+/// The lower limit for a hash with a long name or value, such as a job: its short fields change, and its data does not.
+const SMALL_JOB_BYTES_MAX: usize = 512;
+/// Redis keeps the order of a hash's fields only if no name or value is longer than this. Rows do not keep it.
+const ORDERED_BYTES_MAX: usize = 64;
 /// The size of the two lengths of an element in a small collection.
 const LENGTHS_BYTES: usize = 2 * LENGTH_BYTES;
 
 pub(crate) struct Collection {
     kind: Kind,
     form: Form,
-    /// Whether it may be converted to rows. This is false, for example, while the cluster has servers of an earlier
-    /// version.
-    may_use_rows: bool,
+    forms: Forms,
     /// Whether an element has changed since [`Structure::take_is_changed`].
     is_changed: bool,
 }
@@ -67,12 +73,12 @@ struct Small {
 }
 
 impl Collection {
-    pub(crate) fn new(kind: Kind, may_use_rows: bool) -> Self {
-        Self { kind, form: Form::Small(Small::default()), may_use_rows, is_changed: false }
+    pub(crate) fn new(kind: Kind, forms: Forms) -> Self {
+        Self { kind, form: Form::Small(Small::default()), forms, is_changed: false }
     }
 
     /// Decodes the value of a key.
-    fn decode(value: &Bytes, stored: Stored<'_>, may_use_rows: bool) -> Result<Self, Refusal> {
+    fn decode(value: &Bytes, stored: Stored<'_>, forms: Forms) -> Result<Self, Refusal> {
         let Some((Type::Collection(kind), layout)) = parse_header(value) else { return Err(WRONG_TYPE) };
         let mut rest = value.slice(HEADER_BYTES..);
         let form = match layout {
@@ -84,9 +90,11 @@ impl Collection {
                 }
                 Form::Small(small)
             }
-            _ => Form::Large(Large::decode(kind, layout, rest, Rows::stored(stored)?).ok_or(WRONG_TYPE)?),
+            _ => Form::Large(
+                Large::decode(kind, layout, rest, Rows::stored(stored)?, forms).ok_or(WRONG_TYPE)?,
+            ),
         };
-        Ok(Self { form, ..Self::new(kind, may_use_rows) })
+        Ok(Self { form, ..Self::new(kind, forms) })
     }
 
     /// Encodes the collection; of a large one, only the rows that have changed since the last call.
@@ -132,7 +140,15 @@ impl Collection {
     pub(crate) fn get(&self, name: &[u8]) -> Option<Bytes> {
         match &self.form {
             Form::Small(small) => small.elements.get(name).cloned(),
-            Form::Large(large) => large.get(name),
+            Form::Large(large) => large.get(digest_of(name)).map(|element| element.value()),
+        }
+    }
+
+    /// Unlike [`Self::get`], this does not read many large values.
+    pub(crate) fn contains(&self, name: &[u8]) -> bool {
+        match &self.form {
+            Form::Small(small) => small.elements.contains_key(name),
+            Form::Large(large) => large.contains(digest_of(name)),
         }
     }
 
@@ -171,27 +187,37 @@ impl Collection {
     /// Removes an element. Returns whether it existed.
     pub(crate) fn remove(&mut self, name: &[u8]) -> bool {
         self.convert_if_large();
-        let previous = match &mut self.form {
-            Form::Small(small) => small.remove(name),
-            Form::Large(large) => large.change(self.kind, name, |_| None),
+        let existed = match &mut self.form {
+            Form::Small(small) => small.remove(name).is_some(),
+            Form::Large(large) if self.kind == Kind::SortedSet => {
+                large.change(self.kind, name, |_| None).is_some()
+            }
+            Form::Large(large) => {
+                let digest = digest_of(name);
+                large.contains(digest).then(|| large.remove(digest)).is_some()
+            }
         };
-        self.is_changed |= previous.is_some();
-        previous.is_some()
+        self.is_changed |= existed;
+        existed
     }
 
     /// Converts a small collection to rows if it exceeds the limits.
     fn convert_if_large(&mut self) {
-        if let Form::Small(small) = &self.form
-            && self.may_use_rows
-            && (small.elements.len() > SMALL_LEN_MAX || small.bytes > SMALL_BYTES_MAX)
-        {
+        let Form::Small(small) = &self.form else { return };
+        let is_large = small.elements.len() > SMALL_LEN_MAX || small.bytes > SMALL_BYTES_MAX;
+        let is_job = || {
+            self.kind == Kind::Hash
+                && small.bytes > SMALL_JOB_BYTES_MAX
+                && small.elements.iter().any(|(name, value)| name.len().max(value.len()) > ORDERED_BYTES_MAX)
+        };
+        if (self.forms >= Forms::Rows && is_large) || (self.forms == Forms::All && is_job()) {
             self.convert();
         }
     }
 
     fn convert(&mut self) {
         if let Form::Small(small) = &self.form {
-            let mut large = Large::default();
+            let mut large = Large::new(self.forms);
             for (name, value) in &small.elements {
                 large.change(self.kind, name, |_| Some(value.clone()));
             }
@@ -257,13 +283,13 @@ pub fn encode_collection(
     kind: Kind,
     elements: impl IntoIterator<Item = (Bytes, Bytes)>,
 ) -> (Bytes, Option<ElementChanges>) {
-    let mut collection = Collection::new(kind, kind != Kind::Hash);
+    let mut collection = Collection::new(kind, if kind == Kind::Hash { Forms::Inline } else { Forms::Rows });
     for (name, value) in elements {
         assert!(kind != Kind::SortedSet || name.len() <= SORTED_MEMBER_BYTES_MAX, "the member is too long");
         collection.set(name, value);
     }
     if matches!(&collection.form, Form::Small(small) if HEADER_BYTES + small.bytes > WHOLE_HASH_BYTES_MAX) {
-        collection.may_use_rows = true;
+        collection.forms = Forms::Rows;
         collection.convert_if_large();
     }
     collection.encode().into_parts()
@@ -272,7 +298,7 @@ pub fn encode_collection(
 /// Encodes a hash with these fields as one value, whatever its size.
 #[deprecated(note = "use `encode_collection`, which also encodes hashes that are too large for one value")]
 pub fn hash_of(fields: impl IntoIterator<Item = (Bytes, Bytes)>) -> Bytes {
-    let mut hash = Collection::new(Kind::Hash, false);
+    let mut hash = Collection::new(Kind::Hash, Forms::Inline);
     for (field, value) in fields {
         hash.set(field, value);
     }

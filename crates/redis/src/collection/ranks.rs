@@ -1,21 +1,22 @@
 //! The order of a large sorted set, as a skip list in its rows.
 //!
-//! Level 0 has a row for each member, named by its position: the score, then the member. Each higher level has about
-//! one in 32 of the rows below it. Such a row counts the members from its position up to the next row of its level. So
-//! a rank takes a few short reads, and a change updates one or two rows of each level. Each higher level also has a row
-//! with the empty position, which counts the members before its first one.
+//! Level 0 has a row for each member, named by its position: the score, then the member or [what stands for
+//! it](super::members). Each higher level has about one in 32 of the rows below it. Such a row counts the members from
+//! its position up to the next row of its level. So a rank takes a few short reads, and a change updates one or two rows
+//! of each level. Each higher level also has a row with the empty position, which counts the members before its first one.
 //!
 //! Those reads are most of the cost of a change. So the higher levels of a busy set stay in memory between drafts.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
 
-use bytes::{Buf, Bytes};
+use bytes::Bytes;
 
 use super::rows::Rows;
+use crate::source::Pairs;
 
 /// The highest level. It has about 30 rows for a million members.
-const TOP: u8 = 3;
+pub(super) const TOP: u8 = 3;
 /// Each level has one in 2⁵ of the rows below it.
 const BITS_PER_LEVEL: u32 = 5;
 /// The first byte of the rows of level 0. The rows of fields come before it.
@@ -57,9 +58,20 @@ fn row_name(level: u8, position: &[u8]) -> Bytes {
     [&[FIRST_PREFIX + level], position].concat().into()
 }
 
-fn decode_count(mut value: Bytes) -> usize {
-    // Rows of level 0 have no value.
-    value.try_get_u64_le().map_or(1, |count| usize::try_from(count).unwrap_or(usize::MAX))
+/// The positions of the members from `start` (inclusive) to `end` (exclusive). Each has a *link*: the digest of a long
+/// member, and nothing for others.
+pub(super) fn links<'a>(rows: &'a Rows, (start, end): (&[u8], &[u8]), reverse: bool) -> Pairs<'a> {
+    let rows = rows.range(&row_name(0, start), &row_name(0, end), reverse);
+    Box::new(rows.map(|(name, link)| (name.slice(1..), link)))
+}
+
+pub(super) fn link_at(rows: &Rows, position: &[u8]) -> Bytes {
+    rows.get(&row_name(0, position)).unwrap_or_default()
+}
+
+fn decode_count(value: Bytes) -> usize {
+    // Rows of level 0 have a link instead, whose size is different.
+    value[..].try_into().map_or(1, |count| usize::try_from(u64::from_le_bytes(count)).unwrap_or(usize::MAX))
 }
 
 fn write_count(rows: &mut Rows, level: u8, position: &[u8], count: usize) {
@@ -148,8 +160,8 @@ impl Ranks {
         }
     }
 
-    pub(super) fn insert(&mut self, rows: &mut Rows, position: &[u8], height: u8) {
-        rows.set(row_name(0, position), Bytes::new());
+    pub(super) fn insert(&mut self, rows: &mut Rows, position: &[u8], link: Bytes, height: u8) {
+        rows.set(row_name(0, position), link);
         for at in 1..=height {
             // The new row splits the count of the previous one.
             let (previous, count) = self.before(rows, at, position);

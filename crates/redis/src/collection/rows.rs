@@ -3,20 +3,24 @@
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
 use raftmap::state::{ElementChanges, ElementsId};
 
 use super::kind::DUE_NOW;
+use super::skipped::Skipped;
 use crate::codec::{put_bytes, put_len, take_bytes, take_each};
 use crate::refusal::Refusal;
 use crate::source::{Pairs, Source};
 
 /// A command removes up to this many rows itself. More are hidden at once, and removed in steps.
-pub(crate) const REMOVED_MAX: usize = 1024;
+pub(super) const REMOVED_MAX: usize = 1024;
 /// The limits of one such step.
-const STEP_ROWS: usize = 2048;
+pub(super) const STEP_ROWS: usize = 2048;
 const STEP_BYTES: usize = 512 << 10;
+/// Reading a small row is the fastest way to see that it exists. After values of this total size, only names are read.
+const PROBED_BYTES_MAX: usize = 1 << 20;
 
 /// Sorts after the names of all rows.
 const END: &[u8] = &[u8::MAX];
@@ -52,20 +56,25 @@ impl Encoded {
 #[derive(Default)]
 pub(super) struct Rows {
     stored: Option<(Arc<dyn Source>, ElementsId)>,
-    /// New values by name; `None` removes a row.
-    changes: BTreeMap<Bytes, Change>,
+    written: BTreeMap<Bytes, Written>,
+    /// Each with whether [`Self::encode`] has taken it. They are apart from `written`, so that ranges need not pass them.
+    removed: BTreeMap<Bytes, bool>,
+    /// The size of the names and values in both.
+    changed_bytes: usize,
+    skipped: Skipped,
+    probed_bytes: AtomicUsize,
     /// Whether the rows are stored under the key, or will be once the result of [`Self::encode`] is committed.
     is_stored: bool,
     /// Ranges of rows that wait for their removal. Their owner neither reads nor writes there.
     pub(super) garbage: Vec<(Bytes, Bytes)>,
 }
 
-struct Change {
-    value: Option<Bytes>,
+struct Written {
+    value: Bytes,
     is_taken: bool,
 }
 
-/// The first rows, as many as one step may remove.
+/// The first rows, as many as one step may remove. There is at least one, if any exists.
 pub(super) fn one_step(rows: impl Iterator<Item = (Bytes, Bytes)>) -> Vec<(Bytes, Bytes)> {
     let mut bytes = 0;
     let fits = |(name, value): &(Bytes, Bytes)| {
@@ -94,57 +103,90 @@ impl Rows {
         self.is_stored
     }
 
-    /// About the memory for the changes.
+    /// About the memory for the changes. This takes constant time.
     pub(super) fn held_bytes(&self) -> usize {
-        let bytes = |(name, change): (&Bytes, &Change)| {
-            size_of::<(Bytes, Change)>() + name.len() + change.value.as_ref().map_or(0, Bytes::len)
-        };
-        self.changes.iter().map(bytes).sum()
+        self.changed_bytes
+            + self.written.len() * size_of::<(Bytes, Written)>()
+            + self.removed.len() * size_of::<(Bytes, bool)>()
     }
 
     pub(super) fn get(&self, name: &[u8]) -> Option<Bytes> {
-        match self.changes.get(name) {
-            Some(change) => change.value.clone(),
+        match self.written.get(name) {
+            Some(written) => Some(written.value.clone()),
+            None if self.removed.contains_key(name) => None,
             None => self.stored.as_ref().and_then(|(source, id)| source.element(*id, name)),
         }
     }
 
+    pub(super) fn contains(&self, name: &[u8]) -> bool {
+        if self.probed_bytes.load(Ordering::Relaxed) > PROBED_BYTES_MAX {
+            return self.names(name, &after(name), false).next().is_some();
+        }
+        self.get(name)
+            .inspect(|value| _ = self.probed_bytes.fetch_add(value.len(), Ordering::Relaxed))
+            .is_some()
+    }
+
     pub(super) fn set(&mut self, name: Bytes, value: Bytes) {
-        self.changes.insert(name, Change { value: Some(value), is_taken: false });
+        let name_bytes = name.len();
+        self.changed_bytes += value.len() + if self.removed.remove(&name).is_some() { 0 } else { name_bytes };
+        let before = self.written.insert(name, Written { value, is_taken: false });
+        self.changed_bytes -= before.map_or(0, |before| name_bytes + before.value.len());
     }
 
     pub(super) fn remove(&mut self, name: Bytes) {
-        if self.is_stored {
-            self.changes.insert(name, Change { value: None, is_taken: false });
-        } else {
-            self.changes.remove(&name);
+        let name_bytes = name.len();
+        self.changed_bytes -= self.written.remove(&name).map_or(0, |before| name_bytes + before.value.len());
+        if self.is_stored && self.removed.insert(name, false).is_none() {
+            self.changed_bytes += name_bytes;
         }
     }
 
     /// The rows from `start` (inclusive) to `end` (exclusive).
     pub(super) fn range<'a>(&'a self, start: &[u8], end: &[u8], reverse: bool) -> Pairs<'a> {
-        if start >= end {
-            return Box::new(std::iter::empty());
+        self.merged((start, end), reverse, true)
+    }
+
+    /// Like [`Self::range`], without reading values.
+    pub(super) fn names<'a>(
+        &'a self,
+        start: &[u8],
+        end: &[u8],
+        reverse: bool,
+    ) -> impl Iterator<Item = Bytes> + use<'a> {
+        self.merged((start, end), reverse, false).map(|(name, _)| name)
+    }
+
+    fn read<'a>(&'a self, range: (&[u8], &[u8]), reverse: bool, with_values: bool) -> Pairs<'a> {
+        match self.stored.as_ref().filter(|_| range.0 < range.1) {
+            Some((source, id)) if with_values => source.elements(*id, range, reverse),
+            Some((source, id)) => source.element_names(*id, range, reverse),
+            None => Box::new(std::iter::empty()),
         }
-        let changes = self.changes.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
-        let changes: Box<dyn Iterator<Item = _>> =
-            if reverse { Box::new(changes.rev()) } else { Box::new(changes) };
-        let stored = self.stored.as_ref().map(|(source, id)| source.elements(*id, (start, end), reverse));
-        let (mut changes, mut stored) = (changes.peekable(), stored.into_iter().flatten().peekable());
+    }
+
+    fn merged<'a>(&'a self, (start, end): (&[u8], &[u8]), reverse: bool, with_values: bool) -> Pairs<'a> {
+        let mut stored = self.read((start, end), reverse, with_values);
+        if start >= end || (self.written.is_empty() && self.removed.is_empty()) {
+            return stored;
+        }
+        let written = self.written.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end)));
+        let written: Box<dyn Iterator<Item = _>> =
+            if reverse { Box::new(written.rev()) } else { Box::new(written) };
+        let limit = if reverse { start.to_vec() } else { end.to_vec() };
+        let unchanged = std::iter::from_fn(move || {
+            let is_changed = |name: &[u8]| self.removed.contains_key(name) || self.written.contains_key(name);
+            self.skipped.next(&mut stored, reverse, is_changed, |name| match reverse {
+                true => self.read((&limit, name), true, with_values),
+                false => self.read((&after(name), &limit), false, with_values),
+            })
+        });
+        let (mut written, mut unchanged) = (written.peekable(), unchanged.peekable());
         Box::new(std::iter::from_fn(move || {
-            loop {
-                let Some(&(changed, change)) = changes.peek() else { return stored.next() };
-                let is_before =
-                    |(name, _): &(Bytes, Bytes)| if reverse { name > changed } else { name < changed };
-                if let Some(row) = stored.next_if(is_before) {
-                    return Some(row);
-                }
-                stored.next_if(|(name, _)| name == changed);
-                changes.next();
-                if let Some(value) = &change.value {
-                    return Some((changed.clone(), value.clone()));
-                }
-            }
+            let Some(&(next, _)) = written.peek() else { return unchanged.next() };
+            unchanged
+                .next_if(|(name, _)| if reverse { name > next } else { name < next })
+                .or_else(|| written.next().map(|(name, written)| (name.clone(), written.value.clone())))
         }))
     }
 
@@ -167,12 +209,24 @@ impl Rows {
 
     /// Removes a part of the garbage.
     pub(super) fn sweep(&mut self) {
-        let Some((start, end)) = self.garbage.pop() else { return };
-        let step = one_step(self.range(&start, &end, false));
-        let rest = step.last().map(|(last, _)| (after(last), end));
-        let rest = rest.filter(|(start, end)| self.range(start, end, false).next().is_some());
-        self.garbage.extend(rest);
-        step.into_iter().for_each(|(name, _)| self.remove(name));
+        let (mut rows, mut bytes) = (0, 0);
+        while rows < STEP_ROWS
+            && bytes < STEP_BYTES
+            && let Some((start, end)) = self.garbage.pop()
+        {
+            let (mut step, mut rest) = (Vec::new(), None);
+            for name in self.names(&start, &end, false) {
+                if rows + step.len() >= STEP_ROWS || bytes >= STEP_BYTES {
+                    rest = Some((name, end));
+                    break;
+                }
+                bytes += name.len();
+                step.push(name);
+            }
+            rows += step.len().max(1);
+            self.garbage.extend(rest);
+            step.into_iter().for_each(|name| self.remove(name));
+        }
     }
 
     pub(super) fn put_garbage(&self, out: &mut Vec<u8>) {
@@ -188,8 +242,10 @@ impl Rows {
     /// The key's `value` with the changes since the last call, for the transaction. They stay visible here.
     pub(super) fn encode(&mut self, value: Vec<u8>) -> Encoded {
         let is_new = !std::mem::replace(&mut self.is_stored, true);
-        let new = self.changes.iter_mut().filter_map(|(name, change)| {
-            (!std::mem::replace(&mut change.is_taken, true)).then_some((name, change.value.as_ref()))
+        let removed = self.removed.iter_mut().map(|(name, is_taken)| (name, None, is_taken));
+        let written = self.written.iter_mut().map(|(name, it)| (name, Some(&it.value), &mut it.is_taken));
+        let new = removed.chain(written).filter_map(|(name, value, is_taken)| {
+            (!std::mem::replace(is_taken, true)).then_some((name, value))
         });
         Encoded::Rows { value: value.into(), changes: ElementChanges::new(new), is_new }
     }

@@ -5,7 +5,8 @@ use bytes::{Buf, Bytes};
 /// The size of an encoded score.
 pub(super) const SCORE_BYTES: usize = size_of::<u64>();
 
-/// The longest member of a sorted set, in bytes. The limit exists because a member is part of a row's name.
+/// The longest member of a sorted set that can be part of a row's name, in bytes. It is the limit for
+/// [`encode_collection`](crate::encode_collection), and in clusters below feature level 15.
 pub const SORTED_MEMBER_BYTES_MAX: usize = 16 << 10;
 
 const SIGN: u64 = 1 << 63;
@@ -31,10 +32,14 @@ pub(crate) fn after_score(score: f64) -> Bytes {
     Bytes::copy_from_slice(&sortable(score).saturating_add(1).to_be_bytes())
 }
 
-/// The sort position of a member or of a range bound. A bound can be longer than any member, so it is truncated to one
-/// byte over the limit, which keeps its order relative to all members.
-pub(crate) fn position(score: &[u8], member: &[u8]) -> Bytes {
-    [score, &member[..member.len().min(SORTED_MEMBER_BYTES_MAX + 1)]].concat().into()
+/// The sort position of a member that has no label, or of a range bound.
+pub(super) fn position(score: &[u8], member: &[u8]) -> Bytes {
+    [score, member].concat().into()
+}
+
+/// The encoded score with which a position begins.
+pub(super) fn score_at(position: &Bytes) -> Bytes {
+    position.slice(..SCORE_BYTES.min(position.len()))
 }
 
 #[cfg(test)]

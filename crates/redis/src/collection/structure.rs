@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 
-use super::kind::Type;
+use super::kind::{Forms, Type};
 use super::list::List;
 use super::rows::{Encoded, Rows, Stored};
 use super::stream::Stream;
@@ -20,11 +20,10 @@ pub(crate) enum Structure {
 }
 
 impl Structure {
-    /// For `may_use_rows`, see [`Collection::new`].
-    pub(crate) fn decode(value: &Bytes, stored: Stored<'_>, may_use_rows: bool) -> Result<Self, Refusal> {
+    pub(crate) fn decode(value: &Bytes, stored: Stored<'_>, forms: Forms) -> Result<Self, Refusal> {
         match Type::of(value) {
             Type::String => Err(WRONG_TYPE),
-            Type::Collection(_) => Collection::decode(value, stored, may_use_rows).map(Self::Collection),
+            Type::Collection(_) => Collection::decode(value, stored, forms).map(Self::Collection),
             Type::List => List::decode(value, stored).map(Self::List),
             Type::Stream => Stream::decode(value, stored).map(Self::Stream),
         }
@@ -108,7 +107,9 @@ impl Structure {
     pub(crate) fn due_ms(&self) -> Option<u64> {
         match self {
             Self::Collection(Collection { form: Form::Large(large), .. }) => large.due_ms(),
-            _ => self.rows()?.due_ms(),
+            Self::Collection(_) => None,
+            Self::List(list) => list.due_ms(),
+            Self::Stream(stream) => stream.due_ms(),
         }
     }
 
@@ -121,7 +122,7 @@ impl Structure {
             Self::Collection(Collection { form: Form::Large(large), .. }) => large.sweep_hidden(),
             Self::Collection(_) => {}
             Self::List(list) => list.sweep(),
-            Self::Stream(stream) => stream.rows.sweep(),
+            Self::Stream(stream) => stream.sweep(),
         }
     }
 
@@ -132,7 +133,7 @@ impl Structure {
     ) -> Result<Self, Refusal> {
         Ok(match self {
             Self::Collection(all) => {
-                let mut copy = Collection::new(all.kind, all.may_use_rows);
+                let mut copy = Collection::new(all.kind, all.forms);
                 for (name, value) in all.iter() {
                     reserve(name.len() + value.len())?;
                     copy.set(name.clone(), value);

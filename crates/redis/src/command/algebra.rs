@@ -2,7 +2,7 @@
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
-use indexmap::IndexMap;
+use indexmap::map::{Entry, IndexMap};
 
 use super::collections::{ELEMENT_BYTES, Elements, at_least, collect, names, pairs};
 use super::definition::Outcome;
@@ -14,6 +14,7 @@ use crate::draft::Draft;
 use crate::number::parse_double;
 use crate::refusal::{Refusal, SYNTAX, reply_too_large};
 use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::source::Pairs;
 
 const NEGATIVE_LIMIT: &str = "ERR LIMIT can't be negative";
 
@@ -140,37 +141,66 @@ impl<'a> Query<'a> {
         Ok(Reply::count(self.intersection(&self.inputs(draft, kind)?).count()))
     }
 
-    /// The elements of the result, which has this type.
-    fn run(&self, draft: &mut Draft, kind: Kind) -> Result<Elements, Refusal> {
-        let inputs = self.inputs(draft, kind)?;
+    /// The elements of the result, which has this type. A union calls `check` with the size of each new member.
+    fn elements<'i>(
+        &'i self,
+        inputs: &'i [&'i Collection],
+        kind: Kind,
+        check: impl FnMut(usize) -> Result<(), Refusal>,
+    ) -> Result<Pairs<'i>, Refusal> {
         let element =
-            |(member, score)| (member, if kind == Set { Bytes::new() } else { encode_score(score) });
-        match self.operator {
-            Operator::Union => Ok(self.union(&inputs)?.into_iter().map(element).collect()),
-            Operator::Intersection => collect(self.intersection(&inputs).map(element)),
+            move |(member, score)| (member, if kind == Set { Bytes::new() } else { encode_score(score) });
+        Ok(match self.operator {
+            Operator::Union => Box::new(self.union(inputs, check)?.into_iter().map(element)),
+            Operator::Intersection => Box::new(self.intersection(inputs).map(element)),
             Operator::Difference => {
                 let only_first = inputs[0]
                     .iter()
-                    .filter(|(member, _)| inputs[1..].iter().all(|input| input.get(member).is_none()));
-                collect(only_first.map(|(member, value)| element((member, self.score(0, inputs[0], &value)))))
+                    .filter(move |(member, _)| inputs[1..].iter().all(|input| !input.contains(member)));
+                Box::new(
+                    only_first
+                        .map(move |(member, value)| element((member, self.score(0, inputs[0], &value)))),
+                )
             }
-        }
+        })
     }
 
-    fn union(&self, inputs: &[&Collection]) -> Result<IndexMap<Bytes, f64, RandomState>, Refusal> {
-        let (mut union, mut bytes) = (IndexMap::default(), 0);
+    /// The result, for a reply.
+    fn run(&self, draft: &mut Draft, kind: Kind) -> Result<Elements, Refusal> {
+        let (inputs, mut bytes) = (self.inputs(draft, kind)?, 0);
+        collect(self.elements(&inputs, kind, |member_bytes| {
+            bytes += ELEMENT_BYTES + member_bytes;
+            if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok(()) }
+        })?)
+    }
+
+    /// Replaces a key by the result. The limit of a write applies, not that of a reply.
+    fn store(&self, draft: &mut Draft, kind: Kind, key: &Bytes) -> Outcome {
+        self.inputs(draft, kind)?;
+        let (inputs, mut bytes) = (Vec::from_iter(self.keys.iter().map(|key| draft.loaded(key))), 0);
+        let elements = self.elements(&inputs, kind, |member_bytes| {
+            bytes += ELEMENT_BYTES + member_bytes;
+            if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok(()) }
+        })?;
+        let result = draft.build(kind, elements)?;
+        Ok(Reply::count(draft.store(key, result)))
+    }
+
+    fn union(
+        &self,
+        inputs: &[&Collection],
+        mut check: impl FnMut(usize) -> Result<(), Refusal>,
+    ) -> Result<IndexMap<Bytes, f64, RandomState>, Refusal> {
+        let mut union = IndexMap::<Bytes, f64, RandomState>::default();
         for (nth, input) in inputs.iter().enumerate() {
             for (member, value) in input.iter() {
-                let (score, member_bytes) = (self.score(nth, input, &value), member.len());
-                union
-                    .entry(member)
-                    .and_modify(|total| *total = self.aggregate(*total, score))
-                    .or_insert_with(|| {
-                        bytes += ELEMENT_BYTES + member_bytes;
-                        score
-                    });
-                if bytes > REPLY_BYTES_MAX {
-                    return Err(reply_too_large());
+                let score = self.score(nth, input, &value);
+                match union.entry(member) {
+                    Entry::Occupied(mut total) => *total.get_mut() = self.aggregate(*total.get(), score),
+                    Entry::Vacant(new) => {
+                        check(new.key().len())?;
+                        new.insert(score);
+                    }
                 }
             }
         }
@@ -183,9 +213,7 @@ pub(super) fn of_sets(draft: &mut Draft, words: &[Bytes], operator: Operator) ->
 }
 
 pub(super) fn store_sets(draft: &mut Draft, words: &[Bytes], operator: Operator) -> Outcome {
-    let members = Query::new(operator, &words[1..]).run(draft, Set)?;
-    let set = draft.build(Set, members.into_iter())?;
-    Ok(Reply::count(draft.store(&words[0], set)))
+    Query::new(operator, &words[1..]).store(draft, Set, &words[0])
 }
 
 pub(super) fn count_of_sets(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -214,12 +242,8 @@ pub(super) fn store_sorted_sets(
     operator: Operator,
     command: &str,
 ) -> Outcome {
-    let members =
-        Query::parse(operator, &words[1..], command, &["WEIGHTS", "AGGREGATE"])?.run(draft, SortedSet)?;
-    // A member of an input set can exceed the length limit of sorted sets.
-    members.iter().try_for_each(|(member, _)| super::sorted_sets::check_member(member))?;
-    let sorted_set = draft.build(SortedSet, members.into_iter())?;
-    Ok(Reply::count(draft.store(&words[0], sorted_set)))
+    Query::parse(operator, &words[1..], command, &["WEIGHTS", "AGGREGATE"])?
+        .store(draft, SortedSet, &words[0])
 }
 
 pub(super) fn count_of_sorted_sets(draft: &mut Draft, words: &[Bytes]) -> Outcome {

@@ -103,16 +103,18 @@ pub(super) fn len(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
 }
 
 pub(super) fn contains(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
-    Ok(Reply::bool(draft.collection(&words[0], kind)?.get(&words[1]).is_some()))
+    Ok(Reply::bool(draft.collection(&words[0], kind)?.contains(&words[1])))
 }
 
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome {
     let collection = draft.collection(&words[0], kind)?;
     let names: BTreeSet<&Bytes> = words[1..].iter().collect();
     // Removal needs the scores of a sorted set, but not the values of a hash, which may be large.
-    let needed = |value| if kind == Kind::SortedSet { value } else { Bytes::new() };
-    let found =
-        names.into_iter().filter_map(|name| Some((name.clone(), needed(collection.get(name)?)))).collect();
+    let needed = |name: &[u8]| match kind {
+        Kind::SortedSet => collection.get(name),
+        Kind::Hash | Kind::Set => collection.contains(name).then(Bytes::new),
+    };
+    let found = names.into_iter().filter_map(|name| Some((name.clone(), needed(name)?))).collect();
     remove_found(draft, &words[0], kind, &found)?;
     Ok(Reply::count(found.len()))
 }
@@ -131,9 +133,6 @@ pub(super) fn remove_found(
         draft.delete(key);
         return Ok(());
     }
-    // A sorted set indexes each member by score in a second row, so a removal writes the name twice.
-    let sorted_bytes = |(member, _): &(Bytes, Bytes)| if kind == Kind::SortedSet { member.len() } else { 0 };
-    draft.reserve(found.len(), found.iter().map(sorted_bytes).sum())?;
     // Each removal from a sorted set searches the preceding rows. In ascending order, it would have to skip all the rows
     // removed so far.
     let mut descending: Vec<&(Bytes, Bytes)> = found.iter().collect();

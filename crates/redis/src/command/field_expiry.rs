@@ -63,9 +63,9 @@ fn change_each(
     mut each: impl FnMut(&mut Collection, &Bytes, Option<u64>) -> Reply,
 ) -> Outcome {
     draft.change(key, Hash, |hash| {
-        let reply = |field: &Bytes| match (hash.get(field), hash.expiry(field)) {
-            (Some(_), time_ms) => each(hash, field, time_ms),
-            (None, _) => ABSENT,
+        let reply = |field: &Bytes| match (hash.contains(field), hash.expiry(field)) {
+            (true, time_ms) => each(hash, field, time_ms),
+            (false, _) => ABSENT,
         };
         Ok(Reply::Array(fields.iter().map(reply).collect()))
     })
@@ -99,8 +99,8 @@ pub(super) fn persist(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 pub(super) fn time(draft: &mut Draft, words: &[Bytes], format: TimeFormat) -> Outcome {
     let since_ms = if format.is_absolute() { 0 } else { draft.now_ms() };
     let (hash, unit_ms) = (draft.collection(&words[0], Hash)?, format.in_ms(1).map_or(1, i64::unsigned_abs));
-    let reply = |field: &Bytes| match (hash.get(field), hash.expiry(field)) {
-        (None, _) => ABSENT,
+    let reply = |field: &Bytes| match (hash.contains(field), hash.expiry(field)) {
+        (false, _) => ABSENT,
         (_, None) => PERMANENT,
         (_, Some(time_ms)) => {
             Reply::Integer(time_ms.saturating_sub(since_ms).div_ceil(unit_ms).cast_signed())

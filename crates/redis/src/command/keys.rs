@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::definition::Outcome;
+use super::help::help;
 use super::words::{is, number};
 use crate::collection::Type;
 use crate::draft::Draft;
@@ -71,6 +72,9 @@ pub(super) fn publish_to_shard(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 /// `MEMORY USAGE`: about the bytes of a key and its data, which are on disk.
 pub(super) fn memory(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    if let Some(help) = help("memory", words) {
+        return Ok(help);
+    }
     match words {
         [usage, _] if is(usage, "USAGE") => {}
         [usage, _, samples, count] if is(usage, "USAGE") && is(samples, "SAMPLES") => _ = number(count)?,

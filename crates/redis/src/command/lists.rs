@@ -6,7 +6,9 @@ use bytes::Bytes;
 
 use super::collections::{at_least, collect_items};
 use super::definition::Outcome;
+use super::page::Page;
 use super::words::{bulk, is, number, wrong_number};
+use crate::collection::Type;
 use crate::draft::Draft;
 use crate::refusal::{NO_SUCH_KEY, Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
@@ -64,13 +66,21 @@ pub(super) fn push_existing(draft: &mut Draft, words: &[Bytes], end: End) -> Out
     if draft.list(&words[0])?.len() == 0 { Ok(Reply::Integer(0)) } else { push(draft, words, end) }
 }
 
+fn remove_indexes(draft: &mut Draft, key: &Bytes, removed: &[Range<usize>]) -> Result<(), Refusal> {
+    let forms = draft.forms(Type::List);
+    draft.change_list(key, |list| list.remove(removed, forms))
+}
+
 /// Removes and returns up to `count` items.
 fn take(draft: &mut Draft, key: &Bytes, end: End, count: usize) -> Result<Vec<Bytes>, Refusal> {
+    let mut page = Page::of_reply();
     let list = draft.list(key)?;
-    let indexes = end.indexes(count, list.len());
-    let items = collect_items(list.range(indexes.clone(), end == End::Right))?;
+    let wanted = list.range(end.indexes(count, list.len()), end == End::Right);
+    let items: Vec<_> = wanted.take_while(|item| page.admits(item.len())).collect();
+    // An unfinished import has fewer rows than its length.
+    let indexes = end.indexes(if page.is_full() { items.len() } else { count }, list.len());
     if !indexes.is_empty() {
-        draft.change_list(key, |list| list.remove(&[indexes]))?;
+        remove_indexes(draft, key, &[indexes])?;
     }
     Ok(items)
 }
@@ -107,7 +117,8 @@ pub(super) fn move_item(draft: &mut Draft, words: &[Bytes], from: End, to: End) 
     let Some(item) = list.range(from.indexes(1, list.len()), false).next() else { return Ok(Reply::Null) };
     // Push first, because only that can fail, and a list of one item keeps its expiry time when it is rotated.
     draft.change_list(&words[1], |list| list.push(to == End::Left, item.clone()))?;
-    draft.change_list(&words[0], |list| list.remove(&[from.indexes(1, list.len())]))?;
+    let indexes = from.indexes(1, draft.list(&words[0])?.len());
+    remove_indexes(draft, &words[0], &[indexes])?;
     Ok(Reply::Bulk(item))
 }
 
@@ -142,7 +153,7 @@ pub(super) fn trim(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let len = draft.list(&words[0])?.len();
     let kept = indexes(first, last, len);
     if kept.len() < len {
-        draft.change_list(&words[0], |list| list.remove(&[0..kept.start, kept.end..len]))?;
+        remove_indexes(draft, &words[0], &[0..kept.start, kept.end..len])?;
     }
     Ok(OK)
 }
@@ -201,8 +212,7 @@ pub(super) fn remove(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     }
     found.sort_unstable_by_key(|indexes| indexes.start);
     if !found.is_empty() {
-        draft.reserve(found.len(), 0)?;
-        draft.change_list(&words[0], |list| list.remove(&found))?;
+        remove_indexes(draft, &words[0], &found)?;
     }
     Ok(Reply::count(found.iter().map(Range::len).sum()))
 }

@@ -2,15 +2,16 @@
 
 use bytes::Bytes;
 
-use super::collections::{Elements, collect, names, pairs, remove_found};
+use super::collections::{collect, names, pairs, remove_found};
 use super::definition::Outcome;
 use super::words::{is, number};
 use crate::collection::Kind::SortedSet;
-use crate::collection::{Collection, LAST_POSITION, REMOVED_MAX, after_score, encode_score};
+use crate::collection::{Collection, LAST_POSITION, after_score, encode_score};
 use crate::draft::Draft;
 use crate::number::parse_double;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::Reply;
+use crate::source::Pairs;
 
 /// What the bounds of a range are.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -87,28 +88,22 @@ impl Range {
         Some((first.max(0), (last.min(len - 1) + 1).saturating_sub(first.max(0)).max(0)))
     }
 
-    /// The first position (inclusive) and the last one (exclusive), if there are too many members to remove each.
-    fn if_large(&self, set: &Collection) -> Option<(Bytes, Bytes)> {
-        let Some((first, count)) = self.ranks(set) else {
-            let (start, end) = (set.len() > REMOVED_MAX).then(|| self.positions(set))?;
-            let is_large = set.range((&start, &end), false, 0).nth(REMOVED_MAX).is_some();
-            return is_large.then_some((start, end));
-        };
-        let [first, count] = [first, count].map(|number| usize::try_from(number).unwrap_or(0));
-        (count > REMOVED_MAX).then(|| (set.position_at(first), set.position_at(first + count)))
+    /// Like [`Self::positions`], also for ranks.
+    fn exact_positions(&self, set: &Collection) -> (Bytes, Bytes) {
+        let Some((first, count)) = self.ranks(set) else { return self.positions(set) };
+        match [first, count].map(|number| usize::try_from(number).unwrap_or(0)) {
+            [_, 0] => Default::default(),
+            [0, count] => (Bytes::new(), set.position_at(count)),
+            [first, count] => (set.position_at(first), set.position_at(first + count)),
+        }
     }
 
     /// The members of the range. `limit` is the number to skip and the number to return.
-    fn members(
-        &self,
-        set: &Collection,
-        reverse: bool,
-        limit: Option<(i64, i64)>,
-    ) -> Result<Elements, Refusal> {
+    fn members<'a>(&self, set: &'a Collection, reverse: bool, limit: Option<(i64, i64)>) -> Pairs<'a> {
         let (skipped, count) = self.ranks(set).or(limit).unwrap_or((0, -1));
-        let Ok(skipped) = usize::try_from(skipped) else { return Ok(Vec::new()) };
+        let Ok(skipped) = usize::try_from(skipped) else { return Box::new(std::iter::empty()) };
         let (start, end) = self.positions(set);
-        collect(
+        Box::new(
             set.range((&start, &end), reverse, skipped).take(usize::try_from(count).unwrap_or(usize::MAX)),
         )
     }
@@ -154,21 +149,21 @@ impl Query {
         Ok(Self { range: Range::parse(by, min, max)?, reverse, limit, with_scores })
     }
 
-    fn members(&self, draft: &mut Draft, key: &Bytes) -> Result<Elements, Refusal> {
-        self.range.members(draft.collection(key, SortedSet)?, self.reverse, self.limit)
+    fn members<'a>(&self, set: &'a Collection) -> Pairs<'a> {
+        self.range.members(set, self.reverse, self.limit)
     }
 }
 
 pub(super) fn get(draft: &mut Draft, words: &[Bytes], fixed: Option<(By, bool)>) -> Outcome {
     let query = Query::parse(&words[1..], fixed)?;
-    let members = query.members(draft, &words[0])?;
+    let members = collect(query.members(draft.collection(&words[0], SortedSet)?))?;
     Ok(if query.with_scores { Reply::Pairs(pairs(SortedSet, members)) } else { Reply::Array(names(members)) })
 }
 
 pub(super) fn store(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let query = Some(Query::parse(&words[2..], None)?).filter(|query| !query.with_scores).ok_or(SYNTAX)?;
-    let members = query.members(draft, &words[1])?;
-    let set = draft.build(SortedSet, members.into_iter())?;
+    draft.load(&words[1], &[SortedSet])?;
+    let set = draft.build(SortedSet, query.members(draft.loaded(&words[1])))?;
     Ok(Reply::count(draft.store(&words[0], set)))
 }
 
@@ -181,11 +176,11 @@ pub(super) fn count(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
 
 pub(super) fn remove(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
     let range = Range::parse(by, &words[1], &words[2])?;
-    let large = range.if_large(draft.collection(&words[0], SortedSet)?);
-    if let Some((start, end)) = large.filter(|_| draft.check_queues().is_ok()) {
-        return draft.change(&words[0], SortedSet, |set| Ok(Reply::count(set.hide(start, end))));
+    if draft.check_queues().is_ok() {
+        let (start, end) = range.exact_positions(draft.collection(&words[0], SortedSet)?);
+        return draft.change(&words[0], SortedSet, |set| Ok(Reply::count(set.remove_range(start, end))));
     }
-    let members = range.members(draft.collection(&words[0], SortedSet)?, false, None)?;
+    let members = collect(range.members(draft.collection(&words[0], SortedSet)?, false, None))?;
     remove_found(draft, &words[0], SortedSet, &members)?;
     Ok(Reply::count(members.len()))
 }

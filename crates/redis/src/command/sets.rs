@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::collections::{Elements, collect, names, pop_count, remove_found};
 use super::definition::Outcome;
+use super::page::Page;
 use super::words::bulk;
 use crate::collection::Kind::Set;
 use crate::draft::Draft;
@@ -52,7 +53,9 @@ pub(super) fn move_member(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 pub(super) fn pop(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let count = pop_count(&words[1..])?;
-    let mut popped = collect(draft.collection(&words[0], Set)?.random(count.unwrap_or(1), true))?;
+    let mut page = Page::of_reply();
+    let chosen = draft.collection(&words[0], Set)?.random(count.unwrap_or(1), true);
+    let mut popped: Elements = chosen.take_while(|(member, _)| page.admits(member.len())).collect();
     remove_found(draft, &words[0], Set, &popped)?;
     Ok(match count {
         Some(_) => Reply::Set(names(popped)),

@@ -2,24 +2,19 @@
 
 use bytes::Bytes;
 
-use super::collections::{Elements, collect, pairs, parse_multiple_pop, pop_count, remove_found};
+use super::collections::{Elements, pairs, parse_multiple_pop, pop_count, remove_found};
 use super::definition::Outcome;
+use super::page::Page;
 use super::words::{is, wrong_number};
 use crate::collection::Kind::SortedSet;
-use crate::collection::{
-    Collection, LAST_POSITION, SORTED_MEMBER_BYTES_MAX, decode_score, encode_score, position,
-};
+use crate::collection::{Collection, LAST_POSITION, decode_score, encode_score};
 use crate::draft::Draft;
 use crate::number::parse_double;
 use crate::refusal::{NOT_A_FLOAT, Refusal, SYNTAX};
 use crate::reply::Reply;
 
-pub(super) fn check_member(member: &[u8]) -> Result<(), Refusal> {
-    if member.len() <= SORTED_MEMBER_BYTES_MAX {
-        return Ok(());
-    }
-    Err(Refusal(format!("ERR a member of a sorted set is limited to {SORTED_MEMBER_BYTES_MAX} bytes").into()))
-}
+/// A pop of more members removes them as a range.
+const POPPED_SINGLY_MAX: usize = 32;
 
 /// The options of `ZADD`.
 #[derive(Default)]
@@ -77,7 +72,9 @@ impl AddOptions {
     }
 
     fn add(&self, draft: &mut Draft, key: &Bytes, pairs: &[Bytes]) -> Outcome {
-        let parse = |pair: &[Bytes]| check_member(&pair[1]).and(parse_double(&pair[0]).ok_or(NOT_A_FLOAT));
+        let parse = |pair: &[Bytes]| {
+            draft.check_member(SortedSet, &pair[1]).and(parse_double(&pair[0]).ok_or(NOT_A_FLOAT))
+        };
         let scores = pairs.chunks(2).map(parse).collect::<Result<Vec<f64>, _>>()?;
         draft.change(key, SortedSet, |set| {
             let (mut count, mut last) = (0, None);
@@ -127,19 +124,26 @@ pub(super) fn rank(draft: &mut Draft, words: &[Bytes], reverse: bool) -> Outcome
         _ => return Err(wrong_number(if reverse { "zrevrank" } else { "zrank" })),
     };
     let set = draft.collection(&words[0], SortedSet)?;
-    let Some(score) = set.get(&words[1]) else {
+    let Some((rank, score)) = set.rank_of(&words[1]) else {
         return Ok(if with_score { Reply::NullArray } else { Reply::Null });
     };
-    let rank = set.rank(&position(&score, &words[1]));
     let rank = Reply::count(if reverse { set.len().saturating_sub(rank + 1) } else { rank });
     Ok(if with_score { Reply::Array(vec![rank, Reply::Double(decode_score(&score))]) } else { rank })
 }
 
 /// Removes and returns the members with the lowest scores, or with the highest.
 fn pop_end(draft: &mut Draft, key: &Bytes, count: usize, highest: bool) -> Result<Elements, Refusal> {
-    let popped =
-        collect(draft.collection(key, SortedSet)?.range((&[], LAST_POSITION), highest, 0).take(count))?;
-    remove_found(draft, key, SortedSet, &popped)?;
+    let (mut page, may_hide) = (Page::of_reply(), draft.check_queues().is_ok());
+    let wanted = draft.collection(key, SortedSet)?.range((&[], LAST_POSITION), highest, 0).take(count);
+    let popped: Elements = wanted.take_while(|(member, _)| page.admits(member.len())).collect();
+    if popped.len() > POPPED_SINGLY_MAX && may_hide {
+        draft.change(key, SortedSet, |set| {
+            let first = if highest { set.len().saturating_sub(popped.len()) } else { 0 };
+            Ok(set.remove_range(set.position_at(first), set.position_at(first + popped.len())))
+        })?;
+    } else {
+        remove_found(draft, key, SortedSet, &popped)?;
+    }
     Ok(popped)
 }
 

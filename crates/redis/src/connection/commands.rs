@@ -24,6 +24,9 @@ impl Connection<'_> {
         words: Vec<Bytes>,
         rights: Arc<Rights>,
     ) -> Result<Outcome, MapError> {
+        if let Some(help) = connection_command.help(&words) {
+            return Ok(Ok(help));
+        }
         let (client, map_rights) = (&self.map.client, self.map.rights(&rights));
         Ok(match connection_command {
             ConnectionCommand::Ping if self.is_subscribed_mode() => {

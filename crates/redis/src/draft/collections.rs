@@ -8,11 +8,11 @@ use raftmap::state::{LEVEL_OF_ELEMENTS, LEVEL_OF_QUEUES, Operation, RenameEntry}
 use super::Draft;
 use super::kept_ranks::DraftRanks;
 use super::slot::{Content, Current, Expires, Read};
-use crate::collection::{Collection, Kind, List, Stream, Structure, Type};
+use crate::collection::{Collection, Forms, Kind, List, SORTED_MEMBER_BYTES_MAX, Stream, Structure, Type};
 use crate::refusal::{Refusal, WRONG_TYPE};
 
 /// What an absent key is read as.
-static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, false));
+static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, Forms::Inline));
 static EMPTY_LIST: List = List::new();
 
 /// The minimum overhead of an element in a transaction, in addition to its name and value.
@@ -21,6 +21,10 @@ const ELEMENT_BYTES_MIN: usize = 19;
 /// Servers of earlier versions would treat a set as a string, and let clients change it as one.
 const NO_SETS: Refusal =
     Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
+
+const NO_LONG_MEMBERS: Refusal = Refusal::new(
+    "ERR a member of a sorted set is limited to 16 KiB until all servers of the cluster are upgraded",
+);
 
 const NO_QUEUES: Refusal = Refusal::new(
     "ERR lists, streams and expiry times of fields cannot be created until all servers of the cluster are upgraded",
@@ -45,9 +49,16 @@ impl Draft {
         }
     }
 
-    /// Whether a key of this type may be converted to rows.
-    fn may_use_rows(&self, kind: Type) -> bool {
-        self.supports_elements() && !(kind == Type::Collection(Kind::Hash) && self.keeps_hashes_whole)
+    /// The forms in which a key of this type may be written.
+    pub(crate) fn forms(&self, kind: Type) -> Forms {
+        let stays_whole = kind == Type::Collection(Kind::Hash) && self.keeps_hashes_whole;
+        if stays_whole { Forms::Inline } else { Forms::at_level(self.source.level()) }
+    }
+
+    /// Checks that all servers can read an element with this name.
+    pub(crate) fn check_member(&self, kind: Kind, name: &[u8]) -> Result<(), Refusal> {
+        let is_long = kind == Kind::SortedSet && name.len() > SORTED_MEMBER_BYTES_MAX;
+        if is_long && self.forms(Type::Collection(kind)) < Forms::All { Err(NO_LONG_MEMBERS) } else { Ok(()) }
     }
 
     /// Decodes the value of a slot, unless it is absent. It must not be a string.
@@ -55,7 +66,7 @@ impl Draft {
         let (key, slot) = self.slots.get_index(index).expect("slots are never removed");
         if let Some(Current { content: Content::Value(value, elements), expires }) = &slot.now {
             let mut structure =
-                Structure::decode(value, (&self.source, *elements), self.may_use_rows(Type::of(value)))?;
+                Structure::decode(value, (&self.source, *elements), self.forms(Type::of(value)))?;
             if let (Structure::Collection(set), Some(kept), false) =
                 (&mut structure, &self.kept_ranks, slot.is_replaced)
                 && let Some(ranks) = set.ranks()
@@ -132,7 +143,7 @@ impl Draft {
             (change(structure), structure.take_is_changed())
         } else {
             let mut new = match kind {
-                Type::Collection(of) => Structure::Collection(Collection::new(of, self.may_use_rows(kind))),
+                Type::Collection(of) => Structure::Collection(Collection::new(of, self.forms(kind))),
                 Type::List => Structure::List(List::new()),
                 Type::Stream | Type::String => Structure::Stream(Stream::default()),
             };
@@ -209,9 +220,10 @@ impl Draft {
         kind: Kind,
         elements: impl Iterator<Item = (Bytes, Bytes)>,
     ) -> Result<Collection, Refusal> {
-        let mut collection = Collection::new(kind, self.may_use_rows(Type::Collection(kind)));
+        let mut collection = Collection::new(kind, self.forms(Type::Collection(kind)));
         for (name, value) in elements {
             self.check_creation(Type::Collection(kind))?;
+            self.check_member(kind, &name)?;
             self.reserve(1, name.len() + value.len())?;
             collection.set(name, value);
         }

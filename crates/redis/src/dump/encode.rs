@@ -1,13 +1,13 @@
 //! Encodes imported values as the Redis port stores them.
 
 use bytes::Bytes;
-use raftmap::state::ElementChanges;
+use raftmap::state::{ElementChanges, LEVEL_OF_QUEUES};
 
 use super::value::{STREAM_NAME_BYTES_MAX, StreamValue, Value};
 use crate::codec::LENGTH_BYTES;
 use crate::collection::{
-    Collection, HEADER_BYTES, Kind, List, Pending, SORTED_MEMBER_BYTES_MAX, Stream, Type, encode_collection,
-    encode_score,
+    Collection, Forms, HEADER_BYTES, Kind, List, Pending, SORTED_MEMBER_BYTES_MAX, Stream, Type,
+    encode_collection, encode_score,
 };
 
 impl Value {
@@ -41,23 +41,37 @@ impl Value {
         sizes.max().map_or(0, |bytes| LENGTH_BYTES + bytes)
     }
 
-    /// The value of its key and, if it has rows, the changes that set all of them. A hash has rows if it would exceed
-    /// `value_bytes_max` otherwise.
+    /// Like [`Self::encode_at`], for the feature level of release 0.2.0.
     ///
     /// # Errors
     /// With the reason why it cannot be stored, which continues the words "a key".
     pub fn encode(self, value_bytes_max: usize) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
+        self.encode_at(LEVEL_OF_QUEUES, value_bytes_max)
+    }
+
+    /// The value of its key and, if it has rows, the changes that set all of them, for a cluster at this feature level.
+    /// A hash has rows if it would exceed `value_bytes_max` otherwise. The caller checks that the level has the type.
+    ///
+    /// # Errors
+    /// With the reason why it cannot be stored, which continues the words "a key".
+    pub fn encode_at(
+        self,
+        level: u8,
+        value_bytes_max: usize,
+    ) -> Result<(Bytes, Option<ElementChanges>), &'static str> {
+        let forms = Forms::at_level(level).max(Forms::Rows);
         let size = |(field, value, _): &(Bytes, Bytes, _)| 2 * LENGTH_BYTES + field.len() + value.len();
         Ok(match self {
             Self::String(value) => (value, None),
             Self::Hash(fields)
-                if fields.iter().all(|(.., time_ms)| time_ms.is_none())
+                if forms < Forms::All
+                    && fields.iter().all(|(.., time_ms)| time_ms.is_none())
                     && HEADER_BYTES + fields.iter().map(size).sum::<usize>() <= value_bytes_max =>
             {
                 encode_collection(Kind::Hash, fields.into_iter().map(|(field, value, _)| (field, value)))
             }
             Self::Hash(fields) => {
-                let mut hash = Collection::new(Kind::Hash, true);
+                let mut hash = Collection::new(Kind::Hash, forms);
                 for (field, value, time_ms) in fields {
                     hash.set(field.clone(), value);
                     hash.set_expiry(&field, time_ms.map(|time_ms| time_ms.max(1)));
@@ -68,16 +82,17 @@ impl Value {
                 encode_collection(Kind::Set, members.into_iter().map(|member| (member, Bytes::new())))
             }
             Self::SortedSet(members) => {
-                if members
-                    .iter()
-                    .any(|(member, score)| member.len() > SORTED_MEMBER_BYTES_MAX || score.is_nan())
-                {
-                    return Err("with a member that is too long, or whose score is not a number");
+                let mut set = Collection::new(Kind::SortedSet, forms);
+                for (member, score) in members {
+                    if score.is_nan() {
+                        return Err("with a score that is not a number");
+                    }
+                    if forms < Forms::All && member.len() > SORTED_MEMBER_BYTES_MAX {
+                        return Err("with a member above 16 KiB, until all servers are upgraded");
+                    }
+                    set.set(member, encode_score(score));
                 }
-                encode_collection(
-                    Kind::SortedSet,
-                    members.into_iter().map(|(member, score)| (member, encode_score(score))),
-                )
+                set.encode().into_parts()
             }
             Self::List(items) => {
                 let mut list = List::new();

@@ -1,5 +1,6 @@
 //! Lists. A short one is one value of the map; a longer one has a row for each item, and is never converted back.
 
+mod holes;
 mod runs;
 
 use std::collections::VecDeque;
@@ -8,7 +9,7 @@ use std::ops::Range;
 use bytes::Bytes;
 
 use self::runs::{Items, Runs};
-use super::kind::{HEADER_BYTES, Layout, Type, parse_header};
+use super::kind::{Forms, HEADER_BYTES, Layout, Type, parse_header};
 use super::rows::{Encoded, Rows, Stored};
 use super::{SMALL_BYTES_MAX, SMALL_LEN_MAX};
 use crate::codec::{LENGTH_BYTES, put_bytes, take_bytes};
@@ -40,7 +41,7 @@ impl List {
         let mut rest = value.slice(HEADER_BYTES..);
         let form = match layout {
             Layout::Inline => Form::Small(std::iter::from_fn(|| take_bytes(&mut rest)).collect()),
-            _ => Form::Large(Runs::decode(rest, Rows::stored(stored)?).ok_or(WRONG_TYPE)?),
+            _ => Form::Large(Runs::decode(layout, rest, Rows::stored(stored)?).ok_or(WRONG_TYPE)?),
         };
         Ok(Self { form, is_changed: false })
     }
@@ -70,10 +71,14 @@ impl List {
         }
     }
 
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        if let Form::Large(runs) = &self.form { runs.due_ms() } else { None }
+    }
+
     /// Removes some of the rows that are no longer items.
     pub(super) fn sweep(&mut self) {
         if let Form::Large(runs) = &mut self.form {
-            runs.rows.sweep();
+            runs.sweep();
         }
     }
 
@@ -120,10 +125,10 @@ impl List {
     }
 
     /// Removes the items in these ranges of indexes, which ascend and do not overlap.
-    pub(crate) fn remove(&mut self, removed: &[Range<usize>]) {
+    pub(crate) fn remove(&mut self, removed: &[Range<usize>], forms: Forms) {
         match &mut self.form {
             Form::Small(items) => removed.iter().rev().for_each(|indexes| drop(items.drain(indexes.clone()))),
-            Form::Large(runs) => runs.remove(removed),
+            Form::Large(runs) => runs.remove(removed, forms),
         }
         self.is_changed = true;
     }

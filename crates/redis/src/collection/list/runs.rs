@@ -2,19 +2,20 @@
 //!
 //! A row is named by a position. The value of the key lists *runs* of consecutive positions, in the order of the items.
 //! A queue has one run, so its pushes and pops are point operations. A change in the middle splits a run, and moves no
-//! row. When there are many runs, short ones are joined.
+//! row. When there are many runs, short ones are joined. A removal with many gaps leaves [holes] instead.
 
 use std::ops::Range;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::holes::{self, BLOCK_LEN, Positions};
 use crate::codec::{put_len, take_count, take_each, take_u64};
-use crate::collection::kind::Type;
-use crate::collection::rows::{Encoded, REMOVED_MAX, Rows};
+use crate::collection::kind::{DUE_NOW, Forms, Layout, Type};
+use crate::collection::rows::{Encoded, REMOVED_MAX, Rows, STEP_ROWS};
 
 /// Above this number of runs, short ones are joined.
 const RUNS_MAX: usize = 128;
-/// A run up to this length is always short. One join moves at most so many bytes.
+/// A run up to this length is always short. The joins of one draft move at most so many bytes.
 const SHORT_LEN: usize = 64;
 const MOVED_BYTES_MAX: usize = 512 << 10;
 /// The size of a moved item in a transaction, besides its bytes.
@@ -24,13 +25,22 @@ const POINT_READS: usize = 8;
 
 pub(crate) type Items<'a> = Box<dyn Iterator<Item = Bytes> + 'a>;
 
-type Positions = Range<u64>;
+/// Its first and its last position are items.
+#[derive(Clone)]
+struct Run {
+    positions: Positions,
+    /// The number of items.
+    len: usize,
+}
 
 #[derive(Default)]
 pub(super) struct Runs {
     /// None is empty.
-    runs: Vec<Positions>,
+    runs: Vec<Run>,
     pub(super) rows: Rows,
+    /// The holes among these positions may still have the rows of their items.
+    unswept: Positions,
+    moved_bytes: usize,
 }
 
 fn name(position: u64) -> [u8; 9] {
@@ -48,56 +58,128 @@ fn position_of(name: &[u8]) -> u64 {
 }
 
 fn len_of(run: &Positions) -> usize {
-    usize::try_from(run.end - run.start).unwrap_or(usize::MAX)
+    usize::try_from(run.end.saturating_sub(run.start)).unwrap_or(usize::MAX)
 }
 
-/// Appends positions, as a part of the last run if they continue it.
-fn append(runs: &mut Vec<Positions>, more: Positions) {
+impl Run {
+    fn dense(positions: Positions) -> Self {
+        Self { len: len_of(&positions), positions }
+    }
+
+    fn has_holes(&self) -> bool {
+        self.len < len_of(&self.positions)
+    }
+
+    /// The position of an item that exists.
+    fn position(&self, rows: &Rows, index: usize) -> u64 {
+        let (Range { start, end }, later) = (self.positions.clone(), self.len - 1 - index);
+        if index == 0 || !self.has_holes() {
+            start + index as u64
+        } else if later == 0 {
+            end - 1
+        } else {
+            holes::nth_item(rows, start..end, later < index, later.min(index)).unwrap_or(start)
+        }
+    }
+
+    /// The part with these indexes, as far as they exist.
+    fn part(&self, rows: &Rows, indexes: Range<usize>) -> Option<Self> {
+        let (start, end) = (indexes.start, indexes.end.min(self.len));
+        (start < end).then(|| Self {
+            positions: self.position(rows, start)..self.position(rows, end - 1) + 1,
+            len: end - start,
+        })
+    }
+}
+
+/// Appends items, as a part of the last run if they continue it.
+fn append(runs: &mut Vec<Run>, more: Run) {
     match runs.last_mut() {
-        _ if more.is_empty() => {}
-        Some(last) if last.end == more.start => last.end = more.end,
+        _ if more.len == 0 => {}
+        Some(last) if last.positions.end == more.positions.start => {
+            (last.positions.end, last.len) = (more.positions.end, last.len + more.len);
+        }
         _ => runs.push(more),
     }
 }
 
 impl Runs {
     /// Decodes a value after its header.
-    pub(super) fn decode(mut rest: Bytes, mut rows: Rows) -> Option<Self> {
-        let (len, _due_ms) = (take_count(&mut rest)?, take_u64(&mut rest)?);
+    pub(super) fn decode(layout: Layout, mut rest: Bytes, mut rows: Rows) -> Option<Self> {
+        let (len, _due_ms, has_holes) =
+            (take_count(&mut rest)?, take_u64(&mut rest)?, layout == Layout::Unlimited);
+        let positions = |rest: &mut Bytes| Some(take_u64(rest)?..take_u64(rest)?);
         let run = |rest: &mut Bytes| {
-            Some(take_u64(rest)?..take_u64(rest)?).filter(|run| 0 < run.start && !run.is_empty())
+            let positions = positions(rest).filter(|run| run.start > 0)?;
+            let len = if has_holes { take_count(rest)? } else { len_of(&positions) };
+            (1..=len_of(&positions)).contains(&len).then_some(Run { positions, len })
         };
         let runs = take_each(&mut rest, run)?;
         rows.take_garbage(&mut rest)?;
+        let unswept = if has_holes { positions(&mut rest)? } else { 0..0 };
         // Any client of the map can write such a value.
-        let sum = runs.iter().try_fold(0_usize, |sum, run| sum.checked_add(len_of(run)));
-        (sum == Some(len) && len <= u32::MAX as usize * 256).then_some(Self { runs, rows })
+        let sum = runs.iter().try_fold(0_usize, |sum, run| sum.checked_add(run.len));
+        (sum == Some(len) && len <= u32::MAX as usize * 256).then_some(Self {
+            runs,
+            rows,
+            unswept,
+            moved_bytes: 0,
+        })
     }
 
     pub(super) fn encode(&mut self) -> Encoded {
-        let mut out = Type::List.extended_header(self.len(), self.rows.due_ms());
+        let has_holes = !self.unswept.is_empty() || self.runs.iter().any(Run::has_holes);
+        let mut out = Type::List.extended_header(has_holes, self.len(), self.due_ms());
         put_len(&mut out, self.runs.len());
-        self.runs.iter().flat_map(|run| [run.start, run.end]).for_each(|position| out.put_u64_le(position));
+        for Run { positions, len } in &self.runs {
+            let numbers =
+                [positions.start, positions.end].into_iter().chain(has_holes.then_some(*len as u64));
+            numbers.for_each(|number| out.put_u64_le(number));
+        }
         self.rows.put_garbage(&mut out);
+        if has_holes {
+            out.put_u64_le(self.unswept.start);
+            out.put_u64_le(self.unswept.end);
+        }
         self.rows.encode(out)
     }
 
     pub(super) fn len(&self) -> usize {
-        self.runs.iter().map(len_of).sum()
+        self.runs.iter().map(|run| run.len).sum()
     }
 
-    /// The positions of the items with these indexes.
-    fn positions(&self, indexes: Range<usize>) -> Vec<Positions> {
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        if self.unswept.is_empty() { self.rows.due_ms() } else { Some(DUE_NOW) }
+    }
+
+    /// Removes some of the rows that are no longer items.
+    pub(super) fn sweep(&mut self) {
+        if self.unswept.is_empty() {
+            return self.rows.sweep();
+        }
+        let step: Vec<u64> = holes::within(&self.rows, self.unswept.clone()).take(STEP_ROWS).collect();
+        self.unswept.start = step.get(STEP_ROWS - 1).map_or(self.unswept.end, |last| last + 1);
+        step.into_iter().for_each(|position| self.rows.remove(row(position)));
+    }
+
+    /// The items with these indexes.
+    fn parts(&self, indexes: Range<usize>) -> Vec<Run> {
         let (mut found, mut first) = (Vec::new(), 0);
         for run in &self.runs {
-            let at = |index: usize| run.start + index.saturating_sub(first).min(len_of(run)) as u64;
-            append(&mut found, at(indexes.start)..at(indexes.end));
-            first += len_of(run);
+            found.extend(
+                run.part(&self.rows, indexes.start.saturating_sub(first)..indexes.end.saturating_sub(first)),
+            );
+            first += run.len;
         }
         found
     }
 
-    fn read(&self, run: Positions, reverse: bool) -> Items<'_> {
+    fn read(&self, run: Run, reverse: bool) -> Items<'_> {
+        if run.has_holes() {
+            let positions = holes::items(&self.rows, run.positions, reverse).take(run.len);
+            return Box::new(positions.map_while(|position| self.rows.get(&name(position))));
+        }
+        let run = run.positions;
         let near = POINT_READS.min(len_of(&run)) as u64;
         let (near, far): (Box<dyn Iterator<Item = u64>>, _) = match reverse {
             true => (Box::new((run.end - near..run.end).rev()), run.start..run.end - near),
@@ -109,7 +191,7 @@ impl Runs {
     }
 
     pub(super) fn range(&self, indexes: Range<usize>, reverse: bool) -> Items<'_> {
-        let mut runs = self.positions(indexes);
+        let mut runs = self.parts(indexes);
         if reverse {
             runs.reverse();
         }
@@ -117,15 +199,15 @@ impl Runs {
     }
 
     pub(super) fn set(&mut self, index: usize, item: Bytes) {
-        if let Some(run) = self.positions(index..index + 1).first() {
-            self.rows.set(row(run.start), item);
+        if let Some(run) = self.parts(index..index + 1).first() {
+            self.rows.set(row(run.positions.start), item);
         }
     }
 
     /// All positions that have rows.
     fn used(&self) -> impl Iterator<Item = Positions> {
         let garbage = self.rows.garbage.iter().map(|(start, end)| position_of(start)..position_of(end));
-        self.runs.iter().cloned().chain(garbage)
+        self.runs.iter().map(|run| run.positions.clone()).chain(garbage)
     }
 
     fn is_free(&self, position: u64) -> bool {
@@ -142,90 +224,125 @@ impl Runs {
 
     /// Makes a run begin with the item `index`. Returns the number of runs before it.
     fn split(&mut self, mut index: usize) -> usize {
-        for (nth, run) in self.runs.iter_mut().enumerate() {
-            if index == 0 {
-                return nth;
-            }
-            if index < len_of(run) {
-                let second = run.start + index as u64..run.end;
-                run.end = second.start;
-                self.runs.insert(nth + 1, second);
-                return nth + 1;
-            }
-            index -= len_of(run);
+        let mut nth = 0;
+        while let Some(run) = self.runs.get(nth).filter(|run| run.len <= index) {
+            (index, nth) = (index - run.len, nth + 1);
         }
-        self.runs.len()
+        let halves =
+            |run: &Run| Some([run.part(&self.rows, 0..index)?, run.part(&self.rows, index..run.len)?]);
+        let Some([first, second]) = self.runs.get(nth).and_then(halves) else { return nth };
+        self.free(first.positions.end..second.positions.start, true, SHORT_LEN);
+        self.runs.splice(nth..=nth, [first, second]);
+        nth + 1
     }
 
     pub(super) fn insert(&mut self, index: usize, item: Bytes) {
         let nth = self.split(index);
-        let after_previous = self.runs[..nth].last().map(|run| run.end).filter(|end| self.is_free(*end));
-        let before_next = self.runs.get(nth).map(|run| run.start - 1).filter(|start| self.is_free(*start));
+        let after_previous =
+            self.runs[..nth].last().map(|run| run.positions.end).filter(|end| self.is_free(*end));
+        let before_next =
+            self.runs.get(nth).map(|run| run.positions.start - 1).filter(|start| self.is_free(*start));
         if let Some(position) = after_previous {
-            self.runs[nth - 1].end += 1;
+            self.runs[nth - 1].positions.end += 1;
+            self.runs[nth - 1].len += 1;
             self.rows.set(row(position), item);
         } else if let Some(position) = before_next {
-            self.runs[nth].start = position;
+            self.runs[nth].positions.start = position;
+            self.runs[nth].len += 1;
             self.rows.set(row(position), item);
         } else {
             let position = self.free_position();
-            self.runs.insert(nth, position..position + 1);
+            self.runs.insert(nth, Run::dense(position..position + 1));
             self.rows.set(row(position), item);
             self.join_short_runs();
         }
     }
 
-    pub(super) fn remove(&mut self, removed: &[Range<usize>]) {
-        let is_large = removed.iter().map(Range::len).sum::<usize>() > REMOVED_MAX;
-        let (mut removed, mut first) = (removed.iter().peekable(), 0);
+    /// Removes the rows of positions that have left their run; later if they are more than `rows_max`.
+    fn free(&mut self, gone: Positions, has_holes: bool, rows_max: usize) {
+        if has_holes && !gone.is_empty() {
+            holes::clear(&mut self.rows, gone.clone());
+        }
+        if len_of(&gone) > rows_max {
+            self.rows.garbage.push((row(gone.start), row(gone.end)));
+        } else {
+            gone.for_each(|position| self.rows.remove(row(position)));
+        }
+    }
+
+    pub(super) fn remove(&mut self, removed: &[Range<usize>], forms: Forms) {
+        let rows_max = match removed.iter().map(Range::len).sum::<usize>() {
+            ..=REMOVED_MAX => REMOVED_MAX,
+            // A range of garbage takes about as much space as the removal of two rows.
+            _ if forms == Forms::All => 2,
+            // The value of the key is limited to 1 MiB then.
+            _ => SHORT_LEN,
+        };
+        let leaves_holes = forms == Forms::All && removed.len() > RUNS_MAX;
+        let starts = [0].into_iter().chain(removed.iter().map(|indexes| indexes.end));
+        let ends = removed.iter().map(|indexes| indexes.start).chain([usize::MAX]);
+        let mut kept = starts.zip(ends).filter(|(start, end)| start < end).peekable();
+        let (mut new_holes, mut first) = (Vec::new(), 0);
         for run in std::mem::take(&mut self.runs) {
-            let (end, mut kept_from) = (first + len_of(&run), run.start);
-            let at = |index: usize| run.start + (index.clamp(first, end) - first) as u64;
-            while let Some(indexes) = removed.peek().filter(|indexes| indexes.start < end) {
-                let gone = at(indexes.start)..at(indexes.end);
-                append(&mut self.runs, kept_from..gone.start);
-                kept_from = gone.end;
-                if is_large && len_of(&gone) > SHORT_LEN {
-                    self.rows.garbage.push((row(gone.start), row(gone.end)));
+            // `rest` begins with the item `first`. The positions before `done` are dealt with.
+            let (mut rest, mut done, run_end) = (run.clone(), run.positions.start, first + run.len);
+            while let Some(&(start, end)) = kept.peek()
+                && let Some(from_start) = rest.part(&self.rows, start.saturating_sub(first)..rest.len)
+                && let Some(mut part) = from_start.part(&self.rows, 0..end - start.max(first))
+            {
+                (rest, first) = (from_start, start.max(first));
+                let gone = done..part.positions.start;
+                if leaves_holes && done > run.positions.start && (len_of(&gone) as u64) < BLOCK_LEN {
+                    part.positions.start = done;
+                    new_holes.push(gone);
                 } else {
-                    gone.for_each(|position| self.rows.remove(row(position)));
+                    self.free(gone, run.has_holes(), rows_max);
                 }
-                if removed.next_if(|indexes| indexes.end <= end).is_none() {
+                done = part.positions.end;
+                append(&mut self.runs, part);
+                if kept.next_if(|_| end <= run_end).is_none() {
                     break;
                 }
             }
-            append(&mut self.runs, kept_from..run.end);
-            first = end;
+            self.free(done..run.positions.end, run.has_holes(), rows_max);
+            first = run_end;
         }
+        let unswept = new_holes.iter().chain([&self.unswept]).filter(|holes| !holes.is_empty()).cloned();
+        self.unswept =
+            unswept.reduce(|all, one| all.start.min(one.start)..all.end.max(one.end)).unwrap_or_default();
+        holes::add(&mut self.rows, new_holes);
         self.join_short_runs();
     }
 
     /// Moves short runs that follow each other together, if there are too many runs.
     fn join_short_runs(&mut self) {
-        if self.runs.len() <= RUNS_MAX {
+        if self.runs.len() <= RUNS_MAX || self.moved_bytes > MOVED_BYTES_MAX {
             return;
         }
         // That limits the runs to about the square root of the length.
         let short_len = SHORT_LEN.max(self.runs.len() / 8);
-        let is_short = |run: &Positions| len_of(run) <= short_len;
-        let (mut next, mut bytes) = (self.free_position(), 0);
+        let is_short = |run: &Run| run.len <= short_len;
+        let (mut next, mut bytes) = (self.free_position(), self.moved_bytes);
         for group in std::mem::take(&mut self.runs).chunk_by(|one, other| is_short(one) && is_short(other)) {
             for run in group {
+                let moves = group.len() > 1 && bytes <= MOVED_BYTES_MAX;
                 let fits = |item: &Bytes| {
                     bytes += ITEM_BYTES + item.len();
                     bytes <= MOVED_BYTES_MAX
                 };
-                let items = (group.len() > 1).then(|| self.read(run.clone(), false).take_while(fits));
+                let items = moves.then(|| self.read(run.clone(), false).take_while(fits));
                 let items: Vec<_> = items.into_iter().flatten().collect();
-                let (moved_end, start) = (run.start + items.len() as u64, next);
-                for (position, item) in run.clone().zip(items) {
-                    self.rows.remove(row(position));
+                let (rest, start) = (run.part(&self.rows, items.len()..run.len), next);
+                let moved_end = rest.as_ref().map_or(run.positions.end, |rest| rest.positions.start);
+                self.free(run.positions.start..moved_end, run.has_holes(), items.len());
+                for item in items {
                     self.rows.set(row(next), item);
                     next += 1;
                 }
-                append(&mut self.runs, start..next);
-                append(&mut self.runs, moved_end..run.end);
+                append(&mut self.runs, Run::dense(start..next));
+                rest.into_iter().for_each(|rest| append(&mut self.runs, rest));
             }
         }
+        self.moved_bytes = bytes;
     }
 }

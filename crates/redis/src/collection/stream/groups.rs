@@ -5,9 +5,11 @@ use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use super::deleted::DeletedConsumer;
 use super::{Stream, id_of};
 use crate::codec::{take_count, take_u64};
-use crate::collection::rows::after;
+use crate::collection::kind::Forms;
+use crate::collection::rows::{after, one_step};
 use crate::dump::StreamId;
 
 /// The first byte of the rows of groups, and of what belongs to them.
@@ -22,7 +24,7 @@ const PENDING_BY_CONSUMER: u8 = 2;
 const UNKNOWN: u64 = u64::MAX;
 
 /// A copy of the row of a group. After a change, pass it to [`Stream::save_group`].
-#[derive(Clone, PartialEq, Eq)]
+#[derive(Clone, Default, PartialEq, Eq)]
 pub(crate) struct Group {
     pub(crate) name: Bytes,
     number: u64,
@@ -130,10 +132,15 @@ impl Stream {
             .filter_map(|(name, row)| Group::decode(name.slice(1..), row))
     }
 
+    fn take_number(&mut self) -> u64 {
+        let number = self.head.next_number;
+        self.head.next_number = number.wrapping_add(1);
+        number
+    }
+
     /// Creates a group whose name is new.
     pub(crate) fn create_group(&mut self, name: Bytes, last_id: StreamId, read: Option<u64>) -> Group {
-        let group = Group { name, number: self.head.groups_created, last_id, read, pending: 0, consumers: 0 };
-        self.head.groups_created = self.head.groups_created.wrapping_add(1);
+        let group = Group { name, number: self.take_number(), last_id, read, pending: 0, consumers: 0 };
         self.save_group(&group);
         group
     }
@@ -151,6 +158,7 @@ impl Stream {
 
     pub(crate) fn destroy_group(&mut self, group: &Group) {
         self.remove(group_row(&group.name));
+        self.deleted.retain(|consumer| consumer.group != group.number);
         self.rows.garbage.push((group.row(0, &[]), group.row(u8::MAX, &[])));
         self.rows.sweep();
     }
@@ -189,16 +197,52 @@ impl Stream {
     }
 
     /// Deletes a consumer with its pending entries.
-    pub(crate) fn delete_consumer(&mut self, group: &mut Group, name: &Bytes) {
-        let ids: Vec<_> =
-            self.pending_range(group, Some(name), 0..=StreamId::MAX, false).map(|it| it.id).collect();
-        ids.into_iter().for_each(|id| _ = self.acknowledge(group, id));
+    pub(crate) fn delete_consumer(&mut self, group: &mut Group, consumer: &Consumer, forms: Forms) {
+        let name = &consumer.name;
         self.remove(group.row(CONSUMERS, &[name]));
         group.consumers = group.consumers.saturating_sub(1);
+        group.pending = group.pending.saturating_sub(consumer.pending);
+        self.deleted.retain(|earlier| earlier.group != group.number || earlier.name != *name);
+        let (mark, next) = (numbers(&[self.take_number()]).into(), group.pending_row(Some(name), 0));
+        self.sweep_consumer(DeletedConsumer { group: group.number, name: name.clone(), mark, next });
+        while forms < Forms::All && !self.deleted.is_empty() {
+            self.sweep();
+        }
+    }
+
+    /// Removes the rows of some pending entries, and notes the consumer if it has more.
+    pub(super) fn sweep_consumer(&mut self, consumer: DeletedConsumer) {
+        let group = Group { number: consumer.group, ..Group::default() };
+        let end = after(&group.pending_row(Some(&consumer.name), StreamId::MAX));
+        let step = one_step(self.rows.range(&consumer.next, &end, false));
+        let next = step.last().and_then(|(last, _)| self.rows.names(&after(last), &end, false).next());
+        for (name, _) in step.into_iter().filter(|(_, mark)| *mark != consumer.mark) {
+            // Another consumer may have got the entry since.
+            if self.stored_pending(&group, id_of(&name)).is_some_and(|it| it.consumer == consumer.name) {
+                self.rows.remove(group.pending_row(None, id_of(&name)));
+            }
+            self.rows.remove(name);
+        }
+        self.deleted.extend(next.map(|next| DeletedConsumer { next, ..consumer }));
+    }
+
+    /// The mark of a consumer's entries, if a deleted one had its name.
+    fn mark(&self, group: &Group, consumer: &[u8]) -> Option<&Bytes> {
+        self.deleted.iter().find(|it| it.group == group.number && it.name == *consumer).map(|it| &it.mark)
+    }
+
+    fn has_consumer(&self, group: &Group, pending: &Pending) -> bool {
+        self.mark(group, &pending.consumer).is_none_or(|mark| {
+            self.rows.get(&group.pending_row(Some(&pending.consumer), pending.id)).as_ref() == Some(mark)
+        })
+    }
+
+    fn stored_pending(&self, group: &Group, id: StreamId) -> Option<Pending> {
+        Pending::decode(id, self.rows.get(&group.pending_row(None, id))?)
     }
 
     pub(crate) fn pending(&self, group: &Group, id: StreamId) -> Option<Pending> {
-        Pending::decode(id, (group.pending > 0).then(|| self.rows.get(&group.pending_row(None, id)))??)
+        (group.pending > 0).then(|| self.stored_pending(group, id))?.filter(|it| self.has_consumer(group, it))
     }
 
     /// The pending entries of a group, or of one of its consumers.
@@ -211,11 +255,12 @@ impl Stream {
     ) -> impl Iterator<Item = Pending> + use<'a> {
         let (start, end) =
             (group.pending_row(consumer, *ids.start()), after(&group.pending_row(consumer, *ids.end())));
-        let (rows, is_index) =
-            ((group.pending > 0).then(|| self.rows.range(&start, &end, reverse)), consumer.is_some());
-        rows.into_iter().flatten().filter_map(move |(name, row)| match is_index {
-            true => self.pending(group, id_of(&name)),
-            false => Pending::decode(id_of(&name), row),
+        let rows = (group.pending > 0).then(|| self.rows.range(&start, &end, reverse));
+        let mark = consumer.map(|name| self.mark(group, name));
+        rows.into_iter().flatten().filter_map(move |(name, row)| match mark {
+            Some(Some(mark)) if *mark != row => None,
+            Some(_) => self.stored_pending(group, id_of(&name)),
+            None => Pending::decode(id_of(&name), row).filter(|it| self.has_consumer(group, it)),
         })
     }
 
@@ -234,7 +279,8 @@ impl Stream {
         self.acknowledge(group, pending.id);
         let row = [&numbers(&[pending.delivered_ms, pending.deliveries])[..], &pending.consumer].concat();
         self.set(group.pending_row(None, pending.id), row);
-        self.set(group.pending_row(Some(&pending.consumer), pending.id), Vec::new());
+        let mark = self.mark(group, &pending.consumer).map_or_else(Vec::new, |mark| mark.to_vec());
+        self.set(group.pending_row(Some(&pending.consumer), pending.id), mark);
         self.count_pending(group, &pending.consumer, 1);
     }
 

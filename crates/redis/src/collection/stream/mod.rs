@@ -1,15 +1,17 @@
 //! Streams. Each entry is a row, named by its ID. A stream exists even without entries.
 
+mod deleted;
 mod groups;
 
 use std::ops::RangeInclusive;
 
 use bytes::{Buf, BufMut, Bytes};
 
+use self::deleted::DeletedConsumer;
 pub(crate) use self::groups::{Consumer, Group, Pending};
-use super::kind::{HEADER_BYTES, Type};
+use super::kind::{DUE_NOW, HEADER_BYTES, Type, needs_large_writes};
 use super::rows::{Encoded, REMOVED_MAX, Rows, Stored, after};
-use crate::codec::{encode_all, take_all, take_count, take_u64};
+use crate::codec::{encode_all, put_len, take_all, take_count, take_each, take_u64};
 use crate::dump::StreamId;
 use crate::refusal::{Refusal, WRONG_TYPE};
 
@@ -32,6 +34,7 @@ pub(crate) enum Trim {
 pub(crate) struct Stream {
     head: Head,
     pub(super) rows: Rows,
+    deleted: Vec<DeletedConsumer>,
     /// Whether it has changed since [`Self::take_is_changed`].
     is_changed: bool,
 }
@@ -48,8 +51,8 @@ pub(crate) struct Head {
     pub(crate) max_deleted_id: StreamId,
     /// The number of entries that were ever added.
     pub(crate) added: u64,
-    /// The number of groups that were ever created.
-    groups_created: u64,
+    /// The next number for a group, or for the mark of a deleted consumer.
+    next_number: u64,
 }
 
 fn row(id: StreamId) -> Bytes {
@@ -72,7 +75,7 @@ impl Head {
             last_id,
             max_deleted_id,
             added: take_u64(rest)?,
-            groups_created: take_u64(rest)?,
+            next_number: take_u64(rest)?,
         })
     }
 }
@@ -86,21 +89,46 @@ impl Stream {
         let mut rows =
             if head.len == 0 && stored.1.is_none() { Rows::default() } else { Rows::stored(stored)? };
         rows.take_garbage(&mut rest).ok_or(WRONG_TYPE)?;
-        Ok(Self { head, rows, is_changed: false })
+        let deleted = match needs_large_writes(value) {
+            true => take_each(&mut rest, DeletedConsumer::take).ok_or(WRONG_TYPE)?,
+            false => Vec::new(),
+        };
+        Ok(Self { head, rows, deleted, is_changed: false })
     }
 
     /// Encodes the value of the key, and the rows that have changed since the last call.
     pub(crate) fn encode(&mut self) -> Encoded {
-        let Head { len, first_id, last_id, max_deleted_id, added, groups_created } = self.head;
-        let mut out = Type::Stream.extended_header(len, self.rows.due_ms());
+        let Head { len, first_id, last_id, max_deleted_id, added, next_number } = self.head;
+        let mut out = Type::Stream.extended_header(!self.deleted.is_empty(), len, self.due_ms());
         [first_id, last_id, max_deleted_id].into_iter().for_each(|id| out.put_u128(id));
-        [added, groups_created].into_iter().for_each(|number| out.put_u64_le(number));
+        [added, next_number].into_iter().for_each(|number| out.put_u64_le(number));
         self.rows.put_garbage(&mut out);
+        if !self.deleted.is_empty() {
+            put_len(&mut out, self.deleted.len());
+            self.deleted.iter().for_each(|consumer| consumer.put(&mut out));
+        }
         self.rows.encode(out)
     }
 
+    pub(super) fn due_ms(&self) -> Option<u64> {
+        if self.deleted.is_empty() { self.rows.due_ms() } else { Some(DUE_NOW) }
+    }
+
+    /// Removes some of the rows that wait for that.
+    pub(super) fn sweep(&mut self) {
+        match self.deleted.pop() {
+            Some(consumer) => self.sweep_consumer(consumer),
+            None => self.rows.sweep(),
+        }
+    }
+
     pub(super) fn copy(&self, reserve: impl FnMut(usize) -> Result<(), Refusal>) -> Result<Self, Refusal> {
-        Ok(Self { head: self.head, rows: self.rows.copy(reserve)?, is_changed: false })
+        Ok(Self {
+            head: self.head,
+            rows: self.rows.copy(reserve)?,
+            deleted: self.deleted.clone(),
+            is_changed: false,
+        })
     }
 
     pub(super) fn take_is_changed(&mut self) -> bool {
@@ -111,18 +139,19 @@ impl Stream {
         self.head
     }
 
-    fn rows_of(
-        &self,
-        ids: &RangeInclusive<StreamId>,
-        reverse: bool,
-    ) -> impl Iterator<Item = (Bytes, Bytes)> + use<'_> {
+    /// The range of the rows of these entries.
+    fn rows_of(&self, ids: &RangeInclusive<StreamId>) -> (Bytes, Bytes) {
         let (start, end) = (self.head.first_id.max(*ids.start()), self.head.last_id.min(*ids.end()));
-        let rows = (self.head.len > 0).then(|| self.rows.range(&row(start), &after(&row(end)), reverse));
-        rows.into_iter().flatten()
+        if self.head.len > 0 { (row(start), after(&row(end))) } else { Default::default() }
     }
 
-    fn ids(&self, ids: RangeInclusive<StreamId>, reverse: bool) -> impl Iterator<Item = StreamId> + use<'_> {
-        self.rows_of(&ids, reverse).map(|(name, _)| id_of(&name))
+    pub(crate) fn ids(
+        &self,
+        ids: RangeInclusive<StreamId>,
+        reverse: bool,
+    ) -> impl Iterator<Item = StreamId> + use<'_> {
+        let (start, end) = self.rows_of(&ids);
+        self.rows.names(&start, &end, reverse).map(|name| id_of(&name))
     }
 
     pub(crate) fn range(
@@ -130,12 +159,18 @@ impl Stream {
         ids: RangeInclusive<StreamId>,
         reverse: bool,
     ) -> impl Iterator<Item = Entry> + use<'_> {
-        self.rows_of(&ids, reverse)
+        let (start, end) = self.rows_of(&ids);
+        self.rows
+            .range(&start, &end, reverse)
             .map(|(name, mut value)| (id_of(&name), take_all(&mut value).unwrap_or_default()))
     }
 
     pub(crate) fn get(&self, id: StreamId) -> Option<Vec<Bytes>> {
         take_all(&mut (self.head.len > 0 && id >= self.head.first_id).then(|| self.rows.get(&row(id)))??)
+    }
+
+    pub(crate) fn contains(&self, id: StreamId) -> bool {
+        self.head.len > 0 && id >= self.head.first_id && self.rows.contains(&row(id))
     }
 
     /// Adds an entry, whose ID must be higher than the last one.
@@ -149,7 +184,7 @@ impl Stream {
 
     /// Deletes an entry. Returns whether it existed.
     pub(crate) fn delete(&mut self, id: StreamId) -> bool {
-        if self.get(id).is_none() {
+        if !self.contains(id) {
             return false;
         }
         self.rows.remove(row(id));

@@ -2,20 +2,20 @@
 
 use bytes::Bytes;
 
-use super::groups::{change_group, check_name, find};
+use super::groups::{change_group, check_name, delivered_max, find};
 use super::ids;
 use crate::collection::{Group, Pending, Stream};
 use crate::command::definition::Outcome;
+use crate::command::page::Page;
 use crate::command::words::{is, shown};
 use crate::draft::Draft;
 use crate::dump::StreamId;
 use crate::refusal::{Refusal, SYNTAX};
-use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::reply::Reply;
 use crate::request::integer;
 
-/// `XAUTOCLAIM` looks at this many pending entries for each one that it may claim, and claims at most so many.
+/// `XAUTOCLAIM` looks at this many pending entries for each one that it may claim.
 const ATTEMPTS_PER_CLAIM: usize = 10;
-const CLAIMED_MAX: usize = 10_000;
 
 /// What both commands do with each entry.
 struct Claim<'a> {
@@ -28,8 +28,7 @@ struct Claim<'a> {
     is_forced: bool,
     only_ids: bool,
     claimed: Vec<Reply>,
-    /// The size of `claimed`.
-    bytes: usize,
+    page: Page,
     /// The pending entries that are no longer in the stream.
     deleted: Vec<Reply>,
 }
@@ -51,36 +50,40 @@ impl<'a> Claim<'a> {
             is_forced: false,
             only_ids: false,
             claimed: Vec::new(),
-            bytes: 0,
+            page: Page::of_deliveries(),
             deleted: Vec::new(),
         })
     }
 
-    fn try_entry(&mut self, stream: &mut Stream, group: &mut Group, id: StreamId) {
-        let Some(fields) = stream.get(id) else {
-            return self.deleted.extend(stream.acknowledge(group, id).then(|| ids::reply(id)));
-        };
+    /// Returns false if the reply has no room for the entry, which then stays as it is.
+    fn try_entry(&mut self, stream: &mut Stream, group: &mut Group, id: StreamId) -> bool {
+        if !stream.contains(id) {
+            self.deleted.extend(stream.acknowledge(group, id).then(|| ids::reply(id)));
+            return true;
+        }
         let deliveries = match stream.pending(group, id) {
             Some(pending) if self.now_ms.saturating_sub(pending.delivered_ms) >= self.idle_ms => {
                 pending.deliveries
             }
             None if self.is_forced => 1,
-            _ => return,
+            _ => return true,
         };
+        let reply = if self.only_ids {
+            ids::reply(id)
+        } else {
+            ids::entry_reply((id, stream.get(id).unwrap_or_default()))
+        };
+        if !self.page.admits(reply.bytes()) {
+            return false;
+        }
         let deliveries = self.deliveries.unwrap_or(deliveries.saturating_add((!self.only_ids).into()));
         stream.see_consumer(group, self.consumer, self.now_ms, Some(self.now_ms));
         stream.deliver(
             group,
             &Pending { id, consumer: self.consumer.clone(), delivered_ms: self.delivered_ms, deliveries },
         );
-        let reply = if self.only_ids { ids::reply(id) } else { ids::entry_reply((id, fields)) };
-        self.bytes += reply.bytes();
         self.claimed.push(reply);
-    }
-
-    /// Whether the reply is too large, so that its unit fails.
-    fn is_full(&self) -> bool {
-        self.bytes > REPLY_BYTES_MAX
+        true
     }
 }
 
@@ -114,8 +117,8 @@ pub(in crate::command) fn claim(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         group.last_id = group.last_id.max(last_id);
         stream.see_consumer(group, claim.consumer, now_ms, None);
         for id in ids {
-            if !claim.is_full() {
-                claim.try_entry(stream, group, id);
+            if !claim.try_entry(stream, group, id) {
+                break;
             }
         }
         Ok(Reply::Array(claim.claimed))
@@ -134,8 +137,9 @@ pub(in crate::command) fn claim_idle(draft: &mut Draft, words: &[Bytes]) -> Outc
         let given = given
             .filter(|count| (1..=i64::MAX / 16).contains(count))
             .ok_or(Refusal::new("ERR COUNT must be > 0"))?;
-        count = usize::try_from(given).unwrap_or(usize::MAX).min(CLAIMED_MAX);
+        count = usize::try_from(given).unwrap_or(usize::MAX);
     }
+    count = count.min(delivered_max(claim.consumer));
     let (stream, group) = find(draft, words)?;
     let attempts = count * ATTEMPTS_PER_CLAIM;
     let pending = stream.pending_range(&group, None, start..=StreamId::MAX, false);
@@ -145,9 +149,8 @@ pub(in crate::command) fn claim_idle(draft: &mut Draft, words: &[Bytes]) -> Outc
         let mut tried = 0;
         while tried < attempts.min(ids.len())
             && claim.claimed.len() + claim.deleted.len() < count
-            && !claim.is_full()
+            && claim.try_entry(stream, group, ids[tried])
         {
-            claim.try_entry(stream, group, ids[tried]);
             tried += 1;
         }
         let next = ids::reply(ids.get(tried).copied().unwrap_or(0));

@@ -3,6 +3,7 @@
 use bytes::Bytes;
 
 use super::ids;
+use crate::codec::LENGTH_BYTES;
 use crate::collection::{Stream, Trim};
 use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
@@ -138,6 +139,7 @@ pub(in crate::command) fn add(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if options.needs_stream && draft.stream(&words[0])?.is_none() {
         return Ok(Reply::Null);
     }
+    draft.limits().check_value(fields.iter().map(|word| LENGTH_BYTES + word.len()).sum())?;
     draft.change_stream(&words[0], |stream| {
         let id = id.after(stream.head().last_id, now_ms)?;
         stream.add(id, fields);
@@ -208,7 +210,7 @@ pub(in crate::command) fn set_id(draft: &mut Draft, words: &[Bytes]) -> Outcome 
     if id < head.max_deleted_id {
         return refused("ERR The ID specified in XSETID is smaller than current max_deleted_entry_id");
     }
-    if stream.range(ids::following(id), false).next().is_some() {
+    if stream.ids(ids::following(id), false).next().is_some() {
         return refused("ERR The ID specified in XSETID is smaller than the target stream top item");
     }
     if added.is_some_and(|added| added < head.len as u64) {

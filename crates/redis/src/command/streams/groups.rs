@@ -3,14 +3,26 @@
 use bytes::Bytes;
 
 use super::ids;
-use crate::collection::{Group, Pending, Stream};
+use crate::collection::{Group, Pending, Stream, Type};
 use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
+use crate::command::help::help;
 use crate::command::words::{is, number, shown, unknown_subcommand, wrong_number};
 use crate::draft::Draft;
 use crate::dump::{STREAM_NAME_BYTES_MAX, StreamId};
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
+
+/// A command delivers or claims at most this many entries, because each is a change in the transaction.
+const DELIVERED_MAX: usize = 10_000;
+/// They are fewer if their rows would take more space than this. Each entry has two, with the name of the consumer.
+const ROWS_BYTES_MAX: usize = 2 << 20;
+const ROW_BYTES: usize = 48;
+
+/// How many entries one command may give to a consumer.
+pub(super) fn delivered_max(consumer: &[u8]) -> usize {
+    (ROWS_BYTES_MAX / (2 * (ROW_BYTES + consumer.len()))).min(DELIVERED_MAX)
+}
 
 pub(super) fn check_name(name: &[u8]) -> Result<(), Refusal> {
     let refusal = || {
@@ -55,6 +67,9 @@ pub(super) fn change_group<T>(
 
 /// `XGROUP`.
 pub(in crate::command) fn manage(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    if let Some(help) = help("xgroup", words) {
+        return Ok(help);
+    }
     let all = [
         ("create", 4..=usize::MAX),
         ("setid", 4..=usize::MAX),
@@ -137,15 +152,12 @@ fn parse_options(words: &[Bytes], creates: bool) -> Result<(bool, Option<u64>), 
 }
 
 fn delete_consumer(draft: &mut Draft, key: &Bytes, name: &Bytes, consumer: &Bytes) -> Outcome {
-    let pending = change_group(draft, key, name, |stream, group| {
-        Ok(stream.consumer(group, consumer).map(|it| it.pending))
-    })?;
-    let Some(pending) = pending else { return Ok(Reply::Integer(0)) };
-    // Each pending entry has two rows.
-    draft.reserve(pending.saturating_mul(2), pending.saturating_mul(consumer.len()))?;
+    let found = change_group(draft, key, name, |stream, group| Ok(stream.consumer(group, consumer)))?;
+    let Some(found) = found else { return Ok(Reply::Integer(0)) };
+    let forms = draft.forms(Type::Stream);
     change_group(draft, key, name, |stream, group| {
-        stream.delete_consumer(group, consumer);
-        Ok(Reply::count(pending))
+        stream.delete_consumer(group, &found, forms);
+        Ok(Reply::count(found.pending))
     })
 }
 

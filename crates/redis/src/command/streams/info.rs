@@ -9,6 +9,7 @@ use super::ids;
 use crate::collection::{Consumer, Group, Pending, Stream};
 use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
+use crate::command::help::help;
 use crate::command::words::{is, number, shown, unknown_subcommand, wrong_number};
 use crate::draft::Draft;
 use crate::dump::StreamId;
@@ -20,6 +21,9 @@ const ALL: RangeInclusive<StreamId> = 0..=StreamId::MAX;
 const LISTED: usize = 10;
 
 pub(in crate::command) fn info(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    if let Some(help) = help("xinfo", words) {
+        return Ok(help);
+    }
     let all = [("consumers", 3..=3), ("groups", 2..=2), ("stream", 2..=usize::MAX)];
     let found = all.into_iter().find(|(name, _)| is(&words[0], name));
     let (topic, lengths) = found.ok_or_else(|| unknown_subcommand("XINFO", &words[0]))?;

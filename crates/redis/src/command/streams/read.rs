@@ -4,28 +4,19 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::groups::{change_group, check_name};
+use super::groups::{change_group, check_name, delivered_max};
 use super::ids;
 use crate::collection::{Group, Pending, Stream};
-use crate::command::collections::collect_replies;
 use crate::command::definition::Outcome;
 use crate::command::key_positions::after_streams;
+use crate::command::page::Page;
 use crate::command::wait::{LARGE_TIMEOUT, NEGATIVE_TIMEOUT, Wait, Wanted};
 use crate::command::words::{is, number, shown};
 use crate::draft::Draft;
 use crate::dump::StreamId;
-use crate::refusal::{Refusal, SYNTAX, reply_too_large};
-use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::refusal::{Refusal, SYNTAX};
+use crate::reply::Reply;
 use crate::request::integer;
-
-/// A command delivers at most this many entries of groups, because each is a change in the transaction.
-const DELIVERED_MAX: usize = 10_000;
-/// It delivers fewer if their rows would take more space than this. Each entry has two, with the name of the consumer.
-const ROWS_BYTES_MAX: usize = 2 << 20;
-const ROW_BYTES: usize = 48;
-/// Once a command has delivered this much, the rest waits for the next one. An error would come too late for the groups
-/// of its earlier keys, which have moved on.
-const DELIVERED_BYTES_MAX: usize = REPLY_BYTES_MAX / 4;
 
 /// The arguments of both commands.
 pub(in crate::command) struct Read<'a> {
@@ -109,7 +100,7 @@ impl<'a> Read<'a> {
     fn start(&self, draft: &mut Draft, key: &Bytes, id: &[u8]) -> Result<Option<StreamId>, Refusal> {
         let stream = draft.stream(key)?;
         let Some((group, consumer)) = self.group else {
-            let newest = || stream?.range(0..=StreamId::MAX, true).next().map(|(id, _)| id - 1);
+            let newest = || stream?.ids(0..=StreamId::MAX, true).next().map(|id| id - 1);
             let last_id = stream.map_or(0, |stream| stream.head().last_id);
             return match id {
                 b"$" => Ok(Some(last_id)),
@@ -143,17 +134,25 @@ impl<'a> Read<'a> {
         }
     }
 
+    /// The entries after an ID.
+    fn following(&self, stream: &Stream, id: StreamId, page: &mut Page) -> (Vec<StreamId>, Vec<Reply>) {
+        let entries = stream.range(ids::following(id), false).take(self.count);
+        entries
+            .map(|entry| (entry.0, ids::entry_reply(entry)))
+            .take_while(|(_, reply)| page.admits(reply.bytes()))
+            .unzip()
+    }
+
     /// Delivers the next entries of a group.
     fn deliver(
         &self,
         stream: &mut Stream,
         group: &mut Group,
         consumer: &Bytes,
-        time: (u64, bool),
+        (now_ms, is_retry): (u64, bool),
+        page: &mut Page,
     ) -> Vec<Reply> {
-        let ((now_ms, is_retry), mut delivered) = (time, Vec::new());
-        let entries = stream.range(ids::following(group.last_id), false).take(self.count);
-        let replies = take_some(entries.inspect(|(id, _)| delivered.push(*id)).map(ids::entry_reply));
+        let (delivered, replies) = self.following(stream, group.last_id, page);
         if !delivered.is_empty() || !is_retry {
             let is_active = !delivered.is_empty() && self.needs_acknowledgment;
             stream.see_consumer(group, consumer, now_ms, is_active.then_some(now_ms));
@@ -177,38 +176,28 @@ impl<'a> Read<'a> {
         group: &mut Group,
         consumer: &Bytes,
         (start, now_ms): (StreamId, u64),
+        page: &mut Page,
     ) -> Vec<Reply> {
-        let mut repeated = Vec::new();
-        let reply = |pending: Pending| match stream.get(pending.id) {
-            None => Reply::Array(vec![ids::reply(pending.id), Reply::NullArray]),
-            Some(fields) => {
-                let id = pending.id;
-                repeated.push(Pending {
-                    delivered_ms: now_ms,
-                    deliveries: pending.deliveries.saturating_add(1),
-                    ..pending
-                });
-                ids::entry_reply((id, fields))
+        let (mut repeated, mut replies) = (Vec::new(), Vec::new());
+        for pending in
+            stream.pending_range(group, Some(consumer), ids::following(start), false).take(self.count)
+        {
+            let entry = stream.get(pending.id).map(|fields| ids::entry_reply((pending.id, fields)));
+            if !page.admits(entry.as_ref().map_or(0, Reply::bytes)) {
+                break;
             }
-        };
-        let pending = stream.pending_range(group, Some(consumer), ids::following(start), false);
-        let replies = take_some(pending.take(self.count).map(reply));
+            let (id, deliveries) = (pending.id, pending.deliveries.saturating_add(1));
+            repeated.extend(entry.is_some().then_some(Pending {
+                delivered_ms: now_ms,
+                deliveries,
+                ..pending
+            }));
+            replies.push(entry.unwrap_or_else(|| Reply::Array(vec![ids::reply(id), Reply::NullArray])));
+        }
         stream.see_consumer(group, consumer, now_ms, None);
         repeated.iter().for_each(|pending| stream.deliver(group, pending));
         replies
     }
-}
-
-/// Takes entries until they reach [`DELIVERED_BYTES_MAX`]. It leaves none that it has seen.
-fn take_some(mut entries: impl Iterator<Item = Reply>) -> Vec<Reply> {
-    let (mut taken, mut bytes) = (Vec::new(), 0);
-    while bytes < DELIVERED_BYTES_MAX
-        && let Some(entry) = entries.next()
-    {
-        bytes += entry.bytes();
-        taken.push(entry);
-    }
-    taken
 }
 
 pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bool) -> Outcome {
@@ -219,36 +208,30 @@ pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bo
         .zip(read.ids)
         .map(|(key, id)| read.start(draft, key, id))
         .collect::<Result<Vec<_>, _>>()?;
-    let (mut found, mut bytes) = (Vec::new(), 0);
-    let fitting = |(_, consumer): (_, &Bytes)| ROWS_BYTES_MAX / (2 * (ROW_BYTES + consumer.len()));
-    let mut entries_left = read.group.map_or(usize::MAX, |group| fitting(group).min(DELIVERED_MAX));
+    let (mut found, mut page) =
+        (Vec::new(), if has_group { Page::of_deliveries() } else { Page::of_reply() });
+    let mut entries_left = read.group.map_or(usize::MAX, |(_, consumer)| delivered_max(consumer));
     for (key, start) in read.keys.iter().zip(starts) {
         read.count = read.count.min(entries_left);
         let entries = match read.group {
             None => {
-                let entries = draft
-                    .stream(key)?
-                    .zip(start)
-                    .map(|(stream, start)| stream.range(ids::following(start), false));
-                collect_replies(entries.into_iter().flatten().take(read.count).map(ids::entry_reply))?
+                let stream = draft.stream(key)?.zip(start);
+                stream.map(|(stream, start)| read.following(stream, start, &mut page).1).unwrap_or_default()
             }
             Some((name, consumer)) => change_group(draft, key, name, |stream, group| {
                 Ok(match start {
-                    None => read.deliver(stream, group, consumer, (now_ms, is_retry)),
-                    Some(start) => read.repeat(stream, group, consumer, (start, now_ms)),
+                    None => read.deliver(stream, group, consumer, (now_ms, is_retry), &mut page),
+                    Some(start) => read.repeat(stream, group, consumer, (start, now_ms), &mut page),
                 })
             })?,
         };
-        bytes += entries.iter().map(Reply::bytes).sum::<usize>();
         entries_left -= entries.len();
-        if !entries.is_empty() || (has_group && start.is_some()) {
+        // An empty history tells the consumer that nothing is pending.
+        if !entries.is_empty() || (has_group && start.is_some() && !page.is_full()) {
             found.push((Reply::Bulk(key.clone()), Reply::Array(entries)));
         }
-        if has_group && (bytes >= DELIVERED_BYTES_MAX || entries_left == 0) {
+        if page.is_full() || entries_left == 0 {
             break;
-        }
-        if bytes > REPLY_BYTES_MAX {
-            return Err(reply_too_large());
         }
     }
     Ok(if found.is_empty() { Reply::NullArray } else { Reply::Keyed(found) })

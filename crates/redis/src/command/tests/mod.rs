@@ -431,6 +431,12 @@ impl Source for Counting {
     fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
         Box::new(self.0.elements(id, range, reverse).inspect(|_| _ = self.1.fetch_add(1, Ordering::Relaxed)))
     }
+
+    fn element_names(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
+        Box::new(
+            self.0.element_names(id, range, reverse).inspect(|_| _ = self.1.fetch_add(1, Ordering::Relaxed)),
+        )
+    }
 }
 
 #[test]

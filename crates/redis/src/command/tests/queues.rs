@@ -7,26 +7,26 @@ use crate::draft::KeptRanks;
 use crate::timers::key_timer;
 
 impl Database {
-    fn draft_at(&self, now_ms: u64) -> Draft {
+    pub(super) fn draft_at(&self, now_ms: u64) -> Draft {
         Draft::new(self.source(), 0, RequestLimits::default(), now_ms)
     }
 
     /// The number of rows of a key, with those that wait for their removal.
-    fn rows(&self, key: &'static str) -> usize {
+    pub(super) fn rows(&self, key: &'static str) -> usize {
         let source = self.source();
         let id = source.get(0, &key.into()).and_then(|(_, id)| id);
         id.map_or(0, |id| source.elements(id, (&[], &[u8::MAX]), false).count())
     }
 
     /// When the timer of a key is due. That must be as its value says.
-    fn timer_ms(&self, key: &'static str) -> Option<u64> {
+    pub(super) fn timer_ms(&self, key: &'static str) -> Option<u64> {
         let due_ms = crate::collection::due_ms(&self.source().get(0, &key.into())?.0.value)?;
         assert!(self.source().get(0, &key_timer(&key.into(), due_ms).0).is_some(), "{key} has no timer");
         Some(due_ms)
     }
 
     /// Does the work that is due for a key. Returns the number of steps.
-    fn tend(&mut self, key: &'static str, now_ms: u64) -> usize {
+    pub(super) fn tend(&mut self, key: &'static str, now_ms: u64) -> usize {
         let mut steps = 0;
         while self.timer_ms(key).is_some_and(|due_ms| due_ms <= now_ms) {
             let mut draft = self.draft_at(now_ms);
@@ -166,18 +166,6 @@ fn a_key_that_cannot_be_tended_gets_no_new_timer() {
     let mut draft = database.draft();
     draft.tend(&"copy".into());
     assert_eq!(draft.take_transaction(), None);
-}
-
-#[test]
-fn one_read_of_several_streams_is_bounded_and_drops_no_entry() {
-    let (mut database, value) = (Database::new(), "v".repeat(1 << 19));
-    for (key, count) in [("a", 1), ("b", 140), ("c", 1)] {
-        database.run(&format!("XGROUP CREATE {key} g 0 MKSTREAM"));
-        (0..count).for_each(|_| drop(database.run(&format!("XADD {key} * field {value}"))));
-    }
-    database.check("XREAD COUNT 100 STREAMS b b 0 0 -> ERR the reply is too large...");
-    let read = || database.run("XREADGROUP GROUP g c NOACK STREAMS a b c > > >").matches("field").count();
-    assert_eq!(std::iter::repeat_with(read).take(6).collect::<Vec<_>>(), [33, 32, 32, 32, 13, 0]);
 }
 
 #[test]

@@ -1,0 +1,35 @@
+//! Limits the reply of a command that returns *up to* some number of elements, such as a pop.
+//!
+//! An error would repeat for as long as the elements are there, and stop their queue. So the command returns fewer.
+
+use super::collections::ELEMENT_BYTES;
+use crate::reply::REPLY_BYTES_MAX;
+
+pub(super) struct Page {
+    bytes_max: usize,
+    /// Also of the element that did not fit.
+    bytes: usize,
+}
+
+impl Page {
+    /// A sixteenth of a reply is left for the rest of the unit.
+    pub(super) fn of_reply() -> Self {
+        Self { bytes_max: REPLY_BYTES_MAX / 16 * 15, bytes: 0 }
+    }
+
+    /// Half of that, because a transaction often claims entries and reads new ones.
+    pub(super) fn of_deliveries() -> Self {
+        Self { bytes_max: Self::of_reply().bytes_max / 2, bytes: 0 }
+    }
+
+    /// Counts an element, and returns whether it belongs to the page. The first one always does.
+    pub(super) fn admits(&mut self, bytes: usize) -> bool {
+        let is_first = self.bytes == 0;
+        self.bytes += ELEMENT_BYTES + bytes;
+        is_first || !self.is_full()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.bytes > self.bytes_max
+    }
+}
