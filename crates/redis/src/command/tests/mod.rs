@@ -1,7 +1,10 @@
 //! Runs commands on a real state machine in memory, without a cluster.
 
 mod bits;
+mod members;
+mod models;
 mod queues;
+mod removals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
