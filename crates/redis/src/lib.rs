@@ -18,6 +18,7 @@
 //! | `limits` | how large values and writes may be |
 //! | `password`, `plaintext` | the password and the limits on guessing it; the error for clients without TLS |
 //! | `shared` | the state that all connections share |
+//! | `unit` | units, and the operations of direct commands |
 //! | `run` | runs commands in steps that many clients share, and lets blocked ones wait |
 //! | `relay` | forwards them to the leader, and shares subscribers and clients among all servers |
 //! | `timers`, `upkeep` | later work: expiring fields, large removals, receipts |
@@ -76,6 +77,7 @@ mod slots;
 mod source;
 mod stats;
 mod timers;
+mod unit;
 mod upkeep;
 
 use std::io;

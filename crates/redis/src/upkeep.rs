@@ -9,7 +9,8 @@ use tracing::warn;
 
 use crate::map::{Map, MapError};
 use crate::reply::Reply;
-use crate::run::{self, Origin, Task, Unit};
+use crate::run::{self, Origin};
+use crate::unit::{Task, Unit};
 use crate::shared::Shared;
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);

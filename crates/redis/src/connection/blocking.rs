@@ -18,7 +18,8 @@ use crate::command::{Wait, Wanted, resolve_ids};
 use crate::map::{Map, MapError};
 use crate::refusal::{NO_PERMISSION, Refusal, WRONG_TYPE};
 use crate::reply::Reply;
-use crate::run::{self, Origin, Step, Task, Unit, UnitResult};
+use crate::run::{self, Origin};
+use crate::unit::{Step, Task, Unit, UnitResult};
 use crate::shared::Shared;
 use crate::upkeep::Undo;
 

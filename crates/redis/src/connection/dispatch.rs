@@ -13,7 +13,7 @@ use crate::pubsub::TopicKind;
 use crate::refusal::{NO_PERMISSION, Refusal};
 use crate::reply::Reply;
 use crate::request::Request;
-use crate::run::{Step, Task, Unit};
+use crate::unit::{Step, Task, Unit};
 use crate::source::{database_of, map_of_database};
 use crate::{databases, script};
 

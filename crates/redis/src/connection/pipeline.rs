@@ -16,7 +16,8 @@ use crate::map::{Map, MapError};
 use crate::pubsub::TopicKind;
 use crate::reply::Reply;
 use crate::request::Request;
-use crate::run::{self, Origin, Unit, UnitResult};
+use crate::run::{self, Origin};
+use crate::unit::{Unit, UnitResult};
 use crate::upkeep::Undo;
 
 /// Once the buffered replies exceed this size, they are sent before more are added. This limits the memory for a client

@@ -13,7 +13,8 @@ use crate::command::{Command, ConnectionCommand as Of, Outcome, Run};
 use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply};
-use crate::run::{self, Origin, Step, Task, Unit};
+use crate::run::{self, Origin};
+use crate::unit::{Step, Task, Unit};
 use crate::script;
 use crate::source::database_of;
 

@@ -15,7 +15,8 @@ use super::messages::{ToFollower, ToLeader};
 use super::transport::{Inbox, Outbox};
 use super::units::Receiver;
 use crate::command::{Wait, Wanted};
-use crate::run::{self, Origin, Unit};
+use crate::run::{self, Origin};
+use crate::unit::Unit;
 use crate::shared::Shared;
 use crate::upkeep::Undo;
 

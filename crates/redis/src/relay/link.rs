@@ -10,7 +10,7 @@ use super::messages::ToLeader;
 use super::transport::Outbox;
 use super::units::Sender;
 use crate::map::MapError;
-use crate::run::{Unit, UnitResult};
+use crate::unit::{Unit, UnitResult};
 
 pub(crate) struct Link {
     outbox: Outbox,

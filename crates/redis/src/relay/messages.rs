@@ -7,7 +7,7 @@ use bytes::{Buf, BufMut, Bytes};
 use super::results::{put_result, take_result};
 use super::units::{Receiver, Sender};
 use crate::codec::{put_len, take_each, take_u64};
-use crate::run::{Key, Unit, UnitResult};
+use crate::unit::{Key, Unit, UnitResult};
 use crate::source::DATABASES;
 
 const RUN: u8 = 1;

@@ -35,7 +35,7 @@ pub(crate) use self::mesh::{Answers, Mesh, link_servers};
 use self::messages::ToFollower;
 pub(crate) use self::messages::fuzz;
 use self::transport::Outbox;
-use crate::run::Key;
+use crate::unit::Key;
 
 /// How long a key counts as busy after its last use.
 const BUSY_FOR: Duration = Duration::from_secs(1);

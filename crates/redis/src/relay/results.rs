@@ -6,7 +6,7 @@ use crate::codec::{put_bytes, put_len, take_bytes, take_each};
 use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
-use crate::run::UnitResult;
+use crate::unit::UnitResult;
 
 /// More than the replies of scripts can have.
 const DEPTH_MAX: usize = 128;

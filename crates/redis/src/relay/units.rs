@@ -14,7 +14,7 @@ use crate::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each}
 use crate::command::{self, Run};
 use crate::draft::KeyState;
 use crate::refusal::Refusal;
-use crate::run::{Step, Task, Unit};
+use crate::unit::{Step, Task, Unit};
 use crate::script::{Script, ScriptCall};
 use crate::source::{DATABASES, map_of_database};
 

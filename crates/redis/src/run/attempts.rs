@@ -13,11 +13,10 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::direct::Direct;
 use super::execute::{Executed, Failed, execute};
 use super::lanes::Worker;
 use super::serving::Serving;
-use super::unit::{Step, Task, Unit, UnitResult, lane_key};
+use crate::unit::{Direct, Step, Task, Unit, UnitResult, lane_key};
 use crate::collection::Type;
 use crate::draft::Draft;
 use crate::map::{Committed, Map, MapError, Snapshot};

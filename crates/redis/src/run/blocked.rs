@@ -9,8 +9,7 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::serving::{SharedWaiters, Waiter};
-use super::unit::{Task, Unit, UnitResult};
-use super::waiters::WaiterId;
+use crate::unit::{Task, Unit, UnitResult, WaiterId};
 use super::{Origin, run_one};
 use crate::command::Wait;
 use crate::map::Map;

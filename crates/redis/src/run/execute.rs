@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 use bytes::Bytes;
 
 use super::serving::Serving;
-use super::unit::{Task, Unit};
+use crate::unit::{Task, Unit};
 use crate::command;
 use crate::draft::Draft;
 use crate::map::MapError;

@@ -10,8 +10,7 @@ use std::collections::VecDeque;
 
 use foldhash::{HashMap, HashMapExt};
 
-/// The hash of a key.
-pub(crate) type Key = u64;
+use crate::unit::Key;
 
 /// A worker, and also the lane for which it was started.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

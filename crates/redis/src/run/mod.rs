@@ -2,7 +2,6 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `unit` | what runs atomically |
 //! | `lanes`, `runner` | which units run together |
 //! | `attempts` | runs them, until their transaction is committed |
 //! | `direct`, `execute` | turn them into operations of the map: as they are, or on a draft |
@@ -10,12 +9,10 @@
 
 mod attempts;
 mod blocked;
-mod direct;
 mod execute;
 mod lanes;
 mod runner;
 mod serving;
-mod unit;
 mod waiters;
 mod watched;
 
@@ -28,14 +25,13 @@ use tokio::sync::oneshot;
 
 use self::attempts::{InLane, Run, Stopped};
 pub(crate) use self::blocked::wait_here;
-pub(crate) use self::lanes::Key;
 use self::lanes::{Queued, Worker};
 use self::runner::Job;
 pub(crate) use self::runner::Runner;
-pub(crate) use self::unit::{Step, Task, Unit, UnitResult};
 use crate::map::{Map, MapError};
 use crate::refusal::KEYS_ARE_BUSY;
 use crate::shared::Shared;
+use crate::unit::{Unit, UnitResult};
 
 /// No further unit joins a request whose arguments have this size.
 const REQUEST_BYTES_MAX: usize = 1 << 20;

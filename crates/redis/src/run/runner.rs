@@ -7,7 +7,7 @@ use tokio::sync::{Semaphore, oneshot};
 
 use super::lanes::Lanes;
 use super::serving::SharedWaiters;
-use super::unit::{Unit, UnitResult};
+use crate::unit::{Unit, UnitResult};
 use super::watched::WatchedKeys;
 use crate::draft::KeptRanks;
 use crate::source::DATABASES;

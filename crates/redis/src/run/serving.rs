@@ -6,8 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
 
-use super::unit::{Unit, UnitResult};
-use super::waiters::{WaiterId, Waiters};
+use crate::unit::{Unit, UnitResult, WaiterId};
+use super::waiters::Waiters;
 use crate::command::Wanted;
 use crate::draft::Draft;
 use crate::map::MapError;

@@ -9,9 +9,7 @@ use bytes::Bytes;
 use foldhash::{HashMap, HashMapExt};
 
 use crate::command::Wanted;
-
-/// Later waiters have higher numbers. None has 0.
-pub(super) type WaiterId = u64;
+use crate::unit::WaiterId;
 
 pub(super) struct Waiters<W> {
     all: HashMap<WaiterId, Entry<W>>,

@@ -16,7 +16,7 @@ use crate::reply::{OK, Reply};
 use crate::request::integer;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Direct {
+pub(crate) enum Direct {
     Get,
     GetAll,
     Exists,
@@ -45,7 +45,7 @@ fn is_string(value: &Bytes) -> bool {
 
 impl Direct {
     /// The direct form of a command with these arguments, if it has one.
-    pub(super) fn of(command: &Command, words: &[Bytes]) -> Option<Self> {
+    pub(crate) fn of(command: &Command, words: &[Bytes]) -> Option<Self> {
         let put =
             |value_at: usize, ttl_ms| is_string(&words[value_at]).then_some(Self::Put { value_at, ttl_ms });
         match (command.name, words) {
@@ -70,7 +70,7 @@ impl Direct {
     }
 
     /// Adds the operations of the command.
-    pub(super) fn add_operations(self, words: &[Bytes], operations: &mut Vec<Operation>) {
+    pub(crate) fn add_operations(self, words: &[Bytes], operations: &mut Vec<Operation>) {
         let key = words[0].clone();
         let put = |key, value: &Bytes, ttl_ms| Operation::Put(PutEntry { key, value: value.clone(), ttl_ms });
         match self {
@@ -88,7 +88,7 @@ impl Direct {
     }
 
     /// Takes the results of the command's operations, and returns its reply.
-    pub(super) fn reply(self, words: &[Bytes], results: &mut impl Iterator<Item = OperationResult>) -> Reply {
+    pub(crate) fn reply(self, words: &[Bytes], results: &mut impl Iterator<Item = OperationResult>) -> Reply {
         let count = match self {
             Self::Put { .. } | Self::Add(_) | Self::Extend(_) => 1,
             Self::PutAll => words.len() / 2,

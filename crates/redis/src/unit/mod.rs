@@ -1,13 +1,13 @@
 //! What runs atomically: a command, a script, or a transaction.
 
+mod direct;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
 
-use super::direct::Direct;
-use super::lanes::Key;
-use super::waiters::WaiterId;
+pub(crate) use self::direct::Direct;
 use crate::command::{self, Command, Wait};
 use crate::draft::{Draft, KeyState};
 use crate::map::MapError;
@@ -17,8 +17,14 @@ use crate::request::Request;
 use crate::script::ScriptCall;
 use crate::timers;
 
+/// The hash of a key.
+pub(crate) type Key = u64;
+
+/// The number of a blocked command. Later ones have higher numbers. None has 0.
+pub(crate) type WaiterId = u64;
+
 /// It is the same at all servers.
-pub(super) fn lane_key(database: usize, key: &[u8]) -> Key {
+pub(crate) fn lane_key(database: usize, key: &[u8]) -> Key {
     xxh3_64_with_seed(key, database as u64)
 }
 
@@ -51,7 +57,7 @@ pub(crate) enum Task {
 pub(crate) struct Step {
     pub(crate) command: &'static Command,
     pub(crate) words: Vec<Bytes>,
-    pub(super) direct: Option<Direct>,
+    pub(crate) direct: Option<Direct>,
 }
 
 impl Step {
@@ -59,7 +65,7 @@ impl Step {
         Self { command, direct: Direct::of(command, &words), words }
     }
 
-    pub(super) fn run(&self, draft: &mut Draft, needs_receipt: bool, replies: &mut Vec<Reply>) {
+    pub(crate) fn run(&self, draft: &mut Draft, needs_receipt: bool, replies: &mut Vec<Reply>) {
         let reply = self.command.run_on(draft, &self.words).unwrap_or_else(|refusal| Reply::Error(refusal.0));
         let undo = (needs_receipt && draft.check_queues().is_ok()).then(|| self.undo(&reply)).flatten();
         replies.push(reply);
@@ -103,7 +109,7 @@ impl Unit {
     }
 
     /// The keys that the client has named. Scripts may use others.
-    pub(super) fn keys(&self) -> impl Iterator<Item = &Bytes> {
+    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
         let of_steps = self.steps().flat_map(|step| step.command.keys.of(&step.words));
         let others = self.tasks.iter().flat_map(|task| match task {
             Task::Script(call) => &call.keys[..],
@@ -115,17 +121,17 @@ impl Unit {
     }
 
     /// The keys by which it finds its lane. The runs of a script that names none probably use the same ones.
-    pub(super) fn lane_keys(&self, database: usize) -> impl Iterator<Item = Key> {
+    pub(crate) fn lane_keys(&self, database: usize) -> impl Iterator<Item = Key> {
         let unnamed =
             self.scripts().filter(|call| call.keys.is_empty()).map(|call| call.script.hash.as_bytes());
         self.keys().map(|key| &key[..]).chain(unnamed).map(move |key| lane_key(database, key))
     }
 
-    pub(super) fn names_all_keys(&self) -> bool {
+    pub(crate) fn names_all_keys(&self) -> bool {
         !self.tasks.iter().any(|task| matches!(task, Task::Script(_) | Task::Timer(_)))
     }
 
-    pub(super) fn writes(&self) -> bool {
+    pub(crate) fn writes(&self) -> bool {
         self.tasks.iter().any(|task| match task {
             Task::Command(step) => step.command.writes,
             Task::Script(call) => call.writes,
@@ -134,27 +140,27 @@ impl Unit {
         })
     }
 
-    pub(super) fn wakes(&self) -> bool {
+    pub(crate) fn wakes(&self) -> bool {
         matches!(self.tasks[..], [Task::Wake { .. }])
     }
 
     /// Whether it only wakes commands that have run before.
-    pub(super) fn only_wakes(&self) -> bool {
+    pub(crate) fn only_wakes(&self) -> bool {
         matches!(self.tasks[..], [Task::Wake { new: None, .. }])
     }
 
-    pub(super) fn has_scripts(&self) -> bool {
+    pub(crate) fn has_scripts(&self) -> bool {
         self.scripts().next().is_some()
     }
 
     /// Whether it can run without reading first.
-    pub(super) fn is_direct(&self) -> bool {
+    pub(crate) fn is_direct(&self) -> bool {
         self.watched.is_empty()
             && self.tasks.iter().all(|task| matches!(task, Task::Command(step) if step.direct.is_some()))
     }
 
     /// About how many rows it reads.
-    pub(super) fn rows(&self) -> usize {
+    pub(crate) fn rows(&self) -> usize {
         /// More than a thread that serves clients should read.
         const MANY: usize = 1000;
         let of_step =
@@ -167,7 +173,7 @@ impl Unit {
     }
 
     /// The size of its arguments.
-    pub(super) fn bytes(&self) -> usize {
+    pub(crate) fn bytes(&self) -> usize {
         let of_scripts = self.scripts().flat_map(|call| call.keys.iter().chain(&call.arguments));
         self.steps().flat_map(|step| &step.words).chain(of_scripts).map(Bytes::len).sum()
     }
