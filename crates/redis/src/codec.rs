@@ -1,6 +1,6 @@
 //! Byte strings with their lengths, as they are stored and sent between servers.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 /// The size of a length.
 pub(crate) const LENGTH_BYTES: usize = size_of::<u32>();
@@ -56,4 +56,14 @@ pub(crate) fn encode_all(all: &[Bytes]) -> Bytes {
         Vec::with_capacity(all.iter().map(|bytes| LENGTH_BYTES + bytes.len()).sum::<usize>() + LENGTH_BYTES);
     put_all(&mut out, all);
     out.into()
+}
+
+/// Takes the first bytes of a receive buffer. If they are many, the buffer does not keep their memory.
+pub(crate) fn split_front(buffer: &mut BytesMut, len: usize) -> Bytes {
+    const MANY: usize = 256 << 10;
+    let front = buffer.split_to(len).freeze();
+    if len >= MANY.max(buffer.len()) {
+        *buffer = BytesMut::from(&buffer[..]);
+    }
+    front
 }

@@ -28,23 +28,23 @@ use tokio::time::timeout;
 use tracing::info;
 
 use self::deliveries::Deliveries;
-use self::queued::Queued;
+use self::queued::{Queued, Watched};
 use self::subscribed::Subscribed;
 use crate::clients::Listed;
-use crate::draft::KeyState;
 use crate::map::Map;
 use crate::pubsub::Queue;
+use crate::refusal::Refusal;
 use crate::relay::Answers;
 use crate::reply::{Reply, Version};
-use crate::request::{ProtocolError, Request, Requests};
+use crate::request::{Request, RequestError, Requests};
 use crate::sentinel::ClientRoute;
 use crate::shared::Shared;
 
 /// The maximum number of received requests to handle as one batch.
 const BATCH_REQUESTS_MAX: usize = 1024;
 const OUT_OF_MEMORY: &str = "OOM this server's memory for requests is full";
-/// How long a client waits for that memory. Stalled clients give way sooner.
-const MEMORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a client waits for that memory. Stalled clients give way sooner, but large writes may be ahead of it.
+const MEMORY_TIMEOUT: Duration = Duration::from_secs(20);
 /// The minimum free space in the receive buffer.
 const READ_BYTES: usize = 16 << 10;
 
@@ -66,7 +66,7 @@ pub(crate) struct Connection<'a> {
     listed: Listed<'a>,
     /// The commands since `MULTI`, if a transaction is open.
     queued: Option<Queued>,
-    watched: Vec<(Bytes, KeyState)>,
+    watched: Watched,
     /// The database of the watched keys.
     watched_database: usize,
     topics: Subscribed,
@@ -117,7 +117,7 @@ impl<'a> Connection<'a> {
             last_command: "NULL",
             listed: shared.clients.add(id, address, local_address),
             queued: None,
-            watched: Vec::new(),
+            watched: Watched::default(),
             watched_database: 0,
             topics: Subscribed::default(),
             messages: Arc::default(),
@@ -126,7 +126,7 @@ impl<'a> Connection<'a> {
             route,
             deliveries: Deliveries::default(),
             is_closing: false,
-            requests: Requests::default(),
+            requests: Requests::new(shared.limits),
             out: BytesMut::new(),
         }
     }
@@ -152,7 +152,10 @@ impl<'a> Connection<'a> {
         while !self.is_closing {
             let (batch, error) = self.next_batch();
             if batch.is_empty() && error.is_none() {
-                if self.accepted.hold_within(self.bytes(), MEMORY_TIMEOUT).await.is_err() {
+                if self.accepted.hold_within(self.bytes_to_hold(), MEMORY_TIMEOUT).await.is_err() {
+                    if self.give_up_request() {
+                        continue;
+                    }
                     Reply::Error(OUT_OF_MEMORY.into()).put(&mut self.out, self.version);
                     self.send(io).await?;
                     break;
@@ -197,7 +200,9 @@ impl<'a> Connection<'a> {
                     return Err(ConnectionEnd::Unknown);
                 }
             }
-            if let Some(error) = error {
+            if let Some(RequestError::Refused(refusal)) = error {
+                Reply::Error(self.refuse(refusal).0).put(&mut self.out, self.version);
+            } else if let Some(RequestError::Protocol(error)) = error {
                 self.shared.acceptor.log(self.address, "closing a Redis connection", &error.to_string());
                 Reply::Error(error.to_string().into()).put(&mut self.out, self.version);
                 self.is_closing = true;
@@ -206,6 +211,24 @@ impl<'a> Connection<'a> {
         }
         io.shutdown().await?;
         Ok(())
+    }
+
+    /// A request that has grown large takes the memory for a whole write at once. So several of them wait for each
+    /// other, instead of all getting stuck halfway.
+    fn bytes_to_hold(&self) -> usize {
+        let (bytes, write_bytes) = (self.bytes(), self.shared.limits.write_bytes_max);
+        let is_large = bytes - self.topics.bytes() > write_bytes / 3;
+        if is_large { bytes.max(write_bytes + write_bytes / 8) } else { bytes }
+    }
+
+    /// Frees an open transaction or a long request, which then fails with `OOM`. Returns whether there was one.
+    fn give_up_request(&mut self) -> bool {
+        let refusal = Refusal::new(OUT_OF_MEMORY);
+        let Some(queued) = self.queued.as_mut().filter(|queued| queued.bytes > 0) else {
+            return self.requests.skip(READ_BYTES, refusal);
+        };
+        queued.fail(refusal);
+        true
     }
 
     /// Tells the client why its connection is closed, unless that would wait.
@@ -224,14 +247,11 @@ impl<'a> Connection<'a> {
     /// The memory that the connection uses between batches, in bytes.
     fn bytes(&self) -> usize {
         let queued = self.queued.as_ref().map_or(0, |queued| queued.bytes);
-        self.requests.bytes()
-            + queued
-            + self.topics.bytes()
-            + self.watched.iter().map(|(key, _)| key.len()).sum::<usize>()
+        self.requests.bytes() + queued + self.topics.bytes() + self.watched.bytes()
     }
 
-    /// The requests that have arrived, and the protocol error after them, if any.
-    fn next_batch(&mut self) -> (Vec<Request>, Option<ProtocolError>) {
+    /// The requests that have arrived, and the error after them, if any.
+    fn next_batch(&mut self) -> (Vec<Request>, Option<RequestError>) {
         let (is_unauthenticated, mut batch) = (self.accepted.rights().is_err(), Vec::new());
         // The first request may authenticate the client, which changes the limits for the next one.
         let batch_max = if is_unauthenticated { 1 } else { BATCH_REQUESTS_MAX };

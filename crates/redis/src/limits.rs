@@ -1,6 +1,6 @@
 //! How large values and writes may be.
 
-use crate::refusal::Refusal;
+use crate::refusal::{Refusal, UNEXPECTED, reply_too_large};
 
 /// The highest `value_bytes_max`. With its room and its encoding, a value must stay below the ceiling of the map.
 const VALUE_BYTES_CEILING: usize = 60 << 20;
@@ -14,6 +14,28 @@ const ROOM_BYTES: usize = 64 << 10;
 
 /// The memory for an argument, besides its bytes.
 pub(crate) const WORD_BYTES: usize = 32;
+
+/// A draft also holds keys, index rows and values that are rewritten. All this may take so many times the limit for
+/// changes.
+const HELD_FACTOR: usize = 4;
+
+/// How much memory a unit needs. Only a few that are not small run at once.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Size {
+    Small,
+    Medium,
+    Large,
+}
+
+impl Size {
+    pub(crate) fn of(keys: usize, bytes: usize) -> Self {
+        match (keys, bytes >> 20) {
+            (..=10_000, ..8) => Self::Small,
+            (..=100_000, ..40) => Self::Medium,
+            _ => Self::Large,
+        }
+    }
+}
 
 /// The settings of a port; see [`crate::RedisPortOptions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -42,6 +64,11 @@ impl Limits {
             .map_err(|reason| format!("{reason}: a write must have room for redis-value-bytes-max"))
     }
 
+    /// Checks the size of a value that a client has sent.
+    pub(crate) fn check_argument(&self, bytes: usize) -> Result<(), Refusal> {
+        self.check_value(bytes + ROOM_BYTES)
+    }
+
     /// Checks the size of a value that a command or a script has built.
     pub(crate) fn check_value(&self, bytes: usize) -> Result<(), Refusal> {
         if bytes <= self.value_bytes_max + 2 * ROOM_BYTES { Ok(()) } else { Err(self.value_too_large()) }
@@ -58,9 +85,56 @@ impl Limits {
         )
     }
 
+    /// Checks the size of the values, fields and members that a unit writes.
+    pub(crate) fn check_write(&self, bytes: usize) -> Result<(), Refusal> {
+        if bytes <= self.write_bytes_max + 2 * ROOM_BYTES { Ok(()) } else { Err(self.write_too_large()) }
+    }
+
+    fn write_too_large(&self) -> Refusal {
+        unit_too_large(&format!("write up to {} bytes (--redis-write-bytes-max)", self.write_bytes_max))
+    }
+
+    pub(crate) fn check_keys(&self, keys: usize) -> Result<(), Refusal> {
+        if keys <= self.write_keys_max {
+            return Ok(());
+        }
+        Err(unit_too_large(&format!("use up to {} keys (--redis-write-keys-max)", self.write_keys_max)))
+    }
+
+    /// Checks the memory for the changes of a unit. One that only removes data is stopped much later: just in time to
+    /// keep the server alive.
+    pub(crate) fn check_held(&self, bytes: usize, only_removes: bool) -> Result<(), Refusal> {
+        let factor = if only_removes { HELD_FACTOR * HELD_FACTOR } else { HELD_FACTOR };
+        let base = self.write_bytes_max.max(Self::default().write_bytes_max);
+        let limit = base.saturating_mul(factor);
+        if bytes <= limit {
+            return Ok(());
+        }
+        Err(unit_too_large(&format!(
+            "move or rewrite up to {limit} bytes of stored data (raise --redis-write-bytes-max above {base})"
+        )))
+    }
+
+    /// Whether a command has met a limit that Redis does not have.
+    pub(crate) fn have_caused(&self, refusal: &Refusal) -> bool {
+        [self.value_too_large(), self.write_too_large(), reply_too_large()].contains(refusal)
+            || UNEXPECTED.contains(refusal)
+    }
+
+    pub(crate) fn request_too_large(&self) -> Refusal {
+        unit_too_large(&format!(
+            "have up to {} bytes of arguments (--redis-write-bytes-max, --redis-write-keys-max)",
+            self.request_bytes_max()
+        ))
+    }
+
     /// The memory for the arguments of a request, or of all commands of a transaction. Besides the changes, they have
     /// keys, options and what is to be removed.
     pub(crate) fn request_bytes_max(&self) -> usize {
         2 * (self.write_bytes_max + 2 * ROOM_BYTES) + 4 * WORD_BYTES * self.write_keys_max
     }
+}
+
+fn unit_too_large(limit: &str) -> Refusal {
+    Refusal(format!("ERR a command, script or transaction can {limit}: nothing was changed").into())
 }

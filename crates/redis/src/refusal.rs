@@ -48,7 +48,25 @@ pub(crate) const RESERVED: Refusal =
 pub(crate) const KEYS_ARE_BUSY: Refusal = Refusal::new("LOADING others are still writing the same keys");
 pub(crate) const NO_PERMISSION: Refusal = Refusal::new("NOPERM No permissions to access a key");
 
+/// Servers of earlier versions would treat a set as a string, and let clients change it as one.
+pub(crate) const NO_SETS: Refusal =
+    Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
+pub(crate) const NO_LONG_MEMBERS: Refusal = Refusal::new(
+    "ERR a member of a sorted set is limited to 16 KiB until all servers of the cluster are upgraded",
+);
+pub(crate) const NO_QUEUES: Refusal = Refusal::new(
+    "ERR lists, streams and expiry times of fields cannot be created until all servers of the cluster are upgraded",
+);
+pub(crate) const NO_SHARDS: Refusal =
+    Refusal::new("ERR SPUBLISH is not supported until all servers are upgraded");
+
+/// The errors above that a valid command never gets from Redis.
+pub(crate) const UNEXPECTED: [Refusal; 5] = [RESERVED, NO_SETS, NO_LONG_MEMBERS, NO_QUEUES, NO_SHARDS];
+
 /// A reply is in memory as a whole, so its size is limited.
 pub(crate) fn reply_too_large() -> Refusal {
-    Refusal(format!("ERR the reply is too large: it is limited to {REPLY_BYTES_MAX} bytes").into())
+    Refusal(
+        format!("ERR the reply is too large: it is limited to {REPLY_BYTES_MAX} bytes, so read in parts")
+            .into(),
+    )
 }

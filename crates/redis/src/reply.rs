@@ -15,7 +15,7 @@ pub(crate) enum Version {
 }
 
 /// The maximum size of a reply.
-pub(crate) const REPLY_BYTES_MAX: usize = 64 << 20;
+pub(crate) const REPLY_BYTES_MAX: usize = 256 << 20;
 
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq)]
@@ -101,6 +101,48 @@ impl Reply {
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut, version: Version) {
+        self.put_start(out, version);
+        match self {
+            Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Multiple(all) => {
+                all.iter().for_each(|reply| reply.put(out, version));
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) => {
+                for (key, value) in pairs {
+                    if self.has_nested_pairs(version) {
+                        put_length(out, b'*', 2);
+                    }
+                    key.put(out, version);
+                    value.put(out, version);
+                }
+            }
+            _ => {}
+        }
+    }
+
+    /// Writes a reply without the replies in it, and returns those. So a large one can be sent and freed in steps.
+    pub(crate) fn put_outer(
+        self,
+        out: &mut BytesMut,
+        version: Version,
+    ) -> Option<Box<dyn Iterator<Item = Self> + Send>> {
+        self.put_start(out, version);
+        let pair = if self.has_nested_pairs(version) { Self::Array } else { Self::Multiple };
+        match self {
+            Self::Array(all) | Self::Set(all) | Self::Push(all) | Self::Multiple(all) => {
+                Some(Box::new(all.into_iter()))
+            }
+            Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) => {
+                Some(Box::new(pairs.into_iter().map(move |(key, value)| pair(vec![key, value]))))
+            }
+            _ => None,
+        }
+    }
+
+    fn has_nested_pairs(&self, version: Version) -> bool {
+        matches!((self, version), (Self::Pairs(_), Version::Three) | (Self::Keyed(_), Version::Two))
+    }
+
+    fn put_start(&self, out: &mut BytesMut, version: Version) {
         let is_version_three = version == Version::Three;
         match self {
             Self::Status(text) => put_text(out, b'+', text),
@@ -125,23 +167,13 @@ impl Reply {
                     _ => b'*',
                 };
                 put_length(out, kind, all.len());
-                all.iter().for_each(|reply| reply.put(out, version));
             }
-            Self::Multiple(all) => all.iter().for_each(|reply| reply.put(out, version)),
+            Self::Multiple(_) => {}
             Self::Map(pairs) | Self::Pairs(pairs) | Self::Keyed(pairs) => {
-                let is_nested =
-                    matches!((self, is_version_three), (Self::Pairs(_), true) | (Self::Keyed(_), false));
-                match (is_nested, is_version_three) {
+                match (self.has_nested_pairs(version), is_version_three) {
                     (true, _) => put_length(out, b'*', pairs.len()),
                     (false, true) => put_length(out, b'%', pairs.len()),
                     (false, false) => put_length(out, b'*', 2 * pairs.len()),
-                }
-                for (key, value) in pairs {
-                    if is_nested {
-                        put_length(out, b'*', 2);
-                    }
-                    key.put(out, version);
-                    value.put(out, version);
                 }
             }
         }
@@ -192,6 +224,12 @@ mod tests {
         let written = |version| {
             let mut out = BytesMut::new();
             reply.put(&mut out, version);
+            let (mut in_steps, mut rest) = (BytesMut::new(), vec![reply.clone()]);
+            while !rest.is_empty() {
+                let inner = rest.remove(0).put_outer(&mut in_steps, version);
+                rest.splice(..0, inner.into_iter().flatten());
+            }
+            assert_eq!(in_steps, out);
             String::from_utf8(out.to_vec()).unwrap().replace("\r\n", " ")
         };
         let begins = "*10 +OK -ERR a  b :-7 $1 x ";

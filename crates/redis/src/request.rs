@@ -4,13 +4,16 @@ use std::borrow::Cow;
 
 use bytes::{Buf, Bytes, BytesMut};
 
+use crate::codec::split_front;
+use crate::limits::{Limits, WORD_BYTES};
+use crate::refusal::Refusal;
+
 /// The command and its arguments. It has at least one element.
 pub(crate) type Request = Vec<Bytes>;
 
-/// The maximum size of a request in bytes, and its maximum number of arguments. By default, a server accepts 10,000
-/// keys and 4 MiB.
-const REQUEST_BYTES_MAX: usize = 8 << 20;
-const ARGUMENTS_MAX: i64 = 1 << 17;
+/// Redis' own limits. Within them, a request that is too large is skipped, and the connection stays open.
+const ARGUMENT_BYTES_MAX: usize = 512 << 20;
+const ARGUMENTS_MAX: i64 = i32::MAX as i64;
 
 /// The limits for clients that are not authenticated.
 const UNAUTHENTICATED_ARGUMENTS_MAX: i64 = 10;
@@ -31,6 +34,14 @@ fn error<T>(reason: &'static str) -> Result<T, ProtocolError> {
     Err(ProtocolError(reason.into()))
 }
 
+/// Why some bytes did not result in a request.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum RequestError {
+    Protocol(ProtocolError),
+    /// The request was skipped. The next one can follow.
+    Refused(Refusal),
+}
+
 /// Parses requests from the received bytes. Keeps its position, so that the parts of a request are parsed only once.
 #[derive(Debug, Default)]
 pub(crate) struct Requests {
@@ -40,26 +51,53 @@ pub(crate) struct Requests {
     missing: usize,
     /// The length of the next argument, if known.
     next_bytes: Option<usize>,
+    /// The memory for the arguments, including the next one.
     bytes: usize,
+    /// Why the rest of the current request is skipped.
+    refusal: Option<Refusal>,
+    limits: Limits,
 }
 
 impl Requests {
+    pub(crate) fn new(limits: Limits) -> Self {
+        Self { limits, ..Self::default() }
+    }
+
     /// The buffer for received bytes.
     pub(crate) fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buffer
     }
 
-    /// The size of the incomplete request in bytes.
+    /// The memory for what has been received, and for the rest of the current argument.
     pub(crate) fn bytes(&self) -> usize {
-        let taken = if self.missing > 0 { self.bytes - self.next_bytes.unwrap_or(0) } else { 0 };
-        self.buffer.len() + taken
+        match self.refusal {
+            None => self.bytes + self.buffer.len().saturating_sub(self.next_bytes.unwrap_or(0)),
+            Some(_) => self.buffer.len(),
+        }
+    }
+
+    /// Frees the incomplete request, and skips its rest. Returns whether there was one of at least `bytes_min`.
+    pub(crate) fn skip(&mut self, bytes_min: usize, refusal: Refusal) -> bool {
+        let skips = self.bytes >= bytes_min;
+        if skips {
+            (self.arguments, self.bytes, self.refusal) = (Vec::new(), 0, Some(refusal));
+        }
+        skips
     }
 
     /// The next complete request; `None` if more bytes are needed.
     ///
     /// # Errors
     /// If the bytes are not a valid request.
-    pub(crate) fn next(&mut self, is_unauthenticated: bool) -> Result<Option<Request>, ProtocolError> {
+    pub(crate) fn next(&mut self, is_unauthenticated: bool) -> Result<Option<Request>, RequestError> {
+        let Some(request) = self.parse(is_unauthenticated).map_err(RequestError::Protocol)? else {
+            return Ok(None);
+        };
+        self.bytes = 0;
+        self.refusal.take().map_or(Ok(Some(request)), |refusal| Err(RequestError::Refused(refusal)))
+    }
+
+    fn parse(&mut self, is_unauthenticated: bool) -> Result<Option<Request>, ProtocolError> {
         while self.missing == 0 {
             match self.buffer.first() {
                 None => return Ok(None),
@@ -74,7 +112,6 @@ impl Requests {
                         return error("unauthenticated multibulk length");
                     }
                     self.missing = usize::try_from(count).unwrap_or(0);
-                    self.bytes = 0;
                 }
                 Some(&TLS) => {
                     return error("this port does not take TLS: connect with redis://, not rediss://");
@@ -90,12 +127,19 @@ impl Requests {
             }
         }
         while self.missing > 0 {
-            let Some(bytes) = self.next_bytes(is_unauthenticated)? else { return Ok(None) };
+            let Some(mut bytes) = self.next_bytes(is_unauthenticated)? else { return Ok(None) };
+            if self.refusal.is_some() {
+                let received = bytes.min(self.buffer.len());
+                bytes -= split_front(&mut self.buffer, received).len();
+                self.next_bytes = Some(bytes);
+            }
             // A line break follows the argument.
             if self.buffer.len() < bytes + 2 {
                 return Ok(None);
             }
-            self.arguments.push(self.buffer.split_to(bytes).freeze());
+            if self.refusal.is_none() {
+                self.arguments.push(split_front(&mut self.buffer, bytes));
+            }
             self.buffer.advance(2);
             (self.next_bytes, self.missing) = (None, self.missing - 1);
         }
@@ -112,16 +156,21 @@ impl Requests {
             let found = line.first().map_or_else(String::new, |byte| byte.escape_ascii().to_string());
             return Err(ProtocolError(format!("expected '$', got '{found}'").into()));
         };
-        let Some(bytes) = integer(digits).and_then(|bytes| usize::try_from(bytes).ok()) else {
+        let Some(bytes @ ..=ARGUMENT_BYTES_MAX) =
+            integer(digits).and_then(|bytes| usize::try_from(bytes).ok())
+        else {
             return error("invalid bulk length");
         };
         self.buffer.advance(end);
         if is_unauthenticated && bytes > UNAUTHENTICATED_REQUEST_BYTES_MAX {
             return error("unauthenticated bulk length");
         }
-        self.bytes = self.bytes.saturating_add(bytes);
-        if self.bytes > REQUEST_BYTES_MAX {
-            return Err(ProtocolError(format!("a request is limited to {REQUEST_BYTES_MAX} bytes").into()));
+        if self.refusal.is_none() {
+            self.bytes += WORD_BYTES + bytes;
+            if self.bytes > self.limits.request_bytes_max() {
+                let of_value = self.limits.check_argument(bytes).err();
+                self.skip(0, of_value.unwrap_or_else(|| self.limits.request_too_large()));
+            }
         }
         self.next_bytes = Some(bytes);
         Ok(self.next_bytes)
@@ -212,7 +261,7 @@ mod tests {
     use super::*;
 
     /// Parses all requests in `bytes`, which arrive in pieces of `step` bytes.
-    fn read(bytes: &[u8], step: usize) -> Result<Vec<Request>, ProtocolError> {
+    fn read(bytes: &[u8], step: usize) -> Result<Vec<Request>, RequestError> {
         let (mut requests, mut all) = (Requests::default(), Vec::new());
         for piece in bytes.chunks(step) {
             requests.buffer().extend_from_slice(piece);
@@ -244,24 +293,44 @@ mod tests {
         let cases: [(&[u8], &str); 10] = [
             (b"\x16\x03\x01", "this port does not take TLS: connect with redis://, not rediss://"),
             (b"*9223372036854775807\r\n", "invalid multibulk length"),
-            (b"*20000000\r\n", "invalid multibulk length"),
+            (b"*3000000000\r\n", "invalid multibulk length"),
             (b"*x\r\n", "invalid multibulk length"),
             (b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\nfooz\r\n", "expected '$', got 'f'"),
             (b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$-10\r\n", "invalid bulk length"),
-            (
-                b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$9000000000000000000\r\n",
-                "a request is limited to 8388608 bytes",
-            ),
+            (b"*3\r\n$3\r\nSET\r\n$1\r\nx\r\n$9000000000000000000\r\n", "invalid bulk length"),
             (b"PING \"a\n", "unbalanced quotes in request"),
             (b"PING \"a\"b\n", "unbalanced quotes in request"),
             (&long, "too big inline request"),
         ];
         for (bytes, reason) in cases {
-            assert_eq!(read(bytes, 1 << 20).unwrap_err().0, reason);
+            assert_eq!(
+                read(bytes, 1 << 20).unwrap_err(),
+                RequestError::Protocol(ProtocolError(reason.into()))
+            );
         }
         let mut requests = Requests::default();
         requests.buffer().extend_from_slice(b"*100\r\n");
-        assert_eq!(requests.next(true).unwrap_err().0, "unauthenticated multibulk length");
+        assert_eq!(
+            requests.next(true).unwrap_err(),
+            RequestError::Protocol(ProtocolError("unauthenticated multibulk length".into()))
+        );
+    }
+
+    #[test]
+    fn a_request_that_is_too_large_is_skipped_without_being_kept() {
+        let limits = Limits { value_bytes_max: 1, write_bytes_max: 1, write_keys_max: 1 };
+        for (count, bytes, refusal) in
+            [(2, 999_999, limits.value_too_large()), (99, 9999, limits.request_too_large())]
+        {
+            let argument = format!("${bytes}\r\n{}\r\n", "x".repeat(bytes));
+            let (mut requests, mut all) = (Requests::new(limits), Vec::new());
+            for piece in format!("*{count}\r\n{}PING\r\n", argument.repeat(count)).as_bytes().chunks(1001) {
+                requests.buffer().extend_from_slice(piece);
+                all.extend(std::iter::from_fn(|| requests.next(false).transpose()));
+                assert!(requests.bytes() <= limits.request_bytes_max());
+            }
+            assert_eq!(all, [Err(RequestError::Refused(refusal)), Ok(request(&["PING"]))]);
+        }
     }
 
     #[test]

@@ -10,8 +10,8 @@ use tracing::warn;
 use crate::map::{Map, MapError};
 use crate::reply::Reply;
 use crate::run::{self, Origin};
-use crate::unit::{Task, Unit};
 use crate::shared::Shared;
+use crate::unit::{Task, Unit};
 
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

@@ -52,6 +52,7 @@ mod redis_pipelines;
 mod redis_pubsub;
 mod redis_queues;
 mod redis_scripts;
+mod redis_sizes;
 mod renewals;
 mod retries;
 mod scans;

@@ -302,7 +302,7 @@ async fn clients_with_another_protocol_get_an_error_and_are_disconnected() {
             "\u{16}\u{3}\u{1}",
             "-ERR Protocol error: this port does not take TLS: connect with redis://, not rediss://",
         ),
-        ("*3\r\n$9000000000000000000\r\n", "-ERR Protocol error: a request is limited to 8388608 bytes"),
+        ("*3\r\n$9000000000000000000\r\n", "-ERR Protocol error: invalid bulk length"),
     ];
     for (sent, reply) in cases {
         let mut client = Redis::connect_to(&address).await.unwrap();
@@ -316,7 +316,9 @@ async fn clients_with_another_protocol_get_an_error_and_are_disconnected() {
 #[tokio::test(flavor = "multi_thread")]
 async fn unfinished_requests_use_limited_memory() {
     const VALUE_BYTES: usize = 1_000_000;
-    let world = World::start_with(&ARGUMENTS).await;
+    let limits =
+        ["--redis-value-bytes-max=1000000", "--redis-write-bytes-max=4000000", "--redis-write-keys-max=100"];
+    let world = World::start_with(&[&ARGUMENTS[..], &limits].concat()).await;
     let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
     let value = "x".repeat(VALUE_BYTES);
 
@@ -326,7 +328,7 @@ async fn unfinished_requests_use_limited_memory() {
     for _ in 0..8 {
         assert_eq!(client.ask(&set).await.unwrap(), "+QUEUED");
     }
-    assert!(client.ask(&set).await.unwrap().starts_with("-ERR a transaction is limited to"));
+    assert!(client.ask(&set).await.unwrap().contains("bytes of arguments (--redis-write-bytes-max"));
     assert!(client.ask("EXEC").await.unwrap().starts_with("-EXECABORT"));
 
     // Each client sends most of a request and then waits. Twenty of them use up the server's limit, so the first one

@@ -172,29 +172,19 @@ async fn a_hash_with_elements_is_copied_by_value_if_it_fits_in_one() {
     assert_eq!(hashes, ["copy", "fits", "large"]);
 }
 
-/// Release 71410b1 stored each hash as one value, and could therefore write more fields at once than rows allow.
 #[tokio::test(flavor = "multi_thread")]
-async fn hashes_stay_single_values_if_their_rows_do_not_fit_in_the_transaction() {
+async fn the_limits_of_the_client_port_do_not_bind_a_transaction() {
     let limits = ["--request-bytes-max", "65536", "--value-bytes-max", "16384"];
     let world = World::start_with(&[&ARGUMENTS[..], &limits].concat()).await;
     let mut redis = connect(&Redis::address_of(&world, world.ids()[0]).unwrap(), 0);
     let fields: String = (0..1050).map(|number| format!(" {number:04} v")).collect();
     assert_eq!(ask::<usize>(&mut redis, &format!("HSET original{fields}")), 1050);
-    let queue_copies = |redis: &mut Connection, keys: &str| {
-        ask::<()>(redis, "MULTI");
-        for key in keys.split(' ') {
-            ask::<()>(redis, &format!("COPY original {key}"));
-            ask::<()>(redis, &format!("HSET {key} new v"));
-        }
-    };
-
-    queue_copies(&mut redis, "a b c d");
-    assert_eq!(ask::<Vec<i64>>(&mut redis, "EXEC"), [1; 8]);
-    assert_eq!(ask::<usize>(&mut redis, "HLEN d"), 1051);
-    assert_eq!(ask::<String>(&mut redis, "HGET d 0999"), "v");
-
-    queue_copies(&mut redis, "e f g h i");
-    let too_large = error_of(&mut redis, "EXEC");
-    assert!(too_large.contains("the limit is 65536"), "{too_large}");
-    assert_eq!(ask::<usize>(&mut redis, "EXISTS e f g h i"), 0);
+    ask::<()>(&mut redis, "MULTI");
+    for key in ["a", "b", "c", "d", "e"] {
+        ask::<()>(&mut redis, &format!("COPY original {key}"));
+        ask::<()>(&mut redis, &format!("HSET {key} new v"));
+    }
+    assert_eq!(ask::<Vec<i64>>(&mut redis, "EXEC"), [1; 10]);
+    assert_eq!(ask::<usize>(&mut redis, "HLEN e"), 1051);
+    assert_eq!(ask::<String>(&mut redis, "HGET e 0999"), "v");
 }

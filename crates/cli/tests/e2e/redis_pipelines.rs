@@ -79,15 +79,15 @@ async fn the_commands_of_a_pipeline_share_log_entries() {
 
 #[tokio::test(flavor = "multi_thread")]
 async fn a_command_that_fails_does_not_affect_its_neighbours() {
-    let world = World::start_with(&ARGUMENTS).await;
+    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-value-bytes-max=1048576"]].concat()).await;
     with_addresses(&world, |servers| {
         let mut client = connect(&servers[1], 0);
-        let too_large = "x".repeat((1 << 20) + 1);
+        let too_large = "x".repeat(1_200_000);
         let large = "x".repeat(1 << 20);
         let cases = [
             ("SET a x, INCR n, INCR a, INCR n, GET a".to_owned(), "OK 1 ERR 2 x"),
             (
-                format!("HSET h f 1, SET a {too_large}, HINCRBY h f 1, SETRANGE a 1048576 y, GET a"),
+                format!("HSET h f 1, SET a {too_large}, HINCRBY h f 1, SETRANGE a 1200000 y, GET a"),
                 "1 ERR 2 ERR x",
             ),
             (format!("HSET h g {too_large}, HLEN h"), "ERR 1"),

@@ -1,6 +1,7 @@
 //! The decoded value of any key but a string.
 
 use bytes::Bytes;
+use raftmap::state::ElementChanges;
 
 use super::kind::{Forms, Type};
 use super::list::List;
@@ -51,6 +52,27 @@ impl Structure {
             Self::Collection(_) => None,
             Self::List(list) => list.rows(),
             Self::Stream(stream) => Some(&stream.rows),
+        }
+    }
+
+    pub(crate) fn has_rows(&self) -> bool {
+        self.rows().is_some()
+    }
+
+    /// Repeats the changes that [`Self::encode`] has returned with the value from which this was decoded.
+    pub(crate) fn restore(&mut self, changes: &ElementChanges) {
+        let rows = match self {
+            Self::Collection(Collection { form: Form::Large(large), .. }) => Some(&mut large.rows),
+            Self::Collection(_) => None,
+            Self::List(list) => list.rows_mut(),
+            Self::Stream(stream) => Some(&mut stream.rows),
+        };
+        let Some(rows) = rows else { return };
+        for (name, value) in changes.iter() {
+            match value {
+                Some(value) => rows.set(name, value),
+                None => rows.remove(name),
+            }
         }
     }
 

@@ -4,7 +4,8 @@ use bytes::Bytes;
 
 use super::connection::ConnectionCommand;
 use super::key_positions::Keys;
-use crate::draft::Draft;
+use super::words::is;
+use crate::draft::{Draft, Effect};
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 
@@ -37,11 +38,58 @@ impl Command {
         self.publishes() || matches!(self.run, Run::Connection(of) if of.changes_subscriptions())
     }
 
+    fn effect(&self, words: &[Bytes]) -> Effect {
+        match self.name {
+            _ if !self.writes => Effect::Reads,
+            _ if self.grows => Effect::Adds,
+            "expire" | "expireat" | "pexpire" | "pexpireat" | "persist" | "getex" | "rename" | "renamenx"
+            | "publish" | "spublish" => Effect::Rewrites,
+            "xgroup" if is(&words[0], "DESTROY") || is(&words[0], "DELCONSUMER") => Effect::Removes,
+            // Redis allows these when its memory is full, although they can add a little.
+            "hgetex" | "smove" | "xautoclaim" | "xclaim" | "xgroup" | "xreadgroup" => Effect::Adds,
+            _ => Effect::Removes,
+        }
+    }
+
+    /// The size of the largest argument that it may store or publish. Other commands can name a member of any size, so
+    /// that it can still be removed after the limit was lowered.
+    pub(crate) fn largest_value(&self, words: &[Bytes]) -> usize {
+        let is_script = matches!(self.run, Run::Connection(of) if of.is_script());
+        let has_values = self.grows || is_script || self.publishes();
+        if has_values { words.iter().skip(1).map(Bytes::len).max().unwrap_or(0) } else { 0 }
+    }
+
     /// Runs a command on keys with its arguments.
     pub(crate) fn run_on(&self, draft: &mut Draft, words: &[Bytes]) -> Outcome {
+        draft.limits().check_value(self.largest_value(words))?;
+        let adding_bytes = if self.grows { words.iter().skip(1).map(Bytes::len).sum() } else { 0 };
+        self.run_counted(draft, (self.effect(words), adding_bytes), words)
+    }
+
+    /// Runs a command of a script or a transaction. If it meets a limit that Redis does not have, they fail as a whole:
+    /// their authors do not expect that error, and may have popped a job already.
+    pub(crate) fn run_as_part(&self, draft: &mut Draft, words: &[Bytes]) -> Outcome {
+        self.run_on(draft, words).inspect_err(|refusal| {
+            if draft.limits().have_caused(refusal) || self.check_keys(draft, words).is_err() {
+                draft.refuse(refusal.clone());
+            }
+        })
+    }
+
+    /// Runs a command that moves popped elements into a receipt, or back. That belongs to their removal, so it has no
+    /// limits.
+    pub(crate) fn run_for_receipt(&self, draft: &mut Draft, words: &[Bytes]) -> Outcome {
+        self.run_counted(draft, (Effect::Removes, 0), words)
+    }
+
+    fn check_keys(&self, draft: &Draft, words: &[Bytes]) -> Result<(), Refusal> {
+        self.keys.of(words).try_for_each(|key| draft.check_key(key))
+    }
+
+    fn run_counted(&self, draft: &mut Draft, counted: (Effect, usize), words: &[Bytes]) -> Outcome {
         let Run::Draft(run) = self.run else { unreachable!("a connection runs its own commands") };
-        self.keys.of(words).try_for_each(|key| draft.check_key(key))?;
-        run(draft, words)
+        self.check_keys(draft, words)?;
+        draft.run_command(counted, words, run)
     }
 }
 

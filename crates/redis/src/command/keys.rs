@@ -46,7 +46,7 @@ pub(super) fn copy(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         if is(option, "REPLACE") {
             replaces = true;
         } else if is(option, "DB") {
-            if database_of(options.next().ok_or(SYNTAX)?)? != draft.database {
+            if database_of(options.next().ok_or(SYNTAX)?)? != draft.database() {
                 return Err(Refusal::new("ERR COPY to another database is not supported"));
             }
         } else {

@@ -3,7 +3,9 @@
 //! An error would repeat for as long as the elements are there, and stop their queue. So the command returns fewer.
 
 use super::collections::ELEMENT_BYTES;
-use crate::reply::REPLY_BYTES_MAX;
+
+/// Far less than a reply can have, because a receipt stores the popped elements again.
+const BYTES_MAX: usize = 60 << 20;
 
 pub(super) struct Page {
     bytes_max: usize,
@@ -12,9 +14,8 @@ pub(super) struct Page {
 }
 
 impl Page {
-    /// A sixteenth of a reply is left for the rest of the unit.
     pub(super) fn of_reply() -> Self {
-        Self { bytes_max: REPLY_BYTES_MAX / 16 * 15, bytes: 0 }
+        Self { bytes_max: BYTES_MAX, bytes: 0 }
     }
 
     /// Half of that, because a transaction often claims entries and reads new ones.

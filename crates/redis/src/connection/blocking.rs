@@ -11,7 +11,6 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::deliveries::sleep_until;
-use super::output::READ_AHEAD_BYTES_MAX;
 use super::{Connection, ConnectionEnd, READ_BYTES};
 use crate::clients::Blocked;
 use crate::command::{Wait, Wanted, resolve_ids};
@@ -19,8 +18,8 @@ use crate::map::{Map, MapError};
 use crate::refusal::{NO_PERMISSION, Refusal, WRONG_TYPE};
 use crate::reply::Reply;
 use crate::run::{self, Origin};
-use crate::unit::{Step, Task, Unit, UnitResult};
 use crate::shared::Shared;
+use crate::unit::{Step, Task, Unit, UnitResult};
 use crate::upkeep::Undo;
 
 /// Each key of a waiting command takes some KiB.
@@ -112,8 +111,7 @@ impl Connection<'_> {
     /// Reads further requests, until the connection is to end.
     async fn interrupted(&mut self, io: &mut Io) -> Leave {
         loop {
-            let reads =
-                self.requests.bytes() < READ_AHEAD_BYTES_MAX && self.accepted.hold(self.bytes()).is_ok();
+            let reads = self.may_read_ahead() && self.accepted.hold(self.bytes()).is_ok();
             self.requests.buffer().reserve(READ_BYTES / 16);
             tokio::select! {
                 biased;

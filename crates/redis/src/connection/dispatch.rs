@@ -13,8 +13,8 @@ use crate::pubsub::TopicKind;
 use crate::refusal::{NO_PERMISSION, Refusal};
 use crate::reply::Reply;
 use crate::request::Request;
-use crate::unit::{Step, Task, Unit};
 use crate::source::{database_of, map_of_database};
+use crate::unit::{Step, Task, Unit};
 use crate::{databases, script};
 
 impl<'a> Connection<'a> {
@@ -148,6 +148,7 @@ impl<'a> Connection<'a> {
             }
             _ => refusal,
         })?;
+        self.shared.limits.check_argument(command.largest_value(words))?;
         if command.grows {
             self.shared.server.check_memory()?;
         }

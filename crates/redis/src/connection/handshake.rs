@@ -34,7 +34,7 @@ impl Connection<'_> {
                 Ok(OK)
             }
             ConnectionCommand::Reset => {
-                (self.queued, self.watched, self.name) = (None, Vec::new(), Bytes::new());
+                (self.queued, self.watched, self.name) = Default::default();
                 (self.map, self.is_select_refused) = (self.shared.databases.default_map(), false);
                 self.unsubscribe_from_all();
                 self.has_sent_readonly = false;

@@ -11,25 +11,77 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
 
 use super::{Connection, READ_BYTES};
+use crate::reply::Reply;
 
 /// How long a client may take to read a reply before it is disconnected.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);
 /// Once a client has read nothing for this long, its replies and messages count as its memory.
 const COUNTED_AFTER: Duration = Duration::from_secs(1);
-/// How much of a client's requests is read while it does not read its replies.
-pub(super) const READ_AHEAD_BYTES_MAX: usize = 64 << 20;
+/// At most so much of a reply counts, since the largest one exceeds what the port may have.
+const COUNTED_BYTES_MAX: usize = 128 << 20;
+/// At least so much of a client's requests is read while it does not read its replies.
+const READ_AHEAD_BYTES: usize = 64 << 20;
+/// Once the buffered replies exceed this size, they are sent before more are added. This limits the memory for a client
+/// that does not read its replies.
+const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 impl Connection<'_> {
+    /// Whether to read requests that cannot be handled yet. Clients write a whole transaction before they read.
+    pub(super) fn may_read_ahead(&self) -> bool {
+        let of_transaction = self.queued.as_ref().map_or(0, |_| self.shared.limits.request_bytes_max());
+        self.requests.bytes() < READ_AHEAD_BYTES.max(of_transaction)
+    }
+
+    /// Adds a reply to the output, and sends that whenever it is large.
+    pub(super) async fn add_reply(&mut self, reply: Reply, io: &mut Io) -> io::Result<()> {
+        let bytes = reply.bytes();
+        if bytes <= REPLY_BUFFER_BYTES_MAX {
+            reply.put(&mut self.out, self.version);
+            if self.out.len() <= REPLY_BUFFER_BYTES_MAX {
+                return Ok(());
+            }
+        } else {
+            // Boxed, so that the future of other replies is small.
+            Box::pin(self.write_in_steps(reply, bytes, io)).await?;
+        }
+        self.send(io).await
+    }
+
+    /// Leaves the last part of the reply in the output.
+    async fn write_in_steps(&mut self, reply: Reply, mut bytes: usize, io: &mut Io) -> io::Result<()> {
+        let mut open = Vec::from_iter(reply.put_outer(&mut self.out, self.version));
+        while let Some(innermost) = open.last_mut() {
+            let Some(reply) = innermost.next() else {
+                open.pop();
+                continue;
+            };
+            if self.out.len() > REPLY_BUFFER_BYTES_MAX {
+                bytes = bytes.saturating_sub(self.out.len());
+                self.write(bytes, io).await?;
+                tokio::task::yield_now().await;
+            }
+            open.extend(reply.put_outer(&mut self.out, self.version));
+        }
+        Ok(())
+    }
+
     pub(super) async fn send(&mut self, io: &mut Io) -> io::Result<()> {
         self.report();
+        if !self.out.is_empty() {
+            self.write(0, io).await?;
+            self.deliveries.written(self.shared);
+        }
+        Ok(())
+    }
+
+    /// Writes the output, which `later_bytes` of the same reply will follow.
+    async fn write(&mut self, later_bytes: usize, io: &mut Io) -> io::Result<()> {
         if let Some(announced) = self.announced.take() {
             announced.wait().await;
         }
         let mut out = self.out.split();
-        if out.is_empty() {
-            return Ok(());
-        }
-        let ((mut reader, mut writer), out_bytes) = (tokio::io::split(io), out.len());
+        let ((mut reader, mut writer), out_bytes) =
+            (tokio::io::split(io), COUNTED_BYTES_MAX.min(out.len() + later_bytes));
         while !out.is_empty() {
             match self.wait_for_client(writer.write(&out), &mut reader, out_bytes).await? {
                 0 => return Err(ErrorKind::WriteZero.into()),
@@ -37,7 +89,6 @@ impl Connection<'_> {
             }
         }
         self.wait_for_client(writer.flush(), &mut reader, out_bytes).await?;
-        self.deliveries.written(self.shared);
         // The buffer of a large reply would otherwise stay with the connection.
         if out_bytes > READ_BYTES {
             self.out = BytesMut::new();
@@ -63,10 +114,7 @@ impl Connection<'_> {
             if !has_room && unsent_bytes > 0 {
                 return Err(self.gave_way());
             }
-            let reads = is_open
-                && has_room
-                && self.requests.bytes() < READ_AHEAD_BYTES_MAX
-                && self.accepted.rights().is_ok();
+            let reads = is_open && has_room && self.may_read_ahead() && self.accepted.rights().is_ok();
             self.requests.buffer().reserve(READ_BYTES);
             tokio::select! {
                 biased;

@@ -17,12 +17,8 @@ use crate::pubsub::TopicKind;
 use crate::reply::Reply;
 use crate::request::Request;
 use crate::run::{self, Origin};
-use crate::unit::{Unit, UnitResult};
+use crate::unit::{self, Unit, UnitResult};
 use crate::upkeep::Undo;
-
-/// Once the buffered replies exceed this size, they are sent before more are added. This limits the memory for a client
-/// that does not read its replies.
-const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
 
 /// The result of planning a request.
 pub(super) enum Planned<'a> {
@@ -116,12 +112,12 @@ impl<'a> Connection<'a> {
         measured: &mut Measured,
         io: &mut Io,
     ) -> Result<(), ConnectionEnd> {
-        let Pending { requests, units, map } = std::mem::take(pending);
+        let Pending { requests, units: all, map } = std::mem::take(pending);
         if requests.is_empty() {
             return Ok(());
         }
         let map = map.unwrap_or(self.shared.databases.default_map());
-        let (mut units, mut results) = (&units[..], Vec::<UnitResult>::new().into_iter());
+        let (mut units, mut results) = (&all[..], Vec::<UnitResult>::new().into_iter());
         let mut window = units.len();
         for (name, waiting) in requests {
             let reply = match waiting {
@@ -148,7 +144,7 @@ impl<'a> Connection<'a> {
                     units = &units[results.len()..];
                     // Limit the next attempt. If only a few units complete each time, passing all remaining ones would
                     // take quadratic time.
-                    window = if results.len() == 0 { window } else { 2 * results.len() };
+                    window = 2 * results.len();
                 },
             };
             let reply = match reply {
@@ -162,12 +158,10 @@ impl<'a> Connection<'a> {
                 }
             };
             measured.add(name, &reply, &self.accepted, &self.shared.stats);
-            reply.put(&mut self.out, self.version);
-            if self.out.len() > REPLY_BUFFER_BYTES_MAX {
-                self.send(io).await?;
-            }
+            self.add_reply(reply, io).await?;
         }
         measured.restart(&self.accepted, &self.shared.stats);
+        unit::free(all);
         Ok(())
     }
 

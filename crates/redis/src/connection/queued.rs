@@ -1,10 +1,13 @@
-//! The commands of an open transaction.
+//! The commands of an open transaction, and the keys that it watches.
 
 use std::collections::VecDeque;
 
 use bytes::Bytes;
+use foldhash::HashMap;
 
 use crate::command::{Command, ConnectionCommand};
+use crate::draft::KeyState;
+use crate::refusal::Refusal;
 
 /// The commands of a transaction that use no keys, each with the number of steps before it.
 pub(super) type KeylessCommands = VecDeque<(usize, ConnectionCommand, Vec<Bytes>)>;
@@ -18,13 +21,56 @@ pub(super) struct Queued {
     pub(super) database: Option<usize>,
     pub(super) others: KeylessCommands,
     pub(super) bytes: usize,
-    /// Whether a command was rejected. Then `EXEC` fails.
-    pub(super) is_failed: bool,
+    /// The error of `EXEC`, if the transaction cannot run.
+    pub(super) failure: Option<Refusal>,
 }
 
 impl Queued {
+    /// Frees the commands, and lets `EXEC` fail.
+    pub(super) fn fail(&mut self, failure: Refusal) {
+        *self = Self {
+            failure: self.failure.take().or(Some(failure)),
+            database: self.database,
+            ..Self::default()
+        };
+    }
+
     /// The number of commands.
     pub(super) fn len(&self) -> usize {
         self.steps.len() + self.others.len()
+    }
+}
+
+/// The watched keys, with their states when they were first watched.
+#[derive(Default)]
+pub(super) struct Watched {
+    states: HashMap<Bytes, KeyState>,
+    bytes: usize,
+}
+
+impl Watched {
+    pub(super) fn len(&self) -> usize {
+        self.states.len()
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(super) fn contains(&self, key: &[u8]) -> bool {
+        self.states.contains_key(key)
+    }
+
+    pub(super) fn add(&mut self, key: Bytes, state: KeyState) {
+        self.bytes += size_of::<(Bytes, KeyState)>() + key.len();
+        self.states.insert(key, state);
+    }
+
+    pub(super) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    pub(super) fn take(&mut self) -> Vec<(Bytes, KeyState)> {
+        std::mem::take(self).states.into_iter().collect()
     }
 }

@@ -10,19 +10,18 @@ use super::Connection;
 use super::pipeline::{Planned, ReplyKind};
 use super::queued::{KeylessCommands, Queued};
 use crate::command::{Command, ConnectionCommand as Of, Outcome, Run};
+use crate::limits::WORD_BYTES;
 use crate::map::{Map, MapError};
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply};
 use crate::run::{self, Origin};
-use crate::unit::{Step, Task, Unit};
 use crate::script;
 use crate::source::database_of;
+use crate::unit::{Step, Task, Unit};
 
-/// The maximum number and size of the commands in a transaction. The map has lower limits for what they may change.
-const QUEUED_MAX: usize = 10_000;
-const QUEUED_BYTES_MAX: usize = 8 << 20;
-/// The map does not accept more conditions in a transaction.
-const WATCHED_MAX: usize = 5000;
+/// Other clients are served after so many commands of a transaction have been prepared.
+const STEP_COMMANDS: usize = 4096;
+const ABORTED: Refusal = Refusal::new("EXECABORT Transaction discarded because of previous errors.");
 const ONE_DATABASE: Refusal =
     Refusal::new("ERR a transaction can only use keys of one database, including those it watches");
 const QUEUED: Reply = Reply::Status(Cow::Borrowed("QUEUED"));
@@ -31,7 +30,7 @@ impl<'a> Connection<'a> {
     /// Marks an open transaction as failed, because it must not run without the rejected command.
     pub(super) fn refuse(&mut self, refusal: Refusal) -> Refusal {
         if let Some(queued) = &mut self.queued {
-            queued.is_failed = true;
+            queued.fail(ABORTED);
         }
         refusal
     }
@@ -68,25 +67,31 @@ impl<'a> Connection<'a> {
                 if of == Of::Select {
                     self.select_for_transaction(&words[0]).map_err(|refusal| self.refuse(refusal))?;
                 }
-                let queued = self.reserve(&words)?;
-                queued.others.push_back((queued.steps.len(), of, words));
+                if let Some(queued) = self.reserve(&words)? {
+                    queued.others.push_back((queued.steps.len(), of, words));
+                }
             }
-            _ => self.reserve(&words)?.steps.push((command, words)),
+            _ => {
+                if let Some(queued) = self.reserve(&words)? {
+                    queued.steps.push((command, words));
+                }
+            }
         }
         Ok(QUEUED)
     }
 
-    fn reserve(&mut self, words: &[Bytes]) -> Result<&mut Queued, Refusal> {
-        let queued = self.queued.get_or_insert_default();
-        queued.bytes += words.iter().map(Bytes::len).sum::<usize>();
-        if queued.len() < QUEUED_MAX && queued.bytes <= QUEUED_BYTES_MAX {
-            return Ok(queued);
+    /// Counts a command. Returns the transaction, unless that has failed and keeps no commands.
+    fn reserve(&mut self, words: &[Bytes]) -> Result<Option<&mut Queued>, Refusal> {
+        let (queued, limits) = (self.queued.get_or_insert_default(), &self.shared.limits);
+        if queued.failure.is_some() {
+            return Ok(None);
         }
-        // The queued commands will not run, so release their memory.
-        *queued = Queued { is_failed: true, ..Queued::default() };
-        let reason =
-            format!("ERR a transaction is limited to {QUEUED_MAX} commands and {QUEUED_BYTES_MAX} bytes");
-        Err(Refusal(reason.into()))
+        queued.bytes += WORD_BYTES + words.iter().map(|word| WORD_BYTES + word.len()).sum::<usize>();
+        if queued.bytes <= limits.request_bytes_max() {
+            return Ok(Some(queued));
+        }
+        queued.fail(ABORTED);
+        Err(limits.request_too_large())
     }
 
     /// `MULTI`, `EXEC`, `DISCARD` and `WATCH`.
@@ -100,7 +105,7 @@ impl<'a> Connection<'a> {
         match (of, self.queued.is_some()) {
             (Of::Multi, false) => self.queued = Some(Queued::default()),
             (Of::Multi, true) => return refused("ERR MULTI calls can not be nested"),
-            (Of::Discard, true) => (self.queued, self.watched) = (None, Vec::new()),
+            (Of::Discard, true) => (self.queued, self.watched) = Default::default(),
             (Of::Discard, false) => return refused("ERR DISCARD without MULTI"),
             (Of::Exec, true) => return Ok(self.exec(rights).await),
             (Of::Exec, false) => return refused("ERR EXEC without MULTI"),
@@ -111,11 +116,11 @@ impl<'a> Connection<'a> {
     }
 
     async fn watch(&mut self, mut keys: Vec<Bytes>) -> Result<Outcome, MapError> {
-        keys.retain(|key| !self.watched.iter().any(|(watched, _)| watched == key));
-        if self.watched.len() + keys.len() > WATCHED_MAX {
-            return Ok(Err(Refusal(format!("ERR a client can watch up to {WATCHED_MAX} keys").into())));
+        keys.retain(|key| !self.watched.contains(key));
+        if let Err(refusal) = self.shared.limits.check_keys(self.watched.len() + keys.len()) {
+            return Ok(Err(refusal));
         }
-        if !self.watched.is_empty() && self.watched_database != self.map.database {
+        if self.watched.len() > 0 && self.watched_database != self.map.database {
             return Ok(Err(ONE_DATABASE));
         }
         let (mut states, mut with_expired_fields) = self.map.key_states(keys.clone()).await?;
@@ -127,33 +132,39 @@ impl<'a> Connection<'a> {
             (states, _) = self.map.key_states(keys).await?;
         }
         self.watched_database = self.map.database;
-        self.watched.extend(states);
+        states.into_iter().for_each(|(key, state)| self.watched.add(key, state));
         Ok(Ok(OK))
     }
 
     /// Ends the open transaction, and returns it as a unit.
     async fn exec(&mut self, rights: Arc<Rights>) -> Result<Planned<'a>, Refusal> {
         let map = self.map_for_keys();
-        let Queued { steps, others, is_failed, .. } = self.queued.take().unwrap_or_default();
-        let watched = std::mem::take(&mut self.watched);
-        if is_failed {
-            return Err(Refusal::new("EXECABORT Transaction discarded because of previous errors."));
-        }
+        let Queued { steps, others, failure, .. } = self.queued.take().unwrap_or_default();
+        let watched = self.watched.take();
+        failure.map_or(Ok(()), Err)?;
         if !watched.is_empty() && self.watched_database != map.database {
             return Err(ONE_DATABASE);
         }
-        // The rights may have changed since the commands were queued.
-        steps.iter().try_for_each(|(command, words)| map.check_rights(&rights, command, words))?;
         if !steps.is_empty() {
             self.shared.cluster.check_ready().await?;
             self.shared.mesh.joined().await;
         }
+        let scripts = &self.shared.scripts;
         let task = |(command, words): (&'static Command, Vec<Bytes>)| match command.run {
             Run::Draft(_) => Task::Command(Step::new(command, words)),
-            Run::Connection(of) => script::call_of(&self.shared.scripts, of, &words, Arc::clone(&rights))
+            Run::Connection(of) => script::call_of(scripts, of, &words, Arc::clone(&rights))
                 .map_or_else(Task::Refused, |call| Task::Script(Arc::new(call))),
         };
-        let unit = Unit { tasks: steps.into_iter().map(task).collect(), watched, needs_receipt: false };
+        let mut tasks = Vec::with_capacity(steps.len());
+        for (command, words) in steps {
+            // The rights may have changed since the commands were queued.
+            map.check_rights(&rights, command, &words)?;
+            tasks.push(task((command, words)));
+            if tasks.len().is_multiple_of(STEP_COMMANDS) {
+                tokio::task::yield_now().await;
+            }
+        }
+        let unit = Unit { tasks, watched, needs_receipt: false };
         Ok(Planned::Unit(Some(map), unit, ReplyKind::Transaction(others, rights)))
     }
 

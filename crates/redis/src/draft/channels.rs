@@ -5,7 +5,7 @@ use raftmap::state::LEVEL_OF_LARGE_WRITES;
 
 use super::Draft;
 use crate::pubsub::{Topic, TopicKind};
-use crate::refusal::Refusal;
+use crate::refusal::{NO_SHARDS, Refusal};
 
 impl Draft {
     /// Publishes a message when the draft is committed. Returns the number of its receivers. After the commit, some of
@@ -13,7 +13,7 @@ impl Draft {
     pub(crate) fn publish_to(&mut self, channel: &Topic, message: &Bytes) -> Result<usize, Refusal> {
         // Earlier releases would deliver the message to patterns.
         if channel.kind == TopicKind::Shard && self.source.level() < LEVEL_OF_LARGE_WRITES {
-            return Err(Refusal::new("ERR SPUBLISH is not supported until all servers are upgraded"));
+            return Err(NO_SHARDS);
         }
         let key = channel.key().ok_or(Refusal::new("ERR this name is reserved for shard channels"))?;
         self.check_key(&key)?;

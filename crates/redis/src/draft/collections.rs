@@ -6,29 +6,13 @@ use bytes::Bytes;
 use raftmap::state::{LEVEL_OF_ELEMENTS, LEVEL_OF_QUEUES, Operation, RenameEntry};
 
 use super::Draft;
-use super::kept_ranks::DraftRanks;
-use super::slot::{Content, Current, Expires, Read};
+use super::slot::{Content, Current, Expires, Read, STRUCTURE_BYTES};
 use crate::collection::{Collection, Forms, Kind, List, SORTED_MEMBER_BYTES_MAX, Stream, Structure, Type};
-use crate::refusal::{Refusal, WRONG_TYPE};
+use crate::refusal::{NO_LONG_MEMBERS, NO_QUEUES, NO_SETS, Refusal, WRONG_TYPE};
 
 /// What an absent key is read as.
 static EMPTY: LazyLock<Collection> = LazyLock::new(|| Collection::new(Kind::SortedSet, Forms::Inline));
 static EMPTY_LIST: List = List::new();
-
-/// The minimum overhead of an element in a transaction, in addition to its name and value.
-const ELEMENT_BYTES_MIN: usize = 19;
-
-/// Servers of earlier versions would treat a set as a string, and let clients change it as one.
-const NO_SETS: Refusal =
-    Refusal::new("ERR sets and sorted sets cannot be created until all servers of the cluster are upgraded");
-
-const NO_LONG_MEMBERS: Refusal = Refusal::new(
-    "ERR a member of a sorted set is limited to 16 KiB until all servers of the cluster are upgraded",
-);
-
-const NO_QUEUES: Refusal = Refusal::new(
-    "ERR lists, streams and expiry times of fields cannot be created until all servers of the cluster are upgraded",
-);
 
 impl Draft {
     fn supports_elements(&self) -> bool {
@@ -64,18 +48,26 @@ impl Draft {
     /// Decodes the value of a slot, unless it is absent. It must not be a string.
     pub(super) fn decode(&mut self, index: usize) -> Result<Option<&mut Structure>, Refusal> {
         let (key, slot) = self.slots.get_index(index).expect("slots are never removed");
-        if let Some(Current { content: Content::Value(value, elements), expires }) = &slot.now {
-            let mut structure =
-                Structure::decode(value, (&self.source, *elements), self.forms(Type::of(value)))?;
-            if let (Structure::Collection(set), Some(kept), false) =
-                (&mut structure, &self.kept_ranks, slot.is_replaced)
-                && let Some(ranks) = set.ranks()
-            {
-                *ranks = kept.take(self.database, key, slot.before.revision);
-            }
-            self.slots[index].now =
-                Some(Current { content: Content::Structure(Box::new(structure)), expires: *expires });
+        let Some(Current { content, expires }) = slot.now.as_deref() else { return Ok(None) };
+        let (value, elements) = match content {
+            Content::Value(value, elements) => (value, *elements),
+            Content::Changes(value, _) => (value, self.source.get(self.database, key).and_then(|(_, id)| id)),
+            Content::Structure(_) => return Ok(self.slots[index].structure()),
+        };
+        let mut structure = Structure::decode(value, (&self.source, elements), self.forms(Type::of(value)))?;
+        if let Content::Changes(_, changes) = content {
+            structure.restore(changes);
+        } else if let (Structure::Collection(set), Some(kept), false) =
+            (&mut structure, &self.kept_ranks, slot.is_replaced)
+            && let Some(ranks) = set.ranks()
+        {
+            *ranks = kept.take(self.database, key, slot.before.revision);
         }
+        let (bytes, expires) = (STRUCTURE_BYTES + value.len(), *expires);
+        self.count_got(bytes)?;
+        self.slots[index].now =
+            Some(Box::new(Current { content: Content::Structure(Box::new(structure)), expires }));
+        self.decoded.add(index, bytes);
         Ok(self.slots[index].structure())
     }
 
@@ -100,7 +92,7 @@ impl Draft {
     /// The collection of a key after [`Self::load`]; empty if the key is absent.
     pub(crate) fn loaded(&self, key: &Bytes) -> &Collection {
         if let Some(Current { content: Content::Structure(structure), .. }) =
-            self.slots.get(key).and_then(|slot| slot.now.as_ref())
+            self.slots.get(key).and_then(|slot| slot.now.as_deref())
             && let Structure::Collection(collection) = &**structure
         {
             return collection;
@@ -150,13 +142,20 @@ impl Draft {
             let (result, is_changed) = (change(&mut new), new.take_is_changed());
             if is_changed {
                 self.check_creation(kind)?;
-                self.slots[index].now =
-                    Some(Current { content: Content::Structure(Box::new(new)), expires: Expires::Never });
+                self.slots[index].now = Some(Box::new(Current {
+                    content: Content::Structure(Box::new(new)),
+                    expires: Expires::Never,
+                }));
+                self.decoded.add(index, STRUCTURE_BYTES);
             }
             (result, is_changed)
         };
         if is_changed {
-            self.slots[index].changed();
+            let slot = &mut self.slots[index];
+            slot.changed();
+            let written =
+                slot.now.as_ref().map_or(0, |_| slot.written_bytes + self.running.adding_bytes.take());
+            self.set_written(index, written);
             self.note_change(key);
         }
         result
@@ -199,21 +198,6 @@ impl Draft {
         })
     }
 
-    /// Counts changes to elements that the request does not contain itself. Fails before they take much time or memory,
-    /// if no transaction can have them.
-    pub(crate) fn reserve(&self, elements: usize, bytes: usize) -> Result<(), Refusal> {
-        let written = self.written_bytes.get() + elements * ELEMENT_BYTES_MIN + bytes;
-        // Earlier commands have changes of their own, and may have undone some.
-        let bytes_max = self.map_limits.request_bytes_max;
-        if written > 2 * bytes_max {
-            return Err(Refusal(
-                format!("ERR a command or transaction can write up to {bytes_max} bytes").into(),
-            ));
-        }
-        self.written_bytes.set(written);
-        Ok(())
-    }
-
     /// Builds a collection. Fails early if it is too large for one transaction.
     pub(crate) fn build(
         &self,
@@ -243,7 +227,9 @@ impl Draft {
 
     fn store_structure(&mut self, key: &Bytes, mut structure: Structure, expires: Expires) {
         structure.take_is_changed();
-        self.slot(key).replace(Some(Current { content: Content::Structure(Box::new(structure)), expires }));
+        let now = Current { content: Content::Structure(Box::new(structure)), expires };
+        let index = self.replace_slot(key, Some(now), self.running.adding_bytes.take());
+        self.decoded.add(index, STRUCTURE_BYTES);
         self.note_change(key);
     }
 
@@ -255,7 +241,7 @@ impl Draft {
             return Ok(());
         }
         self.structure(key, |_| true)?;
-        if let Some(Current { content: Content::Structure(structure), .. }) = &self.slots[key].now {
+        if let Some(Current { content: Content::Structure(structure), .. }) = self.slots[key].now.as_deref() {
             self.check_creation(structure.kind())?;
             let copy = structure.copy(|bytes| self.reserve(1, bytes))?;
             self.store_structure(to, copy, expires);
@@ -269,6 +255,12 @@ impl Draft {
         if key == to {
             return;
         }
+        // Encoded changes can only be decoded under their own key.
+        if matches!(self.slots[index].now.as_deref(), Some(Current { content: Content::Changes(..), .. }))
+            && let Err(refusal) = self.decode(index)
+        {
+            return self.refuse(refusal);
+        }
         let slot = &mut self.slots[index];
         let moves_rows = slot.now.as_ref().is_some_and(|current| current.content.has_stored_rows());
         // A new expiry time is set after the move. If it passed before, there would be nothing to move.
@@ -277,25 +269,12 @@ impl Draft {
             slot.flush(key, &mut self.operations);
             self.operations.push(Operation::Rename(RenameEntry { key: key.clone(), to: to.clone() }));
         }
-        let moved = slot.now.take();
-        for (key, now) in [(key, None), (to, moved)] {
-            let slot = self.slot(key);
-            slot.replace(now);
+        let (moved, written) = (slot.now.take().map(|now| *now), slot.written_bytes);
+        for (key, now, written) in [(key, None, 0), (to, moved, written)] {
+            let index = self.replace_slot(key, now, written);
+            let slot = &mut self.slots[index];
             (slot.is_content_changed, slot.is_expiry_changed) = (!moves_rows, is_expiry_changed);
             self.note_change(key);
         }
-    }
-}
-
-impl Draft {
-    /// Call this after [`Self::take_transaction`].
-    pub(crate) fn take_ranks(&mut self) -> DraftRanks {
-        let of_slots = self.slots.iter_mut().filter_map(|(key, slot)| {
-            let unchanged = (!slot.is_changed).then_some(slot.before.revision);
-            let Structure::Collection(set) = slot.structure()? else { return None };
-            let ranks = std::mem::take(set.ranks()?);
-            Some(((self.database, Bytes::copy_from_slice(key)), unchanged, ranks))
-        });
-        DraftRanks(of_slots.collect())
     }
 }

@@ -1,64 +1,66 @@
 //! Changes that commands make before they are committed. The commands read the state at one revision, and see each
 //! other's changes. The result is one transaction, with the condition that the keys they have read are unchanged.
+//!
+//! A draft can have a million keys. Of those that it has only read, it keeps the revisions, and the latest values.
 
 mod channels;
 mod collections;
 mod kept_ranks;
+mod size;
 mod slot;
+mod tally;
 mod tending;
+mod transaction;
 
-use std::cell::Cell;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::state::validate::RequestLimits;
-use raftmap::state::{Operation, PublishEntry, Txn};
+use raftmap::state::{Operation, PublishEntry};
 
-pub(crate) use self::kept_ranks::KeptRanks;
+pub(crate) use self::kept_ranks::{DraftRanks, KeptRanks};
 use self::slot::{Content, Current, Read, Slot};
 pub(crate) use self::slot::{Expires, KeyState};
+pub(crate) use self::tally::{Effect, Invalid};
+use self::tally::{Loaded, Running, Tally};
 use crate::collection::Type;
-use crate::limits::Limits;
+use crate::limits::{Limits, Size};
 use crate::pubsub::Counts;
 use crate::refusal::{Refusal, WRONG_TYPE};
-use crate::reply::REPLY_BYTES_MAX;
 use crate::source::Source;
 
 /// The uncommitted changes of some commands.
 pub(crate) struct Draft {
     /// The database of the keys.
-    pub(crate) database: usize,
+    database: usize,
     source: Arc<dyn Source>,
     map_limits: RequestLimits,
     limits: Limits,
     now_ms: u64,
     slots: IndexMap<Bytes, Slot, RandomState>,
     /// The operations up to the last rename of stored rows. Later changes become operations in
-    /// [`Self::take_transaction`], key by key.
+    /// [`Self::pack`], key by key.
     operations: Vec<Operation>,
     messages: Vec<PublishEntry>,
     /// For the reply of `PUBLISH`.
-    pub(crate) subscribers: Option<Arc<Counts>>,
-    /// The size of the values that were read. Above [`REPLY_BYTES_MAX`], no more are read, and the draft is invalid.
-    pub(crate) read_bytes: usize,
-    /// The size of the changes that [`Self::reserve`] has counted.
-    pub(crate) written_bytes: Cell<usize>,
-    /// The size of all strings that commands have set, including those that were replaced since. Scripts reset it.
-    pub(crate) string_bytes: usize,
-    /// A key that was read although its expiry time has passed.
-    pub(crate) overdue: Option<Bytes>,
+    subscribers: Option<Arc<Counts>>,
+    /// The keys with values from the source, and those with structures.
+    loaded: Loaded,
+    decoded: Loaded,
+    running: Running,
+    tally: Tally,
+    size_max: Size,
+    invalid: Option<Invalid>,
+    overdue: Option<Bytes>,
     /// Whether hashes that are one value stay so, however large they are. Rows take more space in a transaction.
-    pub(crate) keeps_hashes_whole: bool,
-    /// A hash with more expired fields than one step removes. The draft is then invalid.
-    pub(crate) behind: Option<Bytes>,
+    keeps_hashes_whole: bool,
     /// Where the ranks of busy sorted sets are kept between drafts.
-    pub(crate) kept_ranks: Option<Arc<KeptRanks>>,
+    kept_ranks: Option<Arc<KeptRanks>>,
     /// The keys whose changes may end the wait of a blocked command; `None` if there is no such command.
-    pub(crate) changed_keys: Option<Vec<Bytes>>,
-    /// Whether the running command has waited. If it finds nothing again, it must change nothing.
-    pub(crate) is_retry: bool,
+    changed_keys: Option<Vec<Bytes>>,
+    is_retry: bool,
 }
 
 impl Draft {
@@ -68,7 +70,7 @@ impl Draft {
         map_limits: RequestLimits,
         now_ms: u64,
     ) -> Self {
-        let (slots, operations, messages, written_bytes) = Default::default();
+        let (slots, operations, messages, loaded, decoded, running, tally) = Default::default();
         Self {
             database,
             source,
@@ -79,12 +81,14 @@ impl Draft {
             operations,
             messages,
             subscribers: None,
-            read_bytes: 0,
-            written_bytes,
-            string_bytes: 0,
+            loaded,
+            decoded,
+            running,
+            tally,
+            size_max: Size::Large,
+            invalid: None,
             overdue: None,
             keeps_hashes_whole: false,
-            behind: None,
             kept_ranks: None,
             changed_keys: None,
             is_retry: false,
@@ -93,6 +97,58 @@ impl Draft {
 
     pub(crate) fn with_limits(self, limits: Limits) -> Self {
         Self { limits, ..self }
+    }
+
+    pub(crate) fn with_size_max(self, size_max: Size) -> Self {
+        Self { size_max, ..self }
+    }
+
+    pub(crate) fn with_kept_ranks(self, kept_ranks: &Arc<KeptRanks>) -> Self {
+        Self { kept_ranks: Some(Arc::clone(kept_ranks)), ..self }
+    }
+
+    pub(crate) fn with_subscribers(self, counts: &Arc<Counts>) -> Self {
+        Self { subscribers: Some(Arc::clone(counts)), ..self }
+    }
+
+    pub(crate) fn with_whole_hashes(self, keeps_hashes_whole: bool) -> Self {
+        Self { keeps_hashes_whole, ..self }
+    }
+
+    /// Reads through what `wrap` makes of its source.
+    pub(crate) fn with_source(self, wrap: impl FnOnce(Arc<dyn Source>) -> Arc<dyn Source>) -> Self {
+        Self { source: wrap(self.source), ..self }
+    }
+
+    pub(crate) fn database(&self) -> usize {
+        self.database
+    }
+
+    /// A key that was read although its expiry time has passed.
+    pub(crate) fn overdue(&self) -> Option<Bytes> {
+        self.overdue.clone()
+    }
+
+    /// Whether the running command has waited. If it finds nothing again, it must change nothing.
+    pub(crate) fn is_retry(&self) -> bool {
+        self.is_retry
+    }
+
+    /// Runs commands that have waited.
+    pub(crate) fn retry(&mut self, run: impl FnOnce(&mut Self)) {
+        self.is_retry = true;
+        run(self);
+        self.is_retry = false;
+    }
+
+    /// Starts to collect the keys for [`Self::take_changed_keys`].
+    pub(crate) fn note_changes(&mut self) {
+        self.changed_keys = Some(Vec::new());
+    }
+
+    /// The keys whose changes since the last call may end the wait of a blocked command.
+    pub(crate) fn take_changed_keys(&mut self) -> Vec<Bytes> {
+        self.changed_keys.as_mut().map(std::mem::take).unwrap_or_default()
     }
 
     pub(crate) fn limits(&self) -> &Limits {
@@ -107,24 +163,24 @@ impl Draft {
             keeps_hashes_whole: self.keeps_hashes_whole,
             kept_ranks: self.kept_ranks.clone(),
             subscribers: self.subscribers.clone(),
+            size_max: self.size_max,
             ..empty
         }
     }
 
+    /// Takes the messages of another draft of the same script, so that they count together.
+    pub(crate) fn take_over_messages(&mut self, other: &mut Self) {
+        debug_assert!(self.messages.is_empty(), "only the selected database has messages");
+        self.messages = std::mem::take(&mut other.messages);
+        self.tally.published_bytes = std::mem::take(&mut other.tally.published_bytes);
+    }
+
     /// Combines the drafts of a script for several databases. Only one of them can have used keys, because a transaction
     /// is limited to one map.
-    pub(crate) fn combine(self, others: Vec<Self>) -> Result<Self, Refusal> {
-        let mut combined = self;
-        for mut other in others {
-            if !other.slots.is_empty() {
-                if !combined.slots.is_empty() {
-                    return Err(Refusal::new("ERR a script can only use keys of one database"));
-                }
-                std::mem::swap(&mut combined, &mut other);
-            }
-            combined.messages.append(&mut other.messages);
-        }
-        Ok(combined)
+    pub(crate) fn combine(mut self, others: Vec<Self>) -> Self {
+        let Some(mut used) = others.into_iter().find(|other| !other.slots.is_empty()) else { return self };
+        used.take_over_messages(&mut self);
+        used
     }
 
     /// Checks that the map can store a key. Call this for each key before a command uses it.
@@ -143,9 +199,13 @@ impl Draft {
         self.slots.len()
     }
 
-    /// The keys that commands have used.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &Bytes> {
-        self.slots.keys()
+    /// The keys that commands have used, in that order, without the first `skipped` ones.
+    pub(crate) fn keys(&self, skipped: usize) -> impl Iterator<Item = &Bytes> {
+        self.slots.get_range(skipped..).into_iter().flat_map(|slots| slots.keys())
+    }
+
+    pub(crate) fn is_changed(&self, key: &[u8]) -> bool {
+        self.slots.get(key).is_some_and(|slot| slot.is_changed)
     }
 
     fn note_change(&mut self, key: &Bytes) {
@@ -154,23 +214,9 @@ impl Draft {
         }
     }
 
-    /// About the memory for the keys that commands have used, and for their changes. This visits all of them.
-    pub(crate) fn held_bytes(&self) -> usize {
-        let slots = self.slots.iter().map(|(key, slot)| size_of::<Bytes>() + key.len() + slot.held_bytes());
-        let operations = self.operations.iter().map(|operation| match operation {
-            Operation::Elements(entry) => entry.changes.bytes().len(),
-            _ => 0,
-        });
-        let messages = self
-            .messages
-            .iter()
-            .map(|message| size_of_val(message) + message.key.len() + message.value.len());
-        slots.chain(operations).chain(messages).sum()
-    }
-
     /// Whether commands have deleted a key.
     pub(crate) fn is_deleted(&self, key: &[u8]) -> bool {
-        self.slots.get(key).is_some_and(|slot| slot.existed() && slot.now.is_none())
+        self.slots.get(key).is_some_and(|slot| slot.existed() && slot.is_changed && slot.now.is_none())
     }
 
     /// The keys that commands have created, with their types.
@@ -185,34 +231,50 @@ impl Draft {
         read.map(|(key, slot)| (key.clone(), slot.before)).collect()
     }
 
-    /// Reads the state of a key, without keeping its value.
-    pub(crate) fn read_state(&mut self, key: Bytes) -> Result<(Bytes, KeyState), Refusal> {
-        self.check_key(&key)?;
-        let slot = self.slot(&key);
-        let (state, has_expired_fields) = (slot.before, slot.is_changed);
-        if has_expired_fields {
-            self.behind = Some(key.clone());
-        }
-        (self.read_bytes, self.slots) = Default::default();
-        Ok((key, state))
+    /// Reads the state of a key, without keeping its value. Also returns whether it is a hash with expired fields.
+    pub(crate) fn read_state(&mut self, key: &Bytes) -> Result<(KeyState, bool), Refusal> {
+        self.check_key(key)?;
+        let index = self.index(key);
+        let found = (self.slots[index].before, self.slots[index].is_changed);
+        (self.slots, self.loaded, self.decoded, self.running, self.invalid) = Default::default();
+        Ok(found)
     }
 
-    /// The index of a key's slot. Reads the key at its first use.
+    /// The index of a key's slot. Reads the key, unless it is loaded.
     fn index(&mut self, key: &Bytes) -> usize {
         if let Some(index) = self.slots.get_index_of(key) {
+            if std::mem::take(&mut self.slots[index].is_unloaded) {
+                self.slots[index].now = self.read_slot(index, key).now;
+            }
             return index;
         }
-        let found =
-            (self.read_bytes <= REPLY_BYTES_MAX).then(|| self.source.get(self.database, key)).flatten();
+        let index = self.slots.len();
+        let slot = self.read_slot(index, key);
+        // A copy takes less memory than a shared part of a request or of a script's argument.
+        self.slots.insert(Bytes::copy_from_slice(key), slot);
+        self.tally.may_have_grown(key.len());
+        self.expire_fields(index);
+        index
+    }
+
+    /// Reads a key for the slot with this index. To make room, it may drop the values of other keys.
+    fn read_slot(&mut self, index: usize, key: &Bytes) -> Slot {
+        for index in self.loaded.take_excess() {
+            if self.slots[index].structure().is_none() {
+                self.slots[index].shrink();
+            }
+        }
+        let is_refused = matches!(self.invalid, Some(Invalid::Refused(_)));
+        let found = (!is_refused).then(|| self.source.get(self.database, key)).flatten();
         if let Some((record, _)) = &found {
-            self.read_bytes += record.value.len();
+            self.loaded.add(index, size_of::<Current>() + record.value.len());
+            self.tally.read_bytes += record.value.len();
+            self.tally.may_have_grown(record.value.len());
             if record.expires_at_ms.is_some_and(|time_ms| time_ms.get() <= self.now_ms) {
                 self.overdue = Some(key.clone());
             }
         }
-        let index = self.slots.insert_full(key.clone(), Slot::of(found)).0;
-        self.expire_fields(index);
-        index
+        Slot::of(found)
     }
 
     /// Like [`Self::index`], for a command whose result depends on the key.
@@ -225,9 +287,12 @@ impl Draft {
         index
     }
 
-    fn slot(&mut self, key: &Bytes) -> &mut Slot {
+    /// Sets or deletes a key, and returns the index of its slot.
+    fn replace_slot(&mut self, key: &Bytes, now: Option<Current>, written_bytes: usize) -> usize {
         let index = self.index(key);
-        &mut self.slots[index]
+        self.slots[index].replace(now);
+        self.set_written(index, written_bytes);
+        index
     }
 
     fn read(&mut self, key: &Bytes, read: Read) -> &mut Slot {
@@ -251,10 +316,11 @@ impl Draft {
 
     /// The string of a key.
     pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Refusal> {
-        match &self.read(key, Read::Value).now {
+        match self.read(key, Read::Value).now.as_deref() {
             None => Ok(None),
             Some(Current { content: Content::Value(value, _), .. }) if Type::of(value) == Type::String => {
-                Ok(Some(value.clone()))
+                let value = value.clone();
+                self.count_got(value.len()).map(|()| Some(value))
             }
             Some(_) => Err(WRONG_TYPE),
         }
@@ -277,7 +343,8 @@ impl Draft {
     /// Sets a key, or deletes it if its expiry time has passed.
     pub(crate) fn set(&mut self, key: &Bytes, value: Bytes, expires: Expires) {
         if self.remaining_ms(expires) == Some(0) {
-            return self.slot(key).replace(None);
+            self.replace_slot(key, None, 0);
+            return;
         }
         self.put(key, value, expires);
     }
@@ -289,8 +356,8 @@ impl Draft {
     }
 
     fn put(&mut self, key: &Bytes, value: Bytes, expires: Expires) {
-        self.string_bytes += value.len();
-        self.slot(key).replace(Some(Current { content: Content::Value(value, None), expires }));
+        let bytes = value.len();
+        self.replace_slot(key, Some(Current { content: Content::Value(value, None), expires }), bytes);
     }
 
     /// Sets the expiry time of a key. Returns whether the key exists.
@@ -306,10 +373,9 @@ impl Draft {
 
     /// Deletes a key. Returns whether it existed.
     pub(crate) fn delete(&mut self, key: &Bytes) -> bool {
-        let slot = self.read(key, Read::Value);
-        let exists = slot.now.is_some();
+        let exists = self.exists(key);
         if exists {
-            slot.replace(None);
+            self.replace_slot(key, None, 0);
             self.note_change(key);
         }
         exists
@@ -317,29 +383,13 @@ impl Draft {
 
     /// Publishes a message when the draft is committed.
     pub(crate) fn publish(&mut self, channel: Bytes, message: Bytes) {
+        self.tally.published_bytes += channel.len() + message.len();
         self.messages.push(PublishEntry { key: channel, value: message });
-    }
-
-    /// Removes the messages to publish, and returns them as operations.
-    pub(crate) fn take_messages(&mut self) -> Vec<Operation> {
-        self.messages.drain(..).map(Operation::Publish).collect()
     }
 
     /// Returns whether a key is still in this state. The draft then depends on that.
     pub(crate) fn is_unchanged(&mut self, key: &Bytes, state: KeyState) -> bool {
         let slot = self.read(key, Read::ValueAndExpiry);
         !slot.is_changed && slot.before == state
-    }
-
-    /// The resulting transaction; `None` if it would change nothing.
-    pub(crate) fn take_transaction(&mut self) -> Option<Txn> {
-        let mut then = std::mem::take(&mut self.operations);
-        for (key, slot) in &mut self.slots {
-            slot.flush(key, &mut then);
-        }
-        self.move_timers(&mut then);
-        then.extend(self.take_messages());
-        let conditions = || self.slots.iter().flat_map(|(key, slot)| slot.conditions(key)).collect();
-        (!then.is_empty()).then(|| Txn { conditions: conditions(), then, otherwise: Vec::new() })
     }
 }

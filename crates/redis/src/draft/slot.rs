@@ -4,12 +4,16 @@ use std::num::NonZeroU64;
 
 use bytes::{BufMut, Bytes};
 use raftmap::state::{
-    Condition, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, Operation, PutEntry, Record,
+    Condition, ElementChanges, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, Operation,
+    PutEntry, Record,
 };
 use raftmap_raft::LogIndex;
 
 use crate::codec::take_u64;
 use crate::collection::{Encoded, Structure, Type, due_ms};
+
+/// About the memory for a decoded structure, besides its elements.
+pub(super) const STRUCTURE_BYTES: usize = 1 << 10;
 
 /// When a key expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,15 +58,17 @@ pub(super) struct Current {
 }
 
 pub(super) enum Content {
-    /// A string, or a structure that no command has used yet.
+    /// A string, or a structure that is not decoded.
     Value(Bytes, Option<ElementsId>),
     Structure(Box<Structure>),
+    /// The value of a structure that is no longer decoded, and the changes to the stored rows of its key.
+    Changes(Bytes, ElementChanges),
 }
 
 impl Content {
     pub(super) fn kind(&self) -> Type {
         match self {
-            Self::Value(value, _) => Type::of(value),
+            Self::Value(value, _) | Self::Changes(value, _) => Type::of(value),
             Self::Structure(structure) => structure.kind(),
         }
     }
@@ -70,13 +76,14 @@ impl Content {
     pub(super) fn has_stored_rows(&self) -> bool {
         match self {
             Self::Value(_, elements) => elements.is_some(),
+            Self::Changes(..) => true,
             Self::Structure(structure) => structure.has_stored_rows(),
         }
     }
 
     fn due_ms(&self) -> Option<u64> {
         match self {
-            Self::Value(value, _) => due_ms(value),
+            Self::Value(value, _) | Self::Changes(value, _) => due_ms(value),
             Self::Structure(structure) => structure.due_ms(),
         }
     }
@@ -97,7 +104,12 @@ pub(super) struct Slot {
     pub(super) before: KeyState,
     /// What the results of the commands depend on.
     pub(super) read: Read,
-    pub(super) now: Option<Current>,
+    /// Boxed, since most keys of a large draft are absent, deleted or unloaded.
+    pub(super) now: Option<Box<Current>>,
+    /// Whether the key is unchanged, and `now` must be read again.
+    pub(super) is_unloaded: bool,
+    /// The size of what commands have added to the key since they last replaced it.
+    pub(super) written_bytes: usize,
     /// Whether a command has replaced the key, so that later ones do not depend on `before`.
     pub(super) is_replaced: bool,
     /// Whether a command has changed the key in any way.
@@ -117,7 +129,7 @@ impl Slot {
             content: Content::Value(record.value, elements),
             expires: record.expires_at_ms.map_or(Expires::Never, |time_ms| Expires::At(time_ms.get())),
         });
-        Self { before, now, timer_ms, ..Self::default() }
+        Self { before, now: now.map(Box::new), timer_ms, ..Self::default() }
     }
 
     pub(super) fn due_ms(&self) -> Option<u64> {
@@ -145,18 +157,36 @@ impl Slot {
         self.before.revision > LogIndex(0)
     }
 
-    /// About the memory for the slot and its changes. Stored values are not counted, because reads have their own limit.
+    /// About the memory for its changes. A new expiry time rewrites the value, too.
     pub(super) fn held_bytes(&self) -> usize {
-        let changed = self.now.as_ref().filter(|_| self.is_changed);
-        let content_bytes = changed.map_or(0, |current| match &current.content {
+        self.now.as_ref().filter(|_| self.is_changed).map_or(0, |current| match &current.content {
             Content::Value(value, _) => value.len(),
-            Content::Structure(structure) => structure.held_bytes(),
-        });
-        size_of::<Self>() + content_bytes
+            Content::Structure(structure) => STRUCTURE_BYTES + structure.held_bytes(),
+            Content::Changes(value, changes) => value.len() + changes.bytes().len(),
+        })
+    }
+
+    /// Frees memory: drops a content that can be read again, or encodes a structure that has changed.
+    pub(super) fn shrink(&mut self) {
+        if !self.is_changed && self.now.is_some() && self.timer_ms == self.due_ms() {
+            (self.now, self.is_unloaded) = (None, true);
+        }
+        let Some(Current { content, .. }) = self.now.as_deref_mut() else { return };
+        let Content::Structure(structure) = content else { return };
+        // The next command on the key decodes all its changes again.
+        let has_few_changes =
+            || !self.is_replaced && structure.has_stored_rows() && structure.held_bytes() <= STRUCTURE_BYTES;
+        if !structure.has_rows() || has_few_changes() {
+            *content = match structure.encode() {
+                Encoded::Value(value) => Content::Value(value, None),
+                Encoded::Rows { value, changes, .. } => Content::Changes(value, changes),
+            };
+        }
     }
 
     /// Sets or deletes the key.
     pub(super) fn replace(&mut self, now: Option<Current>) {
+        let now = now.map(Box::new);
         (self.now, self.is_replaced, self.is_changed, self.is_content_changed) = (now, true, true, true);
     }
 
@@ -164,13 +194,16 @@ impl Slot {
     pub(super) fn flush(&mut self, key: &Bytes, operations: &mut Vec<Operation>) {
         let (is_content_changed, mut sets_expiry) =
             (std::mem::take(&mut self.is_content_changed), std::mem::take(&mut self.is_expiry_changed));
-        let Some(Current { content, expires }) = &mut self.now else {
+        let Some(Current { content, expires }) = self.now.as_deref_mut() else {
             return operations.extend(is_content_changed.then(|| Operation::Delete(key.clone())));
         };
         let ttl_ms = if let Expires::In(ms) = *expires { NonZeroU64::new(ms) } else { None };
         let encoded = is_content_changed.then(|| match content {
             Content::Value(value, _) => Encoded::Value(value.clone()),
             Content::Structure(structure) => structure.encode(),
+            Content::Changes(value, changes) => {
+                Encoded::Rows { value: value.clone(), changes: changes.clone(), is_new: false }
+            }
         });
         match encoded {
             None => {}

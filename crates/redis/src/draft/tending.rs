@@ -4,7 +4,8 @@ use bytes::Bytes;
 use raftmap::state::{Operation, PutEntry};
 
 use super::Draft;
-use super::slot::Read;
+use super::slot::{Read, Slot};
+use super::tally::Invalid;
 use crate::collection::{Kind, Type};
 use crate::timers::key_timer;
 
@@ -31,13 +32,13 @@ impl Draft {
         let is_hash =
             || slot.now.as_ref().is_some_and(|now| now.content.kind() == Type::Collection(Kind::Hash));
         if slot.timer_ms.is_some() && is_hash() && self.step(index) && self.is_due(index) {
-            self.behind = self.slots.get_index(index).map(|(key, _)| key.clone());
+            self.invalid = self.slots.get_index(index).map(|(key, _)| Invalid::Behind(key.clone()));
         }
     }
 
     /// Does one step of the work that is due for a key, and sets its timer anew.
     pub(crate) fn tend(&mut self, key: &Bytes) {
-        let behind = self.behind.clone();
+        let invalid = self.invalid.clone();
         let index = self.read_index(key, Read::Value);
         // Reading a hash is a step.
         if !self.slots[index].is_changed {
@@ -47,22 +48,16 @@ impl Draft {
         if self.slots[index].is_changed || !self.is_due(index) {
             self.slots[index].timer_ms = None;
         }
-        self.behind = behind;
+        self.invalid = invalid;
     }
+}
 
-    /// Adds the operations that give each key the timer that it needs.
-    pub(super) fn move_timers(&self, operations: &mut Vec<Operation>) {
-        for (key, slot) in self.slots.iter().filter(|(_, slot)| slot.is_changed || slot.timer_ms.is_none()) {
-            let due_ms = slot.due_ms();
-            if due_ms != slot.timer_ms {
-                let timer = |time_ms| key_timer(key, time_ms);
-                operations.extend(slot.timer_ms.map(timer).map(|(key, _)| Operation::Delete(key)));
-                operations.extend(
-                    due_ms
-                        .map(timer)
-                        .map(|(key, value)| Operation::Put(PutEntry { key, value, ttl_ms: None })),
-                );
-            }
-        }
+/// Adds the operations that give a key the timer that it needs.
+pub(super) fn move_timer(key: &Bytes, slot: &Slot, operations: &mut Vec<Operation>) {
+    if (slot.is_changed || slot.timer_ms.is_none()) && slot.due_ms() != slot.timer_ms {
+        let timer = |time_ms| key_timer(key, time_ms);
+        let put = |(key, value)| Operation::Put(PutEntry { key, value, ttl_ms: None });
+        operations.extend(slot.timer_ms.map(timer).map(|(key, _)| Operation::Delete(key)));
+        operations.extend(slot.due_ms().map(timer).map(put));
     }
 }

@@ -1,6 +1,6 @@
 //! Why a request to the map failed.
 
-use raftmap::api::{self, Failure};
+use raftmap::api::{self, Failure, FailureOutcome};
 use raftmap_client::{Code, Error};
 
 use crate::refusal::Refusal;
@@ -13,6 +13,18 @@ pub(crate) enum MapError {
     Invalid(Refusal),
     /// It is unknown whether the write was applied. The connection is closed, which tells the client so.
     Unknown(String),
+}
+
+impl MapError {
+    pub(super) fn of_write(failure: Failure) -> Self {
+        let refusal = |prefix| Refusal(format!("{prefix} {}", failure.reason).into());
+        match (failure.outcome, failure.code) {
+            (FailureOutcome::Unknown, _) => Self::Unknown(failure.reason),
+            (_, api::Code::TooLarge | api::Code::Invalid) => Self::Invalid(refusal("ERR")),
+            (_, api::Code::DiskFull) => Self::Invalid(refusal("OOM")),
+            _ => Self::Refused(refusal("LOADING")),
+        }
+    }
 }
 
 impl From<Error> for MapError {

@@ -1,5 +1,5 @@
-//! A database: one map of the cluster. Reads use this server's state directly; writes go through its client, which
-//! retries them after a failover without applying any twice.
+//! A database: one map of the cluster. Reads use this server's state directly; writes are retried after a
+//! failover, and never applied twice.
 
 mod error;
 mod write;
@@ -180,10 +180,13 @@ impl Map {
     async fn read_states(&self, keys: Vec<Bytes>) -> Result<(Vec<(Bytes, KeyState)>, OutOfDate), MapError> {
         self.read(keys.len(), move |draft| {
             let mut with_expired_fields = Vec::new();
-            let mut read =
-                |key| draft.read_state(key).inspect(|_| with_expired_fields.extend(draft.behind.take()));
-            let states = keys.into_iter().map(&mut read).collect::<Result<_, _>>()?;
-            Ok((states, OutOfDate { overdue: draft.overdue.take(), with_expired_fields }))
+            let mut read = |key: Bytes| {
+                let (state, has_expired_fields) = draft.read_state(&key)?;
+                with_expired_fields.extend(has_expired_fields.then(|| key.clone()));
+                Ok((key, state))
+            };
+            let states = keys.into_iter().map(&mut read).collect::<Result<_, Refusal>>()?;
+            Ok((states, OutOfDate { overdue: draft.overdue(), with_expired_fields }))
         })
         .await
     }

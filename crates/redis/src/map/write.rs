@@ -8,7 +8,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::ReadAndWrite;
-use raftmap::state::{Expected, LEVEL_FIRST, Operation, Txn, WriteRequest};
+use raftmap::state::{Expected, LEVEL_FIRST, LEVEL_OF_LARGE_WRITES, Operation, PackedTxn, Txn, WriteRequest};
 use raftmap_client::{self as client, Code, OperationResult};
 use raftmap_raft::LogIndex;
 use tokio::time::sleep;
@@ -82,14 +82,34 @@ impl Snapshot {
 }
 
 impl Map {
-    /// Checks a transaction against the limits of the map, without sending it.
-    pub(crate) fn check_limits(&self, txn: &Txn) -> Result<(), MapError> {
-        let checked = self.node.limits().check_write(&WriteRequest::Txn(txn.clone()), None);
-        checked.map_err(|error| MapError::Invalid(Refusal(format!("ERR {error}").into())))
+    /// Whether all servers take transactions of any size.
+    pub(crate) fn takes_large_writes(&self) -> bool {
+        self.node.feature_level() >= LEVEL_OF_LARGE_WRITES
     }
 
-    /// Commits a transaction.
-    pub(crate) async fn commit(&self, txn: &Txn) -> Result<Committed, MapError> {
+    /// Checks that the cluster takes a transaction of this size, without sending it.
+    pub(crate) fn check_limits(&self, txn: &PackedTxn) -> Result<(), Refusal> {
+        if self.takes_large_writes() {
+            return Ok(());
+        }
+        let checked = self.node.limits().check_write(&WriteRequest::Txn(txn.unpack()), None);
+        checked.map_err(|error| Refusal(format!("ERR {error}, until all servers are upgraded").into()))
+    }
+
+    /// Commits the transaction of a draft. Returns its revision, unless a condition has failed.
+    pub(crate) async fn commit(&self, txn: PackedTxn) -> Result<Option<LogIndex>, MapError> {
+        if !self.takes_large_writes() {
+            return Ok(match self.request(&txn.unpack()).await? {
+                Committed::Yes(revision, _) => Some(revision),
+                Committed::No => None,
+            });
+        }
+        let revision = self.node.commit(&self.name, txn, self.timeout).await.map_err(MapError::of_write)?;
+        Ok(revision.inspect(|revision| self.record_write(revision.0)))
+    }
+
+    /// Commits a transaction with results, within the limits of the client port.
+    pub(crate) async fn request(&self, txn: &Txn) -> Result<Committed, MapError> {
         if let Some(ttl_ms) = shared_ttl(txn) {
             return self.put(&txn.then, ttl_ms).await.map(|revision| Committed::Yes(revision, Vec::new()));
         }

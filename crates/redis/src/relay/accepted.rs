@@ -16,8 +16,8 @@ use super::transport::{Inbox, Outbox};
 use super::units::Receiver;
 use crate::command::{Wait, Wanted};
 use crate::run::{self, Origin};
-use crate::unit::Unit;
 use crate::shared::Shared;
+use crate::unit::{self, Unit};
 use crate::upkeep::Undo;
 
 /// How long a link stays open after its port. A server that shuts down hands its leadership over meanwhile.
@@ -41,8 +41,7 @@ struct Accepted {
 
 async fn serve(shared: Arc<Shared>, reader: LinkReader, writer: LinkWriter) {
     let (outbox, write) = Outbox::new(writer);
-    shared.relay.followers.lock().unwrap_or_else(PoisonError::into_inner).push(outbox.clone());
-    shared.relay.announce_busy(std::iter::empty());
+    shared.relay.add_follower(&outbox);
     let accepted =
         Arc::new(Accepted { shared, outbox, waiting: Mutex::default(), ended: CancellationToken::new() });
     let _ends = accepted.ended.drop_guard_ref();
@@ -81,6 +80,7 @@ impl Accepted {
                         run::run(&this.shared, this.shared.databases.get(database), &units, Origin::Server)
                             .await;
                     this.outbox.send(ToFollower::Done(number, results).encode());
+                    unit::free(units);
                 })),
                 ToLeader::Wait(database, unit) => {
                     let wait = unit.steps().next()?.wait().filter(|wait| wait.wanted != Wanted::Entry)?;

@@ -92,6 +92,7 @@ async fn read(link: &Link, shared: &Shared, mut inbox: Inbox) {
     {
         match message {
             ToFollower::Done(number, results) => link.answer(number, results),
+            ToFollower::ForwardAll(all) => link.set_takes_all(all),
             ToFollower::Busy(keys) => shared.relay.note_busy(keys.into_iter()),
         }
     }

@@ -1,5 +1,6 @@
 //! A follower's link to its leader.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use foldhash::HashMap;
@@ -15,6 +16,7 @@ use crate::unit::{Unit, UnitResult};
 pub(crate) struct Link {
     outbox: Outbox,
     requests: Mutex<Requests>,
+    takes_all: AtomicBool,
 }
 
 #[derive(Default)]
@@ -45,7 +47,16 @@ impl Drop for Leaving<'_> {
 
 impl Link {
     pub(super) fn new(outbox: Outbox) -> Self {
-        Self { outbox, requests: Mutex::default() }
+        Self { outbox, requests: Mutex::default(), takes_all: AtomicBool::new(false) }
+    }
+
+    /// Whether the leader wants all writes, and can still be reached.
+    pub(super) fn takes_all(&self) -> bool {
+        self.takes_all.load(Ordering::Relaxed) && self.outbox.is_open() && !self.requests().is_closed
+    }
+
+    pub(super) fn set_takes_all(&self, takes_all: bool) {
+        self.takes_all.store(takes_all, Ordering::Relaxed);
     }
 
     fn requests(&self) -> MutexGuard<'_, Requests> {
@@ -66,7 +77,8 @@ impl Link {
     /// Lets the leader do what [`crate::run::run`] does. `None`: nothing was sent.
     pub(crate) async fn run(&self, database: usize, units: &[Arc<Unit>]) -> Option<Vec<UnitResult>> {
         let (_, answer) = self.request(&ToLeader::Run(database, units.to_vec()))?;
-        Some(answer.await.ok().filter(|results| results.len() <= units.len()).unwrap_or_else(|| vec![lost()]))
+        let is_prefix = |results: &Vec<_>| (1..=units.len()).contains(&results.len());
+        Some(answer.await.ok().filter(is_prefix).unwrap_or_else(|| vec![lost()]))
     }
 
     /// Lets the leader do what [`crate::run::wait_here`] does. `None`: nothing was sent.

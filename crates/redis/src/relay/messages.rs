@@ -7,14 +7,15 @@ use bytes::{Buf, BufMut, Bytes};
 use super::results::{put_result, take_result};
 use super::units::{Receiver, Sender};
 use crate::codec::{put_len, take_each, take_u64};
-use crate::unit::{Key, Unit, UnitResult};
 use crate::source::DATABASES;
+use crate::unit::{Key, Unit, UnitResult};
 
 const RUN: u8 = 1;
 const WAIT: u8 = 2;
 const LEAVE: u8 = 3;
 const DONE: u8 = 4;
 const BUSY: u8 = 5;
+const FORWARD_ALL: u8 = 6;
 
 pub(super) enum ToLeader {
     /// Runs a prefix of the units in this database.
@@ -59,6 +60,8 @@ pub(super) enum ToFollower {
     Done(u64, Vec<UnitResult>),
     /// Keys whose writes are to be forwarded. Without keys, it is the first message: this server takes units.
     Busy(Vec<Key>),
+    /// Whether all writes are to be forwarded from now on. It needs the feature level of large writes.
+    ForwardAll(bool),
 }
 
 impl ToFollower {
@@ -71,6 +74,7 @@ impl ToFollower {
                 put_len(&mut out, results.len());
                 results.iter().for_each(|result| put_result(&mut out, result));
             }
+            Self::ForwardAll(all) => out.extend([FORWARD_ALL, u8::from(*all)]),
             Self::Busy(keys) => {
                 out.put_u8(BUSY);
                 put_len(&mut out, keys.len());
@@ -83,6 +87,7 @@ impl ToFollower {
     pub(super) fn decode(mut rest: Bytes) -> Option<Self> {
         let message = match rest.try_get_u8().ok()? {
             DONE => Self::Done(take_u64(&mut rest)?, take_each(&mut rest, take_result)?),
+            FORWARD_ALL => Self::ForwardAll(rest.try_get_u8().ok()? == 1),
             BUSY => Self::Busy(take_each(&mut rest, take_u64)?),
             _ => return None,
         };

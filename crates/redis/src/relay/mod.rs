@@ -1,8 +1,8 @@
 //! Forwards units to the leader, so that all that use a busy key share its lane there.
 //!
-//! A follower forwards blocking commands, and units with a key that has had a conflict within the last second. It never
-//! repeats a forwarded unit: if the answer is lost, the client's connection is closed. Without a link to the leader, it
-//! runs all units itself.
+//! A follower forwards blocking commands, and units with a key that has had a conflict within the last second. While the
+//! leader runs a large unit, it forwards all writes. It never repeats a forwarded unit: if the answer is lost, the
+//! client's connection is closed. Without a link to the leader, it runs all units itself.
 //!
 //! | module | task |
 //! |---|---|
@@ -46,6 +46,17 @@ pub(crate) struct Relay {
     busy: Mutex<Busy>,
     has_busy: AtomicBool,
     followers: Mutex<Vec<Outbox>>,
+    /// How many [`Gathering`]s exist.
+    gatherings: Mutex<usize>,
+}
+
+/// The followers forward all writes until it is dropped.
+pub(crate) struct Gathering<'a>(&'a Relay);
+
+impl Drop for Gathering<'_> {
+    fn drop(&mut self) {
+        self.0.count_gatherings(|count| count - 1);
+    }
 }
 
 #[derive(Default)]
@@ -66,8 +77,16 @@ impl Relay {
         self.link.subscribe()
     }
 
-    /// The link to the leader, if one of these keys is busy.
+    /// Whether the leader has asked for all writes.
+    pub(crate) fn forwards_all(&self) -> bool {
+        self.link.borrow().as_ref().is_some_and(|link| link.takes_all())
+    }
+
+    /// The link to the leader, if writes of these keys are to run there.
     pub(crate) fn link_for(&self, mut keys: impl Iterator<Item = Key>) -> Option<Arc<Link>> {
+        if self.forwards_all() {
+            return self.link();
+        }
         if !self.has_busy.load(Ordering::Relaxed) {
             return None;
         }
@@ -96,8 +115,39 @@ impl Relay {
     /// Asks the followers to forward all writes of these keys. Their direct commands never conflict themselves, but can
     /// make a lane starve.
     pub(crate) fn announce_busy(&self, keys: impl Iterator<Item = Key>) {
+        self.announce(&ToFollower::Busy(keys.collect()));
+    }
+
+    /// Needs the feature level of large writes.
+    pub(crate) fn gather_writes(&self) -> Gathering<'_> {
+        self.count_gatherings(|count| count + 1);
+        Gathering(self)
+    }
+
+    fn count_gatherings(&self, change: impl FnOnce(usize) -> usize) {
+        let mut count = self.gatherings.lock().unwrap_or_else(PoisonError::into_inner);
+        let had_any = *count > 0;
+        *count = change(*count);
+        if had_any != (*count > 0) {
+            self.announce(&ToFollower::ForwardAll(!had_any));
+        }
+    }
+
+    /// Tells a follower that this server takes units, and whether it wants all.
+    fn add_follower(&self, follower: &Outbox) {
+        follower.send(ToFollower::Busy(Vec::new()).encode());
+        let gatherings = self.gatherings.lock().unwrap_or_else(PoisonError::into_inner);
+        if *gatherings > 0 {
+            follower.send(ToFollower::ForwardAll(true).encode());
+        }
         let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
-        let message = ToFollower::Busy(keys.collect()).encode();
+        followers.retain(Outbox::is_open);
+        followers.push(follower.clone());
+    }
+
+    fn announce(&self, message: &ToFollower) {
+        let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
+        let message = message.encode();
         followers.retain(|follower| follower.send(message.clone()));
     }
 }

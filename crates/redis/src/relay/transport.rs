@@ -4,10 +4,10 @@ use bytes::{Buf, Bytes, BytesMut};
 use raftmap::peers::{LinkReader, LinkWriter};
 use tokio::sync::mpsc;
 
-use crate::codec::{LENGTH_BYTES, put_bytes};
-use crate::reply::REPLY_BYTES_MAX;
+use crate::codec::{LENGTH_BYTES, put_len, split_front};
 
-const MESSAGE_BYTES_MAX: usize = 4 * REPLY_BYTES_MAX;
+/// More than a reply has, or a request under the highest limits.
+const MESSAGE_BYTES_MAX: usize = 1 << 30;
 /// No further message joins a write of this size.
 const WRITE_BYTES: usize = 256 << 10;
 
@@ -21,14 +21,18 @@ impl Outbox {
         let (sender, mut messages) = mpsc::unbounded_channel::<Vec<u8>>();
         let write = async move {
             while let Some(first) = messages.recv().await {
-                let mut out = Vec::new();
-                put_bytes(&mut out, &first);
-                while out.len() < WRITE_BYTES
-                    && let Ok(next) = messages.try_recv()
-                {
-                    put_bytes(&mut out, &next);
+                let (mut out, mut last) = (Vec::new(), first);
+                loop {
+                    put_len(&mut out, last.len());
+                    // A large message is not copied.
+                    if out.len() + last.len() >= WRITE_BYTES {
+                        break;
+                    }
+                    out.append(&mut last);
+                    let Ok(next) = messages.try_recv() else { break };
+                    last = next;
                 }
-                if writer.send(&out).await.is_err() {
+                if writer.send(&out).await.is_err() || writer.send(&last).await.is_err() {
                     return;
                 }
             }
@@ -43,6 +47,10 @@ impl Outbox {
     /// Returns `false` if the link has failed, so that the message is certainly not sent.
     pub(super) fn send(&self, message: Vec<u8>) -> bool {
         self.0.send(message).is_ok()
+    }
+
+    pub(super) fn is_open(&self) -> bool {
+        !self.0.is_closed()
     }
 }
 
@@ -62,7 +70,7 @@ impl Inbox {
             match self.received.chunk().try_get_u32_le().map(|len| LENGTH_BYTES + len as usize) {
                 Ok(len) if len > MESSAGE_BYTES_MAX => return None,
                 Ok(len) if len <= self.received.len() => {
-                    return Some(self.received.split_to(len).freeze().slice(LENGTH_BYTES..));
+                    return Some(split_front(&mut self.received, len).slice(LENGTH_BYTES..));
                 }
                 _ => self.received.extend_from_slice(&self.reader.next().await?),
             }

@@ -14,9 +14,9 @@ use crate::codec::{put_all, put_bytes, put_len, take_all, take_bytes, take_each}
 use crate::command::{self, Run};
 use crate::draft::KeyState;
 use crate::refusal::Refusal;
-use crate::unit::{Step, Task, Unit};
 use crate::script::{Script, ScriptCall};
 use crate::source::{DATABASES, map_of_database};
+use crate::unit::{Step, Task, Unit};
 
 const COMMAND: u8 = 0;
 const SCRIPT: u8 = 1;

@@ -13,20 +13,25 @@ use tokio::runtime::Handle;
 use tokio::sync::oneshot;
 use tokio::time::sleep;
 
-use super::execute::{Executed, Failed, execute};
+use super::execute::{Achieved, Cause, Executed, Execution, Replies, Stopped};
 use super::lanes::Worker;
+use super::progress::Progress;
+use super::reservations::{Earlier, Reservation};
 use super::serving::Serving;
-use crate::unit::{Direct, Step, Task, Unit, UnitResult, lane_key};
 use crate::collection::Type;
-use crate::draft::Draft;
+use crate::limits::Size;
 use crate::map::{Committed, Map, MapError, Snapshot};
 use crate::refusal::{KEYS_ARE_BUSY, Refusal};
 use crate::reply::Reply;
 use crate::script::{self, Interpreter};
 use crate::shared::Shared;
+use crate::unit::{Direct, Key, Step, Task, Unit};
 
 /// The pause between two checks of the feature level of a new cluster.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
+
+/// A large unit gets this many attempts, however long they take. The first ones reserve its keys.
+const LARGE_ATTEMPTS_MIN: usize = 5;
 
 /// Far more than the value of a large collection has once its removals are complete.
 const BACKLOG_BYTES: usize = 256 << 10;
@@ -37,14 +42,6 @@ pub(super) struct InLane {
     pub(super) worker: Worker,
     pub(super) may_yield: bool,
     pub(super) may_forward: bool,
-}
-
-/// Why no unit has run.
-pub(super) enum Stopped {
-    /// They use keys of another batch, and are to run after it.
-    Yielded,
-    /// They have conflicted, and are to run at the leader.
-    BusyElsewhere,
 }
 
 /// How many of the units to run again after their transaction has failed for the `conflicts`th time.
@@ -66,18 +63,30 @@ pub(super) struct Run<'a> {
     /// The units of the next attempt. A failure reduces their number.
     units: &'a [Arc<Unit>],
     lane: Option<InLane>,
-    stopped: Option<Stopped>,
+    size: Size,
+    reservation: Option<&'a Reservation>,
     may_be_direct: bool,
     /// False once a transaction was refused that had served waiters, too.
     may_serve: bool,
     conflicts: usize,
     has_advanced_time: bool,
     /// Why the transaction was refused when it converted hashes to rows. Further attempts keep them as single values.
-    refused_rows: Option<MapError>,
+    refused_rows: Option<Refusal>,
 }
 
-/// The replies to the first units; `None` if another attempt is needed.
-type Attempt = Result<Option<Vec<Option<Vec<Reply>>>>, MapError>;
+enum Attempt {
+    Ended(Progress),
+    /// Another one is needed, in the way that the run has noted.
+    Again,
+    /// Another one is needed, because what was read has changed.
+    Conflicted,
+}
+
+impl Attempt {
+    fn replied(replies: impl IntoIterator<Item = Replies>) -> Self {
+        Self::Ended(Progress::Done(replies.into_iter().map(Ok).collect()))
+    }
+}
 
 impl<'a> Run<'a> {
     pub(super) fn new(
@@ -91,7 +100,8 @@ impl<'a> Run<'a> {
             map,
             units,
             lane,
-            stopped: None,
+            size: Size::Small,
+            reservation: None,
             may_be_direct: true,
             may_serve: true,
             conflicts: 0,
@@ -100,30 +110,33 @@ impl<'a> Run<'a> {
         }
     }
 
-    /// The results of the first units, at least of one.
-    pub(super) async fn finish(mut self) -> Result<Vec<UnitResult>, Stopped> {
+    /// For one unit that is not small.
+    pub(super) fn with_size(self, size: Size, reservation: Option<&'a Reservation>) -> Self {
+        Self { size, reservation, may_be_direct: false, ..self }
+    }
+
+    pub(super) async fn finish(mut self) -> Progress {
         let (all, deadline) = (self.units, Instant::now() + self.map.timeout);
+        let attempts_min = if self.size == Size::Small { 2 } else { LARGE_ATTEMPTS_MIN };
         loop {
-            let conflicts = self.conflicts;
             let writes = self.units.iter().any(|unit| unit.writes());
-            let is_direct = writes && self.may_be_direct && self.units.iter().all(|unit| unit.is_direct());
+            let is_direct =
+                writes && self.may_be_direct && self.units.iter().all(|unit| self.is_direct(unit));
             let attempt =
                 if is_direct { self.attempt_direct().await } else { self.attempt_draft(writes).await };
-            self.stopped.take().map_or(Ok(()), Err)?;
             match attempt {
-                Ok(Some(replies)) => return Ok(replies.into_iter().map(Ok).collect()),
+                Ok(Attempt::Ended(progress)) => return progress,
                 // Even an attempt on an up-to-date snapshot has conflicted, and the timeout is over. Fail all units:
                 // they have waited just as long, and others wait in the lane.
-                Ok(None) if self.conflicts > conflicts.max(1) && Instant::now() >= deadline => {
-                    return Ok(vec![Err(MapError::Refused(KEYS_ARE_BUSY)); all.len()]);
+                Ok(Attempt::Conflicted) if self.conflicts >= attempts_min && Instant::now() >= deadline => {
+                    return Progress::Done(vec![Err(MapError::Refused(KEYS_ARE_BUSY)); all.len()]);
                 }
-                Ok(None) => {}
+                Ok(Attempt::Again | Attempt::Conflicted) => {}
                 // The error may be that of a later unit, or all together may be too large.
                 Err(MapError::Invalid(_)) if self.units.len() > 1 => self.keep(self.units.len() / 2),
-                // The map's response may have been too large. A Redis reply may be larger than that, so try again on a
-                // draft.
+                // The limits of the client port do not apply to a draft.
                 Err(MapError::Invalid(_)) if is_direct => self.may_be_direct = false,
-                Err(error) => return Ok(vec![Err(error); self.units.len()]),
+                Err(error) => return Progress::Done(vec![Err(error); self.units.len()]),
             }
         }
     }
@@ -132,113 +145,153 @@ impl<'a> Run<'a> {
         self.units = &self.units[..units];
     }
 
-    async fn attempt_direct(&mut self) -> Attempt {
+    /// Only a draft checks the limits of the port, so a unit that may exceed them needs one.
+    fn is_direct(&self, unit: &Unit) -> bool {
+        let limits = &self.shared.limits;
+        unit.is_direct()
+            && unit.bytes() <= limits.write_bytes_max
+            && unit.keys().count() <= limits.write_keys_max
+    }
+
+    fn earlier(&self) -> Earlier {
+        self.shared.runner.reservations.before(self.reservation)
+    }
+
+    /// The first direct unit that writes, and names a reserved key.
+    fn first_waiting(&self) -> Option<Stopped> {
+        let earlier = Some(self.earlier()).filter(|earlier| !earlier.is_empty())?;
+        self.units.iter().enumerate().filter(|(_, unit)| unit.writes()).find_map(|(nth, unit)| {
+            let reserved = unit.lane_keys(self.map.database).find_map(|key| earlier.of_key(key))?;
+            Some(Stopped { nth, cause: Cause::Waits(reserved) })
+        })
+    }
+
+    async fn attempt_direct(&mut self) -> Result<Attempt, MapError> {
+        if let Some(stopped) = self.first_waiting() {
+            return self.after_stop(stopped);
+        }
         let directs =
             |unit: &'a Arc<Unit>| unit.steps().filter_map(|step| Some((step.direct?, &step.words[..])));
         if let [unit] = self.units
             && let [Task::Command(Step { direct: Some(Direct::Delete), words, .. })] = &unit.tasks[..]
         {
             let deleted = self.map.delete(words.iter()).await?;
-            return Ok(Some(vec![Some(vec![Reply::Integer(i64::try_from(deleted).unwrap_or(i64::MAX))])]));
+            return Ok(Attempt::replied([Some(vec![Reply::unsigned(deleted)])]));
         }
         let mut txn = Txn { then: Vec::with_capacity(self.units.len()), ..Txn::default() };
         self.units
             .iter()
             .flat_map(directs)
             .for_each(|(direct, words)| direct.add_operations(words, &mut txn.then));
-        let Committed::Yes(_, results) = self.map.commit(&txn).await? else {
+        let Committed::Yes(_, results) = self.map.request(&txn).await? else {
             // A draft finds out which command fails, and why.
             self.may_be_direct = false;
-            return Ok(None);
+            return Ok(Attempt::Again);
         };
         let mut results = results.into_iter();
         let replies =
             |unit| Some(directs(unit).map(|(direct, words)| direct.reply(words, &mut results)).collect());
-        Ok(Some(self.units.iter().map(replies).collect()))
+        Ok(Attempt::replied(self.units.iter().map(replies)))
     }
 
-    async fn attempt_draft(&mut self, writes: bool) -> Attempt {
-        // The first read of a write may be stale, because the conditions of its transaction reveal that.
-        let is_fresh = !writes || self.conflicts > 0;
+    async fn attempt_draft(&mut self, writes: bool) -> Result<Attempt, MapError> {
+        // The first read of a small write may be stale, because the conditions of its transaction reveal that.
+        let is_fresh = !writes || self.conflicts > 0 || self.size > Size::Small;
         let snapshot = self.map.snapshot(is_fresh).await?;
         // A new cluster would refuse sets for a moment.
         if writes && snapshot.is_at_first_level() && self.shared.cluster.is_starting() {
             sleep(LEVEL_PAUSE).await;
-            return Ok(None);
+            return Ok(Attempt::Again);
         }
-        let executed = self.execute(&snapshot).await?;
+        let executed = self.execute(&snapshot, is_fresh).await?;
         snapshot.check()?;
-        let Executed { replies, mut draft, serving } = match executed {
-            Ok(executed) => executed,
-            Err(Failed { nth, error }) => {
-                self.keep(nth.max(1));
-                return if nth == 0 { Err(error) } else { Ok(None) };
-            }
-        };
+        drop(snapshot);
+        match executed {
+            Ok(executed) => self.commit(executed).await,
+            Err(stopped) => self.after_stop(stopped),
+        }
+    }
+
+    async fn commit(&mut self, executed: Executed) -> Result<Attempt, MapError> {
+        let Executed { achieved, serving, database, keys, overdue, txn, messages, to_verify, ranks } =
+            executed;
         let serving = serving.filter(|serving| !serving.is_empty());
-        if !replies.is_empty() {
+        if let Achieved::Replies(replies) = &achieved {
             self.keep(replies.len());
         }
-        if self.yields(&draft, serving.is_some()) {
-            self.stopped = Some(Stopped::Yielded);
-            return Ok(None);
+        if self.yields(&keys, serving.is_some()) {
+            return Ok(Attempt::Ended(Progress::Yielded));
         }
-        // A script may have selected another database.
-        let map = self.shared.databases.get(draft.database);
-        if let Some(overdue) = draft.overdue.take().filter(|_| !self.has_advanced_time) {
+        let (map, has_changes) = (self.shared.databases.get(database), txn.is_some());
+        if let Some(overdue) = overdue.filter(|_| !self.has_advanced_time) {
             self.has_advanced_time = true;
-            return map.advance_time(overdue).await.map(|()| None);
+            return map.advance_time(overdue).await.map(|()| Attempt::Again);
         }
-        // All messages are published in the default map, so for another database they need a second transaction, after
-        // its changes.
-        let messages = if map.database == 0 { Vec::new() } else { draft.take_messages() };
-        let messages = (!messages.is_empty()).then(|| Txn { then: messages, ..Txn::default() });
-        messages.iter().try_for_each(|messages| map.check_limits(messages))?;
-        let txn = draft.take_transaction();
-        // If waiters have found nothing because the snapshot is stale, the change that it lacks wakes them again.
-        let has_result = serving.is_some() || !self.units.iter().all(|unit| unit.only_wakes());
-        let to_verify =
-            if txn.is_none() && !is_fresh && has_result { draft.read_states() } else { Vec::new() };
-        let ranks = draft.take_ranks();
-        drop((draft, snapshot));
-        let revision = match &txn {
-            Some(txn) => match map.commit(txn).await {
-                Ok(Committed::Yes(revision, _)) => Some(revision),
-                Ok(Committed::No) => None,
-                Err(error) => return self.after_error(txn, serving, error),
+        messages.iter().try_for_each(|messages| map.check_limits(messages)).map_err(MapError::Invalid)?;
+        let committed = match txn {
+            Some(txn) => match map.check_limits(&txn) {
+                Ok(()) => map.commit(txn).await,
+                Err(refusal) if self.units.len() == 1 && serving.is_none() => {
+                    return self.after_refusal(&txn.unpack(), refusal);
+                }
+                Err(refusal) => Err(MapError::Invalid(refusal)),
             },
-            None => map.are_unchanged(to_verify).await?.then_some(LogIndex(0)),
+            // If waiters have found nothing because the snapshot is stale, the change that it lacks wakes them again.
+            None if serving.is_none() && self.units.iter().all(|unit| unit.only_wakes()) => {
+                Ok(Some(LogIndex(0)))
+            }
+            None => Ok(map.are_unchanged(to_verify).await?.then_some(LogIndex(0))),
         };
-        let Some(revision) = revision else {
-            self.after_conflict(txn.as_ref(), map.database);
-            return Ok(None);
-        };
-        self.shared.runner.kept_ranks.keep(ranks, revision);
+        match committed {
+            Ok(Some(revision)) => self.shared.runner.kept_ranks.keep(ranks, revision),
+            Ok(None) => return Ok(self.after_conflict(has_changes.then_some(keys))),
+            Err(error) => return self.after_error(serving, error),
+        }
         serving.into_iter().for_each(|serving| serving.finish(None));
         if let Some(messages) = messages {
-            match self.shared.databases.default_map().commit(&messages).await {
+            match self.shared.databases.default_map().commit(messages).await {
                 // The changes are committed, so the client must not be told that nothing was applied.
-                Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) if txn.is_some() => {
+                Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) if has_changes => {
                     return Err(MapError::Unknown(refusal.0.into_owned()));
                 }
-                published => drop(published?),
+                published => _ = published?,
             }
         }
-        Ok((!replies.is_empty()).then_some(replies))
+        Ok(match achieved {
+            Achieved::Replies(replies) => Attempt::replied(replies),
+            Achieved::Upkeep => Attempt::Again,
+        })
     }
 
     /// Tells the lane which keys were used, if the units could not name all. Returns whether to give way to another batch.
-    fn yields(&self, draft: &Draft, has_served: bool) -> bool {
+    fn yields(&self, keys: &[Key], has_served: bool) -> bool {
         let Some(lane) =
             self.lane.filter(|_| has_served || !self.units.iter().all(|unit| unit.names_all_keys()))
         else {
             return false;
         };
-        let keys = draft.keys().map(|key| lane_key(draft.database, key)).collect();
-        !self.shared.runner.of(self.map.database).lanes().claim(lane.worker, keys) && lane.may_yield
+        !self.shared.runner.of(self.map.database).lanes().claim(lane.worker, keys.to_vec()) && lane.may_yield
     }
 
-    fn after_error(&mut self, txn: &Txn, serving: Option<Serving>, error: MapError) -> Attempt {
+    /// The units before the one that has stopped run without it.
+    fn after_stop(&mut self, Stopped { nth, cause }: Stopped) -> Result<Attempt, MapError> {
+        self.keep(nth.max(1));
+        Ok(match cause {
+            _ if nth > 0 => Attempt::Again,
+            Cause::Failed(error) => return Err(error),
+            Cause::Waits(reserved) => Attempt::Ended(Progress::Waits(reserved)),
+            // Reserved at once, so that it keeps its place before the next units of its lane.
+            Cause::Outgrown(size, keys) => {
+                let is_next = self.lane.is_some() && self.units[0].writes();
+                Attempt::Ended(Progress::Outgrown(
+                    size,
+                    is_next.then(|| self.shared.runner.reservations.reserve(keys)),
+                ))
+            }
+        })
+    }
+
+    fn after_error(&mut self, serving: Option<Serving>, error: MapError) -> Result<Attempt, MapError> {
         let is_alone = self.units.len() == 1;
         match (&error, serving) {
             (MapError::Unknown(_), Some(serving)) => serving.finish(Some(&error)),
@@ -248,17 +301,16 @@ impl<'a> Run<'a> {
             // The cause may be what the waiters do.
             (MapError::Invalid(_), Some(_)) if is_alone => {
                 self.may_serve = false;
-                return Ok(None);
+                return Ok(Attempt::Again);
             }
-            (MapError::Invalid(_), None) if is_alone => return self.after_refusal(txn, error),
             _ => {}
         }
         Err(error)
     }
 
-    /// A hash takes up to three times as much space in rows as in one value. So a transaction that is too large with
-    /// rows gets another attempt without them.
-    fn after_refusal(&mut self, txn: &Txn, error: MapError) -> Attempt {
+    /// For a cluster that does not take large writes yet. A hash takes up to three times as much space in rows as in one
+    /// value. So a transaction that is too large with rows gets another attempt without them.
+    fn after_refusal(&mut self, txn: &Txn, refusal: Refusal) -> Result<Attempt, MapError> {
         // The value of a large collection only grows with the ranges of rows that wait for their removal. That of a list
         // grows with its gaps, where no wait helps.
         let has_backlog = |value: &[u8]| value.len() > BACKLOG_BYTES && Type::of(value) != Type::List;
@@ -270,51 +322,61 @@ impl<'a> Run<'a> {
         }
         let has_rows = txn.then.iter().any(|operation| matches!(operation, Operation::Elements(_)));
         match self.refused_rows.take() {
-            None if has_rows => self.refused_rows = Some(error),
-            first => return Err(first.unwrap_or(error)),
+            None if has_rows => self.refused_rows = Some(refusal),
+            first => return Err(MapError::Invalid(first.unwrap_or(refusal))),
         }
-        Ok(None)
+        Ok(Attempt::Again)
     }
 
-    /// Without a transaction, only the snapshot was stale.
-    fn after_conflict(&mut self, txn: Option<&Txn>, database: usize) {
+    /// `keys` are those of the transaction. Without one, only the snapshot was stale.
+    fn after_conflict(&mut self, keys: Option<Vec<Key>>) -> Attempt {
         self.conflicts += 1;
-        if let Some((lane, txn)) = self.lane.zip(txn) {
+        if let Some((lane, keys)) = self.lane.zip(keys) {
             match self.shared.relay.link() {
-                Some(_) => self.stopped = lane.may_forward.then_some(Stopped::BusyElsewhere),
-                None if self.conflicts > 1 => {
-                    self.shared
-                        .relay
-                        .announce_busy(txn.conditions.iter().map(|it| lane_key(database, &it.key)));
-                }
-                None => {}
+                Some(_) if lane.may_forward => return Attempt::Ended(Progress::BusyElsewhere),
+                None if self.conflicts > 1 => self.shared.relay.announce_busy(keys.into_iter()),
+                _ => {}
             }
         }
         let kept = kept_after_conflict(self.units, self.conflicts);
         // The unit that needed a draft may be among the others.
         self.may_be_direct |= kept < self.units.len();
         self.keep(kept);
+        Attempt::Conflicted
     }
 
-    async fn execute(&self, snapshot: &Snapshot) -> Result<Result<Executed, Failed>, MapError> {
-        let (units, mut draft) = (self.units.to_vec(), self.map.draft(snapshot));
-        draft.keeps_hashes_whole = self.refused_rows.is_some();
+    async fn execute(
+        &self,
+        snapshot: &Snapshot,
+        is_fresh: bool,
+    ) -> Result<Result<Executed, Stopped>, MapError> {
         let (runner, waiters) = (&self.shared.runner, &self.shared.runner.of(self.map.database).waiters);
-        draft.subscribers = Some(Arc::clone(&self.shared.broker.counts));
-        draft.kept_ranks = self.lane.map(|_| Arc::clone(&runner.kept_ranks));
+        let draft = self
+            .map
+            .draft(snapshot)
+            .with_subscribers(&self.shared.broker.counts)
+            .with_size_max(self.size)
+            .with_whole_hashes(self.refused_rows.is_some());
+        let draft = match (self.lane, self.reservation) {
+            (Some(_), _) => draft.with_kept_ranks(&runner.kept_ranks),
+            (None, Some(reservation)) => draft.with_source(|source| reservation.extend_by(source)),
+            (None, None) => draft,
+        };
         let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
         let serving = serves.then(|| Serving::new(waiters.clone()));
-        if !units.iter().any(|unit| unit.has_scripts()) {
+        let (units, execution) =
+            (self.units.to_vec(), Execution { serving, earlier: self.earlier(), is_fresh });
+        if self.size == Size::Small && !units.iter().any(|unit| unit.has_scripts()) {
             let rows = units.iter().map(|unit| unit.rows()).sum();
-            return self.map.read_rows(rows, move || execute(&units, draft, serving, None)).await;
+            return self.map.read_rows(rows, move || execution.run(&units, draft, None)).await;
         }
-        // Scripts may take long, so they do not use the threads of reads.
+        // Scripts and large units may take long, so they do not use the threads of reads.
         let _permit = runner.script_threads.acquire().await.expect("it is never closed");
         let (sender, executed) = oneshot::channel();
         let (shared, runtime) = (Arc::clone(self.shared), Handle::current());
-        let run = move || execute(&units, draft, serving, Some(Interpreter::new(shared, runtime)));
+        let run = move || execution.run(&units, draft, Some(Interpreter::new(shared, runtime)));
         // The client may have disconnected.
         script::spawn(run, |executed| drop(sender.send(executed)));
-        executed.await.map_err(|_| MapError::Invalid(Refusal::new("ERR the script failed")))
+        executed.await.map_err(|_| MapError::Invalid(Refusal::new("ERR the script or command failed")))
     }
 }

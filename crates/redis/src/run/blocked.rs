@@ -9,11 +9,11 @@ use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::serving::{SharedWaiters, Waiter};
-use crate::unit::{Task, Unit, UnitResult, WaiterId};
 use super::{Origin, run_one};
 use crate::command::Wait;
 use crate::map::Map;
 use crate::shared::Shared;
+use crate::unit::{Task, Unit, UnitResult, WaiterId};
 
 /// The pause before waiters are woken again, if that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);

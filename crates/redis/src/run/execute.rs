@@ -4,96 +4,206 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
+use raftmap::state::PackedTxn;
 
+use super::reservations::{Earlier, Reserved};
 use super::serving::Serving;
-use crate::unit::{Task, Unit};
 use crate::command;
-use crate::draft::Draft;
+use crate::draft::{Draft, DraftRanks, Invalid, KeyState};
+use crate::limits::Size;
 use crate::map::MapError;
 use crate::refusal::{Refusal, reply_too_large};
 use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::script::Interpreter;
 use crate::timers::Action;
+use crate::unit::{Key, Task, Unit, lane_key};
 
-/// No further unit joins a draft that has reached one of these limits. They keep a transaction within the default
-/// limits of the map, and keep others from waiting long for its keys.
+/// No further unit joins a draft that has reached one of these limits. They keep a transaction within one log
+/// entry, and keep others from waiting long for its keys.
 const KEYS_MAX: usize = 2000;
 const BYTES_MAX: usize = 1 << 20;
 const TIME_MAX: Duration = Duration::from_millis(50);
 
-/// The replies to the first units, and their changes.
-pub(super) struct Executed {
-    /// There are none if the draft only has work that must be committed before the first unit can run.
-    pub(super) replies: Vec<Option<Vec<Reply>>>,
-    pub(super) draft: Draft,
-    pub(super) serving: Option<Serving>,
+/// At most so many keys of a draft are reported to lanes and reservations. That includes all of a small one.
+pub(super) const REPORTED_KEYS_MAX: usize = 1 << 14;
+
+/// The replies to the tasks of a unit; `None` if a watched key has changed.
+pub(super) type Replies = Option<Vec<Reply>>;
+
+/// What a transaction achieves.
+pub(super) enum Achieved {
+    /// The first units have run, at least one.
+    Replies(Vec<Replies>),
+    /// Only work that must be committed before they can run.
+    Upkeep,
 }
 
-/// A unit has failed as a whole. The draft has some of its changes, so it is discarded.
-pub(super) struct Failed {
+/// What is left of a draft.
+pub(super) struct Executed {
+    pub(super) achieved: Achieved,
+    pub(super) serving: Option<Serving>,
+    /// A script may have selected another one.
+    pub(super) database: usize,
+    pub(super) keys: Vec<Key>,
+    pub(super) overdue: Option<Bytes>,
+    pub(super) txn: Option<PackedTxn>,
+    /// All messages are published in the default map, so for another database they need a second transaction.
+    pub(super) messages: Option<PackedTxn>,
+    /// What was read from a stale snapshot, if no transaction checks it.
+    pub(super) to_verify: Vec<(Bytes, KeyState)>,
+    pub(super) ranks: DraftRanks,
+}
+
+/// A unit has stopped as a whole. The draft has some of its changes, so it is discarded.
+pub(super) struct Stopped {
     /// The index of the unit.
     pub(super) nth: usize,
-    pub(super) error: MapError,
+    pub(super) cause: Cause,
 }
 
-/// Runs at least one unit, and as many more as fit into a transaction. Scripts need an `interpreter`.
-pub(super) fn execute(
-    units: &[Arc<Unit>],
-    mut draft: Draft,
-    mut serving: Option<Serving>,
-    mut interpreter: Option<Interpreter>,
-) -> Result<Executed, Failed> {
-    let (began, database) = (Instant::now(), draft.database);
-    let (mut replies, mut reply_bytes) = (Vec::with_capacity(units.len()), 0);
-    draft.changed_keys = serving.is_some().then(Vec::new);
-    for (nth, unit) in units.iter().enumerate() {
-        let failed = |error| Failed { nth, error };
-        let is_unchanged = unit.watched.iter().all(|(key, state)| draft.is_unchanged(key, *state));
-        let mut of_unit = Vec::with_capacity(unit.tasks.len());
-        for task in unit.tasks.iter().filter(|_| is_unchanged) {
-            let earlier = of_unit.len();
-            match task {
-                Task::Command(step) => step.run(&mut draft, unit.needs_receipt, &mut of_unit),
-                Task::Refused(refusal) => of_unit.push(Reply::Error(refusal.0.clone())),
-                Task::Script(call) => {
-                    let interpreter = interpreter.as_mut().expect("units with scripts have an interpreter");
-                    let reply;
-                    (reply, draft) = interpreter.run(call, draft).map_err(failed)?;
-                    of_unit.push(reply);
-                }
-                Task::Timer(key) => of_unit.push(fire(&mut draft, key)),
-                Task::Wake { keys, new } => serving.iter_mut().for_each(|serving| {
-                    serving.serve(&mut draft, keys);
-                    new.inspect(|id| serving.try_first(&mut draft, *id));
-                }),
-            }
-            reply_bytes += of_unit[earlier..].iter().map(Reply::bytes).sum::<usize>();
-            if reply_bytes.max(draft.read_bytes) > REPLY_BYTES_MAX {
-                return Err(failed(MapError::Invalid(reply_too_large())));
-            }
-            if draft.database != database && (nth > 0 || unit.tasks.len() > 1 || !unit.watched.is_empty()) {
-                let reason = "ERR a script in a transaction can only use keys of the transaction's database";
-                return Err(failed(MapError::Invalid(Refusal::new(reason))));
-            }
+pub(super) enum Cause {
+    Failed(MapError),
+    /// It changes a key that is reserved.
+    Waits(Arc<Reserved>),
+    /// It needs this size, and has used these keys so far.
+    Outgrown(Size, Vec<Key>),
+}
+
+/// What units need to run, besides their draft.
+pub(super) struct Execution {
+    pub(super) serving: Option<Serving>,
+    pub(super) earlier: Earlier,
+    /// Whether the snapshot has all acknowledged writes.
+    pub(super) is_fresh: bool,
+}
+
+/// The reserved keys that a draft has used. It may read them.
+#[derive(Default)]
+struct Overlap {
+    checked: usize,
+    keys: Vec<(Bytes, Arc<Reserved>)>,
+}
+
+impl Overlap {
+    fn check(&mut self, draft: &Draft, earlier: &Earlier) -> Result<(), Cause> {
+        if earlier.is_empty() {
+            return Ok(());
         }
-        if let Some(key) = draft.behind.take() {
-            let mut draft = draft.for_database(draft.database);
-            draft.tend(&key);
-            return Ok(Executed { replies: Vec::new(), draft, serving: None });
-        }
-        replies.push(is_unchanged.then_some(of_unit));
-        if draft.database != database {
-            break;
-        }
-        serving.iter_mut().for_each(|serving| serving.serve(&mut draft, &[]));
-        let bytes = reply_bytes.max(draft.read_bytes).max(draft.written_bytes.get());
-        let is_full =
-            draft.len() >= KEYS_MAX || bytes >= BYTES_MAX || serving.as_ref().is_some_and(Serving::is_full);
-        if is_full || began.elapsed() >= TIME_MAX {
-            break;
-        }
+        let reserved =
+            |key: &Bytes| earlier.of_key(lane_key(draft.database(), key)).map(|by| (key.clone(), by));
+        self.keys.extend(draft.keys(self.checked).filter_map(reserved));
+        self.checked = draft.len();
+        let changed = self.keys.iter().find(|(key, _)| draft.is_changed(key));
+        changed.map_or(Ok(()), |(_, by)| Err(Cause::Waits(Arc::clone(by))))
     }
-    Ok(Executed { replies, draft, serving })
+}
+
+fn reported_keys(draft: &Draft) -> Vec<Key> {
+    draft.keys(0).take(REPORTED_KEYS_MAX).map(|key| lane_key(draft.database(), key)).collect()
+}
+
+impl Execution {
+    /// Runs at least one unit, and as many more as fit into a transaction. Scripts need an `interpreter`.
+    pub(super) fn run(
+        mut self,
+        units: &[Arc<Unit>],
+        mut draft: Draft,
+        mut interpreter: Option<Interpreter>,
+    ) -> Result<Executed, Stopped> {
+        let (began, database, mut overlap) = (Instant::now(), draft.database(), Overlap::default());
+        let (mut replies, mut reply_bytes) = (Vec::with_capacity(units.len()), 0);
+        if self.serving.is_some() {
+            draft.note_changes();
+        }
+        for (nth, unit) in units.iter().enumerate() {
+            let stopped = |cause| Stopped { nth, cause };
+            let failed = |error| stopped(Cause::Failed(error));
+            let is_unchanged = unit.watched.iter().all(|(key, state)| draft.is_unchanged(key, *state));
+            let (mut of_unit, mut checked) = (Vec::with_capacity(unit.tasks.len()), draft.check_results());
+            for task in unit.tasks.iter().take_while(|_| is_unchanged) {
+                let earlier = of_unit.len();
+                draft = self.run_task((unit, task), draft, &mut interpreter, &mut of_unit).map_err(failed)?;
+                reply_bytes += of_unit[earlier..].iter().map(Reply::bytes).sum::<usize>();
+                if reply_bytes > REPLY_BYTES_MAX {
+                    draft.refuse(reply_too_large());
+                }
+                if draft.database() != database
+                    && (nth > 0 || unit.tasks.len() > 1 || !unit.watched.is_empty())
+                {
+                    let reason =
+                        "ERR a script in a transaction can only use keys of the transaction's database";
+                    draft.refuse(Refusal::new(reason));
+                }
+                // The server's own tasks move what was accepted, in steps that have their own bounds.
+                let is_own = matches!(task, Task::Wake { .. } | Task::Timer(_));
+                checked = if is_own { draft.check_results() } else { draft.check() };
+                if checked.is_err() {
+                    break;
+                }
+            }
+            if checked.is_ok() && draft.database() == database {
+                self.serving.iter_mut().for_each(|serving| serving.serve(&mut draft, &[]));
+            }
+            match (checked, overlap.check(&draft, &self.earlier)) {
+                (Err(Invalid::Refused(refusal)), _) => return Err(failed(MapError::Invalid(refusal))),
+                (_, Err(cause)) => return Err(stopped(cause)),
+                (Err(Invalid::Outgrown(size)), _) => {
+                    return Err(stopped(Cause::Outgrown(size, reported_keys(&draft))));
+                }
+                (Err(Invalid::Behind(key)), _) => {
+                    (draft, self.serving) = (draft.for_database(draft.database()), None);
+                    draft.tend(&key);
+                    return Ok(self.finish(Achieved::Upkeep, draft));
+                }
+                (Ok(()), Ok(())) => replies.push(is_unchanged.then_some(of_unit)),
+            }
+            let is_full = draft.len() >= KEYS_MAX
+                || reply_bytes.max(draft.handled_bytes()) >= BYTES_MAX
+                || self.serving.as_ref().is_some_and(Serving::is_full);
+            if is_full || draft.database() != database || began.elapsed() >= TIME_MAX {
+                break;
+            }
+        }
+        Ok(self.finish(Achieved::Replies(replies), draft))
+    }
+
+    fn run_task(
+        &mut self,
+        (unit, task): (&Unit, &Task),
+        mut draft: Draft,
+        interpreter: &mut Option<Interpreter>,
+        replies: &mut Vec<Reply>,
+    ) -> Result<Draft, MapError> {
+        match task {
+            Task::Command(step) if unit.tasks.len() > 1 => {
+                let outcome = step.command.run_as_part(&mut draft, &step.words);
+                replies.push(outcome.unwrap_or_else(|refusal| Reply::Error(refusal.0)));
+            }
+            Task::Command(step) => step.run(&mut draft, unit.needs_receipt, replies),
+            Task::Refused(refusal) => replies.push(Reply::Error(refusal.0.clone())),
+            Task::Script(call) => {
+                let interpreter = interpreter.as_mut().expect("units with scripts have an interpreter");
+                let reply;
+                (reply, draft) = interpreter.run(call, draft)?;
+                replies.push(reply);
+            }
+            Task::Timer(key) => replies.push(fire(&mut draft, key)),
+            Task::Wake { keys, new } => self.serving.iter_mut().for_each(|serving| {
+                serving.serve(&mut draft, keys);
+                new.inspect(|id| serving.try_first(&mut draft, *id));
+            }),
+        }
+        Ok(draft)
+    }
+
+    /// Encodes and frees the draft on this thread, since both take long for a large one.
+    fn finish(self, achieved: Achieved, mut draft: Draft) -> Executed {
+        let (database, keys, overdue) = (draft.database(), reported_keys(&draft), draft.overdue());
+        let messages = if database == 0 { None } else { draft.take_messages() };
+        let (txn, ranks) = draft.pack();
+        let to_verify = if txn.is_none() && !self.is_fresh { draft.read_states() } else { Vec::new() };
+        Executed { achieved, serving: self.serving, database, keys, overdue, txn, messages, to_verify, ranks }
+    }
 }
 
 /// Does what a [timer](crate::timers) says, and deletes it. The reply tells whether that has put elements back.
@@ -108,7 +218,8 @@ fn fire(draft: &mut Draft, timer: &Bytes) -> Reply {
     match action {
         Some(Action::Tend(key)) if draft.check_key(&key).is_ok() => draft.tend(&key),
         Some(Action::PutBack(request)) => {
-            let done = command::find(&request).and_then(|command| command.run_on(draft, &request[1..]));
+            let done =
+                command::find(&request).and_then(|command| command.run_for_receipt(draft, &request[1..]));
             return done.map_or_else(|refusal| Reply::Error(refusal.0), |_| Reply::bool(true));
         }
         _ => {}

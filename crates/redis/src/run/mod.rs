@@ -3,14 +3,18 @@
 //! | module | task |
 //! |---|---|
 //! | `lanes`, `runner` | which units run together |
-//! | `attempts` | runs them, until their transaction is committed |
-//! | `direct`, `execute` | turn them into operations of the map: as they are, or on a draft |
+//! | `large`, `reservations` | units that run alone, and whose keys others wait for |
+//! | `attempts`, `progress` | runs them, until their transaction is committed |
+//! | `execute` | runs them on a draft |
 //! | `waiters`, `serving`, `blocked`, `watched` | commands that wait for items |
 
 mod attempts;
 mod blocked;
 mod execute;
 mod lanes;
+mod large;
+mod progress;
+mod reservations;
 mod runner;
 mod serving;
 mod waiters;
@@ -23,11 +27,13 @@ use std::time::Instant;
 use futures::FutureExt;
 use tokio::sync::oneshot;
 
-use self::attempts::{InLane, Run, Stopped};
+use self::attempts::{InLane, Run};
 pub(crate) use self::blocked::wait_here;
 use self::lanes::{Queued, Worker};
+use self::progress::Progress;
 use self::runner::Job;
 pub(crate) use self::runner::Runner;
+use crate::limits::Size;
 use crate::map::{Map, MapError};
 use crate::refusal::KEYS_ARE_BUSY;
 use crate::shared::Shared;
@@ -47,24 +53,42 @@ pub(crate) enum Origin {
     Server,
 }
 
-/// Runs a prefix of `units`, in order and in one step, and returns its results. The prefix may be empty. The remaining
-/// units have had no effect: call this again for them.
+/// Runs a prefix of `units`, in order and in one step, and returns its results. It has at least one unit. The
+/// remaining ones have had no effect: call this again for them.
 pub(crate) async fn run(
     shared: &Arc<Shared>,
     map: &Map,
     units: &[Arc<Unit>],
     origin: Origin,
 ) -> Vec<UnitResult> {
-    let (units, database, may_forward) = (within_size(units), map.database, origin == Origin::Client);
-    let run_alone = async || Run::new(shared, map, units, None).finish().await.unwrap_or_default();
-    if !units.iter().any(|unit| unit.writes()) {
-        return run_alone().await;
+    let (units, may_forward) = (within_size(units), origin == Origin::Client);
+    loop {
+        match run_once(shared, map, units, may_forward).await {
+            Progress::Done(results) => return results,
+            Progress::Waits(reserved) => reserved.ended().await,
+            // Boxed, so that the future of small units is small.
+            Progress::Outgrown(size, reservation) => {
+                return Box::pin(large::run(shared, map, &units[0], (size, reservation), may_forward)).await;
+            }
+            Progress::Yielded | Progress::BusyElsewhere => {}
+        }
     }
+}
+
+async fn run_once(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>], may_forward: bool) -> Progress {
+    let (database, writes) = (map.database, units.iter().any(|unit| unit.writes()));
     let keys = || units.iter().flat_map(|unit| unit.lane_keys(database));
-    if let Some(link) = may_forward.then(|| shared.relay.link_for(keys())).flatten()
+    if let Some(link) = (writes && may_forward).then(|| shared.relay.link_for(keys())).flatten()
         && let Some(results) = link.run(database, units).await
     {
-        return results;
+        return Progress::Done(results);
+    }
+    if let size @ (Size::Medium | Size::Large) = units[0].size() {
+        return Progress::Outgrown(size, None);
+    }
+    let run_alone = || Run::new(shared, map, units, None).finish();
+    if !writes {
+        return run_alone().await;
     }
     let results = {
         let mut lanes = shared.runner.of(database).lanes();
@@ -88,27 +112,25 @@ pub(crate) async fn run(
         }
     };
     match results {
-        Some(results) => {
-            results.await.unwrap_or_else(|_| vec![Err(MapError::Unknown("the write has failed".to_owned()))])
-        }
+        Some(results) => results.await.unwrap_or_else(|_| {
+            Progress::Done(vec![Err(MapError::Unknown("the write has failed".to_owned()))])
+        }),
         None => run_alone().await,
     }
 }
 
 pub(crate) async fn run_one(shared: &Arc<Shared>, map: &Map, unit: &Arc<Unit>, origin: Origin) -> UnitResult {
-    loop {
-        if let Some(result) = run(shared, map, std::slice::from_ref(unit), origin).await.pop() {
-            return result;
-        }
-    }
+    run(shared, map, std::slice::from_ref(unit), origin).await.swap_remove(0)
 }
 
 /// The first units, up to the size of a request.
 fn within_size(units: &[Arc<Unit>]) -> &[Arc<Unit>] {
     let mut bytes = 0;
     let fitting = units.iter().take_while(|unit| {
-        bytes += unit.bytes();
-        bytes <= REQUEST_BYTES_MAX
+        let own = unit.bytes() + unit.watched.len();
+        bytes += own;
+        // Each key has at least a byte, so only long units need a closer look.
+        bytes <= REQUEST_BYTES_MAX && (Size::of(own, 0) == Size::Small || unit.size() == Size::Small)
     });
     &units[..fitting.count().max(1)]
 }
@@ -143,7 +165,11 @@ async fn run_batch(
     for Queued { job, .. } in
         batch.extract_if(.., |Queued { job, .. }| job.deadline <= now || job.results.is_closed())
     {
-        drop(job.results.send(vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()]));
+        drop(job.results.send(Progress::Done(vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()])));
+    }
+    if shared.relay.forwards_all() {
+        let forwarded = batch.extract_if(.., |queued| queued.job.may_forward);
+        forwarded.for_each(|queued| drop(queued.job.results.send(Progress::BusyElsewhere)));
     }
     let jobs = || batch.iter().map(|queued| &queued.job);
     let units: Vec<_> = jobs().flat_map(|job| &job.units).cloned().collect();
@@ -157,20 +183,23 @@ async fn run_batch(
     };
     // The clients may have disconnected.
     match Run::new(shared, map, within_size(&units), Some(lane)).finish().await {
-        Ok(results) => {
+        Progress::Done(results) => {
             let (mut results, mut batch) = (results.into_iter(), batch.into_iter());
             while results.len() > 0
                 && let Some(Queued { job, .. }) = batch.next()
             {
-                drop(job.results.send(results.by_ref().take(job.units.len()).collect()));
+                drop(job.results.send(Progress::Done(results.by_ref().take(job.units.len()).collect())));
             }
             return batch.collect();
         }
-        Err(Stopped::Yielded) => batch.iter_mut().for_each(|queued| queued.job.has_yielded = true),
-        Err(Stopped::BusyElsewhere) => {
+        of_first @ (Progress::Waits(_) | Progress::Outgrown(..)) => {
+            drop(batch.remove(0).job.results.send(of_first))
+        }
+        Progress::Yielded => batch.iter_mut().for_each(|queued| queued.job.has_yielded = true),
+        Progress::BusyElsewhere => {
             for Queued { job, .. } in batch.extract_if(.., |queued| queued.job.may_forward) {
                 shared.relay.note_busy(job.units.iter().flat_map(|unit| unit.lane_keys(map.database)));
-                drop(job.results.send(Vec::new()));
+                drop(job.results.send(Progress::BusyElsewhere));
             }
         }
     }

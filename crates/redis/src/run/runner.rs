@@ -1,4 +1,4 @@
-//! What runs compete for: lanes, waiters, and the threads of scripts.
+//! What runs compete for: lanes, reservations, waiters, memory, and the threads of scripts.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Instant;
@@ -6,20 +6,27 @@ use std::time::Instant;
 use tokio::sync::{Semaphore, oneshot};
 
 use super::lanes::Lanes;
+use super::progress::Progress;
+use super::reservations::Reservations;
 use super::serving::SharedWaiters;
-use crate::unit::{Unit, UnitResult};
 use super::watched::WatchedKeys;
 use crate::draft::KeptRanks;
 use crate::source::DATABASES;
+use crate::unit::Unit;
 
 /// The maximum number of threads that run scripts. Each uses memory, too.
 const SCRIPT_THREADS_MAX: usize = 32;
+/// How many units of medium size run at once, besides one large unit.
+const MEDIUM_UNITS_MAX: usize = 2;
 
 /// What the runs of all connections share.
 pub(crate) struct Runner {
     databases: [OfDatabase; DATABASES],
     pub(super) kept_ranks: Arc<KeptRanks>,
     pub(super) script_threads: Semaphore,
+    pub(super) reservations: Arc<Reservations>,
+    pub(super) medium_units: Semaphore,
+    pub(super) large_units: Semaphore,
 }
 
 pub(super) struct OfDatabase {
@@ -31,7 +38,7 @@ pub(super) struct OfDatabase {
 /// Consecutive units that wait in a lane.
 pub(super) struct Job {
     pub(super) units: Vec<Arc<Unit>>,
-    pub(super) results: oneshot::Sender<Vec<UnitResult>>,
+    pub(super) results: oneshot::Sender<Progress>,
     pub(super) deadline: Instant,
     pub(super) may_forward: bool,
     /// Whether its batch was given up once, in favor of another one. That is not repeated, so that it cannot starve.
@@ -49,6 +56,9 @@ impl Runner {
             databases: std::array::from_fn(new),
             kept_ranks: Arc::default(),
             script_threads: Semaphore::new(SCRIPT_THREADS_MAX),
+            reservations: Arc::default(),
+            medium_units: Semaphore::new(MEDIUM_UNITS_MAX),
+            large_units: Semaphore::new(1),
         }
     }
 

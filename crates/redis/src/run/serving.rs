@@ -6,12 +6,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
 
-use crate::unit::{Unit, UnitResult, WaiterId};
 use super::waiters::Waiters;
 use crate::command::Wanted;
 use crate::draft::Draft;
 use crate::map::MapError;
 use crate::reply::Reply;
+use crate::unit::{Unit, UnitResult, WaiterId};
 
 /// One draft serves at most so many waiters, with replies of about this size. The change of their key wakes the others.
 const SERVED_MAX: usize = 1024;
@@ -79,15 +79,13 @@ impl Serving {
     /// Serves the waiters of `keys`, and then those of all keys that have changed, as long as they find something.
     pub(super) fn serve(&mut self, draft: &mut Draft, keys: &[Bytes]) {
         let mut keys = keys.to_vec();
-        draft.is_retry = true;
         loop {
-            keys.extend(draft.changed_keys.iter_mut().flat_map(std::mem::take));
+            keys.extend(draft.take_changed_keys());
             if keys.is_empty() {
                 break;
             }
-            keys.drain(..).for_each(|key| self.serve_key(draft, &key));
+            draft.retry(|draft| keys.drain(..).for_each(|key| self.serve_key(draft, &key)));
         }
-        draft.is_retry = false;
     }
 
     fn serve_key(&mut self, draft: &mut Draft, key: &Bytes) {

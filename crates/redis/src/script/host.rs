@@ -20,7 +20,7 @@ use crate::info::info;
 use crate::map::MapError;
 use crate::number::format_double;
 use crate::pubsub::{self, Numbers};
-use crate::refusal::{Refusal, reply_too_large};
+use crate::refusal::Refusal;
 use crate::reply::{OK, Reply, Version};
 use crate::scan::{self, KeyFilter};
 use crate::sentinel::ClientRoute;
@@ -28,12 +28,6 @@ use crate::server;
 use crate::shared::Shared;
 use crate::source::database_of;
 
-const MEMORY_BYTES_MAX: usize = 64 << 20;
-const TOO_LARGE: Refusal = Refusal::new("ERR the script's changes exceed 64 MiB: nothing of it was written");
-/// The drafts are measured whenever they may have grown by this much.
-const MEASURE_STEP_BYTES: usize = 16 << 20;
-/// About what a draft needs for a key or an element, besides its bytes.
-const WORD_BYTES: usize = 128;
 /// A script can list this many keys at once, or as many as it may use if that is more.
 const LISTED_KEYS_MIN: usize = 1 << 20;
 /// How often `RANDOMKEY` looks for a key that the script has not deleted.
@@ -56,8 +50,6 @@ struct Running {
     error: Option<MapError>,
     progress: Progress,
     has_written: bool,
-    /// By how much the drafts may have grown since they were last measured.
-    unmeasured_bytes: usize,
 }
 
 thread_local! {
@@ -71,7 +63,7 @@ pub(super) fn with_script(
     call: &Arc<Call>,
     run: impl FnOnce() -> Result<Reply, Refusal>,
 ) -> Result<(Reply, Draft), MapError> {
-    let database = draft.database;
+    let database = draft.database();
     let progress = Progress::new(draft.len(), draft.limits().write_keys_max);
     RUNNING.replace(Some(Running {
         draft,
@@ -84,14 +76,17 @@ pub(super) fn with_script(
         error: None,
         progress,
         has_written: false,
-        unmeasured_bytes: 0,
     }));
     let reply = run();
     let Some(mut running) = RUNNING.take() else { unreachable!("nothing else takes it") };
+    // The caller finds out why, and discards the reply.
+    if running.draft.check().is_err() {
+        return Ok((Reply::Null, running.draft));
+    }
     running.select(database);
     let Running { draft, others, error, .. } = running;
     error.map_or(Ok(()), Err)?;
-    Ok((reply.map_err(MapError::Invalid)?, draft.combine(others).map_err(MapError::Invalid)?))
+    Ok((reply.map_err(MapError::Invalid)?, draft.combine(others)))
 }
 
 /// The number of words in a command, and a list of them. Lua passes up to 8,000 arguments, but `mlua` takes fewer.
@@ -153,41 +148,23 @@ fn word(value: &Value) -> Option<Bytes> {
 }
 
 impl Running {
-    /// Counts a command. The script fails as a whole once its drafts hold far more than a transaction can write.
-    fn check_size(&mut self, words: &[Bytes]) -> Result<(), Refusal> {
-        // Strings can be longer than the arguments from which they result.
-        self.unmeasured_bytes += std::mem::take(&mut self.draft.string_bytes);
-        self.unmeasured_bytes += words.iter().map(|word| WORD_BYTES + word.len()).sum::<usize>();
-        if self.unmeasured_bytes < MEASURE_STEP_BYTES {
-            return Ok(());
-        }
-        if self.others.iter().chain([&self.draft]).map(Draft::held_bytes).sum::<usize>() <= MEMORY_BYTES_MAX {
-            self.unmeasured_bytes = 0;
-            return Ok(());
-        }
-        self.error = Some(MapError::Invalid(TOO_LARGE));
-        Err(TOO_LARGE)
-    }
-
     fn run(&mut self, request: &Vec<Bytes>) -> Result<Reply, Refusal> {
         let (command, words, began) = (command::find(request)?, &request[1..], Instant::now());
-        let reply = self.dispatch(command, words).inspect_err(|refusal| {
-            // A script does not expect errors that Redis does not have, and may have popped a job already.
-            if self.error.is_some() || self.is_of_limit(refusal) {
-                budget::stop(&refusal.0);
-            }
-        })?;
+        budget::stopped().map_or(Ok(()), Err)?;
+        let outcome = self.dispatch(command, words);
+        if self.draft.len() > 0 && self.others.iter().any(|other| other.len() > 0) {
+            self.draft.refuse(Refusal::new("ERR a script can only use keys of one database"));
+        }
+        if self.error.is_some() || self.draft.check().is_err() {
+            budget::stop("ERR the script cannot continue");
+        }
+        let reply = outcome?;
         self.has_written |= command.writes;
         let keys = self.others.iter().chain([&self.draft]).map(Draft::len).sum();
         if let Some(work) = self.progress.note(command, words, &reply, keys) {
             budget::earn(work, began.elapsed());
         }
         Ok(reply)
-    }
-
-    fn is_of_limit(&self, refusal: &Refusal) -> bool {
-        [self.draft.limits().value_too_large(), reply_too_large()].contains(refusal)
-            || refusal.0.ends_with("are upgraded")
     }
 
     fn dispatch(&mut self, command: &Command, words: &[Bytes]) -> Result<Reply, Refusal> {
@@ -198,13 +175,12 @@ impl Running {
         if command.writes && !self.call.writes {
             return Err(Refusal("ERR Write commands are not allowed from read-only scripts.".into()));
         }
-        self.check_size(words)?;
         // As in Redis, a script that has begun to write can finish.
         if command.grows && !self.has_written && !self.call.script.header.allows_oom {
             self.shared.server.check_memory()?;
         }
         let connection_command = match command.run {
-            Run::Draft(_) => return command.run_on(&mut self.draft, words),
+            Run::Draft(_) => return command.run_as_part(&mut self.draft, words),
             Run::Connection(connection_command) => connection_command,
         };
         match connection_command {
@@ -234,18 +210,19 @@ impl Running {
 
     /// Checks the rights in the selected database.
     fn check_rights(&self, command: &Command, words: &[Bytes]) -> Result<(), Refusal> {
-        let map = self.shared.databases.get(self.draft.database);
+        let map = self.shared.databases.get(self.draft.database());
         map.check_rights(&self.call.rights, command, words)
     }
 
     /// Selects a database for the following commands of the script.
     fn select(&mut self, database: usize) {
-        if database != self.draft.database {
-            let known = self.others.iter().position(|draft| draft.database == database);
-            let selected = match known {
+        if database != self.draft.database() {
+            let known = self.others.iter().position(|draft| draft.database() == database);
+            let mut selected = match known {
                 Some(index) => self.others.swap_remove(index),
                 None => self.draft.for_database(database),
             };
+            selected.take_over_messages(&mut self.draft);
             self.others.push(std::mem::replace(&mut self.draft, selected));
         }
     }
@@ -253,7 +230,7 @@ impl Running {
     /// Runs a command that lists keys. Reads them from the map, and applies the script's uncommitted changes.
     fn find_keys(&mut self, of: ConnectionCommand, words: &[Bytes]) -> Result<Reply, Refusal> {
         let (shared, rights) = (Arc::clone(&self.shared), Arc::clone(&self.call.rights));
-        let map = shared.databases.get(self.draft.database);
+        let map = shared.databases.get(self.draft.database());
         let (client, cursors, rights) = (&map.client, &shared.cursors, map.rights(&rights));
         let (cursor, count, filter) = match of {
             ConnectionCommand::Scan => scan::parse(words)?,

@@ -10,12 +10,16 @@ use xxhash_rust::xxh3::xxh3_64_with_seed;
 pub(crate) use self::direct::Direct;
 use crate::command::{self, Command, Wait};
 use crate::draft::{Draft, KeyState};
+use crate::limits::{Size, WORD_BYTES};
 use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
 use crate::request::Request;
 use crate::script::ScriptCall;
 use crate::timers;
+
+/// A unit with more bytes than this needs a draft, since the map would refuse its operations.
+const DIRECT_BYTES_MAX: usize = 1 << 20;
 
 /// The hash of a key.
 pub(crate) type Key = u64;
@@ -26,6 +30,13 @@ pub(crate) type WaiterId = u64;
 /// It is the same at all servers.
 pub(crate) fn lane_key(database: usize, key: &[u8]) -> Key {
     xxh3_64_with_seed(key, database as u64)
+}
+
+/// Drops units. That takes long for a large transaction, so another thread does it.
+pub(crate) fn free(units: Vec<Arc<Unit>>) {
+    if units.iter().any(|unit| Size::of(unit.tasks.len(), 0) > Size::Small) {
+        tokio::task::spawn_blocking(move || drop(units));
+    }
 }
 
 /// The replies to the tasks of a unit; `None` if a watched key has changed.
@@ -72,7 +83,7 @@ impl Step {
         let Some(undo) = undo else { return };
         let name = timers::new_receipt(draft.now_ms());
         let request = [&["rpush".into(), name.clone()], &undo[..]].concat();
-        if command::find(&request).and_then(|command| command.run_on(draft, &request[1..])).is_ok() {
+        if command::find(&request).and_then(|command| command.run_for_receipt(draft, &request[1..])).is_ok() {
             replies.push(Reply::Bulk(name));
         }
     }
@@ -157,18 +168,35 @@ impl Unit {
     pub(crate) fn is_direct(&self) -> bool {
         self.watched.is_empty()
             && self.tasks.iter().all(|task| matches!(task, Task::Command(step) if step.direct.is_some()))
+            && self.bytes() <= DIRECT_BYTES_MAX
+    }
+
+    /// Whether it only sets strings, so that it cannot conflict.
+    pub(crate) fn is_blind(&self) -> bool {
+        let only_puts = |task: &Task| {
+            matches!(task, Task::Command(Step { direct: Some(Direct::Put { .. } | Direct::PutAll), .. }))
+        };
+        self.watched.is_empty() && self.tasks.iter().all(only_puts)
+    }
+
+    /// Its size, as far as the arguments tell.
+    pub(crate) fn size(&self) -> Size {
+        let words = self.steps().map(|step| step.words.len()).sum::<usize>();
+        Size::of(self.keys().count(), self.bytes() + words * WORD_BYTES)
     }
 
     /// About how many rows it reads.
     pub(crate) fn rows(&self) -> usize {
         /// More than a thread that serves clients should read.
         const MANY: usize = 1000;
+        /// Encoding so many bytes takes as long as reading a row.
+        const ROW_BYTES: usize = 16 << 10;
         let of_step =
             |step: &Step| if step.command.reads_ranges { MANY } else { step.words.len().div_ceil(2) };
         match self.tasks[..] {
             [Task::Timer(_)] => MANY,
             [Task::Wake { ref keys, .. }] => keys.len(),
-            _ => self.watched.len() + self.steps().map(of_step).sum::<usize>(),
+            _ => self.watched.len() + self.steps().map(of_step).sum::<usize>() + self.bytes() / ROW_BYTES,
         }
     }
 

@@ -21,5 +21,6 @@ macro_rules! under_both_commands {
 mod coverage;
 mod followed;
 mod redis_access;
+mod redis_limits;
 mod server;
 mod settings;

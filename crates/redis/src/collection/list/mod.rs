@@ -59,6 +59,10 @@ impl List {
         }
     }
 
+    pub(super) fn rows_mut(&mut self) -> Option<&mut Rows> {
+        if let Form::Large(runs) = &mut self.form { Some(&mut runs.rows) } else { None }
+    }
+
     pub(super) fn rows(&self) -> Option<&Rows> {
         if let Form::Large(runs) = &self.form { Some(&runs.rows) } else { None }
     }

@@ -201,7 +201,7 @@ impl<'a> Read<'a> {
 }
 
 pub(in crate::command) fn read(draft: &mut Draft, words: &[Bytes], has_group: bool) -> Outcome {
-    let (mut read, now_ms, is_retry) = (Read::parse(words, has_group)?, draft.now_ms(), draft.is_retry);
+    let (mut read, now_ms, is_retry) = (Read::parse(words, has_group)?, draft.now_ms(), draft.is_retry());
     let starts = read
         .keys
         .iter()

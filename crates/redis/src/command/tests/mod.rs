@@ -5,6 +5,7 @@ mod members;
 mod models;
 mod queues;
 mod removals;
+mod sizes;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -454,14 +455,4 @@ fn removing_many_members_reads_few_rows_for_each() {
         assert_eq!(run_on(&mut draft, &line), "3000");
         assert!(source.1.load(Ordering::Relaxed) < 10 * 3000, "{line:.20}: {:?} rows", source.1);
     }
-}
-
-#[test]
-fn copies_that_no_transaction_can_hold_are_refused_early() {
-    let mut database = Database::new();
-    database.run(&format!("SADD s {}", words(100, |nth| format!("{nth:010000}"))));
-    let mut draft = database.draft();
-    let replies: Vec<String> = (0..10).map(|nth| run_on(&mut draft, &format!("COPY s copy{nth}"))).collect();
-    assert_eq!(replies[0], "1");
-    assert!(replies[9].starts_with("ERR a command or transaction can write up to"), "{}", replies[9]);
 }

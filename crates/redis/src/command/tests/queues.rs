@@ -138,11 +138,11 @@ fn a_command_that_changes_nothing_leaves_the_kept_ranks_right() {
     let (mut database, kept) = (Database::with_long_keys(), Arc::new(KeptRanks::default()));
     let busy = format!("ZADD z {}", words(50, |nth| format!("20000 m{nth}")));
     for line in [&busy, "ZREMRANGEBYSCORE z 0 4999", "ZADD z XX 5 500", "ZADD z 30000 last"] {
-        let mut draft = database.draft();
-        draft.kept_ranks = Some(Arc::clone(&kept));
+        let mut draft = database.draft().with_kept_ranks(&kept);
         run_on(&mut draft, line);
-        assert!(draft.take_transaction().is_none_or(|txn| database.commit(txn)));
-        kept.keep(draft.take_ranks(), database.0.applied().index);
+        let (txn, ranks) = draft.pack();
+        assert!(txn.is_none_or(|txn| database.commit(txn.unpack())));
+        kept.keep(ranks, database.0.applied().index);
     }
     database.check("ZCARD z -> 5051 \n ZRANK z last -> 5050");
 }

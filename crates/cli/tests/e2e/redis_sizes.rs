@@ -1,0 +1,165 @@
+//! Redis commands, scripts and transactions of the sizes that job libraries make. Within the limits, the expected
+//! replies are those of Redis.
+
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Instant;
+
+use redis::{Connection, Value};
+
+use crate::redis::ARGUMENTS;
+use crate::redis_databases::{ask, connect};
+use crate::redis_pipelines::{send, text, with_addresses};
+use crate::support::{TEST_TIMEOUT, World};
+
+/// Like BullMQ's `drain`: it deletes each job, and five keys that most jobs do not have.
+const DRAIN: &str = "local ids = redis.call('lrange', 'wait', 0, -1)
+    for _, id in ipairs(ids) do
+      local job = 'job:' .. id
+      redis.call('del', job, job .. ':a', job .. ':b', job .. ':c', job .. ':d', job .. ':e')
+    end
+    redis.call('del', 'wait')
+    return #ids";
+
+async fn one_server(arguments: &[&str]) -> World {
+    let arguments = ARGUMENTS.iter().chain(arguments).map(Into::into);
+    let mut world = World::create_with(1, |plan| plan.serve_arguments.extend(arguments)).await;
+    world.form().await;
+    world
+}
+
+/// The reply, or the text of the error.
+fn eval(client: &mut Connection, script: &str) -> String {
+    redis::cmd("EVAL").arg((script, 0)).query::<Value>(client).map_or_else(|error| error.to_string(), text)
+}
+
+/// Adds jobs in one transaction, like RQ's `enqueue_many`.
+fn add_jobs(client: &mut Connection, count: usize) {
+    let mut all = redis::pipe();
+    for id in 0..count {
+        all.hset(format!("job:{id}"), "data", "{}")
+            .hset(format!("job:{id}"), "status", "queued")
+            .rpush("wait", id);
+    }
+    let replies: Vec<usize> = all.atomic().query(client).unwrap();
+    assert_eq!(replies, Vec::from_iter((1..=count).flat_map(|len| [1, 1, len])));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn jobs_are_added_promoted_and_drained_in_bulk() {
+    with_addresses(&one_server(&[]).await, |servers| {
+        let (mut client, job) = (connect(&servers[0], 0), "j".repeat(5000));
+        add_jobs(&mut client, 4000);
+        assert_eq!(eval(&mut client, DRAIN), "4000");
+        assert_eq!(ask::<usize>(&mut client, "DBSIZE"), 0);
+
+        let delayed = (0..1000).map(|id| format!("HSET job:{id} data {job} delay 500, ZADD delayed {id} {id}"));
+        send(&mut client, &Vec::from_iter(delayed).join(", "));
+        let fetch = "for _, id in ipairs(redis.call('zrange', 'delayed', 0, -1)) do
+              redis.call('zrem', 'delayed', id) redis.call('lpush', 'wait', id) redis.call('hset', 'job:' .. id, 'delay', 0)
+            end
+            return redis.call('rpop', 'wait')";
+        assert_eq!(eval(&mut client, fetch), "0");
+        assert_eq!(send(&mut client, "LLEN wait, EXISTS delayed, HGET job:999 delay"), ["999", "0", "0"]);
+
+        let jobs = [vec![job; 1000], vec!["j".repeat(1_200_000)]].concat();
+        assert_eq!(redis::cmd("RPUSH").arg(("bulk", &jobs)).query::<usize>(&mut client).unwrap(), 1001);
+        assert!(ask::<Vec<String>>(&mut client, "LRANGE bulk 0 -1") == jobs);
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_script_or_transaction_that_meets_a_limit_changes_nothing() {
+    let limits =
+        ["--redis-value-bytes-max=1000", "--redis-write-bytes-max=1000", "--redis-write-keys-max=10"];
+    with_addresses(&one_server(&limits).await, |servers| {
+        let mut client = connect(&servers[0], 0);
+        send(&mut client, "RPUSH wait job");
+        for (commands, flag) in [
+            ("redis.pcall('rpush', 'active', ('x'):rep(140000))", "value-bytes"),
+            ("pcall(redis.call, 'setrange', 'active', 140000, 'x')", "value-bytes"),
+            ("while true do redis.pcall('rpush', 'active', ('x'):rep(1000)) end", "write-bytes"),
+            (
+                "for i = 0, 15 do redis.call('select', i) redis.pcall('publish', 'c', ('x'):rep(20000)) end",
+                "write-bytes",
+            ),
+            ("for i = 1, 10 do redis.pcall('exists', i) end", "write-keys"),
+        ] {
+            let error = eval(&mut client, &format!("redis.call('lpop', 'wait') {commands}"));
+            assert!(error.contains(&format!("--redis-{flag}-max")), "{commands}: {error}");
+        }
+        let [grown, large, huge] = [60_000, 70_000, 300_000].map(|bytes| "x".repeat(bytes));
+        for (commands, expected) in [
+            (format!("RPUSH active {large}"), "ERR EXECABORT"),
+            (format!("RPUSH active {huge}, PING"), "ERR QUEUED EXECABORT"),
+            (format!("RPUSH active {grown} {grown} {grown}"), "QUEUED ERR"),
+            ("SETRANGE active 140000 x".to_owned(), "QUEUED ERR"),
+        ] {
+            let replies = send(&mut client, &format!("MULTI, LPOP wait, {commands}, EXEC"));
+            assert_eq!(replies[2..].join(" "), expected, "{commands:.30}");
+        }
+        assert_eq!(
+            send(&mut client, "DEL wait 1 2 3 4 5 6 7 8 9 10, LPOP wait, DBSIZE"),
+            ["ERR", "job", "0"]
+        );
+        // A library has added to a job, and its script adds more.
+        assert_eq!(send(&mut client, &format!("RPUSH wait {grown}")), ["1"]);
+        assert_eq!(
+            eval(&mut client, "return redis.call('rpush', 'active', redis.call('lpop', 'wait'):rep(2))"),
+            "1"
+        );
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn a_large_script_finishes_while_workers_at_all_servers_use_its_keys() {
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        let mut client = connect(&servers[1], 0);
+        add_jobs(&mut client, 4000);
+        let (have_started, is_drained, began) = (Barrier::new(4), AtomicBool::new(false), Instant::now());
+        let work = |server: &str| {
+            let (mut worker, mut taken) = (connect(server, 0), 0);
+            have_started.wait();
+            while !is_drained.load(Ordering::Relaxed) && began.elapsed() < TEST_TIMEOUT {
+                taken += ask::<Option<u64>>(&mut worker, "LPOP wait").iter().count();
+                ask::<u64>(&mut worker, "INCR job:3999:e");
+            }
+            taken
+        };
+        let (drained, taken) = std::thread::scope(|scope| {
+            let workers = Vec::from_iter(servers.iter().map(|server| scope.spawn(|| work(server))));
+            have_started.wait();
+            let drained = eval(&mut client, DRAIN);
+            is_drained.store(true, Ordering::Relaxed);
+            (drained, workers.into_iter().map(|worker| worker.join().unwrap()).sum::<usize>())
+        });
+        assert_eq!(drained, (4000 - taken).to_string());
+        assert!(taken < 2000, "the script was still large, unless the workers took {taken}");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn commands_exceed_the_limits_of_the_client_port() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    with_addresses(&world, |servers| {
+        let (mut client, value) = (connect(&servers[1], 1), "v".repeat(16 << 20));
+        let lines = format!(
+            "SET a {value}, EXPIRE a 600, GETDEL a, PUBLISH news {value}, RPUSH l {value}, BLPOP l 0"
+        );
+        assert!(send(&mut client, &lines) == ["OK", "1", &value, "0", "1", &format!("[l {value}]")]);
+        let each = |word: fn(usize) -> String| Vec::from_iter((0..12_000).map(word)).join(" ");
+        let (keys, pairs) = (each(|nth| nth.to_string()), each(|nth| format!("{nth} {nth}")));
+        let lines =
+            format!("MSET {pairs}, MGET {keys}, WATCH {keys}, MULTI, DEL {keys}, EXEC, EXISTS {keys}");
+        assert!(
+            send(&mut client, &lines) == ["OK", &format!("[{keys}]"), "OK", "OK", "QUEUED", "[12000]", "0"]
+        );
+    })
+    .await;
+}

@@ -1,0 +1,105 @@
+//! Keeps a draft within its limits.
+
+use bytes::Bytes;
+use raftmap::state::Operation;
+
+use super::Draft;
+use super::tally::{Effect, Invalid, Running};
+use crate::limits::Size;
+use crate::refusal::{Refusal, reply_too_large};
+use crate::reply::{REPLY_BYTES_MAX, Reply};
+
+/// About the memory for a changed element, besides its bytes.
+const ELEMENT_BYTES: usize = 128;
+/// What an element that a command copies counts as, besides its bytes.
+const COPIED_BYTES: usize = 32;
+
+impl Draft {
+    /// Runs a command. `adding_bytes` is the size of those arguments that it stores.
+    pub(crate) fn run_command(
+        &mut self,
+        (effect, adding_bytes): (Effect, usize),
+        words: &[Bytes],
+        run: fn(&mut Self, &[Bytes]) -> Result<Reply, Refusal>,
+    ) -> Result<Reply, Refusal> {
+        // Only now: a command may rely on all the structures that it has loaded.
+        self.decoded.take_excess().into_iter().for_each(|index| self.slots[index].shrink());
+        self.running = Running { effect, adding_bytes: adding_bytes.into(), got_bytes: 0 };
+        self.tally.effect = self.tally.effect.max(effect);
+        let outcome = run(self, words);
+        self.running = Running::default();
+        if effect > Effect::Reads {
+            // An item that moves between keys is in the reply.
+            let of_words = words.iter().map(|word| ELEMENT_BYTES + word.len()).sum::<usize>();
+            self.tally.may_have_grown(of_words + outcome.as_ref().map_or(0, Reply::bytes));
+        }
+        if self.tally.needs_measuring(self.slots.len()) {
+            self.tally.measured(self.measure());
+        }
+        outcome
+    }
+
+    fn measure(&self) -> usize {
+        let slots = self.slots.iter().map(|(key, slot)| key.len() + slot.held_bytes());
+        let operations = self.operations.iter().map(|operation| match operation {
+            Operation::Elements(entry) => ELEMENT_BYTES + entry.value.len() + entry.changes.bytes().len(),
+            other => ELEMENT_BYTES + other.key().len(),
+        });
+        let messages = self.messages.iter().map(|it| ELEMENT_BYTES + it.key.len() + it.value.len());
+        slots.chain(operations).chain(messages).sum()
+    }
+
+    /// Counts elements that the command adds, but that are not among its arguments. Fails before they take much time or
+    /// memory, if they are too many. It never fails for a removal.
+    pub(crate) fn reserve(&self, elements: usize, bytes: usize) -> Result<(), Refusal> {
+        if self.running.effect == Effect::Adds {
+            let adding = self.running.adding_bytes.get() + elements * COPIED_BYTES + bytes;
+            self.limits.check_write(adding)?;
+            self.running.adding_bytes.set(adding);
+        }
+        Ok(())
+    }
+
+    /// Sets how much commands have added to a key.
+    pub(super) fn set_written(&mut self, index: usize, bytes: usize) {
+        let before = std::mem::replace(&mut self.slots[index].written_bytes, bytes);
+        self.tally.written_bytes = self.tally.written_bytes - before + bytes;
+        self.tally.may_have_grown(bytes.saturating_sub(before));
+    }
+
+    /// Counts a value that the running command gets.
+    pub(super) fn count_got(&mut self, bytes: usize) -> Result<(), Refusal> {
+        self.running.got_bytes += bytes;
+        if self.running.got_bytes <= REPLY_BYTES_MAX {
+            return Ok(());
+        }
+        self.refuse(reply_too_large());
+        Err(reply_too_large())
+    }
+
+    /// Lets the running unit fail as a whole.
+    pub(crate) fn refuse(&mut self, refusal: Refusal) {
+        self.invalid.get_or_insert(Invalid::Refused(refusal));
+    }
+
+    /// The size of the values that commands have read, or of their changes if that is more.
+    pub(crate) fn handled_bytes(&self) -> usize {
+        self.tally.read_bytes.max(self.tally.written_bytes)
+    }
+
+    /// Checks that the results of all commands are right.
+    pub(crate) fn check_results(&self) -> Result<(), Invalid> {
+        self.invalid.clone().map_or(Ok(()), Err)
+    }
+
+    /// Checks the results and the limits, in constant time.
+    pub(crate) fn check(&self) -> Result<(), Invalid> {
+        self.check_results()?;
+        let (limits, tally, keys) = (&self.limits, &self.tally, self.slots.len());
+        limits.check_keys(keys).map_err(Invalid::Refused)?;
+        limits.check_write(tally.written_bytes + tally.published_bytes).map_err(Invalid::Refused)?;
+        limits.check_held(tally.held_bytes(), tally.effect <= Effect::Removes).map_err(Invalid::Refused)?;
+        let size = Size::of(keys, tally.held_bytes());
+        if size > self.size_max { Err(Invalid::Outgrown(size)) } else { Ok(()) }
+    }
+}

@@ -1,0 +1,60 @@
+//! Runs a unit that is not small: alone, outside the lanes, and when there is memory for it.
+//!
+//! One that writes runs at the leader, where it [reserves](super::reservations) its keys. Meanwhile the followers
+//! forward all their writes, so that the reservation covers the cluster.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use super::attempts::Run;
+use super::execute::REPORTED_KEYS_MAX;
+use super::progress::Progress;
+use super::reservations::Reservation;
+use crate::limits::Size;
+use crate::map::Map;
+use crate::shared::Shared;
+use crate::unit::{Unit, UnitResult};
+
+/// Returns the one result.
+pub(super) async fn run(
+    shared: &Arc<Shared>,
+    map: &Map,
+    unit: &Arc<Unit>,
+    (mut size, mut reservation): (Size, Option<Reservation>),
+    may_forward: bool,
+) -> Vec<UnitResult> {
+    let (units, runner) = (std::slice::from_ref(unit), &shared.runner);
+    let may_conflict = unit.writes() && !unit.is_blind();
+    let needs_leader = may_conflict && map.takes_large_writes();
+    if let Some(link) = shared.relay.link().filter(|_| needs_leader && may_forward) {
+        reservation = None;
+        if let Some(results) = link.run(map.database, units).await {
+            return results;
+        }
+    }
+    let named = || unit.lane_keys(map.database).take(REPORTED_KEYS_MAX);
+    let reservation = reservation.or_else(|| may_conflict.then(|| runner.reservations.reserve(named())));
+    let _gathering = needs_leader.then(|| shared.relay.gather_writes());
+    // Otherwise it would only find out at its end that it must wait.
+    let earlier = runner.reservations.before(reservation.as_ref());
+    let mut awaited = may_conflict.then(|| named().find_map(|key| earlier.of_key(key))).flatten();
+    drop(earlier);
+    loop {
+        if let Some(reserved) = awaited.take() {
+            reserved.ended().await;
+        }
+        let memory = if size == Size::Large { &runner.large_units } else { &runner.medium_units };
+        let _permit = memory.acquire().await.expect("it is never closed");
+        // The writes that were on their way are mostly applied after an empty transaction.
+        if may_conflict && let Err(error) = map.advance_time(Bytes::from_static(b"-")).await {
+            return vec![Err(error)];
+        }
+        match Run::new(shared, map, units, None).with_size(size, reservation.as_ref()).finish().await {
+            Progress::Done(results) => return results,
+            Progress::Waits(reserved) => awaited = Some(reserved),
+            Progress::Outgrown(needed, _) => size = needed,
+            Progress::Yielded | Progress::BusyElsewhere => unreachable!("only the batch of a lane ends so"),
+        }
+    }
+}

@@ -1,0 +1,20 @@
+//! What has become of some units.
+
+use std::sync::Arc;
+
+use super::reservations::{Reservation, Reserved};
+use crate::limits::Size;
+use crate::unit::UnitResult;
+
+pub(super) enum Progress {
+    /// The results of the first units, at least of one. In all other cases, no unit has had an effect.
+    Done(Vec<UnitResult>),
+    /// They use keys of another batch, and are to run after it.
+    Yielded,
+    /// They are to run at the leader.
+    BusyElsewhere,
+    /// The first one changes a key of a large unit, and is to run after that.
+    Waits(Arc<Reserved>),
+    /// The first one is to run alone, with this size. The keys that it has used so far may be reserved for it.
+    Outgrown(Size, Option<Reservation>),
+}

@@ -1,0 +1,160 @@
+//! The keys that large units are using. It has no I/O and no clock.
+//!
+//! A large unit would conflict for ever with the workers of its queue. So it *reserves* each key that it uses, until it
+//! has ended. A unit that changes such a key is not committed: it leaves its lane, waits, and runs again. So it holds
+//! up nobody else. A large unit only waits for earlier ones, so none waits for ever.
+//!
+//! Like lanes, reservations only prevent conflicts. The conditions of transactions keep results right without them.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use bytes::Bytes;
+use foldhash::HashSet;
+use raftmap::state::{ElementsId, Record};
+use tokio_util::sync::CancellationToken;
+
+use crate::source::{Pairs, Source};
+use crate::unit::{Key, lane_key};
+
+/// The keys are spread over this many sets, so that none is locked for long while it grows.
+const SHARDS: usize = 32;
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[derive(Default)]
+pub(super) struct Reservations {
+    /// The earliest one is first.
+    all: Mutex<Vec<Arc<Reserved>>>,
+    has_any: AtomicBool,
+}
+
+/// The keys of one unit.
+#[derive(Default)]
+pub(super) struct Reserved {
+    keys: [Mutex<HashSet<Key>>; SHARDS],
+    ended: CancellationToken,
+}
+
+/// Releases its keys on drop.
+pub(super) struct Reservation {
+    of: Arc<Reservations>,
+    reserved: Arc<Reserved>,
+}
+
+/// The reservations that a unit must respect.
+#[derive(Default)]
+pub(super) struct Earlier(Vec<Arc<Reserved>>);
+
+impl Reservations {
+    pub(super) fn reserve(self: &Arc<Self>, keys: impl IntoIterator<Item = Key>) -> Reservation {
+        let reserved = Arc::new(Reserved::default());
+        keys.into_iter().for_each(|key| reserved.add(key));
+        let mut all = lock(&self.all);
+        all.push(Arc::clone(&reserved));
+        self.has_any.store(true, Ordering::Relaxed);
+        Reservation { of: Arc::clone(self), reserved }
+    }
+
+    /// Those before `own`; all for a unit that has none.
+    pub(super) fn before(&self, own: Option<&Reservation>) -> Earlier {
+        if !self.has_any.load(Ordering::Relaxed) {
+            return Earlier::default();
+        }
+        let is_other =
+            |reserved: &&Arc<Reserved>| own.is_none_or(|own| !Arc::ptr_eq(&own.reserved, reserved));
+        Earlier(lock(&self.all).iter().take_while(is_other).cloned().collect())
+    }
+}
+
+impl Reserved {
+    fn shard(&self, key: Key) -> MutexGuard<'_, HashSet<Key>> {
+        lock(&self.keys[usize::from(key.to_le_bytes()[0]) % SHARDS])
+    }
+
+    fn add(&self, key: Key) {
+        self.shard(key).insert(key);
+    }
+
+    pub(super) async fn ended(&self) {
+        self.ended.cancelled().await;
+    }
+}
+
+impl Earlier {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// The latest one that has this key.
+    pub(super) fn of_key(&self, key: Key) -> Option<Arc<Reserved>> {
+        self.0.iter().rfind(|reserved| reserved.shard(key).contains(&key)).cloned()
+    }
+}
+
+impl Reservation {
+    /// A source that reserves each key that is read from it.
+    pub(super) fn extend_by(&self, source: Arc<dyn Source>) -> Arc<dyn Source> {
+        Arc::new(Reserving(source, Arc::clone(&self.reserved)))
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        let mut all = lock(&self.of.all);
+        all.retain(|other| !Arc::ptr_eq(other, &self.reserved));
+        self.of.has_any.store(!all.is_empty(), Ordering::Relaxed);
+        drop(all);
+        self.reserved.ended.cancel();
+    }
+}
+
+struct Reserving(Arc<dyn Source>, Arc<Reserved>);
+
+impl Source for Reserving {
+    fn level(&self) -> u8 {
+        self.0.level()
+    }
+
+    fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
+        self.1.add(lane_key(database, key));
+        self.0.get(database, key)
+    }
+
+    fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {
+        self.0.element(id, name)
+    }
+
+    fn element_names(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
+        self.0.element_names(id, range, reverse)
+    }
+
+    fn elements(&self, id: ElementsId, range: (&[u8], &[u8]), reverse: bool) -> Pairs<'_> {
+        self.0.elements(id, range, reverse)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::FutureExt;
+
+    use super::*;
+
+    #[test]
+    fn a_unit_only_waits_for_earlier_reservations_of_its_keys() {
+        let all = Arc::new(Reservations::default());
+        let (first, second) = (all.reserve([1, 2]), all.reserve([2, 3]));
+        let waits = |own| [1, 2, 3, 4].map(|key| all.before(own).of_key(key).is_some());
+        assert_eq!(waits(None), [true, true, true, false]);
+        assert_eq!(waits(Some(&first)), [false; 4]);
+        assert_eq!(waits(Some(&second)), [true, true, false, false]);
+        let awaited = all.before(Some(&second)).of_key(2).unwrap();
+        assert_eq!(awaited.ended().now_or_never(), None);
+        drop(first);
+        assert_eq!(awaited.ended().now_or_never(), Some(()));
+        drop(second);
+        assert!(all.before(None).is_empty());
+    }
+}
