@@ -104,13 +104,13 @@ impl Client {
         self.call_with_size(request, 0).await
     }
 
-    /// Like [`Self::call`], with more time for each attempt to send about this many bytes.
+    /// Like [`Self::call`], with more time to send about this many bytes.
     pub(crate) async fn call_with_size<C: Call>(
         &self,
         request: C,
         bytes: usize,
     ) -> Result<C::Response, Error> {
-        let mut attempts = self.attempts(None);
+        let mut attempts = self.attempts(Some(self.timeouts(None).call + sending_time(bytes)));
         loop {
             match attempts.call(&request, Target::Leader, bytes).await {
                 Ok(response) => return Ok(response),

@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use raftmap_client::{Client, Code, Expected};
 use raftmap_redis::Kind;
-use raftmap_redis::dump::needs_queues;
+use raftmap_redis::dump::{needs_large_writes, needs_queues};
 use raftmap_state::validate::{KEY_BYTES_CEILING, RequestLimits, VALUE_BYTES_CEILING};
 use raftmap_state::{
     LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_QUEUES, LEVEL_OF_VERSIONS,
@@ -105,6 +105,7 @@ pub(super) async fn check_versions(client: &Client) -> Result<(), Failure> {
 /// The feature level that a key with this value needs.
 pub(super) fn level_of(value: &[u8], has_elements: bool) -> u8 {
     match Kind::of(value) {
+        _ if needs_large_writes(value) => LEVEL_OF_LARGE_WRITES,
         _ if needs_queues(value) => LEVEL_OF_QUEUES,
         Some(Kind::Set | Kind::SortedSet) => LEVEL_OF_ELEMENTS,
         _ if has_elements => LEVEL_OF_ELEMENTS,

@@ -126,7 +126,7 @@ impl RedisCopy {
         if matches!(&value, Value::String(string) if is_collection(string)) {
             return Err("whose string begins as raftmap's collections do".to_owned());
         }
-        let (value, elements) = value.encode(self.limits.value_bytes_max)?;
+        let (value, elements) = value.encode_at(self.features.level, self.limits.value_bytes_max)?;
         match () {
             () if is_string || level_of(&value, elements.is_some()) <= self.features.level.max(1) => {
                 Ok((value, elements))

@@ -6,7 +6,7 @@ use bytes::{Buf, Bytes};
 use raftmap::state::internal::needs_elements;
 
 use crate::codec::{take_bytes, take_each, take_u64};
-use crate::collection::{HEADER_BYTES, Kind, Type};
+use crate::collection::{HEADER_BYTES, Kind, Type, needs_large_writes};
 
 /// In a sorted set, the first byte of the highest level of ranks, which counts all members, and of long members.
 const TOP_RANKS: u8 = 4;
@@ -45,7 +45,7 @@ impl Header {
             Type::List => {
                 let spans = take_each(rest, |run| {
                     let (first, end) = (take_u64(run)?, take_u64(run)?);
-                    let _items = (value[HEADER_BYTES - 2] == b'4').then(|| take_u64(run));
+                    let _items = needs_large_writes(value).then(|| take_u64(run));
                     end.checked_sub(first)
                 })?;
                 header.holes = spans.into_iter().try_fold(0, u64::checked_add)?.checked_sub(len)?;
