@@ -33,6 +33,11 @@ impl Command {
         matches!(self.name, "publish" | "spublish")
     }
 
+    /// A leader of an earlier release would close its link to a follower that forwards such a command.
+    pub(crate) fn is_new_at_level_15(&self) -> bool {
+        matches!(self.name, "bitcount" | "bitop" | "bitpos" | "pfadd" | "pfcount" | "pfmerge" | "spublish")
+    }
+
     /// Whether its "keys" are channels.
     pub(crate) fn names_channels(&self) -> bool {
         self.publishes() || matches!(self.run, Run::Connection(of) if of.changes_subscriptions())

@@ -61,7 +61,10 @@ pub(crate) async fn run(
     units: &[Arc<Unit>],
     origin: Origin,
 ) -> Vec<UnitResult> {
-    let (units, may_forward) = (within_size(units), origin == Origin::Client);
+    let units = within_size(units);
+    let has_new_command =
+        || units.iter().flat_map(|unit| unit.steps()).any(|step| step.command.is_new_at_level_15());
+    let may_forward = origin == Origin::Client && (!has_new_command() || map.takes_large_writes());
     loop {
         match run_once(shared, map, units, may_forward).await {
             Progress::Done(results) => return results,
