@@ -180,7 +180,7 @@ impl<'a> Query<'a> {
         let (inputs, mut bytes) = (Vec::from_iter(self.keys.iter().map(|key| draft.loaded(key))), 0);
         let elements = self.elements(&inputs, kind, |member_bytes| {
             bytes += ELEMENT_BYTES + member_bytes;
-            if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok(()) }
+            draft.limits().check_write(bytes)
         })?;
         let result = draft.build(kind, elements)?;
         Ok(Reply::count(draft.store(key, result)))

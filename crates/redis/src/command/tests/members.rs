@@ -4,6 +4,7 @@ use raftmap::state::{ElementsEntry, LEVEL_OF_LARGE_WRITES};
 
 use super::*;
 use crate::dump::{Value, needs_large_writes};
+use crate::limits::Limits;
 
 /// Counts the bytes of the elements that are read.
 struct Weighing(Arc<dyn Source>, AtomicUsize);
@@ -127,6 +128,43 @@ fn similar_members(len: usize) {
         );
         let sorted = Reply::Array((0..len).map(|nth| Reply::Bulk(job(BYTES, nth))).collect());
         assert!(database.call("ZRANGE z 0 -1", &[]).0 == sorted, "{:?}", &order[..3]);
+    }
+}
+
+#[test]
+fn new_labels_do_not_bring_removed_members_back() {
+    let mut database = Database::new();
+    let converging = |some: std::ops::Range<usize>| {
+        Vec::from_iter(some.flat_map(|nth| ["1".into(), job(200, nth), "1".into(), job(200, 199 - nth)]))
+    };
+    database.run(&format!("ZADD z {}", words(1000, |nth| format!("0 {nth}"))));
+    database.call("ZADD z", &converging(0..55));
+    database.check("ZREMRANGEBYRANK z 0 1049 -> 1050");
+    database.call("ZADD z", &converging(55..100));
+    let sorted = Reply::Array((50..200).map(|nth| Reply::Bulk(job(200, nth))).collect());
+    for steps in [1, 0] {
+        assert!(database.call("ZRANGE z 0 -1", &[]).0 == sorted);
+        assert_eq!(database.call("ZRANK z", &[job(200, 199)]).0, Reply::Integer(149));
+        assert_eq!(database.tend("z", NOW_MS), steps);
+    }
+}
+
+#[test]
+fn entries_and_stored_results_have_the_limits_of_the_port() {
+    let (mut database, word) = (Database::new(), "w".repeat(100_000));
+    let limits = Limits { value_bytes_max: 100_000, write_bytes_max: 100_000, ..Limits::default() };
+    database.run(&format!("ZADD z 1 a{word} 1 b{word} 1 c{word}"));
+    for (line, setting) in [
+        (&format!("XADD x * a {word} b {word} c {word}")[..], "--redis-value-bytes-max"),
+        ("ZUNIONSTORE x 1 z", "--redis-write-bytes-max"),
+        ("ZDIFFSTORE x 1 z", "--redis-write-bytes-max"),
+        ("ZRANGESTORE x z 0 -1", "--redis-write-bytes-max"),
+    ] {
+        let mut draft = database.draft().with_limits(limits);
+        assert!(
+            run_on(&mut draft, line).contains(setting) && draft.take_transaction().is_none(),
+            "{line:.20}"
+        );
     }
 }
 

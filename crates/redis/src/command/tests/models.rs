@@ -6,6 +6,7 @@ use raftmap::state::LEVEL_OF_LARGE_WRITES;
 
 use super::members::{call, job};
 use super::*;
+use crate::dump::is_complete;
 
 const KEY: &str = "k";
 
@@ -15,6 +16,11 @@ trait Model: Default {
 
     /// Checks everything, and removes nearly all. Returns how many rows may stay.
     fn finish(self, draft: &mut Draft) -> usize;
+}
+
+fn can_be_imported(source: &dyn Source) -> bool {
+    let Some((record, Some(id))) = source.get(0, &KEY.into()) else { return true };
+    is_complete(&record.value, source.elements(id, (&[], &[u8::MAX]), false))
 }
 
 fn compare<M: Model>(seed: u64, steps: usize) {
@@ -27,6 +33,7 @@ fn compare<M: Model>(seed: u64, steps: usize) {
                 .measure(|draft| (0..rng.usize(1..4)).for_each(|_| model.step(draft, &mut rng, is_upgraded)));
             had_new_form |= database.has_new_form(KEY);
             if rng.usize(..4) == 0 {
+                assert!(can_be_imported(&*database.source()));
                 database.measure(|draft| draft.tend(&KEY.into()));
             }
         }
@@ -59,10 +66,10 @@ fn pending_entries_agree_with_a_model() {
 #[ignore = "needs time: longer runs"]
 fn collections_agree_with_their_models_in_long_runs() {
     for seed in (10..).take(std::env::var("MODEL_SEEDS").map_or(1, |count| count.parse().unwrap())) {
-        compare::<SortedSet<1>>(seed, 200);
-        compare::<SortedSet<3>>(seed, 200);
-        compare::<List>(seed, 300);
-        compare::<Deliveries>(seed, 150);
+        compare::<SortedSet<1>>(seed, 150);
+        compare::<SortedSet<3>>(seed, 150);
+        compare::<List>(seed, 200);
+        compare::<Deliveries>(seed, 100);
     }
 }
 

@@ -106,6 +106,17 @@ fn a_removal_with_many_gaps_writes_a_bit_for_each_item() {
 }
 
 #[test]
+fn short_runs_with_holes_are_joined() {
+    let mut database = Database::new();
+    let items = words(140, |nth| format!("a{nth} gone b{nth} gone cut{nth}"));
+    database.run_all(&[format!("RPUSH l {items} {}last", "gone ".repeat(4100)), "LREM l 0 gone".to_owned()]);
+    database.run_all(&Vec::from_iter((0..140).map(|nth| format!("LREM l 1 cut{nth}"))));
+    database.tend("l", NOW_MS);
+    assert_eq!(database.run("LRANGE l 0 -1"), words(140, |nth| format!("a{nth} b{nth}")) + " last");
+    assert_eq!((database.rows("l"), database.has_new_form("l")), (281, false));
+}
+
+#[test]
 fn pops_in_one_draft_do_not_read_past_the_earlier_ones() {
     let mut database = Database::new();
     database.fill("z", 1500, 10);
