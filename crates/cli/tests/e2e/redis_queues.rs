@@ -164,6 +164,24 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
     with_addresses(&world, move |_| wait_for(&other, "LRANGE jobs 0 -1", "[reset unconfirmed]")).await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+async fn with_receipts_an_item_returns_if_a_script_has_only_popped_it() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let leader = world.leader().await.unwrap();
+    let address = Redis::address_of(&world, leader).unwrap();
+    tokio::task::block_in_place(|| send(&mut connect(&address, 0), "ZADD due 1 moved 2 named 3 popped"));
+    let pop = "local job = redis.call('zrange', 'due', 0, 0)[1] redis.call('zrem', 'due', job)";
+    for rest in ["redis.call('lpush', 'active', job)", "", ""] {
+        let mut resetting = TcpStream::connect(&address).await.unwrap();
+        resetting
+            .write_all(format!("EVAL \"{pop} {rest} return job\" 0 named\r\n").as_bytes())
+            .await
+            .unwrap();
+        resetting.readable().await.unwrap();
+    }
+    with_addresses(&world, move |_| wait_for(&address, "ZRANGE due 0 -1 WITHSCORES", "[popped 3]")).await;
+}
+
 /// Celery drops a job that it cannot note as unacknowledged, and closes its connections.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: a real timeout"]

@@ -98,7 +98,11 @@ impl<'a> Connection<'a> {
             }
             Run::Connection(of) if of.is_script() => {
                 script::call_of(&self.shared.scripts, of, &words, rights).map(|call| {
-                    Planned::Unit(Some(self.map), Unit::of(Task::Script(Arc::new(call))), ReplyKind::Single)
+                    let unit = Unit {
+                        needs_receipt: self.shared.receipts.is_some(),
+                        ..Unit::of(Task::Script(Arc::new(call)))
+                    };
+                    Planned::Unit(Some(self.map), unit, ReplyKind::Single)
                 })
             }
             Run::Connection(of) => self.run_connection_command(of, words, rights).await?.map(Planned::Reply),

@@ -16,7 +16,7 @@ use crate::refusal::{Refusal, reply_too_large};
 use crate::reply::{REPLY_BYTES_MAX, Reply};
 use crate::script::Interpreter;
 use crate::timers::Action;
-use crate::unit::{Key, Task, Unit, lane_key};
+use crate::unit::{Key, Task, Unit, lane_key, write_receipt};
 
 /// No further unit joins a draft that has reached one of these limits. They keep a transaction within one log
 /// entry, and keep others from waiting long for its keys.
@@ -183,9 +183,10 @@ impl Execution {
             Task::Refused(refusal) => replies.push(Reply::Error(refusal.0.clone())),
             Task::Script(call) => {
                 let interpreter = interpreter.as_mut().expect("units with scripts have an interpreter");
-                let reply;
-                (reply, draft) = interpreter.run(call, draft)?;
+                let (reply, undo);
+                (reply, draft, undo) = interpreter.run(call, draft, unit.needs_receipt)?;
                 replies.push(reply);
+                replies.extend(undo.and_then(|undo| write_receipt(&mut draft, &undo)));
             }
             Task::Timer(key) => replies.push(fire(&mut draft, key)),
             Task::Wake { keys, new } => self.serving.iter_mut().for_each(|serving| {

@@ -20,6 +20,7 @@ use crate::draft::Draft;
 use crate::map::MapError;
 use crate::refusal::Refusal;
 use crate::reply::Reply;
+use crate::request::Request;
 use crate::shared::Shared;
 
 /// The maximum number of engines that a thread keeps, and the memory that each may use between runs.
@@ -58,14 +59,19 @@ impl Interpreter {
     }
 
     /// Runs a script. Returns its reply, and the draft with its changes.
-    pub(crate) fn run(&mut self, call: &Arc<Call>, draft: Draft) -> Result<(Reply, Draft), MapError> {
+    pub(crate) fn run(
+        &mut self,
+        call: &Arc<Call>,
+        draft: Draft,
+        needs_undo: bool,
+    ) -> Result<(Reply, Draft, Option<Request>), MapError> {
         let _budget = budget::begin(draft.limits());
         let loaded = match self.load(call) {
             Ok(loaded) => loaded,
-            Err(refusal) => return Ok((Reply::Error(refusal.0), draft)),
+            Err(refusal) => return Ok((Reply::Error(refusal.0), draft, None)),
         };
         let run = || evaluate(&loaded.lua, &loaded.script, call);
-        let result = host::with_script(draft, (&self.shared, &self.runtime), call, run)?;
+        let result = host::with_script(draft, (&self.shared, &self.runtime), (call, needs_undo), run)?;
         let is_small = || loaded.lua.used_memory() <= KEPT_BYTES_MAX;
         // A stop can leave an engine that fails at every instruction.
         if budget::stopped().is_none() && (is_small() || (loaded.lua.gc_collect().is_ok() && is_small())) {

@@ -10,6 +10,7 @@ use tokio::runtime::Handle;
 
 use super::budget;
 use super::call::Call;
+use super::pop::Pop;
 use super::progress::Progress;
 use super::tables::build;
 use super::values::from_reply;
@@ -22,6 +23,7 @@ use crate::number::format_double;
 use crate::pubsub::{self, Numbers};
 use crate::refusal::Refusal;
 use crate::reply::{OK, Reply, Version};
+use crate::request::Request;
 use crate::scan::{self, KeyFilter};
 use crate::sentinel::ClientRoute;
 use crate::server;
@@ -50,19 +52,21 @@ struct Running {
     error: Option<MapError>,
     progress: Progress,
     has_written: bool,
+    pop: Pop,
 }
 
 thread_local! {
     static RUNNING: RefCell<Option<Running>> = const { RefCell::new(None) };
 }
 
-/// Calls `run`, which runs a script on this thread. Returns its reply, and the draft with its changes.
+/// Calls `run`, which runs a script on this thread. Returns its reply, the draft with its changes and, if
+/// `needs_undo`, the request that reverts a [pop](super::pop).
 pub(super) fn with_script(
     draft: Draft,
     (shared, runtime): (&Arc<Shared>, &Handle),
-    call: &Arc<Call>,
+    (call, needs_undo): (&Arc<Call>, bool),
     run: impl FnOnce() -> Result<Reply, Refusal>,
-) -> Result<(Reply, Draft), MapError> {
+) -> Result<(Reply, Draft, Option<Request>), MapError> {
     let database = draft.database();
     let progress = Progress::new(draft.len(), draft.limits().write_keys_max);
     RUNNING.replace(Some(Running {
@@ -76,17 +80,20 @@ pub(super) fn with_script(
         error: None,
         progress,
         has_written: false,
+        pop: if needs_undo { Pop::Possible } else { Pop::RuledOut },
     }));
     let reply = run();
     let Some(mut running) = RUNNING.take() else { unreachable!("nothing else takes it") };
     // The caller finds out why, and discards the reply.
     if running.draft.check().is_err() {
-        return Ok((Reply::Null, running.draft));
+        return Ok((Reply::Null, running.draft, None));
     }
     running.select(database);
-    let Running { draft, others, error, .. } = running;
+    let Running { draft, others, error, pop, .. } = running;
     error.map_or(Ok(()), Err)?;
-    Ok((reply.map_err(MapError::Invalid)?, draft.combine(others)))
+    let reply = reply.map_err(MapError::Invalid)?;
+    let undo = pop.undo(call, &reply).filter(|_| others.is_empty());
+    Ok((reply, draft.combine(others), undo))
 }
 
 /// The number of words in a command, and a list of them. Lua passes up to 8,000 arguments, but `mlua` takes fewer.
@@ -180,7 +187,7 @@ impl Running {
             self.shared.server.check_memory()?;
         }
         let connection_command = match command.run {
-            Run::Draft(_) => return command.run_as_part(&mut self.draft, words),
+            Run::Draft(_) => return self.pop.run(command, words, &mut self.draft),
             Run::Connection(connection_command) => connection_command,
         };
         match connection_command {

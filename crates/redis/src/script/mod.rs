@@ -11,6 +11,7 @@ mod json;
 mod json_decode;
 mod json_settings;
 mod pack;
+mod pop;
 mod progress;
 mod structs;
 mod tables;

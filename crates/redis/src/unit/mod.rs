@@ -46,7 +46,7 @@ pub(crate) type UnitResult = Result<Option<Vec<Reply>>, MapError>;
 pub(crate) struct Unit {
     pub(crate) tasks: Vec<Task>,
     pub(crate) watched: Vec<(Bytes, KeyState)>,
-    /// Whether its one command writes a receipt if it pops something. The name of that is then a second reply.
+    /// Whether its one task writes a receipt if it pops something. The name of that is then a second reply.
     pub(crate) needs_receipt: bool,
 }
 
@@ -78,14 +78,9 @@ impl Step {
 
     pub(crate) fn run(&self, draft: &mut Draft, needs_receipt: bool, replies: &mut Vec<Reply>) {
         let reply = self.command.run_on(draft, &self.words).unwrap_or_else(|refusal| Reply::Error(refusal.0));
-        let undo = (needs_receipt && draft.check_queues().is_ok()).then(|| self.undo(&reply)).flatten();
+        let undo = needs_receipt.then(|| self.undo(&reply)).flatten();
         replies.push(reply);
-        let Some(undo) = undo else { return };
-        let name = timers::new_receipt(draft.now_ms());
-        let request = [&["rpush".into(), name.clone()], &undo[..]].concat();
-        if command::find(&request).and_then(|command| command.run_for_receipt(draft, &request[1..])).is_ok() {
-            replies.push(Reply::Bulk(name));
-        }
+        replies.extend(undo.and_then(|undo| write_receipt(draft, &undo)));
     }
 
     /// See [`Command::wait`].
@@ -97,6 +92,15 @@ impl Step {
     pub(crate) fn undo(&self, reply: &Reply) -> Option<Request> {
         self.command.undo(&self.words, reply)
     }
+}
+
+/// Stores the request that puts popped elements back. Returns the name of this receipt.
+pub(crate) fn write_receipt(draft: &mut Draft, undo: &[Bytes]) -> Option<Reply> {
+    draft.check_queues().ok()?;
+    let name = timers::new_receipt(draft.now_ms());
+    let request = [&["rpush".into(), name.clone()], undo].concat();
+    command::find(&request).and_then(|command| command.run_for_receipt(draft, &request[1..])).ok()?;
+    Some(Reply::Bulk(name))
 }
 
 impl Unit {
