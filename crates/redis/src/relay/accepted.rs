@@ -4,9 +4,11 @@ use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use bytes::Bytes;
 use foldhash::HashMap;
 use raftmap::node::Node;
 use raftmap::peers::{LinkReader, LinkWriter};
+use tokio::task::spawn_blocking;
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
@@ -56,6 +58,19 @@ async fn serve(shared: Arc<Shared>, reader: LinkReader, writer: LinkWriter) {
     }
 }
 
+/// A transaction can have a million commands, so another thread decodes a long message.
+async fn decode(message: Bytes, receiver: &mut Receiver) -> Option<(u64, ToLeader)> {
+    const SHORT_BYTES_MAX: usize = 1 << 20;
+    if message.len() <= SHORT_BYTES_MAX {
+        return ToLeader::decode(message, receiver);
+    }
+    let mut taken = std::mem::take(receiver);
+    let (decoded, taken) =
+        spawn_blocking(move || (ToLeader::decode(message, &mut taken), taken)).await.ok()?;
+    *receiver = taken;
+    decoded
+}
+
 impl Accepted {
     /// Ends with the link, or at a message that no follower sends.
     async fn read(self: &Arc<Self>, mut inbox: Inbox) -> Option<()> {
@@ -71,7 +86,7 @@ impl Accepted {
                 mesh::answer(&self.shared, server, inbox, &self.outbox).await;
                 return None;
             }
-            let (number, message) = ToLeader::decode(message, &mut receiver)?;
+            let (number, message) = decode(message, &mut receiver).await?;
             let (this, mut waiting) =
                 (Arc::clone(self), self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
             match message {
