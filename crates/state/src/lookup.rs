@@ -1,6 +1,5 @@
 //! Reads single rows from a snapshot of the engine.
 
-use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex, Membership};
 
 use crate::engine::Snapshot;
@@ -8,6 +7,8 @@ use crate::error::StateError;
 use crate::format::{Applied, MapIdRow, MapRow, decode_membership, decode_scanned, table};
 use crate::map_name::{MapId, MapName};
 use crate::record::Record;
+use crate::request::Condition;
+use crate::whole_hash::Joiner;
 
 impl Applied {
     /// Reads the row of the applied state, or returns the initial state if there is none.
@@ -34,14 +35,16 @@ pub(crate) fn map_id(
     Ok(row.map(MapIdRow::decode).transpose()?.map_or(MapId::NONE, |row| row.id))
 }
 
-/// Reads a key; `None` if it does not exist or has expired.
-pub(crate) fn read_key(
+/// Reads the record that a condition compares; `None` if the key does not exist or has expired.
+pub(crate) fn read_compared(
     snapshot: &impl Snapshot,
     map: MapId,
-    key: &Bytes,
+    Condition { key, expected }: &Condition,
     applied: &Applied,
 ) -> Result<Option<Record>, StateError> {
-    Ok(live_row(snapshot, map, key, applied)?.map(|row| row.into_record(key.clone(), applied.offset)))
+    let Some(row) = live_row(snapshot, map, key, applied)? else { return Ok(None) };
+    let row = Joiner::for_condition(applied.level, expected).in_snapshot(snapshot, row)?;
+    Ok(Some(row.into_record(key.clone(), applied.offset)))
 }
 
 /// The row of a key, unless it has expired.

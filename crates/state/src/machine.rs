@@ -1,6 +1,7 @@
 //! The state machine: applies committed entries, in order, to the rows of an engine.
 
 mod awaited;
+mod changes;
 mod large;
 mod maps;
 mod records;
@@ -429,10 +430,7 @@ impl<E: Engine> StateMachine<E> {
         self.sessions.remove_expired(overlay, self.applied.expiry);
 
         if self.keeps_changes || self.changes.has_listeners() {
-            let offset = self.applied.offset;
-            let at = Moment::new(position.index, self.applied.expiry, offset);
-            let (changed, buffer) = (overlay.map_changes(&self.maps), &mut self.change_buffer);
-            changes.extend(changed.map(|change| Change::new(buffer, at, offset, change)));
+            self.add_changes(overlay, position.index, changes)?;
         }
         if !self.awaited.is_empty() {
             self.update_awaited(overlay)?;

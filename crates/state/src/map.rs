@@ -24,6 +24,7 @@ use crate::request::{
     WriteRequest,
 };
 use crate::time_offset::TimeOffset;
+use crate::whole_hash::Joiner;
 
 /// Why a write stopped early.
 enum WriteError {
@@ -65,6 +66,8 @@ pub(crate) struct MapStep<'a, 'o, E: Engine> {
     pub(crate) any_elements: bool,
     /// What the engine has for the next key that is read, if that is [known](crate::large::EarlierRows::next).
     pub(crate) earlier_row: Cell<Option<Bytes>>,
+    /// Active only for a write that returns records.
+    pub(crate) joiner: Joiner,
 }
 
 /// Adds up the size of a response as it is built, so that a too large one is rejected before it takes much memory.
@@ -99,6 +102,13 @@ impl<E: Engine> MapStep<'_, '_, E> {
         answer_bytes_max: u32,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let before = self.overlay.mark();
+        if !matches!(
+            request,
+            WriteRequest::Put(Put { return_previous: false, .. })
+                | WriteRequest::Delete(Delete { return_previous: false, .. })
+        ) {
+            self.joiner = Joiner::new(self.level);
+        }
         let answer = AnswerSize::new(answer_bytes_max).and_then(|size| match request {
             WriteRequest::Put(put) => self.put_all(put, size),
             WriteRequest::Delete(delete) => self.delete_all(delete, size),
@@ -204,13 +214,17 @@ impl<E: Engine> MapStep<'_, '_, E> {
         })
     }
 
-    fn holds(&self, condition: &Condition) -> Result<bool, StateError> {
-        let record = self.get(condition.key.clone())?;
+    fn holds(&mut self, condition: &Condition) -> Result<bool, StateError> {
+        let row = self.row(&table::map_key(self.id, &condition.key))?.filter(|row| row.is_live(self.expiry));
+        // The size of the request bounds this work: the first hash that differs from its condition is the last one read.
+        let mut joiner = Joiner::for_condition(self.level, &condition.expected);
+        let row = row.map(|row| joiner.in_overlay(self.overlay, row)).transpose()?;
+        let record = row.map(|row| row.into_record(Bytes::new(), self.offset));
         Ok(condition.expected.is_met_by(record.as_ref()))
     }
 
-    fn get(&self, key: Bytes) -> Result<Option<Record>, StateError> {
-        Ok(self.row(&table::map_key(self.id, &key))?.and_then(|row| self.visible(row, key)))
+    fn get(&mut self, key: Bytes) -> Result<Option<Record>, StateError> {
+        self.row(&table::map_key(self.id, &key))?.map_or(Ok(None), |row| self.visible(row, key))
     }
 
     /// Sets a key. Returns the previous record if `returns_previous`. The old row may have to be read just to remove
@@ -229,7 +243,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
             value: entry.value,
         };
         self.set(&entry.key, row_key, old.as_ref(), &row);
-        Ok(old.and_then(|old| self.visible(old, entry.key)))
+        old.map_or(Ok(None), |old| self.visible(old, entry.key))
     }
 
     /// Replaces the row `old`.
@@ -249,7 +263,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
         if row != old {
             self.set(&key, row_key, Some(&old), &row);
         }
-        Ok(Some(row.into_record(key, self.offset)))
+        self.record(row, key).map(Some)
     }
 
     /// Adds to a number and returns the updated record.
@@ -283,7 +297,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
         }
         self.move_deadline(&key, old.deadline_ms, None);
         self.overlay.drop_elements(old.elements);
-        Ok(self.visible(old, key))
+        self.visible(old, key)
     }
 
     /// The stored row, which may belong to an expired key.
@@ -295,8 +309,13 @@ impl<E: Engine> MapStep<'_, '_, E> {
         Ok(row.map(MapRow::decode).transpose()?)
     }
 
-    fn visible(&self, row: MapRow, key: Bytes) -> Option<Record> {
-        row.is_live(self.expiry).then(|| row.into_record(key, self.offset))
+    fn visible(&mut self, row: MapRow, key: Bytes) -> Result<Option<Record>, StateError> {
+        row.is_live(self.expiry).then(|| self.record(row, key)).transpose()
+    }
+
+    /// The row may just have been replaced or deleted: its elements are removed only after the write.
+    fn record(&mut self, row: MapRow, key: Bytes) -> Result<Record, StateError> {
+        Ok(self.joiner.in_overlay(self.overlay, row)?.into_record(key, self.offset))
     }
 
     fn deadline(&self, ttl: NonZeroU64) -> NonZeroU64 {

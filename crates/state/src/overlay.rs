@@ -186,6 +186,11 @@ impl<'a, E: Engine> Overlay<'a, E> {
         Ok(self.engine.snapshot().read_values(&[address])?.remove(0))
     }
 
+    /// Counts memory that the batch takes elsewhere.
+    pub(crate) fn add_bytes(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+
     /// About how much memory the changes of the batch take.
     pub(crate) fn bytes(&self) -> usize {
         self.bytes + self.filed_bytes.get()

@@ -18,15 +18,15 @@ use crate::error::StateError;
 use crate::format::{Applied, MapRow, decode_member, decode_member_address_row, table};
 use crate::gaps::Gaps;
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
-use crate::lookup::{live_row, map_id, read_key, read_membership};
+use crate::lookup::{live_row, map_id, read_compared, read_membership};
 use crate::map_name::MapName;
 use crate::records::{PublishedRecords, Records};
 use crate::request::{Condition, Get, Scan};
 use crate::scan::{ElementsReader, Extras, ScanCursor, live_rows, visible_rows};
 use crate::snapshot::{SnapshotReader, portable_rows};
 use crate::versioned::{self, Summaries};
-use crate::watch::{ChangeLog, ChangedKeys};
-use crate::whole_hash::{self, Joined, WHOLE_HASH_BYTES_MAX};
+use crate::watch::{ChangeLog, ChangedKeys, MapChange};
+use crate::whole_hash::{self, Joined, Joiner, WHOLE_HASH_BYTES_MAX};
 
 /// A handle for reads. Clones share the engine.
 ///
@@ -125,9 +125,9 @@ impl<E: Engine> MapView<E> {
     /// If the engine fails; the node must stop.
     pub fn meets(&self, map: &MapName, conditions: &[Condition]) -> Result<bool, StateError> {
         let map = map_id(&*self.snapshot, &self.applied, map)?;
-        for Condition { key, expected } in conditions {
-            let record = read_key(&*self.snapshot, map, key, &self.applied)?;
-            if !expected.is_met_by(record.as_ref()) {
+        for condition in conditions {
+            let record = read_compared(&*self.snapshot, map, condition, &self.applied)?;
+            if !condition.expected.is_met_by(record.as_ref()) {
                 return Ok(false);
             }
         }
@@ -168,6 +168,28 @@ impl<E: Engine> Reader<E> {
     /// The latest changes, for [`crate::Watcher`].
     pub(crate) fn changes(&self) -> &ChangeLog {
         &self.changes
+    }
+
+    /// Joins the small hashes in the changes at these positions. Returns `false` if one has changed again, or if that
+    /// takes too much work.
+    pub(crate) fn join_hashes(
+        &self,
+        map: &MapName,
+        changes: &mut [MapChange],
+        positions: &[usize],
+    ) -> Result<bool, StateError> {
+        let (snapshot, applied) = self.view()?;
+        let (map, mut joiner) = (map_id(&snapshot, &applied, map)?, Joiner::new(applied.level));
+        for nth in positions {
+            let record = &mut changes[*nth].record;
+            match live_row(&snapshot, map, &record.key, &applied)? {
+                Some(row) if row.revision == record.revision && joiner.is_active() => {
+                    record.value = joiner.in_snapshot(&snapshot, row)?.value;
+                }
+                _ => return Ok(false),
+            }
+        }
+        Ok(true)
     }
 
     /// The keys that changed recently. The result does not keep the engine open.

@@ -47,6 +47,7 @@ mod ports;
 mod redis;
 mod redis_access;
 mod redis_databases;
+mod redis_hashes;
 mod redis_members;
 mod redis_pipelines;
 mod redis_pubsub;

@@ -89,7 +89,9 @@ impl NodeWatch {
         }
         let state = node.shared.state.get();
         self.before = self.watcher.clone();
-        let page = if self.watcher.reads_records() {
+        let page = if let Some(page) = self.watcher.next_without_disk(&state.reader, bytes_max) {
+            page
+        } else {
             let watches = Arc::clone(&node.shared.watches);
             let _permit = watches.transfers.acquire().await;
             let (mut watcher, held) = (self.watcher.clone(), Arc::clone(&state));
@@ -97,8 +99,6 @@ impl NodeWatch {
             let (page, watcher) = node.blocking(read).await?;
             self.watcher = watcher;
             page
-        } else {
-            self.watcher.next(&state.reader, bytes_max)
         };
         let page = page.map_err(|error| node.state_failed(error))?;
         self.is_caught_up = page.is_none();

@@ -6,11 +6,12 @@ use super::StateMachine;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{Applied, MapRow};
-use crate::lookup::read_key;
+use crate::lookup::read_compared;
 use crate::map_name::MapId;
 use crate::overlay::Overlay;
 use crate::request::Condition;
 use crate::watch::{Awaited, ChangeKind, KeyChange};
+use crate::whole_hash::{self, Joiner};
 
 impl<E: Engine> StateMachine<E> {
     /// Adds a condition to wait for. [`Self::satisfied`] returns `number` once it holds.
@@ -23,7 +24,7 @@ impl<E: Engine> StateMachine<E> {
                 let (snapshot, applied) = (self.engine.snapshot(), self.applied);
                 let id = self.maps.id(&map).unwrap_or(MapId::NONE);
                 let with_record = |condition: Condition| {
-                    let record = read_key(&snapshot, id, &condition.key, &applied)?;
+                    let record = read_compared(&snapshot, id, &condition, &applied)?;
                     Ok::<_, StateError>((condition, record))
                 };
                 let conditions = conditions.into_iter().map(with_record).collect::<Result<_, _>>()?;
@@ -65,17 +66,25 @@ impl<E: Engine> StateMachine<E> {
     }
 
     /// Updates the awaited conditions with the changes of the current entry.
-    pub(super) fn update_awaited(&mut self, overlay: &Overlay<'_, E>) -> Result<(), StateError> {
-        let Applied { expiry, offset, .. } = self.applied;
+    pub(super) fn update_awaited(&mut self, overlay: &mut Overlay<'_, E>) -> Result<(), StateError> {
+        let Applied { expiry, offset, level, .. } = self.applied;
+        let mut hashes = Vec::new();
         for KeyChange { kind, map, key, row } in overlay.map_changes(&self.maps) {
             let is_of_key = !matches!(kind, ChangeKind::Published | ChangeKind::MapDropped);
             if !is_of_key || !self.awaited.has_key(map, key) {
                 continue;
             }
-            let row = row.cloned().map(MapRow::decode).transpose()?;
-            let record =
-                row.filter(|row| row.is_live(expiry)).map(|row| row.into_record(Bytes::new(), offset));
+            let needs_join = row.is_some_and(whole_hash::may_be_small) && self.awaited.expects_hash(map, key);
+            let row = row.cloned().map(MapRow::decode).transpose()?.filter(|row| row.is_live(expiry));
+            if needs_join {
+                hashes.extend(row.clone().map(|row| (map.clone(), key.to_vec(), row)));
+            }
+            let record = row.map(|row| row.into_record(Bytes::new(), offset));
             self.awaited.changed(map, key, record.as_ref());
+        }
+        for (map, key, row) in hashes {
+            let record = Joiner::new(level).in_overlay(overlay, row)?.into_record(Bytes::new(), offset);
+            self.awaited.hash_changed(&map, &key, &record);
         }
         self.awaited.expired(offset.cluster_time_ms(expiry.reached_ms()));
         Ok(())

@@ -14,6 +14,7 @@ use crate::map_name::{MapId, MapName};
 use crate::overlay::Overlay;
 use crate::request::{SessionTag, WriteRequest};
 use crate::sessions::Admission;
+use crate::whole_hash::Joiner;
 
 impl<E: Engine> StateMachine<E> {
     pub(super) fn apply_write(
@@ -88,6 +89,7 @@ impl<E: Engine> StateMachine<E> {
             level: self.applied.level,
             any_elements: self.maps.any_elements,
             earlier_row: None.into(),
+            joiner: Joiner::default(),
         };
         let mut result = change(&mut map, &self.lookahead)?;
         let creates_map = known_id.is_none() && overlay.has_set_key(before);

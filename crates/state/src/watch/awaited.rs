@@ -9,6 +9,7 @@ use foldhash::fast::FixedState;
 use crate::map_name::MapName;
 use crate::record::Record;
 use crate::request::{Condition, SessionId, SessionTag};
+use crate::whole_hash;
 
 /// What a transaction waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +40,10 @@ impl ConditionState {
         let mut state = Self { condition, holds: false, expires_ms: None };
         state.update(record);
         state
+    }
+
+    fn expects_hash(&self, key: &[u8]) -> bool {
+        self.condition.key == key && whole_hash::is_expected(&self.condition.expected)
     }
 
     fn update(&mut self, record: Option<&Record>) {
@@ -144,6 +149,23 @@ impl AllAwaited {
         let numbers = self.by_key.get(map).and_then(|by_key| by_key.get(key)).cloned();
         for number in numbers.unwrap_or_default() {
             self.update(number, |state| (state.condition.key == key).then_some(record));
+        }
+    }
+
+    /// Whether a condition compares `key` with the fields of a hash.
+    pub(crate) fn expects_hash(&self, map: &MapName, key: &[u8]) -> bool {
+        let numbers = self.by_key.get(map).and_then(|by_key| by_key.get(key));
+        numbers.into_iter().flatten().any(|number| match self.waiting.get(number) {
+            Some(Waiting::Conditions { states, .. }) => states.iter().any(|state| state.expects_hash(key)),
+            _ => false,
+        })
+    }
+
+    /// Updates the conditions that [expect a hash](Self::expects_hash).
+    pub(crate) fn hash_changed(&mut self, map: &MapName, key: &[u8], joined: &Record) {
+        let numbers = self.by_key.get(map).and_then(|by_key| by_key.get(key)).cloned();
+        for number in numbers.unwrap_or_default() {
+            self.update(number, |state| state.expects_hash(key).then_some(Some(joined)));
         }
     }
 

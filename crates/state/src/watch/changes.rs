@@ -7,6 +7,7 @@ use bytes::{Bytes, BytesMut};
 use raftmap_raft::LogIndex;
 
 use super::position::Position;
+use super::watched::Watched;
 use crate::expiry_time::ExpiryTime;
 use crate::map_name::MapName;
 use crate::time_offset::TimeOffset;
@@ -55,6 +56,8 @@ pub(crate) struct KeyChange<'a> {
 pub(crate) struct Change {
     pub(crate) at: Moment,
     pub(crate) kind: ChangeKind,
+    /// Whether the row has only the header of a hash that may be [small](crate::whole_hash).
+    pub(crate) needs_join: bool,
     /// The time offset for the expiry time in the row.
     pub(crate) offset: TimeOffset,
     /// The length of [`map_prefix`].
@@ -94,7 +97,15 @@ impl Change {
         buffer.extend_from_slice(row);
         // A name has at most 256 bytes.
         let map_bytes = u16::try_from(map_bytes).unwrap_or(u16::MAX);
-        Self { at, kind, offset, map_bytes, key_bytes: key.len(), bytes: buffer.split().freeze() }
+        Self {
+            at,
+            kind,
+            needs_join: false,
+            offset,
+            map_bytes,
+            key_bytes: key.len(),
+            bytes: buffer.split().freeze(),
+        }
     }
 
     /// The key, if it is in this map.
@@ -138,7 +149,7 @@ pub(super) trait Listener: Send + Sync {
 
 /// The latest changes, up to a size limit.
 #[derive(Debug)]
-pub(crate) struct ChangeLog(Mutex<Kept>);
+pub(crate) struct ChangeLog(Mutex<Kept>, Watched);
 
 #[derive(Debug)]
 struct Kept {
@@ -176,14 +187,12 @@ impl ChangeLog {
     /// Creates an empty log for a map at `applied`. It keeps nothing until [`Self::keep`] sets a limit.
     pub(crate) fn new(applied: Moment) -> Self {
         let (batches, complete_after) = (VecDeque::new(), applied.index);
-        Self(Mutex::new(Kept {
-            bytes_max: 0,
-            bytes: 0,
-            batches,
-            listeners: Vec::new(),
-            complete_after,
-            applied,
-        }))
+        let kept = Kept { bytes_max: 0, bytes: 0, batches, listeners: Vec::new(), complete_after, applied };
+        Self(Mutex::new(kept), Watched::default())
+    }
+
+    pub(crate) fn watched(&self) -> &Watched {
+        &self.1
     }
 
     fn lock(&self) -> MutexGuard<'_, Kept> {

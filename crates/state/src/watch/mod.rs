@@ -10,6 +10,7 @@ mod changes;
 mod feed;
 mod page;
 mod position;
+mod watched;
 mod watcher;
 
 pub(crate) use awaited::AllAwaited;

@@ -7,6 +7,7 @@ use super::changes::{Change, ChangeKind};
 use crate::format::{DecodeError, MapRow};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::record::Record;
+use crate::whole_hash::SMALL_BYTES_MAX;
 
 /// Why a watcher receives a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +55,8 @@ pub struct WatchPage {
 /// A page under construction.
 pub(super) struct Draft {
     pub(super) changes: Vec<MapChange>,
+    /// The positions of the changes whose hashes must still be joined.
+    pub(super) unjoined: Vec<usize>,
     keys_only: bool,
     bytes: u64,
     bytes_max: u64,
@@ -63,7 +66,14 @@ pub(super) struct Draft {
 
 impl Draft {
     pub(super) fn new(keys_only: bool, bytes_max: u64) -> Self {
-        Self { changes: Vec::new(), keys_only, bytes: ANSWER_BASE_BYTES, bytes_max, expired_ms: 0 }
+        Self {
+            changes: Vec::new(),
+            unjoined: Vec::new(),
+            keys_only,
+            bytes: ANSWER_BASE_BYTES,
+            bytes_max,
+            expired_ms: 0,
+        }
     }
 
     /// An empty page with the same settings.
@@ -83,13 +93,15 @@ impl Draft {
     /// Adds a change. Returns `false` if it does not fit; the first one always fits.
     pub(super) fn push_change(&mut self, change: &Change) -> Result<bool, DecodeError> {
         let expired_ms = change.at.expired_ms;
+        let needs_join = change.needs_join && !self.keys_only;
         let change = self.map_change(change)?;
-        let bytes = result_bytes(Some(&change.record));
+        let bytes = result_bytes(Some(&change.record)) + if needs_join { SMALL_BYTES_MAX as u64 } else { 0 };
         if bytes > self.bytes_left() && !self.changes.is_empty() {
             return Ok(false);
         }
         self.bytes = self.bytes.saturating_add(bytes);
         self.expired_ms = expired_ms;
+        self.unjoined.extend(needs_join.then_some(self.changes.len()));
         self.changes.push(change);
         Ok(true)
     }

@@ -9,6 +9,7 @@ use raftmap_raft::LogIndex;
 use super::changes::{Change, ChangeKind, ChangeLog, Ended, Moment, map_prefix};
 use super::page::{Draft, WatchPage};
 use super::position::{self, Position, Sent};
+use super::watched::Registration;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::internal::{is_import_key, is_timer};
@@ -34,6 +35,7 @@ pub struct Watcher {
     at: Moment,
     /// Whether the next page tells the client to discard what it has.
     resets: bool,
+    registration: Option<Arc<Registration>>,
 }
 
 impl Watcher {
@@ -47,13 +49,23 @@ impl Watcher {
         let resets = sent == Sent::Below(Bytes::new());
         let Watch { keys_only, messages, .. } = watch;
         let (ranges, at) = (merged(watch.ranges).into(), Moment::default());
-        Some(Self { map: MapName::default(), ranges, keys_only, messages, sent, position, at, resets })
+        Some(Self {
+            map: MapName::default(),
+            ranges,
+            keys_only,
+            messages,
+            sent,
+            position,
+            at,
+            resets,
+            registration: None,
+        })
     }
 
     /// Watches `map` instead of the default map.
     #[must_use]
     pub fn in_map(self, map: MapName) -> Self {
-        Self { map, ..self }
+        Self { map, registration: None, ..self }
     }
 
     /// The watched ranges, in a form that distinguishes maps, for [`crate::ChangedKeys::since`].
@@ -116,7 +128,47 @@ impl Watcher {
         reader: &Reader<E>,
         bytes_max: u64,
     ) -> Result<Option<WatchPage>, StateError> {
+        let Some((mut draft, mut is_complete)) = self.draft(reader, bytes_max)? else { return Ok(None) };
+        if is_complete && !draft.unjoined.is_empty() {
+            is_complete = reader.join_hashes(&self.map, &mut draft.changes, &draft.unjoined)?;
+        }
+        Ok(Some(self.finish(reader.changes(), draft, is_complete)))
+    }
+
+    /// Like [`Self::next`], unless that would read from the engine. Then it returns `None` and does not advance.
+    #[doc(hidden)]
+    pub fn next_without_disk<E: Engine>(
+        &mut self,
+        reader: &Reader<E>,
+        bytes_max: u64,
+    ) -> Option<Result<Option<WatchPage>, StateError>> {
+        if self.reads_records() {
+            return None;
+        }
+        let before = (self.position, self.at);
+        match self.draft(reader, bytes_max) {
+            Ok(Some((draft, true))) if !draft.unjoined.is_empty() => {
+                (self.position, self.at) = before;
+                None
+            }
+            Ok(next) => {
+                Some(Ok(next.map(|(draft, is_complete)| self.finish(reader.changes(), draft, is_complete))))
+            }
+            Err(error) => Some(Err(error)),
+        }
+    }
+
+    /// The content of the next page, and whether no changes are missing.
+    fn draft<E: Engine>(
+        &mut self,
+        reader: &Reader<E>,
+        bytes_max: u64,
+    ) -> Result<Option<(Draft, bool)>, StateError> {
         let log = reader.changes();
+        let is_registered = self.registration.as_ref().is_some_and(|it| log.watched().has(it));
+        if !is_registered && !self.keys_only && !self.ranges.is_empty() {
+            self.registration = Some(log.watched().register(&self.map, &self.ranges));
+        }
         let mut draft = Draft::new(self.keys_only, bytes_max);
         let is_complete = if self.reads_records() {
             self.send_records(reader, &mut draft)?
@@ -128,6 +180,10 @@ impl Watcher {
             }
             added.is_some()
         };
+        Ok(Some((draft, is_complete)))
+    }
+
+    fn finish(&mut self, log: &ChangeLog, mut draft: Draft, is_complete: bool) -> WatchPage {
         if !is_complete {
             // Changes are missing, so the next pages send all records. Return an empty page now: reading records may
             // block, so the caller must first see that `reads_records` is true.
@@ -138,7 +194,7 @@ impl Watcher {
             (self.sent, self.position.part, self.resets) = (Sent::Below(Bytes::new()), 0, true);
             self.at = Moment::default();
         }
-        Ok(Some(self.page(draft)))
+        self.page(draft)
     }
 
     fn page(&mut self, draft: Draft) -> WatchPage {
@@ -198,11 +254,7 @@ impl Watcher {
             (_, Sent::Below(end)) => key < &end[..],
             (_, Sent::All) => true,
         };
-        if !is_wanted {
-            return false;
-        }
-        let started = self.ranges.partition_point(|range| range.start[..] <= *key);
-        started > 0 && self.ranges[started - 1].ends_after(key)
+        is_wanted && contains(&self.ranges, key)
     }
 
     /// Makes the page end with a complete log entry. Only an entry that does not fit in a page is split.
@@ -213,6 +265,7 @@ impl Watcher {
         let of_whole_entries = draft.changes.partition_point(|change| change.revision <= self.position.index);
         if of_whole_entries > 0 {
             draft.changes.truncate(of_whole_entries);
+            draft.unjoined.retain(|nth| *nth < of_whole_entries);
             self.position = Position { index: self.at.index, part: 0 };
         }
     }
@@ -281,7 +334,7 @@ impl Watcher {
 }
 
 /// Sorts and merges the ranges. Copies the keys, since a watch outlives its request.
-fn merged(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
+pub(super) fn merged(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
     if ranges.is_empty() {
         ranges.push(KeyRange::default());
     }
@@ -303,4 +356,10 @@ fn merged(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
         .into_iter()
         .map(|KeyRange { start, end }| KeyRange { start: copy(start), end: copy(end) })
         .collect()
+}
+
+/// Whether a key is in one of these [`merged`] ranges.
+pub(super) fn contains(ranges: &[KeyRange], key: &[u8]) -> bool {
+    let started = ranges.partition_point(|range| range.start[..] <= *key);
+    started > 0 && ranges[started - 1].ends_after(key)
 }

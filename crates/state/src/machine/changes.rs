@@ -1,0 +1,54 @@
+//! Collects the changes of an entry for watchers. Nothing here affects the replicated state.
+
+use bytes::BytesMut;
+use raftmap_raft::LogIndex;
+
+use super::StateMachine;
+use crate::engine::Engine;
+use crate::error::StateError;
+use crate::format::{Applied, MapRow};
+use crate::overlay::Overlay;
+use crate::watch::{Change, ChangeKind, KeyChange, Moment};
+use crate::whole_hash::{self, Joiner};
+
+/// The limit for the joined hashes of one entry. Watchers join the others themselves.
+const JOINED_BYTES_MAX: usize = 8 << 20;
+
+impl<E: Engine> StateMachine<E> {
+    /// Adds the changes of the current entry, with the fields of the small hashes whose values are watched.
+    pub(super) fn add_changes(
+        &mut self,
+        overlay: &mut Overlay<'_, E>,
+        index: LogIndex,
+        changes: &mut Vec<Change>,
+    ) -> Result<(), StateError> {
+        let Applied { expiry, offset, level, log_time_ms, .. } = self.applied;
+        let (at, mut joiner, mut watched) =
+            (Moment::new(index, expiry, offset), Joiner::new(level), Vec::new());
+        for changed in overlay.map_changes(&self.maps) {
+            let mut change = Change::new(&mut self.change_buffer, at, offset, changed);
+            change.needs_join = joiner.is_active()
+                && changed.kind == ChangeKind::Set
+                && changed.row.is_some_and(whole_hash::may_be_small);
+            if change.needs_join && self.changes.watched().covers(changed.map, changed.key, log_time_ms) {
+                watched.push((changes.len(), changed.map.clone()));
+            }
+            changes.push(change);
+        }
+        let mut joined_bytes = 0;
+        for (nth, map) in watched {
+            if joined_bytes >= JOINED_BYTES_MAX || !joiner.is_active() {
+                break;
+            }
+            let (key, row) = changes[nth].parts();
+            let mut joined = BytesMut::new();
+            joiner.in_overlay(overlay, MapRow::decode(row)?)?.put(&mut joined);
+            let row = joined.freeze();
+            joined_bytes += row.len();
+            let changed = KeyChange { kind: ChangeKind::Set, map: &map, key: &key, row: Some(&row) };
+            changes[nth] = Change::new(&mut self.change_buffer, at, offset, changed);
+        }
+        overlay.add_bytes(joined_bytes);
+        Ok(())
+    }
+}
