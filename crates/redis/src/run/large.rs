@@ -4,17 +4,41 @@
 //! forward all their writes, so that the reservation covers the cluster.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
+use tokio::sync::{Semaphore, SemaphorePermit};
+use tokio::time::sleep;
 
 use super::attempts::Run;
 use super::execute::REPORTED_KEYS_MAX;
 use super::progress::Progress;
-use super::reservations::Reservation;
+use super::reservations::{Reservation, Reserved};
 use crate::limits::Size;
 use crate::map::Map;
 use crate::shared::Shared;
 use crate::unit::{Unit, UnitResult};
+
+/// The workers of a queue get this time between two large units.
+const WORKERS_TURN: Duration = Duration::from_millis(50);
+
+/// Waits for an earlier unit and for memory, without holding up small units.
+async fn wait_for_turn<'a>(
+    own: Option<&Reservation>,
+    earlier: Option<Arc<Reserved>>,
+    memory: &'a Semaphore,
+) -> SemaphorePermit<'a> {
+    own.inspect(|own| own.set_waiting(true));
+    if let Some(earlier) = earlier {
+        earlier.ended().await;
+    }
+    let permit = memory.acquire().await.expect("it is never closed");
+    if let Some(own) = own {
+        sleep(WORKERS_TURN).await;
+        own.set_waiting(false);
+    }
+    permit
+}
 
 /// Returns the one result.
 pub(super) async fn run(
@@ -41,11 +65,12 @@ pub(super) async fn run(
     let mut awaited = may_conflict.then(|| named().find_map(|key| earlier.of_key(key))).flatten();
     drop(earlier);
     loop {
-        if let Some(reserved) = awaited.take() {
-            reserved.ended().await;
-        }
         let memory = if size == Size::Large { &runner.large_units } else { &runner.medium_units };
-        let _permit = memory.acquire().await.expect("it is never closed");
+        let at_once = memory.try_acquire().ok().filter(|_| awaited.is_none());
+        let _permit = match at_once {
+            Some(permit) => permit,
+            None => wait_for_turn(reservation.as_ref(), awaited.take(), memory).await,
+        };
         // The writes that were on their way are mostly applied after an empty transaction.
         if may_conflict && let Err(error) = map.advance_time(Bytes::from_static(b"-")).await {
             return vec![Err(error)];

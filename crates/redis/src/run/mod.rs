@@ -68,7 +68,7 @@ pub(crate) async fn run(
     loop {
         match run_once(shared, map, units, may_forward).await {
             Progress::Done(results) => return results,
-            Progress::Waits(reserved) => reserved.ended().await,
+            Progress::Waits(reserved) => reserved.passable().await,
             // Boxed, so that the future of small units is small.
             Progress::Outgrown(size, reservation) => {
                 return Box::pin(large::run(shared, map, &units[0], (size, reservation), may_forward)).await;

@@ -12,7 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::Bytes;
 use foldhash::HashSet;
 use raftmap::state::{ElementsId, Record};
-use tokio_util::sync::CancellationToken;
+use tokio::sync::watch;
 
 use crate::source::{Pairs, Source};
 use crate::unit::{Key, lane_key};
@@ -35,7 +35,16 @@ pub(super) struct Reservations {
 #[derive(Default)]
 pub(super) struct Reserved {
     keys: [Mutex<HashSet<Key>>; SHARDS],
-    ended: CancellationToken,
+    phase: watch::Sender<Phase>,
+}
+
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+enum Phase {
+    #[default]
+    Running,
+    /// It keeps its place among large units, but small ones pass it.
+    Waiting,
+    Ended,
 }
 
 /// Releases its keys on drop.
@@ -58,14 +67,15 @@ impl Reservations {
         Reservation { of: Arc::clone(self), reserved }
     }
 
-    /// Those before `own`; all for a unit that has none.
+    /// Those before `own`; all that are running for a unit that has none.
     pub(super) fn before(&self, own: Option<&Reservation>) -> Earlier {
         if !self.has_any.load(Ordering::Relaxed) {
             return Earlier::default();
         }
         let is_other =
             |reserved: &&Arc<Reserved>| own.is_none_or(|own| !Arc::ptr_eq(&own.reserved, reserved));
-        Earlier(lock(&self.all).iter().take_while(is_other).cloned().collect())
+        let binds = |reserved: &&Arc<Reserved>| own.is_some() || *reserved.phase.borrow() == Phase::Running;
+        Earlier(lock(&self.all).iter().take_while(is_other).filter(binds).cloned().collect())
     }
 }
 
@@ -79,7 +89,12 @@ impl Reserved {
     }
 
     pub(super) async fn ended(&self) {
-        self.ended.cancelled().await;
+        drop(self.phase.subscribe().wait_for(|phase| *phase == Phase::Ended).await);
+    }
+
+    /// Waits until small units may change its keys.
+    pub(super) async fn passable(&self) {
+        drop(self.phase.subscribe().wait_for(|phase| *phase != Phase::Running).await);
     }
 }
 
@@ -95,6 +110,10 @@ impl Earlier {
 }
 
 impl Reservation {
+    pub(super) fn set_waiting(&self, is_waiting: bool) {
+        self.reserved.phase.send_replace(if is_waiting { Phase::Waiting } else { Phase::Running });
+    }
+
     /// A source that reserves each key that is read from it.
     pub(super) fn extend_by(&self, source: Arc<dyn Source>) -> Arc<dyn Source> {
         Arc::new(Reserving(source, Arc::clone(&self.reserved)))
@@ -107,7 +126,7 @@ impl Drop for Reservation {
         all.retain(|other| !Arc::ptr_eq(other, &self.reserved));
         self.of.has_any.store(!all.is_empty(), Ordering::Relaxed);
         drop(all);
-        self.reserved.ended.cancel();
+        self.reserved.phase.send_replace(Phase::Ended);
     }
 }
 
@@ -156,5 +175,16 @@ mod tests {
         assert_eq!(awaited.ended().now_or_never(), Some(()));
         drop(second);
         assert!(all.before(None).is_empty());
+    }
+
+    #[test]
+    fn only_small_units_pass_a_reservation_that_waits() {
+        let all = Arc::new(Reservations::default());
+        let (first, second) = (all.reserve([1]), all.reserve([]));
+        let awaited = all.before(None).of_key(1).unwrap();
+        assert_eq!(awaited.passable().now_or_never(), None);
+        first.set_waiting(true);
+        assert_eq!((awaited.passable().now_or_never(), awaited.ended().now_or_never()), (Some(()), None));
+        assert_eq!([None, Some(&second)].map(|own| all.before(own).of_key(1).is_some()), [false, true]);
     }
 }
