@@ -78,7 +78,7 @@ impl Node {
     }
 
     /// Stores the parts of a write on a majority, and returns the command that applies them.
-    async fn stage(
+    pub(super) async fn stage(
         &self,
         write: impl Into<Commit> + Send + 'static,
         call: impl Fn() -> Call + Send + Sync,

@@ -6,7 +6,7 @@ use raftmap_client::Sequence;
 use raftmap_proto::v1::OpenSessionResponse;
 use raftmap_raft::LogIndex;
 use raftmap_replica::RequestKind;
-use raftmap_state::{Answer, MapName, SessionId, SessionTag, Write, WriteRequest};
+use raftmap_state::{Answer, Commit, MapName, SessionId, SessionTag, Write, WriteRequest};
 
 use super::{Node, POLL_INTERVAL};
 use crate::api::{Call, Code, Failure, FailureOutcome, ReadAndWrite, by_deadline};
@@ -36,6 +36,14 @@ impl Node {
         call: Call,
     ) -> Result<Answer, Failure> {
         let answer_bytes_max = self.shared.limits.answer_bytes_max;
+        if self.needs_staging(request) {
+            // Before it takes a sequence, which would stop the other writes of the session meanwhile.
+            let write = Write { map: map.clone(), request: request.clone(), session: None, answer_bytes_max };
+            let commit = Box::pin(self.stage(write, || call.clone())).await?;
+            let attempt =
+                |tag| RequestKind::Commit(Box::new(Commit { session: Some(tag), ..commit.clone() }), guard);
+            return self.write_in_own_session(attempt, Retries::AfterFailovers, call).await;
+        }
         let attempt = |tag| {
             let write =
                 Write { map: map.clone(), request: request.clone(), session: Some(tag), answer_bytes_max };
@@ -56,7 +64,7 @@ impl Node {
         let mut sequence = self.next_sequence(&call).await?;
         let mut outcome = FailureOutcome::NotApplied;
         loop {
-            let failure = match self.write(attempt(tag_of(&sequence)), call.clone()).await {
+            let failure = match self.write_entry(attempt(tag_of(&sequence)), call.clone()).await {
                 Ok(answer) => return Ok(answer),
                 // Earlier attempts have met the same refusal, or the session would have had their result.
                 Err(failure) if failure.is_outdated() => return Err(failure),
