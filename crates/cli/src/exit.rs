@@ -28,7 +28,7 @@ Exit codes:
   4    no such key (get), the key was not as expected (cas, extend), or it was locked (lock)
   5    the server stopped (serve): its disk failed, an internal error occurred, or it was removed from the cluster
   6    damaged data directory (check, recover) or backup (restore)
-  7    some data was left out, and the rest was written (import)
+  7    some data was left out, and the rest was written (import --strict)
   130  interrupted";
 
 /// The end of a command's `--help`: the exit codes, then the examples. These come last so that they stay on the screen.

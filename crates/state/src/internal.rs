@@ -33,7 +33,8 @@ pub fn import_key(key: &[u8], random: u64) -> Bytes {
     [&key[..key.len().min(kept)], IMPORT_MARK, format!("{random:016x}").as_bytes()].concat().into()
 }
 
-pub(crate) fn is_import_key(key: &[u8]) -> bool {
+/// Whether this is an [`import_key`].
+pub fn is_import_key(key: &[u8]) -> bool {
     key.split_last_chunk::<IMPORT_DIGITS>()
         .is_some_and(|(rest, digits)| rest.ends_with(IMPORT_MARK) && digits.iter().all(u8::is_ascii_hexdigit))
 }

@@ -8,7 +8,7 @@ use data_encoding::{BASE64, DecodeError, HEXLOWER_PERMISSIVE};
 use raftmap::text::strip_bom;
 use raftmap_redis::dump::is_complete;
 use raftmap_state::ElementChanges;
-use raftmap_state::internal::needs_elements;
+use raftmap_state::internal::{is_import_key, needs_elements};
 use serde::{Deserialize, Serialize};
 
 use crate::text::{self, LINE_BYTES_MAX};
@@ -145,7 +145,10 @@ impl<R: BufRead> Lines<R> {
         let rows =
             elements.iter().flat_map(ElementChanges::iter).filter_map(|(name, value)| Some((name, value?)));
         // The header of an empty stream does not tell whether it has groups.
-        if !is_complete(&value, rows) || (is_of_scan && elements.is_empty() && needs_elements(&value)) {
+        let is_partial =
+            !is_complete(&value, rows) || (is_of_scan && elements.is_empty() && needs_elements(&value));
+        // Exports of 0.2.0 can have what an interrupted import has left. It stays hidden, and expires.
+        if is_partial && !is_import_key(&key) {
             self.number = number;
             return Err(Reason::Incomplete(String::from_utf8_lossy(&key).escape_debug().to_string()));
         }

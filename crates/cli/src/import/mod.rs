@@ -93,7 +93,7 @@ Examples:
 /// --from-redis first copies all keys to temporary files, in a Redis Cluster from all primaries. What changes in Redis meanwhile can be
 /// missing: stop the writers first. From a server or a dump, database 0 goes to the default map, database 1 to the map redis-1, and so on.
 /// With --map, or a database in the address, only one database is imported. The last line counts what is left out: values of modules,
-/// what exceeds the cluster's limits, and what servers that are not upgraded yet cannot store. The exit code is then 7.
+/// what exceeds the cluster's limits, and what servers that are not upgraded yet cannot store.
 ///
 /// --from-etcd first copies all keys to temporary files, and then writes them to the map etcd, which must be empty. Keys keep their
 /// revisions, versions and leases; earlier values, users and roles are not imported. Stop etcd's writers first: standard error says if
@@ -123,6 +123,10 @@ pub(crate) struct Import {
     /// Import from etcd while it is being written, and leave it read-only; `etcdctl alarm disarm` makes it writable again
     #[arg(long, requires = "from_etcd", conflicts_with_all = ["file", "from_redis"])]
     take_over: bool,
+
+    /// Exit with code 7 if data of Redis is left out
+    #[arg(long, conflicts_with = "from_etcd")]
+    strict: bool,
 
     /// Format of the file [default: by its content; tsv if that could be anything]
     #[arg(long, value_name = "FORMAT")]
@@ -211,7 +215,7 @@ impl Import {
             note!("raftmap: {} has no entries", self.path().display());
         }
         let reported = self.report(&counts, &left_out, began.elapsed().as_secs_f64());
-        if left_out.is_incomplete() {
+        if self.strict && left_out.is_incomplete() {
             return Err(Failure::Incomplete(format!(
                 "the import is incomplete{}\nEverything else was written. Keep the source until you have moved what is missing.",
                 left_out.omissions()

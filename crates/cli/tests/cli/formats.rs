@@ -154,8 +154,7 @@ fn what_an_import_does_not_keep_is_reported() {
         ("dump.json", dumped(0) + &dumped(1) + &dumped(16), "left out 1 key of database 16"),
     ] {
         let imported = run(one.command(["import"]).arg(one.file(name, content)));
-        let code = if note.starts_with("left out") { 7 } else { 0 };
-        assert!(imported.code == Some(code) && imported.err.contains(note), "{note}: {imported:?}");
+        assert!(imported.code == Some(0) && imported.err.contains(note), "{note}: {imported:?}");
     }
     assert_eq!(one.run("get k").text(), "0", "database 1 did not replace the key");
     assert_eq!(one.run("get k --map redis-1").text(), "1");

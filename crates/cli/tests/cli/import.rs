@@ -333,7 +333,7 @@ fn data_of_a_running_redis_is_imported_and_omissions_are_reported() {
     let import = || run(&mut one.command(["import", "--from-redis", &address]));
     let printed = import();
     assert!(printed.err.contains("left out 1 key whose value is too large, such as big"), "{}", printed.err);
-    assert_eq!(printed.code, Some(7));
+    assert_eq!(printed.code, Some(0));
     let text = String::from_utf8(printed.out).unwrap();
     assert!(text.starts_with("imported 1007 keys from 1007 lines"), "{text}");
     assert!(text.ends_with("; 1 key left out: 1 whose value is too large\n"), "{text}");
@@ -495,7 +495,7 @@ fn an_import_names_what_keeps_it_from_reading_all_of_redis() {
     redis.run(
         "FUNCTION LOAD \"#!lua name=tools\\nredis.register_function('one', function() return 1 end)\"\n",
     );
-    let partial = run(import("?user=app").env("REDISCLI_AUTH", "secret"));
+    let partial = run(import("?user=app").arg("--strict").env("REDISCLI_AUTH", "secret"));
     assert!(partial.err.contains("may not use SELECT"), "{}", partial.err);
     assert_eq!(partial.code, Some(7));
     let last = String::from_utf8(partial.out).unwrap();

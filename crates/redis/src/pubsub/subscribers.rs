@@ -83,7 +83,7 @@ impl Subscribers {
             ChangeCause::Published => {
                 return self.send(&Topic::of_key(key), &change.record.value, revision, |_| true);
             }
-            _ if is_timer(key) => return,
+            _ if is_timer(key) || raftmap::state::internal::is_import_key(key) => return,
             ChangeCause::Put => "set",
             ChangeCause::Extended => "expire",
             ChangeCause::Deleted => "del",
