@@ -183,8 +183,9 @@ impl<E: Engine> MapStep<'_, '_, E> {
         if is_awaited && !succeeded {
             return Err(WriteError::Refused(Refusal::ConditionsFail));
         }
-        let mut results = Vec::new();
+        let (mut results, bytes_before) = (Vec::new(), self.overlay.bytes());
         for (nth, operation) in (0..).zip(if succeeded { txn.then } else { txn.otherwise }) {
+            self.check_rename(&operation, self.overlay.bytes() - bytes_before)?;
             let result = self.operate(operation, nth)?;
             size.result(result.record())?;
             results.push(result);

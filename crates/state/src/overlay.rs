@@ -20,7 +20,7 @@ use crate::watch::{ChangeKind, KeyChange};
 
 /// The initial size of the shared buffer for encoded rows, in bytes.
 const BUFFER_BYTES: usize = 32 << 10;
-/// The approximate memory of a changed row besides its key and value.
+/// The approximate memory of a changed row besides its key and value. The limit for renames depends on it.
 const ROW_OVERHEAD_BYTES: usize = 192;
 /// A batch with more rows says nothing about the next one.
 const EXPECTED_ROWS_MAX: usize = 1 << 16;

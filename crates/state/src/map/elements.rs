@@ -4,12 +4,17 @@
 //! without a name, whose ID is in the row of the key. So a key is renamed or deleted in constant time, and its elements
 //! are removed later, like the rows of any dropped map.
 
-use super::MapStep;
+use super::{MapStep, WriteError};
+use crate::answer::Refusal;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{MapRow, table};
+use crate::level::LEVEL_OF_LARGE_WRITES;
 use crate::maps::allocate_elements_id;
-use crate::request::{ElementsEntry, RenameEntry};
+use crate::request::{ElementsEntry, Operation, RenameEntry};
+
+/// A transaction whose changes take this much memory cannot rename another key. This is part of the format.
+const RENAMED_BYTES_MAX: usize = 128 << 20;
 
 impl<E: Engine> MapStep<'_, '_, E> {
     /// Sets the value of a key and changes its elements. The key keeps its expiry.
@@ -36,6 +41,17 @@ impl<E: Engine> MapStep<'_, '_, E> {
         let deadline_ms = live.and_then(|row| row.deadline_ms);
         let row = MapRow { revision: self.index, deadline_ms, elements: Some(elements), value };
         self.set(&key, row_key, old.as_ref(), &row);
+        Ok(())
+    }
+
+    /// A rename rewrites a value, but does not return it. So a tiny request could fill the memory of all servers.
+    pub(super) fn check_rename(&self, operation: &Operation, changed_bytes: usize) -> Result<(), WriteError> {
+        if changed_bytes > RENAMED_BYTES_MAX
+            && self.level >= LEVEL_OF_LARGE_WRITES
+            && matches!(operation, Operation::Rename(_))
+        {
+            return Err(WriteError::Refused(Refusal::AnswerTooLarge { limit: RENAMED_BYTES_MAX as u64 }));
+        }
         Ok(())
     }
 

@@ -170,3 +170,16 @@ fn a_very_large_batch_is_hidden_from_earlier_views_and_keeps_earlier_rows() {
         engine.persist().unwrap();
     }
 }
+
+#[test]
+fn a_small_transaction_cannot_rename_gigabytes() {
+    let mut server = server_on(MemoryEngine::new());
+    server.write(put("0", &"v".repeat(4 << 20))).unwrap();
+    let name = |nth: u32| bytes(&nth.to_string());
+    let renames = (0..40).map(|nth| Operation::Rename(RenameEntry { key: name(nth), to: name(nth + 1) }));
+    assert_eq!(
+        server.write(txn(vec![], renames.collect(), vec![])),
+        Err(Refusal::AnswerTooLarge { limit: 128 << 20 })
+    );
+    assert_eq!(server.keys(), ["0"]);
+}
