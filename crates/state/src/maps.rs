@@ -5,11 +5,10 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
-use crate::engine::{Engine, Snapshot};
+use crate::engine::Snapshot;
 use crate::error::StateError;
-use crate::format::{MapIdRow, decode_element_id_count, encode_element_id_count, table};
+use crate::format::{MapIdRow, table};
 use crate::map_name::{DEFAULT_MAP, MapId, MapName};
-use crate::overlay::Overlay;
 
 /// The names and IDs of all maps, and the dropped maps whose rows are still being removed.
 pub(crate) struct Maps {
@@ -106,12 +105,4 @@ impl Maps {
         let from_first = self.ids.iter().cycle().skip(usize::try_from(first).unwrap_or_default());
         from_first.take(count.min(self.ids.len())).map(|(name, id)| (name.clone(), *id)).collect()
     }
-}
-
-/// Allocates a map ID for elements. The row `ELEMENT_ID_COUNT_KEY` counts the IDs allocated so far.
-pub(crate) fn allocate_elements_id<E: Engine>(overlay: &mut Overlay<'_, E>) -> Result<MapId, StateError> {
-    let used =
-        overlay.get(&table::ELEMENT_ID_COUNT_KEY)?.map(decode_element_id_count).transpose()?.unwrap_or(0);
-    overlay.set(Bytes::from_static(&table::ELEMENT_ID_COUNT_KEY), encode_element_id_count(used + 1));
-    Ok(MapId::of_elements(used))
 }

@@ -12,8 +12,9 @@ use indexmap::IndexMap;
 use crate::address::Address;
 use crate::digest::{DigestMark, EntryDigest};
 use crate::engine::{Engine, EngineError, Row, RowChange, Snapshot};
-use crate::format::layout;
+use crate::error::StateError;
 use crate::format::table::{self, Span};
+use crate::format::{decode_element_id_count, encode_element_id_count, layout};
 use crate::map_name::{MapId, MapName};
 use crate::maps::Maps;
 use crate::watch::{ChangeKind, KeyChange};
@@ -247,6 +248,14 @@ impl<'a, E: Engine> Overlay<'a, E> {
     /// Tells the watchers of a map that it is dropped.
     pub(crate) fn drop_map(&mut self, map: MapName) {
         self.dropped = Some(map);
+    }
+
+    /// Allocates a map ID for elements. The row `ELEMENT_ID_COUNT_KEY` counts the IDs allocated so far.
+    pub(crate) fn allocate_elements_id(&mut self) -> Result<MapId, StateError> {
+        let used =
+            self.get(&table::ELEMENT_ID_COUNT_KEY)?.map(decode_element_id_count).transpose()?.unwrap_or(0);
+        self.set(Bytes::from_static(&table::ELEMENT_ID_COUNT_KEY), encode_element_id_count(used + 1));
+        Ok(MapId::of_elements(used))
     }
 
     /// Marks the elements of a key as dropped, if it had any. Their rows are removed later.

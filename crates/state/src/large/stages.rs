@@ -10,7 +10,6 @@ use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
 use crate::format::{MapRow, StageRow, table};
-use crate::maps::allocate_elements_id;
 use crate::overlay::Overlay;
 
 /// The rows of all stages. There are only as many as writes in progress.
@@ -41,7 +40,7 @@ impl Stages {
         let mut stage = match self.0.get(&part.stage) {
             Some(stage) => *stage,
             None => {
-                StageRow { elements: allocate_elements_id(overlay)?, deadline_ms: 0, received: 0, last: 0 }
+                StageRow { elements: overlay.allocate_elements_id()?, deadline_ms: 0, received: 0, last: 0 }
             }
         };
         let key = part_key(&stage, part.nth);

@@ -10,7 +10,6 @@ use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{MapRow, table};
 use crate::level::LEVEL_OF_LARGE_WRITES;
-use crate::maps::allocate_elements_id;
 use crate::request::{ElementsEntry, Operation, RenameEntry};
 
 /// A transaction whose changes take this much memory cannot rename another key. This is part of the format.
@@ -25,7 +24,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
         let live = old.as_ref().filter(|row| row.is_live(self.expiry));
         let elements = match live.and_then(|row| row.elements) {
             Some(id) => id,
-            None => allocate_elements_id(self.overlay)?,
+            None => self.overlay.allocate_elements_id()?,
         };
         for (name, value) in changes.iter() {
             let key_bytes = table::map_key_bytes(elements, &name);
