@@ -6,8 +6,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use bytes::Bytes;
 use foldhash::fast::FixedState;
 
-use super::watcher::{contains, merged};
-use crate::key_range::KeyRange;
+use crate::key_range::{KeyRange, contains, merged};
 use crate::map_name::MapName;
 
 /// Ranges outlast their watchers by one or two such periods, since a client that polls has none between its requests.

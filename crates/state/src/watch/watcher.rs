@@ -13,7 +13,7 @@ use super::watched::Registration;
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::internal::{is_import_key, is_timer};
-use crate::key_range::KeyRange;
+use crate::key_range::{KeyRange, contains, merged};
 use crate::map_name::MapName;
 use crate::reader::Reader;
 use crate::request::{Scan, Watch, WatchFrom};
@@ -331,35 +331,4 @@ impl Watcher {
         let next = self.ranges.iter().find(|range| range.ends_after(below))?;
         Some(KeyRange { start: next.start.clone().max(below.clone()), end: next.end.clone() })
     }
-}
-
-/// Sorts and merges the ranges. Copies the keys, since a watch outlives its request.
-pub(super) fn merged(mut ranges: Vec<KeyRange>) -> Vec<KeyRange> {
-    if ranges.is_empty() {
-        ranges.push(KeyRange::default());
-    }
-    ranges.retain(|range| range.ends_after(&range.start));
-    ranges.sort_by(|a, b| a.start.cmp(&b.start));
-    let mut merged: Vec<KeyRange> = Vec::with_capacity(ranges.len());
-    for range in ranges {
-        match merged.last_mut() {
-            Some(last) if last.end.is_empty() || range.start <= last.end => {
-                if !last.end.is_empty() && (range.end.is_empty() || range.end > last.end) {
-                    last.end = range.end;
-                }
-            }
-            _ => merged.push(range),
-        }
-    }
-    let copy = |key: Bytes| Bytes::copy_from_slice(&key);
-    merged
-        .into_iter()
-        .map(|KeyRange { start, end }| KeyRange { start: copy(start), end: copy(end) })
-        .collect()
-}
-
-/// Whether a key is in one of these [`merged`] ranges.
-pub(super) fn contains(ranges: &[KeyRange], key: &[u8]) -> bool {
-    let started = ranges.partition_point(|range| range.start[..] <= *key);
-    started > 0 && ranges[started - 1].ends_after(key)
 }
