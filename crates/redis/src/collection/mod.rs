@@ -62,7 +62,7 @@ pub(crate) struct Collection {
 
 enum Form {
     Small(Small),
-    Large(Large),
+    Large(Box<Large>),
 }
 
 #[derive(Default)]
@@ -91,7 +91,7 @@ impl Collection {
                 Form::Small(small)
             }
             _ => Form::Large(
-                Large::decode(kind, layout, rest, Rows::stored(stored)?, forms).ok_or(WRONG_TYPE)?,
+                Large::decode(kind, layout, rest, Rows::stored(stored)?, forms).ok_or(WRONG_TYPE)?.into(),
             ),
         };
         Ok(Self { form, ..Self::new(kind, forms) })
@@ -221,7 +221,7 @@ impl Collection {
             for (name, value) in &small.elements {
                 large.change(self.kind, name, |_| Some(value.clone()));
             }
-            self.form = Form::Large(large);
+            self.form = Form::Large(Box::new(large));
         }
     }
 
