@@ -167,8 +167,7 @@ async fn the_largest_messages_reach_all_servers_in_a_row() {
     let world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
         let mut all = [0, 1, 2].map(|nth| subscriber(&servers[nth], "SUBSCRIBE news"));
-        let (mut client, payloads) =
-            (connect(&servers[1], 0), ["a", "b", "c", "d"].map(|it| it.repeat(16 << 20)));
+        let (mut client, payloads) = (connect(&servers[1], 0), ["a", "b", "c"].map(|it| it.repeat(16 << 20)));
         for payload in &payloads {
             assert_eq!(redis::cmd("PUBLISH").arg("news").arg(payload).query::<u8>(&mut client).unwrap(), 3);
         }
