@@ -52,10 +52,11 @@ mod settings;
 use std::path::PathBuf;
 
 /// Pages whose commands need containers or several machines, install a package, or build and test the repository.
-const SKIPPED_PAGES: [&str; 5] = ["deploy.md", "javascript.md", "kubernetes.md", "python.md", "testing.md"];
+const SKIPPED_PAGES: [&str; 6] =
+    ["deploy.md", "javascript.md", "jobs.md", "kubernetes.md", "python.md", "testing.md"];
 
 /// The number of `norun` blocks: their commands need other machines or the network, or change the reader's shell.
-const NORUN_BLOCKS: usize = 7;
+const NORUN_BLOCKS: usize = 8;
 
 /// The repository.
 fn root() -> PathBuf {
