@@ -4,10 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, Payload, Term};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::versioned::{self, KeyValue, Keys, Page, Request, Span, Watcher};
-use raftmap_state::{
-    Body, Command, KeyRange, LEVEL, MapName, MemoryEngine, StateMachine, Write, WriteRequest,
-};
+use raftmap_state::{KeyRange, LEVEL, MapName, MemoryEngine, StateMachine, Write, WriteRequest};
 
 /// Separates the requests of one input.
 const SEPARATOR: u8 = 0xff;

@@ -13,7 +13,8 @@ mod snapshot;
 use bytes::Bytes;
 use raftmap_lincheck::{read_history, write_history};
 use raftmap_raft::Payload;
-use raftmap_state::{Command, decode_result, encode_result};
+use raftmap_state::live::Command;
+use raftmap_state::{decode_result, encode_result};
 
 pub use backup::backup;
 pub use etcd::etcd_requests;

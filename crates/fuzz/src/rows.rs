@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Entry, GroupId, Payload};
-use raftmap_state::{Body, Command, Engine, MemoryEngine, RowChange, Scan, StateMachine};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{Engine, MemoryEngine, RowChange, Scan, StateMachine};
 
 /// The group of the state machine. Rows may name another one.
 const GROUP: GroupId = GroupId(1);

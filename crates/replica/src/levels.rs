@@ -8,7 +8,8 @@
 
 use raftmap_raft::Payload;
 use raftmap_raft::live::{Body as MessageBody, Message};
-use raftmap_state::{Body, Command, LEVEL_FIRST, LEVEL_OF_LARGE_WRITES, LEVEL_OF_RANDOM_SESSIONS};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{LEVEL_FIRST, LEVEL_OF_LARGE_WRITES, LEVEL_OF_RANDOM_SESSIONS};
 
 /// The level that a command requires. Commands that [`body_at`] converts for older levels require only the first.
 pub(crate) fn level_of(body: &Body) -> u8 {

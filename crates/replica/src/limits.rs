@@ -1,6 +1,7 @@
 //! Limits on pending requests, queued bytes and disk space.
 
-use raftmap_state::{Body, DiskSpace};
+use raftmap_state::DiskSpace;
+use raftmap_state::live::Body;
 
 use crate::config::ReplicaConfig;
 use crate::event::Notice;

@@ -70,7 +70,7 @@ pub struct Forward {
     /// The maximum wait for the conditions of this transaction, in milliseconds; 0 for none. Only for servers that
     /// support waits.
     pub wait_ms: u64,
-    /// The encoded [`raftmap_state::Command`] without a time, which the leader adds.
+    /// The encoded [`raftmap_state::live::Command`] without a time, which the leader adds.
     pub command: Bytes,
 }
 

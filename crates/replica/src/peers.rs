@@ -301,7 +301,7 @@ fn objection_to_level(id: NodeId, level: u8, needed: u8) -> Option<Objection> {
 mod tests {
     use raftmap_raft::live::Body as MessageBody;
     use raftmap_raft::{Append, Entry, LogIndex, LogPosition, Payload, Term};
-    use raftmap_state::{Body, Command};
+    use raftmap_state::live::{Body, Command};
 
     use super::*;
 

@@ -11,7 +11,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap, VecDeque};
 
 use foldhash::fast::FixedState;
 use raftmap_raft::{Ctx, LogIndex, NodeId, Outcome};
-use raftmap_state::{Body, Command, Operation, Refusal, TraceContext, Write, WriteRequest, versioned};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{Operation, Refusal, TraceContext, Write, WriteRequest, versioned};
 
 use crate::failure::{Failure, Reason};
 

@@ -1,8 +1,9 @@
 //! Carries out the effects of a replica that concern its state machine, and reports the results as events.
 
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
+use raftmap_state::live::Command;
 use raftmap_state::{
-    Awaited, Command, ContentDigest, Engine, Member, MemberAddress, Records, StateError, StateMachine,
+    Awaited, ContentDigest, Engine, Member, MemberAddress, Records, StateError, StateMachine,
 };
 
 use crate::digests::StateDigest;

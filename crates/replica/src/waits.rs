@@ -15,7 +15,8 @@ use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use foldhash::fast::FixedState;
 use raftmap_raft::{Ctx, NodeId};
-use raftmap_state::{Awaited, Body, Condition, MapName, Operation, TraceContext, Txn, Write, WriteRequest};
+use raftmap_state::live::Body;
+use raftmap_state::{Awaited, Condition, MapName, Operation, TraceContext, Txn, Write, WriteRequest};
 
 use crate::event::Effect;
 

@@ -4,9 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use fastrand::Rng;
 use raftmap_raft::{Ctx, Entry, LogIndex, NodeId, Payload};
-use raftmap_state::{
-    Body, Command, LEVEL_OF_RECORDS, MemberAddress, Operation, Records, Write, WriteRequest,
-};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{LEVEL_OF_RECORDS, MemberAddress, Operation, Records, Write, WriteRequest};
 
 use crate::oracle::{Checked, broken};
 

@@ -9,9 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use bytes::Bytes;
 use fastrand::Rng;
 use raftmap_raft::{Ctx, Entry, GroupId, LogIndex, Payload};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Answer, Blocks, Body, Command, Commit, Engine, Expected, MapName, MemoryEngine, Operation, Part, Refusal,
-    Scan, SessionId, Snapshot, StageId, StateMachine, Txn,
+    Answer, Blocks, Commit, Engine, Expected, MapName, MemoryEngine, Operation, Part, Refusal, Scan,
+    SessionId, Snapshot, StageId, StateMachine, Txn,
 };
 
 use crate::oracle::{Checked, Violation, broken};

@@ -4,7 +4,8 @@
 //! server receives entries it does not support; and that none is rejected as too old without reason.
 
 use raftmap_raft::{Entry, NodeId, Payload, Write};
-use raftmap_state::{Body, Command, LEVEL, LEVEL_FIRST};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{LEVEL, LEVEL_FIRST};
 
 use crate::events::SimEvent;
 use crate::oracle::{Checked, broken};

@@ -9,7 +9,8 @@ use bytes::Bytes;
 use raftmap_raft::{Entry, LogIndex, NodeId, Payload};
 use raftmap_replica::live::{PeerBatch, PeerMessage};
 use raftmap_replica::{Event, StateDigest, StateHealth};
-use raftmap_state::{Body, Command, Engine, LEVEL_OF_SCANS, Snapshot, Write, WriteRequest};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{Engine, LEVEL_OF_SCANS, Snapshot, Write, WriteRequest};
 
 use crate::events::SimEvent;
 use crate::oracle::{Checked, broken};

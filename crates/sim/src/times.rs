@@ -4,7 +4,7 @@
 use std::collections::HashMap;
 
 use raftmap_raft::{Entry, LogIndex, Payload, Term, Write};
-use raftmap_state::Command;
+use raftmap_state::live::Command;
 
 use crate::oracle::{Checked, broken};
 use crate::time::Time;

@@ -8,7 +8,8 @@ use std::collections::BTreeSet;
 use raftmap_log::{Formation, FormationRecord};
 use raftmap_raft::{Entry, Membership, NodeId, Payload};
 use raftmap_replica::Event;
-use raftmap_state::{Body, Command, Member};
+use raftmap_state::Member;
+use raftmap_state::live::{Body, Command};
 
 use crate::events::SimEvent;
 use crate::oracle::Checked;

@@ -5,9 +5,10 @@ use bytes::Bytes;
 use divan::Bencher;
 use divan::counter::ItemsCount;
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Body, Command, DiskEngine, DiskOptions, Engine, MapName, MemoryEngine, Put, PutEntry, SessionId,
-    SessionLimits, SessionTag, StateMachine, Write, WriteRequest,
+    DiskEngine, DiskOptions, Engine, MapName, MemoryEngine, Put, PutEntry, SessionId, SessionLimits,
+    SessionTag, StateMachine, Write, WriteRequest,
 };
 
 const KEYS: [u32; 2] = [10_000, 1_000_000];

@@ -1,7 +1,7 @@
 //! Feature levels: which commands a program understands, and which ones a cluster may use.
 //!
 //! A server stops when it meets an unknown command, so a leader may propose only what all members understand. The state
-//! holds the cluster's *level*. [`Body::RaiseLevel`](crate::Body::RaiseLevel) raises it once all members are known to
+//! holds the cluster's *level*. [`Body::RaiseLevel`](crate::live::Body::RaiseLevel) raises it once all members are known to
 //! support the new one; nothing lowers it. The level is the version byte of the row that is read first, so an older
 //! program refuses to open the state.
 //!
@@ -26,13 +26,13 @@
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
 
-/// The lowest level with integrity scans; see [`Body::Scan`](crate::Body::Scan).
+/// The lowest level with integrity scans; see [`Body::Scan`](crate::live::Body::Scan).
 pub const LEVEL_OF_SCANS: u8 = 2;
 
-/// The lowest level at which a command may carry a trace context; see [`Command::trace`](crate::Command::trace).
+/// The lowest level at which a command may carry a trace context; see [`Command::trace`](crate::live::Command::trace).
 pub const LEVEL_OF_TRACES: u8 = 3;
 
-/// The lowest level with random session IDs; see [`Body::OpenDrawnSession`](crate::Body::OpenDrawnSession).
+/// The lowest level with random session IDs; see [`Body::OpenDrawnSession`](crate::live::Body::OpenDrawnSession).
 pub const LEVEL_OF_RANDOM_SESSIONS: u8 = 4;
 
 /// The lowest level at which a transaction may contain [`Operation::Extend`](crate::Operation::Extend),

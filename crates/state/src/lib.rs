@@ -54,6 +54,7 @@ mod overlay;
 mod reader;
 mod record;
 mod records;
+mod released;
 mod request;
 mod scan;
 mod sessions;
@@ -77,7 +78,7 @@ pub use answer::{
 pub use applied_state::AppliedState;
 pub use code::Code;
 #[doc(hidden)]
-pub use command::{Blocks, Body, Command, Commit, NewSession, Part, SessionLimits, StageId, Write};
+pub use command::{Blocks, Commit, NewSession, Part, SessionLimits, StageId, Write};
 pub use command::{Member, MemberAddress};
 pub use digest::{ContentDigest, Digest};
 #[expect(deprecated, reason = "programs use these names")]
@@ -94,7 +95,7 @@ pub use error::StateError;
 pub use expiry_time::ExpiryTime;
 pub use format::{DecodeError, ELEMENT_NAME_BYTES_MAX, ElementChanges};
 #[doc(hidden)]
-pub use format::{DecodedCommand, RequestBytes, decode_result, encode_result};
+pub use format::{RequestBytes, decode_result, encode_result};
 pub use key_range::KeyRange;
 #[doc(hidden)]
 pub use large::{PackedTxn, Staging};
@@ -113,6 +114,8 @@ pub use reader::{MapView, ReadError, Reader};
 pub use record::Record;
 #[doc(hidden)]
 pub use records::{Records, RecordsChange};
+#[doc(hidden)]
+pub use released::{Body, Command, DecodedCommand};
 pub use request::{
     AddEntry, Condition, Delete, ElementsEntry, Expected, ExpireAtEntry, ExtendEntry, Get, Operation,
     PublishEntry, Put, PutEntry, RenameEntry, Scan, SessionId, SessionTag, Txn, Watch, WatchFrom,
@@ -133,3 +136,10 @@ pub use trace::TraceContext;
 pub use watch::{Awaited, ChangedKeys, Fed, Feed, Watcher};
 pub use watch::{ChangeCause, MapChange, Moment, WatchPage};
 pub use whole_hash::WHOLE_HASH_BYTES_MAX;
+
+/// The commands that servers use. No release has offered these types, so they can grow.
+#[doc(hidden)]
+pub mod live {
+    pub use crate::command::{Body, Command};
+    pub use crate::format::DecodedCommand;
+}

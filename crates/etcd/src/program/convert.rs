@@ -9,11 +9,12 @@ use std::path::{Path, PathBuf};
 
 use raftmap::backup::init_with_state;
 use raftmap::node::RestoredFrom;
+use raftmap::state::live::{Body, Command};
 use raftmap::state::validate::KEY_BYTES_CEILING;
 use raftmap::state::versioned::{self, Import, KeyValue, REVISION_GAP};
 use raftmap::state::{
-    Answer, Body, Command, DiskEngine, DiskOptions, LEVEL_OF_RECORDS, MapName, RecordsChange, StateMachine,
-    Write, WriteRequest,
+    Answer, DiskEngine, DiskOptions, LEVEL_OF_RECORDS, MapName, RecordsChange, StateMachine, Write,
+    WriteRequest,
 };
 use raftmap_etcd_proto::mvccpb;
 use raftmap_log::Identity;

@@ -47,11 +47,15 @@ pub const METRICS: [Metric; 67] = [
         &[],
         "Requests rejected before execution, such as malformed ones",
     ),
-    counter("raftmap_files_renewed_total", &["what"], "Reloads of changed certificates or users"),
+    counter(
+        "raftmap_files_renewed_total",
+        &["what"],
+        "Reloads of changed certificates, users or Redis passwords",
+    ),
     counter(
         "raftmap_files_refused_total",
         &["what"],
-        "Changed certificates or users that were invalid and not loaded",
+        "Changed certificates, users or Redis passwords that were invalid and not loaded",
     ),
     gauge(
         "raftmap_certificate_expiry_timestamp_seconds",

@@ -9,7 +9,8 @@ use std::time::SystemTime;
 use raftmap_raft::{Ctx, Entry, LogIndex, Payload, Term, Write, WriteId};
 use raftmap_replica::live::PeerMessage;
 use raftmap_replica::{Effect, Event, RequestKind};
-use raftmap_state::{Command, TraceContext};
+use raftmap_state::TraceContext;
+use raftmap_state::live::Command;
 
 use crate::observe::traces::{Attribute, Span, Tracer};
 

@@ -6,9 +6,10 @@ use bytes::Bytes;
 use raftmap::backup::{BackupHeader, BackupParts, Origin};
 use raftmap::node::ServerAddresses;
 use raftmap_raft::{Entry, GroupId, LogIndex, Membership, NodeId, Payload, Term};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Body, Command, Engine, MapName, Member, MemoryEngine, Put, PutEntry, SessionId, SessionLimits,
-    SessionTag, StateMachine, Write, WriteRequest,
+    Engine, MapName, Member, MemoryEngine, Put, PutEntry, SessionId, SessionLimits, SessionTag, StateMachine,
+    Write, WriteRequest,
 };
 
 pub(crate) const OLD_CLUSTER: u128 = 0xFACE;

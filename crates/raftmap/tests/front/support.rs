@@ -31,10 +31,11 @@ use raftmap_proto::health::HealthClient;
 use raftmap_proto::reflection::ServerReflectionClient;
 use raftmap_proto::v1;
 use raftmap_raft::{Entry, GroupId, LogIndex, NodeId, Payload, Term};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    Answer, Body, Command, GetAnswer, LEVEL, LEVEL_OF_RANDOM_SESSIONS, MapName, MemoryEngine, NewSession,
-    ReadError, Reader, SessionId, SessionLimits, SessionOpened, StateMachine, WatchPage, Watcher, Write,
+    Answer, GetAnswer, LEVEL, LEVEL_OF_RANDOM_SESSIONS, MapName, MemoryEngine, NewSession, ReadError, Reader,
+    SessionId, SessionLimits, SessionOpened, StateMachine, WatchPage, Watcher, Write,
 };
 use rcgen::{
     CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, Issuer, KeyPair, SanType,

@@ -8,9 +8,10 @@ use std::time::Duration;
 use bytes::Bytes;
 use raftmap::peers::{HeldSnapshot, SnapshotSource};
 use raftmap_raft::{Entry, GroupId, LogIndex, LogPosition, Payload, Term};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Body, Command, Digest, DiskEngine, DiskOptions, MapName, Put, PutEntry, Reader, StateError, StateMachine,
-    Write, WriteRequest,
+    Digest, DiskEngine, DiskOptions, MapName, Put, PutEntry, Reader, StateError, StateMachine, Write,
+    WriteRequest,
 };
 
 /// A state machine on a disk.

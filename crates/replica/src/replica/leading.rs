@@ -1,7 +1,8 @@
 //! The tasks of a leader: it changes members, and proposes some commands on its own.
 
 use raftmap_raft::{ChangeRefusal, Ctx, Input, NodeId};
-use raftmap_state::{Answer, Body, LEVEL_OF_RECORDS, LEVEL_OF_TIME_OFFSETS, MemberAddress};
+use raftmap_state::live::Body;
+use raftmap_state::{Answer, LEVEL_OF_RECORDS, LEVEL_OF_TIME_OFFSETS, MemberAddress};
 
 use super::Replica;
 use crate::event::Now;

@@ -2,10 +2,9 @@
 
 use bytes::Bytes;
 use raftmap_raft::{Ctx, FailReason, Input, LogIndex, NodeId, Outcome};
+use raftmap_state::live::{Body, Command, DecodedCommand};
 use raftmap_state::validate::check_member_address;
-use raftmap_state::{
-    Answer, Body, Command, DecodedCommand, LEVEL_OF_RECORDS, LEVEL_OF_TRACES, NewSession, TraceContext,
-};
+use raftmap_state::{Answer, LEVEL_OF_RECORDS, LEVEL_OF_TRACES, NewSession, TraceContext};
 
 use super::Replica;
 use crate::event::{Effect, Now, Request, RequestKind};

@@ -1,7 +1,8 @@
 //! Decides on which server transactions wait for their conditions, and when they are tried; see [`crate::waits`].
 
 use raftmap_raft::{Ctx, NodeId, Outcome};
-use raftmap_state::{Body, LEVEL_OF_RENEWALS, LEVEL_OF_WAITS, Refusal, TraceContext, Write, WriteRequest};
+use raftmap_state::live::Body;
+use raftmap_state::{LEVEL_OF_RENEWALS, LEVEL_OF_WAITS, Refusal, TraceContext, Write, WriteRequest};
 
 use super::Replica;
 use crate::event::Now;

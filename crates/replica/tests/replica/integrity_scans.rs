@@ -7,7 +7,8 @@ use raftmap_raft::{Base, Entry, GroupId, LogIndex, NodeId, Payload, Term};
 use raftmap_replica::{
     DigestKind, Event, Notice, ReplicaConfig, RequestKind, StateDigest, StateHealth, StateWorker, StopKind,
 };
-use raftmap_state::{Answer, Body, Command, LEVEL_OF_SCANS, MemoryEngine, StateMachine};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{Answer, LEVEL_OF_SCANS, MemoryEngine, StateMachine};
 
 const SCAN_EVERY_MS: u64 = 2_000;
 

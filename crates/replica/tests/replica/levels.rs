@@ -8,9 +8,10 @@ use bytes::Bytes;
 use raftmap_raft::{NodeId, Payload};
 use raftmap_replica::live::{PeerBatch, PeerMessage};
 use raftmap_replica::{Event, Forward, ForwardReply, Notice, Reason, ReplicaConfig, RequestKind};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    AddEntry, Answer, Body, Command, LEVEL, LEVEL_FIRST, MapName, Operation, SessionId, TraceContext, Txn,
-    Write, WriteRequest,
+    AddEntry, Answer, LEVEL, LEVEL_FIRST, MapName, Operation, SessionId, TraceContext, Txn, Write,
+    WriteRequest,
 };
 
 /// Longer than any automatic step takes.

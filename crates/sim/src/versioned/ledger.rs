@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::versioned::{Answer, GRACE_MS, Outcome, Position, Rejection};
 use raftmap_state::{
-    Answer as AnyAnswer, Body, Command, Engine, LEVEL_OF_RENEWALS, LEVEL_OF_VALUE_FILES,
-    LEVEL_OF_WHOLE_LEASES, MemoryEngine, Refusal, SessionId, Snapshot, StateMachine, TimeOffset, Write,
-    WriteRequest,
+    Answer as AnyAnswer, Engine, LEVEL_OF_RENEWALS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES,
+    MemoryEngine, Refusal, SessionId, Snapshot, StateMachine, TimeOffset, Write, WriteRequest,
 };
 
 use super::model::{Change, Lease, Model};

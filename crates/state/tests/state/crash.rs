@@ -17,7 +17,8 @@ use crate::common::{
     SMALL_SESSIONS, Server, StopOnDrop, at, bytes, content_digest, delete, entry, entry_with_ttl, open, put,
     put_with_ttl, tag, tagged, timeless, txn, write,
 };
-use raftmap_state::{Body, Operation, SessionId};
+use raftmap_state::live::Body;
+use raftmap_state::{Operation, SessionId};
 
 /// A log with puts, deletes, transactions, expiring keys, a session and several terms.
 pub(crate) fn eventful_log(entries: u64) -> Server<MemoryEngine> {

@@ -7,7 +7,8 @@ use crate::common::{
     SMALL_SESSIONS, Server, at, content_digest, delete, open, put, put_with_ttl, tag, tagged, timeless, write,
 };
 use raftmap_raft::{Membership, NodeId, Payload};
-use raftmap_state::{Body, SessionId};
+use raftmap_state::SessionId;
+use raftmap_state::live::Body;
 
 fn server_with_history() -> Server<MemoryEngine> {
     let mut server = Server::in_memory();

@@ -4,10 +4,11 @@ use std::num::NonZeroU64;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use raftmap_state::live::Body;
 use raftmap_state::{
-    AddEntry, Answer, Body, Commit, Condition, DiskEngine, DiskOptions, ElementChanges, ElementsEntry,
-    Engine, Expected, ExtendEntry, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, Refusal,
-    RenameEntry, SessionLimits, Snapshot, StageId, Staging,
+    AddEntry, Answer, Commit, Condition, DiskEngine, DiskOptions, ElementChanges, ElementsEntry, Engine,
+    Expected, ExtendEntry, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, Refusal, RenameEntry,
+    SessionLimits, Snapshot, StageId, Staging,
 };
 
 use crate::common::{
@@ -182,4 +183,11 @@ fn a_small_transaction_cannot_rename_gigabytes() {
         Err(Refusal::AnswerTooLarge { limit: 128 << 20 })
     );
     assert_eq!(server.keys(), ["0"]);
+}
+
+#[test]
+fn the_released_command_type_decodes_only_the_commands_that_it_knows() {
+    let known = at(7, write(put("a", "1"))).encode();
+    assert_eq!(raftmap_state::Command::decode(known.clone()).unwrap().command.encode(), known);
+    assert!(raftmap_state::Command::decode(timeless(Body::Commit(pack(&[], &[]).into())).encode()).is_err());
 }

@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex};
+use raftmap_state::live::{Body, Command};
 use raftmap_state::{
-    Body, Command, ContentDigest, Digest, DiskEngine, DiskOptions, Engine, EngineError, Ingest, MemoryEngine,
-    StateMachine,
+    ContentDigest, Digest, DiskEngine, DiskOptions, Engine, EngineError, Ingest, MemoryEngine, StateMachine,
 };
 
 use crate::common::{Server, at, open, put, write};

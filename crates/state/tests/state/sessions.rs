@@ -1,8 +1,9 @@
 //! Exactly-once writes.
 
 use raftmap_raft::{LogIndex, Payload, Term};
+use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, Body, Engine, MapName, MemoryEngine, NewSession, Operation, PutAnswer, Refusal, SessionId,
+    Answer, Engine, MapName, MemoryEngine, NewSession, Operation, PutAnswer, Refusal, SessionId,
     SessionLimits, SessionOpened, SessionTag, Snapshot, Write, WriteRequest,
 };
 

@@ -7,10 +7,11 @@ use std::time::Instant;
 use bytes::Bytes;
 use proptest::prelude::*;
 use raftmap_raft::{Entry, GroupId, LogIndex, LogPosition, Membership, NodeId, Payload, Term};
+use raftmap_state::live::Body;
 use raftmap_state::{
-    Body, CHUNK_BYTES_MAX, Damage, Delete, Digest, DiskEngine, DiskOptions, Engine, EngineError, Ingest,
-    Member, MemoryEngine, MemoryIngest, MemorySnapshot, Put, PutEntry, Row, RowChange, Snapshot,
-    SnapshotError, SnapshotInstall, SnapshotReader, StateMachine, WriteRequest,
+    CHUNK_BYTES_MAX, Damage, Delete, Digest, DiskEngine, DiskOptions, Engine, EngineError, Ingest, Member,
+    MemoryEngine, MemoryIngest, MemorySnapshot, Put, PutEntry, Row, RowChange, Snapshot, SnapshotError,
+    SnapshotInstall, SnapshotReader, StateMachine, WriteRequest,
 };
 
 use crate::common::{SMALL_SESSIONS, Server, at, content_digest, open, put, tag, tagged, timeless, write};

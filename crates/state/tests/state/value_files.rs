@@ -5,10 +5,11 @@ use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
+use raftmap_state::live::Body;
 use raftmap_state::versioned::{GRACE_MS, Operation, Request};
 use raftmap_state::{
-    Body, Damage, Digest, DiskEngine, DiskOptions, DiskSpace, Engine, LEVEL, LEVEL_OF_VERSIONS, MemoryEngine,
-    Scan, StateMachine, shadow,
+    Damage, Digest, DiskEngine, DiskOptions, DiskSpace, Engine, LEVEL, LEVEL_OF_VERSIONS, MemoryEngine, Scan,
+    StateMachine, shadow,
 };
 
 use crate::common::{Server, at, content_digest, delete, open, put, scan_all, timeless, write};

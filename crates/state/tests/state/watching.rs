@@ -7,10 +7,10 @@ use bytes::Bytes;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use raftmap_raft::{LogIndex, Payload};
+use raftmap_state::live::Body;
 use raftmap_state::{
-    Answer, Body, ChangeCause, Engine, KeyRange, LEVEL, MapChange, MemoryEngine, Moment, Operation,
-    PublishEntry, Record, Refusal, Scan, StateMachine, TimeOffset, Watch, WatchFrom, WatchPage, Watcher,
-    WriteRequest,
+    Answer, ChangeCause, Engine, KeyRange, LEVEL, MapChange, MemoryEngine, Moment, Operation, PublishEntry,
+    Record, Refusal, Scan, StateMachine, TimeOffset, Watch, WatchFrom, WatchPage, Watcher, WriteRequest,
 };
 
 use crate::common::{Server, at, bytes, delete, entry, put, put_with_ttl, scan_all, txn, write};

@@ -13,7 +13,8 @@ use raftmap_raft::live::{Body, Message};
 use raftmap_raft::{NodeId, ReadIndex};
 use raftmap_replica::live::{ForwardedCall, PeerMessage};
 use raftmap_replica::{Forward, ForwardReply, MemberCall};
-use raftmap_state::{Answer, Body as CommandBody, Command, LEVEL_OF_PEER_VARIANTS};
+use raftmap_state::live::{Body as CommandBody, Command};
+use raftmap_state::{Answer, LEVEL_OF_PEER_VARIANTS};
 
 use super::fields::WireError;
 

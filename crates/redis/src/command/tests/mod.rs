@@ -12,10 +12,11 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use bytes::Bytes;
+use raftmap::state::live::{Body, Command};
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{
-    Body, Command, ElementsId, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, Record,
-    StateMachine, Txn, Write, WriteRequest,
+    ElementsId, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, Record, StateMachine,
+    Txn, Write, WriteRequest,
 };
 use raftmap_raft::{Entry, GroupId, Payload, Term};
 

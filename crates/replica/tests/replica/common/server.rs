@@ -11,9 +11,8 @@ use raftmap_raft::{
 use raftmap_replica::{
     Event, LogSize, Notice, Replica, ReplicaConfig, Serves, StateHealth, StateView, StateWorker, StopKind,
 };
-use raftmap_state::{
-    Body, Command, Engine, MemberAddress, MemoryEngine, Snapshot as _, StateMachine, WriteRequest,
-};
+use raftmap_state::live::{Body, Command};
+use raftmap_state::{Engine, MemberAddress, MemoryEngine, Snapshot as _, StateMachine, WriteRequest};
 
 use super::{ELECTION_TICKS, HEARTBEAT_TICKS, member};
 
