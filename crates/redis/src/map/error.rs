@@ -29,7 +29,8 @@ impl MapError {
 
 impl From<Error> for MapError {
     fn from(error: Error) -> Self {
-        if error.maybe_applied() {
+        // All attempts of a write meet the same limit, including one whose response was late.
+        if error.maybe_applied() && error.cause().code != Some(Code::TOO_LARGE) {
             return Self::Unknown(error.to_string());
         }
         let cause = error.cause();
