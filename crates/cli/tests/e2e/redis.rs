@@ -404,7 +404,7 @@ async fn large_results_are_read_in_parts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs time: the largest reply"]
+#[ignore = "needs idle cores: a script builds 256 MiB within its time limit"]
 async fn scripts_are_atomic_and_limited() {
     let world = World::start_with(&ARGUMENTS).await;
     let mut adding = tokio::task::JoinSet::new();

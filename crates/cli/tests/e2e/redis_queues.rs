@@ -250,7 +250,7 @@ async fn a_forwarded_script_has_the_permissions_of_its_user() {
 
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]
-async fn too_long_names_and_too_many_gaps_are_errors_of_their_commands() {
+async fn too_long_names_are_errors_of_their_commands_but_many_gaps_are_not() {
     // The `LREM` below is slow on a busy machine.
     let mut world = World::start_with(&[&ARGUMENTS[..], &["--request-timeout-ms", "60000"]].concat()).await;
     // Only then do reads reach the tables on disk.
@@ -272,8 +272,7 @@ async fn too_long_names_and_too_many_gaps_are_errors_of_their_commands() {
         for _ in 0..10 {
             assert_eq!(error(&format!("RPUSH l{}", " a b".repeat(10_000))), "");
         }
-        let refusal = error("LREM l 0 a");
-        assert!(refusal.contains("limit"), "{refusal}");
+        assert_eq!(send(&mut client, "LREM l 0 a, LLEN l, LINDEX l 50000"), ["100000", "100000", "b"]);
     })
     .await;
 }
