@@ -36,10 +36,32 @@ fn flags_in(text: &str) -> BTreeSet<&str> {
         .collect()
 }
 
-/// The flags in the calls of `Server::follow`.
+/// The flags that these tests pass to `follow`.
+fn followed_in(tests: &str) -> BTreeSet<&str> {
+    let calls = tests.split("follow(").skip(1).filter_map(|rest| rest.split(';').next());
+    calls.filter_map(|call| call.split('"').nth(1)).flat_map(flags_in).collect()
+}
+
 fn followed() -> BTreeSet<&'static str> {
-    let calls = include_str!("followed.rs").split(".follow(").skip(1);
-    calls.flat_map(|call| flags_in(call.split('"').nth(1).unwrap())).collect()
+    followed_in(include_str!("followed.rs"))
+}
+
+/// The flags of `help` that the messages of these crates name.
+fn recommended_by<'a>(names: &[&str], help: &'a str) -> BTreeSet<&'a str> {
+    let (known, crates) = (flags_in(help), Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap());
+    let mut recommended = BTreeSet::new();
+    for path in names.iter().flat_map(|name| files_below(&crates.join(name).join("src"))) {
+        let file = path.strip_prefix(crates).unwrap().to_str().unwrap();
+        let is_shared = !["/local_cluster/", "/program/", "/tests"].iter().any(|part| file.contains(part));
+        if !file.ends_with(".rs") || !is_shared {
+            continue;
+        }
+        let source = fs::read_to_string(&path).unwrap();
+        let code = source.lines().filter(|line| line.contains("--") && !line.trim_start().starts_with("//"));
+        let flags = code.flat_map(flags_in).filter(|flag| !ONLY_SERVE.contains(&(file, flag)));
+        recommended.extend(flags.filter_map(|flag| known.iter().find(|known| **known == flag).copied()));
+    }
+    recommended
 }
 
 #[test]
@@ -53,22 +75,16 @@ fn a_test_follows_each_server_flag_on_the_troubleshooting_page() {
 #[test]
 fn a_test_follows_each_server_flag_in_the_messages_that_both_commands_share() {
     let help = run(raftmap().args(["serve", "--help"])).text();
-    let (of_server, crates) = (flags_in(&help), Path::new(env!("CARGO_MANIFEST_DIR")).parent().unwrap());
-    let mut recommended = BTreeSet::new();
-    for name in ["raft", "log", "state", "replica", "raftmap", "etcd"] {
-        for path in files_below(&crates.join(name).join("src")) {
-            let file = path.strip_prefix(crates).unwrap().to_str().unwrap();
-            if !file.ends_with(".rs") || file.contains("/local_cluster/") || file.contains("/program/") {
-                continue;
-            }
-            let source = fs::read_to_string(&path).unwrap();
-            let code =
-                source.lines().filter(|line| line.contains("--") && !line.trim_start().starts_with("//"));
-            let flags = code.flat_map(flags_in).filter(|flag| !ONLY_SERVE.contains(&(file, flag)));
-            recommended
-                .extend(flags.filter_map(|flag| of_server.iter().find(|known| **known == flag).copied()));
-        }
-    }
+    let recommended = recommended_by(&["raft", "log", "state", "replica", "raftmap", "etcd"], &help);
     assert!(recommended.contains("accept-loss"));
     assert_eq!(&recommended - &followed(), BTreeSet::new(), "add tests to followed.rs");
+}
+
+#[test]
+fn a_test_follows_each_server_flag_in_the_messages_of_the_redis_port() {
+    let help = run(raftmap().args(["serve", "--help"])).text();
+    let recommended = recommended_by(&["redis"], &help);
+    assert!(recommended.contains("redis-write-keys-max"));
+    let followed = followed_in(concat!(include_str!("redis_access.rs"), include_str!("redis_limits.rs")));
+    assert_eq!(&recommended - &followed, BTreeSet::new(), "add tests to redis_access.rs or redis_limits.rs");
 }

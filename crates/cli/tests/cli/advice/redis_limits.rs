@@ -20,15 +20,14 @@ fn each_limit_is_raised() {
     let [mut server] = Server::cluster(Kind::Serve, limits);
     let error = server.start_error(2);
     server.follow("--redis-listen=127.0.0.1:0", &error);
-    for (line, flag) in [
-        ("MSET a 1 b 2", "--redis-write-keys-max=2"),
-        (&*format!("RPUSH l{}", format!(" {:01000}", 0).repeat(200)), "--redis-write-bytes-max=200000"),
-        ("SETRANGE a 199999 x", "--redis-value-bytes-max=200000"),
-    ] {
+    let mut follow = |flag: &str, line: &str| {
         let error = ask(&server, line).unwrap_err().to_string();
         server.follow(flag, &error);
         ask(&server, line).unwrap();
-    }
+    };
+    follow("--redis-write-keys-max=2", "MSET a 1 b 2");
+    follow("--redis-write-bytes-max=200000", &format!("RPUSH l{}", format!(" {:01000}", 0).repeat(200)));
+    follow("--redis-value-bytes-max=200000", "SETRANGE a 199999 x");
 }
 
 #[test]
