@@ -120,9 +120,9 @@ fn cut_torn<D: Disk>(
     let (kept, cut) = segment.split_at_mut(block_number as usize * BLOCK_BYTES);
     // Blocks of an earlier use of the file do not belong to the batch.
     cut.chunks_exact_mut(BLOCK_BYTES).filter(|block| is_old(block, number)).for_each(|block| block.fill(0));
-    let used = cut.iter().rposition(|byte| *byte != 0).map_or(0, |last| last + 1);
+    let last = cut.chunks_exact(BLOCK_BYTES).rposition(|block| block != [0; BLOCK_BYTES]);
     let name = format!("{TORN}-{sequence:020}");
-    folder.keep_aside(&name, &cut[..used.next_multiple_of(BLOCK_BYTES)])?;
+    folder.keep_aside(&name, &cut[..last.map_or(0, |last| (last + 1) * BLOCK_BYTES)])?;
     let copies: Vec<String> = folder.aside()?.into_iter().filter(|name| name.starts_with(TORN)).collect();
     for old in &copies[..copies.len().saturating_sub(TORN_COPIES_MAX)] {
         folder.remove_aside(old)?;
