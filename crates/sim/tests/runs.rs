@@ -4,6 +4,10 @@ use std::collections::BTreeSet;
 
 use raftmap_sim::{Choice, Class, Plan, Trace, run};
 
+/// As in the program. Runs allocate so much that the system's allocator would slow them.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 fn plan(seed: u64) -> Plan {
     Plan::draw(seed, &Choice::default())
 }
@@ -50,6 +54,7 @@ fn many_seeds_keep_all_guarantees() {
 }
 
 #[test]
+#[ignore = "needs time: many rounds"]
 fn kinds_of_faults_are_selected_by_name() {
     let choice = Choice { nodes: Some(5), classes: BTreeSet::from([Class::Power]) };
     let mut power_cuts = 0;

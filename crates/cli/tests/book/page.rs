@@ -41,7 +41,8 @@ pub(crate) fn pages() -> Vec<Page> {
 
 /// The pages in `SUMMARY.md`, and the `README.md` of the repository.
 pub(crate) fn everything() -> Vec<Page> {
-    let names = names().into_iter().chain(["../README.md".to_owned()]);
+    // The README's demo takes longest, so it starts first.
+    let names = ["../README.md".to_owned()].into_iter().chain(names());
     names.map(|name| Page::read(&name)).collect()
 }
 

@@ -5,10 +5,10 @@ use std::time::Duration;
 use raftmap_client::{Client, MemberStatus};
 use raftmap_proto::v1::member_status::State;
 use raftmap_raft::{LogIndex, NodeId};
-use tokio::time::{Instant, sleep};
+use tokio::time::Instant;
 
 use super::error::EVENT_TIMEOUT;
-use super::{CLIENT, LocalCluster, LocalClusterError, POLL_INTERVAL};
+use super::{CLIENT, LocalCluster, LocalClusterError, pause_after_survey};
 
 /// Time limit for a status request.
 const STATUS_TIMEOUT: Duration = Duration::from_secs(2);
@@ -41,7 +41,7 @@ impl LocalCluster {
     pub async fn agree(&self, ids: &[NodeId]) -> Result<Agreement, LocalClusterError> {
         let deadline = Instant::now() + EVENT_TIMEOUT;
         loop {
-            let mut statuses = Vec::new();
+            let (began, mut statuses) = (Instant::now(), Vec::new());
             for id in ids {
                 statuses.extend(self.status(*id).await);
             }
@@ -54,7 +54,7 @@ impl LocalCluster {
                 let said = statuses.iter().map(|status| format!("\n{status:?}")).collect();
                 return Err(LocalClusterError::NoAgreement { said });
             }
-            sleep(POLL_INTERVAL).await;
+            pause_after_survey(began).await;
         }
     }
 }

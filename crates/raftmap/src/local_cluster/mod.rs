@@ -69,6 +69,11 @@ const SURVEY_TIMEOUT: Duration = Duration::from_secs(1);
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// Asking servers for their status costs handshakes, which must leave the cores to what the caller waits for.
+async fn pause_after_survey(began: Instant) {
+    sleep((3 * began.elapsed()).clamp(POLL_INTERVAL, 10 * POLL_INTERVAL)).await;
+}
+
 /// A local cluster, whose servers can be started and stopped individually. All of them are killed on drop. The folder
 /// is kept.
 #[derive(Debug)]
@@ -323,11 +328,12 @@ impl LocalCluster {
         let started = self.plan.members.iter().zip(&self.processes).filter(|(_, process)| process.is_some());
         let endpoints: Vec<String> = started.map(|(member, _)| member.client_listen.to_string()).collect();
         while Instant::now() < deadline {
+            let began = Instant::now();
             let view = survey::ask(&endpoints, &tls.clone().into(), SURVEY_TIMEOUT).await;
             if let Some(leader) = view.leader {
                 return Ok(leader);
             }
-            sleep(POLL_INTERVAL).await;
+            pause_after_survey(began).await;
         }
         Err(LocalClusterError::NoLeader)
     }

@@ -404,7 +404,7 @@ async fn connect(server: &TestServer, certificate: &str, token: Option<&Token>) 
     }
 }
 
-#[tokio::test]
+#[tokio::test(flavor = "multi_thread")]
 async fn each_caller_may_do_what_its_roles_allow_and_nothing_else() {
     let users = USERS.iter().map(|(user, _)| *user);
     let names = users.clone().chain(["unlisted"]);

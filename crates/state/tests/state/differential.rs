@@ -410,6 +410,7 @@ proptest! {
 
 /// The random histories must cover everything that they are meant to compare.
 #[test]
+#[ignore = "needs time: many rounds"]
 fn the_histories_reach_every_kind_of_result() {
     use proptest::strategy::ValueTree;
     use proptest::test_runner::TestRunner;

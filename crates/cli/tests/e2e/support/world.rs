@@ -24,7 +24,7 @@ const PRINTED_LINES: usize = 40;
 pub(crate) const STEADY_LEADER: [&str; 2] = ["--election-timeout-ms", "10000"];
 
 /// The maximum number of concurrent clusters. More of them would be too slow.
-static TURNS: Semaphore = Semaphore::const_new(6);
+static TURNS: Semaphore = Semaphore::const_new(8);
 
 /// Three servers and their folder. Drop kills the servers and removes the folder.
 ///
