@@ -8,8 +8,8 @@ use std::sync::{LazyLock, Mutex, PoisonError};
 use socket2::{Domain, Socket, Type};
 
 /// These ports are below those for outgoing connections (RFC 6335, section 6, and Linux, from 32768), so that a stopped
-/// server finds its port free when it restarts.
-const PORTS: std::ops::Range<u16> = 10_000..32_000;
+/// server finds its port free when it restarts. The tests in other languages, which reserve no ports, use those above.
+const PORTS: std::ops::Range<u16> = 10_000..20_000;
 
 /// Maximum number of ports to try.
 const TRIES_MAX: usize = 100_000;
