@@ -198,13 +198,15 @@ async function nameServer(context, at, isSilent) {
     if (!isSilent) server.send(response, port, address);
   });
   server.bind(53, at);
-  return await once(server, "listening").then(() => true, () => false);
+  await once(server, "listening");
 }
 
-test("a call and its process end in time while no name server responds, and one that does is enough", async (context) => {
+test("a call and its process end in time while no name server responds, and one that does is enough", {
+  skip: process.getuid() !== 0 && "only root can have a name server",
+}, async (context) => {
   const settings = join(tmpdir(), `raftmap-js-resolv-${process.pid}`);
   context.after(() => rm(settings, { force: true }));
-  if (!await nameServer(context, "127.0.0.81", true)) return context.skip("only root can have a name server");
+  await nameServer(context, "127.0.0.81", true);
   await nameServer(context, "127.0.0.82", false);
   const open = await Cluster.start(context, { size: 1, insecure: true });
   const port = open.addresses[0].split(":")[1];
