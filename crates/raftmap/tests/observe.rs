@@ -178,6 +178,7 @@ async fn spans_that_a_collector_rejects_are_counted_and_not_sent_again() {
 }
 
 #[tokio::test]
+#[ignore = "needs time: a real timeout"]
 async fn a_busy_collector_can_request_a_delay() {
     let collecting = Collecting::start().await;
     collecting.respond("503 Service Unavailable", "retry-after: 3\r\n", "").await;

@@ -26,7 +26,7 @@
 //! `console,like` ignores numbers, hashes, and which server leads. `console,norun` is not run; it is counted in [`NORUN_BLOCKS`].
 //!
 //! A line `> The examples use the cluster from the [...](PAGE#ANCHOR)` runs the commands of that section before those
-//! of the page. Pages that use `curl` or `redis-cli` are run by an ignored test.
+//! of the page. The tests that run commands are ignored: one takes long, and the other needs `curl` and `redis-cli`.
 //!
 //! Run a single page, and show its output:
 //!

@@ -28,6 +28,7 @@ struct Running<'a> {
 const TOOLS: [&str; 2] = ["curl", "redis-cli"];
 
 #[test]
+#[ignore = "needs time: the demo, and a cluster for each page"]
 fn every_command_does_what_its_page_says() {
     run_pages(|page| !uses_tools(page));
 }

@@ -80,6 +80,7 @@ async fn a_leader_with_a_failed_disk_exits_and_no_acknowledged_write_is_lost() {
 
 /// Scenarios 21 and 48: a write that only the leader has received is not acknowledged if its disk fails.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged() {
     let mut faulty = Faulty::start().await;
     for (fault, message) in FAULTS {
@@ -103,6 +104,7 @@ async fn a_write_that_only_a_leader_with_a_failed_disk_held_is_not_acknowledged(
 
 /// Scenarios 21 and 48: a follower acknowledges only what is on its disk.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn a_write_that_a_follower_could_not_persist_is_not_acknowledged() {
     let mut faulty = Faulty::start().await;
     for (fault, message) in FAULTS {

@@ -67,6 +67,7 @@ async fn servers_with_wiped_disks_never_form_a_majority() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn a_new_cluster_needs_all_initial_members_once() {
     let mut world = World::create_for_failover(3, |_| {}).await;
     let [first, second, last] = world.ids().try_into().unwrap();

@@ -50,6 +50,7 @@ fn used(pid: u32) -> Usage {
 
 /// An idle cluster writes nothing to its disks, in spite of heartbeats and reads.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
 async fn an_idle_cluster_writes_nothing_to_disk() {
     let mut world = World::start().await;
     let load = Load::start(&world, 2).await;

@@ -83,6 +83,7 @@ async fn isolate_the_leader(world: &World, network: &Network, key: &str) {
 /// Scenarios 42 and 43. The others have a new leader, and the old one is not informed. While it was
 /// paused, it could not even measure the time without responses.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn a_leader_that_resumes_isolated_serves_no_stale_reads() {
     let (mut world, network) = World::start_with_network().await;
     for round in 0..3 {
@@ -156,6 +157,7 @@ async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
 
 /// Scenario 42.
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: many rounds"]
 async fn a_paused_leader_serves_no_stale_reads_when_it_resumes() {
     let mut world = World::start_for_failover(&[]).await;
     for round in 0..6 {

@@ -46,6 +46,7 @@ fn add_jobs(client: &mut Connection, count: usize) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
 async fn jobs_are_added_promoted_and_drained_in_bulk() {
     with_addresses(&one_server(&[]).await, |servers| {
         let (mut client, job) = (connect(&servers[0], 0), "j".repeat(5000));

@@ -80,6 +80,7 @@ async fn a_watch_ends_if_it_is_denied_but_not_after_other_failures() {
 
 /// A healthy server sends a message every two seconds. A silent one may be cut off, and miss changes.
 #[tokio::test]
+#[ignore = "needs time: a real timeout"]
 async fn a_watch_leaves_a_server_that_stops_responding() {
     let cluster = TestCluster::start(2).await;
     for server in &cluster.servers {

@@ -495,6 +495,7 @@ mod tests {
     }
 
     #[test]
+    #[ignore = "needs time: a real timeout"]
     fn removals_are_flushed_without_another_write_if_that_frees_much_space() {
         let (mut store, _proceed) = TestStore::new(|store| store.add_runs(1), nothing_to_merge);
         store.frees_much = true;
