@@ -100,8 +100,18 @@ fn on_terminal(one: &OneServer, state: &Path, arguments: &[&str]) -> Screen {
     run(&mut one.command(["get", "nothing"])).failure(4);
     let shell = Screen::start(&[&["shell"], arguments].concat(), &environment);
     shell.wait_for("local: 1 server, server 1 leads");
-    shell.wait("the prompt", |text| text.ends_with("local>") || text.ends_with("local> "));
+    wait_for_prompt(&shell);
     shell
+}
+
+fn wait_for_prompt(shell: &Screen) {
+    shell.wait("the prompt", |text| text.trim_end().ends_with("local>"));
+}
+
+/// While a command runs, the terminal itself takes Ctrl-D, and the shell would never get it.
+fn press_ctrl_d(shell: &Screen) {
+    wait_for_prompt(shell);
+    shell.press("\x04");
 }
 
 fn history(state: &Path) -> PathBuf {
@@ -136,7 +146,7 @@ fn the_shell_completes_keys_commands_and_options_and_keeps_a_history() {
     shell.wait("the line before the last one runs again", |text| {
         text.matches("\"value\":\"ann\"").count() == 2
     });
-    shell.press("\x04");
+    press_ctrl_d(&shell);
     let (code, screen) = shell.end();
     assert_eq!(code, Some(0), "{screen}");
 
@@ -190,7 +200,7 @@ fn ctrl_c_cancels_a_request_and_the_shell_continues() {
     one.cluster.resume(SERVER).unwrap();
     shell.press("scan --keys-only\r");
     shell.wait_for("scan --keys-only\na");
-    shell.press("\x04");
+    press_ctrl_d(&shell);
     assert_eq!(shell.end().0, Some(0));
 }
 
@@ -210,7 +220,7 @@ fn lines_typed_during_a_command_run_after_it() {
     shell.wait("the incomplete line is at the prompt", |text| text.trim_end().ends_with("local> get"));
     shell.press("b\r");
     shell.wait_for("local> get b\n2");
-    shell.press("\x04");
+    press_ctrl_d(&shell);
     assert_eq!(shell.end().0, Some(0));
 }
 
