@@ -58,7 +58,8 @@ impl Grpc {
     /// Fails if the connection is closed.
     pub async fn start(&self, path: &str, request: &impl Message) -> Outcome<Call> {
         let mut call = self.open(path).await?;
-        call.requests.send_data(framed(&request.encode_to_vec()), true).map_err(text)?;
+        // A server may refuse a call by its headers and end the stream. The response then has the reason.
+        let _ended = call.requests.send_data(framed(&request.encode_to_vec()), true);
         Ok(call)
     }
 }
