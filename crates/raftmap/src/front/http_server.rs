@@ -121,7 +121,9 @@ impl<H: Handler> HttpServer<H> {
         let (server, stop) = (Arc::clone(self), self.settings.stop.clone());
         match listener {
             Listener::Tcp(listener) => OpenPort::open(listener, stop, move |socket, address| {
-                Arc::clone(&server).serve_tcp(socket, address, security.clone(), also_plaintext)
+                // In the order of arrival, which tasks do not keep: older connections must not replace a new one.
+                let counted = server.acceptor.count(address);
+                Arc::clone(&server).serve_tcp(socket, address, counted, security.clone(), also_plaintext)
             }),
             Listener::Unix(listener) => Ok(OpenPort::open_unix(listener, stop, move |socket, address| {
                 let counted = server.acceptor.count(address);
@@ -134,13 +136,14 @@ impl<H: Handler> HttpServer<H> {
         self: Arc<Self>,
         socket: TcpStream,
         address: SocketAddr,
+        counted: (Counted, Option<LimitReached>),
         security: Security,
         also_plaintext: bool,
     ) {
         if let Err(error) = set_socket_options(&socket) {
             return debug!(%address, %error, "the connection failed");
         }
-        let (counted, mut first) = (self.acceptor.count(address), [TLS_HANDSHAKE]);
+        let mut first = [TLS_HANDSHAKE];
         if also_plaintext {
             Box::pin(counted.0.briefly(socket.peek(&mut first))).await;
         }
