@@ -1,6 +1,6 @@
 //! How large values and writes may be.
 
-use crate::refusal::{Refusal, UNEXPECTED, reply_too_large};
+use crate::refusal::{Refusal, UNEXPECTED};
 
 /// The highest `value_bytes_max`. With its room and its encoding, a value must stay below the ceiling of the map.
 const VALUE_BYTES_CEILING: usize = 60 << 20;
@@ -105,7 +105,7 @@ impl Limits {
     /// keep the server alive.
     pub(crate) fn check_held(&self, bytes: usize, only_removes: bool) -> Result<(), Refusal> {
         let factor = if only_removes { HELD_FACTOR * HELD_FACTOR } else { HELD_FACTOR };
-        let base = self.write_bytes_max.max(Self::default().write_bytes_max);
+        let base = self.memory_base();
         let limit = base.saturating_mul(factor);
         if bytes <= limit {
             return Ok(());
@@ -115,9 +115,19 @@ impl Limits {
         )))
     }
 
+    /// Libraries read all jobs that are due with one command, so this grows with what they may write.
+    pub(crate) fn reply(&self) -> ReplyLimit {
+        ReplyLimit(self.memory_base().saturating_mul(HELD_FACTOR))
+    }
+
+    /// A lower limit for writes does not keep anyone from reading or removing what is stored.
+    fn memory_base(&self) -> usize {
+        self.write_bytes_max.max(Self::default().write_bytes_max)
+    }
+
     /// Whether a command has met a limit that Redis does not have.
     pub(crate) fn have_caused(&self, refusal: &Refusal) -> bool {
-        [self.value_too_large(), self.write_too_large(), reply_too_large()].contains(refusal)
+        [self.value_too_large(), self.write_too_large(), self.reply().refusal()].contains(refusal)
             || UNEXPECTED.contains(refusal)
     }
 
@@ -132,6 +142,22 @@ impl Limits {
     /// keys, options and what is to be removed.
     pub(crate) fn request_bytes_max(&self) -> usize {
         2 * (self.write_bytes_max + 2 * ROOM_BYTES) + 4 * WORD_BYTES * self.write_keys_max
+    }
+}
+
+/// The maximum size of a reply, which is in memory as a whole.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct ReplyLimit(usize);
+
+impl ReplyLimit {
+    pub(crate) fn check(self, bytes: usize) -> Result<(), Refusal> {
+        if bytes <= self.0 { Ok(()) } else { Err(self.refusal()) }
+    }
+
+    fn refusal(self) -> Refusal {
+        let (limit, base) = (self.0, self.0 / HELD_FACTOR);
+        let remedy = format!("read in parts or raise --redis-write-bytes-max above {base}");
+        Refusal(format!("ERR the reply is too large: it is limited to {limit} bytes, so {remedy}").into())
     }
 }
 

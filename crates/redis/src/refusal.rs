@@ -4,8 +4,6 @@ use std::borrow::Cow;
 
 use raftmap::api::Code;
 
-use crate::reply::REPLY_BYTES_MAX;
-
 /// The text of an error, starting with its code.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Refusal(pub(crate) Cow<'static, str>);
@@ -62,11 +60,3 @@ pub(crate) const NO_SHARDS: Refusal =
 
 /// The errors above that a valid command never gets from Redis.
 pub(crate) const UNEXPECTED: [Refusal; 5] = [RESERVED, NO_SETS, NO_LONG_MEMBERS, NO_QUEUES, NO_SHARDS];
-
-/// A reply is in memory as a whole, so its size is limited.
-pub(crate) fn reply_too_large() -> Refusal {
-    Refusal(
-        format!("ERR the reply is too large: it is limited to {REPLY_BYTES_MAX} bytes, so read in parts")
-            .into(),
-    )
-}

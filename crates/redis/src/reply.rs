@@ -14,9 +14,6 @@ pub(crate) enum Version {
     Three,
 }
 
-/// The maximum size of a reply.
-pub(crate) const REPLY_BYTES_MAX: usize = 256 << 20;
-
 /// The reply to a command.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reply {

@@ -11,9 +11,10 @@ use xxhash_rust::xxh3::xxh3_64;
 use crate::collection::Type;
 use crate::command::{Outcome, is};
 use crate::glob::{matches, prefix};
+use crate::limits::ReplyLimit;
 use crate::map::{Map, MapError};
 use crate::refusal::{NOT_AN_INTEGER, Refusal, SYNTAX};
-use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::reply::Reply;
 use crate::request::integer;
 use crate::source::DATABASES;
 use crate::timers::is_timer;
@@ -180,6 +181,7 @@ pub(crate) async fn all_keys(
     client: &Client,
     filter: &KeyFilter,
     rights: &MapRights,
+    limit: ReplyLimit,
 ) -> Result<Outcome, MapError> {
     let (mut keys, mut bytes) = (Vec::new(), 0);
     let take = |key: Bytes| {
@@ -187,11 +189,7 @@ pub(crate) async fn all_keys(
         let key = Reply::Bulk(Bytes::copy_from_slice(&key));
         bytes += key.bytes();
         keys.push(key);
-        if bytes > REPLY_BYTES_MAX {
-            Err(Refusal("ERR too many keys match: use SCAN".into()))
-        } else {
-            Ok(())
-        }
+        limit.check(bytes).map_err(|_| Refusal::new("ERR too many keys match: use SCAN"))
     };
     Ok(for_each(client, filter, rights, take).await?.map(|()| Reply::Array(keys)))
 }

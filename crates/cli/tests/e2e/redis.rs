@@ -429,7 +429,7 @@ async fn scripts_are_atomic_and_limited() {
     let mut client = Redis::connect(&world, leader).await.unwrap();
     let endless_reply = "EVAL \"local t = {('x'):rep(999999)} for i = 1, 40 do t = {t, t} end return t\" 0";
     let reply = client.ask(endless_reply).await.unwrap();
-    assert!(reply.starts_with("-ERR the reply is limited to"), "{reply}");
+    assert!(reply.starts_with("-ERR the reply is too large"), "{reply}");
     let many =
         "EVAL \"local t = {} for i = 1, 20000 do t[i] = i end return #cjson.decode(cjson.encode(t))\" 0";
     assert_eq!(client.ask(many).await.unwrap(), ":20000");

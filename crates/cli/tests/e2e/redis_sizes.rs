@@ -164,3 +164,28 @@ async fn commands_exceed_the_limits_of_the_client_port() {
     })
     .await;
 }
+
+/// Huey reads and removes all jobs that are due with one script.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn the_setting_that_the_error_names_allows_a_larger_reply() {
+    let script =
+        "local job, due = redis.call('get', 'job'), {} for nth = 1, 260 do due[nth] = job end return due";
+    for (arguments, expected) in [(&[][..], None), (&["--redis-write-bytes-max=70000000"], Some(260))] {
+        with_addresses(&one_server(arguments).await, move |servers| {
+            let mut client = connect(&servers[0], 0);
+            send(&mut client, "SETRANGE job 1048575 j");
+            let jobs = redis::cmd("EVAL").arg((script, 0)).query::<Vec<String>>(&mut client);
+            match jobs.map(|jobs| jobs.len()) {
+                Err(error) if expected.is_none() => {
+                    assert!(
+                        error.to_string().contains("raise --redis-write-bytes-max above 67108864"),
+                        "{error}"
+                    )
+                }
+                jobs => assert_eq!(Some(jobs.unwrap()), expected),
+            }
+        })
+        .await;
+    }
+}

@@ -12,8 +12,8 @@ use crate::collection::Kind::{Set, SortedSet};
 use crate::collection::{Collection, Kind, decode_score, encode_score};
 use crate::draft::Draft;
 use crate::number::parse_double;
-use crate::refusal::{Refusal, SYNTAX, reply_too_large};
-use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::refusal::{Refusal, SYNTAX};
+use crate::reply::Reply;
 use crate::source::Pairs;
 
 const NEGATIVE_LIMIT: &str = "ERR LIMIT can't be negative";
@@ -167,11 +167,14 @@ impl<'a> Query<'a> {
 
     /// The result, for a reply.
     fn run(&self, draft: &mut Draft, kind: Kind) -> Result<Elements, Refusal> {
-        let (inputs, mut bytes) = (self.inputs(draft, kind)?, 0);
-        collect(self.elements(&inputs, kind, |member_bytes| {
-            bytes += ELEMENT_BYTES + member_bytes;
-            if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok(()) }
-        })?)
+        let (limit, inputs, mut bytes) = (draft.reply_limit(), self.inputs(draft, kind)?, 0);
+        collect(
+            limit,
+            self.elements(&inputs, kind, |member_bytes| {
+                bytes += ELEMENT_BYTES + member_bytes;
+                limit.check(bytes)
+            })?,
+        )
     }
 
     /// Replaces a key by the result. The limit of a write applies, not that of a reply.

@@ -10,9 +10,10 @@ use super::words::{bulk, is, number};
 use crate::collection::{Kind, decode_score};
 use crate::draft::Draft;
 use crate::glob::matches;
+use crate::limits::ReplyLimit;
 use crate::number::format_double;
-use crate::refusal::{Refusal, SYNTAX, reply_too_large};
-use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::refusal::{Refusal, SYNTAX};
+use crate::reply::Reply;
 use crate::request::integer;
 
 /// The maximum number of random elements in a reply, if they may repeat.
@@ -25,26 +26,35 @@ pub(super) const OUT_OF_RANGE: Refusal = Refusal::new("ERR value is out of range
 pub(super) type Elements = Vec<(Bytes, Bytes)>;
 
 /// Collects elements, unless they are too many for one reply.
-pub(super) fn collect(elements: impl Iterator<Item = (Bytes, Bytes)>) -> Result<Elements, Refusal> {
+pub(super) fn collect(
+    limit: ReplyLimit,
+    elements: impl Iterator<Item = (Bytes, Bytes)>,
+) -> Result<Elements, Refusal> {
     let mut bytes = 0;
     let check = |(name, value): (Bytes, Bytes)| {
         bytes += ELEMENT_BYTES + name.len() + value.len();
-        if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok((name, value)) }
+        limit.check(bytes).map(|()| (name, value))
     };
     elements.map(check).collect()
 }
 
 /// Like [`collect`], for the items of a list.
-pub(super) fn collect_items(items: impl Iterator<Item = Bytes>) -> Result<Vec<Bytes>, Refusal> {
-    Ok(collect(items.map(|item| (item, Bytes::new())))?.into_iter().map(|(item, _)| item).collect())
+pub(super) fn collect_items(
+    limit: ReplyLimit,
+    items: impl Iterator<Item = Bytes>,
+) -> Result<Vec<Bytes>, Refusal> {
+    Ok(collect(limit, items.map(|item| (item, Bytes::new())))?.into_iter().map(|(item, _)| item).collect())
 }
 
 /// Like [`collect`], for the parts of a reply.
-pub(super) fn collect_replies(replies: impl Iterator<Item = Reply>) -> Result<Vec<Reply>, Refusal> {
+pub(super) fn collect_replies(
+    limit: ReplyLimit,
+    replies: impl Iterator<Item = Reply>,
+) -> Result<Vec<Reply>, Refusal> {
     let mut bytes = 0;
     let check = |reply: Reply| {
         bytes += reply.bytes();
-        if bytes > REPLY_BYTES_MAX { Err(reply_too_large()) } else { Ok(reply) }
+        limit.check(bytes).map(|()| reply)
     };
     replies.map(check).collect()
 }
@@ -161,7 +171,8 @@ pub(super) fn random(draft: &mut Draft, words: &[Bytes], kind: Kind) -> Outcome 
         return Err(OUT_OF_RANGE);
     }
     let wanted = usize::try_from(count.unsigned_abs()).unwrap_or(usize::MAX);
-    let elements = collect(draft.collection(&words[0], kind)?.random(wanted, count > 0))?;
+    let elements =
+        collect(draft.reply_limit(), draft.collection(&words[0], kind)?.random(wanted, count > 0))?;
     Ok(if with_values { Reply::Pairs(pairs(kind, elements)) } else { Reply::Array(names(elements)) })
 }
 

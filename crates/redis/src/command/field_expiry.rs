@@ -117,7 +117,8 @@ pub(super) fn get_del(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 /// Returns the values of fields, and then applies an expiry time, if there is one to apply.
 fn get_and_change(draft: &mut Draft, key: &Bytes, fields: &[Bytes], time_ms: Option<Option<u64>>) -> Outcome {
     // This fails if the reply is too large.
-    let (values, now_ms) = (values_of(draft.collection(key, Hash)?, fields)?, draft.now_ms());
+    let (values, now_ms) =
+        (values_of(draft.reply_limit(), draft.collection(key, Hash)?, fields)?, draft.now_ms());
     let Some(time_ms) = time_ms else { return Ok(Reply::Array(values)) };
     draft.change(key, Hash, |hash| {
         let reply = |(field, value): (&Bytes, Reply)| match hash.get(field) {

@@ -9,6 +9,7 @@ use super::words::{bulk, number, wrong_number};
 use crate::collection::Collection;
 use crate::collection::Kind::Hash;
 use crate::draft::Draft;
+use crate::limits::ReplyLimit;
 use crate::number::parse_double;
 use crate::refusal::{HASH_NOT_A_FLOAT, HASH_NOT_AN_INTEGER, OVERFLOW, Refusal};
 use crate::reply::{OK, Reply};
@@ -45,28 +46,33 @@ pub(super) fn get(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn get_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    values_of(draft.collection(&words[0], Hash)?, &words[1..]).map(Reply::Array)
+    values_of(draft.reply_limit(), draft.collection(&words[0], Hash)?, &words[1..]).map(Reply::Array)
 }
 
-pub(super) fn values_of(hash: &Collection, fields: &[Bytes]) -> Result<Vec<Reply>, Refusal> {
-    collect_replies(fields.iter().map(|field| bulk(hash.get(field))))
+pub(super) fn values_of(
+    limit: ReplyLimit,
+    hash: &Collection,
+    fields: &[Bytes],
+) -> Result<Vec<Reply>, Refusal> {
+    collect_replies(limit, fields.iter().map(|field| bulk(hash.get(field))))
 }
 
 pub(super) fn get_all(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(Reply::Map(pairs(Hash, collect(draft.collection(&words[0], Hash)?.iter())?)))
+    Ok(Reply::Map(pairs(Hash, collect(draft.reply_limit(), draft.collection(&words[0], Hash)?.iter())?)))
 }
 
 pub(super) fn keys(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    let limit = draft.reply_limit();
     // A field shares its buffer with its value. Copying the field frees that buffer.
     let fields = draft
         .collection(&words[0], Hash)?
         .iter()
         .map(|(field, _)| (Bytes::copy_from_slice(&field), Bytes::new()));
-    Ok(Reply::Array(names(collect(fields)?)))
+    Ok(Reply::Array(names(collect(limit, fields)?)))
 }
 
 pub(super) fn values(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    let fields = collect(draft.collection(&words[0], Hash)?.iter())?;
+    let fields = collect(draft.reply_limit(), draft.collection(&words[0], Hash)?.iter())?;
     Ok(Reply::Array(fields.into_iter().map(|(_, value)| Reply::Bulk(value)).collect()))
 }
 

@@ -144,8 +144,8 @@ pub(super) fn set(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 
 pub(super) fn range(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     let (first, last) = (number(&words[1])?, number(&words[2])?);
-    let list = draft.list(&words[0])?;
-    collect_items(list.range(indexes(first, last, list.len()), false)).map(items_reply)
+    let (limit, list) = (draft.reply_limit(), draft.list(&words[0])?);
+    collect_items(limit, list.range(indexes(first, last, list.len()), false)).map(items_reply)
 }
 
 pub(super) fn trim(draft: &mut Draft, words: &[Bytes]) -> Outcome {
@@ -244,11 +244,13 @@ pub(super) fn position(draft: &mut Draft, words: &[Bytes]) -> Outcome {
             _ => return Err(SYNTAX),
         }
     }
-    let (from, rank) = counted_from(rank);
+    let ((from, rank), limit) = (counted_from(rank), draft.reply_limit());
     let mut found =
         find(draft, &words[0], &words[1], (from, or_all(searched)))?.skip(rank - 1).map(Reply::count);
     match count {
-        Some(count) => super::collections::collect_replies(found.take(or_all(count))).map(Reply::Array),
+        Some(count) => {
+            super::collections::collect_replies(limit, found.take(or_all(count))).map(Reply::Array)
+        }
         None => Ok(found.next().unwrap_or(Reply::Null)),
     }
 }

@@ -156,7 +156,7 @@ impl Query {
 
 pub(super) fn get(draft: &mut Draft, words: &[Bytes], fixed: Option<(By, bool)>) -> Outcome {
     let query = Query::parse(&words[1..], fixed)?;
-    let members = collect(query.members(draft.collection(&words[0], SortedSet)?))?;
+    let members = collect(draft.reply_limit(), query.members(draft.collection(&words[0], SortedSet)?))?;
     Ok(if query.with_scores { Reply::Pairs(pairs(SortedSet, members)) } else { Reply::Array(names(members)) })
 }
 
@@ -180,7 +180,8 @@ pub(super) fn remove(draft: &mut Draft, words: &[Bytes], by: By) -> Outcome {
         let (start, end) = range.exact_positions(draft.collection(&words[0], SortedSet)?);
         return draft.change(&words[0], SortedSet, |set| Ok(Reply::count(set.remove_range(start, end))));
     }
-    let members = collect(range.members(draft.collection(&words[0], SortedSet)?, false, None))?;
+    let members =
+        collect(draft.reply_limit(), range.members(draft.collection(&words[0], SortedSet)?, false, None))?;
     remove_found(draft, &words[0], SortedSet, &members)?;
     Ok(Reply::count(members.len()))
 }

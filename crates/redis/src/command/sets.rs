@@ -33,7 +33,7 @@ pub(super) fn contains_many(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn members(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    collect(draft.collection(&words[0], Set)?.iter()).map(members_reply)
+    collect(draft.reply_limit(), draft.collection(&words[0], Set)?.iter()).map(members_reply)
 }
 
 pub(super) fn move_member(draft: &mut Draft, words: &[Bytes]) -> Outcome {

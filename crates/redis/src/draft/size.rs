@@ -5,9 +5,9 @@ use raftmap::state::Operation;
 
 use super::Draft;
 use super::tally::{Effect, Invalid, Running};
-use crate::limits::Size;
-use crate::refusal::{Refusal, reply_too_large};
-use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::limits::{ReplyLimit, Size};
+use crate::refusal::Refusal;
+use crate::reply::Reply;
 
 /// About the memory for a changed element, besides its bytes.
 const ELEMENT_BYTES: usize = 128;
@@ -70,11 +70,11 @@ impl Draft {
     /// Counts a value that the running command gets.
     pub(super) fn count_got(&mut self, bytes: usize) -> Result<(), Refusal> {
         self.running.got_bytes += bytes;
-        if self.running.got_bytes <= REPLY_BYTES_MAX {
-            return Ok(());
-        }
-        self.refuse(reply_too_large());
-        Err(reply_too_large())
+        self.reply_limit().check(self.running.got_bytes).inspect_err(|refusal| self.refuse(refusal.clone()))
+    }
+
+    pub(crate) fn reply_limit(&self) -> ReplyLimit {
+        self.limits.reply()
     }
 
     /// Lets the running unit fail as a whole.

@@ -7,7 +7,7 @@ use tokio::sync::mpsc;
 use crate::codec::{LENGTH_BYTES, put_len, split_front};
 
 /// More than a reply has, or a request under the highest limits.
-const MESSAGE_BYTES_MAX: usize = 1 << 30;
+const MESSAGE_BYTES_MAX: usize = 3 << 29;
 /// No further message joins a write of this size.
 const WRITE_BYTES: usize = 256 << 10;
 

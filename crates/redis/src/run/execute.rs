@@ -12,8 +12,8 @@ use crate::command;
 use crate::draft::{Draft, DraftRanks, Invalid, KeyState};
 use crate::limits::Size;
 use crate::map::MapError;
-use crate::refusal::{Refusal, reply_too_large};
-use crate::reply::{REPLY_BYTES_MAX, Reply};
+use crate::refusal::Refusal;
+use crate::reply::Reply;
 use crate::script::Interpreter;
 use crate::timers::Action;
 use crate::unit::{Key, Task, Unit, lane_key, write_receipt};
@@ -124,8 +124,8 @@ impl Execution {
                 let earlier = of_unit.len();
                 draft = self.run_task((unit, task), draft, &mut interpreter, &mut of_unit).map_err(failed)?;
                 reply_bytes += of_unit[earlier..].iter().map(Reply::bytes).sum::<usize>();
-                if reply_bytes > REPLY_BYTES_MAX {
-                    draft.refuse(reply_too_large());
+                if let Err(refusal) = draft.reply_limit().check(reply_bytes) {
+                    draft.refuse(refusal);
                 }
                 if draft.database() != database
                     && (nth > 0 || unit.tasks.len() > 1 || !unit.watched.is_empty())

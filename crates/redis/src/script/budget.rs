@@ -10,7 +10,7 @@ use mlua::debug::Debug;
 use mlua::{HookTriggers, Lua, VmState};
 
 use super::deadline::{Deadline, Work};
-use crate::limits::Limits;
+use crate::limits::{Limits, ReplyLimit};
 use crate::refusal::Refusal;
 
 /// Lua calls the hook after this many instructions, and at the times that `lua/additions.h` describes.
@@ -53,6 +53,7 @@ struct Budget {
     deadline: Deadline,
     /// The limit of Lua's values, without garbage.
     bytes_max: usize,
+    reply: ReplyLimit,
     /// Lua 5.1 collects by the number of objects, and never because memory is short. So this size forces a collection.
     collect_at_bytes: usize,
     turn: Option<Turn>,
@@ -108,6 +109,7 @@ pub(super) fn begin(limits: &Limits) -> Guard {
         began: Instant::now(),
         deadline: Deadline::new(limits.write_keys_max),
         bytes_max: largest.saturating_mul(COPIES).max(SMALL_BYTES_MAX),
+        reply: limits.reply(),
         collect_at_bytes: SMALL_BYTES_MAX,
         turn: None,
         encoded_values: 0,
@@ -168,6 +170,12 @@ pub(super) fn check_buffer(bytes: usize) -> mlua::Result<()> {
             budget.out_of_memory();
         }
     });
+    note_buffer(bytes)
+}
+
+/// Like [`check_buffer`], for the reply of the script.
+pub(super) fn check_reply(bytes: usize) -> mlua::Result<()> {
+    with(|budget| budget.reply.check(bytes).unwrap_or_else(|refusal| budget.stop(&refusal.0)));
     note_buffer(bytes)
 }
 

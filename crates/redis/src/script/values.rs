@@ -6,7 +6,7 @@ use mlua::{Lua, Value};
 use super::budget;
 use super::tables::sequence;
 use crate::number::format_double;
-use crate::reply::{REPLY_BYTES_MAX, Reply, Version};
+use crate::reply::{Reply, Version};
 
 /// The maximum nesting depth of a reply. It is needed because a table can contain itself.
 const DEPTH_MAX: usize = 100;
@@ -113,15 +113,19 @@ pub(super) fn to_reply(value: &Value, depth: usize, bytes: &mut usize) -> mlua::
 
 fn counted(reply: Reply, bytes: &mut usize) -> mlua::Result<Reply> {
     *bytes += reply.bytes().max(size_of::<Reply>());
-    if *bytes > REPLY_BYTES_MAX {
-        return Err(budget::stop(&format!("ERR the reply is limited to {REPLY_BYTES_MAX} bytes")));
-    }
-    budget::note_buffer(*bytes).map(|()| reply)
+    budget::check_reply(*bytes).map(|()| reply)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::limits::Limits;
+
+    /// Whether the value fits into the last 4 KiB of a reply of this size.
+    fn fits(value: &Value, reply_mib: usize, write_mib: usize) -> bool {
+        let _budget = budget::begin(&Limits { write_bytes_max: write_mib << 20, ..Limits::default() });
+        to_reply(value, 0, &mut ((reply_mib << 20) - 4096)).is_ok()
+    }
 
     #[test]
     fn tables_and_numbers_count_towards_the_limit_of_a_reply() {
@@ -131,8 +135,8 @@ mod tests {
                 .load(format!("local t = {leaf} for i = 1, 12 do t = {{t, t}} end return t"))
                 .eval()
                 .unwrap();
-            assert!(to_reply(&tree, 0, &mut 0).is_ok());
-            assert!(to_reply(&tree, 0, &mut (REPLY_BYTES_MAX - 4096)).is_err(), "{leaf}");
+            assert!(fits(&tree, 1, 64) && !fits(&tree, 256, 64), "{leaf}");
+            assert!(fits(&tree, 256, 128) && !fits(&tree, 512, 128), "{leaf}");
         }
     }
 
@@ -141,7 +145,7 @@ mod tests {
         let lua = Lua::new();
         for field in ["err", "ok"] {
             let table: Value = lua.load(format!("return {{{field} = ('x'):rep(5000)}}")).eval().unwrap();
-            assert!(to_reply(&table, 0, &mut (REPLY_BYTES_MAX - 4096)).is_err(), "{field}");
+            assert!(!fits(&table, 256, 64), "{field}");
         }
     }
 }

@@ -178,12 +178,12 @@ pub(in crate::command) fn range(draft: &mut Draft, words: &[Bytes], reverse: boo
             _ => return Err(SYNTAX),
         }
     }
+    let limit = draft.reply_limit();
     match draft.stream(&words[0])? {
         None => Ok(Reply::Array(Vec::new())),
         Some(_) if count == 0 => Ok(Reply::NullArray),
-        Some(stream) => {
-            collect_replies(stream.range(ids, reverse).take(count).map(ids::entry_reply)).map(Reply::Array)
-        }
+        Some(stream) => collect_replies(limit, stream.range(ids, reverse).take(count).map(ids::entry_reply))
+            .map(Reply::Array),
     }
 }
 

@@ -10,6 +10,7 @@ use crate::command::help::help;
 use crate::command::words::{is, number, shown, unknown_subcommand, wrong_number};
 use crate::draft::Draft;
 use crate::dump::{STREAM_NAME_BYTES_MAX, StreamId};
+use crate::limits::ReplyLimit;
 use crate::refusal::{Refusal, SYNTAX};
 use crate::reply::{OK, Reply};
 
@@ -172,8 +173,9 @@ pub(in crate::command) fn acknowledge(draft: &mut Draft, words: &[Bytes]) -> Out
 }
 
 pub(in crate::command) fn pending(draft: &mut Draft, words: &[Bytes]) -> Outcome {
+    let limit = draft.reply_limit();
     let (idle_ms, rest) = match &words[2..] {
-        [] => return find(draft, words).and_then(|(stream, group)| summary(stream, &group)),
+        [] => return find(draft, words).and_then(|(stream, group)| summary(limit, stream, &group)),
         [name, ms, rest @ ..] if is(name, "IDLE") && !rest.is_empty() => {
             (u64::try_from(number(ms)?).unwrap_or(0), rest)
         }
@@ -192,10 +194,10 @@ pub(in crate::command) fn pending(draft: &mut Draft, words: &[Bytes]) -> Outcome
             [ids::reply(pending.id), Reply::Bulk(pending.consumer)].into_iter().chain(numbers).collect(),
         )
     };
-    collect_replies(found.take(count).map(reply)).map(Reply::Array)
+    collect_replies(limit, found.take(count).map(reply)).map(Reply::Array)
 }
 
-fn summary(stream: &Stream, group: &Group) -> Outcome {
+fn summary(limit: ReplyLimit, stream: &Stream, group: &Group) -> Outcome {
     let end = |reverse| {
         stream
             .pending_range(group, None, 0..=StreamId::MAX, reverse)
@@ -204,6 +206,7 @@ fn summary(stream: &Stream, group: &Group) -> Outcome {
     };
     let busy = stream.consumers(group).filter(|consumer| consumer.pending > 0);
     let busy = collect_replies(
+        limit,
         busy.map(|it| Reply::Array(vec![Reply::Bulk(it.name), Reply::text(it.pending.to_string())])),
     )?;
     let busy = if busy.is_empty() { Reply::NullArray } else { Reply::Array(busy) };

@@ -13,6 +13,7 @@ use crate::command::help::help;
 use crate::command::words::{is, number, shown, unknown_subcommand, wrong_number};
 use crate::draft::Draft;
 use crate::dump::StreamId;
+use crate::limits::ReplyLimit;
 use crate::refusal::{NO_SUCH_KEY, Refusal};
 use crate::reply::Reply;
 
@@ -30,13 +31,14 @@ pub(in crate::command) fn info(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     if !lengths.contains(&words.len()) {
         return Err(wrong_number(&format!("xinfo|{topic}")));
     }
-    let (now_ms, stream) = (draft.now_ms(), draft.stream(&words[1])?.ok_or(NO_SUCH_KEY)?);
+    let (limit, now_ms, stream) =
+        (draft.reply_limit(), draft.now_ms(), draft.stream(&words[1])?.ok_or(NO_SUCH_KEY)?);
     match (topic, &words[2..]) {
         ("consumers", _) => {
             let group = stream.group(&words[2]).ok_or_else(|| no_group(&words[1], &words[2]))?;
-            list(stream.consumers(&group).map(|consumer| Ok(of_consumer(consumer, now_ms))))
+            list(limit, stream.consumers(&group).map(|consumer| Ok(of_consumer(consumer, now_ms))))
         }
-        ("groups", _) => list(stream.groups().map(|group| Ok(of_group(stream, &group)))),
+        ("groups", _) => list(limit, stream.groups().map(|group| Ok(of_group(stream, &group)))),
         (_, []) => {
             let end = |reverse| stream.range(ALL, reverse).next().map_or(Reply::Null, ids::entry_reply);
             let more = [
@@ -46,10 +48,10 @@ pub(in crate::command) fn info(draft: &mut Draft, words: &[Bytes]) -> Outcome {
             ];
             Ok(of_stream(stream, more))
         }
-        (_, [full]) if is(full, "FULL") => in_full(stream, LISTED),
+        (_, [full]) if is(full, "FULL") => in_full(limit, stream, LISTED),
         (_, [full, name, count]) if is(full, "FULL") && is(name, "COUNT") => {
             let count = usize::try_from(number(count)?).unwrap_or(LISTED);
-            in_full(stream, if count == 0 { usize::MAX } else { count })
+            in_full(limit, stream, if count == 0 { usize::MAX } else { count })
         }
         _ => {
             let name = shown(&words[0]);
@@ -61,10 +63,10 @@ pub(in crate::command) fn info(draft: &mut Draft, words: &[Bytes]) -> Outcome {
     }
 }
 
-fn list(replies: impl Iterator<Item = Outcome>) -> Outcome {
+fn list(limit: ReplyLimit, replies: impl Iterator<Item = Outcome>) -> Outcome {
     let mut refusal = None;
     let replies =
-        collect_replies(replies.map_while(|reply| reply.map_err(|error| refusal = Some(error)).ok()))?;
+        collect_replies(limit, replies.map_while(|reply| reply.map_err(|error| refusal = Some(error)).ok()))?;
     refusal.map_or(Ok(Reply::Array(replies)), Err)
 }
 
@@ -111,14 +113,14 @@ fn of_consumer(consumer: Consumer, now_ms: u64) -> Reply {
 }
 
 /// With up to `count` entries, and as many pending ones for each group and consumer.
-fn in_full(stream: &Stream, count: usize) -> Outcome {
+fn in_full(limit: ReplyLimit, stream: &Stream, count: usize) -> Outcome {
     let pending = |group: &Group, consumer: Option<&[u8]>| {
         let reply = |pending: Pending| {
             let owner = consumer.is_none().then_some(Reply::Bulk(pending.consumer));
             let numbers = [pending.delivered_ms, pending.deliveries].map(Reply::unsigned);
             Ok(Reply::Array([ids::reply(pending.id)].into_iter().chain(owner).chain(numbers).collect()))
         };
-        list(stream.pending_range(group, consumer, ALL, false).take(count).map(reply))
+        list(limit, stream.pending_range(group, consumer, ALL, false).take(count).map(reply))
     };
     let group = |group: Group| {
         let consumer = |consumer: Consumer| {
@@ -133,7 +135,7 @@ fn in_full(stream: &Stream, count: usize) -> Outcome {
         let lists = [
             ("pel-count", Reply::count(group.pending)),
             ("pending", pending(&group, None)?),
-            ("consumers", list(stream.consumers(&group).map(consumer))?),
+            ("consumers", list(limit, stream.consumers(&group).map(consumer))?),
         ];
         Ok(Reply::named(
             [("name", Reply::Bulk(group.name.clone()))]
@@ -142,6 +144,6 @@ fn in_full(stream: &Stream, count: usize) -> Outcome {
                 .chain(lists),
         ))
     };
-    let entries = list(stream.range(ALL, false).take(count).map(|entry| Ok(ids::entry_reply(entry))))?;
-    Ok(of_stream(stream, [("entries", entries), ("groups", list(stream.groups().map(group))?)]))
+    let entries = list(limit, stream.range(ALL, false).take(count).map(|entry| Ok(ids::entry_reply(entry))))?;
+    Ok(of_stream(stream, [("entries", entries), ("groups", list(limit, stream.groups().map(group))?)]))
 }

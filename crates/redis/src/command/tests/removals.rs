@@ -4,7 +4,7 @@ use raftmap::state::LEVEL_OF_LARGE_WRITES;
 
 use super::members::{call, job};
 use super::*;
-use crate::reply::REPLY_BYTES_MAX;
+use crate::limits::Limits;
 
 impl Database {
     /// Adds jobs to one of the keys `l`, `s`, `z`, `h` and `x`.
@@ -133,7 +133,7 @@ fn what_exceeds_a_reply_comes_in_several_and_nothing_is_dropped() {
     let check = |database: &mut Database, line: &str, expected: &[usize]| {
         for expected in expected {
             let (reply, _) = database.call(line, &[]);
-            assert!(reply.bytes() <= REPLY_BYTES_MAX, "{line}");
+            assert!(Limits::default().reply().check(reply.bytes()).is_ok(), "{line}");
             assert_eq!(jobs_in(&reply), *expected, "{line}");
         }
     };
