@@ -44,6 +44,9 @@ pub(crate) const RESERVED: Refusal =
     Refusal::new("ERR a string must not begin as the collections of this server do");
 /// Nothing is being loaded: the code is `LOADING` because clients retry after it.
 pub(crate) const KEYS_ARE_BUSY: Refusal = Refusal::new("LOADING others are still writing the same keys");
+pub(crate) const KEYS_KEEP_CHANGING: Refusal = Refusal::new(
+    "LOADING keys kept expiring or changing during this large write: nothing was changed, so use fewer keys at once",
+);
 pub(crate) const NO_PERMISSION: Refusal = Refusal::new("NOPERM No permissions to access a key");
 
 /// Servers of earlier versions would treat a set as a string, and let clients change it as one.

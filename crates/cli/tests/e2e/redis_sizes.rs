@@ -165,6 +165,25 @@ async fn commands_exceed_the_limits_of_the_client_port() {
     .await;
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn one_command_deletes_many_keys_that_keep_expiring() {
+    const KEYS: usize = 12_000;
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        let (mut client, mut all) = (connect(&servers[1], 1), redis::pipe());
+        // A key expires every 10 ms, for two minutes.
+        (1..=KEYS).for_each(|nth| _ = all.pset_ex(nth, "v", 10 * nth as u64));
+        all.set("lasting", "v").exec(&mut client).unwrap();
+        let keys = Vec::from_iter(1..=KEYS);
+        let before: usize = redis::cmd("EXISTS").arg(&keys).query(&mut client).unwrap();
+        let deleted: usize = redis::cmd("DEL").arg((&keys, &keys, "absent")).query(&mut client).unwrap();
+        assert!((KEYS / 2..=before).contains(&deleted), "{deleted} of {before}");
+        assert_eq!(send(&mut client, "KEYS *"), ["[lasting]"]);
+    })
+    .await;
+}
+
 /// Huey reads and removes all jobs that are due with one script.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]

@@ -2,11 +2,14 @@
 
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use futures::{TryStreamExt, stream};
 use raftmap_raft::LogIndex;
 use raftmap_replica::RequestKind;
+use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
-    Answer, Commit, LEVEL_OF_LARGE_WRITES, MapName, PackedTxn, Part, StageId, Staging, Write, WriteRequest,
+    Answer, Commit, Delete, DeleteAnswer, LEVEL_OF_LARGE_WRITES, MapName, PackedTxn, Part, StageId, Staging,
+    Write, WriteRequest,
 };
 
 use super::Node;
@@ -24,6 +27,10 @@ const KEEP_MS: u64 = 30_000;
 /// The additional time for the entry that applies all parts. A timeout would leave its outcome unknown.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
+fn call(timeout: Duration) -> Call {
+    Call { request_id: String::new(), deadline: Instant::now() + timeout, trace: None }
+}
+
 impl Node {
     /// Applies a transaction of any size, at most once. Returns its revision, or `None` if a condition has failed.
     /// `step_timeout` applies to each of its log entries.
@@ -37,23 +44,51 @@ impl Node {
         txn: PackedTxn,
         step_timeout: Duration,
     ) -> Result<Option<LogIndex>, Failure> {
-        let call =
-            |timeout| Call { request_id: String::new(), deadline: Instant::now() + timeout, trace: None };
         let is_large = txn.is_large() || txn.bytes() > self.part_bytes_max();
         let (mut commit, mut timeout) = (txn.into_commit(map.clone())?, step_timeout);
         if is_large {
             commit = Box::pin(self.stage(commit, || call(step_timeout))).await?;
             timeout += COMMIT_TIMEOUT;
         }
+        let txn = self.commit_once(commit, timeout).await?.into_txn();
+        Ok(txn.succeeded.then_some(txn.revision))
+    }
+
+    /// Deletes any number of keys, at most once. It counts them without conditions, but holds up other writes for longer
+    /// than [`Self::commit`], since its last entry reads the keys.
+    ///
+    /// # Errors
+    /// Fails as a put does.
+    #[doc(hidden)]
+    pub async fn commit_delete(
+        &self,
+        map: &MapName,
+        mut keys: Vec<Bytes>,
+        step_timeout: Duration,
+    ) -> Result<DeleteAnswer, Failure> {
+        let limits =
+            RequestLimits { operations_max: usize::MAX, request_bytes_max: usize::MAX, ..self.shared.limits };
+        let checked = move || {
+            keys.sort_unstable();
+            keys.dedup();
+            let request = WriteRequest::Delete(Delete { keys, return_previous: false });
+            limits.check_write(&request, None).map(|()| request)
+        };
+        let (request, answer_bytes_max) = (self.blocking(checked).await??, limits.answer_bytes_max);
+        let write = Write { map: map.clone(), request, session: None, answer_bytes_max };
+        let commit = self.stage(write, || call(step_timeout)).await?;
+        Ok(self.commit_once(commit, step_timeout + COMMIT_TIMEOUT).await?.into_delete())
+    }
+
+    async fn commit_once(&self, commit: Commit, timeout: Duration) -> Result<Answer, Failure> {
         let attempt =
             |tag| RequestKind::Commit(Box::new(Commit { session: Some(tag), ..commit.clone() }), None);
         match self.write_in_own_session(attempt, Retries::AlsoIfBusy, call(timeout)).await {
-            Ok(answer) => Ok(Some(answer.into_txn()).filter(|txn| txn.succeeded).map(|txn| txn.revision)),
             Err(failure) if failure.is_outdated() => Err(Failure::not_applied(
                 Code::Deadline,
                 "the cluster was interrupted during a large write; retry",
             )),
-            Err(failure) => Err(failure),
+            result => result,
         }
     }
 

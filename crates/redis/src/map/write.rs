@@ -168,6 +168,17 @@ impl Map {
         Ok(deleted.deleted)
     }
 
+    /// Like [`Self::delete`], for any number of keys.
+    pub(crate) async fn delete_in_stages(&self, keys: &[Bytes]) -> Result<u64, MapError> {
+        let answer = self
+            .node
+            .commit_delete(&self.name, keys.to_vec(), self.timeout)
+            .await
+            .map_err(MapError::of_write)?;
+        self.record_write(answer.revision.0);
+        Ok(answer.deleted)
+    }
+
     /// Commits an empty transaction, because an overdue key expires only when the next log entry is applied. The
     /// leader's clock decides, so that a lock is not taken from its owner too early.
     pub(crate) async fn advance_time(&self, overdue: Bytes) -> Result<(), MapError> {

@@ -7,6 +7,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bytes::Bytes;
 use raftmap::state::{Operation, Txn};
 use raftmap_raft::LogIndex;
 use tokio::runtime::Handle;
@@ -21,11 +22,11 @@ use super::serving::Serving;
 use crate::collection::Type;
 use crate::limits::Size;
 use crate::map::{Committed, Map, MapError, Snapshot};
-use crate::refusal::{KEYS_ARE_BUSY, Refusal};
+use crate::refusal::{KEYS_ARE_BUSY, KEYS_KEEP_CHANGING, Refusal};
 use crate::reply::Reply;
 use crate::script::{self, Interpreter};
 use crate::shared::Shared;
-use crate::unit::{Direct, Key, Step, Task, Unit};
+use crate::unit::{Key, Unit};
 
 /// The pause between two checks of the feature level of a new cluster.
 const LEVEL_PAUSE: Duration = Duration::from_millis(20);
@@ -122,14 +123,18 @@ impl<'a> Run<'a> {
             let writes = self.units.iter().any(|unit| unit.writes());
             let is_direct =
                 writes && self.may_be_direct && self.units.iter().all(|unit| self.is_direct(unit));
-            let attempt =
-                if is_direct { self.attempt_direct().await } else { self.attempt_draft(writes).await };
+            let attempt = match self.contended_delete() {
+                _ if is_direct => self.attempt_direct().await,
+                Some(keys) => Box::pin(self.attempt_delete(keys)).await,
+                None => self.attempt_draft(writes).await,
+            };
             match attempt {
                 Ok(Attempt::Ended(progress)) => return progress,
                 // Even an attempt on an up-to-date snapshot has conflicted, and the timeout is over. Fail all units:
                 // they have waited just as long, and others wait in the lane.
                 Ok(Attempt::Conflicted) if self.conflicts >= attempts_min && Instant::now() >= deadline => {
-                    return Progress::Done(vec![Err(MapError::Refused(KEYS_ARE_BUSY)); all.len()]);
+                    let refusal = if self.size == Size::Small { KEYS_ARE_BUSY } else { KEYS_KEEP_CHANGING };
+                    return Progress::Done(vec![Err(MapError::Refused(refusal)); all.len()]);
                 }
                 Ok(Attempt::Again | Attempt::Conflicted) => {}
                 // The error may be that of a later unit, or all together may be too large.
@@ -173,9 +178,9 @@ impl<'a> Run<'a> {
         let directs =
             |unit: &'a Arc<Unit>| unit.steps().filter_map(|step| Some((step.direct?, &step.words[..])));
         if let [unit] = self.units
-            && let [Task::Command(Step { direct: Some(Direct::Delete), words, .. })] = &unit.tasks[..]
+            && let Some(keys) = unit.deleted_keys()
         {
-            let deleted = self.map.delete(words.iter()).await?;
+            let deleted = self.map.delete(keys.iter()).await?;
             return Ok(Attempt::replied([Some(vec![Reply::unsigned(deleted)])]));
         }
         let mut txn = Txn { then: Vec::with_capacity(self.units.len()), ..Txn::default() };
@@ -192,6 +197,20 @@ impl<'a> Run<'a> {
         let replies =
             |unit| Some(directs(unit).map(|(direct, words)| direct.reply(words, &mut results)).collect());
         Ok(Attempt::replied(self.units.iter().map(replies)))
+    }
+
+    /// The keys of a deletion that has conflicted on a draft. If they keep expiring, it would do so each time.
+    fn contended_delete(&self) -> Option<&'a [Bytes]> {
+        let [unit] = self.units else { return None };
+        (self.conflicts > 0 && self.map.takes_large_writes()).then(|| unit.deleted_keys())?
+    }
+
+    async fn attempt_delete(&mut self, keys: &[Bytes]) -> Result<Attempt, MapError> {
+        if let Some(stopped) = self.first_waiting() {
+            return self.after_stop(stopped);
+        }
+        let deleted = self.map.delete_in_stages(keys).await?;
+        Ok(Attempt::replied([Some(vec![Reply::unsigned(deleted)])]))
     }
 
     async fn attempt_draft(&mut self, writes: bool) -> Result<Attempt, MapError> {

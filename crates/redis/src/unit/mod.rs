@@ -175,6 +175,14 @@ impl Unit {
             && self.bytes() <= DIRECT_BYTES_MAX
     }
 
+    /// Its keys, if it is one `DEL` or `UNLINK` and nothing else.
+    pub(crate) fn deleted_keys(&self) -> Option<&[Bytes]> {
+        match (&self.tasks[..], &self.watched[..]) {
+            ([Task::Command(Step { direct: Some(Direct::Delete), words, .. })], []) => Some(words),
+            _ => None,
+        }
+    }
+
     /// Whether it only sets strings, so that it cannot conflict.
     pub(crate) fn is_blind(&self) -> bool {
         let only_puts = |task: &Task| {
