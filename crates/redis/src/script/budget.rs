@@ -66,8 +66,9 @@ thread_local! {
     static BUDGET: RefCell<Option<Budget>> = const { RefCell::new(None) };
 }
 
+/// `None` between scripts. Closing an engine runs the hook, too, even while its thread ends and `BUDGET` is gone.
 fn with<T>(run: impl FnOnce(&mut Budget) -> T) -> Option<T> {
-    BUDGET.with_borrow_mut(|budget| budget.as_mut().map(run))
+    BUDGET.try_with(|budget| budget.borrow_mut().as_mut().map(run)).ok().flatten()
 }
 
 impl Budget {

@@ -1,6 +1,8 @@
 //! Tests of the Lua libraries. Unless a test says otherwise, the expected results are those of Redis.
 
+use std::cell::Cell;
 use std::sync::{Arc, mpsc};
+use std::thread;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -222,6 +224,23 @@ fn garbage_does_not_count() {
         for i = 1, 100 do last = text .. i end
         return #last";
     assert_eq!(run(code).unwrap(), "1048579");
+}
+
+/// An idle thread ends with its engines. Closing one runs the hook if a second has passed since its last run.
+#[test]
+fn an_engine_can_outlast_the_budget_of_its_thread() {
+    thread_local! {
+        static KEPT: Cell<Option<mlua::Lua>> = const { Cell::new(None) };
+    }
+    let thread = thread::spawn(|| {
+        let lua = KEPT.take().unwrap_or_else(|| engine().unwrap());
+        let budget = budget::begin(&Limits::default());
+        budget::enforce(&lua).unwrap();
+        drop(budget);
+        KEPT.set(Some(lua));
+        thread::sleep(Duration::from_millis(1100));
+    });
+    assert!(thread.join().is_ok());
 }
 
 /// With colliding hashes, these would exceed the limit of time by minutes.
