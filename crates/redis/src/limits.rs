@@ -110,9 +110,8 @@ impl Limits {
         if bytes <= limit {
             return Ok(());
         }
-        Err(unit_too_large(&format!(
-            "move or rewrite up to {limit} bytes of stored data (raise --redis-write-bytes-max above {base})"
-        )))
+        let remedy = raise_above(base).unwrap_or_else(|| "work in smaller batches".to_owned());
+        Err(unit_too_large(&format!("move or rewrite up to {limit} bytes of stored data ({remedy})")))
     }
 
     /// Libraries read all jobs that are due with one command, so this grows with what they may write.
@@ -156,9 +155,16 @@ impl ReplyLimit {
 
     fn refusal(self) -> Refusal {
         let (limit, base) = (self.0, self.0 / HELD_FACTOR);
-        let remedy = format!("read in parts or raise --redis-write-bytes-max above {base}");
+        let remedy = raise_above(base)
+            .map_or_else(|| "read in parts".to_owned(), |raise| format!("read in parts or {raise}"));
         Refusal(format!("ERR the reply is too large: it is limited to {limit} bytes, so {remedy}").into())
     }
+}
+
+/// The advice to raise the setting, unless it is at its highest.
+fn raise_above(write_bytes_max: usize) -> Option<String> {
+    (write_bytes_max < WRITE_BYTES_CEILING)
+        .then(|| format!("raise --redis-write-bytes-max above {write_bytes_max}"))
 }
 
 fn unit_too_large(limit: &str) -> Refusal {
