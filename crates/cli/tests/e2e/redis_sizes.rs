@@ -10,7 +10,7 @@ use redis::{Connection, Value};
 use crate::redis::ARGUMENTS;
 use crate::redis_databases::{ask, connect};
 use crate::redis_pipelines::{send, text, with_addresses};
-use crate::support::{TEST_TIMEOUT, World};
+use crate::support::{TEST_TIMEOUT, World, until};
 
 /// Like BullMQ's `drain`: it deletes each job, and five keys that most jobs do not have.
 const DRAIN: &str = "local ids = redis.call('lrange', 'wait', 0, -1)
@@ -66,6 +66,25 @@ async fn jobs_are_added_promoted_and_drained_in_bulk() {
         let jobs = [vec![job; 1000], vec!["j".repeat(1_200_000)]].concat();
         assert_eq!(redis::cmd("RPUSH").arg(("bulk", &jobs)).query::<usize>(&mut client).unwrap(), 1001);
         assert!(ask::<Vec<String>>(&mut client, "LRANGE bulk 0 -1") == jobs);
+    })
+    .await;
+}
+
+/// The script uses 180,000 keys, so it runs in the highest class of sizes.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn a_queue_of_30_000_jobs_is_drained() {
+    let world = one_server(&[]).await;
+    with_addresses(&world, |servers| {
+        let (mut client, ids) = (connect(&servers[0], 0), Vec::from_iter(0..30_000));
+        let jobs = Vec::from_iter(ids.iter().map(|id| (format!("job:{id}"), "{}")));
+        redis::pipe().mset(&jobs).rpush("wait", ids).exec(&mut client).unwrap();
+    })
+    .await;
+    with_addresses(&world, |servers| {
+        let mut client = connect(&servers[0], 0);
+        assert_eq!(eval(&mut client, DRAIN), "30000");
+        assert_eq!(send(&mut client, "KEYS *"), ["[]"]);
     })
     .await;
 }
@@ -142,6 +161,38 @@ async fn a_large_script_finishes_while_workers_at_all_servers_use_its_keys() {
         assert!(taken < 2000, "the script was still large, unless the workers took {taken}");
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn a_large_write_changes_all_keys_or_none_if_its_leader_is_killed() {
+    // These are 8 parts and a commit.
+    const KEYS: usize = 16_000;
+    let mut world = World::start_with(&ARGUMENTS).await;
+    for (entries, database) in [(2, 1), (9, 2)] {
+        let leader = world.agree(&world.ids()).await;
+        let address = with_addresses(&world, |servers| servers[0].clone()).await;
+        let committed = async || world.metric(leader, "raftmap_commit_index").await;
+        let before = committed().await.unwrap();
+        let write = tokio::task::spawn_blocking(move || {
+            let pairs = Vec::from_iter((0..KEYS).map(|nth| (nth, "v".repeat(200))));
+            redis::cmd("MSET").arg(pairs).exec(&mut connect(&address, database)).is_ok()
+        });
+        until("the entries", async || (committed().await? >= before + entries).then_some(())).await;
+        world.kill(leader).unwrap();
+        let is_acknowledged = write.await.unwrap();
+        world.agree(&world.others(&[leader])).await;
+        world.start(leader).await.unwrap();
+        world.agree(&world.ids()).await;
+        with_addresses(&world, move |servers| {
+            let keys = Vec::from_iter(0..KEYS);
+            let count =
+                |server: &String| redis::cmd("EXISTS").arg(&keys).query(&mut connect(server, database));
+            let counts: Vec<usize> = servers.iter().map(count).collect::<Result<_, _>>().unwrap();
+            assert!(counts == [KEYS; 3] || (counts == [0; 3] && !is_acknowledged), "{counts:?}");
+        })
+        .await;
+    }
 }
 
 #[tokio::test(flavor = "multi_thread")]
