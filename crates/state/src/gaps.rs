@@ -19,6 +19,9 @@ const KEY_BYTES_MAX: usize = 512;
 /// How many scans may report gaps at the same time. Further scans only use known gaps.
 const SCANS_MAX: usize = 64;
 
+/// A batch with more rows ends all gaps. Its commit holds up all writes, so it must not visit each key here.
+const BATCH_ROWS_MAX: usize = 1 << 16;
+
 /// A range of row keys, from the first (inclusive) to the second (exclusive).
 pub(crate) type KeyRange = (Bytes, Bytes);
 
@@ -34,6 +37,8 @@ struct State {
     next_scan: u64,
     /// Keys of the batch that is being committed: a snapshot taken at this time may have them or not.
     committing_keys: Vec<Bytes>,
+    /// Whether that batch is too large to list them.
+    may_set_any_key: bool,
 }
 
 #[derive(Debug)]
@@ -61,6 +66,11 @@ impl Gaps {
     /// Must be called before the engine commits `batch`.
     pub(crate) fn committing(&self, batch: &[RowChange]) {
         let mut state = self.lock();
+        if batch.len() > BATCH_ROWS_MAX {
+            // Only a registered scan can report a gap.
+            *state = State { next_scan: state.next_scan, may_set_any_key: true, ..State::default() };
+            return;
+        }
         for (key, value) in batch.iter().filter(|(key, _)| table::is_of_map(key)) {
             if value.is_some() {
                 state.set(key);
@@ -75,7 +85,9 @@ impl Gaps {
 
     /// Must be called after the commit.
     pub(crate) fn committed(&self) {
-        self.lock().committing_keys.clear();
+        let mut state = self.lock();
+        state.committing_keys.clear();
+        state.may_set_any_key = false;
     }
 
     /// Registers a scan of `range`, which must open its snapshot afterwards.
@@ -83,7 +95,7 @@ impl Gaps {
         let mut state = self.lock();
         let id = state.next_scan;
         state.next_scan += 1;
-        if state.scans.len() < SCANS_MAX {
+        if state.scans.len() < SCANS_MAX && !state.may_set_any_key {
             let mut scan = ActiveScan { range, set: None };
             scan.note(&state.committing_keys);
             state.scans.insert(id, scan);
@@ -273,6 +285,22 @@ mod tests {
             drop(scan);
             assert!(gaps.lock().scans.is_empty());
         }
+    }
+
+    #[test]
+    fn a_very_large_batch_ends_all_gaps_and_earlier_scans_report_none() {
+        let gaps = Arc::new(Gaps::default());
+        let before = gaps.register_scan(range("a", "z"));
+        before.found_empty(range("a", "m"), LogIndex(1));
+        gaps.committing(&vec![(key("g"), Some(Bytes::new())); BATCH_ROWS_MAX + 1]);
+        let during = gaps.register_scan(range("a", "z"));
+        gaps.committed();
+        for scan in [before, during] {
+            scan.found_empty(range("a", "m"), LogIndex(1));
+            assert_eq!(narrowed(&gaps, 2)[0], range("a", "z"));
+        }
+        gaps.register_scan(range("a", "z")).found_empty(range("a", "g"), LogIndex(2));
+        assert_eq!(narrowed(&gaps, 2)[0], range("g", "z"));
     }
 
     #[test]

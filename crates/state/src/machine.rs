@@ -50,7 +50,8 @@ pub struct StateMachine<E: Engine> {
     maps: Maps,
     stages: Stages,
     lookahead: Lookahead,
-    /// Whether the current entry commits staged parts. It takes long enough, so later entries free space in its place.
+    /// Whether the current entry commits staged parts. It takes long enough, so it ends its batch, and later entries
+    /// free space in its place.
     has_committed_stage: bool,
     versioned: VersionedMap,
     records: Arc<Records>,
@@ -357,7 +358,7 @@ impl<E: Engine> StateMachine<E> {
                 times_changed_at = Some(entry.index);
             }
             outcomes.push(Outcome { index: entry.index, result });
-            if overlay.bytes() >= COMMIT_BYTES_MAX {
+            if std::mem::take(&mut self.has_committed_stage) || overlay.bytes() >= COMMIT_BYTES_MAX {
                 break;
             }
         }
@@ -413,7 +414,7 @@ impl<E: Engine> StateMachine<E> {
         if let Some(stage) = self.stages.abandoned(self.applied.expiry) {
             self.remove_stage(overlay, stage);
         }
-        if std::mem::take(&mut self.has_committed_stage) {
+        if self.has_committed_stage {
             self.maps.drop_elements(overlay.take_dropped_elements());
         } else {
             self.deadlines.remove_expired(overlay, self.applied.expiry)?;

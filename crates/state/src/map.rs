@@ -231,10 +231,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
     /// Sets a key. Returns the previous record if `returns_previous`. The old row may have to be read just to remove
     /// its deadline or its elements.
     fn put(&mut self, entry: PutEntry, returns_previous: bool) -> Result<Option<Record>, StateError> {
-        let row_key = {
-            let (id, bytes) = (self.id, table::map_key_bytes(self.id, &entry.key));
-            self.overlay.encode(bytes, |out| table::put_map_key(out, id, &entry.key))
-        };
+        let row_key = self.row_key(&entry.key);
         let needed = returns_previous || self.any_elements || self.deadlines.any_may_exist(self.level);
         let old = if needed { self.row(&row_key)? } else { None };
         let row = MapRow {
@@ -289,7 +286,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
 
     /// Removes a key and returns its record.
     fn delete(&mut self, key: Bytes) -> Result<Option<Record>, StateError> {
-        let row_key = table::map_key(self.id, &key);
+        let row_key = self.row_key(&key);
         let Some(old) = self.row(&row_key)? else { return Ok(None) };
         if old.is_live(self.expiry) {
             self.overlay.remove(row_key);
@@ -299,6 +296,12 @@ impl<E: Engine> MapStep<'_, '_, E> {
         self.move_deadline(&key, old.deadline_ms, None);
         self.overlay.drop_elements(old.elements);
         self.visible(old, key)
+    }
+
+    /// The key of a row that is about to change.
+    fn row_key(&mut self, key: &[u8]) -> Bytes {
+        let id = self.id;
+        self.overlay.encode(table::map_key_bytes(id, key), |out| table::put_map_key(out, id, key))
     }
 
     /// The stored row, which may belong to an expired key.

@@ -39,13 +39,15 @@ pub(crate) struct Overlay<'a, E: Engine> {
     /// About how much memory all changes so far take.
     bytes: usize,
     filed_bytes: Cell<usize>,
-    /// The keys that can be read in order: those outside of all maps or, after [`Self::order_maps`], all.
+    /// The keys that can be read in order.
     in_order: BTreeSet<Bytes>,
-    orders_maps: bool,
+    unordered: Unordered,
     /// The current entry's index in the batch.
     entry: usize,
     /// The changes of the current entry, in order, for [`Self::roll_back`].
     changes: Vec<Change>,
+    /// The previous states of the rows that these changes found in the overlay.
+    replaced: Vec<ChangedRow>,
     /// The messages for watchers: map, key and content.
     messages: Vec<(MapName, Bytes, Bytes)>,
     /// The map that the current entry drops.
@@ -64,6 +66,24 @@ pub(crate) struct Buffers {
     last_rows: usize,
 }
 
+/// The rows that [`Overlay::in_order`] may lack.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Unordered {
+    Nothing,
+    Maps,
+    MapsAndDeadlines,
+}
+
+impl Unordered {
+    fn has(self, key: &[u8]) -> bool {
+        match self {
+            Self::Nothing => false,
+            Self::Maps => table::is_of_any_map(key),
+            Self::MapsAndDeadlines => table::is_of_any_map(key) || table::is_of_deadlines(key),
+        }
+    }
+}
+
 struct ChangedRow {
     value: Option<Bytes>,
     /// The last entry that changed the row.
@@ -75,8 +95,10 @@ struct Change {
     row_index: usize,
     /// The row was removed because it had expired.
     expired: bool,
-    /// The row's previous state in the overlay, if any.
-    before: Option<ChangedRow>,
+    /// The row's previous state is in [`Overlay::replaced`].
+    replaces: bool,
+    /// The entry has not changed the row before.
+    is_first: bool,
 }
 
 /// A point within an entry, for [`Overlay::roll_back`].
@@ -102,9 +124,10 @@ impl<'a, E: Engine> Overlay<'a, E> {
             bytes: 0,
             filed_bytes: Cell::new(0),
             in_order: BTreeSet::new(),
-            orders_maps: false,
+            unordered: Unordered::Maps,
             entry: 0,
             changes: Vec::new(),
+            replaced: Vec::new(),
             messages: Vec::new(),
             dropped: None,
             dropped_elements: Vec::new(),
@@ -116,7 +139,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
     }
 
     /// Encodes a key or a value of about `bytes` bytes. The result keeps the shared buffer alive, so an engine that
-    /// stores it for longer must copy it.
+    /// stores it for long must copy it.
     pub(crate) fn encode(&mut self, bytes: usize, write: impl FnOnce(&mut BytesMut)) -> Bytes {
         let rows = &mut self.buffers.rows;
         if rows.capacity() < bytes {
@@ -210,18 +233,33 @@ impl<'a, E: Engine> Overlay<'a, E> {
 
     /// Allows reading ranges of maps, which few entries do.
     pub(crate) fn order_maps(&mut self) {
-        if !std::mem::replace(&mut self.orders_maps, true) {
-            self.in_order.extend(self.rows.keys().filter(|key| table::is_of_any_map(key)).cloned());
+        let missing = std::mem::replace(&mut self.unordered, Unordered::Nothing);
+        if missing != Unordered::Nothing {
+            self.in_order.extend(self.rows.keys().filter(|key| missing.has(key)).cloned());
         }
+    }
+
+    /// Prepares for an entry that changes very many rows, and is the last of its batch. Ordering them would take most of
+    /// its time, so ranges of maps and of deadlines need another [`Self::order_maps`].
+    pub(crate) fn begin_large_entry(&mut self) {
+        self.unordered = Unordered::MapsAndDeadlines;
+    }
+
+    /// Makes room for about this many further changes at once.
+    pub(crate) fn reserve(&mut self, count: usize) {
+        self.rows.reserve(count);
+        self.changes.reserve(count);
     }
 
     fn change(&mut self, key: Bytes, value: Option<Bytes>, expired: bool) {
         self.bytes += ROW_OVERHEAD_BYTES + key.len() + value.as_ref().map_or(0, Bytes::len);
-        if self.orders_maps || !table::is_of_any_map(&key) {
+        if !self.unordered.has(&key) {
             self.in_order.insert(key.clone());
         }
         let (row_index, before) = self.rows.insert_full(key, ChangedRow { value, entry: self.entry });
-        self.changes.push(Change { row_index, expired, before });
+        let is_first = before.as_ref().is_none_or(|row| row.entry != self.entry);
+        self.changes.push(Change { row_index, expired, replaces: before.is_some(), is_first });
+        self.replaced.extend(before);
     }
 
     /// Adds a changed row to the digest only. The caller must pass its final content to [`Self::write`] before the
@@ -299,8 +337,8 @@ impl<'a, E: Engine> Overlay<'a, E> {
     /// Reverts all changes since `mark`.
     pub(crate) fn roll_back(&mut self, mark: Mark) {
         while self.changes.len() > mark.changes {
-            let Some(Change { row_index, before, .. }) = self.changes.pop() else { break };
-            if let Some(row) = before {
+            let Some(Change { row_index, replaces, .. }) = self.changes.pop() else { break };
+            if let Some(row) = self.replaced.pop_if(|_| replaces) {
                 self.rows[row_index] = row;
             } else if let Some((key, _)) = self.rows.swap_remove_index(row_index) {
                 // This index is still valid for the row: later rows come only from `write`, and no change refers to
@@ -319,7 +357,6 @@ impl<'a, E: Engine> Overlay<'a, E> {
     /// entry set and removed it. Messages come last, so that a watcher sees the writes of an entry before its messages.
     /// Elements, and rows of dropped maps, are left out.
     pub(crate) fn map_changes<'m>(&'m self, maps: &'m Maps) -> impl Iterator<Item = KeyChange<'m>> {
-        let is_first = |change: &&Change| change.before.as_ref().is_none_or(|row| row.entry != self.entry);
         let messages = self.messages.iter().map(|(map, key, message)| KeyChange {
             kind: ChangeKind::Published,
             map,
@@ -332,7 +369,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
             key: &[],
             row: None,
         });
-        let of_maps = self.changes.iter().filter(is_first).filter_map(|change| {
+        let of_maps = self.changes.iter().filter(|change| change.is_first).filter_map(|change| {
             let (row_key, row) = self.rows.get_index(change.row_index)?;
             let (id, key) = table::decode_map_key(row_key)?;
             let map = maps.name(id)?;
@@ -351,6 +388,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
         self.entry += 1;
         self.changes.clear();
         self.changes.shrink_to(EXPECTED_ROWS_MAX);
+        self.replaced.clear();
         self.messages.clear();
         self.dropped = None;
         &mut self.buffers.digest
@@ -437,7 +475,7 @@ impl<'a, E: Engine> Overlay<'a, E> {
     }
 
     fn in_order(&self, start: &[u8], end: &[u8]) -> impl DoubleEndedIterator<Item = &Bytes> + use<'_, E> {
-        assert!(self.orders_maps || !table::is_of_any_map(start), "the rows of maps are not in order");
+        assert!(!self.unordered.has(start), "these rows are not in order");
         self.in_order.range::<[u8], _>((Bound::Included(start), Bound::Excluded(end.max(start))))
     }
 

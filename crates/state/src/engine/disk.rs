@@ -162,13 +162,15 @@ impl Core {
     fn commit(&self, batch: Vec<RowChange>) -> Result<(), EngineError> {
         self.flusher.check()?;
         let mut writer = self.writer();
-        let layer_bytes = if batch.len() < OWN_LAYER_ROWS {
-            self.recent.commit(&batch)
+        let room_bytes = if batch.len() < OWN_LAYER_ROWS {
+            writer.layer_full_at.saturating_sub(self.recent.commit(&batch) as u64)
         } else {
             self.flusher.seal();
-            self.recent.commit_as_layer(batch)
+            self.recent.commit_as_layer(batch);
+            // At once, since such a layer takes no further commit.
+            self.flusher.seal();
+            0
         };
-        let room_bytes = writer.layer_full_at.saturating_sub(layer_bytes as u64);
         writer.added_bytes += self.room_bytes.swap(room_bytes, Ordering::AcqRel).saturating_sub(room_bytes);
         drop(writer);
         if room_bytes == 0 {

@@ -24,6 +24,7 @@ mod options;
 mod priority;
 mod read_ahead;
 mod recent;
+mod sorted_batch;
 mod tables;
 mod upkeep;
 mod value_store;
@@ -65,8 +66,8 @@ pub trait Engine: Clone + Send + Sync + 'static {
         Ok(())
     }
 
-    /// Applies `batch` atomically. No key may occur twice. The engine must copy what it keeps, since the rows are
-    /// slices of larger buffers.
+    /// Applies `batch` atomically. No key may occur twice. The rows are slices of larger buffers, so the engine
+    /// must copy what it keeps for long.
     ///
     /// # Errors
     /// If the engine failed. It must not be used any more, and the node must stop.

@@ -17,6 +17,7 @@ use indexmap::map::raw_entry_v1::RawEntryApiV1;
 
 use super::RowChange;
 use super::history_rows::{HistoryRow, HistoryRows};
+use super::sorted_batch::SortedBatch;
 use crate::format::layout::{self, Part};
 
 /// The approximate memory of a row in addition to its key and value.
@@ -53,6 +54,8 @@ struct Rows {
     by_key: IndexMap<ByteView, Versions, RandomState>,
     /// The indexes, sorted by key. Updating an existing row does not need this map.
     in_order: BTreeMap<ByteView, usize>,
+    /// Instead of the two maps, in the layer of a very large batch.
+    sorted: SortedBatch,
     bytes: usize,
     /// The number of rows that are marked as removed.
     removed: usize,
@@ -112,27 +115,23 @@ impl Recent {
         bytes
     }
 
-    /// Like [`Self::commit`], for a very large batch after [`Self::seal`]. Its layer is built aside and sorted at once,
-    /// which is faster and blocks no reader.
-    pub(super) fn commit_as_layer(&self, batch: Vec<RowChange>) -> usize {
+    /// Like [`Self::commit`], for a very large batch between two calls of [`Self::seal`]. Its layer is built aside, which
+    /// blocks no reader. Earlier views do not have that layer, so its rows need no versions.
+    pub(super) fn commit_as_layer(&self, mut batch: Vec<RowChange>) {
         let since = self.commits() + 1;
         let mut rows = Rows::default();
-        rows.by_key.reserve(batch.len());
-        for (key, value) in batch {
-            if layout::is_history(&key) {
-                rows.history.push(&key, &value.expect("history is dropped by whole tables"), since);
-                continue;
+        batch.retain(|(key, value)| {
+            if layout::is_history(key) {
+                rows.history.push(key, value.as_deref().expect("history is dropped by whole tables"), since);
+                return false;
             }
-            let now = Version { since, value: value.as_deref().map(Bytes::copy_from_slice) };
-            rows.bytes += key.len() + now.value_bytes() + ROW_OVERHEAD_BYTES;
+            rows.bytes += key.len() + value.as_ref().map_or(0, Bytes::len) + ROW_OVERHEAD_BYTES;
             rows.removed += usize::from(value.is_none());
-            rows.by_key.insert(ByteView::from(&key[..]), Versions { now, before: Vec::new() });
-        }
-        rows.in_order = rows.by_key.keys().cloned().zip(0..).collect();
-        let bytes = rows.bytes + rows.history.memory_bytes();
+            true
+        });
+        rows.sorted = SortedBatch::new(batch);
         let mut state = self.state();
         (state.newest, state.committed) = (Arc::new(Layer { rows: RwLock::new(rows) }), since);
-        bytes
     }
 
     /// Opens a view of everything committed so far. Calls `open_tables` for a view of the tables at the same moment.
@@ -150,11 +149,10 @@ impl Recent {
     /// Seals the newest layer, unless it is empty. Must be called between two commits.
     pub(super) fn seal(&self) -> bool {
         let mut state = self.state();
-        let (count, has_history) = {
+        let (count, has_rows) = {
             let rows = state.newest.read();
-            (rows.by_key.len(), !rows.history.all().is_empty())
+            (rows.by_key.len(), rows.len() > 0 || !rows.history.all().is_empty())
         };
-        let has_rows = count > 0 || has_history;
         if has_rows {
             // The next layer will probably have as many rows. Growing its hash table would delay commits.
             let by_key = IndexMap::with_capacity_and_hasher(count, RandomState::default());
@@ -170,7 +168,7 @@ impl Recent {
         let state = self.state();
         let add = |(rows_bytes, history_bytes), layer: &Arc<Layer>| {
             let rows = layer.read();
-            let bytes = rows.bytes.saturating_sub(rows.by_key.len() * ROW_OVERHEAD_BYTES);
+            let bytes = rows.bytes.saturating_sub(rows.len() * ROW_OVERHEAD_BYTES);
             (rows_bytes + bytes as u64, history_bytes + rows.history.bytes as u64)
         };
         std::iter::once(&state.newest).chain(&state.sealed).fold((0, 0), add)
@@ -210,6 +208,8 @@ impl Layer {
         let rows = self.read();
         let mut in_order = rows.in_order.iter().map(|(key, index)| (key, &rows.by_key[*index]));
         in_order.try_for_each(|(key, versions)| each(key, versions.now.value.as_deref()))?;
+        let mut sorted = rows.sorted.range((Bound::Unbounded, Bound::Unbounded));
+        sorted.try_for_each(|(key, value)| each(key, value.as_deref()))?;
         rows.history.all().iter().try_for_each(|row| each(row.key(), Some(row.value())))
     }
 
@@ -236,14 +236,20 @@ impl Layer {
         let seen = |(key, versions): (&[u8], &Versions)| {
             Some((Bytes::copy_from_slice(key), versions.at(at)?.value.clone()))
         };
+        let range = range.filter_map(seen).chain(rows.sorted.range(between).cloned());
         match from_back {
-            true => range.rev().filter_map(seen).take(max).collect(),
-            false => range.filter_map(seen).take(max).collect(),
+            true => range.rev().take(max).collect(),
+            false => range.take(max).collect(),
         }
     }
 }
 
 impl Rows {
+    /// The number of rows besides the history.
+    fn len(&self) -> usize {
+        self.by_key.len() + self.sorted.len()
+    }
+
     /// The indexes of the rows that exist. The work is split into simple loops, so that the processor can load several
     /// rows from memory in parallel.
     fn indexes(&self, batch: &[RowChange]) -> Vec<Option<usize>> {
@@ -332,7 +338,10 @@ impl View {
         }
         self.layers.iter().find_map(|layer| {
             let rows = layer.read();
-            Some(rows.by_key.get(key)?.at(self.open_view.at)?.value.clone())
+            match rows.by_key.get(key) {
+                Some(versions) => Some(versions.at(self.open_view.at)?.value.clone()),
+                None => rows.sorted.get(key),
+            }
         })
     }
 

@@ -216,6 +216,11 @@ pub(crate) fn is_of_any_map(row_key: &[u8]) -> bool {
     is_of_map(row_key) || row_key.first() >= Some(&COUNTERS)
 }
 
+/// Whether the row is in an index of deadlines.
+pub(crate) fn is_of_deadlines(row_key: &[u8]) -> bool {
+    matches!(row_key.first(), Some(&(DEADLINES | DEADLINES_OF_MAPS)))
+}
+
 /// The map and the client's key, from [`map_key`]. `None`: the row belongs to no map.
 pub(crate) fn decode_map_key(row_key: &[u8]) -> Option<(MapId, &[u8])> {
     match row_key.split_first()? {

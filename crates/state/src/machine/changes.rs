@@ -25,7 +25,9 @@ impl<E: Engine> StateMachine<E> {
         let Applied { expiry, offset, level, log_time_ms, .. } = self.applied;
         let (at, mut joiner, mut watched) =
             (Moment::new(index, expiry, offset), Joiner::new(level), Vec::new());
-        for changed in overlay.map_changes(&self.maps) {
+        let with_keys = !self.has_committed_stage || self.make_room(overlay, index, changes);
+        let is_wanted = |changed: &KeyChange<'_>| with_keys || changed.kind == ChangeKind::Published;
+        for changed in overlay.map_changes(&self.maps).filter(is_wanted) {
             let mut change = Change::new(&mut self.change_buffer, at, offset, changed);
             change.needs_join = joiner.is_active()
                 && changed.kind == ChangeKind::Set
@@ -50,5 +52,18 @@ impl<E: Engine> StateMachine<E> {
         }
         overlay.add_bytes(joined_bytes);
         Ok(())
+    }
+
+    /// Reserves memory for the changes of a large write. Returns `false` if they are too large for any watcher.
+    fn make_room(&self, overlay: &Overlay<'_, E>, index: LogIndex, changes: &mut Vec<Change>) -> bool {
+        let add = |(count, bytes), changed: KeyChange<'_>| (count + 1, bytes + changed.bytes());
+        let (count, bytes) = overlay.map_changes(&self.maps).fold((0, 0), add);
+        let has_use = self.changes.has_use_for(bytes);
+        if has_use {
+            changes.reserve_exact(count);
+        } else {
+            self.changes.skip(index);
+        }
+        has_use
     }
 }

@@ -14,6 +14,9 @@ use crate::overlay::Overlay;
 use crate::request::{Operation, SessionTag};
 use crate::validate::{check_possible, check_possible_condition, check_possible_operation};
 
+/// The first block of operations suggests how many rows a commit changes, up to this limit.
+const RESERVED_ROWS_MAX: usize = 1 << 21;
+
 /// The blocks of a commit that are yet to be applied.
 enum Remaining {
     Inline(std::vec::IntoIter<Bytes>),
@@ -24,6 +27,13 @@ enum Remaining {
 type PlacedBlock = (Block, Option<(StageId, u32)>);
 
 impl Remaining {
+    fn parts(&self) -> usize {
+        match self {
+            Self::Inline(blocks) => blocks.len(),
+            Self::Staged { stage, next, .. } => (stage.received - next) as usize,
+        }
+    }
+
     fn next<E: Engine>(
         &mut self,
         overlay: &Overlay<'_, E>,
@@ -70,7 +80,10 @@ impl<E: Engine> StateMachine<E> {
             Blocks::Staged { stage, request_hash, .. } => (Some(stage), request_hash),
         };
         let tag = commit.session.map(|tag| (tag, hash));
-        self.has_committed_stage = stage.is_some();
+        if stage.is_some() {
+            self.has_committed_stage = true;
+            step.overlay.begin_large_entry();
+        }
         let result = match self.admit(step, tag, guard)? {
             Some(result) => result,
             None => self.apply_blocks(step, commit, tag)?,
@@ -111,10 +124,15 @@ impl<E: Engine> StateMachine<E> {
             };
             return self.apply_admitted(step, write, tag);
         }
-        let mut has_elements = false;
+        let (mut has_elements, mut has_reserved) = (false, false);
+        let changes_before = step.overlay.entry_changes();
         let result = self.change_map(step, map, tag, |map, lookahead| {
             let id = map.id;
             map.write_blocks(|overlay| {
+                let changes = overlay.entry_changes() - changes_before;
+                if changes > 0 && !std::mem::replace(&mut has_reserved, true) {
+                    overlay.reserve(changes.saturating_mul(remaining.parts()).min(RESERVED_ROWS_MAX));
+                }
                 let next = if first.is_some() { first.take() } else { remaining.next(overlay, index)? };
                 if let Some((Block::Operations(operations), _)) = &next {
                     has_elements |=

@@ -12,7 +12,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
     /// Applies the blocks that `next` returns. If a condition fails or an operation is refused, the map does not change.
     pub(crate) fn write_blocks<'r>(
         &mut self,
-        mut next: impl FnMut(&Overlay<'_, E>) -> Result<Option<(Block, Option<EarlierRows<'r>>)>, StateError>,
+        mut next: impl FnMut(&mut Overlay<'_, E>) -> Result<Option<(Block, Option<EarlierRows<'r>>)>, StateError>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let (before, revision, mut operations) = (self.overlay.mark(), self.index, 0);
         let answer = |succeeded| Ok(Answer::Txn(TxnAnswer { revision, succeeded, results: Vec::new() }));

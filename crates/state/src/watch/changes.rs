@@ -51,6 +51,13 @@ pub(crate) struct KeyChange<'a> {
     pub(crate) row: Option<&'a Bytes>,
 }
 
+impl KeyChange<'_> {
+    /// The least memory that its [`Change`] takes, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        size_of::<Change>() + self.key.len() + self.row.map_or(0, Bytes::len)
+    }
+}
+
 /// A log entry's change to one key.
 #[derive(Debug)]
 pub(crate) struct Change {
@@ -145,6 +152,9 @@ pub(super) trait Listener: Send + Sync {
 
     /// Readers of the map now see the entries up to `index`.
     fn applied_to(&self, index: LogIndex);
+
+    /// Whether it needs the changes of keys, besides messages.
+    fn wants_keys(&self) -> bool;
 }
 
 /// The latest changes, up to a size limit.
@@ -213,6 +223,19 @@ impl ChangeLog {
 
     pub(crate) fn has_listeners(&self) -> bool {
         self.lock().listeners.iter().any(|listener| listener.strong_count() > 0)
+    }
+
+    /// Whether changes of keys that take this much memory can reach anybody. If not, the log would drop them at once.
+    pub(crate) fn has_use_for(&self, bytes: usize) -> bool {
+        let kept = self.lock();
+        bytes <= kept.bytes_max
+            || kept.listeners.iter().filter_map(Weak::upgrade).any(|listener| listener.wants_keys())
+    }
+
+    /// Records that the changes of an entry are incomplete. Earlier watchers then receive all records again.
+    pub(crate) fn skip(&self, index: LogIndex) {
+        let mut kept = self.lock();
+        kept.complete_after = kept.complete_after.max(index);
     }
 
     /// Adds the changes of a batch that the engine is about to commit.

@@ -116,6 +116,10 @@ impl Listener for Feed {
             (self.wake)();
         }
     }
+
+    fn wants_keys(&self) -> bool {
+        self.queue().with_keys
+    }
 }
 
 #[cfg(test)]

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use raftmap_state::live::Body;
 use raftmap_state::{
     AddEntry, Answer, Commit, Condition, DiskEngine, DiskOptions, ElementChanges, ElementsEntry, Engine,
-    Expected, ExtendEntry, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, Refusal, RenameEntry,
-    SessionLimits, Snapshot, StageId, Staging,
+    Expected, ExtendEntry, Fed, Feed, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, PublishEntry,
+    Refusal, RenameEntry, SessionLimits, Snapshot, StageId, Staging, Watch, Watcher,
 };
 
 use crate::common::{
@@ -169,6 +169,29 @@ fn a_very_large_batch_is_hidden_from_earlier_views_and_keeps_earlier_rows() {
         let values: Vec<_> = engine.snapshot().range(&[2], &[3]).take(3).map(|row| row.unwrap().1).collect();
         assert_eq!(values, ["old", "new", "new"]);
         engine.persist().unwrap();
+    }
+}
+
+#[test]
+fn a_write_beyond_the_change_log_resets_watchers_but_reaches_feeds() {
+    let message = Operation::Publish(PublishEntry { key: bytes("news"), value: bytes("done") });
+    let puts = (0..100).map(|nth| Operation::Put(entry(&nth.to_string(), "1")));
+    let (parts, commit) = split(pack(&[], &Vec::from_iter(puts.chain([message]))), 1, 1000);
+    for (kept_bytes, with_keys) in [(1000, false), (1000, true), (100_000, false)] {
+        let mut server = server_on(MemoryEngine::new());
+        server.machine.keep_changes(kept_bytes);
+        let (reader, mut watcher) = (server.machine.reader(), Watcher::new(Watch::default()).unwrap());
+        while watcher.next(&reader, u64::MAX).unwrap().is_some() {}
+        let feed = Feed::start(&reader.changed_keys(), 0, Box::new(|| ()));
+        feed.set_with_keys(with_keys);
+        stage(&mut server, &parts);
+        server.run(&timeless(commit.clone())).unwrap();
+
+        let pages = Vec::from_iter(std::iter::from_fn(|| watcher.next(&reader, u64::MAX).unwrap()));
+        let changes = pages.iter().flat_map(|page| &page.changes).count();
+        assert_eq!((pages[0].reset, changes), (kept_bytes == 1000, 100));
+        let Some(Fed::Changes(fed)) = feed.take() else { panic!("the message is lost") };
+        assert_eq!(fed.len(), if with_keys { 101 } else { 1 });
     }
 }
 
