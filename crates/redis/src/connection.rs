@@ -170,7 +170,7 @@ impl<'a> Connection<'a> {
                 };
                 tokio::select! {
                     read = read => match read {
-                        Ok(read) => if read? == 0 { return Ok(()) } else { self.deliveries.settle(self.shared) },
+                        Ok(read) => if read? == 0 { return Ok(()) } else { self.deliveries.note_arrival() },
                         Err(_) => return Err(self.give_way_within_command(io).await.into()),
                     },
                     () = self.deliveries.acknowledged() => self.deliveries.settle_first(self.shared),
@@ -208,6 +208,9 @@ impl<'a> Connection<'a> {
                 self.is_closing = true;
             }
             self.send(io).await?;
+            if self.queued.is_none() {
+                self.deliveries.settle_arrived(self.shared);
+            }
         }
         io.shutdown().await?;
         Ok(())

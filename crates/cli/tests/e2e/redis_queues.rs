@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use raftmap::users::Token;
 use redis::{Connection, Value};
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use crate::redis::{ARGUMENTS, Redis};
@@ -142,7 +142,7 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
         // Its receipt is larger than a value.
         let large = "x".repeat(1 << 20);
         assert!(send(&mut client, &format!("RPUSH large {large}, LPOP large")) == ["1", &large]);
-        // The next request confirms the reply.
+        // The answer to the next request confirms the reply.
         assert_eq!(send(&mut client, "BLPOP jobs 0"), ["[jobs arrived]"]);
         assert_eq!(send(&mut client, "KEYS *, DBSIZE"), ["[jobs]", "1"], "Redis clients see no receipts");
         client
@@ -180,6 +180,29 @@ async fn with_receipts_an_item_returns_if_a_script_has_only_popped_it() {
         resetting.readable().await.unwrap();
     }
     with_addresses(&world, move |_| wait_for(&address, "ZRANGE due 0 -1 WITHSCORES", "[popped 3]")).await;
+}
+
+/// Sidekiq pops a due job and adds it to its queue with a transaction. If that fails, it drops the job.
+#[tokio::test(flavor = "multi_thread")]
+async fn with_receipts_an_item_returns_if_the_transaction_after_its_pop_is_interrupted() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
+    tokio::task::block_in_place(|| send(&mut connect(&address, 0), "RPUSH due a b"));
+    let mut resetting = TcpStream::connect(&address).await.unwrap();
+    for (request, expected) in [
+        ("LPOP due", "$1\r\na\r\n"),
+        ("MULTI\r\nRPUSH jobs a\r\nEXEC", "+OK\r\n+QUEUED\r\n*1\r\n:1\r\n"),
+        ("LPOP due", "$1\r\nb\r\n"),
+    ] {
+        resetting.write_all(format!("{request}\r\n").as_bytes()).await.unwrap();
+        let mut reply = vec![0; expected.len()];
+        resetting.read_exact(&mut reply).await.unwrap();
+        assert_eq!(reply, expected.as_bytes());
+    }
+    resetting.write_all(b"MULTI\r\nRPUSH jobs b\r\n").await.unwrap();
+    resetting.peek(&mut [0]).await.unwrap();
+    drop(resetting);
+    with_addresses(&world, move |_| wait_for(&address, "LRANGE due 0 -1", "[b]")).await;
 }
 
 /// Celery drops a job that it cannot note as unacknowledged, and closes its connections.

@@ -1,8 +1,9 @@
 //! Follows popped elements on their way to the client, and puts them back if they do not arrive.
 //!
-//! Without a receipt, they count as delivered once they are written to the connection. With one, that takes a further
-//! request, an orderly close, or a time in which TCP would have given up without an acknowledgment. A close does not
-//! count after a loss of the leader: a client that could not record what it has got may have dropped it.
+//! Without a receipt, they count as delivered once they are written to the connection. With one, that takes the answer
+//! to a further request, an orderly close, or a time in which TCP would have given up without an acknowledgment. A client
+//! that could not record what it has got may drop it. So the request alone does not count, nor does a close after a loss
+//! of the leader.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -32,6 +33,8 @@ pub(super) struct Deliveries {
     unsent: Vec<(usize, Undo)>,
     /// The receipts of replies that are written, each with the time by which that must have arrived.
     sent: VecDeque<(usize, Bytes, Instant)>,
+    /// How many of them came before the client's latest request.
+    arrived: usize,
     /// Whether the connection has failed.
     pub(super) is_broken: bool,
     /// The term of the last reply with a receipt.
@@ -87,15 +90,21 @@ impl Deliveries {
     }
 
     pub(super) fn settle_first(&mut self, shared: &Shared) {
+        self.arrived = self.arrived.saturating_sub(1);
         if let Some(((database, receipt, _), receipts)) = self.sent.pop_front().zip(shared.receipts.as_ref())
         {
             receipts.settle(database, receipt);
         }
     }
 
-    /// Call this when all written replies have arrived.
-    pub(super) fn settle(&mut self, shared: &Shared) {
-        (0..self.sent.len()).for_each(|_| self.settle_first(shared));
+    /// Call this when all written replies have arrived, as a further request shows.
+    pub(super) fn note_arrival(&mut self) {
+        self.arrived = self.sent.len();
+    }
+
+    /// Call this when its requests are answered or blocked, outside of a transaction.
+    pub(super) fn settle_arrived(&mut self, shared: &Shared) {
+        (0..self.arrived).for_each(|_| self.settle_first(shared));
     }
 
     /// Closes the connection, and puts back what may not have arrived.
@@ -106,7 +115,8 @@ impl Deliveries {
             sleep(RESET_WITHIN).await;
             let has_same_leader = shared.cluster.is_ready() && shared.cluster.term() == self.term;
             if has_same_leader && matches!(socket(&io).take_error(), Ok(None)) {
-                self.settle(shared);
+                self.note_arrival();
+                self.settle_arrived(shared);
             }
         }
         drop(io);

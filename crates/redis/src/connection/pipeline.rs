@@ -79,6 +79,7 @@ impl<'a> Connection<'a> {
                 Ok(Planned::Blocking(unit, wait)) => {
                     self.flush(&mut pending, &mut measured, io).await?;
                     self.send(io).await?;
+                    self.deliveries.settle_arrived(self.shared);
                     // Boxed, so that the future of other requests is small.
                     let reply = Box::pin(self.block(unit, wait, io)).await?;
                     // The time of the wait is not that of a slow request.
