@@ -233,6 +233,7 @@ fn an_engine_can_outlast_the_budget_of_its_thread() {
         static KEPT: Cell<Option<mlua::Lua>> = const { Cell::new(None) };
     }
     let thread = thread::spawn(|| {
+        // As in a server, this is used before the budget, so it is destroyed after it.
         let lua = KEPT.take().unwrap_or_else(|| engine().unwrap());
         let budget = budget::begin(&Limits::default());
         budget::enforce(&lua).unwrap();

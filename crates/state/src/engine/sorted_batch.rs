@@ -51,8 +51,8 @@ impl SortedBatch {
     }
 }
 
-/// Sorts by the first bytes of the keys, then each group of equal ones by the next bytes. Comparing these as numbers is
-/// several times faster than following two pointers for each comparison.
+/// Sorts by the first bytes of the keys, then each group of equal ones by the next bytes. These are compared as numbers,
+/// so that a comparison follows no pointers.
 fn sorted_indexes(rows: &[RowChange]) -> Vec<usize> {
     let mut order: Vec<(u64, usize)> = (0..rows.len()).map(|index| (0, index)).collect();
     let mut groups = vec![(0..rows.len(), 0)];
