@@ -200,11 +200,12 @@ class Day(ExitStack):
         return "" if is_settled else f"the library still counts {counts}"
 
     def _while(self, problem: Callable[[], str]) -> Iterator[float]:
-        """Waits until there is no problem. Yields for how many seconds it has been the same."""
-        last, since = "", 0.0
+        """Waits until there is no problem. Yields the seconds since it changed or a job ran for the first time."""
+        last, since = ("", 0), 0.0
         while current := problem():
-            if current != last:
-                last, since = current, time.monotonic()
+            # The missing jobs may wait behind thousands that fail.
+            if (progress := (current, self._ledger.begun)) != last:
+                last, since = progress, time.monotonic()
             seconds = time.monotonic() - since
             if seconds > (RECOVERY_SECONDS if self._has_kills else 2 * PATIENCE):
                 raise Failure(f"{current}, after {seconds:.0f} s without progress; {self._call('count')}")

@@ -57,6 +57,8 @@ class Ledger(ThreadingUnixStreamServer):
         super().__init__(str(path), Run)
         self.jobs: list[Job] = []
         self.runs: Counter[Kind] = Counter()
+        #: The number of jobs that have run at least once.
+        self.begun = 0
         self.damaged: list[bytes] = []
         self.has_outage = False
         #: Ends the runs of slow jobs.
@@ -83,6 +85,7 @@ class Ledger(ThreadingUnixStreamServer):
         with self._lock:
             fails = self.has_outage if job.kind is Kind.FRAGILE else job.fails_once and job.runs == 0
             self.runs[job.kind] += 1
+            self.begun += job.runs == 0
             job.runs += 1
             job.has_succeeded |= not fails
         if job.kind is Kind.SLOW:
