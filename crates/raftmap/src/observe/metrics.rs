@@ -172,7 +172,7 @@ pub const MORE_METRICS: &[Metric] = &[
     gauge("raftmap_etcd_lagging_watches", &[], "Those watches that are more than a second behind"),
     gauge("raftmap_etcd_history_bytes", &[], "Disk space of their history"),
     gauge("raftmap_value_bytes", &[], "Disk space of the current large values of all maps"),
-    gauge("raftmap_garbage_bytes", &[], "Disk space of values and history that are yet to be freed"),
+    gauge("raftmap_garbage_bytes", &[], "Disk space of values, history and replaced tables to be freed"),
 ];
 
 const fn counter(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Metric {

@@ -36,7 +36,7 @@ pub(super) struct Opened {
     /// Whether the tree of history did not exist.
     pub(super) is_history_new: bool,
     pub(super) value_folders: [Arc<dyn Folder>; 2],
-    /// The first sequence number that readers cannot see yet, in both trees.
+    /// The first sequence number that no table of either tree has.
     pub(super) visible: SequenceNumberCounter,
     /// The directory of the tree.
     pub(super) path: PathBuf,
@@ -89,7 +89,7 @@ fn value_folders(directory: &Path) -> io::Result<[Arc<dyn Folder>; 2]> {
     Ok(VALUES.map(|name| -> Arc<dyn Folder> { Arc::new(RealFolder::new(directory.join(name))) }))
 }
 
-/// What the trees of an engine share. With the same sequence numbers, one view covers both.
+/// What the trees of an engine share.
 struct Shared {
     cache: Arc<Cache>,
     next: SequenceNumberCounter,

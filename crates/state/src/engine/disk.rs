@@ -99,13 +99,15 @@ impl DiskEngine {
 
     /// The size of the tables and value files on disk, in bytes, without the rows that are only in memory.
     pub fn disk_bytes(&self) -> u64 {
-        self.core.tables.disk_bytes() + self.core.tables.cleaned_bytes()
+        let tables = &self.core.tables;
+        tables.disk_bytes() + tables.cleaned_bytes() + tables.held_bytes()
     }
 
     /// What the value files and the history held when the cleaner last looked. This does not block.
     #[doc(hidden)]
     pub fn usage(&self) -> Usage {
-        Usage { held_bytes: self.core.store().retired_bytes(), ..self.cleaner.usage() }
+        let held_bytes = self.core.store().retired_bytes() + self.core.tables.held_bytes();
+        Usage { held_bytes, ..self.cleaner.usage() }
     }
 
     /// Stops freeing space. In a [shadow](super::shadow), that would only make copies.
@@ -222,11 +224,11 @@ impl Cleanable for Arc<Core> {
     }
 
     fn drop_history(&self, first_kept: &[u8]) -> Result<(), EngineError> {
-        self.tables.history.drop_before(first_kept)
+        self.tables.drop_history(first_kept)
     }
 
     fn remove_retired(&self) -> Result<(), EngineError> {
-        self.tables.remove_dropped_history()?;
+        self.tables.remove_replaced()?;
         Owner::ALL.into_iter().try_for_each(|owner| self.store().of(owner).remove_retired())
     }
 }
@@ -279,7 +281,7 @@ impl Ingest for DiskIngest<'_> {
     }
 
     fn finish(self) -> Result<DiskEngine, EngineError> {
-        self.flush.finish(self.engine.core.store())?;
+        self.engine.core.tables.finish(self.flush)?;
         Owner::ALL.into_iter().for_each(|owner| self.engine.core.store().of(owner).settle());
         Ok(self.engine.clone())
     }

@@ -7,20 +7,16 @@
 //!   durable. Keys that do not ascend cause a panic.
 //! - Each ingestion adds a *run* to level 0. The number of runs is stored in one byte, so a tree with 256 runs could not
 //!   be read again. lsm-tree does not limit the number and merges nothing by itself; the caller must do both.
-//! - A read at a sequence number sees everything registered before it, if concurrent merges know the number (their
-//!   *watermark*).
-//! - Versions are registered under a lock that readers also take, so a read may wait for the disk.
+//! - A merge keeps only the newest item of a key below a sequence number, its *watermark*. Readers do not mind, since
+//!   each holds [its own tables](super::table_sets).
+//! - Versions are registered under a lock, so a question about the tree may wait for the disk.
 //! - A read with a key or a bound above 65,535 bytes causes a panic.
-//! - An error during an iteration is reported when the row is taken from its guard.
 //! - A merge does not remove the tables that it replaced; the next merge does. Without writes there is none, so
 //!   [`Tables::remove_replaced`] does it.
-//! - The file of a replaced table is deleted with its last handle. lsm-tree drops its own handles under the lock that
-//!   readers take.
+//! - The file of a replaced table is deleted with its last handle.
 //! - lsm-tree stores a checksum of each table file, but never verifies it, and names the files by ascending numbers. Both
-//!   are undocumented. [`Tables::files`] and [`WriteBehind`] rely on them, and nothing else relies on internals.
+//!   are undocumented. [`Tables::files`] and [`WriteBehind`] rely on them.
 
-use std::any::Any;
-use std::collections::BTreeMap;
 use std::io;
 use std::ops::Bound::{Excluded, Included};
 use std::path::{Path, PathBuf};
@@ -29,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use lsm_tree::compaction::Leveled;
-use lsm_tree::{AbstractTree, AnyTree, Guard as _, SequenceNumberCounter, Slice};
+use lsm_tree::{AbstractTree, AnyTree, SequenceNumberCounter, Slice};
 use rustix::fs::statvfs;
 
 use super::Row;
@@ -42,6 +38,7 @@ use super::flusher::{Freed, Store};
 use super::history_tables::HistoryTables;
 use super::options::DiskOptions;
 use super::recent::{Layer, Recent};
+use super::table_sets::{TableSet, TableSets};
 use super::upkeep::{Extent, Merge, Needs, Room, TABLE_BYTES, TableStats};
 use super::value_store::{MARKER_KEY, Marker, ValueStore};
 use super::write_behind::WriteBehind;
@@ -68,9 +65,9 @@ pub(super) struct Tables {
     tree: AnyTree,
     pub(super) history: HistoryTables,
     pub(super) values: ValueStore,
-    /// The first sequence number that readers cannot see yet.
+    /// The first sequence number that no table has yet.
     visible: SequenceNumberCounter,
-    open_views: OpenViews,
+    sets: TableSets,
     /// The directory of the tree.
     path: PathBuf,
     /// Rows that are not in tables yet.
@@ -83,28 +80,15 @@ pub(super) struct Tables {
     free_before_bytes: AtomicU64,
     /// Whether tables are merged a few at a time, because the remaining rows did not fit on the disk beside them.
     merges_in_parts: AtomicBool,
-    /// What earlier merges have replaced, while views may read it. Only the thread that merges locks this.
-    replaced: Mutex<Vec<ReplacedTables>>,
     _lock: DirectoryLock,
 }
 
-/// Keeps the files that a merge has replaced, so that no reader has to wait while they are deleted. That takes about a
-/// second for each GiB.
-struct ReplacedTables {
-    /// Views from this sequence number on do not read them.
-    unused_from: u64,
-    /// Of all tables before the merge.
-    _handles: Box<dyn Any + Send>,
-}
-
-/// The sequence numbers at which tables are being read, with the number of readers.
-#[derive(Default)]
-struct OpenViews(Mutex<BTreeMap<u64, usize>>);
-
 /// A view of the tables at one moment.
+#[derive(Clone)]
 pub(super) struct TablesView {
-    tables: Arc<Tables>,
-    at: u64,
+    set: Arc<TableSet>,
+    /// Keeps the directory locked.
+    _tables: Arc<Tables>,
 }
 
 impl Tables {
@@ -126,18 +110,17 @@ impl Tables {
         }
         history.drop_after(&marker.last_history_key)?;
         let tables = Self {
+            sets: TableSets::new(TableSet::latest(&tree, &history.tree)),
             tree,
             history,
             values: ValueStore::open(value_folders, marker, VALUE_FILE_BYTES)?,
             visible,
-            open_views: OpenViews::default(),
             path,
             recent,
             space: Mutex::default(),
             needs: Mutex::default(),
             free_before_bytes: AtomicU64::default(),
             merges_in_parts: AtomicBool::default(),
-            replaced: Mutex::default(),
             _lock: lock,
         };
         *locked(&tables.needs) = tables.stats().needs();
@@ -146,11 +129,7 @@ impl Tables {
 
     /// Opens a view of the current tables.
     pub(super) fn view(self: &Arc<Self>) -> TablesView {
-        let mut open_views = self.open_views.lock();
-        let at = self.visible.get();
-        *open_views.entry(at).or_default() += 1;
-        drop(open_views);
-        TablesView { tables: Arc::clone(self), at }
+        TablesView { set: self.sets.current(), _tables: Arc::clone(self) }
     }
 
     /// Starts an ingestion.
@@ -163,6 +142,22 @@ impl Tables {
             self.ingest(),
             Ingestion { tree: &self.history.tree, path: &self.history.path, begun: None },
         )
+    }
+
+    /// Completes a flush, and shows its rows to new views.
+    pub(super) fn finish(&self, flush: Flush<Ingestion<'_>>) -> Result<(), EngineError> {
+        flush.finish(&self.values)?;
+        self.show_latest();
+        Ok(())
+    }
+
+    fn show_latest(&self) {
+        self.sets.update(|| TableSet::latest(&self.tree, &self.history.tree));
+    }
+
+    /// The size of the replaced tables that views keep on disk. This does not block.
+    pub(super) fn held_bytes(&self) -> u64 {
+        self.sets.held_bytes()
     }
 
     /// The size on disk without history and value files, in bytes.
@@ -219,11 +214,11 @@ impl Tables {
         Ok(FreeSpace { bytes: room.merge_bytes_max(), is_short: self.is_short() })
     }
 
-    /// Deletes the tables of history that were dropped, except those that are still being read.
-    pub(super) fn remove_dropped_history(&self) -> Result<(), EngineError> {
-        let oldest = self.open_views.oldest(&self.visible);
-        let removed = self.history.tree.get_version_history_lock().maintenance(&self.history.path, oldest);
-        removed.map_err(|error| EngineError::new("remove dropped history", error))
+    /// Drops the tables of history that are entirely before this key.
+    pub(super) fn drop_history(&self, first_kept: &[u8]) -> Result<(), EngineError> {
+        self.history.drop_before(first_kept)?;
+        self.show_latest();
+        Ok(())
     }
 
     fn stats(&self) -> TableStats {
@@ -281,8 +276,7 @@ impl Tables {
             self.divide(table_bytes)?;
         }
         self.free_before_bytes.store(self.free_bytes()?, Ordering::Relaxed);
-        let before = self.tree.current_version();
-        let watermark = self.open_views.watermark(&self.visible);
+        let (before, watermark) = (self.tree.current_version().id(), self.visible.get().saturating_sub(1));
         let leveled = Leveled::default();
         let merged = match merge {
             Merge::Regular { level_tables } => {
@@ -303,9 +297,10 @@ impl Tables {
             }
         };
         merged.map_err(|error| EngineError::new("merge tables", error))?;
-        let has_merged = self.tree.current_version().id() != before.id();
-        let replaced = ReplacedTables { unused_from: self.visible.get(), _handles: Box::new(before) };
-        locked(&self.replaced).extend(has_merged.then_some(replaced));
+        let has_merged = self.tree.current_version().id() != before;
+        if has_merged {
+            self.show_latest();
+        }
         self.remove_replaced()?;
         *locked(&self.needs) = self.stats().needs();
         self.free_before_bytes.store(0, Ordering::Relaxed);
@@ -339,12 +334,13 @@ impl Tables {
         Ok(())
     }
 
-    /// Removes tables that merges replaced, except those that are still being read.
-    fn remove_replaced(&self) -> Result<(), EngineError> {
-        let oldest = self.open_views.oldest(&self.visible);
-        let removed = self.tree.get_version_history_lock().maintenance(&self.path, oldest);
-        removed.map_err(|error| EngineError::new("remove merged tables", error))?;
-        locked(&self.replaced).retain(|tables| tables.unused_from > oldest);
+    /// Deletes the tables that were merged or dropped, except those that are still being read.
+    pub(super) fn remove_replaced(&self) -> Result<(), EngineError> {
+        for (tree, path) in [(&self.tree, &self.path), (&self.history.tree, &self.history.path)] {
+            let removed = tree.get_version_history_lock().maintenance(path, self.visible.get());
+            removed.map_err(|error| EngineError::new("remove replaced tables", error))?;
+        }
+        self.sets.remove_unused();
         Ok(())
     }
 }
@@ -354,7 +350,7 @@ impl Store for Arc<Tables> {
     fn add(&self, layer: &Layer) -> Result<(), EngineError> {
         let mut flush = self.flush();
         layer.try_for_each(|key, value| flush.add(&self.values, key, value))?;
-        flush.finish(&self.values)?;
+        self.finish(flush)?;
         *locked(&self.needs) = self.stats().needs();
         Ok(())
     }
@@ -377,9 +373,9 @@ impl Store for Arc<Tables> {
     fn free_space(&self) -> Result<Freed, EngineError> {
         self.remove_replaced()?;
         let (stats, room) = (self.stats(), self.room()?);
-        // An open view keeps the replaced files, so a merge would free nothing.
-        let has_old_view = self.open_views.oldest(&self.visible) < self.visible.get();
-        if has_old_view || !stats.is_worth_merging(&room) {
+        // A merge frees nothing of what a slow reader holds, and its copy must not use up the reserve.
+        let is_held = self.sets.shared_bytes() > if room.is_low { 0 } else { stats.bytes() / 2 };
+        if is_held || !stats.is_worth_merging(&room) {
             self.merges_in_parts.store(false, Ordering::Relaxed);
             return Ok(Freed::All);
         }
@@ -412,27 +408,10 @@ impl Store for Arc<Tables> {
     }
 }
 
-impl OpenViews {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<u64, usize>> {
-        locked(&self.0)
-    }
-
-    /// The lowest sequence number of any current or future read.
-    fn oldest(&self, visible: &SequenceNumberCounter) -> u64 {
-        let open_views = self.lock();
-        open_views.first_key_value().map_or_else(|| visible.get(), |(at, _)| *at)
-    }
-
-    /// No current or future read is below this sequence number. Merges keep only the latest version of older rows.
-    fn watermark(&self, visible: &SequenceNumberCounter) -> u64 {
-        self.oldest(visible).saturating_sub(1)
-    }
-}
-
 impl TablesView {
-    /// Whether the view has no tables, because nothing was written before it.
+    /// Whether the view has no tables.
     pub(super) fn is_empty(&self) -> bool {
-        self.at == 0
+        self.set.is_empty()
     }
 
     /// Returns the value of `key`.
@@ -440,9 +419,9 @@ impl TablesView {
         if self.is_empty() || key.len() > KEY_BYTES_MAX {
             return Ok(None);
         }
-        let tree = if layout::is_history(key) { &self.tables.history.tree } else { &self.tables.tree };
-        let value = tree.get(key, self.at).map_err(|error| EngineError::new("read a key", error))?;
-        Ok(value.map(Bytes::from_owner))
+        let tree = self.set.of(if layout::is_history(key) { Part::History } else { Part::Rows });
+        let item = (tree.get)(key).map_err(|error| EngineError::new("read a key", error))?;
+        Ok(item.map(|item| Bytes::from_owner(item.value)))
     }
 
     /// The rows from `start` (inclusive) to `end` (exclusive). `start` must be less than `end`.
@@ -452,38 +431,17 @@ impl TablesView {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        let tree = match part {
-            Part::Rows => &self.tables.tree,
-            Part::History => &self.tables.history.tree,
-        };
         // No key lies between a longer bound and its beginning.
         let start =
             if start.len() > KEY_BYTES_MAX { Excluded(&start[..KEY_BYTES_MAX]) } else { Included(start) };
         let end = if end.len() > KEY_BYTES_MAX { Included(&end[..KEY_BYTES_MAX]) } else { Excluded(end) };
-        tree.range::<&[u8], _>((start, end), self.at, None).map(|guard| {
-            let (key, value): (Slice, Slice) =
-                guard.into_inner().map_err(|error| EngineError::new("read a range", error))?;
-            Ok((Bytes::copy_from_slice(&key), Bytes::from_owner(value)))
+        let set = Arc::clone(&self.set);
+        (set.of(part).range)((start, end)).map(move |item| {
+            // The rows may outlive the view, and must not have the last handles of its tables.
+            let _held = &set;
+            let item = item.map_err(|error| EngineError::new("read a range", error))?;
+            Ok((Bytes::copy_from_slice(&item.key.user_key), Bytes::from_owner(item.value)))
         })
-    }
-}
-
-impl Clone for TablesView {
-    fn clone(&self) -> Self {
-        *self.tables.open_views.lock().entry(self.at).or_default() += 1;
-        Self { tables: Arc::clone(&self.tables), at: self.at }
-    }
-}
-
-impl Drop for TablesView {
-    fn drop(&mut self) {
-        let mut open_views = self.tables.open_views.lock();
-        if let Some(count) = open_views.get_mut(&self.at) {
-            *count -= 1;
-            if *count == 0 {
-                open_views.remove(&self.at);
-            }
-        }
     }
 }
 
@@ -544,6 +502,7 @@ mod tests {
             rows.add(key, Some(b"1")).unwrap();
         }
         rows.finish().unwrap();
+        tables.show_latest();
         let view = tables.view();
         assert_eq!([&longest, &long].map(|key| view.get(key).unwrap().is_some()), [true, false]);
         let count = |start: &[u8], end: &[u8]| view.range(Part::Rows, start, end).map(Result::unwrap).count();
@@ -551,23 +510,37 @@ mod tests {
     }
 
     #[test]
-    fn replaced_tables_are_not_deleted_under_the_lock_of_readers() {
+    fn a_view_keeps_its_own_tables_and_no_later_ones() {
         let directory = tempfile::tempdir().unwrap();
         let tables = Tables::open(directory.path(), DiskOptions::default(), Arc::default()).unwrap();
-        for value in [b"1", b"2"] {
-            let mut rows = tables.ingest();
-            rows.add(b"key", Some(value)).unwrap();
-            rows.finish().unwrap();
-        }
+        let write = |value: Option<&[u8]>| {
+            let mut flush = tables.flush();
+            flush.add(&tables.values, b"key", value).unwrap();
+            tables.finish(flush).unwrap();
+        };
         let files = || std::fs::read_dir(tables.path.join("tables")).unwrap().count();
-        let view = tables.view();
-        assert!(tables.merge(Merge::All).unwrap());
-        assert_eq!(files(), 3, "the view needs the two replaced tables");
+        write(Some(b"first"));
+        write(Some(b"second"));
+        let (view, viewed_bytes) = (tables.view(), tables.disk_bytes());
+        for _ in 0..5 {
+            write(None);
+            assert_eq!(tables.view().get(b"key").unwrap(), None);
+            write(Some(b"later"));
+            assert!(tables.merge(Merge::All).unwrap());
+        }
+        assert_eq!(
+            (files(), tables.held_bytes()),
+            (3, viewed_bytes),
+            "those of the view, and the current one"
+        );
+        assert_eq!(view.get(b"key").unwrap().unwrap(), "second");
+
+        let rows = view.range(Part::Rows, b"a", b"z");
         drop(view);
-        // As at the end of the next merge.
-        tables.tree.get_version_history_lock().maintenance(&tables.path, tables.visible.get()).unwrap();
-        assert_eq!(files(), 3);
         tables.remove_replaced().unwrap();
-        assert_eq!(files(), 1);
+        assert_eq!(rows.map(|row| row.unwrap().1).collect::<Vec<_>>(), ["second"]);
+        assert_eq!(files(), 3, "a reader deletes no file");
+        tables.remove_replaced().unwrap();
+        assert_eq!((files(), tables.held_bytes()), (1, 0));
     }
 }

@@ -38,7 +38,7 @@ pub struct Usage {
     pub history_bytes: u64,
     /// What is no longer needed, and not yet deleted.
     pub garbage_bytes: u64,
-    /// What the cleaner has freed, but an open view keeps on disk.
+    /// What the cleaner or a merge has freed, but an open view keeps on disk.
     pub held_bytes: u64,
     /// The first revision of the kept history.
     pub kept_from: i64,
