@@ -10,6 +10,7 @@ use lsm_tree::{AbstractTree, AnyTree, Cache, Config, DescriptorTable, SequenceNu
 
 use super::error::EngineError;
 use super::history_tables::HistoryTables;
+use super::table_list::{self, CURRENT};
 use super::values::{Folder, RealFolder};
 use super::write_behind::MergeWriteBehind;
 
@@ -21,8 +22,6 @@ const NEW_TREE: &str = "new";
 const VALUES: [&str; 2] = ["map-values", "etcd-values"];
 /// This file is locked while the directory is open.
 const LOCK: &str = "lock";
-/// Every complete tree of lsm-tree has this file.
-const CURRENT: &str = "current";
 /// Files of an earlier version of this program, which used fjall: the tree, and other files beside it. fjall's journal
 /// has nothing that is not in the Raft log.
 const EARLIER_TREE: &str = "keyspaces/1";
@@ -108,9 +107,7 @@ impl Shared {
 
     /// Opens a tree that must exist.
     fn open(&self, path: &Path, configure: fn(Config, &Path) -> Config) -> Result<AnyTree, EngineError> {
-        if !path.join(CURRENT).try_exists().map_err(|error| EngineError::new("open tables", error))? {
-            return Err(EngineError::new("open tables", lsm_tree::Error::Unrecoverable));
-        }
+        table_list::verify(path)?;
         let tree = configure(self.config(path), path)
             .open()
             .map_err(|error| EngineError::new("open tables", error))?;

@@ -25,6 +25,7 @@ mod priority;
 mod read_ahead;
 mod recent;
 mod sorted_batch;
+mod table_list;
 mod table_sets;
 mod tables;
 mod upkeep;

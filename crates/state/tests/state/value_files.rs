@@ -209,6 +209,29 @@ fn damage_of_a_value_file_is_found_by_reads_and_by_the_check() {
 }
 
 #[test]
+fn a_wrong_bit_in_a_list_of_tables_is_damage_and_costs_no_table() {
+    let directory = tempfile::tempdir().unwrap();
+    let reference = a_small_database(directory.path());
+    for tree in ["tree", "history"].map(|name| directory.path().join(name)) {
+        let current = fs::read(tree.join("current")).unwrap();
+        let list = tree.join(format!("v{}", u64::from_le_bytes(current[..8].try_into().unwrap())));
+        // Nothing reads the last byte of `current`.
+        for (path, unread_bytes) in [(list, 0), (tree.join("current"), 1)] {
+            let intact = fs::read(&path).unwrap();
+            for offset in 0..intact.len() - unread_bytes {
+                let mut flipped = intact.clone();
+                flipped[offset] ^= 1 << (offset % 8);
+                fs::write(&path, flipped).unwrap();
+                let opened = DiskEngine::open(directory.path(), DiskOptions::default());
+                assert!(opened.is_err_and(|error| error.is_damage()), "{} at {offset}", path.display());
+            }
+            fs::write(&path, intact).unwrap();
+        }
+    }
+    assert_eq!(digests(&open(open_engine(directory.path()))), digests(&reference.machine));
+}
+
+#[test]
 fn a_snapshot_puts_its_large_values_in_files() {
     let folder = tempfile::tempdir().unwrap();
     let reference = a_small_database(&folder.path().join("sender"));

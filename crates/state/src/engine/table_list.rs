@@ -1,0 +1,27 @@
+//! Verifies the file in which lsm-tree lists the tables of a tree. lsm-tree stores its checksum, but never reads it, and
+//! one wrong bit in the list can bring deleted rows back.
+
+use std::fs;
+use std::path::Path;
+
+use bytes::Buf;
+use xxhash_rust::xxh3::xxh3_128;
+
+use super::error::{Cause, EngineError, FileError};
+
+/// Has the number of the list (u64), and its XXH3-128. Every complete tree has this file.
+pub(super) const CURRENT: &str = "current";
+
+/// Call this before the tree is opened: that deletes the tables that the list lacks.
+pub(super) fn verify(tree: &Path) -> Result<(), EngineError> {
+    let failed = |path: &Path, cause| FileError::while_doing("open tables", path, cause);
+    let read = |path: &Path| fs::read(path).map_err(|error| failed(path, Cause::Disk(error)));
+    let current_path = tree.join(CURRENT);
+    let current = read(&current_path)?;
+    let mut fields = &current[..];
+    let (Ok(number), Ok(checksum)) = (fields.try_get_u64_le(), fields.try_get_u128_le()) else {
+        return Err(failed(&current_path, Cause::Corrupted));
+    };
+    let path = tree.join(format!("v{number}"));
+    if xxh3_128(&read(&path)?) == checksum { Ok(()) } else { Err(failed(&path, Cause::Corrupted)) }
+}
