@@ -237,6 +237,7 @@ impl Background for Arc<Core> {
     fn signs(&self) -> Signs {
         Signs {
             commits: self.recent.commits(),
+            removals: self.recent.removals(),
             bytes: self.tables.cleaned_bytes(),
             is_short: self.tables.is_short(),
         }

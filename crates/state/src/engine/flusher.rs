@@ -295,8 +295,14 @@ impl Shared {
     fn free_removed(&self, store: &impl Store, removals: &mut Removals) -> Result<Instant, EngineError> {
         let removed = self.recent.removed();
         let frees_much = store.frees_much(removed)?;
-        removals.paused_until.take_if(|until| frees_much || *until <= Instant::now());
-        if removals.keep_waiting(removed) || removals.paused_until.is_some() {
+        // A large batch is sealed at once, so the newest layer does not tell about it.
+        let total = self.recent.removals();
+        if let Some(Pause { until, removed_before }) = removals.pause
+            && (frees_much || until <= Instant::now() || store.frees_much(total - removed_before)?)
+        {
+            removals.pause = None;
+        }
+        if removals.keep_waiting(removed) || removals.pause.is_some() {
             return Ok(Instant::now() + CHECK_INTERVAL);
         }
         if frees_much {
@@ -317,7 +323,7 @@ impl Shared {
             Freed::Some => Instant::now(),
             Freed::Nothing => {
                 let pause = RETRY_INTERVAL_MIN.max(began.elapsed() * RETRY_DURATION_FACTOR);
-                removals.paused_until = Some(Instant::now() + pause);
+                removals.pause = Some(Pause { until: Instant::now() + pause, removed_before: total });
                 Instant::now() + CHECK_INTERVAL
             }
         })
@@ -329,8 +335,15 @@ impl Shared {
 struct Removals {
     seen: u64,
     checks: u32,
-    /// The end of the pause after a merge that did not fit.
-    paused_until: Option<Instant>,
+    pause: Option<Pause>,
+}
+
+/// The pause after a merge that did not fit.
+#[derive(Clone, Copy)]
+struct Pause {
+    until: Instant,
+    /// See [`Recent::removals`].
+    removed_before: u64,
 }
 
 impl Removals {
@@ -523,14 +536,15 @@ mod tests {
             store.add_runs(1).map(|()| Freed::Nothing)
         };
         let recent = Arc::new(Recent::default());
-        let _flusher = Flusher::start(Arc::clone(&recent), store.clone()).expect("threads");
+        let flusher = Flusher::start(Arc::clone(&recent), store.clone()).expect("threads");
         let deadline = Instant::now() + TIMEOUT;
         for attempt in 1..=2 {
             while store.runs() < attempt {
                 assert!(Instant::now() < deadline, "attempt {attempt} was not made");
                 thread::sleep(Duration::from_millis(10));
             }
-            recent.commit(&[(Bytes::from_static(b"k"), None)]);
+            recent.commit_as_layer(vec![(Bytes::from_static(b"k"), None)]);
+            flusher.seal();
         }
     }
 

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use fastrand::Rng;
 
 use super::RowChange;
-use super::cleaner::{Cleanable, FreeSpace, Pass, StoredRows, StoredView};
+use super::cleaner::{Cleanable, Effort, FreeSpace, Pass, StoredRows, StoredView};
 use super::error::EngineError;
 use super::flush::{Flush, TableWriter};
 use super::memory_range::{MemoryRange, Rows, failed};
@@ -112,7 +112,7 @@ impl MemoryStore {
             return Ok(());
         }
         let never = || false;
-        Pass::mark(self, &never)?.map_or(Ok(()), |pass| pass.sweep(self, &never).map(drop))
+        Pass::mark(self, Effort::Usual, &never)?.map_or(Ok(()), |pass| pass.sweep(self, &never, |_| ()))
     }
 
     /// The store after a power failure, which may interrupt a flush or the cleaner.

@@ -35,6 +35,8 @@ pub(super) struct Recent {
 #[derive(Debug, Default)]
 struct State {
     committed: Sequence,
+    /// The number of rows that all commits have removed.
+    removals: u64,
     newest: Arc<Layer>,
     /// Oldest first.
     sealed: Vec<Arc<Layer>>,
@@ -112,6 +114,7 @@ impl Recent {
         let bytes = layer.bytes + layer.history.memory_bytes();
         drop(layer);
         state.committed = since;
+        state.removals += batch.iter().filter(|(_, value)| value.is_none()).count() as u64;
         bytes
     }
 
@@ -131,6 +134,7 @@ impl Recent {
         });
         rows.sorted = SortedBatch::new(batch);
         let mut state = self.state();
+        state.removals += rows.removed as u64;
         (state.newest, state.committed) = (Arc::new(Layer { rows: RwLock::new(rows) }), since);
     }
 
@@ -177,6 +181,11 @@ impl Recent {
     /// The number of commits so far.
     pub(super) fn commits(&self) -> u64 {
         self.state().committed
+    }
+
+    /// The number of rows that all commits so far have removed.
+    pub(super) fn removals(&self) -> u64 {
+        self.state().removals
     }
 
     /// The number of removed rows in the newest layer.

@@ -149,6 +149,29 @@ fn the_files_stay_small_under_constant_rewriting_and_go_with_their_keys() {
 }
 
 #[test]
+#[ignore = "needs time: a real timeout"]
+fn an_idle_server_frees_deleted_values_that_are_spread_over_all_files() {
+    const VALUE_BYTES: u64 = 16 << 10;
+    let directory = tempfile::tempdir().unwrap();
+    let engine = open_engine(directory.path());
+    let mut server = at_level(engine.clone(), LEVEL);
+    let value = "v".repeat(usize::try_from(VALUE_BYTES).unwrap());
+    (0..900).for_each(|nth| drop(server.write(put(&format!("{nth:03}"), &value)).unwrap()));
+    server.machine.persist().unwrap();
+    (0..900).step_by(3).for_each(|nth| drop(server.write(delete(&format!("{nth:03}"))).unwrap()));
+    let before = digests(&server.machine);
+    let deadline = Instant::now() + Duration::from_secs(60);
+    let mut garbage_bytes = 0;
+    while bytes_in(directory.path()) > 650 * VALUE_BYTES || engine.usage().garbage_bytes > 0 {
+        assert!(Instant::now() < deadline, "{} bytes: {:?}", bytes_in(directory.path()), engine.usage());
+        garbage_bytes = garbage_bytes.max(engine.usage().garbage_bytes);
+        std::thread::sleep(Duration::from_millis(20));
+    }
+    assert_eq!(garbage_bytes / VALUE_BYTES, 300, "the garbage was reported meanwhile");
+    assert_eq!(digests(&server.machine), before);
+}
+
+#[test]
 fn what_a_flush_wrote_before_a_crash_is_removed_at_the_start() {
     let folder = tempfile::tempdir().unwrap();
     let [directory, earlier, shadowed] = ["state", "earlier", "shadow"].map(|name| folder.path().join(name));

@@ -15,7 +15,7 @@ use bytes::Bytes;
 
 use self::plan::{Limits, Tally};
 pub(super) use self::references::{StoredRows, StoredView, references};
-pub(super) use self::schedule::Signs;
+pub(super) use self::schedule::{Effort, Signs};
 pub(super) use self::thread::{Background, CleanerThread};
 use super::error::EngineError;
 use super::value_store::ValueStore;
@@ -86,6 +86,8 @@ pub(super) struct Pass {
     /// Whether groups were left for the next pass.
     is_partial: bool,
     groups: Vec<Group>,
+    /// The number of values in use.
+    values: u64,
     usage: Usage,
 }
 
@@ -100,6 +102,7 @@ impl Pass {
     /// Finds out what to free, and removes obsolete rows. `None`: it was cancelled.
     pub(super) fn mark(
         engine: &impl Cleanable,
+        effort: Effort,
         is_cancelled: &impl Fn() -> bool,
     ) -> Result<Option<Self>, EngineError> {
         // Before the view, which then has the rows of all values up to there.
@@ -114,7 +117,8 @@ impl Pass {
             held_bytes: 0,
             kept_from: kept.revision(),
         };
-        let mut pass = Self { kept, is_worthwhile: false, is_partial: false, groups: Vec::new(), usage };
+        let mut pass =
+            Self { kept, is_worthwhile: false, is_partial: false, groups: Vec::new(), values: 0, usage };
         let tallies = pass.tally(engine, &view, is_cancelled)?;
         // What was not read would count as unused.
         if is_cancelled() {
@@ -122,7 +126,7 @@ impl Pass {
         }
         let (FreeSpace { bytes: room_bytes, is_short }, file_bytes) =
             (engine.free_space()?, engine.store().of(Owner::Maps).file_bytes);
-        let limits = Limits { file_bytes, room_bytes, is_short };
+        let limits = Limits { file_bytes, room_bytes, is_thorough: is_short || effort == Effort::Thorough };
         for (owner, mut files) in Owner::ALL.into_iter().zip(tallies) {
             files.retain(|file| file.addresses.end <= settled_ends[owner as usize]);
             pass.usage.garbage_bytes += files.iter().map(Tally::garbage_bytes).sum::<u64>();
@@ -165,6 +169,7 @@ impl Pass {
                     let file = &mut tallies[owner as usize][view.values().of(owner).find(address)?];
                     file.used_bytes += record_bytes(address);
                     file.used_records += 1;
+                    self.values += 1;
                     let total =
                         if is_current { &mut self.usage.value_bytes } else { &mut self.usage.history_bytes };
                     *total += record_bytes(address);
@@ -221,21 +226,24 @@ impl Pass {
         Ok(())
     }
 
-    /// Frees the space, one file at a time. Returns what remains.
+    /// Frees the space, one file at a time. That can take long, so it reports what remains at each step.
     pub(super) fn sweep(
         self,
         engine: &impl Cleanable,
         is_cancelled: &impl Fn() -> bool,
-    ) -> Result<Usage, EngineError> {
+        report: impl Fn(Usage),
+    ) -> Result<(), EngineError> {
         let Self { kept, is_worthwhile, groups, mut usage, .. } = self;
+        report(usage);
         if !is_worthwhile {
-            return Ok(usage);
+            return Ok(());
         }
         // A crash must not bring back rows that refer to what is freed.
         engine.persist()?;
         let (_, dropped_bytes) = engine.history_bytes(&kept.first_key());
         engine.drop_history(&kept.first_key())?;
         usage.garbage_bytes = usage.garbage_bytes.saturating_sub(dropped_bytes);
+        report(usage);
         for Group { owner, tally, records } in groups.into_iter().take_while(|_| !is_cancelled()) {
             if tally.used_bytes > engine.free_space()?.bytes {
                 break;
@@ -243,9 +251,9 @@ impl Pass {
             engine.store().of(owner).replace(tally.addresses.clone(), &records)?;
             engine.remove_retired()?;
             usage.garbage_bytes = usage.garbage_bytes.saturating_sub(tally.garbage_bytes());
+            report(usage);
         }
-        engine.remove_retired()?;
-        Ok(usage)
+        engine.remove_retired()
     }
 }
 

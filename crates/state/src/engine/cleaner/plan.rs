@@ -19,8 +19,8 @@ pub(super) struct Limits {
     pub(super) file_bytes: u64,
     /// The most that may be written before something is deleted.
     pub(super) room_bytes: u64,
-    /// See [`crate::DiskSpace::missing_bytes`].
-    pub(super) is_short: bool,
+    /// See [`super::Effort::Thorough`].
+    pub(super) is_thorough: bool,
 }
 
 /// This many small files in a row are joined even if they have no garbage. Each start of a server leaves one.
@@ -42,12 +42,12 @@ impl Tally {
 impl Limits {
     /// Whether a file has enough garbage to be copied. With more than half, the cleaner copies less than it frees.
     pub(super) fn is_sparse(&self, file: &Tally) -> bool {
-        file.garbage_bytes() > file.bytes / if self.is_short { 8 } else { 2 }
+        file.garbage_bytes() > file.bytes / if self.is_thorough { 8 } else { 2 }
     }
 
     /// Whether freeing this much justifies a flush, which must come first.
     pub(super) fn is_worthwhile(&self, freed_bytes: u64) -> bool {
-        freed_bytes >= self.file_bytes / if self.is_short { 32 } else { 4 }
+        freed_bytes >= self.file_bytes / if self.is_thorough { 32 } else { 4 }
     }
 
     /// The groups of files that each become one, in the order of the work. Files that are only deleted come first.
@@ -82,7 +82,7 @@ impl Limits {
 mod tests {
     use super::*;
 
-    const ROOMY: Limits = Limits { file_bytes: 100, room_bytes: 1000, is_short: false };
+    const ROOMY: Limits = Limits { file_bytes: 100, room_bytes: 1000, is_thorough: false };
 
     /// The first and last file of each group. Each file is given by its size and what is used of it.
     fn plan(limits: Limits, files: &[(u64, u64)]) -> Vec<(u64, u64)> {
@@ -103,10 +103,10 @@ mod tests {
     }
 
     #[test]
-    fn a_nearly_full_disk_frees_more_in_smaller_steps() {
+    fn a_thorough_pass_frees_more_in_steps_that_fit() {
         let files = [(100, 20), (100, 20), (100, 90), (100, 80)];
-        assert_eq!(plan(Limits { is_short: true, ..ROOMY }, &files), [(0, 1), (3, 3)]);
-        assert_eq!(plan(Limits { is_short: true, room_bytes: 30, ..ROOMY }, &files), [(0, 0), (1, 1)]);
+        assert_eq!(plan(Limits { is_thorough: true, ..ROOMY }, &files), [(0, 1), (3, 3)]);
+        assert_eq!(plan(Limits { is_thorough: true, room_bytes: 30, ..ROOMY }, &files), [(0, 0), (1, 1)]);
     }
 
     #[test]

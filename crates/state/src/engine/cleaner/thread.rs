@@ -6,7 +6,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use super::schedule::{LastPass, Signs};
+use rustix::time::{ClockId, clock_gettime};
+
+use super::schedule::{LastPass, Schedule, Signs};
 use super::{Cleanable, Pass, Usage};
 use crate::engine::error::EngineError;
 use crate::engine::priority::give_way;
@@ -52,7 +54,7 @@ impl CleanerThread {
         self.shared.is_closing.store(true, Ordering::Release);
     }
 
-    /// The result of the last pass.
+    /// What the last pass has found, less what it has freed.
     pub(in crate::engine) fn usage(&self) -> Usage {
         *self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -62,25 +64,29 @@ impl Shared {
     fn run(&self, engine: &impl Background) -> Result<(), EngineError> {
         give_way();
         let is_closing = || self.is_closing.load(Ordering::Acquire);
-        let mut last: Option<(LastPass, Instant)> = None;
+        let (mut schedule, started) = (Schedule::default(), Instant::now());
         while !is_closing() {
             thread::park_timeout(CHECK_INTERVAL);
             engine.remove_retired()?;
             let signs = engine.signs();
-            let is_due = last.is_none_or(|(last, ended)| last.is_next_due(signs, ended.elapsed()));
-            if !is_due || !engine.store().is_used() {
-                continue;
-            }
-            let began = Instant::now();
-            let Some(pass) = Pass::mark(engine, &is_closing)? else { break };
-            let (reading_time, is_partial) = (began.elapsed(), pass.is_partial);
-            let usage = pass.sweep(engine, &is_closing)?;
-            *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
-            let signs = Signs { bytes: engine.signs().bytes, ..signs };
-            last = Some((LastPass { signs, reading_time, is_partial }, Instant::now()));
+            let due = schedule.next(signs, started.elapsed());
+            let Some(effort) = due.filter(|_| engine.store().is_used()) else { continue };
+            let before = processor_time();
+            let Some(pass) = Pass::mark(engine, effort, &is_closing)? else { break };
+            let reading_time = processor_time().saturating_sub(before);
+            let Pass { values, is_partial, .. } = pass;
+            let report = |usage| *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
+            pass.sweep(engine, &is_closing, report)?;
+            let (signs, ended_at) = (Signs { bytes: engine.signs().bytes, ..signs }, started.elapsed());
+            schedule.finished(LastPass { effort, signs, reading_time, values, is_partial, ended_at });
         }
         Ok(())
     }
+}
+
+/// How long this thread has run.
+fn processor_time() -> Duration {
+    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
 }
 
 impl Drop for CleanerThread {
