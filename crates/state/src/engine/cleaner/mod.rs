@@ -245,10 +245,10 @@ impl Pass {
         usage.garbage_bytes = usage.garbage_bytes.saturating_sub(dropped_bytes);
         report(usage);
         for Group { owner, tally, records } in groups.into_iter().take_while(|_| !is_cancelled()) {
-            if tally.used_bytes > engine.free_space()?.bytes {
+            let may_fit = tally.used_bytes <= engine.free_space()?.bytes;
+            if !may_fit || !engine.store().of(owner).replace(tally.addresses.clone(), &records)? {
                 break;
             }
-            engine.store().of(owner).replace(tally.addresses.clone(), &records)?;
             engine.remove_retired()?;
             usage.garbage_bytes = usage.garbage_bytes.saturating_sub(tally.garbage_bytes());
             report(usage);

@@ -43,6 +43,8 @@ struct State {
     names: BTreeMap<Name, u64>,
     synced_names: BTreeMap<Name, u64>,
     files: BTreeMap<u64, File>,
+    /// Whether there is no space to append.
+    is_full: bool,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -63,7 +65,7 @@ impl MemoryFolder {
 
     /// The folder after a power failure. Each change of a name that was not synced may be lost by itself.
     pub(in crate::engine) fn after_crash(&self, rng: &mut Rng, power: Power) -> Self {
-        let State { names, mut synced_names, mut files } = self.state().clone();
+        let State { names, mut synced_names, mut files, is_full } = self.state().clone();
         synced_names.retain(|name, _| names.contains_key(name) || rng.bool());
         for (name, number) in names {
             if synced_names.get(&name) != Some(&number) && rng.bool() {
@@ -79,7 +81,12 @@ impl MemoryFolder {
             content[garbled_from..].fill(0);
             *synced_bytes = content.len();
         }
-        Self { state: Mutex::new(State { names: synced_names.clone(), synced_names, files }), power }
+        Self { state: Mutex::new(State { names: synced_names.clone(), synced_names, files, is_full }), power }
+    }
+
+    #[cfg(test)]
+    pub(super) fn set_full(&self, is_full: bool) {
+        self.state().is_full = is_full;
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -118,6 +125,9 @@ impl Folder for MemoryFolder {
     }
 
     fn append(&self, name: Name, bytes: &[u8]) -> io::Result<()> {
+        if self.state().is_full {
+            return Err(io::ErrorKind::StorageFull.into());
+        }
         self.change(|state| state.file(name).map(|file| file.content.extend_from_slice(bytes)))
     }
 
@@ -126,7 +136,7 @@ impl Folder for MemoryFolder {
     }
 
     fn sync_names(&self) -> io::Result<()> {
-        self.change(|State { names, synced_names, files }| {
+        self.change(|State { names, synced_names, files, .. }| {
             files.retain(|number, _| names.values().any(|named| named == number));
             synced_names.clone_from(names);
             Some(())

@@ -228,12 +228,17 @@ impl Values {
     }
 
     /// Replaces complete and synced files, which cover these addresses, by one with only `records`, if there are any.
-    /// No durable row may refer to the others. Only one thread at a time may call this.
-    pub(super) fn replace(&self, addresses: Range<u64>, records: &[Address]) -> Result<(), EngineError> {
+    /// No durable row may refer to the others. Only one thread at a time may call this. Returns `false` if the new file
+    /// did not fit on the disk.
+    pub(super) fn replace(&self, addresses: Range<u64>, records: &[Address]) -> Result<bool, EngineError> {
         let generation = self.state().generation + 1;
-        let packed =
-            (!records.is_empty()).then(|| pack::pack(&self.files(), addresses.clone(), generation, records));
-        let packed = packed.transpose()?.map(Arc::new);
+        let mut packed = None;
+        if !records.is_empty() {
+            let Some(file) = pack::pack(&self.files(), addresses.clone(), generation, records)? else {
+                return Ok(false);
+            };
+            packed = Some(Arc::new(file));
+        }
         let mut state = self.state();
         let [from, to] =
             [addresses.start, addresses.end].map(|at| state.files.partition_point(|file| file.first < at));
@@ -242,7 +247,7 @@ impl Values {
         state.unsynced.retain(|file| !addresses.contains(&file.first));
         state.retired.extend(replaced);
         state.generation = generation;
-        Ok(())
+        Ok(true)
     }
 
     /// Deletes the replaced files that no view can read.
@@ -271,6 +276,22 @@ mod tests {
         std::fs::create_dir(&directory).unwrap();
         values.append(b"later");
         values.sync().unwrap_err();
+    }
+
+    #[test]
+    fn a_copy_that_does_not_fit_changes_nothing_and_can_be_repeated() {
+        let folder = Arc::new(MemoryFolder::new(Power::lasting(u64::MAX)));
+        let values = Values::open(Arc::clone(&folder) as _, 0, 1 << 30).unwrap();
+        let [_, kept] = [b"garbage", b"current"].map(|value| values.append(value));
+        let end = values.complete_up_to(u64::MAX);
+        values.sync().unwrap();
+        let before = folder.list().unwrap();
+        folder.set_full(true);
+        assert!(!values.replace(0..end, &[kept]).unwrap());
+        assert_eq!(folder.list().unwrap(), before);
+        folder.set_full(false);
+        assert!(values.replace(0..end, &[kept]).unwrap());
+        assert_eq!(values.files().read(kept).unwrap(), "current");
     }
 
     #[test]

@@ -14,14 +14,32 @@ use crate::engine::error::EngineError;
 const PIECE_BYTES: usize = 256 << 10;
 
 /// Copies `records`, which are sorted, to a file for all of `addresses`. Once it has its name, it is complete and
-/// replaces the earlier files, also after a crash.
+/// replaces the earlier files, also after a crash. `None`: the disk is full, and nothing has changed.
 pub(super) fn pack(
     files: &FileSet,
     addresses: Range<u64>,
     generation: u64,
     records: &[Address],
-) -> Result<ValueFile, EngineError> {
-    let failed = |error: io::Error| EngineError::new("clean its value files", error);
+) -> Result<Option<ValueFile>, EngineError> {
+    let folder = &files.folder;
+    let bytes = match copy(files, records) {
+        // Another program may have taken the space since it was measured. The server works without this copy.
+        Err(error) if error.source.downcast_ref().is_some_and(is_out_of_space) => {
+            return match folder.remove(Name::Unfinished) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
+                _ => Ok(None),
+            };
+        }
+        copied => copied?,
+    };
+    let name = Name::Packed { first: addresses.start, end: addresses.end, generation };
+    folder.rename(Name::Unfinished, name).map_err(failed)?;
+    folder.sync_names().map_err(failed)?;
+    Ok(Some(ValueFile::open(folder, name, bytes)?.expect("it has the name of a packed file")))
+}
+
+/// Writes and syncs the unfinished file. Returns its size.
+fn copy(files: &FileSet, records: &[Address]) -> Result<u64, EngineError> {
     let folder = &files.folder;
     folder.create(Name::Unfinished).map_err(failed)?;
     let (mut piece, mut entries, mut bytes) = (Vec::new(), Vec::with_capacity(records.len()), 0);
@@ -41,8 +59,13 @@ pub(super) fn pack(
     bytes += (piece.len() - records_end) as u64;
     folder.append(Name::Unfinished, &piece).map_err(failed)?;
     folder.sync(Name::Unfinished, true).map_err(failed)?;
-    let name = Name::Packed { first: addresses.start, end: addresses.end, generation };
-    folder.rename(Name::Unfinished, name).map_err(failed)?;
-    folder.sync_names().map_err(failed)?;
-    Ok(ValueFile::open(folder, name, bytes)?.expect("it has the name of a packed file"))
+    Ok(bytes)
+}
+
+fn failed(error: io::Error) -> EngineError {
+    EngineError::new("clean its value files", error)
+}
+
+fn is_out_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }
