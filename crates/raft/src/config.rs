@@ -33,8 +33,8 @@ pub struct Config {
     /// tick without appends, instead of in a message for each commit. Commits without load, and those that a
     /// linearizable read or a watcher needs, are sent and applied at once. 0 disables batching.
     pub max_follower_lag: u64,
-    /// The size of recent entries to keep in memory; older ones are read from disk. Entries that are not yet durable
-    /// and applied stay in memory regardless.
+    /// The size of recent entries to keep in memory; older ones are read from disk. Entries that wait to be applied
+    /// may take `max_inflight_bytes` more. Those that are not yet durable and committed stay in memory regardless.
     pub cache_bytes: usize,
     /// The maximum number of unconfirmed reads. Beyond it, reads fail as overloaded.
     pub max_reads: usize,

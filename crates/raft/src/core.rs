@@ -471,9 +471,12 @@ impl Core {
         self.apply = ApplyStage::Idle;
     }
 
-    /// Evicts old entries from memory.
+    /// Evicts old entries from memory; see [`Config::cache_bytes`].
     pub(crate) fn trim_cache(&mut self) {
-        self.log.trim_cache(self.applied.min(self.durable), self.config.cache_bytes);
+        let Config { cache_bytes, max_inflight_bytes, .. } = self.config;
+        self.log.trim_cache(self.applied.min(self.durable), cache_bytes);
+        // A follower that catches up, or copies a snapshot, receives entries faster than it applies them.
+        self.log.evict(self.commit.min(self.durable), cache_bytes.saturating_add(max_inflight_bytes));
     }
 
     // Requests.

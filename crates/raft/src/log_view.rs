@@ -193,6 +193,11 @@ impl LogView {
                 break;
             }
         }
+        self.evict(upto, limit_bytes);
+    }
+
+    /// Evicts the oldest entries up to `upto` while the cache exceeds `limit_bytes`.
+    pub(crate) fn evict(&mut self, upto: LogIndex, limit_bytes: usize) {
         while self.cache_bytes > limit_bytes && self.evict_first(upto) {}
     }
 

@@ -102,6 +102,7 @@ macro_rules! scripts {
 
 scripts! {
     append_acknowledges_only_its_own_entries,
+    backlog_waits_on_disk_until_it_is_applied,
     candidate_follows_the_winner,
     candidate_ignores_a_leader_of_an_earlier_term,
     changes_that_would_lose_the_quorum_are_refused,
