@@ -237,7 +237,7 @@ impl Background for Arc<Core> {
     fn signs(&self) -> Signs {
         Signs {
             commits: self.recent.commits(),
-            removals: self.recent.removals(),
+            removals: self.recent.removals().of_values,
             bytes: self.tables.cleaned_bytes(),
             is_short: self.tables.is_short(),
         }

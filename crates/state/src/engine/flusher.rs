@@ -296,7 +296,7 @@ impl Shared {
         let removed = self.recent.removed();
         let frees_much = store.frees_much(removed)?;
         // A large batch is sealed at once, so the newest layer does not tell about it.
-        let total = self.recent.removals();
+        let total = self.recent.removals().rows;
         if let Some(Pause { until, removed_before }) = removals.pause
             && (frees_much || until <= Instant::now() || store.frees_much(total - removed_before)?)
         {

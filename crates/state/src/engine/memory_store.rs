@@ -112,7 +112,8 @@ impl MemoryStore {
             return Ok(());
         }
         let never = || false;
-        Pass::mark(self, Effort::Usual, &never)?.map_or(Ok(()), |pass| pass.sweep(self, &never, |_| ()))
+        Pass::mark(self, Effort::Usual, &never)?
+            .map_or(Ok(()), |pass| pass.sweep(self, &never, |_| ()).map(drop))
     }
 
     /// The store after a power failure, which may interrupt a flush or the cleaner.

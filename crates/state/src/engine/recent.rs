@@ -35,13 +35,29 @@ pub(super) struct Recent {
 #[derive(Debug, Default)]
 struct State {
     committed: Sequence,
-    /// The number of rows that all commits have removed.
-    removals: u64,
+    removals: RemovalCounts,
     newest: Arc<Layer>,
     /// Oldest first.
     sealed: Vec<Arc<Layer>>,
     /// The number of open views for each commit that they show.
     open: BTreeMap<Sequence, usize>,
+}
+
+/// What all commits so far have removed.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct RemovalCounts {
+    pub(super) rows: u64,
+    /// Only the rows that [can have a value in a file](layout::may_have_filed_value). Overwrites remove others, too.
+    pub(super) of_values: u64,
+}
+
+impl RemovalCounts {
+    fn add(&mut self, batch: &[RowChange]) {
+        for (key, _) in batch.iter().filter(|(_, value)| value.is_none()) {
+            self.rows += 1;
+            self.of_values += u64::from(layout::may_have_filed_value(key));
+        }
+    }
 }
 
 /// The rows of consecutive commits.
@@ -114,14 +130,15 @@ impl Recent {
         let bytes = layer.bytes + layer.history.memory_bytes();
         drop(layer);
         state.committed = since;
-        state.removals += batch.iter().filter(|(_, value)| value.is_none()).count() as u64;
+        state.removals.add(batch);
         bytes
     }
 
     /// Like [`Self::commit`], for a very large batch between two calls of [`Self::seal`]. Its layer is built aside, which
     /// blocks no reader. Earlier views do not have that layer, so its rows need no versions.
     pub(super) fn commit_as_layer(&self, mut batch: Vec<RowChange>) {
-        let since = self.commits() + 1;
+        let (since, mut removals) = (self.commits() + 1, self.removals());
+        removals.add(&batch);
         let mut rows = Rows::default();
         batch.retain(|(key, value)| {
             if layout::is_history(key) {
@@ -134,7 +151,7 @@ impl Recent {
         });
         rows.sorted = SortedBatch::new(batch);
         let mut state = self.state();
-        state.removals += rows.removed as u64;
+        state.removals = removals;
         (state.newest, state.committed) = (Arc::new(Layer { rows: RwLock::new(rows) }), since);
     }
 
@@ -183,8 +200,7 @@ impl Recent {
         self.state().committed
     }
 
-    /// The number of rows that all commits so far have removed.
-    pub(super) fn removals(&self) -> u64 {
+    pub(super) fn removals(&self) -> RemovalCounts {
         self.state().removals
     }
 

@@ -62,6 +62,11 @@ pub(crate) fn is_large_map_row(key: &[u8], row: &[u8]) -> bool {
     row.len() >= LARGE_ROW_BYTES && table::is_of_map(key)
 }
 
+/// Whether the row is that of a key, an element, or a version that a compaction has made obsolete.
+pub(crate) fn may_have_filed_value(key: &[u8]) -> bool {
+    table::is_of_map(key) || key.first().is_some_and(|table| [CURRENT, DELETED].contains(table))
+}
+
 pub(crate) fn pointer(address: Address) -> [u8; POINTER_BYTES] {
     let mut pointer = [0; POINTER_BYTES];
     let mut out = &mut pointer[..];

@@ -91,6 +91,13 @@ pub(super) struct Pass {
     usage: Usage,
 }
 
+/// The result of a pass.
+pub(super) struct Swept {
+    usage: Usage,
+    /// Whether it has ended early, because a copy did not fit.
+    lacked_space: bool,
+}
+
 /// Files that become one.
 struct Group {
     owner: Owner,
@@ -226,34 +233,38 @@ impl Pass {
         Ok(())
     }
 
-    /// Frees the space, one file at a time. That can take long, so it reports what remains at each step.
+    /// Frees the space, one file at a time. That can take long, so it reports the garbage at each step.
     pub(super) fn sweep(
         self,
         engine: &impl Cleanable,
         is_cancelled: &impl Fn() -> bool,
-        report: impl Fn(Usage),
-    ) -> Result<(), EngineError> {
+        report_garbage: impl Fn(u64),
+    ) -> Result<Swept, EngineError> {
         let Self { kept, is_worthwhile, groups, mut usage, .. } = self;
-        report(usage);
+        report_garbage(usage.garbage_bytes);
+        let mut lacked_space = false;
         if !is_worthwhile {
-            return Ok(());
+            return Ok(Swept { usage, lacked_space });
         }
         // A crash must not bring back rows that refer to what is freed.
         engine.persist()?;
         let (_, dropped_bytes) = engine.history_bytes(&kept.first_key());
         engine.drop_history(&kept.first_key())?;
         usage.garbage_bytes = usage.garbage_bytes.saturating_sub(dropped_bytes);
-        report(usage);
+        report_garbage(usage.garbage_bytes);
         for Group { owner, tally, records } in groups.into_iter().take_while(|_| !is_cancelled()) {
             let may_fit = tally.used_bytes <= engine.free_space()?.bytes;
-            if !may_fit || !engine.store().of(owner).replace(tally.addresses.clone(), &records)? {
+            lacked_space =
+                !may_fit || !engine.store().of(owner).replace(tally.addresses.clone(), &records)?;
+            if lacked_space {
                 break;
             }
             engine.remove_retired()?;
             usage.garbage_bytes = usage.garbage_bytes.saturating_sub(tally.garbage_bytes());
-            report(usage);
+            report_garbage(usage.garbage_bytes);
         }
-        engine.remove_retired()
+        engine.remove_retired()?;
+        Ok(Swept { usage, lacked_space })
     }
 }
 

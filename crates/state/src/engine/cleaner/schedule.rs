@@ -21,7 +21,7 @@ const IDLE_TIME: Duration = Duration::from_secs(10);
 pub(in crate::engine) struct Signs {
     /// The number of commits since the start.
     pub(in crate::engine) commits: u64,
-    /// The number of rows that they have removed.
+    /// The number of keys and elements that they have removed.
     pub(in crate::engine) removals: u64,
     /// The size of the value files and of the history.
     pub(in crate::engine) bytes: u64,

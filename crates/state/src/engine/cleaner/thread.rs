@@ -2,14 +2,14 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
 use rustix::time::{ClockId, clock_gettime};
 
-use super::schedule::{LastPass, Schedule, Signs};
-use super::{Cleanable, Pass, Usage};
+use super::schedule::{Effort, LastPass, Schedule, Signs};
+use super::{Cleanable, Pass, Swept, Usage};
 use crate::engine::error::EngineError;
 use crate::engine::priority::give_way;
 
@@ -54,13 +54,17 @@ impl CleanerThread {
         self.shared.is_closing.store(true, Ordering::Release);
     }
 
-    /// What the last pass has found, less what it has freed.
+    /// The result of the last pass, with the garbage that a running one has yet to free.
     pub(in crate::engine) fn usage(&self) -> Usage {
-        *self.shared.usage.lock().unwrap_or_else(PoisonError::into_inner)
+        *self.shared.usage()
     }
 }
 
 impl Shared {
+    fn usage(&self) -> MutexGuard<'_, Usage> {
+        self.usage.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn run(&self, engine: &impl Background) -> Result<(), EngineError> {
         give_way();
         let is_closing = || self.is_closing.load(Ordering::Acquire);
@@ -75,8 +79,12 @@ impl Shared {
             let Some(pass) = Pass::mark(engine, effort, &is_closing)? else { break };
             let reading_time = processor_time().saturating_sub(before);
             let Pass { values, is_partial, .. } = pass;
-            let report = |usage| *self.usage.lock().unwrap_or_else(PoisonError::into_inner) = usage;
-            pass.sweep(engine, &is_closing, report)?;
+            // The rest is reported at the end: a server takes a new start of the history for space that has returned.
+            let report_garbage = |bytes| self.usage().garbage_bytes = bytes;
+            let Swept { usage, lacked_space } = pass.sweep(engine, &is_closing, report_garbage)?;
+            *self.usage() = usage;
+            // Such a pass was not thorough, so another one is due.
+            let effort = if lacked_space { Effort::Usual } else { effort };
             let (signs, ended_at) = (Signs { bytes: engine.signs().bytes, ..signs }, started.elapsed());
             schedule.finished(LastPass { effort, signs, reading_time, values, is_partial, ended_at });
         }
