@@ -141,7 +141,7 @@ pub(crate) struct FetchRequest {
     pub(crate) max_bytes: usize,
 }
 
-/// Reads old entries, for lagging followers and at startup.
+/// Reads old entries, for lagging followers and for this server's backlog.
 pub(crate) struct FetchWorker<D: Disk> {
     pub(crate) reader: LogReader<D>,
     pub(crate) inbox: Inbox,
