@@ -13,7 +13,7 @@ use lsm_tree::{AbstractTree, AnyTree, InternalValue, SeqNo, Table, TableId, Tree
 
 use crate::format::layout::Part;
 
-pub(super) type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
+type Bounds<'a> = (Bound<&'a [u8]>, Bound<&'a [u8]>);
 type Items = Box<dyn DoubleEndedIterator<Item = lsm_tree::Result<InternalValue>> + Send>;
 type Get = dyn Fn(&[u8]) -> lsm_tree::Result<Option<InternalValue>> + Send + Sync;
 type Range = dyn Fn(Bounds<'_>) -> Items + Send + Sync;
@@ -145,6 +145,6 @@ struct Held {
     replaced_bytes: u64,
 }
 
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+pub(super) fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -21,7 +21,7 @@ use std::io;
 use std::ops::Bound::{Excluded, Included};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use lsm_tree::compaction::Leveled;
@@ -38,7 +38,7 @@ use super::flusher::{Freed, Store};
 use super::history_tables::HistoryTables;
 use super::options::DiskOptions;
 use super::recent::{Layer, Recent};
-use super::table_sets::{TableSet, TableSets};
+use super::table_sets::{TableSet, TableSets, locked};
 use super::upkeep::{Extent, Merge, Needs, Room, TABLE_BYTES, TableStats};
 use super::value_store::{MARKER_KEY, Marker, ValueStore};
 use super::write_behind::WriteBehind;
@@ -482,10 +482,6 @@ fn divider(table: &Extent, number: u32) -> Vec<u8> {
     key.resize(DIVIDER_BYTES, 0);
     key.extend(number.to_be_bytes());
     key
-}
-
-fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 #[cfg(test)]
