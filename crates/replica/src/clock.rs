@@ -289,15 +289,17 @@ impl Clock {
         if !is_new && !knows_all_clocks && !has_waited {
             return None;
         }
+        let clocks = self.clocks(now);
+        let by_clocks_ms = offset.log_time_ms(clocks[(clocks.len() - 1) / 2]);
         let of_peers = self.peer_times.values().map(|peer| peer.reading.slewed_at(now));
         if let Some(outdated_ms) = of_peers.chain(self.log_time_ms(now)).max() {
             let log_time_ms = outdated_ms.saturating_sub(OUTDATED_MARGIN_MS).max(last_entry_ms);
             self.begin(term, log_time_ms, now);
-            return Some(Notice::TimeOutdated { late_ms: outdated_ms.saturating_sub(log_time_ms) });
+            // The outdated time may itself come from a late message, which only the wall clocks show.
+            let late_ms = outdated_ms.max(by_clocks_ms).saturating_sub(log_time_ms).min(OUTDATED_MARGIN_MS);
+            return Some(Notice::TimeOutdated { late_ms });
         }
-        let clocks = self.clocks(now);
-        let lower_median_ms = clocks[(clocks.len() - 1) / 2];
-        let log_time_ms = offset.log_time_ms(lower_median_ms).max(last_entry_ms);
+        let log_time_ms = by_clocks_ms.max(last_entry_ms);
         self.begin(term, log_time_ms, now);
         Some(Notice::TimeResumed { passed_ms: if is_new { 0 } else { log_time_ms - last_entry_ms } })
     }
@@ -539,13 +541,25 @@ mod tests {
         let (mut clock, now) = candidate();
         assert!(!clock.inherit(TERM, Term(4), |_| false, now));
         let notice = clock.resume(TERM, 9_000, NO_OFFSET, &others(), now);
-        assert_eq!(notice, Some(Notice::TimeOutdated { late_ms: 3_000 }));
+        assert_eq!(notice, Some(Notice::TimeOutdated { late_ms: OUTDATED_MARGIN_MS }));
         assert_eq!(clock.log_time_of_ms(TERM, now), Some(9_000), "it continues from the last entry");
 
         let (mut clock, now) = candidate();
         clock.record_peer_time(NodeId(3), HOUR_MS, LogIndex(4), now);
         clock.resume(TERM, 9_000, NO_OFFSET, &others(), now);
         assert_eq!(clock.log_time_of_ms(TERM, now), Some(HOUR_MS - OUTDATED_MARGIN_MS));
+    }
+
+    #[test]
+    fn the_report_of_an_outdated_time_includes_the_delay_of_its_message() {
+        // The latest outdated time is 12,000.
+        for (by_clocks_ms, late_ms) in [(5_000, 3_000), (12_000, 3_000), (20_000, 11_000)] {
+            let (mut clock, now) = candidate();
+            let offset = TimeOffset((now.wall_ms - by_clocks_ms).cast_signed());
+            let notice = clock.resume(TERM, 9_000, offset, &others(), now);
+            assert_eq!(notice, Some(Notice::TimeOutdated { late_ms }));
+            assert_eq!(clock.log_time_of_ms(TERM, now), Some(9_000));
+        }
     }
 
     #[test]
