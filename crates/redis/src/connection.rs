@@ -73,13 +73,19 @@ pub(crate) struct Connection<'a> {
     messages: Arc<Queue>,
     /// The last change of the topics. Its confirmation is sent once the other servers count it.
     announced: Option<Answers>,
+    /// The revision from which the last subscription began. Those that directly follow it in a batch share it.
+    subscribed_since: Option<u64>,
     has_sent_readonly: bool,
     /// How the client has reached this server.
     route: ClientRoute,
     deliveries: Deliveries,
     is_closing: bool,
     requests: Requests,
+    /// Whether the client has sent something since there was last no request to handle.
+    has_input: bool,
     out: BytesMut,
+    /// Output that a subscriber has yet to accept. Empty if only the flush remains.
+    deferred: Option<BytesMut>,
 }
 
 /// Why a connection ends without the client having closed it.
@@ -122,12 +128,15 @@ impl<'a> Connection<'a> {
             topics: Subscribed::default(),
             messages: Arc::default(),
             announced: None,
+            subscribed_since: None,
             has_sent_readonly: false,
             route,
             deliveries: Deliveries::default(),
             is_closing: false,
             requests: Requests::new(shared.limits),
+            has_input: false,
             out: BytesMut::new(),
+            deferred: None,
         }
     }
 
@@ -151,7 +160,12 @@ impl<'a> Connection<'a> {
         let (mut cut_off, mut was_served) = (self.shared.cluster.cut_off(), false);
         while !self.is_closing {
             let (batch, error) = self.next_batch();
-            if batch.is_empty() && error.is_none() {
+            self.has_input = !batch.is_empty() || error.is_some();
+            if !self.has_input {
+                if self.deferred.is_some() {
+                    self.send(io).await?;
+                    continue;
+                }
                 if self.accepted.hold_within(self.bytes_to_hold(), MEMORY_TIMEOUT).await.is_err() {
                     if self.give_up_request() {
                         continue;

@@ -2,6 +2,7 @@
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
+use std::time::Instant;
 
 use redis::Connection;
 use tokio::task::block_in_place;
@@ -157,6 +158,33 @@ async fn subscribers_outlast_writes_that_reset_watches() {
             assert_eq!(reply(client), "[message news end]");
         }
         assert_eq!(reply(&mut of_key), "[message __keyspace@0__:b set]");
+    })
+    .await;
+}
+
+/// Celery's producers subscribe to each result, and read only when they need one.
+#[tokio::test(flavor = "multi_thread")]
+async fn subscriptions_take_effect_while_replies_are_unread() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-value-bytes-max", "1048576"]].concat()).await;
+    with_addresses(&world, |servers| {
+        let (mut producer, name) = (connect(&servers[0], 0), "n".repeat(1 << 16));
+        let request = redis::cmd("UNSUBSCRIBE").arg(&name).get_packed_command();
+        // 25 MiB, which is more than the sockets hold.
+        (0..400).for_each(|_| producer.send_packed_command(&request).unwrap());
+        producer.send_packed_command(b"SUBSCRIBE result\r\n").unwrap();
+        wait_for(&servers[1], "PUBSUB NUMSUB result", "[result 1]");
+        assert_eq!(send(&mut connect(&servers[1], 0), "PUBLISH result done"), ["1"]);
+        (0..400).for_each(|_| assert!(reply(&mut producer) == format!("[unsubscribe {name} 0]")));
+        assert_eq!(
+            [reply(&mut producer), reply(&mut producer)],
+            ["[subscribe result 1]", "[message result done]"]
+        );
+
+        // At the limit, the connection closes at once, so that Celery asks for its results again.
+        let began = Instant::now();
+        assert!((0..4000).any(|_| producer.send_packed_command(&request).is_err()));
+        assert!(began.elapsed() < TEST_TIMEOUT);
+        wait_for(&servers[1], "PUBSUB NUMSUB result", "[result 0]");
     })
     .await;
 }

@@ -9,6 +9,7 @@ use futures::FutureExt;
 use raftmap::front::Io;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::time::{Instant, sleep_until};
+use tracing::info;
 
 use super::{Connection, READ_BYTES};
 use crate::reply::Reply;
@@ -24,6 +25,8 @@ const READ_AHEAD_BYTES: usize = 64 << 20;
 /// Once the buffered replies exceed this size, they are sent before more are added. This limits the memory for a client
 /// that does not read its replies.
 const REPLY_BUFFER_BYTES_MAX: usize = 256 << 10;
+/// So much can wait for a subscriber that goes on sending requests, besides one message. Redis has the same limit.
+const DEFERRED_BYTES_MAX: usize = 32 << 20;
 
 impl Connection<'_> {
     /// Whether to read requests that cannot be handled yet. Clients write a whole transaction before they read.
@@ -65,13 +68,24 @@ impl Connection<'_> {
         Ok(())
     }
 
+    /// Sends the output, unless it [may be deferred](Self::may_defer) and the client does not accept it at once.
     pub(super) async fn send(&mut self, io: &mut Io) -> io::Result<()> {
         self.report();
-        if !self.out.is_empty() {
+        if !self.out.is_empty() || self.deferred.is_some() {
             self.write(0, io).await?;
-            self.deliveries.written(self.shared);
+            if self.deferred.is_none() {
+                self.deliveries.written(self.shared);
+            }
         }
         Ok(())
+    }
+
+    /// Whether requests go before the output. Celery subscribes to the result of each job, and reads nothing until it
+    /// needs one. If its subscriptions waited for that, it would miss the result.
+    fn may_defer(&self) -> bool {
+        let is_subscriber =
+            self.has_changed_subscriptions() || self.last_command == "ping" && !self.topics.is_empty();
+        is_subscriber && self.has_input && !self.is_closing
     }
 
     /// Writes the output, which `later_bytes` of the same reply will follow.
@@ -79,16 +93,20 @@ impl Connection<'_> {
         if let Some(announced) = self.announced.take() {
             announced.wait().await;
         }
-        let mut out = self.out.split();
+        let (is_late, mut out) = (self.deferred.is_some(), self.deferred.take().unwrap_or_default());
+        out.unsplit(self.out.split());
         let ((mut reader, mut writer), out_bytes) =
             (tokio::io::split(io), COUNTED_BYTES_MAX.min(out.len() + later_bytes));
         while !out.is_empty() {
-            match self.wait_for_client(writer.write(&out), &mut reader, out_bytes).await? {
-                0 => return Err(ErrorKind::WriteZero.into()),
-                written => out.advance(written),
+            match self.wait_for_client(writer.write(&out), &mut reader, out_bytes, is_late).await? {
+                None => return self.defer(out),
+                Some(0) => return Err(ErrorKind::WriteZero.into()),
+                Some(written) => out.advance(written),
             }
         }
-        self.wait_for_client(writer.flush(), &mut reader, out_bytes).await?;
+        if self.wait_for_client(writer.flush(), &mut reader, out_bytes, is_late).await?.is_none() {
+            return self.defer(out);
+        }
         // The buffer of a large reply would otherwise stay with the connection.
         if out_bytes > READ_BYTES {
             self.out = BytesMut::new();
@@ -96,20 +114,35 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// Waits for a step of sending `out_bytes`, and reads ahead meanwhile.
+    fn defer(&mut self, out: BytesMut) -> io::Result<()> {
+        if out.len() > DEFERRED_BYTES_MAX + self.shared.limits.value_bytes_max {
+            info!(address = %self.address, "closing a Redis connection: it subscribes, but does not read the replies");
+            return Err(ErrorKind::OutOfMemory.into());
+        }
+        self.deferred = Some(out);
+        Ok(())
+    }
+
+    /// Waits for a step of sending `out_bytes`, and reads ahead meanwhile. Returns `None` if the step is deferred.
+    /// Output that `is_late` already counts as the client's memory.
     async fn wait_for_client<T>(
         &mut self,
         step: impl Future<Output = io::Result<T>>,
         reader: &mut (impl AsyncRead + Unpin),
         out_bytes: usize,
-    ) -> io::Result<T> {
+        is_late: bool,
+    ) -> io::Result<Option<T>> {
         let mut step = pin!(step);
         if let Some(done) = step.as_mut().now_or_never() {
-            return done;
+            return done.map(Some);
         }
         let (mut step, began) = (pin!(self.accepted.wait_for(step)), Instant::now());
-        let (mut count_at, mut unsent_bytes, mut is_open) = (began + COUNTED_AFTER, 0, true);
+        let (mut count_at, mut unsent_bytes, mut is_open) =
+            (began + COUNTED_AFTER, if is_late { out_bytes } else { 0 }, true);
         loop {
+            if self.may_defer() && self.accepted.hold(self.bytes() + out_bytes).is_ok() {
+                return Ok(None);
+            }
             let has_room = self.accepted.hold(self.bytes() + unsent_bytes).is_ok();
             if !has_room && unsent_bytes > 0 {
                 return Err(self.gave_way());
@@ -118,7 +151,7 @@ impl Connection<'_> {
             self.requests.buffer().reserve(READ_BYTES);
             tokio::select! {
                 biased;
-                done = &mut step => return done.map_err(|_| self.gave_way())?,
+                done = &mut step => return done.map_err(|_| self.gave_way())?.map(Some),
                 () = self.listed.entry.killed.cancelled() => return Err(ErrorKind::ConnectionAborted.into()),
                 () = sleep_until(count_at) => {
                     if began.elapsed() >= SEND_TIMEOUT {
@@ -126,7 +159,10 @@ impl Connection<'_> {
                     }
                     (count_at, unsent_bytes) = (count_at + COUNTED_AFTER, out_bytes + self.messages.bytes());
                 }
-                read = reader.read_buf(self.requests.buffer()), if reads => is_open = read? > 0,
+                read = reader.read_buf(self.requests.buffer()), if reads => {
+                    is_open = read? > 0;
+                    self.has_input |= is_open;
+                }
             }
         }
     }

@@ -62,6 +62,7 @@ impl<'a> Connection<'a> {
         io: &mut Io,
     ) -> Result<(), ConnectionEnd> {
         let (mut pending, mut measured) = (Pending::default(), Measured::begin(&self.accepted));
+        self.subscribed_since = None;
         for request in requests {
             if self.is_closing {
                 break;
@@ -73,6 +74,9 @@ impl<'a> Connection<'a> {
                 self.flush(&mut pending, &mut measured, io).await?;
             }
             self.last_command = name;
+            if !self.has_changed_subscriptions() {
+                self.subscribed_since = None;
+            }
             let waiting = match self.plan(request, found).await {
                 Ok(Planned::Reply(reply)) => Waiting::Reply(Ok(reply)),
                 Err(error) => Waiting::Reply(Err(error)),

@@ -40,6 +40,20 @@ impl Connection<'_> {
         self.version == Version::Two && !self.topics.is_empty()
     }
 
+    /// Whether the last command was `SUBSCRIBE`, `UNSUBSCRIBE` or one of their variants.
+    pub(super) fn has_changed_subscriptions(&self) -> bool {
+        self.last_command.ends_with("subscribe")
+    }
+
+    /// One read serves a run of subscriptions. With one each, they would fall behind a producer with many threads.
+    async fn revision_to_subscribe_at(&mut self) -> Result<u64, MapError> {
+        let revision = match self.subscribed_since {
+            Some(revision) => revision,
+            None => self.shared.databases.default_map().revision().await?,
+        };
+        Ok(*self.subscribed_since.insert(revision))
+    }
+
     pub(super) async fn subscribe(
         &mut self,
         kind: TopicKind,
@@ -54,7 +68,7 @@ impl Connection<'_> {
         // A server that lags must not deliver what was published before. Announcements of a new primary, for clients of
         // Sentinels, do not come from the map and need no revision.
         let needs_map = !self.shared.is_sentinel() && !topics.iter().all(Topic::is_primary_channel);
-        let since = if needs_map { self.shared.databases.default_map().revision().await? } else { 0 };
+        let since = if needs_map { self.revision_to_subscribe_at().await? } else { 0 };
         let (mut replies, mut added) = (Vec::with_capacity(topics.len()), Vec::new());
         for topic in topics {
             if self.topics.insert(&topic) {
