@@ -17,18 +17,24 @@ const DRIFT_MAX_PPM: u32 = 10_000;
 impl World {
     /// Records the log time that a leader sends.
     pub(crate) fn record_sent_time(&mut self, id: NodeId, batch: &PeerBatch) {
-        if term_of_leader(batch).is_some() {
-            let known = self.servers[&id].running.as_ref().and_then(|running| running.known_time);
+        if let Some((led, running)) = term_of_leader(batch).zip(self.server(id).running.as_mut()) {
+            running.timed_term = running.timed_term.max((batch.log_time_ms != 0).then_some(led));
+            let known = running.known_time;
             self.record_time(id, known.map_or(Term(0), |(term, _)| term), batch);
         }
     }
 
     /// Records the log time that a server receives. That of a leader replaces those of earlier leaders and of other
     /// servers, which may be too early. A deposed leader counts as another server.
+    ///
+    /// A leader that has chosen its time cannot use a later one: keys that it has stored since would expire early.
     pub(crate) fn record_received_time(&mut self, id: NodeId, batch: &PeerBatch) {
-        let own = self.servers[&id].running.as_ref().map(|running| running.replica.term());
-        let term = term_of_leader(batch).filter(|term| Some(*term) >= own);
-        self.record_time(id, term.unwrap_or(Term(0)), batch);
+        let Some(running) = &self.servers[&id].running else { return };
+        let own = running.replica.term();
+        let term = term_of_leader(batch).filter(|term| *term >= own);
+        if term.is_some() || running.timed_term != Some(own) {
+            self.record_time(id, term.unwrap_or(Term(0)), batch);
+        }
     }
 
     fn record_time(&mut self, id: NodeId, term: Term, batch: &PeerBatch) {

@@ -91,6 +91,8 @@ pub(crate) struct Running {
     /// The last leader that it has heard, and how far the latest log time that it has received from that leader, or
     /// sent since, was ahead of simulated time.
     pub(crate) known_time: Option<(raftmap_raft::Term, i64)>,
+    /// The last term in which it has sent a log time as the leader.
+    pub(crate) timed_term: Option<raftmap_raft::Term>,
     /// Whether the server has watchers, as last reported to its replica.
     pub(crate) is_watched: bool,
     /// Events that the server has not handled yet.
@@ -233,6 +235,7 @@ impl Server {
             serves: Serves::default(),
             had_wrong_state: false,
             known_time: None,
+            timed_term: None,
             worker,
             log,
             is_watched: false,
