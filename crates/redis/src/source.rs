@@ -4,7 +4,7 @@ use std::ops::Deref;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use raftmap::state::{ElementView, ElementsId, Engine, MapId, MapName, Record, StateError};
+use raftmap::state::{ElementView, ElementsId, Engine, KeyHead, MapId, MapName, StateError, UnreadValue};
 
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::request::integer;
@@ -34,7 +34,9 @@ pub(crate) trait Source: Send + Sync {
     /// The feature level of the cluster.
     fn level(&self) -> u8;
 
-    fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)>;
+    fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead>;
+
+    fn read(&self, value: &UnreadValue) -> Bytes;
 
     fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes>;
 
@@ -72,12 +74,16 @@ impl<E: Engine, V: Deref<Target = ElementView<E>> + Send + Sync> Source for View
         self.view.level()
     }
 
-    fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
+    fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
         let map = self.maps[database].get_or_init(|| {
             let name = MapName::new(&map_of_database(database)).expect("the names of databases are valid");
             self.ok(self.view.map(&name))
         });
-        self.ok(self.view.get((*map)?, key))?
+        self.ok(self.view.head((*map)?, key))?
+    }
+
+    fn read(&self, value: &UnreadValue) -> Bytes {
+        self.ok(self.view.read(value)).unwrap_or_default()
     }
 
     fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {

@@ -15,7 +15,8 @@ use raftmap_state::{LEVEL_FIRST, LEVEL_OF_LARGE_WRITES, LEVEL_OF_RANDOM_SESSIONS
 pub(crate) fn level_of(body: &Body) -> u8 {
     match body {
         Body::Write(write) => write.level(),
-        Body::Part(_) | Body::Commit(_) => LEVEL_OF_LARGE_WRITES,
+        Body::Part(_) => LEVEL_OF_LARGE_WRITES,
+        Body::Commit(commit) => commit.level(),
         Body::RaiseLevel(level) => *level,
         _ => LEVEL_FIRST,
     }

@@ -16,7 +16,7 @@
 use bytes::Bytes;
 use raftmap_raft::NodeId;
 
-use crate::level::{LEVEL_OF_MAPS, LEVEL_OF_RECORDS};
+use crate::level::{LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_RECORDS};
 use crate::map_name::MapName;
 use crate::request::{Operation, SessionId, SessionTag, WriteRequest};
 use crate::time_offset::TimeOffset;
@@ -198,8 +198,18 @@ pub struct Commit {
     pub grows: bool,
     /// Whether it only extends the life of one key, which a busy leader does first.
     pub is_renewal: bool,
+    /// With a limit as in [`Write::answer_bytes_max`], operations have results. Only those of gets and additions have
+    /// values, and hashes are not joined. Needs [`crate::LEVEL_OF_HEADS`].
+    pub answer_bytes_max: Option<u32>,
     /// What to apply.
     pub blocks: Blocks,
+}
+
+impl Commit {
+    /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
+    pub fn level(&self) -> u8 {
+        if self.answer_bytes_max.is_some() { LEVEL_OF_HEADS } else { LEVEL_OF_LARGE_WRITES }
+    }
 }
 
 /// Where the blocks of a [`Commit`] are.

@@ -7,9 +7,9 @@ use raftmap_raft::{GroupId, LogIndex};
 
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
-use crate::format::{Applied, MapRow, table};
+use crate::format::{Applied, Head, MapRow, table};
 use crate::gaps::{Gaps, RegisteredScan};
-use crate::lookup::{live_row, map_id};
+use crate::lookup::{live_head, live_row, map_id, row_of};
 use crate::map_name::{MapId, MapName};
 use crate::record::Record;
 use crate::scan::{Rows, decode_row, live_rows, live_rows_of};
@@ -25,6 +25,28 @@ pub struct ElementView<E: Engine> {
 /// Identifies the elements of a key within a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElementsId(MapId);
+
+/// A key, as far as it is known without reading a value file.
+#[derive(Clone, Debug)]
+pub struct KeyHead {
+    /// If there is an `unread` value, this has only its start, of at least 32 bytes.
+    pub record: Record,
+    /// The ID of its elements, if it has any.
+    pub elements: Option<ElementsId>,
+    /// The whole value, if that is in a file.
+    pub unread: Option<UnreadValue>,
+}
+
+/// A value that [`ElementView::read`] can read, in the view that has returned it.
+#[derive(Clone, Debug)]
+pub struct UnreadValue(Box<Head>);
+
+impl UnreadValue {
+    /// The size of the value.
+    pub fn bytes(&self) -> usize {
+        self.0.value_bytes()
+    }
+}
 
 /// The names and values of some elements. After an error, the node must stop.
 pub struct Elements(Rows);
@@ -72,6 +94,26 @@ impl<E: Engine> ElementView<E> {
             let elements = row.elements.map(ElementsId);
             (row.into_record(key.clone(), self.applied.offset), elements)
         }))
+    }
+
+    /// Like [`Self::get`], at a cost that does not depend on the size of the value.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn head(&self, map: MapId, key: &Bytes) -> Result<Option<KeyHead>, StateError> {
+        Ok(live_head(&self.snapshot, map, key, &self.applied)?.map(|head| KeyHead {
+            elements: head.start.elements.map(ElementsId),
+            unread: head.is_cut().then(|| UnreadValue(Box::new(head.clone()))),
+            record: head.start.into_record(key.clone(), self.applied.offset),
+        }))
+    }
+
+    /// Reads the value of a [head](Self::head).
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn read(&self, value: &UnreadValue) -> Result<Bytes, StateError> {
+        Ok(row_of(&self.snapshot, Head::clone(&value.0))?.value)
     }
 
     /// Reads the value of an element.

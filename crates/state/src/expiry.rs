@@ -10,7 +10,7 @@ use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
 use crate::format::table::Span;
-use crate::format::{DecodeError, MapRow, table};
+use crate::format::{DecodeError, table};
 use crate::level::LEVEL_OF_RENEWALS;
 use crate::limits::EXPIRED_KEYS_PER_ENTRY;
 use crate::overlay::Overlay;
@@ -142,7 +142,7 @@ fn remove_key<E: Engine>(
     deadline_ms: u64,
     map_key: &Bytes,
 ) -> Result<(), StateError> {
-    let row = overlay.get(map_key)?.map(MapRow::decode).transpose()?;
+    let row = overlay.head(map_key)?.map(|head| head.start);
     let Some(row) = row.filter(|row| row.deadline_ms.is_some_and(|deadline| deadline.get() == deadline_ms))
     else {
         return Err(StateError::Inconsistent("an expiry time has no key"));

@@ -22,6 +22,7 @@
 //! | 13 | nothing in the log; the Redis port has lists, streams and fields that expire, and forwards commands |
 //! | 14 | nothing in the log; peer messages for subscriptions, disk space and changes of members |
 //! | 15 | writes that are staged in parts; transactions without results; large values on the Redis port |
+//! | 16 | tables have the start of each row that is in a value file; transactions whose results omit values |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -76,5 +77,9 @@ pub const LEVEL_OF_PEER_VARIANTS: u8 = 14;
 #[doc(hidden)]
 pub const LEVEL_OF_LARGE_WRITES: u8 = 15;
 
+/// The lowest level at which calls about keys need not read or write their values.
+#[doc(hidden)]
+pub const LEVEL_OF_HEADS: u8 = 16;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 15;
+pub const LEVEL: u8 = 16;

@@ -84,7 +84,7 @@ pub use digest::{ContentDigest, Digest};
 #[expect(deprecated, reason = "programs use these names")]
 pub use earlier_names::{FailureCode, Introduction, LEVEL_OF_DRAWN_SESSIONS};
 #[doc(hidden)]
-pub use element_view::{ElementView, Elements, ElementsId};
+pub use element_view::{ElementView, Elements, ElementsId, KeyHead, UnreadValue};
 #[doc(hidden)]
 pub use engine::{
     Damage, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest, MemoryEngine,
@@ -105,7 +105,7 @@ pub use level::{
     LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
 };
 #[doc(hidden)]
-pub use level::{LEVEL_OF_LARGE_WRITES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
+pub use level::{LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
 #[doc(hidden)]
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};

@@ -4,10 +4,10 @@ use raftmap_raft::{GroupId, LogIndex, Membership};
 
 use crate::engine::Snapshot;
 use crate::error::StateError;
-use crate::format::{Applied, MapIdRow, MapRow, decode_membership, decode_scanned, table};
+use crate::format::{Applied, Head, MapIdRow, MapRow, decode_membership, decode_scanned, table};
 use crate::map_name::{MapId, MapName};
 use crate::record::Record;
-use crate::request::Condition;
+use crate::request::{Condition, Expected};
 use crate::whole_hash::Joiner;
 
 impl Applied {
@@ -35,14 +35,15 @@ pub(crate) fn map_id(
     Ok(row.map(MapIdRow::decode).transpose()?.map_or(MapId::NONE, |row| row.id))
 }
 
-/// Reads the record that a condition compares; `None` if the key does not exist or has expired.
+/// Reads what a condition compares of a record; `None` if the key does not exist or has expired.
 pub(crate) fn read_compared(
     snapshot: &impl Snapshot,
     map: MapId,
     Condition { key, expected }: &Condition,
     applied: &Applied,
 ) -> Result<Option<Record>, StateError> {
-    let Some(row) = live_row(snapshot, map, key, applied)? else { return Ok(None) };
+    let Some(head) = live_head(snapshot, map, key, applied)? else { return Ok(None) };
+    let row = if matches!(expected, Expected::Value(_)) { row_of(snapshot, head)? } else { head.without_value() };
     let row = Joiner::for_condition(applied.level, expected).in_snapshot(snapshot, row)?;
     Ok(Some(row.into_record(key.clone(), applied.offset)))
 }
@@ -56,6 +57,22 @@ pub(crate) fn live_row(
 ) -> Result<Option<MapRow>, StateError> {
     let row = snapshot.get(&table::map_key(map, key))?.map(MapRow::decode).transpose()?;
     Ok(row.filter(|row| row.is_live(applied.expiry)))
+}
+
+/// Like [`live_row`], without a value that is in a file.
+pub(crate) fn live_head(
+    snapshot: &impl Snapshot,
+    map: MapId,
+    key: &[u8],
+    applied: &Applied,
+) -> Result<Option<Head>, StateError> {
+    let head = snapshot.head(&table::map_key(map, key))?.map(Head::decode).transpose()?;
+    Ok(head.filter(|head| head.start.is_live(applied.expiry)))
+}
+
+/// Reads the rest of a row.
+pub(crate) fn row_of(snapshot: &impl Snapshot, head: Head) -> Result<MapRow, StateError> {
+    head.into_row(|pointer| Ok(snapshot.read_row(pointer)?))
 }
 
 /// The log time of the last integrity scan, if any.

@@ -14,13 +14,14 @@ use crate::engine::{Engine, EngineError};
 use crate::error::StateError;
 use crate::expiry::Deadlines;
 use crate::expiry_time::ExpiryTime;
-use crate::format::{DecodeError, MapRow, table};
+use crate::format::{DecodeError, Head, MapRow, table};
+use crate::level::LEVEL_OF_HEADS;
 use crate::limits::{ANSWER_BASE_BYTES, EXPIRED_KEYS_PER_ENTRY, result_bytes};
 use crate::map_name::{MapId, MapName};
 use crate::overlay::Overlay;
 use crate::record::Record;
 use crate::request::{
-    AddEntry, Condition, Delete, ExpireAtEntry, ExtendEntry, Operation, PublishEntry, Put, PutEntry, Txn,
+    AddEntry, Condition, Delete, Expected, ExpireAtEntry, ExtendEntry, Operation, PublishEntry, Put, PutEntry, Txn,
     WriteRequest,
 };
 use crate::time_offset::TimeOffset;
@@ -66,7 +67,9 @@ pub(crate) struct MapStep<'a, 'o, E: Engine> {
     pub(crate) any_elements: bool,
     /// What the engine has for the next key that is read, if that is [known](crate::large::EarlierRows::next).
     pub(crate) earlier_row: Cell<Option<Bytes>>,
-    /// Active only for a write that returns records.
+    /// Whether the records of keys that the write sets, deletes or extends have their values.
+    pub(crate) returns_values: bool,
+    /// Active only if it does.
     pub(crate) joiner: Joiner,
 }
 
@@ -107,7 +110,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
             WriteRequest::Put(Put { return_previous: false, .. })
                 | WriteRequest::Delete(Delete { return_previous: false, .. })
         ) {
-            self.joiner = Joiner::new(self.level);
+            (self.returns_values, self.joiner) = (true, Joiner::new(self.level));
         }
         let answer = AnswerSize::new(answer_bytes_max).and_then(|size| match request {
             WriteRequest::Put(put) => self.put_all(put, size),
@@ -167,8 +170,8 @@ impl<E: Engine> MapStep<'_, '_, E> {
     /// more may follow, this returns `true`.
     fn has_keys(&self) -> Result<bool, StateError> {
         let (start, end) = (table::map_key(self.id, &[]), table::map_end(self.id));
-        for (count, row) in (1..).zip(self.overlay.range(&start, &end)) {
-            if count == EXPIRED_KEYS_PER_ENTRY || MapRow::decode(row?.1)?.is_live(self.expiry) {
+        for (count, row) in (1..).zip(self.overlay.heads(&start, &end)) {
+            if count == EXPIRED_KEYS_PER_ENTRY || row?.1.start.is_live(self.expiry) {
                 return Ok(true);
             }
         }
@@ -216,7 +219,10 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     fn holds(&mut self, condition: &Condition) -> Result<bool, StateError> {
-        let row = self.row(&table::map_key(self.id, &condition.key))?.filter(|row| row.is_live(self.expiry));
+        let row = match (self.live_head(&table::map_key(self.id, &condition.key))?, &condition.expected) {
+            (Some(head), Expected::Value(_)) => Some(self.overlay.row_of(head)?),
+            (head, _) => head.as_ref().map(Head::without_value),
+        };
         // The size of the request bounds this work: the first hash that differs from its condition is the last one read.
         let mut joiner = Joiner::for_condition(self.level, &condition.expected);
         let row = row.map(|row| joiner.in_overlay(self.overlay, row)).transpose()?;
@@ -225,7 +231,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     fn get(&mut self, key: Bytes) -> Result<Option<Record>, StateError> {
-        self.row(&table::map_key(self.id, &key))?.map_or(Ok(None), |row| self.visible(row, key))
+        self.live_head(&table::map_key(self.id, &key))?.map(|head| self.record(head, key)).transpose()
     }
 
     /// Sets a key. Returns the previous record if `returns_previous`. The old row may have to be read just to remove
@@ -233,7 +239,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
     fn put(&mut self, entry: PutEntry, returns_previous: bool) -> Result<Option<Record>, StateError> {
         let row_key = self.row_key(&entry.key);
         let needed = returns_previous || self.any_elements || self.deadlines.any_may_exist(self.level);
-        let old = if needed { self.row(&row_key)? } else { None };
+        let old = if needed { self.head(&row_key)? } else { None };
         let row = MapRow {
             revision: self.index,
             deadline_ms: entry.ttl_ms.map(|ttl| self.deadline(ttl)),
@@ -245,31 +251,48 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     /// Replaces the row `old`.
-    fn set(&mut self, key: &Bytes, row_key: Bytes, old: Option<&MapRow>, row: &MapRow) {
+    fn set(&mut self, key: &Bytes, row_key: Bytes, old: Option<&Head>, row: &MapRow) {
         let encoded = self.overlay.encode(row.bytes(), |out| row.put(out));
         self.overlay.set(row_key, encoded);
+        self.replaced(key, old, row);
+    }
+
+    /// Like [`Self::set`], for a row with a value that is already stored.
+    fn set_head(&mut self, key: &Bytes, row_key: Bytes, old: Option<&Head>, head: Head) -> Result<(), StateError> {
+        if self.level >= LEVEL_OF_HEADS {
+            self.overlay.set_head(row_key, &head);
+            self.replaced(key, old, &head.start);
+        } else {
+            self.set(key, row_key, old, &self.overlay.row_of(head)?);
+        }
+        Ok(())
+    }
+
+    /// Updates what else belongs to a key.
+    fn replaced(&mut self, key: &Bytes, old: Option<&Head>, row: &MapRow) {
+        let old = old.map(|old| &old.start);
         self.move_deadline(key, old.and_then(|old| old.deadline_ms), row.deadline_ms);
         self.overlay.drop_elements(old.and_then(|old| old.elements).filter(|id| row.elements != Some(*id)));
     }
 
-    /// Changes the expiry of a key, if it exists, and returns the updated record. This rewrites the whole row; the
-    /// limit for responses also limits how much one entry can rewrite.
+    /// Changes the expiry of a key, if it exists, and returns the updated record.
     fn extend(&mut self, key: Bytes, deadline_ms: Option<NonZeroU64>) -> Result<Option<Record>, StateError> {
         let row_key = table::map_key(self.id, &key);
-        let Some(old) = self.row(&row_key)?.filter(|row| row.is_live(self.expiry)) else { return Ok(None) };
-        let row = MapRow { deadline_ms, ..old.clone() };
-        if row != old {
-            self.set(&key, row_key, Some(&old), &row);
+        let Some(old) = self.live_head(&row_key)? else { return Ok(None) };
+        let mut head = old.clone();
+        if std::mem::replace(&mut head.start.deadline_ms, deadline_ms) != deadline_ms {
+            self.set_head(&key, row_key, Some(&old), head.clone())?;
         }
-        self.record(row, key).map(Some)
+        self.record_of_changed(head, key).map(Some)
     }
 
     /// Adds to a number and returns the updated record.
     fn add(&mut self, AddEntry { key, amount }: AddEntry, operation: u32) -> Result<Record, WriteError> {
         let row_key = table::map_key(self.id, &key);
-        let old = self.row(&row_key)?;
-        let live = old.as_ref().filter(|row| row.is_live(self.expiry));
+        let old = self.head(&row_key)?;
+        let live = old.as_ref().map(|old| &old.start).filter(|row| row.is_live(self.expiry));
         let before = match live {
+            // The start of a cut value is too long for a number.
             Some(row) => number(&row.value).ok_or(WriteError::Refused(Refusal::NotANumber { operation }))?,
             None => 0,
         };
@@ -287,14 +310,14 @@ impl<E: Engine> MapStep<'_, '_, E> {
     /// Removes a key and returns its record.
     fn delete(&mut self, key: Bytes) -> Result<Option<Record>, StateError> {
         let row_key = self.row_key(&key);
-        let Some(old) = self.row(&row_key)? else { return Ok(None) };
-        if old.is_live(self.expiry) {
+        let Some(old) = self.head(&row_key)? else { return Ok(None) };
+        if old.start.is_live(self.expiry) {
             self.overlay.remove(row_key);
         } else {
             self.overlay.remove_expired(row_key);
         }
-        self.move_deadline(&key, old.deadline_ms, None);
-        self.overlay.drop_elements(old.elements);
+        self.move_deadline(&key, old.start.deadline_ms, None);
+        self.overlay.drop_elements(old.start.elements);
         self.visible(old, key)
     }
 
@@ -305,20 +328,29 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     /// The stored row, which may belong to an expired key.
-    fn row(&self, row_key: &[u8]) -> Result<Option<MapRow>, StateError> {
-        let row = match self.earlier_row.take().filter(|_| !self.overlay.has_changed(row_key)) {
-            Some(row) => Some(row).filter(|row| !row.is_empty()),
-            None => self.overlay.get(row_key)?,
-        };
-        Ok(row.map(MapRow::decode).transpose()?)
+    fn head(&self, row_key: &[u8]) -> Result<Option<Head>, StateError> {
+        match self.earlier_row.take().filter(|_| !self.overlay.has_changed(row_key)) {
+            Some(stored) => Ok((!stored.is_empty()).then(|| Head::decode(stored)).transpose()?),
+            None => self.overlay.head(row_key),
+        }
     }
 
-    fn visible(&mut self, row: MapRow, key: Bytes) -> Result<Option<Record>, StateError> {
-        row.is_live(self.expiry).then(|| self.record(row, key)).transpose()
+    fn live_head(&self, row_key: &[u8]) -> Result<Option<Head>, StateError> {
+        Ok(self.head(row_key)?.filter(|head| head.start.is_live(self.expiry)))
+    }
+
+    /// The previous record of a key, unless it had expired.
+    fn visible(&mut self, old: Head, key: Bytes) -> Result<Option<Record>, StateError> {
+        old.start.is_live(self.expiry).then(|| self.record_of_changed(old, key)).transpose()
+    }
+
+    fn record_of_changed(&mut self, head: Head, key: Bytes) -> Result<Record, StateError> {
+        if self.returns_values { self.record(head, key) } else { Ok(head.without_value().into_record(key, self.offset)) }
     }
 
     /// The row may just have been replaced or deleted: its elements are removed only after the write.
-    fn record(&mut self, row: MapRow, key: Bytes) -> Result<Record, StateError> {
+    fn record(&mut self, head: Head, key: Bytes) -> Result<Record, StateError> {
+        let row = self.overlay.row_of(head)?;
         Ok(self.joiner.in_overlay(self.overlay, row)?.into_record(key, self.offset))
     }
 

@@ -14,7 +14,7 @@ use crate::digest::{DigestMark, EntryDigest};
 use crate::engine::{Engine, EngineError, Row, RowChange, Snapshot};
 use crate::error::StateError;
 use crate::format::table::{self, Span};
-use crate::format::{decode_element_id_count, encode_element_id_count, layout};
+use crate::format::{Head, MapRow, decode_element_id_count, encode_element_id_count, layout};
 use crate::map_name::{MapId, MapName};
 use crate::maps::Maps;
 use crate::watch::{ChangeKind, KeyChange};
@@ -156,9 +156,37 @@ impl<'a, E: Engine> Overlay<'a, E> {
             return Ok(Some(self.history[nth].1.clone()));
         }
         match self.rows.get(key) {
-            Some(row) => Ok(row.value.clone()),
+            Some(row) => row.value.clone().map(|stored| self.resolve(key, stored)).transpose(),
             None => self.below().get(key),
         }
+    }
+
+    /// A changed row can be a pointer; see [`Self::set_head`].
+    fn resolve(&self, key: &[u8], stored: Bytes) -> Result<Bytes, EngineError> {
+        if layout::pointer_of(key, &stored).is_some() { self.below().read_row(&stored) } else { Ok(stored) }
+    }
+
+    /// Reads the row of a key, without its value if that is in a file.
+    pub(crate) fn head(&self, key: &[u8]) -> Result<Option<Head>, StateError> {
+        let stored = self.rows.get(key).map_or_else(|| self.below().head(key), |row| Ok(row.value.clone()))?;
+        Ok(stored.map(Head::decode).transpose()?)
+    }
+
+    /// Reads the rest of a row, even if the batch has replaced it since.
+    pub(crate) fn row_of(&self, head: Head) -> Result<MapRow, StateError> {
+        head.into_row(|pointer| Ok(self.below().read_row(pointer)?))
+    }
+
+    /// Sets a row whose value comes from the row that it replaces, or from one that the entry removes. Servers have
+    /// that value in different places, so the digest gets only its size.
+    pub(crate) fn set_head(&mut self, key: Bytes, head: &Head) {
+        let (header, stored) = (head.without_value(), self.encode(head.bytes(), |out| head.put(out)));
+        // A limit depends on this sum, so it must be the same on all servers.
+        self.bytes += head.row_bytes().saturating_sub(stored.len());
+        self.set_digested_as(key, stored, |out| {
+            header.put(out);
+            out.extend_from_slice(&(head.value_bytes() as u64).to_le_bytes());
+        });
     }
 
     /// Whether the batch has set or removed a row.
@@ -429,7 +457,20 @@ impl<'a, E: Engine> Overlay<'a, E> {
         start: &[u8],
         end: &[u8],
     ) -> impl Iterator<Item = Result<Row, EngineError>> + use<'_, 'a, E> {
-        self.range_over(Box::new(self.below().range(start, end)), start, end)
+        let rows = self.range_over(Box::new(self.below().range(start, end)), start, end);
+        rows.map(|row| row.and_then(|(key, stored)| self.resolve(&key, stored).map(|row| (key, row))))
+    }
+
+    /// The [heads](Self::head) of a [range](Self::range) of a map.
+    pub(crate) fn heads(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl Iterator<Item = Result<(Bytes, Head), StateError>> + use<'_, 'a, E> {
+        self.range_over(self.below().heads(start, end), start, end).map(|row| {
+            let (key, stored) = row?;
+            Ok((key, Head::decode(stored)?))
+        })
     }
 
     /// The keys of a [range](Self::range). This reads no value files.

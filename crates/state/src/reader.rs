@@ -22,7 +22,7 @@ use crate::lookup::{live_row, map_id, read_compared, read_membership};
 use crate::map_name::MapName;
 use crate::records::{PublishedRecords, Records};
 use crate::request::{Condition, Get, Scan};
-use crate::scan::{ElementsReader, Extras, ScanCursor, live_rows, visible_rows};
+use crate::scan::{ElementsReader, Extras, ScanCursor, live_rows, live_starts, visible_rows};
 use crate::snapshot::{SnapshotReader, portable_rows};
 use crate::versioned::{self, Summaries};
 use crate::watch::{ChangeLog, ChangedKeys, MapChange};
@@ -170,9 +170,9 @@ impl<E: Engine> Reader<E> {
         &self.changes
     }
 
-    /// Joins the small hashes in the changes at these positions. Returns `false` if one has changed again, or if that
+    /// Reads the values that the changes at these positions lack. Returns `false` if one has changed again, or if that
     /// takes too much work.
-    pub(crate) fn join_hashes(
+    pub(crate) fn read_values_of(
         &self,
         map: &MapName,
         changes: &mut [MapChange],
@@ -301,7 +301,8 @@ impl<E: Engine> Reader<E> {
             let (snapshot, applied) = self.view()?;
             match map_id(&snapshot, &applied, map)? {
                 current if current == id => {
-                    let read = |range| live_rows(&snapshot, &applied, &gap_scan, range, scan.reverse);
+                    let live = if scan.keys_only { live_starts } else { live_rows };
+                    let read = |range| live(&snapshot, &applied, &gap_scan, range, scan.reverse);
                     let rows = visible_rows(id, (start, end), scan.reverse, extras, read)?;
                     let with_elements = extras == Extras::TimersAndElements;
                     let elements = ElementsReader::new(snapshot, self.hash_bytes_max, with_elements);

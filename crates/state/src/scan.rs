@@ -7,7 +7,7 @@ use crate::answer::ScanAnswer;
 use crate::engine::{EngineError, Row, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
-use crate::format::{Applied, ElementChanges, MapRow, table};
+use crate::format::{Applied, ElementChanges, MapRow, layout, table};
 use crate::gaps::{KeyRange, RegisteredScan};
 use crate::internal::{TIMER_PREFIX, TIMERS_END, is_import_key};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
@@ -56,8 +56,8 @@ const LOOKAHEAD_ROWS: usize = 2;
 /// The size of the elements in one record of a scan. A single element can be larger.
 const ELEMENTS_BYTES_MAX: usize = 64 << 10;
 
-/// A scan of keys reads their values, too. Those above this size count towards a page with a fraction of their size, so
-/// that no page has to read gigabytes.
+/// A scan of keys reads the values that were stored before [`crate::LEVEL_OF_HEADS`]. Those above this size count
+/// towards a page with a fraction of their size, so that no page has to read gigabytes.
 const UNCOUNTED_VALUE_BYTES_MAX: usize = 1 << 20;
 const DISCARDED_VALUE_DIVISOR: u64 = 256;
 
@@ -71,6 +71,21 @@ pub(crate) fn live_rows(
 ) -> Result<Rows, StateError> {
     let read = |(start, end): &KeyRange| -> Rows {
         let rows = snapshot.range(start, end);
+        if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
+    };
+    live_rows_of(read, applied, gap_scan, range, reverse)
+}
+
+/// Like [`live_rows`], but values that are in files are cut.
+pub(crate) fn live_starts(
+    snapshot: &impl Snapshot,
+    applied: &Applied,
+    gap_scan: &RegisteredScan,
+    range: KeyRange,
+    reverse: bool,
+) -> Result<Rows, StateError> {
+    let read = |(start, end): &KeyRange| -> Rows {
+        let rows = snapshot.heads(start, end).map(|row| row.map(|(key, head)| (key, layout::start_of(head))));
         if reverse { Box::new(rows.rev()) } else { Box::new(rows) }
     };
     live_rows_of(read, applied, gap_scan, range, reverse)

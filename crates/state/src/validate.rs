@@ -188,7 +188,12 @@ impl RequestLimits {
         Total::new(self).keys(&delete.keys)
     }
 
-    fn check_txn(&self, txn: &Txn) -> Result<(), InvalidRequest> {
+    /// Checks a transaction.
+    ///
+    /// # Errors
+    /// The first violation.
+    #[doc(hidden)]
+    pub fn check_txn(&self, txn: &Txn) -> Result<(), InvalidRequest> {
         let all = txn.conditions.len() + txn.then.len() + txn.otherwise.len();
         self.count("operations", all)?;
         let mut total = Total::new(self);

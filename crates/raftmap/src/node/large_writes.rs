@@ -9,7 +9,7 @@ use raftmap_replica::RequestKind;
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::{
     Answer, Commit, Delete, DeleteAnswer, LEVEL_OF_LARGE_WRITES, MapName, PackedTxn, Part, StageId, Staging,
-    Write, WriteRequest,
+    Txn, TxnAnswer, Write, WriteRequest,
 };
 
 use super::Node;
@@ -44,14 +44,43 @@ impl Node {
         txn: PackedTxn,
         step_timeout: Duration,
     ) -> Result<Option<LogIndex>, Failure> {
+        let txn = self.commit_packed(map, txn, None, step_timeout).await?;
+        Ok(txn.succeeded.then_some(txn.revision))
+    }
+
+    /// Like [`Self::commit`], with [results](Commit::answer_bytes_max). The transaction must be within the
+    /// limits of the client port, and has no `otherwise`.
+    ///
+    /// # Errors
+    /// Fails as a transaction does.
+    #[doc(hidden)]
+    pub async fn commit_with_results(
+        &self,
+        map: &MapName,
+        txn: &Txn,
+        step_timeout: Duration,
+    ) -> Result<TxnAnswer, Failure> {
+        self.shared.limits.check_txn(txn)?;
+        let mut packed = PackedTxn::default();
+        txn.conditions.iter().for_each(|condition| packed.when(condition));
+        txn.then.iter().for_each(|operation| packed.then(operation));
+        self.commit_packed(map, packed, Some(self.shared.limits.answer_bytes_max), step_timeout).await
+    }
+
+    async fn commit_packed(
+        &self,
+        map: &MapName,
+        txn: PackedTxn,
+        answer_bytes_max: Option<u32>,
+        step_timeout: Duration,
+    ) -> Result<TxnAnswer, Failure> {
         let is_large = txn.is_large() || txn.bytes() > self.part_bytes_max();
-        let (mut commit, mut timeout) = (txn.into_commit(map.clone())?, step_timeout);
+        let (mut commit, mut timeout) = (Commit { answer_bytes_max, ..txn.into_commit(map.clone())? }, step_timeout);
         if is_large {
             commit = Box::pin(self.stage(commit, || call(step_timeout))).await?;
             timeout += COMMIT_TIMEOUT;
         }
-        let txn = self.commit_once(commit, timeout).await?.into_txn();
-        Ok(txn.succeeded.then_some(txn.revision))
+        Ok(self.commit_once(commit, timeout).await?.into_txn())
     }
 
     /// Deletes any number of keys, at most once. It counts them without conditions, but holds up other writes for longer

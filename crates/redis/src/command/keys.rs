@@ -80,8 +80,8 @@ pub(super) fn memory(draft: &mut Draft, words: &[Bytes]) -> Outcome {
         [usage, _, samples, count] if is(usage, "USAGE") && is(samples, "SAMPLES") => _ = number(count)?,
         _ => return Err(Refusal::new("ERR only MEMORY USAGE is supported")),
     }
-    let bytes = match draft.string(&words[1]) {
-        Ok(value) => value.map(|value| value.len()),
+    let bytes = match draft.string_bytes(&words[1]) {
+        Ok(bytes) => bytes,
         Err(_) => draft.structure(&words[1], |_| true)?.map(|structure| structure.estimated_bytes()),
     };
     Ok(bytes.map_or(Reply::Null, |bytes| Reply::count(bytes.saturating_add(words[1].len()))))

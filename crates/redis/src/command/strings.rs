@@ -147,7 +147,7 @@ pub(super) fn append(draft: &mut Draft, words: &[Bytes]) -> Outcome {
 }
 
 pub(super) fn str_len(draft: &mut Draft, words: &[Bytes]) -> Outcome {
-    Ok(Reply::count(draft.string(&words[0])?.map_or(0, |value| value.len())))
+    Ok(Reply::count(draft.string_bytes(&words[0])?.unwrap_or(0)))
 }
 
 pub(super) fn get_range(draft: &mut Draft, words: &[Bytes]) -> Outcome {

@@ -47,11 +47,13 @@ impl Draft {
 
     /// Decodes the value of a slot, unless it is absent. It must not be a string.
     pub(super) fn decode(&mut self, index: usize) -> Result<Option<&mut Structure>, Refusal> {
+        self.read_value(index);
         let (key, slot) = self.slots.get_index(index).expect("slots are never removed");
         let Some(Current { content, expires }) = slot.now.as_deref() else { return Ok(None) };
         let (value, elements) = match content {
+            Content::Unread(..) => unreachable!("the value was just read"),
             Content::Value(value, elements) => (value, *elements),
-            Content::Changes(value, _) => (value, self.source.get(self.database, key).and_then(|(_, id)| id)),
+            Content::Changes(value, _) => (value, self.source.head(self.database, key).and_then(|head| head.elements)),
             Content::Structure(_) => return Ok(self.slots[index].structure()),
         };
         let mut structure = Structure::decode(value, (&self.source, elements), self.forms(Type::of(value)))?;
@@ -249,7 +251,7 @@ impl Draft {
         Ok(())
     }
 
-    /// Moves a key that exists. Stored rows are not copied: the state machine gives them to the new key.
+    /// Moves a key that exists. What is stored but not read is not copied: the state machine gives it to the new key.
     pub(crate) fn rename(&mut self, key: &Bytes, to: &Bytes) {
         let index = self.read_index(key, Read::ValueAndExpiry);
         if key == to {

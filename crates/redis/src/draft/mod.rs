@@ -18,7 +18,7 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::state::validate::RequestLimits;
-use raftmap::state::{Operation, PublishEntry};
+use raftmap::state::{KeyHead, Operation, PublishEntry};
 
 pub(crate) use self::kept_ranks::{DraftRanks, KeptRanks};
 use self::slot::{Content, Current, Read, Slot};
@@ -265,16 +265,31 @@ impl Draft {
             }
         }
         let is_refused = matches!(self.invalid, Some(Invalid::Refused(_)));
-        let found = (!is_refused).then(|| self.source.get(self.database, key)).flatten();
-        if let Some((record, _)) = &found {
-            self.loaded.add(index, size_of::<Current>() + record.value.len());
-            self.tally.read_bytes += record.value.len();
-            self.tally.may_have_grown(record.value.len());
+        let found = (!is_refused).then(|| self.source.head(self.database, key)).flatten();
+        if let Some(KeyHead { record, .. }) = &found {
+            self.count_loaded(index, record.value.len());
             if record.expires_at_ms.is_some_and(|time_ms| time_ms.get() <= self.now_ms) {
                 self.overdue = Some(key.clone());
             }
         }
         Slot::of(found)
+    }
+
+    fn count_loaded(&mut self, index: usize, bytes: usize) {
+        self.loaded.add(index, size_of::<Current>() + bytes);
+        self.tally.read_bytes += bytes;
+        self.tally.may_have_grown(bytes);
+    }
+
+    /// Reads the value of a slot, if only its start is known.
+    fn read_value(&mut self, index: usize) {
+        if let Some(Current { content, .. }) = self.slots[index].now.as_deref_mut()
+            && let Content::Unread(_, elements, unread) = content
+        {
+            let (value, bytes) = (self.source.read(unread), unread.bytes());
+            *content = Content::Value(value, *elements);
+            self.count_loaded(index, bytes);
+        }
     }
 
     /// Like [`Self::index`], for a command whose result depends on the key.
@@ -316,14 +331,19 @@ impl Draft {
 
     /// The string of a key.
     pub(crate) fn string(&mut self, key: &Bytes) -> Result<Option<Bytes>, Refusal> {
-        match self.read(key, Read::Value).now.as_deref() {
-            None => Ok(None),
-            Some(Current { content: Content::Value(value, _), .. }) if Type::of(value) == Type::String => {
-                let value = value.clone();
-                self.count_got(value.len()).map(|()| Some(value))
-            }
-            Some(_) => Err(WRONG_TYPE),
+        let index = self.read_index(key, Read::Value);
+        let Some(bytes) = self.slots[index].string_bytes()? else { return Ok(None) };
+        self.count_got(bytes)?;
+        self.read_value(index);
+        match self.slots[index].now.as_deref() {
+            Some(Current { content: Content::Value(value, _), .. }) => Ok(Some(value.clone())),
+            _ => Err(WRONG_TYPE),
         }
+    }
+
+    /// The size of [`Self::string`], without reading it.
+    pub(crate) fn string_bytes(&mut self, key: &Bytes) -> Result<Option<usize>, Refusal> {
+        self.read(key, Read::Value).string_bytes()
     }
 
     /// When a key expires; `None` if it is absent.

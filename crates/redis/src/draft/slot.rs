@@ -4,13 +4,14 @@ use std::num::NonZeroU64;
 
 use bytes::{BufMut, Bytes};
 use raftmap::state::{
-    Condition, ElementChanges, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, Operation,
-    PutEntry, Record,
+    Condition, ElementChanges, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, KeyHead, Operation,
+    PutEntry, Record, UnreadValue,
 };
 use raftmap_raft::LogIndex;
 
 use crate::codec::take_u64;
 use crate::collection::{Encoded, Structure, Type, due_ms};
+use crate::refusal::{Refusal, WRONG_TYPE};
 
 /// About the memory for a decoded structure, besides its elements.
 pub(super) const STRUCTURE_BYTES: usize = 1 << 10;
@@ -58,6 +59,8 @@ pub(super) struct Current {
 }
 
 pub(super) enum Content {
+    /// The start of a stored value that no command has needed yet.
+    Unread(Bytes, Option<ElementsId>, UnreadValue),
     /// A string, or a structure that is not decoded.
     Value(Bytes, Option<ElementsId>),
     Structure(Box<Structure>),
@@ -68,22 +71,23 @@ pub(super) enum Content {
 impl Content {
     pub(super) fn kind(&self) -> Type {
         match self {
-            Self::Value(value, _) | Self::Changes(value, _) => Type::of(value),
+            Self::Unread(value, ..) | Self::Value(value, _) | Self::Changes(value, _) => Type::of(value),
             Self::Structure(structure) => structure.kind(),
         }
     }
 
+    /// Whether some of it is only in the state machine.
     pub(super) fn has_stored_rows(&self) -> bool {
         match self {
             Self::Value(_, elements) => elements.is_some(),
-            Self::Changes(..) => true,
+            Self::Unread(..) | Self::Changes(..) => true,
             Self::Structure(structure) => structure.has_stored_rows(),
         }
     }
 
     fn due_ms(&self) -> Option<u64> {
         match self {
-            Self::Value(value, _) | Self::Changes(value, _) => due_ms(value),
+            Self::Unread(value, ..) | Self::Value(value, _) | Self::Changes(value, _) => due_ms(value),
             Self::Structure(structure) => structure.due_ms(),
         }
     }
@@ -122,11 +126,14 @@ pub(super) struct Slot {
 }
 
 impl Slot {
-    pub(super) fn of(found: Option<(Record, Option<ElementsId>)>) -> Self {
-        let before = KeyState::of(found.as_ref().map(|(record, _)| record));
-        let timer_ms = found.as_ref().and_then(|(record, _)| due_ms(&record.value));
-        let now = found.map(|(record, elements)| Current {
-            content: Content::Value(record.value, elements),
+    pub(super) fn of(found: Option<KeyHead>) -> Self {
+        let before = KeyState::of(found.as_ref().map(|head| &head.record));
+        let timer_ms = found.as_ref().and_then(|head| due_ms(&head.record.value));
+        let now = found.map(|KeyHead { record, elements, unread }| Current {
+            content: match unread {
+                Some(unread) => Content::Unread(record.value, elements, unread),
+                None => Content::Value(record.value, elements),
+            },
             expires: record.expires_at_ms.map_or(Expires::Never, |time_ms| Expires::At(time_ms.get())),
         });
         Self { before, now: now.map(Box::new), timer_ms, ..Self::default() }
@@ -134,6 +141,16 @@ impl Slot {
 
     pub(super) fn due_ms(&self) -> Option<u64> {
         self.now.as_ref()?.content.due_ms()
+    }
+
+    /// The size of the value, which must be a string.
+    pub(super) fn string_bytes(&self) -> Result<Option<usize>, Refusal> {
+        match self.now.as_ref().map(|current| (&current.content, current.content.kind())) {
+            None => Ok(None),
+            Some((Content::Unread(_, _, unread), Type::String)) => Ok(Some(unread.bytes())),
+            Some((Content::Value(value, _), Type::String)) => Ok(Some(value.len())),
+            Some(_) => Err(WRONG_TYPE),
+        }
     }
 
     /// The decoded value, if a command has used it.
@@ -157,10 +174,10 @@ impl Slot {
         self.before.revision > LogIndex(0)
     }
 
-    /// About the memory for its changes. A new expiry time rewrites the value, too.
+    /// About the memory for its changes.
     pub(super) fn held_bytes(&self) -> usize {
         self.now.as_ref().filter(|_| self.is_changed).map_or(0, |current| match &current.content {
-            Content::Value(value, _) => value.len(),
+            Content::Unread(value, ..) | Content::Value(value, _) => value.len(),
             Content::Structure(structure) => STRUCTURE_BYTES + structure.held_bytes(),
             Content::Changes(value, changes) => value.len() + changes.bytes().len(),
         })
@@ -199,6 +216,7 @@ impl Slot {
         };
         let ttl_ms = if let Expires::In(ms) = *expires { NonZeroU64::new(ms) } else { None };
         let encoded = is_content_changed.then(|| match content {
+            Content::Unread(..) => unreachable!("a value is read before it is changed or copied"),
             Content::Value(value, _) => Encoded::Value(value.clone()),
             Content::Structure(structure) => structure.encode(),
             Content::Changes(value, changes) => {

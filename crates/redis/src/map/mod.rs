@@ -158,8 +158,7 @@ impl Map {
         Ok(self.snapshot(true).await?.0.view.revision().0)
     }
 
-    /// Keeps the keys that exist and whose type has this name. It reads only their stored values: a scan with values
-    /// would read the fields of hashes, too.
+    /// Keeps the keys that exist and whose type has this name. Unlike a scan with values, this reads only their start.
     pub(crate) async fn keys_of_type(
         &self,
         mut keys: Vec<Bytes>,
@@ -168,7 +167,7 @@ impl Map {
         let snapshot = self.snapshot(true).await?;
         let (source, database, rows) = (Arc::clone(&snapshot.0), self.database, keys.len());
         let read = move || {
-            let kind = |key: &Bytes| source.get(database, key).map(|(record, _)| Type::of(&record.value));
+            let kind = |key: &Bytes| source.head(database, key).map(|head| Type::of(&head.record.value));
             keys.retain(|key| kind(key).is_some_and(|kind| kind.name() == name));
             keys
         };

@@ -8,8 +8,9 @@ use bytes::Bytes;
 use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::ReadAndWrite;
-use raftmap::state::{Expected, LEVEL_FIRST, LEVEL_OF_LARGE_WRITES, Operation, PackedTxn, Txn, WriteRequest};
-use raftmap_client::{self as client, Code, OperationResult};
+use raftmap::api::{self, Failure, FailureOutcome};
+use raftmap::state::{Expected, LEVEL_FIRST, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, Operation, PackedTxn, Txn, WriteRequest};
+use raftmap_client::{self as client, Code};
 use raftmap_raft::LogIndex;
 use tokio::time::sleep;
 
@@ -22,8 +23,9 @@ const STARTUP_PAUSE: Duration = Duration::from_millis(50);
 
 /// The outcome of a transaction.
 pub(crate) enum Committed {
-    /// Its revision, and the results of its operations; none if it only had puts.
-    Yes(LogIndex, Vec<OperationResult>),
+    /// Its revision, and for each operation the value of its key, if that was found; none if it only had puts. Only
+    /// gets and additions are sure to have the whole value.
+    Yes(LogIndex, Vec<Option<Bytes>>),
     /// Nothing was applied: a condition did not hold, or an addition found no number or would overflow.
     No,
 }
@@ -113,6 +115,9 @@ impl Map {
         if let Some(ttl_ms) = shared_ttl(txn) {
             return self.put(&txn.then, ttl_ms).await.map(|revision| Committed::Yes(revision, Vec::new()));
         }
+        if self.node.feature_level() >= LEVEL_OF_HEADS {
+            return self.commit_with_results(txn).await;
+        }
         let began = Instant::now();
         loop {
             let mut request = self.client.txn();
@@ -128,7 +133,8 @@ impl Map {
                 Ok(response) => {
                     self.record_write(response.revision);
                     return Ok(if response.succeeded {
-                        Committed::Yes(LogIndex(response.revision), response.results)
+                        let found = response.results.into_iter().map(|result| result.entry.or(result.previous));
+                        Committed::Yes(LogIndex(response.revision), found.map(|entry| Some(entry?.value)).collect())
                     } else {
                         Committed::No
                     });
@@ -142,6 +148,24 @@ impl Map {
                 _ => return Err(error.into()),
             }
         }
+    }
+
+    /// Unlike a transaction of the client, this reads no values that it replaces, deletes or extends.
+    async fn commit_with_results(&self, txn: &Txn) -> Result<Committed, MapError> {
+        let answer = match self.node.commit_with_results(&self.name, txn, self.timeout).await {
+            Ok(answer) => answer,
+            Err(failure) if matches!(failure.code, api::Code::NotANumber | api::Code::OutOfRange) => {
+                return Ok(Committed::No);
+            }
+            // All attempts meet the same limit, including one whose response was late.
+            Err(failure) if failure.code == api::Code::TooLarge => {
+                return Err(MapError::of_write(Failure { outcome: FailureOutcome::NotApplied, ..failure }));
+            }
+            Err(failure) => return Err(MapError::of_write(failure)),
+        };
+        self.record_write(answer.revision.0);
+        let values = answer.results.iter().map(|result| Some(result.record()?.value.clone()));
+        Ok(if answer.succeeded { Committed::Yes(answer.revision, values.collect()) } else { Committed::No })
     }
 
     /// Runs puts as one request, which unlike a transaction neither reads nor returns the previous values.

@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use foldhash::HashSet;
-use raftmap::state::{ElementsId, Record};
+use raftmap::state::{ElementsId, KeyHead, UnreadValue};
 use tokio::sync::watch;
 
 use crate::source::{Pairs, Source};
@@ -137,9 +137,13 @@ impl Source for Reserving {
         self.0.level()
     }
 
-    fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
+    fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
         self.1.add(lane_key(database, key));
-        self.0.get(database, key)
+        self.0.head(database, key)
+    }
+
+    fn read(&self, value: &UnreadValue) -> Bytes {
+        self.0.read(value)
     }
 
     fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {

@@ -7,7 +7,6 @@ use std::num::NonZeroU64;
 
 use bytes::Bytes;
 use raftmap::state::{AddEntry, ExtendEntry, Operation, PutEntry};
-use raftmap_client::OperationResult;
 
 use crate::collection::Type;
 use crate::command::{Command, is};
@@ -19,7 +18,6 @@ use crate::request::integer;
 pub(crate) enum Direct {
     Get,
     GetAll,
-    Exists,
     /// The value is the argument with this index.
     Put {
         value_at: usize,
@@ -51,7 +49,6 @@ impl Direct {
         match (command.name, words) {
             ("get", _) => Some(Self::Get),
             ("mget", _) => Some(Self::GetAll),
-            ("exists" | "touch", _) => Some(Self::Exists),
             ("set", [_, _]) => put(1, None),
             ("set", [_, _, unit, time]) if is(unit, "EX") => put(1, Some(ttl_ms(time, 1000)?)),
             ("set", [_, _, unit, time]) if is(unit, "PX") => put(1, Some(ttl_ms(time, 1)?)),
@@ -74,9 +71,7 @@ impl Direct {
         let key = words[0].clone();
         let put = |key, value: &Bytes, ttl_ms| Operation::Put(PutEntry { key, value: value.clone(), ttl_ms });
         match self {
-            Self::Get | Self::GetAll | Self::Exists => {
-                operations.extend(words.iter().cloned().map(Operation::Get))
-            }
+            Self::Get | Self::GetAll => operations.extend(words.iter().cloned().map(Operation::Get)),
             Self::Put { value_at, ttl_ms } => operations.push(put(key, &words[value_at], ttl_ms)),
             Self::PutAll => {
                 operations.extend(words.chunks(2).map(|pair| put(pair[0].clone(), &pair[1], None)))
@@ -87,18 +82,14 @@ impl Direct {
         }
     }
 
-    /// Takes the results of the command's operations, and returns its reply.
-    pub(crate) fn reply(self, words: &[Bytes], results: &mut impl Iterator<Item = OperationResult>) -> Reply {
+    /// Takes the [results](crate::map::Committed::Yes) of the command's operations, and returns its reply.
+    pub(crate) fn reply(self, words: &[Bytes], results: &mut impl Iterator<Item = Option<Bytes>>) -> Reply {
         let count = match self {
             Self::Put { .. } | Self::Add(_) | Self::Extend(_) => 1,
             Self::PutAll => words.len() / 2,
-            Self::Get | Self::GetAll | Self::Exists | Self::Delete => words.len(),
+            Self::Get | Self::GetAll | Self::Delete => words.len(),
         };
-        let results = results.take(count);
-        if self == Self::Delete {
-            return Reply::count(results.filter(|result| result.previous.is_some()).count());
-        }
-        let mut values = results.map(|result| result.entry.map(|entry| entry.value));
+        let mut values = results.take(count);
         match self {
             Self::Get => match values.next().flatten() {
                 Some(value) if !is_string(&value) => Reply::Error(WRONG_TYPE.0),
@@ -112,7 +103,7 @@ impl Direct {
                 .flatten()
                 .and_then(|sum| integer(&sum))
                 .map_or(Reply::Error(NOT_AN_INTEGER.0), Reply::Integer),
-            Self::Exists | Self::Extend(_) | Self::Delete => Reply::count(values.flatten().count()),
+            Self::Extend(_) | Self::Delete => Reply::count(values.flatten().count()),
             Self::Put { .. } | Self::PutAll => {
                 values.for_each(drop);
                 OK

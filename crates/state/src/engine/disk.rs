@@ -27,9 +27,9 @@ use super::merge::{Merged, Source};
 use super::options::DiskOptions;
 use super::recent::{Recent, View};
 use super::tables::{Ingestion, Tables, TablesView};
-use super::value_store::{ValueStore, ValuesView};
+use super::value_store::{ValueStore, ValuesView, Wanted};
 use super::values::Values;
-use super::{Engine, Ingest, Row, RowChange, Snapshot};
+use super::{BoxedRows, Engine, Ingest, Row, RowChange, Snapshot};
 use crate::address::Address;
 use crate::format::layout::{self, Owner};
 use crate::space::DiskSpace;
@@ -335,6 +335,11 @@ pub struct DiskSnapshot {
 }
 
 impl DiskSnapshot {
+    fn find(&self, key: &[u8], wanted: Wanted) -> Result<Option<Bytes>, EngineError> {
+        let stored = self.recent.get(key).map_or_else(|| self.tables.get(key), Ok)?;
+        stored.map(|row| self.values.resolve(key, row, wanted)).transpose()
+    }
+
     fn stored_range(&self, start: &[u8], end: &[u8]) -> Merged {
         let of_part = |part| {
             let recent =
@@ -359,10 +364,15 @@ impl StoredView for DiskSnapshot {
 
 impl Snapshot for DiskSnapshot {
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
-        match self.recent.get(key) {
-            Some(value) => Ok(value),
-            None => self.tables.get(key)?.map(|row| self.values.resolve(key, row)).transpose(),
-        }
+        self.find(key, Wanted::Rows)
+    }
+
+    fn head(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.find(key, Wanted::Heads)
+    }
+
+    fn read_row(&self, pointer: &[u8]) -> Result<Bytes, EngineError> {
+        self.values.read_row(pointer)
     }
 
     fn read_values(&self, addresses: &[Address]) -> Result<Vec<Bytes>, EngineError> {
@@ -371,6 +381,7 @@ impl Snapshot for DiskSnapshot {
 
     fn bytes_in_memory(&self, key: &[u8]) -> Option<usize> {
         match self.recent.get(key) {
+            Some(Some(row)) if layout::pointer_of(key, &row).is_some() => None,
             Some(row) => Some(row.map_or(0, |row| row.len())),
             None => self.tables.is_empty().then_some(0),
         }
@@ -381,7 +392,11 @@ impl Snapshot for DiskSnapshot {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        self.values.resolve_all(self.stored_range(start, end))
+        self.values.resolve_all(self.stored_range(start, end), Wanted::Rows)
+    }
+
+    fn heads(&self, start: &[u8], end: &[u8]) -> BoxedRows {
+        Box::new(self.values.resolve_all(self.stored_range(start, end), Wanted::Heads))
     }
 
     fn keys(

@@ -12,6 +12,7 @@ use super::error::EngineError;
 use super::value_store::{MARKER_KEY, Marker, ValueStore};
 use crate::format::layout::{self, Owner};
 use crate::format::table;
+use crate::level::LEVEL_OF_VALUE_FILES;
 
 /// Writes rows with ascending keys to one tree.
 pub(super) trait TableWriter {
@@ -27,13 +28,13 @@ pub(super) struct Flush<W> {
     rows: W,
     history: W,
     last_history_key: Vec<u8>,
-    /// Whether the feature level allows value files. The row with the level comes first.
-    may_file: bool,
+    /// The feature level, which limits how rows are stored. The row with it comes first.
+    level: u8,
 }
 
 impl<W: TableWriter> Flush<W> {
     pub(super) fn new(rows: W, history: W) -> Self {
-        Self { rows, history, last_history_key: Vec::new(), may_file: false }
+        Self { rows, history, last_history_key: Vec::new(), level: 0 }
     }
 
     /// Adds a row. Keys must ascend among the rows of history, and among all others.
@@ -48,11 +49,11 @@ impl<W: TableWriter> Flush<W> {
                 key.clone_into(&mut self.last_history_key);
                 return self.history.add(key, value);
             }
-            Some(row) if key == table::APPLIED_KEY => self.may_file = layout::has_value_files(row),
-            Some(row) if self.may_file && layout::is_large_map_row(key, row) => {
+            Some(row) if key == table::APPLIED_KEY => self.level = layout::level_in(row),
+            Some(row) if layout::is_large_map_row(self.level, key, row) => {
                 let address = store.of(Owner::Maps).append(row);
                 store.of(Owner::Maps).sync_if_full()?;
-                return self.rows.add(key, Some(&layout::pointer(address)));
+                return self.rows.add(key, Some(&layout::pointer(self.level, address, row)));
             }
             _ => {}
         }
@@ -67,8 +68,9 @@ impl<W: TableWriter> Flush<W> {
         row: Bytes,
     ) -> Result<(), EngineError> {
         let values = store.of(Owner::Versions);
+        let may_file = self.level >= LEVEL_OF_VALUE_FILES;
         let row =
-            if self.may_file { layout::stored_row(key, row, |value| values.append(value)) } else { row };
+            if may_file { layout::stored_row(key, row, |value| values.append(value)) } else { row };
         values.sync_if_full()?;
         self.add(store, key, Some(&row))
     }

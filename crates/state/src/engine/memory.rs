@@ -11,7 +11,8 @@ use fastrand::Rng;
 use super::error::EngineError;
 use super::memory_range::{MemoryRange, Rows, failed};
 use super::memory_store::{MemoryStore, MemoryView};
-use super::{Engine, Ingest, Row, RowChange, Snapshot};
+use super::value_store::Wanted;
+use super::{BoxedRows, Engine, Ingest, Row, RowChange, Snapshot};
 use crate::address::Address;
 use crate::format::layout::Owner;
 
@@ -144,12 +145,30 @@ pub struct MemorySnapshot {
     failed: bool,
 }
 
-impl Snapshot for MemorySnapshot {
-    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+impl MemorySnapshot {
+    fn find(&self, key: &[u8], wanted: Wanted) -> Result<Option<Bytes>, EngineError> {
         if self.failed {
             return Err(failed("get"));
         }
-        self.view.rows.get(key).map(|row| self.view.values.resolve(key, row.clone())).transpose()
+        self.view.rows.get(key).map(|row| self.view.values.resolve(key, row.clone(), wanted)).transpose()
+    }
+
+    fn stored_range(&self, start: &[u8], end: &[u8]) -> MemoryRange {
+        MemoryRange::new(&self.view.rows, start, end, self.failed)
+    }
+}
+
+impl Snapshot for MemorySnapshot {
+    fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.find(key, Wanted::Rows)
+    }
+
+    fn head(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.find(key, Wanted::Heads)
+    }
+
+    fn read_row(&self, pointer: &[u8]) -> Result<Bytes, EngineError> {
+        if self.failed { Err(failed("read a value")) } else { self.view.values.read_row(pointer) }
     }
 
     fn read_values(&self, addresses: &[Address]) -> Result<Vec<Bytes>, EngineError> {
@@ -165,6 +184,18 @@ impl Snapshot for MemorySnapshot {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static {
-        self.view.values.resolve_all(MemoryRange::new(&self.view.rows, start, end, self.failed))
+        self.view.values.resolve_all(self.stored_range(start, end), Wanted::Rows)
+    }
+
+    fn heads(&self, start: &[u8], end: &[u8]) -> BoxedRows {
+        Box::new(self.view.values.resolve_all(self.stored_range(start, end), Wanted::Heads))
+    }
+
+    fn keys(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Result<Bytes, EngineError>> + Send + 'static {
+        self.stored_range(start, end).map(super::key_of)
     }
 }

@@ -51,6 +51,8 @@ pub type RowChange = (Bytes, Option<Bytes>);
 /// A row: key and value.
 pub type Row = (Bytes, Bytes);
 
+type BoxedRows = Box<dyn DoubleEndedIterator<Item = Result<Row, EngineError>> + Send>;
+
 /// The storage of a state machine. Clones share it. There is one writer; any thread can read from snapshots.
 pub trait Engine: Clone + Send + Sync + 'static {
     /// A consistent view of the engine.
@@ -108,6 +110,24 @@ pub trait Snapshot: Send + Sync + 'static {
     /// If the disk fails or the data is corrupted.
     fn get(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError>;
 
+    /// Like [`Self::get`], but may return a pointer with the start of the row, instead of reading a value file.
+    ///
+    /// # Errors
+    /// If the disk fails or the data is corrupted.
+    #[doc(hidden)]
+    fn head(&self, key: &[u8]) -> Result<Option<Bytes>, EngineError> {
+        self.get(key)
+    }
+
+    /// Reads the row that a pointer from [`Self::head`] stands for. The start of the row may have been changed.
+    ///
+    /// # Errors
+    /// If the disk fails or the data is corrupted.
+    #[doc(hidden)]
+    fn read_row(&self, _pointer: &[u8]) -> Result<Bytes, EngineError> {
+        Err(EngineError::new("read a value", "it has no value files"))
+    }
+
     /// The size of a row if [`Self::get`] needs no disk access for it; 0 if the row does not exist. `None`: a disk
     /// access may be necessary.
     fn bytes_in_memory(&self, key: &[u8]) -> Option<usize> {
@@ -131,6 +151,12 @@ pub trait Snapshot: Send + Sync + 'static {
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static;
 
+    /// Like [`Self::range`], with what [`Self::head`] returns for each row.
+    #[doc(hidden)]
+    fn heads(&self, start: &[u8], end: &[u8]) -> BoxedRows {
+        Box::new(self.range(start, end))
+    }
+
     /// The keys of [`Self::range`], for which no value files need to be read.
     #[doc(hidden)]
     fn keys(
@@ -138,8 +164,7 @@ pub trait Snapshot: Send + Sync + 'static {
         start: &[u8],
         end: &[u8],
     ) -> impl DoubleEndedIterator<Item = Result<Bytes, EngineError>> + Send + 'static {
-        let rows: Box<dyn DoubleEndedIterator<Item = Result<Row, EngineError>> + Send> =
-            Box::new(self.range(start, end));
+        let rows: BoxedRows = Box::new(self.range(start, end));
         rows.map(key_of as fn(_) -> _)
     }
 }

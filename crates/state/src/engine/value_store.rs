@@ -95,6 +95,14 @@ impl ValueStore {
     }
 }
 
+/// How much of each row a reader needs.
+#[derive(Clone, Copy)]
+pub(super) enum Wanted {
+    Rows,
+    /// A value file is read only for a pointer from before [`crate::LEVEL_OF_HEADS`].
+    Heads,
+}
+
 /// The value files at one moment.
 #[derive(Clone, Debug)]
 pub(super) struct ValuesView([Arc<FileSet>; 2]);
@@ -104,23 +112,38 @@ impl ValuesView {
         &self.0[owner as usize]
     }
 
-    /// The row that was committed, from the one that is stored.
-    pub(super) fn resolve(&self, key: &[u8], stored: Bytes) -> Result<Bytes, EngineError> {
-        layout::pointer_of(key, &stored).map_or(Ok(stored), |address| self.of(Owner::Maps).read(address))
+    /// See [`super::Snapshot::read_row`].
+    pub(super) fn read_row(&self, pointer: &[u8]) -> Result<Bytes, EngineError> {
+        let invalid = || EngineError::new("read a value", "its pointer is invalid");
+        let filed = self.of(Owner::Maps).read(layout::address_in(pointer).ok_or_else(invalid)?)?;
+        Ok(layout::row_of(pointer, filed))
+    }
+
+    /// The row that a stored one stands for, or its head.
+    pub(super) fn resolve(&self, key: &[u8], stored: Bytes, wanted: Wanted) -> Result<Bytes, EngineError> {
+        let pointer_of = match wanted {
+            Wanted::Rows => layout::pointer_of,
+            Wanted::Heads => layout::bare_pointer_of,
+        };
+        if pointer_of(key, &stored).is_some() { self.read_row(&stored) } else { Ok(stored) }
     }
 
     /// Like [`Self::resolve`], for a range.
     pub(super) fn resolve_all<I: DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static>(
         &self,
         stored: I,
+        wanted: Wanted,
     ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + 'static + use<I> {
         let files = Arc::clone(self.of(Owner::Maps));
-        let address = |(key, row): &Row| layout::pointer_of(key, row);
+        let address: fn(&Row) -> _ = match wanted {
+            Wanted::Rows => |(key, row)| layout::pointer_of(key, row),
+            Wanted::Heads => |(key, row)| layout::bare_pointer_of(key, row),
+        };
         ReadAhead::new(
             stored,
             address,
             move |addresses| files.read_all(addresses),
-            |(_, row), value| *row = value,
+            |(_, row), filed| *row = layout::row_of(row, filed),
         )
     }
 }

@@ -126,7 +126,7 @@ pub(super) fn decode_part(decoder: &mut Decoder) -> Result<Part, DecodeError> {
     })
 }
 
-/// Encodes everything but the session.
+/// Encodes everything but the session and the limit for results.
 pub(super) fn put_commit(out: &mut BytesMut, commit: &Commit) {
     let is_staged = matches!(commit.blocks, Blocks::Staged { .. });
     out.put_u8(flag(commit.grows, GROWS) | flag(commit.is_renewal, IS_RENEWAL) | flag(is_staged, IS_STAGED));
@@ -144,6 +144,7 @@ pub(super) fn put_commit(out: &mut BytesMut, commit: &Commit) {
 pub(super) fn decode_commit(
     decoder: &mut Decoder,
     session: Option<SessionTag>,
+    answer_bytes_max: Option<u32>,
 ) -> Result<Commit, DecodeError> {
     let flags = decoder.flags("commit flags", GROWS | IS_RENEWAL | IS_STAGED)?;
     let map = decode_map(decoder)?;
@@ -155,5 +156,5 @@ pub(super) fn decode_commit(
             request_hash: decoder.u128_le("request hash")?,
         },
     };
-    Ok(Commit { map, session, grows: flags & GROWS != 0, is_renewal: flags & IS_RENEWAL != 0, blocks })
+    Ok(Commit { map, session, grows: flags & GROWS != 0, is_renewal: flags & IS_RENEWAL != 0, answer_bytes_max, blocks })
 }

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
-    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS,
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS,
     LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
     LEVEL_OF_VERSIONS,
 };
@@ -61,6 +61,7 @@ const DROP_MAP: u8 = 14;
 const VERSIONED: u8 = 15;
 const PART: u8 = 16;
 const COMMIT: u8 = 17;
+const COMMIT_WITH_RESULTS: u8 = 18;
 
 /// A command together with the encoding of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -154,6 +155,9 @@ impl Command {
             Body::SetTimeOffset(offset) => out.put_i64_le(offset.0),
             Body::Part(part) => put_part(&mut out, part),
             Body::Commit(commit) => {
+                if let Some(limit) = commit.answer_bytes_max {
+                    put_varint(&mut out, limit.into());
+                }
                 put_tag(&mut out, commit.session);
                 put_commit(&mut out, commit);
             }
@@ -204,7 +208,7 @@ impl Command {
         let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED);
         let of_kind = match kind {
             _ if write => TAGGED | IN_MAP | WITH_ELEMENTS | OF_RECORDS | GUARDED,
-            COMMIT => TAGGED | GUARDED,
+            COMMIT | COMMIT_WITH_RESULTS => TAGGED | GUARDED,
             _ => 0,
         };
         let flags = decoder.flags("command flags", STAMPED | TRACED | of_kind)?;
@@ -214,10 +218,11 @@ impl Command {
         let (body, request) = if write {
             let (write, request) = decode_write(&mut decoder, kind, flags, guard)?;
             (Body::Write(write), request)
-        } else if kind == COMMIT {
+        } else if matches!(kind, COMMIT | COMMIT_WITH_RESULTS) {
+            let limit = (kind == COMMIT_WITH_RESULTS).then(|| decoder.varint_u32("answer limit")).transpose()?;
             let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(&mut decoder)?) };
             let request = RequestBytes { kind, bytes: decoder.rest(), guard };
-            (Body::Commit(Box::new(decode_commit(&mut decoder, session)?)), request)
+            (Body::Commit(Box::new(decode_commit(&mut decoder, session, limit)?)), request)
         } else {
             (decode_other(&mut decoder, kind)?, RequestBytes { kind, bytes: Bytes::new(), guard: None })
         };
@@ -261,6 +266,7 @@ impl Command {
             [VERSION, TXN_OF_RENEWALS | AWAITED_TXN, ..] => LEVEL_OF_RENEWALS,
             [VERSION, SET_TIME_OFFSET, ..] => LEVEL_OF_TIME_OFFSETS,
             [VERSION, PART | COMMIT, ..] => LEVEL_OF_LARGE_WRITES,
+            [VERSION, COMMIT_WITH_RESULTS, ..] => LEVEL_OF_HEADS,
             _ => u8::MAX,
         }
     }
@@ -374,6 +380,7 @@ impl Body {
             Self::Scan => SCAN,
             Self::SetTimeOffset(_) => SET_TIME_OFFSET,
             Self::Part(_) => PART,
+            Self::Commit(commit) if commit.answer_bytes_max.is_some() => COMMIT_WITH_RESULTS,
             Self::Commit(_) => COMMIT,
         }
     }

@@ -1,17 +1,20 @@
 //! What the engines must know about rows to store them well: which ones are history, which ones can have their value
 //! in a value file, and which ones are no longer needed.
 //!
-//! A row of a map that is *large* goes to a value file as a whole, and the table gets a *pointer*. Only the engine sees
-//! that. The versioned map [files](crate::Engine::file_value) its values itself, and keeps the addresses in its rows,
+//! A row of a map that is *large* goes to a value file as a whole, and the table gets a *pointer*. From
+//! [`LEVEL_OF_HEADS`] on, the start of the row follows the pointer, and overrides the start in the file. So the state
+//! machine can look at a key, change its expiry and rename it without its value; see [`super::Head`].
+//!
+//! The versioned map [files](crate::Engine::file_value) its values itself, and keeps the addresses in its rows,
 //! because a value moves from one row to another when it is replaced.
 
-use bytes::{Buf, BufMut, Bytes};
+use bytes::{Buf, BufMut, Bytes, BytesMut};
 
 use super::DecodeError;
 use super::table::{self, CURRENT, DELETED, HISTORY, MAP, ROWS_OF_MAPS};
 use super::versioned::{Holder, key as row_key};
 use crate::address::Address;
-use crate::level::LEVEL_OF_VALUE_FILES;
+use crate::level::{LEVEL_OF_HEADS, LEVEL_OF_VALUE_FILES};
 use crate::versioned::{Counters, FILED_BYTES_MIN, Position, Value};
 
 /// Rows of maps go to value files from this size on. A smaller one costs merges less than its reads would lose.
@@ -19,7 +22,10 @@ const LARGE_ROW_BYTES: usize = 1024;
 
 /// The start of a pointer. No row of a map has it, since its revision would be impossible.
 const POINTER_TAG: [u8; 8] = [u8::MAX; 8];
-const POINTER_BYTES: usize = 20;
+pub(super) const POINTER_BYTES: usize = 20;
+/// How much of a row follows its pointer: the longest header, and the start of the value, which has the type of a Redis
+/// key and the time of its timer.
+const START_BYTES: usize = 24 + 32;
 
 const HISTORY_KEY_BYTES: usize = 17;
 
@@ -53,13 +59,13 @@ pub(crate) fn parts_of(start: &[u8], end: &[u8]) -> impl Iterator<Item = Part> +
     has_rows.then_some(Part::Rows).into_iter().chain(has_history.then_some(Part::History))
 }
 
-/// Whether the feature level in this row of [`super::Applied`] allows value files.
-pub(crate) fn has_value_files(applied: &[u8]) -> bool {
-    applied.first().is_some_and(|level| *level >= LEVEL_OF_VALUE_FILES)
+/// The feature level in a row of [`super::Applied`].
+pub(crate) fn level_in(applied: &[u8]) -> u8 {
+    applied.first().copied().unwrap_or_default()
 }
 
-pub(crate) fn is_large_map_row(key: &[u8], row: &[u8]) -> bool {
-    row.len() >= LARGE_ROW_BYTES && table::is_of_map(key)
+pub(crate) fn is_large_map_row(level: u8, key: &[u8], row: &[u8]) -> bool {
+    level >= LEVEL_OF_VALUE_FILES && row.len() >= LARGE_ROW_BYTES && table::is_of_map(key)
 }
 
 /// Whether the row is that of a key, an element, or a version that a compaction has made obsolete.
@@ -67,21 +73,53 @@ pub(crate) fn may_have_filed_value(key: &[u8]) -> bool {
     table::is_of_map(key) || key.first().is_some_and(|table| [CURRENT, DELETED].contains(table))
 }
 
-pub(crate) fn pointer(address: Address) -> [u8; POINTER_BYTES] {
-    let mut pointer = [0; POINTER_BYTES];
-    let mut out = &mut pointer[..];
+pub(super) fn put_pointer(out: &mut impl BufMut, address: Address) {
     out.put_slice(&POINTER_TAG);
     out.put_u64_le(address.start);
     out.put_u32_le(address.bytes);
+}
+
+/// What the table gets for a large row that is filed at this address.
+pub(crate) fn pointer(level: u8, address: Address, row: &[u8]) -> Vec<u8> {
+    let mut pointer = Vec::with_capacity(POINTER_BYTES + START_BYTES);
+    put_pointer(&mut pointer, address);
+    if level >= LEVEL_OF_HEADS {
+        pointer.put_slice(&row[..START_BYTES]);
+    }
     pointer
 }
 
 /// The address in a stored row, if it is a pointer.
 pub(crate) fn pointer_of(key: &[u8], stored: &[u8]) -> Option<Address> {
-    let mut rest = stored
-        .strip_prefix(&POINTER_TAG)
-        .filter(|_| stored.len() == POINTER_BYTES && table::is_of_map(key))?;
-    Some(Address { start: rest.get_u64_le(), bytes: rest.get_u32_le() })
+    address_in(stored).filter(|_| table::is_of_map(key))
+}
+
+/// Like [`pointer_of`], if the start of the row is missing.
+pub(crate) fn bare_pointer_of(key: &[u8], stored: &[u8]) -> Option<Address> {
+    pointer_of(key, stored).filter(|_| stored.len() == POINTER_BYTES)
+}
+
+/// Like [`pointer_of`], for a row that is known to belong to a map.
+pub(crate) fn address_in(stored: &[u8]) -> Option<Address> {
+    let mut rest = stored.strip_prefix(&POINTER_TAG)?;
+    Some(Address { start: rest.try_get_u64_le().ok()?, bytes: rest.try_get_u32_le().ok()? })
+}
+
+/// A stored row of a map without its pointer, if it has one.
+pub(crate) fn start_of(mut stored: Bytes) -> Bytes {
+    stored.advance(address_in(&stored).map_or(0, |_| POINTER_BYTES));
+    stored
+}
+
+/// The row that a pointer stands for, from the one in the file.
+pub(crate) fn row_of(pointer: &[u8], filed: Bytes) -> Bytes {
+    let start = &pointer[POINTER_BYTES..];
+    if filed.starts_with(start) {
+        return filed;
+    }
+    let mut row = BytesMut::from(filed);
+    row.iter_mut().zip(start).for_each(|(byte, newer)| *byte = *newer);
+    row.freeze()
 }
 
 /// Moves the value in a row of a snapshot to a value file, if the versioned map would have put it there.

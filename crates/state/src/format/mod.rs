@@ -9,6 +9,7 @@ mod answer;
 mod block;
 mod command;
 mod elements;
+mod head;
 pub(crate) mod layout;
 mod operation;
 mod row;
@@ -21,6 +22,7 @@ pub use answer::{decode_result, encode_result};
 pub(crate) use block::{Block, OpenBlock};
 pub use command::{DecodedCommand, RequestBytes};
 pub use elements::{ELEMENT_NAME_BYTES_MAX, ElementChanges};
+pub(crate) use head::Head;
 pub(crate) use row::{
     Applied, MapIdRow, MapRow, SessionRow, decode_element_id_count, decode_member, decode_member_address_row,
     decode_membership, decode_record, decode_scanned, encode_element_id_count, encode_member,

@@ -133,7 +133,7 @@ impl MapRow {
         size_of::<u64>() * (2 + usize::from(self.elements.is_some())) + self.value.len()
     }
 
-    pub(crate) fn put(&self, out: &mut BytesMut) {
+    pub(crate) fn put(&self, out: &mut impl BufMut) {
         out.put_u64_le(self.revision.0 | self.elements.map_or(0, |_| Self::HAS_ELEMENTS));
         out.put_u64_le(self.deadline_ms.map_or(0, NonZeroU64::get));
         if let Some(id) = self.elements {

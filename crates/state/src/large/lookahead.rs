@@ -12,7 +12,7 @@ use foldhash::fast::RandomState;
 use crate::command::{Part, StageId};
 use crate::engine::{Engine, RowChange};
 use crate::error::StateError;
-use crate::format::{Block, Decoder, MapRow, put_varint, table};
+use crate::format::{Block, Decoder, Head, put_varint, table};
 use crate::map_name::MapId;
 use crate::overlay::Overlay;
 use crate::request::{Condition, Expected, Operation};
@@ -24,7 +24,7 @@ const CHANGED_MAX: usize = 3 << 20;
 
 #[derive(Default)]
 pub(crate) struct Lookahead {
-    /// For each item of a part, its row after a length, which is 0 if the key was absent.
+    /// For each item of a part, its head after a length, which is 0 if the key was absent.
     rows: BTreeMap<(StageId, u32), (MapId, Bytes)>,
     rows_bytes: usize,
     /// The hashes of the keys that have changed since `rows` was last empty. A collision only costs a read.
@@ -51,11 +51,11 @@ impl Lookahead {
             if self.rows_bytes + rows.len() > ROWS_BYTES_MAX {
                 break;
             }
-            let row = overlay.get(&table::map_key(map, key))?.map(MapRow::decode).transpose()?;
-            let row = row.map(|row| if needs_value { row } else { MapRow { value: Bytes::new(), ..row } });
-            put_varint(&mut rows, row.as_ref().map_or(0, MapRow::bytes) as u64);
-            if let Some(row) = row {
-                row.put(&mut rows);
+            let head = overlay.head(&table::map_key(map, key))?;
+            let head = head.map(|head| if needs_value { head } else { head.without_value().into() });
+            put_varint(&mut rows, head.as_ref().map_or(0, Head::bytes) as u64);
+            if let Some(head) = head {
+                head.put(&mut rows);
             }
         }
         self.rows_bytes += rows.len();
@@ -103,12 +103,12 @@ fn read_of_condition(condition: &Condition) -> (&Bytes, bool) {
 
 fn read_of_operation(operation: &Operation) -> (&Bytes, bool) {
     let needs_value = match operation {
-        Operation::Extend(_) | Operation::ExpireAt(_) | Operation::Add(_) | Operation::Rename(_) => true,
-        Operation::Put(_)
-        | Operation::Delete(_)
-        | Operation::Elements(_)
-        | Operation::Get(_)
-        | Operation::Publish(_) => false,
+        Operation::Get(_)
+        | Operation::Extend(_)
+        | Operation::ExpireAt(_)
+        | Operation::Add(_)
+        | Operation::Rename(_) => true,
+        Operation::Put(_) | Operation::Delete(_) | Operation::Elements(_) | Operation::Publish(_) => false,
     };
     (operation.key(), needs_value)
 }

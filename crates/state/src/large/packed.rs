@@ -17,7 +17,8 @@ const BLOCK_ITEMS_MAX: usize = 2048;
 const INLINE_BYTES_MAX: usize = 1 << 20;
 const INLINE_ITEMS_MAX: usize = 10_000;
 
-/// A transaction of any size, which is encoded while it is built. Its operations return no results.
+/// A transaction of any size, which is encoded while it is built. Its operations return no results,
+/// unless its [commit](Commit::answer_bytes_max) asks for them.
 #[derive(Clone, Debug, Default)]
 pub struct PackedTxn {
     conditions: BlockList,
@@ -126,7 +127,7 @@ impl PackedTxn {
         // The names of records and of the versioned map could not be decoded.
         let map = if map.is_default() { map } else { MapName::new(map.as_str())? };
         let (grows, is_renewal) = (self.grows && !self.is_allowed_on_full_disk, self.is_renewal);
-        Ok(Commit { map, session: None, grows, is_renewal, blocks: Blocks::Inline(self.into_blocks()) })
+        Ok(Commit { map, session: None, grows, is_renewal, answer_bytes_max: None, blocks: Blocks::Inline(self.into_blocks()) })
     }
 }
 
@@ -141,6 +142,7 @@ impl From<Write> for Commit {
             session,
             grows,
             is_renewal: false,
+            answer_bytes_max: None,
             blocks: Blocks::Inline(vec![block]),
         }
     }

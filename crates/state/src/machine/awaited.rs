@@ -5,7 +5,7 @@ use bytes::Bytes;
 use super::StateMachine;
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::{Applied, MapRow};
+use crate::format::{Applied, Head};
 use crate::lookup::read_compared;
 use crate::map_name::MapId;
 use crate::overlay::Overlay;
@@ -75,7 +75,8 @@ impl<E: Engine> StateMachine<E> {
                 continue;
             }
             let needs_join = row.is_some_and(whole_hash::may_be_small) && self.awaited.expects_hash(map, key);
-            let row = row.cloned().map(MapRow::decode).transpose()?.filter(|row| row.is_live(expiry));
+            let head = row.cloned().map(Head::decode).transpose()?.filter(|head| head.start.is_live(expiry));
+            let row = head.map(|head| overlay.row_of(head)).transpose()?;
             if needs_join {
                 hashes.extend(row.clone().map(|row| (map.clone(), key.to_vec(), row)));
             }

@@ -1,21 +1,21 @@
 //! Collects the changes of an entry for watchers. Nothing here affects the replicated state.
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use raftmap_raft::LogIndex;
 
 use super::StateMachine;
 use crate::engine::Engine;
 use crate::error::StateError;
-use crate::format::{Applied, MapRow};
+use crate::format::{Applied, Head, layout};
 use crate::overlay::Overlay;
 use crate::watch::{Change, ChangeKind, KeyChange, Moment};
 use crate::whole_hash::{self, Joiner};
 
-/// The limit for the joined hashes of one entry. Watchers join the others themselves.
-const JOINED_BYTES_MAX: usize = 8 << 20;
+/// The limit for the values that one entry reads for watchers. They read the others themselves.
+const READ_BYTES_MAX: usize = 8 << 20;
 
 impl<E: Engine> StateMachine<E> {
-    /// Adds the changes of the current entry, with the fields of the small hashes whose values are watched.
+    /// Adds the changes of the current entry, and reads the values that watched rows lack.
     pub(super) fn add_changes(
         &mut self,
         overlay: &mut Overlay<'_, E>,
@@ -29,28 +29,28 @@ impl<E: Engine> StateMachine<E> {
         let is_wanted = |changed: &KeyChange<'_>| with_keys || changed.kind == ChangeKind::Published;
         for changed in overlay.map_changes(&self.maps).filter(is_wanted) {
             let mut change = Change::new(&mut self.change_buffer, at, offset, changed);
-            change.needs_join = joiner.is_active()
-                && changed.kind == ChangeKind::Set
-                && changed.row.is_some_and(whole_hash::may_be_small);
-            if change.needs_join && self.changes.watched().covers(changed.map, changed.key, log_time_ms) {
+            let lacks_value =
+                |row: &Bytes| layout::address_in(row).is_some() || (joiner.is_active() && whole_hash::may_be_small(row));
+            change.lacks_value = changed.kind == ChangeKind::Set && changed.row.is_some_and(lacks_value);
+            if change.lacks_value && self.changes.watched().covers(changed.map, changed.key, log_time_ms) {
                 watched.push((changes.len(), changed.map.clone()));
             }
             changes.push(change);
         }
-        let mut joined_bytes = 0;
+        let mut read_bytes = 0;
         for (nth, map) in watched {
-            if joined_bytes >= JOINED_BYTES_MAX || !joiner.is_active() {
+            if read_bytes >= READ_BYTES_MAX || !joiner.is_active() {
                 break;
             }
             let (key, row) = changes[nth].parts();
-            let mut joined = BytesMut::new();
-            joiner.in_overlay(overlay, MapRow::decode(row)?)?.put(&mut joined);
-            let row = joined.freeze();
-            joined_bytes += row.len();
+            let (row, mut whole) = (overlay.row_of(Head::decode(row)?)?, BytesMut::new());
+            joiner.in_overlay(overlay, row)?.put(&mut whole);
+            let row = whole.freeze();
+            read_bytes += row.len();
             let changed = KeyChange { kind: ChangeKind::Set, map: &map, key: &key, row: Some(&row) };
             changes[nth] = Change::new(&mut self.change_buffer, at, offset, changed);
         }
-        overlay.add_bytes(joined_bytes);
+        overlay.add_bytes(read_bytes);
         Ok(())
     }
 

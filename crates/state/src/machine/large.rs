@@ -103,7 +103,7 @@ impl<E: Engine> StateMachine<E> {
     fn apply_blocks(
         &mut self,
         step: &mut Step<'_, '_, E>,
-        Commit { map, blocks, .. }: Commit,
+        Commit { map, blocks, answer_bytes_max, .. }: Commit,
         tag: Option<(SessionTag, u128)>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let index = step.index;
@@ -128,7 +128,7 @@ impl<E: Engine> StateMachine<E> {
         let changes_before = step.overlay.entry_changes();
         let result = self.change_map(step, map, tag, |map, lookahead| {
             let id = map.id;
-            map.write_blocks(|overlay| {
+            map.write_blocks(answer_bytes_max, |overlay| {
                 let changes = overlay.entry_changes() - changes_before;
                 if changes > 0 && !std::mem::replace(&mut has_reserved, true) {
                     overlay.reserve(changes.saturating_mul(remaining.parts()).min(RESERVED_ROWS_MAX));

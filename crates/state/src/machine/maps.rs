@@ -39,7 +39,7 @@ impl<E: Engine> StateMachine<E> {
     ) -> Result<(), StateError> {
         overlay.order_maps();
         for (name, id) in self.maps.choose(index, CHECKED_PER_NEW_MAP) {
-            if overlay.first_rows(&table::map_key(id, &[]), &table::map_end(id), 1)?.is_empty() {
+            if overlay.keys(&table::map_key(id, &[]), &table::map_end(id)).next().transpose()?.is_none() {
                 overlay.remove(table::name_key(&name));
                 self.maps.remove(&name);
             }
@@ -102,9 +102,9 @@ impl<E: Engine> StateMachine<E> {
                 rows.push((row_key?, blank.clone()));
             }
         } else {
-            for row in overlay.range(&start, &end).take(max + 1) {
-                let (row_key, value) = row?;
-                rows.push((row_key, MapRow { value: Bytes::new(), ..MapRow::decode(value)? }));
+            for row in overlay.heads(&start, &end).take(max + 1) {
+                let (row_key, head) = row?;
+                rows.push((row_key, head.without_value()));
             }
         }
         let next = if rows.len() > max { rows.pop() } else { None };

@@ -89,6 +89,7 @@ impl<E: Engine> StateMachine<E> {
             level: self.applied.level,
             any_elements: self.maps.any_elements,
             earlier_row: None.into(),
+            returns_values: false,
             joiner: Joiner::default(),
         };
         let mut result = change(&mut map, &self.lookahead)?;

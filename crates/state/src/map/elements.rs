@@ -20,8 +20,8 @@ impl<E: Engine> MapStep<'_, '_, E> {
     pub(super) fn change_elements(&mut self, entry: ElementsEntry) -> Result<(), StateError> {
         let ElementsEntry { key, value, changes } = entry;
         let row_key = table::map_key(self.id, &key);
-        let old = self.row(&row_key)?;
-        let live = old.as_ref().filter(|row| row.is_live(self.expiry));
+        let old = self.head(&row_key)?;
+        let live = old.as_ref().map(|old| &old.start).filter(|row| row.is_live(self.expiry));
         let elements = match live.and_then(|row| row.elements) {
             Some(id) => id,
             None => self.overlay.allocate_elements_id()?,
@@ -43,7 +43,7 @@ impl<E: Engine> MapStep<'_, '_, E> {
         Ok(())
     }
 
-    /// A rename rewrites a value, but does not return it. So a tiny request could fill the memory of all servers.
+    /// A rename may copy a value, but does not return it. So a tiny request could fill the memory of all servers.
     pub(super) fn check_rename(&self, operation: &Operation, changed_bytes: usize) -> Result<(), WriteError> {
         if changed_bytes > RENAMED_BYTES_MAX
             && self.level >= LEVEL_OF_LARGE_WRITES
@@ -57,13 +57,12 @@ impl<E: Engine> MapStep<'_, '_, E> {
     /// Moves the value, expiry and elements of a key to another one, which is replaced.
     pub(super) fn rename(&mut self, RenameEntry { key, to }: RenameEntry) -> Result<(), StateError> {
         let row_key = table::map_key(self.id, &key);
-        let live = self.row(&row_key)?.filter(|row| row.is_live(self.expiry));
-        let Some(row) = live.filter(|_| key != to) else { return Ok(()) };
+        let Some(mut head) = self.live_head(&row_key)?.filter(|_| key != to) else { return Ok(()) };
         self.overlay.remove(row_key);
-        self.move_deadline(&key, row.deadline_ms, None);
+        self.move_deadline(&key, head.start.deadline_ms, None);
         let target_key = table::map_key(self.id, &to);
-        let replaced = self.row(&target_key)?;
-        self.set(&to, target_key, replaced.as_ref(), &MapRow { revision: self.index, ..row });
-        Ok(())
+        let replaced = self.head(&target_key)?;
+        head.start.revision = self.index;
+        self.set_head(&to, target_key, replaced.as_ref(), head)
     }
 }

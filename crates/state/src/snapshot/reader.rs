@@ -34,7 +34,7 @@ trait SharedView: Send + Sync {
 
 impl<S: Snapshot> SharedView for Arc<S> {
     fn has_row(&self, key: &[u8]) -> Result<bool, EngineError> {
-        Ok(self.get(key)?.is_some())
+        Ok(self.head(key)?.is_some())
     }
 
     fn rows_from(&self, start: &[u8]) -> PortableRows {

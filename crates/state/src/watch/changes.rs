@@ -47,7 +47,7 @@ pub(crate) struct KeyChange<'a> {
     pub(crate) kind: ChangeKind,
     pub(crate) map: &'a MapName,
     pub(crate) key: &'a [u8],
-    /// The new row, or the message.
+    /// The [head](crate::format::Head) of the new row, or the message.
     pub(crate) row: Option<&'a Bytes>,
 }
 
@@ -63,8 +63,8 @@ impl KeyChange<'_> {
 pub(crate) struct Change {
     pub(crate) at: Moment,
     pub(crate) kind: ChangeKind,
-    /// Whether the row has only the header of a hash that may be [small](crate::whole_hash).
-    pub(crate) needs_join: bool,
+    /// Whether the row is a pointer, or has only the header of a hash that may be [small](crate::whole_hash).
+    pub(crate) lacks_value: bool,
     /// The time offset for the expiry time in the row.
     pub(crate) offset: TimeOffset,
     /// The length of [`map_prefix`].
@@ -107,7 +107,7 @@ impl Change {
         Self {
             at,
             kind,
-            needs_join: false,
+            lacks_value: false,
             offset,
             map_bytes,
             key_bytes: key.len(),

@@ -19,7 +19,7 @@ const STEP_CHANGES: usize = 256;
 /// What a [`Feed`] returns.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Fed {
-    /// The next changes, in the order of the log. There may be none.
+    /// The next changes, in the order of the log. There may be none. Only messages are sure to have their values.
     Changes(Vec<MapChange>),
     /// Some changes are lost.
     Gap,

@@ -4,7 +4,7 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::changes::{Change, ChangeKind};
-use crate::format::{DecodeError, MapRow};
+use crate::format::{DecodeError, Head};
 use crate::limits::{ANSWER_BASE_BYTES, result_bytes};
 use crate::record::Record;
 use crate::whole_hash::SMALL_BYTES_MAX;
@@ -55,8 +55,8 @@ pub struct WatchPage {
 /// A page under construction.
 pub(super) struct Draft {
     pub(super) changes: Vec<MapChange>,
-    /// The positions of the changes whose hashes must still be joined.
-    pub(super) unjoined: Vec<usize>,
+    /// The positions of the changes whose values must still be read.
+    pub(super) unread: Vec<usize>,
     keys_only: bool,
     bytes: u64,
     bytes_max: u64,
@@ -68,7 +68,7 @@ impl Draft {
     pub(super) fn new(keys_only: bool, bytes_max: u64) -> Self {
         Self {
             changes: Vec::new(),
-            unjoined: Vec::new(),
+            unread: Vec::new(),
             keys_only,
             bytes: ANSWER_BASE_BYTES,
             bytes_max,
@@ -93,31 +93,32 @@ impl Draft {
     /// Adds a change. Returns `false` if it does not fit; the first one always fits.
     pub(super) fn push_change(&mut self, change: &Change) -> Result<bool, DecodeError> {
         let expired_ms = change.at.expired_ms;
-        let needs_join = change.needs_join && !self.keys_only;
-        let change = self.map_change(change)?;
-        let bytes = result_bytes(Some(&change.record)) + if needs_join { SMALL_BYTES_MAX as u64 } else { 0 };
+        let lacks_value = change.lacks_value && !self.keys_only;
+        let (change, cut_bytes) = self.map_change(change)?;
+        let unread_bytes = if lacks_value { cut_bytes.unwrap_or(SMALL_BYTES_MAX) } else { 0 };
+        let bytes = result_bytes(Some(&change.record)) + unread_bytes as u64;
         if bytes > self.bytes_left() && !self.changes.is_empty() {
             return Ok(false);
         }
         self.bytes = self.bytes.saturating_add(bytes);
         self.expired_ms = expired_ms;
-        self.unjoined.extend(needs_join.then_some(self.changes.len()));
+        self.unread.extend(lacks_value.then_some(self.changes.len()));
         self.changes.push(change);
         Ok(true)
     }
 
-    fn map_change(&self, change: &Change) -> Result<MapChange, DecodeError> {
-        let (revision, (key, row)) = (change.at.index, change.parts());
+    /// Also returns the size of a value that is in a file.
+    fn map_change(&self, change: &Change) -> Result<(MapChange, Option<usize>), DecodeError> {
+        let (revision, (key, row), mut cut_bytes) = (change.at.index, change.parts(), None);
         let (cause, record) = match change.kind {
             ChangeKind::Deleted | ChangeKind::MapDropped => {
                 (ChangeCause::Deleted, Record { key, ..Record::default() })
             }
             ChangeKind::Expired => (ChangeCause::Expired, Record { key, ..Record::default() }),
             ChangeKind::Set => {
-                let mut row = MapRow::decode(row)?;
-                if self.keys_only {
-                    row.value = Bytes::new();
-                }
+                let head = Head::decode(row)?;
+                cut_bytes = head.is_cut().then(|| head.value_bytes());
+                let row = if self.keys_only { head.without_value() } else { head.start };
                 let cause = if row.revision == revision { ChangeCause::Put } else { ChangeCause::Extended };
                 (cause, row.into_record(key, change.offset))
             }
@@ -126,7 +127,7 @@ impl Draft {
                 (ChangeCause::Published, Record { key, value, revision, expires_at_ms: None })
             }
         };
-        Ok(MapChange { revision, cause, record })
+        Ok((MapChange { revision, cause, record }, cut_bytes))
     }
 
     /// Adds current records of the map.

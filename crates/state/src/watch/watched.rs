@@ -1,4 +1,4 @@
-//! The keys whose values are watched at this server. Only their hashes are joined when they change.
+//! The keys whose values are watched at this server. Only their values are read when they change.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -129,8 +129,8 @@ impl Watcher {
         bytes_max: u64,
     ) -> Result<Option<WatchPage>, StateError> {
         let Some((mut draft, mut is_complete)) = self.draft(reader, bytes_max)? else { return Ok(None) };
-        if is_complete && !draft.unjoined.is_empty() {
-            is_complete = reader.join_hashes(&self.map, &mut draft.changes, &draft.unjoined)?;
+        if is_complete && !draft.unread.is_empty() {
+            is_complete = reader.read_values_of(&self.map, &mut draft.changes, &draft.unread)?;
         }
         Ok(Some(self.finish(reader.changes(), draft, is_complete)))
     }
@@ -147,7 +147,7 @@ impl Watcher {
         }
         let before = (self.position, self.at);
         match self.draft(reader, bytes_max) {
-            Ok(Some((draft, true))) if !draft.unjoined.is_empty() => {
+            Ok(Some((draft, true))) if !draft.unread.is_empty() => {
                 (self.position, self.at) = before;
                 None
             }
@@ -265,7 +265,7 @@ impl Watcher {
         let of_whole_entries = draft.changes.partition_point(|change| change.revision <= self.position.index);
         if of_whole_entries > 0 {
             draft.changes.truncate(of_whole_entries);
-            draft.unjoined.retain(|nth| *nth < of_whole_entries);
+            draft.unread.retain(|nth| *nth < of_whole_entries);
             self.position = Position { index: self.at.index, part: 0 };
         }
     }

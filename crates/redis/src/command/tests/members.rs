@@ -20,8 +20,12 @@ impl Source for Weighing {
         self.0.level()
     }
 
-    fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
-        self.0.get(database, key)
+    fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
+        self.0.head(database, key)
+    }
+
+    fn read(&self, value: &UnreadValue) -> Bytes {
+        self.0.read(value)
     }
 
     fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {

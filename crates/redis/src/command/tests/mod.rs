@@ -15,7 +15,7 @@ use bytes::Bytes;
 use raftmap::state::live::{Body, Command};
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{
-    ElementsId, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, Record, StateMachine,
+    ElementsId, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, KeyHead, StateMachine, UnreadValue,
     Txn, Write, WriteRequest,
 };
 use raftmap_raft::{Entry, GroupId, Payload, Term};
@@ -425,8 +425,12 @@ impl Source for Counting {
         LEVEL
     }
 
-    fn get(&self, database: usize, key: &Bytes) -> Option<(Record, Option<ElementsId>)> {
-        self.0.get(database, key)
+    fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
+        self.0.head(database, key)
+    }
+
+    fn read(&self, value: &UnreadValue) -> Bytes {
+        self.0.read(value)
     }
 
     fn element(&self, id: ElementsId, name: &[u8]) -> Option<Bytes> {

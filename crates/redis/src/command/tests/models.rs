@@ -19,7 +19,7 @@ trait Model: Default {
 }
 
 fn can_be_imported(source: &dyn Source) -> bool {
-    let Some((record, Some(id))) = source.get(0, &KEY.into()) else { return true };
+    let Some(KeyHead { record, elements: Some(id), .. }) = source.head(0, &KEY.into()) else { return true };
     is_complete(&record.value, source.elements(id, (&[], &[u8::MAX]), false))
 }
 

@@ -14,7 +14,7 @@ impl Database {
     /// The number of rows of a key, with those that wait for their removal.
     pub(super) fn rows(&self, key: &'static str) -> usize {
         let source = self.source();
-        let id = source.get(0, &key.into()).and_then(|(_, id)| id);
+        let id = source.head(0, &key.into()).and_then(|head| head.elements);
         id.map_or(0, |id| source.elements(id, (&[], &[u8::MAX]), false).count())
     }
 
