@@ -6,7 +6,7 @@ use http::request::Parts;
 use http::{Method, Response, StatusCode};
 use raftmap::ReadAndWrite;
 use raftmap::front::{HeldMemory, HttpCall};
-use raftmap::observe::health::{self, GrpcHealth};
+use raftmap::observe::health::{self, GrpcHealth, Probe};
 use raftmap_proto::health::health_check_response::ServingStatus;
 use raftmap_proto::health::{HealthCheckRequest, HealthCheckResponse};
 use raftmap_replica::StateHealth;
@@ -92,7 +92,7 @@ pub(crate) async fn page(shared: &Shared, http: &HttpCall, request: &Parts) -> O
             }
         }
         "/health" => {
-            let (status, body) = health::page(&request.uri, shared.node.unready_reason()).await;
+            let (status, body) = health::page(shared.node.probe(Probe::of_health(&request.uri)).await);
             return Some(ReplyBody::whole(status, JSON, body.into()));
         }
         path => {
@@ -131,7 +131,10 @@ async fn run_check(shared: &Shared, http: &HttpCall, check: &str) -> Result<(), 
         "non_learner" if is_learner(shared, &status, status.raft.id) => {
             Err("not supported for learner".to_owned())
         }
-        "serializable_read" => node.versioned_revision().map(drop).map_err(|failure| failure.reason),
+        "serializable_read" => {
+            node.probe(Probe::Live).await?;
+            node.versioned_revision().map(drop).map_err(|failure| failure.reason)
+        }
         "linearizable_read" => match node.unready_reason().await {
             Some(reason) => Err(reason),
             None => node.confirm_read(http.node_call()).await.map_err(|failure| failure.reason),

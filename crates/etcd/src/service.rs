@@ -105,7 +105,7 @@ async fn admit(
     if !matches!(route.method, Method::Authenticate | Method::HealthCheck | Method::HealthWatch) {
         auth::identify(call, &request.headers).await?;
     }
-    if call.requires_leader && !call.shared.is_ready() {
+    if call.requires_leader && !call.shared.becomes_ready().await {
         return Err(error::NO_LEADER);
     }
     call.is_long = route.is_long();

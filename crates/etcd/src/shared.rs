@@ -22,6 +22,9 @@ use crate::error::Error;
 use crate::metrics::CallMeters;
 use crate::url::Url;
 
+/// As long as other calls wait for a leader.
+const LEADER_WAIT: Duration = Duration::from_secs(2);
+
 /// The version of etcd whose API this port serves. Clients choose paths and features by it, and kubeadm refuses old
 /// ones.
 pub(crate) const ETCD_VERSION: &str = "3.7.0";
@@ -120,6 +123,14 @@ impl Shared {
 
     pub(crate) fn is_ready(&self) -> bool {
         *self.ready.borrow()
+    }
+
+    /// Like [`Self::is_ready`], but waits briefly if this server has just started, and may still look for the leader.
+    pub(crate) async fn becomes_ready(&self) -> bool {
+        if !self.is_ready() && self.node.is_starting() {
+            drop(tokio::time::timeout(LEADER_WAIT, self.ready.clone().wait_for(|ready| *ready)).await);
+        }
+        self.is_ready()
     }
 
     /// The header of a response at this revision.

@@ -33,6 +33,7 @@
 //! node dies before it writes the mark that follows ([`Log::mark`]). The log then looks as if this batch had never
 //! existed.
 
+mod applied;
 mod base;
 mod batch;
 mod block;

@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 
 use raftmap_raft::{Base, HardState, LogIndex, LogPosition, Term, Write, WriteId};
 
+use crate::applied::AppliedFile;
 use crate::batch::{self, LogIds, Position, Record};
 use crate::block::BLOCK_BYTES;
 use crate::cut::{Cut, Segments};
@@ -31,6 +32,7 @@ use crate::segment::{Segment, SegmentFolder};
 pub struct Log<D: Disk> {
     shared: Arc<Shared<D>>,
     hard_state: HardStateFile<D>,
+    applied: AppliedFile<D>,
     ids: LogIds,
     options: LogOptions,
     segment: Segment<D>,
@@ -129,6 +131,7 @@ impl<D: Disk> Log<D> {
             }
         }
         let segments = Segments::new(in_use);
+        let (applied_file, applied) = AppliedFile::open(folder.disk.clone(), &folder.path)?;
         let recovered = Recovered {
             hard_state: hard_state.stored().hard_state,
             base: found.base,
@@ -140,11 +143,13 @@ impl<D: Disk> Log<D> {
             identity,
             repair,
             formation: formation::read(&folder.disk, &folder.path)?,
+            applied,
         };
         let segment = folder.open(found.next.generation)?;
         let reuse = Reuse::new(found.next.generation, options);
         let log = Self {
             hard_state,
+            applied: applied_file,
             ids,
             options: options.clone(),
             next: Position { segment_blocks: segment.blocks, ..found.next },
@@ -217,6 +222,14 @@ impl<D: Disk> Log<D> {
             log.marked = true;
             Ok(())
         })
+    }
+
+    /// Durably notes an entry that the state machine has applied, for [`Recovered::applied`].
+    ///
+    /// # Errors
+    /// See [`Self::write`].
+    pub fn record_applied(&mut self, position: LogPosition) -> Result<(), LogError> {
+        self.guarded(|log| log.applied.write(position))
     }
 
     /// Whether to call [`Self::mark`] when the log becomes idle.

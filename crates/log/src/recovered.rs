@@ -31,6 +31,8 @@ pub struct Recovered {
     /// How the server's cluster formed. `None`: unknown, for example because the server joined later or was first
     /// started by an older version.
     pub formation: Option<Formation>,
+    /// The last entry of [`crate::Log::record_applied`], if known. The log may have compacted or lost it.
+    pub applied: Option<LogPosition>,
 }
 
 impl Recovered {

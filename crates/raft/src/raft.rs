@@ -48,6 +48,20 @@ impl Raft {
         Self { core, role, invariants }
     }
 
+    /// At the start: commits the log up to an entry that this node has applied before, if it still has that entry. A
+    /// damaged log may differ before it.
+    pub fn recall_commit(&mut self, applied: LogPosition) {
+        if !self.is_damaged() && self.term_at(applied.index) == Some(applied.term) {
+            self.core.commit_to(applied.index);
+            self.core.apply_without_delay(applied.index);
+        }
+    }
+
+    /// Whether this node may have lost entries that it has acknowledged.
+    pub fn is_damaged(&self) -> bool {
+        self.core.is_damaged()
+    }
+
     pub fn step(&mut self, input: Input) {
         let next = match input {
             Input::Tick => self.role.tick(&mut self.core),

@@ -11,6 +11,8 @@ pub struct ReplicaConfig {
     pub member: Member,
     /// Whether this server belongs to a cluster yet.
     pub join_state: JoinState,
+    /// The entry of the last [`crate::Effect::RecordApplied`] before the start, if known.
+    pub applied_before: Option<raftmap_raft::LogPosition>,
     /// The highest feature level that this version supports; see [`raftmap_state::LEVEL`].
     pub level: u8,
     /// The limits for sessions that this server opens.
@@ -58,6 +60,7 @@ impl ReplicaConfig {
             raft,
             member,
             join_state: JoinState::Joined(None),
+            applied_before: None,
             level: LEVEL,
             session_limits: SessionLimits::default(),
             session_in_use_ms: 60_000,

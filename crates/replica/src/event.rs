@@ -13,7 +13,9 @@ use crate::formation::{FormationWait, Joined};
 use crate::member_call::MemberCall;
 use crate::peer::PeerBatch;
 use crate::peers::RefusalKind;
+use crate::stalls::Stall;
 use crate::view::StateView;
+use crate::vitals::StateSize;
 
 /// The clocks, read once for all events that are processed together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -97,8 +99,12 @@ pub enum Event {
     SnapshotReady(Snapshot),
     /// [`Effect::FetchSnapshot`] failed.
     SnapshotFailed,
-    /// The disk space was measured.
+    /// The disk space was measured. That must happen about once a second.
     Space(DiskSpace),
+    /// The result of [`Effect::Probe`].
+    Probed(StateSize),
+    /// The files of [`Effect::DropState`] are deleted.
+    StateDropped,
     /// Transfers leadership without failing requests, if this server is the leader. Ends when this server becomes a
     /// follower, or with a [`Notice::Raft`] about a failed transfer. Nothing happens if no server can take over.
     TransferLeadership {
@@ -197,6 +203,14 @@ pub enum RequestKind {
 pub enum Effect {
     /// Write this to the log and sync, then report [`Event::Persisted`]. Waiting writes may share a sync.
     Write(raftmap_raft::Write),
+    /// Pass this to [`raftmap_log::Log::record_applied`], before any later [`Self::Write`].
+    RecordApplied(LogPosition),
+    /// Read something from the disk, past all caches and after earlier [fetches](Self::Fetch). Then report
+    /// [`Event::Probed`].
+    Probe,
+    /// Delete the state machine and the damaged ones that were set aside, then report [`Event::StateDropped`]. The next
+    /// start must find an empty one.
+    DropState,
     /// Send messages to another server, if it is connected. They may get lost.
     Send { to: NodeId, batch: PeerBatch },
     /// Apply these entries, then report [`Event::Applied`].
@@ -418,6 +432,15 @@ pub enum Notice {
     SpaceLow(DiskSpace),
     /// There is enough disk space again.
     SpaceEnough(DiskSpace),
+    /// A stage of this server makes no progress.
+    Stalled(Stall),
+    /// All stages work again.
+    StallEnded,
+    /// This server deletes its outdated state, because a snapshot does not fit beside it.
+    StateGivenUp {
+        /// About how large the snapshot is.
+        copy_bytes: u64,
+    },
     /// This leader transfers leadership to a server with a better disk.
     GivingWay {
         to: NodeId,

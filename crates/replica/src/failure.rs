@@ -68,10 +68,10 @@ pub enum Reason {
          (docs/troubleshooting.md, \"Data differs\")"
     )]
     StatesDiffer,
-    /// The disk is nearly full, and the request would make the map larger.
+    /// The disk of the leader, or of a server that the majority needs, is nearly full, and the request would make the map larger.
     #[error(
-        "the disk is nearly full: {free_bytes} bytes are free, {reserve_bytes} are required; free some space, delete keys, or \
-         lower --space-reserve-mib"
+        "the disk is nearly full: {free_bytes} bytes are free, {reserve_bytes} are required (`raftmap status` shows \
+         where); free some space, delete keys, or lower --space-reserve-mib"
     )]
     DiskFull {
         free_bytes: u64,

@@ -1,11 +1,15 @@
 //! Decides when a leader gives way to a server with a better disk.
 //!
 //! A leader is unfit if its disk is nearly full, or if a follower keeps acknowledging entries long before the leader
-//! has synced them. It then asks its followers whether they have room, and transfers leadership to one that has.
+//! has synced them. It then asks its followers whether they have room, and transfers leadership to one that has. A
+//! leader that is [stuck](crate::stalls), or applies entries far more slowly than a follower, knows from their
+//! [reports](crate::vitals) who can take over.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use raftmap_raft::{LogIndex, Membership, NodeId};
+
+use crate::stalls::Stall;
 
 /// The least time between two comparisons of the disks.
 const SAMPLE_INTERVAL_MS: u64 = 250;
@@ -15,6 +19,9 @@ const SAMPLES: u32 = 20;
 /// A follower wins a comparison if the leader takes this many times as long, and at least [`SLOW_MS`].
 const SLOWER_TIMES: u64 = 4;
 const SLOW_MS: u64 = 5;
+/// A leader has more to do than a follower, so it must apply this many times more slowly, for so many seconds in a row.
+const APPLIES_SLOWER_TIMES: u64 = 8;
+const APPLIES_SLOWLY_WINDOWS: u32 = 5;
 
 /// How often an unfit leader asks its followers.
 const ASK_INTERVAL_MS: u64 = 500;
@@ -32,6 +39,10 @@ pub enum Unfit {
         "its disk is slow: a write to the log took {write_ms} ms, at least {SLOWER_TIMES} times as long as there"
     )]
     DiskSlow { write_ms: u64 },
+    #[error("it applies entries at least {APPLIES_SLOWER_TIMES} times more slowly than that server")]
+    AppliesSlowly,
+    #[error("{0}")]
+    Stalled(Stall),
 }
 
 /// A transfer that this server began because of its disk.
@@ -64,6 +75,8 @@ struct Findings {
     /// The commit index at the last question, and the followers that have answered that they have room.
     asked_at: LogIndex,
     with_room: BTreeSet<NodeId>,
+    /// For how many windows in a row a follower has applied much faster.
+    slow_windows: u32,
 }
 
 #[derive(Debug, Default)]
@@ -108,7 +121,10 @@ impl Fitness {
 
     /// Whether a tick may lead to a question.
     pub(crate) fn needs_ticks(&self, is_full: bool) -> bool {
-        is_full || self.term.probe.is_some() || self.term.wins.keys().any(|id| self.is_faster(*id))
+        is_full
+            || self.applies_slowly()
+            || self.term.probe.is_some()
+            || self.term.wins.keys().any(|id| self.is_faster(*id))
     }
 
     /// Whether to ask the followers now if they have room.
@@ -137,25 +153,48 @@ impl Fitness {
     ) -> Option<(NodeId, Unfit)> {
         let Findings { with_room, asked_at, write_ms, .. } = &self.term;
         let has_room = |id| if id == own { !is_full } else { with_room.contains(&id) };
-        if self.is_paused(is_full, now_ms) || !membership.is_quorum(has_room) {
+        if !membership.is_quorum(has_room) {
             return None;
         }
         let mut fit = ready.filter(|(id, matched)| has_room(*id) && matched >= asked_at);
         let (to, _) = fit.find(|(id, _)| is_full || self.is_faster(*id))?;
         let reason = if is_full { Unfit::DiskFull } else { Unfit::DiskSlow { write_ms: *write_ms } };
+        self.gives_way(reason, now_ms).then_some((to, reason))
+    }
+
+    /// Whether a follower with this [speed](crate::Vitals::apply_ns) is much faster.
+    pub(crate) fn applies_faster(follower_ns: u64, own_ns: u64) -> bool {
+        follower_ns > 0 && follower_ns.saturating_mul(APPLIES_SLOWER_TIMES) <= own_ns
+    }
+
+    /// Counts a window of the speed of applying.
+    pub(crate) fn applied_slowly(&mut self, is_slow: bool) {
+        self.term.slow_windows = if is_slow { self.term.slow_windows + 1 } else { 0 };
+    }
+
+    pub(crate) fn applies_slowly(&self) -> bool {
+        self.term.slow_windows >= APPLIES_SLOWLY_WINDOWS
+    }
+
+    /// Whether a transfer for this reason may begin now. If so, the next one has to wait.
+    pub(crate) fn gives_way(&mut self, reason: Unfit, now_ms: u64) -> bool {
+        let is_urgent = matches!(reason, Unfit::DiskFull | Unfit::Stalled(_));
+        if self.is_paused(is_urgent, now_ms) {
+            return false;
+        }
         self.paused_until_ms = now_ms + PAUSE_MS;
-        if !is_full {
+        if !is_urgent {
             self.slow_pause_ms = (2 * self.slow_pause_ms).clamp(PAUSE_MS, SLOW_PAUSE_MAX_MS);
         }
-        Some((to, reason))
+        true
     }
 
     fn is_faster(&self, follower: NodeId) -> bool {
         self.term.wins.get(&follower).is_some_and(|wins| wins.count_ones() >= WINS_MIN)
     }
 
-    fn is_paused(&self, is_full: bool, now_ms: u64) -> bool {
-        now_ms < self.paused_until_ms + if is_full { 0 } else { self.slow_pause_ms }
+    fn is_paused(&self, is_urgent: bool, now_ms: u64) -> bool {
+        now_ms < self.paused_until_ms + if is_urgent { 0 } else { self.slow_pause_ms }
     }
 }
 

@@ -1,4 +1,4 @@
-//! Decides when a server sends the digests of its state without other messages.
+//! Decides when a server sends its vitals, and the digests of its state without other messages.
 
 use raftmap_raft::LogIndex;
 

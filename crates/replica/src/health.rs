@@ -32,7 +32,7 @@ pub enum StateHealth {
     },
     /// A quorum has another state, or this one cannot be read. The server waits for a snapshot from another one.
     Quarantined,
-    /// The state was missing or incomplete at the start. The server waits for a snapshot from another one.
+    /// The state was missing or incomplete at the start, or was deleted for its space. The server waits for a snapshot.
     Lost,
 }
 
@@ -285,6 +285,19 @@ impl StateCheck {
             Usable::Yes | Usable::Lost => true,
         };
         is_trusted && !self.digests.is_stateless(id)
+    }
+
+    /// Called when the state is deleted to make room for a snapshot.
+    pub(crate) fn give_up(&mut self) {
+        if self.usable == Usable::Yes {
+            self.usable = Usable::Lost;
+            // It is not disputed, so this reports nothing.
+            self.forget_own(&mut Vec::new());
+        }
+    }
+
+    pub(crate) fn is_installing(&self) -> bool {
+        self.installing
     }
 
     pub(crate) fn snapshot_requested(&mut self) {

@@ -83,16 +83,20 @@ mod pacing;
 mod peer;
 mod peers;
 mod recent;
+mod recovery;
 mod released;
 mod replica;
 mod requests;
 mod retention;
+mod room;
 mod round_trips;
+mod stalls;
 mod start;
 mod state_worker;
 mod status;
 mod ticks;
 mod view;
+mod vitals;
 mod waits;
 
 pub use clock::ClockStatus;
@@ -110,11 +114,13 @@ pub use peers::RefusalKind;
 #[expect(deprecated)]
 pub use released::{PeerBatch, PeerMessage};
 pub use replica::Replica;
+pub use stalls::Stall;
 pub use start::{FoundState, StartError, member_of, restore};
 pub use state_worker::StateWorker;
 pub use status::{ReplicaStatus, Unready};
 pub use ticks::Ticks;
 pub use view::StateView;
+pub use vitals::{StateSize, Vitals};
 
 /// The messages that a [`Replica`] uses. No stable crate exposes them, so they can grow.
 pub mod live {

@@ -1,10 +1,8 @@
-//! Limits on pending requests, queued bytes and disk space.
+//! Limits on pending requests and queued bytes.
 
-use raftmap_state::DiskSpace;
 use raftmap_state::live::Body;
 
 use crate::config::ReplicaConfig;
-use crate::event::Notice;
 use crate::failure::Reason;
 
 /// Refuses requests that exceed a limit.
@@ -12,15 +10,13 @@ use crate::failure::Reason;
 pub(crate) struct Limits {
     requests_max: usize,
     queued_bytes_max: usize,
-    /// The last measured disk space.
-    space: Option<DiskSpace>,
     shutting_down: bool,
 }
 
 impl Limits {
     pub(crate) fn new(config: &ReplicaConfig) -> Self {
         let ReplicaConfig { requests_max, queued_bytes_max, .. } = *config;
-        Self { requests_max, queued_bytes_max, space: None, shutting_down: false }
+        Self { requests_max, queued_bytes_max, shutting_down: false }
     }
 
     /// Refuses new requests from now on.
@@ -30,33 +26,6 @@ impl Limits {
 
     pub(crate) fn is_shutting_down(&self) -> bool {
         self.shutting_down
-    }
-
-    pub(crate) fn space(&self) -> Option<DiskSpace> {
-        self.space
-    }
-
-    /// Updates the free disk space. Returns a notice if the disk became nearly full, or no longer is.
-    pub(crate) fn measured(&mut self, space: DiskSpace) -> Option<Notice> {
-        let was_low = self.is_space_low();
-        self.space = Some(space);
-        match (was_low, space.is_low()) {
-            (false, true) => Some(Notice::SpaceLow(space)),
-            (true, false) => Some(Notice::SpaceEnough(space)),
-            _ => None,
-        }
-    }
-
-    pub(crate) fn is_space_low(&self) -> bool {
-        self.space.is_some_and(|space| space.is_low())
-    }
-
-    /// Whether this server should replace a leader for its disk. It needs an eighth more space than is required, so that
-    /// disks that fill together do not take turns.
-    pub(crate) fn has_room_to_lead(&self) -> bool {
-        let has_room =
-            |space: DiskSpace| space.free_bytes >= space.required_bytes() + space.required_bytes() / 8;
-        !self.shutting_down && self.space.is_some_and(has_room)
     }
 
     /// Whether this many requests may be pending.
@@ -77,21 +46,11 @@ impl Limits {
         }
         Ok(())
     }
-
-    /// Whether there is enough disk space for a command. The leader decides that for all servers.
-    pub(crate) fn check_space(&self, body: &Body) -> Result<(), Reason> {
-        match self.space {
-            Some(space) if space.is_low() && grows_the_map(body) => {
-                Err(Reason::DiskFull { free_bytes: space.free_bytes, reserve_bytes: space.required_bytes() })
-            }
-            _ => Ok(()),
-        }
-    }
 }
 
 /// Whether a command may make the map larger. Others are accepted even if the disk is nearly full: clients need
 /// sessions to delete keys, and must renew their locks.
-fn grows_the_map(body: &Body) -> bool {
+pub(crate) fn grows_the_map(body: &Body) -> bool {
     match body {
         Body::Write(write) => write.may_grow_the_map(),
         Body::Part(part) => part.grows,
@@ -147,8 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn a_nearly_full_disk_refuses_what_grows_the_map() {
-        let mut limits = limits();
+    fn deletions_renewals_and_sessions_do_not_grow_the_map() {
         let elements = |changes: &[Option<&str>]| {
             let changes = ElementChanges::new(changes.iter().map(|value| ("name", *value)));
             txn(Operation::Elements(ElementsEntry { changes, ..ElementsEntry::default() }))
@@ -168,14 +126,6 @@ mod tests {
             Body::Time,
             elements(&[None, Some("1"), Some("2")]),
         ];
-        let space = |free_bytes, upkeep_bytes| DiskSpace { free_bytes, reserve_bytes: 100, upkeep_bytes };
-        let notices = [100, 99, 98, 100, 101].map(|free_bytes| limits.measured(space(free_bytes, 0)));
-        let (low, enough) = (Notice::SpaceLow(space(99, 0)), Notice::SpaceEnough(space(100, 0)));
-        assert_eq!(notices, [None, Some(low), None, Some(enough), None]);
-        assert!(grows.iter().chain(&shrinks).all(|body| limits.check_space(body).is_ok()));
-        limits.measured(space(150, 80));
-        let full = Err(Reason::DiskFull { free_bytes: 150, reserve_bytes: 180 });
-        assert!(grows.iter().all(|body| limits.check_space(body) == full));
-        assert!(shrinks.iter().all(|body| limits.check_space(body).is_ok()));
+        assert!(grows.iter().all(grows_the_map) && !shrinks.iter().any(grows_the_map));
     }
 }

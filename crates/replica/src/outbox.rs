@@ -28,11 +28,6 @@ impl Outbox {
         self.messages.entry(to).or_default().push(message);
     }
 
-    /// Sends a batch to `to` even if there is no message for it, since the other fields of a batch matter too.
-    pub(crate) fn send_even_if_empty(&mut self, to: NodeId) {
-        self.messages.entry(to).or_default();
-    }
-
     /// Returns all effects. `head` is a batch without messages, from which all batches take their other fields.
     pub(crate) fn take(&mut self, head: &PeerBatch) -> Vec<Effect> {
         let messages = std::mem::take(&mut self.messages);

@@ -9,6 +9,7 @@ use crate::digests::StateDigest;
 use crate::failure::Failure;
 use crate::formation::FormationMessage;
 use crate::member_call::MemberCall;
+use crate::vitals::Vitals;
 
 /// All messages of one replica to another at one moment, in order.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,6 +49,8 @@ pub enum PeerMessage {
     AskRoom,
     /// The reply to [`Self::AskRoom`]. A follower without room does not reply.
     HasRoom,
+    /// The sender's report about itself, which replaces earlier ones.
+    Vitals(Vitals),
 }
 
 /// A change of members that a follower forwards to the leader.

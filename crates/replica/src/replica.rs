@@ -6,6 +6,8 @@ mod connections;
 mod leading;
 mod log_time;
 mod serving;
+mod space;
+mod stalling;
 mod succession;
 mod waiting;
 
@@ -37,11 +39,15 @@ use crate::outbox::Outbox;
 use crate::pacing::Pacing;
 use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
 use crate::peers::{Delivery, Peers, RefusalKind};
+use crate::recovery::Recovery;
 use crate::requests::{Queue, Requests};
 use crate::retention::Retention;
+use crate::room::Room;
 use crate::round_trips::RoundTrips;
+use crate::stalls::Stalls;
 use crate::status::{ReplicaStatus, Unready};
 use crate::view::StateView;
+use crate::vitals::Reports;
 use crate::waits::Waits;
 
 /// One server of a cluster. [`Self::step`] takes an event, [`Self::take_effects`] returns what to do. Pass all
@@ -64,6 +70,10 @@ pub struct Replica {
     formation: Formation,
     leader_watch: LeaderWatch,
     limits: Limits,
+    recovery: Recovery,
+    room: Room,
+    stalls: Stalls,
+    reports: Reports,
     requests: Requests,
     queue: Queue,
     waits: Waits,
@@ -96,8 +106,9 @@ impl Replica {
     pub fn new(config: ReplicaConfig, restored: Restored, log_size: LogSize, view: StateView) -> Self {
         assert!(restored.applied == view.applied, "the applied indexes of log and state machine differ");
         let removed = view.removed.contains(&config.member.node_id);
-        let raft = Raft::new(config.raft.clone(), restored);
-        let health = match (raft.is_state_invalid(), raft.is_state_lost()) {
+        let mut raft = Raft::new(config.raft.clone(), restored);
+        let recovery = Recovery::new(config.applied_before, &mut raft, view.applied);
+        let health = match (raft.is_state_invalid() && view.applied > LogIndex(0), raft.is_state_lost()) {
             (true, _) => StateHealth::Quarantined,
             (false, true) => StateHealth::Lost,
             (false, false) => StateHealth::Good,
@@ -109,7 +120,7 @@ impl Replica {
         );
         let mut this = Self {
             raft,
-            state_started_at: LogPosition { term: view.applied_term, index: view.applied },
+            state_started_at: view.position(),
             view,
             applying: Vec::new(),
             clock: Clock::new(config.clock_skew_max_ms),
@@ -117,6 +128,10 @@ impl Replica {
             formation,
             leader_watch: LeaderWatch::new(config.leaderless_wait_ms),
             limits: Limits::new(&config),
+            recovery,
+            room: Room::default(),
+            stalls: Stalls::new(config.raft.disk_stall_ticks),
+            reports: Reports::default(),
             requests: Requests::new(1 + (config.raft.seed >> 16)),
             queue: Queue::default(),
             waits: Waits::default(),
@@ -174,12 +189,9 @@ impl Replica {
             Event::SnapshotBegun(position) => self.copying.begun(position),
             Event::SnapshotReady(snapshot) => self.snapshot_ready(snapshot),
             Event::SnapshotFailed => self.snapshot_failed(),
-            Event::Space(space) => {
-                if let Some(notice) = self.limits.measured(space) {
-                    self.outbox.notice(notice);
-                }
-                self.update_log_limits(space);
-            }
+            Event::Space(space) => self.space_measured(now, space),
+            Event::Probed(size) => self.probed(now, size),
+            Event::StateDropped => self.state_dropped(),
             Event::TransferLeadership { to } => self.transfer_leadership(to),
             Event::Watched(is_watched) => self.raft.step(Input::Watched(is_watched)),
             Event::ShutDown => {
@@ -206,6 +218,7 @@ impl Replica {
         if std::mem::replace(&mut self.serves, health.serves()) != health.serves() {
             self.outbox.effect(Effect::Serve(health.serves()));
         }
+        self.recovery.update(&self.raft, self.view.applied);
         self.answer_reads();
         if health.may_compact() && self.compaction.begins(self.view.applied) {
             self.outbox.effect(Effect::PersistState);
@@ -222,14 +235,13 @@ impl Replica {
     pub fn quiet_ticks(&self) -> u32 {
         let (leads, health) = (self.raft.is_leader(), self.health());
         let expires = leads && self.view.next_deadline_ms.is_some();
-        let must_transfer =
-            leads && (!health.is_usable() || self.fitness.needs_ticks(self.limits.is_space_low()));
+        let must_transfer = leads && (!health.is_usable() || self.fitness.needs_ticks(self.room.is_short()));
         let is_time_wrong = leads && self.clock.is_cluster_time_wrong();
         if self.active_requests() > 0 || expires || must_transfer || health.is_disputed() || is_time_wrong {
             0
         } else {
             let gossip = self.gossip.quiet_ticks(self.view.applied).min(self.formation.quiet_ticks());
-            self.raft.quiet_ticks().min(gossip)
+            self.raft.quiet_ticks().min(gossip).min(self.stalls.quiet_ticks())
         }
     }
 
@@ -250,9 +262,9 @@ impl Replica {
         self.unready().is_none()
     }
 
-    /// Why this server cannot serve requests. It needs a readable state and a leader. It stays ready during a short
-    /// election, because requests wait for the next leader. A new cluster must also have reached the feature level that
-    /// all initial members support.
+    /// Why this server cannot serve requests. It needs working stages, a readable state that has recovered, and a
+    /// leader. It stays ready during a short election, because requests wait for the next leader. A new cluster must
+    /// also have reached the feature level that all initial members support.
     fn unready(&self) -> Option<Unready> {
         if self.limits.is_shutting_down() {
             return Some(Unready::Fails(Reason::ShuttingDown));
@@ -260,11 +272,17 @@ impl Replica {
         if self.formation.is_new() {
             return Some(Unready::New(self.formation.formation_wait(&self.peers).unwrap_or_default()));
         }
+        if let Some(stall) = self.stall() {
+            return Some(Unready::Stalled(stall));
+        }
         if let Err(reason) = self.health().check_read() {
             return Some(Unready::Fails(reason));
         }
         if !self.leader_watch.is_expected() {
             return Some(Unready::Fails(self.no_leader()));
+        }
+        if self.recovery.target().is_some() {
+            return Some(Unready::Recovering);
         }
         self.is_below_founding_level().then(|| Unready::Forming(self.founding_level()))
     }
@@ -326,7 +344,8 @@ impl Replica {
             round_trips_ms: self.round_trips.last_ms(),
             log_bytes: self.compaction.log_bytes(),
             log_kept_for: self.kept_for.clone(),
-            space: self.limits.space(),
+            space: self.room.space(),
+            refuses_puts: self.space_refusal().is_some(),
             membership: self.raft.membership().clone(),
             member_addresses: self.view.member_addresses.clone(),
             members_index: self.view.members_index,
@@ -358,6 +377,7 @@ impl Replica {
         }
         let notices = self.state.tick(Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
+        self.check_stages(now);
         self.check_fitness(now);
         if self.formation.tick() {
             self.send_formation();
@@ -366,7 +386,7 @@ impl Replica {
             }
         }
         if self.gossip.tick(self.view.applied) {
-            self.peers.ids().for_each(|peer| self.outbox.send_even_if_empty(peer));
+            self.send_vitals();
         }
         // A removed leader stays connected until another one is elected, so check again.
         if self.peers.any_removed(&self.view) {
@@ -386,6 +406,7 @@ impl Replica {
         }
         self.clock.record_peer_clock(from, batch.clock_ms, now);
         self.retention.record_applied(from, batch.applied);
+        self.reports.set_applied(from, batch.applied);
         self.pacing.reported(from, batch.applied, now.monotonic_ms);
         let notices = self.state.receive_digests(from, &batch, Cluster::of(&self.raft, &self.peers));
         self.handle_state_notices(notices);
@@ -393,6 +414,7 @@ impl Replica {
         for message in std::mem::take(&mut batch.messages) {
             match message {
                 PeerMessage::Raft(message) => match message.validate() {
+                    Ok(()) if !self.has_room_for(from, &message) => {}
                     Ok(()) => {
                         if message.term == self.raft.term() {
                             self.time_reply(now, from, &message.body);
@@ -420,6 +442,7 @@ impl Replica {
                     }
                 },
                 PeerMessage::Formation(message) => self.receive_formation(from, message),
+                PeerMessage::Vitals(vitals) => self.reports.set_vitals(from, vitals),
                 PeerMessage::AskRoom => self.answer_room_question(from),
                 PeerMessage::HasRoom => self.follower_has_room(now, from),
                 PeerMessage::MemberCall(call) => self.admit_forwarded_call(now, from, *call),
@@ -463,6 +486,7 @@ impl Replica {
         // Waiting transactions are proposed before any later request.
         self.waits.set_satisfied(std::mem::take(&mut view.satisfied));
         self.raft.step(Input::Applied(view.applied));
+        self.stalls.applied(now.monotonic_ms);
         self.clock.advance_to(view.log_time_ms, now);
         let before = std::mem::replace(&mut self.view, view);
         if self.view.time_offset != before.time_offset {
@@ -547,20 +571,13 @@ impl Replica {
             },
             Action::Apply { entries, proposals } => {
                 self.applying = proposals;
+                self.stalls.applying(entries.len(), now.monotonic_ms);
                 self.outbox.effect(Effect::Apply(entries));
             }
             Action::Fetch { purpose, from, to, max_bytes } => {
                 self.outbox.effect(Effect::Fetch { purpose, from, to, max_bytes });
             }
-            Action::FetchSnapshot { from, at_least } => {
-                match self.state.snapshot_source(from, Cluster::of(&self.raft, &self.peers)) {
-                    Some(from) => {
-                        self.state.snapshot_requested();
-                        self.outbox.effect(Effect::FetchSnapshot { from, at_least });
-                    }
-                    None => self.raft.step(Input::SnapshotFailed),
-                }
-            }
+            Action::FetchSnapshot { from, at_least } => self.fetch_snapshot(now, from, at_least),
             Action::Install { state, position } => {
                 self.state_started_at = position;
                 let notices = self.state.snapshot_installing();

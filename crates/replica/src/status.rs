@@ -6,6 +6,7 @@ use crate::failure::Reason;
 use crate::fitness::GaveWay;
 use crate::formation::FormationWait;
 use crate::health::StateHealth;
+use crate::stalls::Stall;
 
 /// Why a server cannot serve requests.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -19,6 +20,11 @@ pub enum Unready {
     /// The cluster has just formed.
     #[error("the cluster has just formed, and is about to reach feature level {0}")]
     Forming(u8),
+    /// The server has not reached the state that it had before its start.
+    #[error("this server has restarted, and is applying its log again")]
+    Recovering,
+    #[error("this server is stuck: {0}")]
+    Stalled(Stall),
 }
 
 /// The status of a replica, for operators, metrics and tests.
@@ -58,6 +64,8 @@ pub struct ReplicaStatus {
     pub log_kept_for: Vec<NodeId>,
     /// The disk space, once measured.
     pub space: Option<DiskSpace>,
+    /// Whether puts are refused for lack of space, as far as this server knows.
+    pub refuses_puts: bool,
     /// The current membership, committed or not.
     pub membership: Membership,
     /// See [`crate::StateView::member_addresses`].

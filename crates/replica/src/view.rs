@@ -1,6 +1,6 @@
 //! What a replica knows of its state machine.
 
-use raftmap_raft::{LogIndex, NodeId, Term};
+use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
 use raftmap_state::{Member, MemberAddress, TimeOffset};
 
 use crate::digests::StateDigest;
@@ -43,6 +43,11 @@ pub struct StateView {
 }
 
 impl StateView {
+    /// The last applied entry.
+    pub(crate) fn position(&self) -> LogPosition {
+        LogPosition { term: self.applied_term, index: self.applied }
+    }
+
     /// All information about members.
     pub(crate) fn member_records(&self) -> (LogIndex, &[Member], &[NodeId], &[MemberAddress]) {
         (self.members_index, &self.members, &self.removed, &self.member_addresses)

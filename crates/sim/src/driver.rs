@@ -116,6 +116,13 @@ impl World {
     fn execute(&mut self, id: NodeId, effect: Effect) -> Checked {
         match effect {
             Effect::Write(write) => self.queue_write(id, write),
+            Effect::RecordApplied(position) => self.record_applied(id, position),
+            Effect::Probe => {
+                let delay = READ_TIME.draw(&mut self.rng) + self.servers[&id].disk_delay;
+                self.schedule(delay, SimEvent::Probed(id));
+                Ok(())
+            }
+            Effect::DropState => broken!("server {id} gives up its state, although that frees no space"),
             Effect::Send { to, batch } => {
                 for message in &batch.messages {
                     self.check_promise(id, to, message)?;
@@ -184,6 +191,7 @@ impl World {
             Effect::Read { ctx } => {
                 self.finish_request(id, ctx)?;
                 self.check_may_read(id)?;
+                self.check_recovered(id)?;
                 if let Some(attempt) = self.attempts.get(&ctx).cloned() {
                     let delay = READ_TIME.draw(&mut self.rng);
                     self.schedule(delay, SimEvent::Read(id, attempt));
@@ -282,6 +290,8 @@ impl World {
                 self.count_repair(match reason {
                     Unfit::DiskFull => "leaders that gave way for a full disk",
                     Unfit::DiskSlow { .. } => "leaders that gave way for a slow disk",
+                    Unfit::AppliesSlowly => "leaders that gave way for slow applying",
+                    Unfit::Stalled(_) => "leaders that gave way because they were stuck",
                 });
                 Ok(())
             }

@@ -36,6 +36,8 @@ pub(crate) enum SimEvent {
     Fetched(NodeId, Box<Fetch>),
     /// A server checks its free disk space.
     Space(NodeId),
+    /// A server has tried a read of its disk.
+    Probed(NodeId),
     Scrub(NodeId),
     /// A server reads its state machine for a request.
     Read(NodeId, Attempt),
@@ -95,6 +97,7 @@ impl SimEvent {
             | Self::Installed(id, _)
             | Self::Fetched(id, _)
             | Self::Space(id)
+            | Self::Probed(id)
             | Self::Scrub(id)
             | Self::Read(id, _)
             | Self::Request(id, _) => Some(*id),

@@ -195,8 +195,9 @@ impl World {
     pub(crate) fn stop_server(&mut self, id: NodeId, power: bool, engine_lost: bool) {
         self.trace.event(self.now, "down", &[id.0], || format!("server {id} is down"));
         self.deferred.insert(id, Vec::new());
-        let mut rng = self.rng.fork();
+        let (mut rng, now) = (self.rng.fork(), self.now);
         let server = self.server(id);
+        server.served.stopped(now);
         let requests = server.running.as_mut().map(|running| std::mem::take(&mut running.requests));
         server.stop(power, engine_lost, &mut rng);
         server.disk.clear_faults();

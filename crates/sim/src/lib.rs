@@ -37,6 +37,7 @@ mod members;
 mod network;
 mod oracle;
 pub mod plan;
+mod recoveries;
 mod requests;
 mod scrubs;
 mod server;

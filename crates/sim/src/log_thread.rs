@@ -1,7 +1,7 @@
 //! The log thread of a server, and its disk.
 
 use raftmap_raft::{NodeId, Write};
-use raftmap_replica::Event;
+use raftmap_replica::{Event, StateSize};
 use raftmap_state::DiskSpace;
 
 use crate::events::{Fetch, SimEvent};
@@ -103,6 +103,12 @@ impl World {
         let space = DiskSpace { free_bytes, reserve_bytes: RESERVE_BYTES, upkeep_bytes: 0 };
         self.deliver(id, Event::Space(space));
         self.schedule(SPACE_INTERVAL, SimEvent::Space(id));
+        Ok(())
+    }
+
+    /// States take no space here.
+    pub(crate) fn probed(&mut self, id: NodeId) -> Checked {
+        self.deliver(id, Event::Probed(StateSize::default()));
         Ok(())
     }
 

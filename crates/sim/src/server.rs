@@ -19,6 +19,7 @@ use raftmap_state::{
 };
 
 use crate::plan::{Environment, Plan, Versioned};
+use crate::recoveries::Served;
 use crate::time::Time;
 use crate::transfer::Transfer;
 
@@ -72,6 +73,7 @@ pub(crate) struct Server {
     pub(crate) silent_error: Option<DiskFault>,
     /// The disk operation that fails or has failed.
     pub(crate) error_armed: Option<u64>,
+    pub(crate) served: Served,
     versioned: Option<Versioned>,
     /// Draws the seed of the replica at each start.
     replica_seeds: Rng,
@@ -187,6 +189,7 @@ impl Server {
             disk_full: 0,
             silent_error: None,
             error_armed: None,
+            served: Served::default(),
             versioned: environment.versioned,
             replica_seeds: rng.fork(),
         }
@@ -200,6 +203,7 @@ impl Server {
         self.engines = BTreeMap::from([(StateId(0), MemoryEngine::new())]);
         (self.corrupted_row, self.misapplies) = (None, false);
         self.doubtful_states.clear();
+        self.served = Served::default();
     }
 
     /// Starts the server with the data on its disk.
@@ -224,7 +228,11 @@ impl Server {
         let restored = restore(&mut log, &recovered, found).map_err(StartFailure::of_start)?;
         let (base, last) = (restored.base, restored.last);
         let config = replica_config(environment, &recovered.identity, self.level, self.replica_seeds.u64(..));
-        let config = ReplicaConfig { join_state: JoinState::of(&recovered), ..config };
+        let config = ReplicaConfig {
+            join_state: JoinState::of(&recovered),
+            applied_before: recovered.applied,
+            ..config
+        };
         let mut reader = log.reader();
         let entries = read_all(&mut reader, base.index, last).map_err(StartFailure::disk)?;
         let running = Running {

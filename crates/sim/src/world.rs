@@ -296,6 +296,7 @@ impl World {
             SimEvent::Installed(id, state) => self.installed(id, state),
             SimEvent::Fetched(id, fetch) => self.fetched(id, *fetch),
             SimEvent::Space(id) => self.space(id),
+            SimEvent::Probed(id) => self.probed(id),
             SimEvent::Scrub(id) => self.scrub(id),
             SimEvent::Read(id, attempt) => self.read(id, attempt),
             SimEvent::Start(id) => self.start(id),

@@ -105,7 +105,10 @@ pub use level::{
     LEVEL_OF_VERSIONS, LEVEL_OF_WAITS,
 };
 #[doc(hidden)]
-pub use level::{LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES};
+pub use level::{
+    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_VALUE_FILES,
+    LEVEL_OF_WHOLE_LEASES,
+};
 #[doc(hidden)]
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};
 pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};

@@ -43,7 +43,8 @@ pub(crate) fn read_compared(
     applied: &Applied,
 ) -> Result<Option<Record>, StateError> {
     let Some(head) = live_head(snapshot, map, key, applied)? else { return Ok(None) };
-    let row = if matches!(expected, Expected::Value(_)) { row_of(snapshot, head)? } else { head.without_value() };
+    let row =
+        if matches!(expected, Expected::Value(_)) { row_of(snapshot, head)? } else { head.without_value() };
     let row = Joiner::for_condition(applied.level, expected).in_snapshot(snapshot, row)?;
     Ok(Some(row.into_record(key.clone(), applied.offset)))
 }

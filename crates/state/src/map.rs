@@ -21,8 +21,8 @@ use crate::map_name::{MapId, MapName};
 use crate::overlay::Overlay;
 use crate::record::Record;
 use crate::request::{
-    AddEntry, Condition, Delete, Expected, ExpireAtEntry, ExtendEntry, Operation, PublishEntry, Put, PutEntry, Txn,
-    WriteRequest,
+    AddEntry, Condition, Delete, Expected, ExpireAtEntry, ExtendEntry, Operation, PublishEntry, Put,
+    PutEntry, Txn, WriteRequest,
 };
 use crate::time_offset::TimeOffset;
 use crate::whole_hash::Joiner;
@@ -258,7 +258,13 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     /// Like [`Self::set`], for a row with a value that is already stored.
-    fn set_head(&mut self, key: &Bytes, row_key: Bytes, old: Option<&Head>, head: Head) -> Result<(), StateError> {
+    fn set_head(
+        &mut self,
+        key: &Bytes,
+        row_key: Bytes,
+        old: Option<&Head>,
+        head: Head,
+    ) -> Result<(), StateError> {
         if self.level >= LEVEL_OF_HEADS {
             self.overlay.set_head(row_key, &head);
             self.replaced(key, old, &head.start);
@@ -345,7 +351,11 @@ impl<E: Engine> MapStep<'_, '_, E> {
     }
 
     fn record_of_changed(&mut self, head: Head, key: Bytes) -> Result<Record, StateError> {
-        if self.returns_values { self.record(head, key) } else { Ok(head.without_value().into_record(key, self.offset)) }
+        if self.returns_values {
+            self.record(head, key)
+        } else {
+            Ok(head.without_value().into_record(key, self.offset))
+        }
     }
 
     /// The row may just have been replaced or deleted: its elements are removed only after the write.

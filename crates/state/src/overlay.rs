@@ -168,7 +168,8 @@ impl<'a, E: Engine> Overlay<'a, E> {
 
     /// Reads the row of a key, without its value if that is in a file.
     pub(crate) fn head(&self, key: &[u8]) -> Result<Option<Head>, StateError> {
-        let stored = self.rows.get(key).map_or_else(|| self.below().head(key), |row| Ok(row.value.clone()))?;
+        let stored =
+            self.rows.get(key).map_or_else(|| self.below().head(key), |row| Ok(row.value.clone()))?;
         Ok(stored.map(Head::decode).transpose()?)
     }
 

@@ -9,7 +9,7 @@ use futures::future::join_all;
 use metrics_exporter_prometheus::PrometheusHandle;
 use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor, Security};
 use raftmap::node::{EtcdListen, Node, NodeConfig, NodeOptions, NodeStop, StartFailure, StopCause};
-use raftmap::observe::http::{Observation, Readiness, upkeep};
+use raftmap::observe::http::{Observation, Probes, upkeep};
 use raftmap::observe::metrics;
 use raftmap_etcd::EtcdPort;
 use raftmap_redis::{RedisPassword, RedisPort, RedisPortOptions};
@@ -185,7 +185,7 @@ impl Serve {
         let (sentinel, etcd) = (sentinel.transpose()?, etcd.transpose()?);
         let client = ClientPort::open(client, security, admission, config, Arc::new(node.clone()))?;
         let observation = match metrics {
-            Some(listener) => Some(Observation::open(listener, recorder, readiness(node))?),
+            Some(listener) => Some(Observation::open_with(listener, recorder, probes(node))?),
             None => {
                 tokio::spawn(upkeep(recorder));
                 None
@@ -199,11 +199,10 @@ fn unusable(error: io::Error) -> Failure {
     Failure::Failed(format!("cannot use a port: {error}"))
 }
 
-/// Returns a probe that checks whether the node can serve requests.
-fn readiness(node: &Node) -> Readiness {
+fn probes(node: &Node) -> Probes {
     let node = node.clone();
-    Arc::new(move || {
+    Arc::new(move |probe| {
         let node = node.clone();
-        async move { node.unready_reason().await.map_or(Ok(()), Err) }.boxed()
+        async move { node.probe(probe).await }.boxed()
     })
 }

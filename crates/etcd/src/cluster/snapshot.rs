@@ -34,7 +34,7 @@ pub(crate) async fn save(
 ) -> Result<impl Stream<Item = Result<SnapshotResponse, Error>> + use<>, Error> {
     // As in etcd: after the loss of the majority, this is the way to a new cluster.
     let is_local = !call.shared.is_ready();
-    let maps = call.shared.node.read_maps(call.shared.read_options(is_local), call.node_call()).await?;
+    let maps = call.shared.node.read_maps(call.shared.read_options(is_local), call.node_call()).await;
     call.check_admin()?;
     if is_local {
         if !call.shared.node.has_replayed_log().await? {
@@ -44,7 +44,7 @@ pub(crate) async fn save(
         }
         tracing::warn!("there is no leader: the snapshot may lack the latest writes");
     }
-    if let Some(other) = maps.iter().find(|map| **map != MapName::versioned()) {
+    if let Some(other) = maps?.into_iter().find(|map| *map != MapName::versioned()) {
         let reason = format!("{other} has keys, which a snapshot of etcd cannot hold: use `raftmap backup`");
         return Err(Error { status: Status::FailedPrecondition, ..Error::invalid(reason) });
     }

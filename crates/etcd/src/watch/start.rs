@@ -67,7 +67,7 @@ impl Start {
         let Self { call, request, asks_leader, has_others } = self;
         // Without a leader, it begins at this server's revision, as in etcd.
         let confirmed =
-            if asks_leader && call.shared.is_ready() { call.view(false).await.ok() } else { None };
+            if asks_leader && call.shared.becomes_ready().await { call.view(false).await.ok() } else { None };
         let view = match confirmed {
             Some(view) => view,
             None => call.view(true).await?,

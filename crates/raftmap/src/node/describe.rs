@@ -7,13 +7,17 @@ use bytes::Bytes;
 use raftmap_log::{RestoredFrom, ServerAddresses};
 use raftmap_proto::v1;
 use raftmap_raft::{FollowerStatus, Membership, NodeId, RoleName};
-use raftmap_replica::{GaveWay, Reason, ReplicaStatus, StateHealth, Unready};
+use raftmap_replica::{GaveWay, Reason, ReplicaStatus, Stall, StateHealth, Unready};
 use raftmap_state::LEVEL;
 
 use super::Node;
 use crate::VERSION;
+use crate::observe::health::Probe;
 use crate::observe::memory_bytes;
 use crate::peers::{DisconnectReason, PeerStatus};
+
+/// A server finds its leader, and applies its log again, well within this time.
+const START_TIME: Duration = Duration::from_secs(10);
 
 impl Node {
     /// Returns why this server cannot serve requests, or `None` if it can.
@@ -22,6 +26,25 @@ impl Node {
             Ok(status) => self.unready_reason_of(&status),
             Err(failure) => Some(failure.reason),
         }
+    }
+
+    /// Whether this server has just started, so that requests should wait until it is ready instead of failing.
+    #[doc(hidden)]
+    pub fn is_starting(&self) -> bool {
+        self.shared.started_at.elapsed() < START_TIME
+    }
+
+    /// The result of a health check.
+    #[doc(hidden)]
+    pub async fn probe(&self, probe: Probe) -> Result<(), String> {
+        if probe == Probe::Live {
+            let hangs = *self.shared.stall.borrow() == Some(Stall::Reads);
+            return if hangs { Err(Unready::Stalled(Stall::Reads).to_string()) } else { Ok(()) };
+        }
+        let status = self.replica_status().await.map_err(|failure| failure.reason)?;
+        let lacks_space = status.refuses_puts || status.space.is_some_and(|space| space.is_low());
+        let alarm = (probe == Probe::Healthy && lacks_space).then(|| "ALARM NOSPACE".to_owned());
+        self.unready_reason_of(&status).or(alarm).map_or(Ok(()), Err)
     }
 
     /// Adds the reasons why connections to other servers are missing, if this server needs them.

@@ -75,7 +75,8 @@ impl Node {
         step_timeout: Duration,
     ) -> Result<TxnAnswer, Failure> {
         let is_large = txn.is_large() || txn.bytes() > self.part_bytes_max();
-        let (mut commit, mut timeout) = (Commit { answer_bytes_max, ..txn.into_commit(map.clone())? }, step_timeout);
+        let (mut commit, mut timeout) =
+            (Commit { answer_bytes_max, ..txn.into_commit(map.clone())? }, step_timeout);
         if is_large {
             commit = Box::pin(self.stage(commit, || call(step_timeout))).await?;
             timeout += COMMIT_TIMEOUT;

@@ -102,6 +102,7 @@ struct Shared {
     started_at: Instant,
     /// The end of the log at that time.
     last_at_start: LogIndex,
+    stall: watch::Sender<Option<raftmap_replica::Stall>>,
     meters: Arc<Meters>,
     cluster_clock: ClusterClock,
     watches: Arc<Watches>,

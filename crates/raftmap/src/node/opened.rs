@@ -86,7 +86,11 @@ impl Opened {
             );
         }
         let (size, view) = (LogSize::of(&recovered), worker.view());
-        let replica_config = ReplicaConfig { join_state, ..replica_config(config, &identity)? };
+        let replica_config = ReplicaConfig {
+            join_state,
+            applied_before: recovered.applied,
+            ..replica_config(config, &identity)?
+        };
         let replica = Replica::new(replica_config, restored, size, view);
         Ok(Self { log, identity, dirs, current, state, worker, replica })
     }

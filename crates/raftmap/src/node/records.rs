@@ -87,8 +87,8 @@ impl Node {
         self.shared.inbox.status().await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
-    /// Whether this server has applied the entries that it had at its start. It needs a leader for that. Until then,
-    /// after a crash, its state is as it was last flushed, which can be days ago.
+    /// Whether this server has applied the entries that it had at its start. After a crash, it needs a leader for those
+    /// of its last seconds, which may have been acknowledged.
     ///
     /// # Errors
     /// Fails if the node has stopped.

@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures::stream;
 use raftmap_proto::v1;
 use raftmap_raft::LogIndex;
-use raftmap_replica::{Failure as ReplicaFailure, Request, RequestKind};
+use raftmap_replica::{Failure as ReplicaFailure, Reason, Request, RequestKind, Unready};
 use raftmap_state::validate::RequestLimits;
 use raftmap_state::versioned::{self, Import};
 use raftmap_state::{
@@ -333,7 +333,11 @@ impl Node {
     /// Converts a replica's failure to that for clients.
     pub(super) fn failure(&self, failure: ReplicaFailure) -> Failure {
         let leader = failure.leader.and_then(|leader| self.client_address(leader));
+        let is_unfit = failure.reason == Reason::StateLost;
         let mut failure = Failure { leader, ..failure.into() };
+        if is_unfit && let Some(stall) = *self.shared.stall.borrow() {
+            failure.reason = Unready::Stalled(stall).to_string();
+        }
         if failure.code == Code::DiskFull
             && let Some(advice) = self.history_advice()
         {

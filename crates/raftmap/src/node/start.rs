@@ -118,6 +118,7 @@ fn connect(
         failstop,
         started_at: Instant::now(),
         last_at_start: replica.status().raft.last.index,
+        stall: watch::Sender::new(None),
         meters,
         cluster_clock: ClusterClock::new(),
         watches: Watches::new(worker.machine().reader().changed_keys()),
@@ -204,6 +205,7 @@ fn start_threads(
         own_addresses: own_addresses.unwrap_or_default(),
         ready,
         leader,
+        stall: shared.stall.clone(),
         term: Arc::clone(&shared.term),
         failstop: failstop.clone(),
         meters: Arc::clone(meters),
@@ -225,7 +227,12 @@ fn start_log(
     let (writes, write_queue) = mpsc::channel();
     let (fetches, fetch_queue) = mpsc::channel();
     let (alive, is_alive) = mpsc::channel();
-    let fetch = FetchWorker { reader: log.reader(), inbox: inbox.clone() };
+    let fetch = FetchWorker {
+        reader: log.reader(),
+        state: shared.state.clone(),
+        dirs: StateDirs::new(&config.data_dir),
+        inbox: inbox.clone(),
+    };
     let scrub = config.scan_every.map(|every| ScrubThread {
         scrubber: log.scrubber(),
         inbox: inbox.clone(),
@@ -265,6 +272,7 @@ fn start_state(
         slot: shared.state.clone(),
         dirs,
         current,
+        dropped: None,
         group: config.log.group,
         options: config.engine,
         watch_bytes: config.watch_bytes,

@@ -7,11 +7,32 @@ use serde_json::json;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
-/// The status and JSON of `/health`, as etcd has it. With `?serializable=true`, it is a liveness check, and does not ask
-/// for `unready_reason`.
-pub async fn page(uri: &Uri, unready_reason: impl Future<Output = Option<String>>) -> (StatusCode, String) {
-    let is_liveness = uri.query().unwrap_or_default().split('&').any(|part| part == "serializable=true");
-    let reason = if is_liveness { None } else { unready_reason.await };
+/// What a health check asks, with the meaning that etcd gives it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Probe {
+    /// The server can read its own data.
+    Live,
+    /// It can serve requests.
+    Ready,
+    /// It is ready, and lacks no disk space.
+    Healthy,
+}
+
+impl Probe {
+    /// The check that a request for `/health` asks for.
+    pub fn of_health(uri: &Uri) -> Self {
+        let has = |wanted| uri.query().unwrap_or_default().split('&').any(|part| part == wanted);
+        match (has("serializable=true"), has("exclude=NOSPACE")) {
+            (true, _) => Self::Live,
+            (false, true) => Self::Ready,
+            (false, false) => Self::Healthy,
+        }
+    }
+}
+
+/// The status and JSON of `/health`, as etcd has it.
+pub fn page(result: Result<(), String>) -> (StatusCode, String) {
+    let reason = result.err();
     let is_healthy = reason.is_none();
     let body = json!({ "health": is_healthy.to_string(), "reason": reason.unwrap_or_default() });
     (if is_healthy { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE }, body.to_string())

@@ -22,7 +22,7 @@ use tokio::time::{interval, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tracing::debug;
 
-use super::health;
+use super::health::{self, Probe};
 use crate::listen;
 
 /// Maximum number of connections. Further ones wait.
@@ -43,6 +43,10 @@ const UPKEEP_INTERVAL: Duration = Duration::from_secs(10);
 /// Returns whether a node can serve requests, or else the reason.
 pub type Readiness = Arc<dyn Fn() -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
 
+/// Like [`Readiness`], for any health check.
+#[doc(hidden)]
+pub type Probes = Arc<dyn Fn(Probe) -> BoxFuture<'static, Result<(), String>> + Send + Sync>;
+
 /// The open monitoring port. It is closed on drop.
 pub struct Observation {
     address: SocketAddr,
@@ -52,7 +56,7 @@ pub struct Observation {
 /// The data that the port serves.
 struct Served {
     metrics: PrometheusHandle,
-    readiness: Readiness,
+    probes: Probes,
 }
 
 impl Observation {
@@ -62,10 +66,23 @@ impl Observation {
     /// # Errors
     /// Fails if the listener's address cannot be determined.
     pub fn open(listener: TcpListener, metrics: PrometheusHandle, readiness: Readiness) -> io::Result<Self> {
+        let probes: Probes = Arc::new(move |probe| match probe {
+            Probe::Live => Box::pin(async { Ok(()) }),
+            Probe::Ready | Probe::Healthy => readiness(),
+        });
+        Self::open_with(listener, metrics, probes)
+    }
+
+    /// Like [`Self::open`], but other checks than that of readiness can fail, too.
+    ///
+    /// # Errors
+    /// Fails if the listener's address cannot be determined.
+    #[doc(hidden)]
+    pub fn open_with(listener: TcpListener, metrics: PrometheusHandle, probes: Probes) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let stop = CancellationToken::new();
         tokio::spawn(stop.clone().run_until_cancelled_owned(upkeep(metrics.clone())));
-        let served = Arc::new(Served { metrics, readiness });
+        let served = Arc::new(Served { metrics, probes });
         tokio::spawn(stop.clone().run_until_cancelled_owned(accept(listener, served, stop.clone())));
         Ok(Self { address, _open: stop.drop_guard() })
     }
@@ -133,12 +150,15 @@ impl Served {
             }
             // This one and `/livez` are the paths that probes for etcd use.
             "/health" => {
-                let unready_reason = async { (self.readiness)().await.err() };
-                let (status, body) = health::page(request.uri(), unready_reason).await;
+                let (status, body) = health::page((self.probes)(Probe::of_health(request.uri())).await);
                 text(status, body)
             }
-            "/healthz" | "/livez" => text(StatusCode::OK, "ok\n".to_owned()),
-            "/readyz" => match (self.readiness)().await {
+            "/healthz" => text(StatusCode::OK, "ok\n".to_owned()),
+            "/livez" => match (self.probes)(Probe::Live).await {
+                Ok(()) => text(StatusCode::OK, "ok\n".to_owned()),
+                Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not live: {reason}\n")),
+            },
+            "/readyz" => match (self.probes)(Probe::Ready).await {
                 Ok(()) => text(StatusCode::OK, "ready\n".to_owned()),
                 Err(reason) => text(StatusCode::SERVICE_UNAVAILABLE, format!("not ready: {reason}\n")),
             },

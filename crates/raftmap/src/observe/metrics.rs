@@ -173,6 +173,7 @@ pub const MORE_METRICS: &[Metric] = &[
     gauge("raftmap_etcd_history_bytes", &[], "Disk space of their history"),
     gauge("raftmap_value_bytes", &[], "Disk space of the current large values of all maps"),
     gauge("raftmap_garbage_bytes", &[], "Disk space of values, history and replaced tables to be freed"),
+    gauge("raftmap_stuck", &[], "1: reads, the log or applying hang, or the disk has no room to catch up"),
 ];
 
 const fn counter(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Metric {

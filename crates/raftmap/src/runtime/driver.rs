@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use foldhash::fast::RandomState;
 use raftmap_raft::{Ctx, Entry, NodeId};
 use raftmap_replica::{
-    ClockStatus, Effect, Event, Notice, Now, Replica, ReplicaStatus, Request, StateHealth, Ticks,
+    ClockStatus, Effect, Event, Notice, Now, Replica, ReplicaStatus, Request, Stall, StateHealth, Ticks,
 };
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Sleep, sleep_until};
@@ -26,7 +26,7 @@ use super::snapshots::SnapshotFetcher;
 use super::state::StateSlot;
 use super::traces::Traces;
 use super::wakes;
-use super::workers::{FetchRequest, LogQueues, StateJob, StateObserver, StateQueue};
+use super::workers::{FetchJob, LogJob, LogQueues, StateJob, StateObserver, StateQueue};
 use crate::observe::memory_bytes;
 use crate::observe::traces::Tracer;
 use crate::peers::live::PeerEvent;
@@ -55,6 +55,8 @@ pub(crate) struct DriverHandles {
     pub(crate) ready: Ready,
     /// The leader, as far as this server knows it.
     pub(crate) leader: watch::Sender<Option<NodeId>>,
+    /// The stage in which this server is stuck.
+    pub(crate) stall: watch::Sender<Option<Stall>>,
     /// The latest term that this server has seen.
     pub(crate) term: Arc<AtomicU64>,
     pub(crate) failstop: Failstop,
@@ -269,7 +271,15 @@ impl Driver {
         for effect in effects {
             match effect {
                 // If the worker is gone, it has failed, and the node stops with its error.
-                Effect::Write(write) => drop(self.handles.log.writes.send(write)),
+                Effect::Write(write) => drop(self.handles.log.writes.send(LogJob::Write(write))),
+                Effect::RecordApplied(position) => {
+                    drop(self.handles.log.writes.send(LogJob::RecordApplied(position)))
+                }
+                Effect::Probe => drop(self.handles.log.fetches.send(FetchJob::Probe)),
+                Effect::DropState => {
+                    self.apply()?;
+                    self.handles.state_jobs.send(StateJob::Drop);
+                }
                 Effect::Apply(entries) => self.committed.push(entries),
                 Effect::PersistState => {
                     self.apply()?;
@@ -283,7 +293,7 @@ impl Driver {
                 Effect::CancelSnapshot => self.handles.snapshots.cancel(),
                 Effect::Discard(state) => self.handles.snapshots.discard(state)?,
                 Effect::Fetch { purpose, from, to, max_bytes } => {
-                    drop(self.handles.log.fetches.send(FetchRequest { purpose, from, to, max_bytes }));
+                    drop(self.handles.log.fetches.send(FetchJob::Entries { purpose, from, to, max_bytes }));
                 }
                 Effect::Subscribe { number, awaited } => {
                     self.handles.state_jobs.send(StateJob::Subscribe(number, awaited));
@@ -308,6 +318,9 @@ impl Driver {
                         }
                         Notice::Joined(_) | Notice::Raft(raftmap_raft::Event::Repaired { .. }) => {
                             self.handles.peers.set_damaged(false);
+                        }
+                        Notice::Stalled(_) | Notice::StallEnded => {
+                            _ = self.handles.stall.send_replace(self.replica.stall())
                         }
                         _ => {}
                     }
@@ -360,6 +373,7 @@ impl Driver {
         let ClockStatus { skew_ms, cluster_time_ahead_ms, .. } = status.clock;
         metrics::gauge!("raftmap_clock_ahead_seconds").set(skew_ms as f64 / 1000.0);
         metrics::gauge!("raftmap_cluster_time_ahead_seconds").set(cluster_time_ahead_ms as f64 / 1000.0);
+        metrics::gauge!("raftmap_stuck").set(f64::from(u8::from(self.replica.stall().is_some())));
         metrics::gauge!("raftmap_damaged").set(f64::from(u8::from(raft.damaged)));
         metrics::gauge!("raftmap_requests_waiting").set(status.requests as f64);
         metrics::gauge!("raftmap_transactions_waiting").set(status.waits as f64);

@@ -34,7 +34,7 @@ pub enum NodeError {
     #[error("cannot create or delete a directory of the state machine: {0}")]
     StateDirs(Arc<std::io::Error>),
     /// A snapshot cannot be stored: this server's disk failed, or an invariant is violated.
-    #[error("cannot store a snapshot from another server: {0}")]
+    #[error("cannot store a snapshot from another server: {}", with_causes(&**.0))]
     Snapshot(Arc<FetchError>),
     /// An invariant is violated.
     #[error("internal error on the {thread} thread, please report it: {message}")]

@@ -156,7 +156,16 @@ pub(super) fn log_notice(notice: &Notice) {
             tracing::warn!(
                 free_bytes = space.free_bytes,
                 required_bytes = space.required_bytes(),
-                "the disk is nearly full: writes that need space are refused; free some space, or delete keys"
+                "the disk is nearly full: writes that need space are refused unless a majority has room; free some space, or delete keys"
+            );
+        }
+        Notice::Stalled(stall) => tracing::error!("this server is stuck, and not ready: {stall}"),
+        Notice::StallEnded => tracing::info!("this server is no longer stuck"),
+        Notice::StateGivenUp { copy_bytes } => {
+            tracing::warn!(
+                copy_bytes,
+                "a snapshot does not fit beside this server's outdated data: it deletes that first, since a majority \
+                 has later data"
             );
         }
         Notice::GivingWay { to, reason } => tracing::warn!(%to, "this server gives up leadership: {reason}"),

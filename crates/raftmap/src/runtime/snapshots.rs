@@ -5,6 +5,7 @@ use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use raftmap_client::with_causes;
 use raftmap_raft::{GroupId, LogIndex, Membership, NodeId, Snapshot, StateId};
 use raftmap_replica::Event;
 use raftmap_state::{DiskOptions, StateError};
@@ -75,7 +76,8 @@ impl SnapshotFetcher {
                 }
                 Err(FetchError::Cancelled) => Event::SnapshotFailed,
                 Err(error) => {
-                    tracing::warn!(%from, %error, "fetching a snapshot failed; this server will try again");
+                    let error = with_causes(&error);
+                    tracing::warn!(%from, error, "fetching a snapshot failed; this server will try again");
                     Event::SnapshotFailed
                 }
             });

@@ -20,6 +20,11 @@ impl StateHandle {
         Arc::new(Self { reader, engine, readable, copyable })
     }
 
+    /// A state that stands in for a deleted one.
+    pub(super) fn unusable(reader: Reader<DiskEngine>, engine: DiskEngine) -> Arc<Self> {
+        Arc::new(Self { reader, engine, readable: AtomicBool::default(), copyable: Arc::default() })
+    }
+
     /// Whether running reads may continue. The replica starts no new reads while they may not.
     pub(crate) fn is_readable(&self) -> bool {
         self.readable.load(Ordering::Acquire)

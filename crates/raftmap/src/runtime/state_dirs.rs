@@ -85,6 +85,33 @@ impl StateDirs {
         Ok(aside)
     }
 
+    /// Deletes the files of a state machine that is not in use, and all that were set aside. After a crash, the start
+    /// finds it whole, empty or set aside.
+    ///
+    /// # Errors
+    /// Fails if the disk fails.
+    pub(crate) fn empty(&self, state: StateId) -> io::Result<()> {
+        self.suspect()?;
+        self.set_aside(state)?;
+        fs::create_dir(self.path(state))?;
+        self.sync()?;
+        self.clear()?;
+        self.lost()?.into_iter().try_for_each(fs::remove_dir_all)
+    }
+
+    /// The size of the state machines that were set aside. What cannot be read does not count.
+    pub(crate) fn lost_bytes(&self) -> u64 {
+        self.lost().into_iter().flatten().map(|path| bytes_in(&path)).sum()
+    }
+
+    fn lost(&self) -> io::Result<Vec<PathBuf>> {
+        Ok(self
+            .numbers(LOST)?
+            .into_iter()
+            .map(|number| self.data_dir.join(format!("{LOST}{number}")))
+            .collect())
+    }
+
     /// Marks the state machine as suspect: all of its files are verified before it is used again.
     ///
     /// # Errors
@@ -124,9 +151,33 @@ impl StateDirs {
     }
 }
 
+fn bytes_in(folder: &Path) -> u64 {
+    let bytes = |entry: fs::DirEntry| {
+        let found = entry.metadata().ok()?;
+        Some(if found.is_dir() { bytes_in(&entry.path()) } else { found.len() })
+    };
+    fs::read_dir(folder).into_iter().flatten().flatten().filter_map(bytes).sum()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn emptying_a_state_also_frees_the_damaged_ones() {
+        let folder = tempfile::tempdir().unwrap();
+        let (dirs, state) = (StateDirs::new(folder.path()), StateId(0));
+        let fill = || {
+            fs::create_dir_all(dirs.path(state).join("tree")).unwrap();
+            fs::write(dirs.path(state).join("tree/table"), [0; 100]).unwrap();
+        };
+        fill();
+        dirs.set_aside(state).unwrap();
+        fill();
+        assert_eq!((dirs.lost_bytes(), bytes_in(folder.path())), (100, 200));
+        dirs.empty(state).unwrap();
+        assert!(bytes_in(folder.path()) == 0 && dirs.exists(state).unwrap() && !dirs.is_suspect().unwrap());
+    }
 
     #[test]
     fn only_the_current_state_and_two_damaged_ones_are_kept() {

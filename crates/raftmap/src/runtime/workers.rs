@@ -1,7 +1,7 @@
 //! The threads that do the replica's blocking work:
 //!
 //! - [`LogThread`] writes the log.
-//! - [`FetchWorker`] reads old entries from the log.
+//! - [`FetchWorker`] reads old entries from the log, and probes whether reads work.
 //! - The state thread applies committed entries with the [`StateKeeper`]. The driver applies small batches itself if
 //!   that cannot block; see [`StateQueue`].
 
@@ -12,9 +12,9 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
 use raftmap_log::{Disk, Log, LogReader};
-use raftmap_raft::{Entry, FetchPurpose, GroupId, LogIndex, StateId, Write};
-use raftmap_replica::{Event, StateWorker};
-use raftmap_state::{Awaited, DiskEngine, DiskOptions, DiskSpace, StateError, StateMachine};
+use raftmap_raft::{Entry, FetchPurpose, GroupId, LogIndex, LogPosition, StateId, Write};
+use raftmap_replica::{Event, StateSize, StateWorker};
+use raftmap_state::{Awaited, DiskEngine, DiskOptions, DiskSpace, Reader, StateError, StateMachine};
 use tokio::sync::oneshot;
 
 use super::failstop::{Failstop, NodeError};
@@ -48,10 +48,16 @@ const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The queues to the threads of the log. These threads stop when it is dropped.
 pub(crate) struct LogQueues {
-    pub(crate) writes: Sender<Write>,
-    pub(crate) fetches: Sender<FetchRequest>,
+    pub(crate) writes: Sender<LogJob>,
+    pub(crate) fetches: Sender<FetchJob>,
     /// Dropping this stops the scrub thread.
     pub(crate) _alive: Sender<Never>,
+}
+
+/// A job for the [`LogThread`].
+pub(crate) enum LogJob {
+    Write(Write),
+    RecordApplied(LogPosition),
 }
 
 /// Writes the log. All queued writes share one disk write and one sync.
@@ -70,7 +76,7 @@ impl<D: Disk> LogThread<D> {
     ///
     /// # Errors
     /// Fails if the log fails. The node then stops.
-    pub(crate) fn run(mut self, writes: &Receiver<Write>) -> Result<(), NodeError> {
+    pub(crate) fn run(mut self, jobs: &Receiver<LogJob>) -> Result<(), NodeError> {
         let mut helpers = Vec::new();
         let mut marked = true;
         let (mut measure_at, mut measured_bytes) = (Instant::now(), 0);
@@ -81,12 +87,20 @@ impl<D: Disk> LogThread<D> {
                 self.measure_space()?;
                 (measure_at, measured_bytes) = (Instant::now() + SPACE_INTERVAL, self.log.written_bytes());
             }
-            match writes.recv_timeout(if marked { SPACE_INTERVAL } else { IDLE_AFTER }) {
+            let wait = if marked { measure_at.saturating_duration_since(Instant::now()) } else { IDLE_AFTER };
+            match jobs.recv_timeout(wait) {
                 Ok(first) => {
-                    let batch: Vec<_> =
-                        std::iter::once(first).chain(writes.try_iter().take(WRITES_MAX - 1)).collect();
-                    self.write(&batch, &mut helpers)?;
-                    marked = false;
+                    let mut batch = Vec::new();
+                    for job in std::iter::once(first).chain(jobs.try_iter().take(WRITES_MAX - 1)) {
+                        match job {
+                            LogJob::Write(write) => batch.push(write),
+                            LogJob::RecordApplied(position) => self.log.record_applied(position)?,
+                        }
+                    }
+                    if !batch.is_empty() {
+                        self.write(&batch, &mut helpers)?;
+                        marked = false;
+                    }
                 }
                 Err(RecvTimeoutError::Timeout) if marked => {}
                 Err(RecvTimeoutError::Timeout) => {
@@ -133,17 +147,19 @@ impl<D: Disk> LogThread<D> {
     }
 }
 
-/// A range of the log that the replica needs.
-pub(crate) struct FetchRequest {
-    pub(crate) purpose: FetchPurpose,
-    pub(crate) from: LogIndex,
-    pub(crate) to: LogIndex,
-    pub(crate) max_bytes: usize,
+/// A job for the [`FetchWorker`].
+pub(crate) enum FetchJob {
+    /// See [`raftmap_replica::Effect::Fetch`].
+    Entries { purpose: FetchPurpose, from: LogIndex, to: LogIndex, max_bytes: usize },
+    /// See [`raftmap_replica::Effect::Probe`].
+    Probe,
 }
 
 /// Reads old entries, for lagging followers and for this server's backlog.
 pub(crate) struct FetchWorker<D: Disk> {
     pub(crate) reader: LogReader<D>,
+    pub(crate) state: StateSlot,
+    pub(crate) dirs: StateDirs,
     pub(crate) inbox: Inbox,
 }
 
@@ -152,11 +168,26 @@ impl<D: Disk> FetchWorker<D> {
     ///
     /// # Errors
     /// Fails if the log cannot be read. The node then stops and sends nothing that may be wrong (scenario 25).
-    pub(crate) fn run(mut self, requests: &Receiver<FetchRequest>) -> Result<(), NodeError> {
-        for FetchRequest { purpose, from, to, max_bytes } in requests {
-            self.inbox.event(Event::fetched(purpose, self.reader.entries(from, to, max_bytes))?);
+    pub(crate) fn run(mut self, jobs: &Receiver<FetchJob>) -> Result<(), NodeError> {
+        for job in jobs {
+            let event = match job {
+                FetchJob::Entries { purpose, from, to, max_bytes } => {
+                    Event::fetched(purpose, self.reader.entries(from, to, max_bytes))?
+                }
+                FetchJob::Probe => Event::Probed(self.probe()),
+            };
+            self.inbox.event(event);
         }
         Ok(())
+    }
+
+    fn probe(&self) -> StateSize {
+        let state = self.state.get();
+        state.engine.probe();
+        StateSize {
+            copy_bytes: state.engine.copy_bytes(),
+            files_bytes: state.bytes() + self.dirs.lost_bytes(),
+        }
     }
 }
 
@@ -172,6 +203,8 @@ pub(crate) enum StateJob {
     Persist,
     /// Replaces the state machine with this one.
     Install(StateId),
+    /// Replaces the state machine with an empty one, and deletes its files.
+    Drop,
     /// Delays all later jobs until the sender is dropped.
     Hold(oneshot::Receiver<()>),
 }
@@ -262,6 +295,7 @@ impl SharedState {
                 StateJob::Unsubscribe(number) => keeper.worker.unsubscribe(number),
                 StateJob::Persist => keeper.persist()?,
                 StateJob::Install(state) => keeper.install(state)?,
+                StateJob::Drop => keeper.drop_state()?,
                 StateJob::Hold(released) => _ = released.blocking_recv(),
             }
             drop(keeper);
@@ -300,6 +334,8 @@ pub(crate) struct StateKeeper {
     pub(crate) slot: StateSlot,
     pub(crate) dirs: StateDirs,
     pub(crate) current: StateId,
+    /// The state machine that the log names, if that is deleted and `current` stands in for it.
+    pub(crate) dropped: Option<StateId>,
     pub(crate) group: GroupId,
     pub(crate) options: DiskOptions,
     pub(crate) watch_bytes: usize,
@@ -352,23 +388,52 @@ impl StateKeeper {
     }
 
     fn install(&mut self, state: StateId) -> Result<(), NodeError> {
-        let engine = DiskEngine::open(&self.dirs.path(state), self.options).map_err(StateError::from)?;
-        let mut machine = StateMachine::open(engine.clone(), self.group)?;
-        machine.keep_changes(self.watch_bytes);
-        self.scanner.cancel();
-        let reader = machine.reader().with_value_limit(self.slot.get().reader.value_limit());
-        let before = self.slot.replace(StateHandle::new(reader, engine));
-        let installed = self.worker.install(machine)?;
-        let replaced = std::mem::replace(&mut self.current, state);
-        self.remove_when_unused(before, replaced)?;
+        let (before, replaced, installed) = self.replace(state, StateHandle::new)?;
+        let dropped = self.dropped.take();
+        self.when_unused(before, move |dirs| {
+            dropped.into_iter().chain([replaced]).try_for_each(|state| dirs.remove(state))
+        })?;
         self.inbox.event(installed);
         self.observer.replaced();
         Ok(())
     }
 
+    fn drop_state(&mut self) -> Result<(), NodeError> {
+        let stand_in = self.dirs.next().map_err(|source| NodeError::StateDirs(Arc::new(source)))?;
+        // The replica keeps its view of the earlier state, with the members.
+        let (before, replaced, _) = self.replace(stand_in, StateHandle::unusable)?;
+        let (is_named, inbox) = (*self.dropped.get_or_insert(replaced) == replaced, self.inbox.clone());
+        self.when_unused(before, move |dirs| {
+            if is_named { dirs.empty(replaced) } else { dirs.remove(replaced) }?;
+            inbox.event(Event::StateDropped);
+            Ok(())
+        })?;
+        self.observer.replaced();
+        Ok(())
+    }
+
+    /// Opens a state machine and switches to it. Returns the previous one, and the event for the new one.
+    fn replace(
+        &mut self,
+        state: StateId,
+        handle: fn(Reader<DiskEngine>, DiskEngine) -> Arc<StateHandle>,
+    ) -> Result<(Arc<StateHandle>, StateId, Event), NodeError> {
+        let engine = DiskEngine::open(&self.dirs.path(state), self.options).map_err(StateError::from)?;
+        let mut machine = StateMachine::open(engine.clone(), self.group)?;
+        machine.keep_changes(self.watch_bytes);
+        self.scanner.cancel();
+        let reader = machine.reader().with_value_limit(self.slot.get().reader.value_limit());
+        let before = self.slot.replace(handle(reader, engine));
+        Ok((before, std::mem::replace(&mut self.current, state), self.worker.install(machine)?))
+    }
+
     /// Deletes a replaced state machine once it has no readers and its own threads have stopped. If the node stops
-    /// before, the next start deletes it.
-    fn remove_when_unused(&self, mut handle: Arc<StateHandle>, state: StateId) -> Result<(), NodeError> {
+    /// before, the next start deletes it, unless the log names it.
+    fn when_unused(
+        &self,
+        mut handle: Arc<StateHandle>,
+        delete: impl FnOnce(&StateDirs) -> std::io::Result<()> + Send + 'static,
+    ) -> Result<(), NodeError> {
         let (dirs, failstop) = (self.dirs.clone(), self.failstop.clone());
         let alive = Arc::downgrade(&self.slot.0);
         self.failstop.spawn("cleanup", move || {
@@ -383,7 +448,7 @@ impl StateKeeper {
                 std::thread::sleep(CLEANUP_INTERVAL);
             };
             drop(unused);
-            dirs.remove(state).map_err(|source| NodeError::StateDirs(Arc::new(source)))
+            delete(&dirs).map_err(|source| NodeError::StateDirs(Arc::new(source)))
         })?;
         Ok(())
     }

@@ -53,7 +53,9 @@ impl Draft {
         let (value, elements) = match content {
             Content::Unread(..) => unreachable!("the value was just read"),
             Content::Value(value, elements) => (value, *elements),
-            Content::Changes(value, _) => (value, self.source.head(self.database, key).and_then(|head| head.elements)),
+            Content::Changes(value, _) => {
+                (value, self.source.head(self.database, key).and_then(|head| head.elements))
+            }
             Content::Structure(_) => return Ok(self.slots[index].structure()),
         };
         let mut structure = Structure::decode(value, (&self.source, elements), self.forms(Type::of(value)))?;

@@ -4,8 +4,8 @@ use std::num::NonZeroU64;
 
 use bytes::{BufMut, Bytes};
 use raftmap::state::{
-    Condition, ElementChanges, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, KeyHead, Operation,
-    PutEntry, Record, UnreadValue,
+    Condition, ElementChanges, ElementsEntry, ElementsId, Expected, ExpireAtEntry, ExtendEntry, KeyHead,
+    Operation, PutEntry, Record, UnreadValue,
 };
 use raftmap_raft::LogIndex;
 

@@ -9,7 +9,9 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::ReadAndWrite;
 use raftmap::api::{self, Failure, FailureOutcome};
-use raftmap::state::{Expected, LEVEL_FIRST, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, Operation, PackedTxn, Txn, WriteRequest};
+use raftmap::state::{
+    Expected, LEVEL_FIRST, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, Operation, PackedTxn, Txn, WriteRequest,
+};
 use raftmap_client::{self as client, Code};
 use raftmap_raft::LogIndex;
 use tokio::time::sleep;
@@ -133,8 +135,12 @@ impl Map {
                 Ok(response) => {
                     self.record_write(response.revision);
                     return Ok(if response.succeeded {
-                        let found = response.results.into_iter().map(|result| result.entry.or(result.previous));
-                        Committed::Yes(LogIndex(response.revision), found.map(|entry| Some(entry?.value)).collect())
+                        let found =
+                            response.results.into_iter().map(|result| result.entry.or(result.previous));
+                        Committed::Yes(
+                            LogIndex(response.revision),
+                            found.map(|entry| Some(entry?.value)).collect(),
+                        )
                     } else {
                         Committed::No
                     });

@@ -6,7 +6,7 @@ use raftmap_raft::{Input, LogIndex, LogPosition, NodeId, Snapshot};
 use raftmap_state::DiskSpace;
 
 use super::Replica;
-use crate::event::{Effect, Notice};
+use crate::event::{Effect, Notice, Now};
 
 impl Replica {
     /// Updates the maximum size of the log after the disk space was measured.
@@ -60,6 +60,19 @@ impl Replica {
             self.outbox.notice(Notice::CopyOutdated { log_base: base.index });
             self.outbox.effect(Effect::CancelSnapshot);
         }
+    }
+
+    /// Starts the copy that consensus asks for, or waits until it fits.
+    pub(super) fn fetch_snapshot(&mut self, now: Now, from: NodeId, at_least: LogIndex) {
+        let Some(from) = self.state.snapshot_source(from, self.cluster()) else {
+            return self.raft.step(Input::SnapshotFailed);
+        };
+        if !self.has_room_to_copy(now, from) {
+            return self.copying.wait_for(from);
+        }
+        self.state.snapshot_requested();
+        self.copying.requested();
+        self.outbox.effect(Effect::FetchSnapshot { from, at_least });
     }
 
     pub(super) fn snapshot_ready(&mut self, snapshot: Snapshot) {

@@ -19,6 +19,8 @@ impl Replica {
         if let Err(objection) = self.peers.connect(member, level, &self.view) {
             return self.refuse_peer(member.node_id, objection);
         }
+        // Before it asks this server for a snapshot, or this server is needed to store its entries.
+        self.outbox.send(member.node_id, PeerMessage::Vitals(self.vitals_of(self.raft.id())));
         if self.formation.is_new() {
             // This may have been the last missing server, so the others must know.
             self.send_formation();
@@ -28,6 +30,7 @@ impl Replica {
 
     pub(super) fn peer_lost(&mut self, peer: NodeId) {
         self.peers.disconnect(peer);
+        self.reports.forget(peer);
         self.formation.forget(peer);
         self.drop_waits_of(peer);
         self.raft.step(Input::PeerLost(peer));
@@ -38,6 +41,7 @@ impl Replica {
 
     pub(super) fn refuse_peer(&mut self, peer: NodeId, Objection { reason, kind }: Objection) {
         self.peers.disconnect(peer);
+        self.reports.forget(peer);
         self.outbox.effect(Effect::RefusePeer { peer, reason, kind });
     }
 

@@ -20,7 +20,9 @@ impl Replica {
         let Request { ctx, deadline_ms, kind, trace } = request;
         self.requests.insert_client(ctx, deadline_ms);
         let state = match kind {
-            RequestKind::Read { .. } => self.health().check_read(),
+            RequestKind::Read { linearizable, .. } => {
+                self.health().check_read().and(self.check_stall(linearizable))
+            }
             // Always allowed: if the servers' states differ, a membership change can create a majority for one of them.
             RequestKind::AddMember(_) | RequestKind::RemoveMember(_) | RequestKind::Members(_) => Ok(()),
             _ => self.health().check_write(),
@@ -62,7 +64,14 @@ impl Replica {
             RequestKind::Read { linearizable: false, .. } if self.formation.is_new() => {
                 self.refuse(ctx, Reason::New);
             }
+            // Only a leader knows how much of the log was committed before the restart.
+            RequestKind::Read { linearizable: false, min_revision }
+                if self.recovery.target() > Some(self.raft.commit()) =>
+            {
+                self.queue.push_read(ctx, min_revision);
+            }
             RequestKind::Read { linearizable: false, min_revision } => {
+                let min_revision = min_revision.max(self.recovery.target().unwrap_or_default());
                 self.requests.wait_for(ctx, min_revision, self.view.applied);
                 if min_revision > self.view.applied && !self.raft.is_leader() && self.queue.reads() == 0 {
                     self.ask_for_commit(deadline_ms);
@@ -82,9 +91,7 @@ impl Replica {
         let is_urgent = self.pacing.is_limited() && is_renewal(&body);
         let queued_bytes = if is_urgent { self.queue.urgent_bytes() } else { self.queue.command_bytes() };
         let queue = self.limits.check_queue(queued_bytes, &body);
-        // A follower forwards the command, so its own disk space does not matter.
-        let space = if self.raft.is_leader() { self.limits.check_space(&body) } else { Ok(()) };
-        match queue.and(space) {
+        match queue.and(self.check_space(&body)) {
             Ok(()) if is_urgent => self.queue.push_urgent(ctx, body, trace),
             Ok(()) => self.queue.push_command(ctx, body, trace),
             Err(reason) => self.refuse(ctx, reason),

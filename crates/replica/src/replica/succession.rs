@@ -4,8 +4,9 @@ use raftmap_raft::{FollowerStatus, Input, LogIndex, NodeId};
 
 use super::Replica;
 use crate::event::{Notice, Now};
-use crate::fitness::GaveWay;
+use crate::fitness::{Fitness, GaveWay, Unfit};
 use crate::peer::PeerMessage;
+use crate::stalls::Stall;
 
 /// How long the status shows why this server gave way.
 const SHOWN_MS: u64 = 600_000;
@@ -18,7 +19,7 @@ impl Replica {
         }
     }
 
-    /// The followers that can lead, with their last entries; the most complete log first.
+    /// The followers that can lead, with their last entries; those that are not stuck first, by their logs.
     fn possible_leaders(&self) -> Vec<(NodeId, LogIndex)> {
         let is_ready = |follower: &FollowerStatus| {
             !follower.damaged
@@ -28,7 +29,9 @@ impl Replica {
         };
         let ready = self.raft.status().followers.into_iter().filter(is_ready);
         let mut ready: Vec<_> = ready.map(|follower| (follower.id, follower.matched)).collect();
-        ready.sort_by_key(|(id, matched)| (std::cmp::Reverse(*matched), *id));
+        ready.sort_by_key(|(id, matched)| {
+            (self.reports.vitals(*id).is_stalled, std::cmp::Reverse(*matched), *id)
+        });
         ready
     }
 
@@ -41,17 +44,58 @@ impl Replica {
         if !self.health().is_usable() {
             return self.transfer_leadership(None);
         }
+        if let Some((to, reason)) = self.healthier_follower()
+            && self.fitness.gives_way(reason, now.monotonic_ms)
+        {
+            return self.give_way(now, to, reason);
+        }
         self.fitness.compare(self.raft.durable(), now.monotonic_ms);
-        if self.fitness.asks(self.limits.is_space_low(), self.raft.commit(), now.monotonic_ms) {
+        if self.fitness.asks(self.room.is_short(), self.raft.commit(), now.monotonic_ms) {
             for (follower, _) in self.possible_leaders() {
                 self.outbox.send(follower, PeerMessage::AskRoom);
             }
         }
     }
 
+    /// A follower that should lead because this server is stuck, or applies slowly.
+    fn healthier_follower(&self) -> Option<(NodeId, Unfit)> {
+        match self.stall() {
+            // Consensus steps down for that by itself, since a transfer needs the log.
+            Some(Stall::Log) => None,
+            Some(stall) => {
+                let followers = self.possible_leaders().into_iter().map(|(id, _)| id);
+                let working = followers.filter(|id| !self.reports.vitals(*id).is_stalled);
+                Some((working.min_by_key(|id| self.reports.vitals(*id).is_short())?, Unfit::Stalled(stall)))
+            }
+            None if self.fitness.applies_slowly() => Some((self.faster_follower()?, Unfit::AppliesSlowly)),
+            None => None,
+        }
+    }
+
+    fn faster_follower(&self) -> Option<NodeId> {
+        self.possible_leaders().into_iter().map(|(id, _)| id).find(|id| {
+            let vitals = self.reports.vitals(*id);
+            Fitness::applies_faster(vitals.apply_ns, self.stalls.apply_ns())
+                && !vitals.is_short()
+                && !vitals.is_stalled
+        })
+    }
+
+    /// Called at the end of each window of the speed of applying.
+    pub(super) fn compare_applying(&mut self, is_slow: bool) {
+        self.fitness.applied_slowly(is_slow && self.faster_follower().is_some());
+    }
+
+    fn give_way(&mut self, now: Now, to: NodeId, reason: Unfit) {
+        self.gave_way = Some(GaveWay { to, reason, at_ms: now.monotonic_ms });
+        self.outbox.notice(Notice::GivingWay { to, reason });
+        self.raft.step(Input::TransferLeadership { to });
+    }
+
     /// A follower without room does not answer.
     pub(super) fn answer_room_question(&mut self, from: NodeId) {
-        if self.limits.has_room_to_lead() && self.health().is_usable() {
+        let can_lead = !self.limits.is_shutting_down() && self.health().is_usable() && self.stall().is_none();
+        if can_lead && self.room.suffices_to_lead() {
             self.outbox.send(from, PeerMessage::HasRoom);
         }
     }
@@ -61,13 +105,10 @@ impl Replica {
             return;
         }
         self.fitness.has_room(follower);
-        let (own, ready) =
-            ((self.raft.id(), self.limits.is_space_low()), self.possible_leaders().into_iter());
+        let (own, ready) = ((self.raft.id(), self.room.is_short()), self.possible_leaders().into_iter());
         let at_ms = now.monotonic_ms;
         if let Some((to, reason)) = self.fitness.successor(own, ready, self.raft.membership(), at_ms) {
-            self.gave_way = Some(GaveWay { to, reason, at_ms });
-            self.outbox.notice(Notice::GivingWay { to, reason });
-            self.raft.step(Input::TransferLeadership { to });
+            self.give_way(now, to, reason);
         }
     }
 }

@@ -104,7 +104,7 @@ impl Replica {
         let Some(wait) = self.waits.get(ctx) else { return };
         let (body, trace) = (self.awaited(wait.body.clone()), wait.trace.clone());
         let leads = self.raft.is_leader();
-        let has_space = if leads { self.limits.check_space(&body) } else { Ok(()) };
+        let has_space = self.check_space(&body);
         if let Err(reason) = self.check_level(level_of(&body)).and(has_space) {
             self.refuse(ctx, reason);
         } else if leads {

@@ -6,6 +6,7 @@
 mod clocks;
 mod common;
 mod compaction;
+mod disks;
 mod fitness;
 mod flow;
 mod formation;

@@ -110,6 +110,20 @@ impl DiskEngine {
         Usage { held_bytes, ..self.cleaner.usage() }
     }
 
+    /// About how much disk space a snapshot of the engine takes once it is installed, in bytes.
+    #[doc(hidden)]
+    pub fn copy_bytes(&self) -> u64 {
+        let (Usage { garbage_bytes, held_bytes, .. }, (rows_bytes, history_bytes)) =
+            (self.usage(), self.core.recent.bytes());
+        self.disk_bytes().saturating_sub(garbage_bytes + held_bytes) + rows_bytes + history_bytes
+    }
+
+    /// Reads from the disk, past all caches. The caller can tell from the duration whether reads work.
+    #[doc(hidden)]
+    pub fn probe(&self) {
+        self.core.tables.probe();
+    }
+
     /// Stops freeing space. In a [shadow](super::shadow), that would only make copies.
     #[doc(hidden)]
     pub fn stop_cleaning(&self) {

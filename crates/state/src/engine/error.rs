@@ -30,6 +30,19 @@ impl EngineError {
             || self.source.downcast_ref().is_some_and(FileError::is_damage)
             || self.source.downcast_ref::<Arc<Self>>().is_some_and(|earlier| earlier.is_damage())
     }
+
+    /// Whether the disk or a quota is full.
+    #[doc(hidden)]
+    pub fn is_out_of_space(&self) -> bool {
+        let is_full = |error: &io::Error| {
+            matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+        };
+        let mut causes = std::iter::successors(Some(&*self.source as &dyn Error), |&cause| cause.source());
+        causes.any(|cause| match cause.downcast_ref() {
+            Some(FileError { cause: Cause::Disk(error), .. }) => is_full(error),
+            _ => cause.downcast_ref().is_some_and(is_full),
+        })
+    }
 }
 
 /// See [`EngineError::is_damage`].

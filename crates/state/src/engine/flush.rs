@@ -69,8 +69,7 @@ impl<W: TableWriter> Flush<W> {
     ) -> Result<(), EngineError> {
         let values = store.of(Owner::Versions);
         let may_file = self.level >= LEVEL_OF_VALUE_FILES;
-        let row =
-            if may_file { layout::stored_row(key, row, |value| values.append(value)) } else { row };
+        let row = if may_file { layout::stored_row(key, row, |value| values.append(value)) } else { row };
         values.sync_if_full()?;
         self.add(store, key, Some(&row))
     }

@@ -174,6 +174,10 @@ impl Tables {
         FileCheck::new(files, versions)
     }
 
+    pub(super) fn probe(&self) {
+        super::table_list::probe(&self.path);
+    }
+
     /// Stores the latest measurement of disk space.
     pub(super) fn set_space(&self, space: DiskSpace) {
         *locked(&self.space) = Some(space);

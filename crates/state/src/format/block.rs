@@ -156,5 +156,12 @@ pub(super) fn decode_commit(
             request_hash: decoder.u128_le("request hash")?,
         },
     };
-    Ok(Commit { map, session, grows: flags & GROWS != 0, is_renewal: flags & IS_RENEWAL != 0, answer_bytes_max, blocks })
+    Ok(Commit {
+        map,
+        session,
+        grows: flags & GROWS != 0,
+        is_renewal: flags & IS_RENEWAL != 0,
+        answer_bytes_max,
+        blocks,
+    })
 }

@@ -16,9 +16,9 @@ use super::{
 };
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
-    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_RANDOM_SESSIONS,
-    LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES,
-    LEVEL_OF_VERSIONS,
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS,
+    LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS,
+    LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
 };
 use crate::map_name::MapName;
 use crate::request::{
@@ -219,7 +219,8 @@ impl Command {
             let (write, request) = decode_write(&mut decoder, kind, flags, guard)?;
             (Body::Write(write), request)
         } else if matches!(kind, COMMIT | COMMIT_WITH_RESULTS) {
-            let limit = (kind == COMMIT_WITH_RESULTS).then(|| decoder.varint_u32("answer limit")).transpose()?;
+            let limit =
+                (kind == COMMIT_WITH_RESULTS).then(|| decoder.varint_u32("answer limit")).transpose()?;
             let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(&mut decoder)?) };
             let request = RequestBytes { kind, bytes: decoder.rest(), guard };
             (Body::Commit(Box::new(decode_commit(&mut decoder, session, limit)?)), request)

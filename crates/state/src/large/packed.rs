@@ -127,7 +127,14 @@ impl PackedTxn {
         // The names of records and of the versioned map could not be decoded.
         let map = if map.is_default() { map } else { MapName::new(map.as_str())? };
         let (grows, is_renewal) = (self.grows && !self.is_allowed_on_full_disk, self.is_renewal);
-        Ok(Commit { map, session: None, grows, is_renewal, answer_bytes_max: None, blocks: Blocks::Inline(self.into_blocks()) })
+        Ok(Commit {
+            map,
+            session: None,
+            grows,
+            is_renewal,
+            answer_bytes_max: None,
+            blocks: Blocks::Inline(self.into_blocks()),
+        })
     }
 }
 

@@ -29,8 +29,9 @@ impl<E: Engine> StateMachine<E> {
         let is_wanted = |changed: &KeyChange<'_>| with_keys || changed.kind == ChangeKind::Published;
         for changed in overlay.map_changes(&self.maps).filter(is_wanted) {
             let mut change = Change::new(&mut self.change_buffer, at, offset, changed);
-            let lacks_value =
-                |row: &Bytes| layout::address_in(row).is_some() || (joiner.is_active() && whole_hash::may_be_small(row));
+            let lacks_value = |row: &Bytes| {
+                layout::address_in(row).is_some() || (joiner.is_active() && whole_hash::may_be_small(row))
+            };
             change.lacks_value = changed.kind == ChangeKind::Set && changed.row.is_some_and(lacks_value);
             if change.lacks_value && self.changes.watched().covers(changed.map, changed.key, log_time_ms) {
                 watched.push((changes.len(), changed.map.clone()));

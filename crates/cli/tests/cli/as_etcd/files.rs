@@ -280,7 +280,8 @@ fn after_a_crash_the_last_member_keeps_its_users_and_gives_no_snapshot_that_lack
         let key = attempt.to_string();
         members[0].put(&key, "");
         crash(&mut members);
-        let is_missing = members[0].call("kv/range", &stale_read(&key))["kvs"].is_null();
+        let is_missing =
+            !members[0].call_as("", "kv/range", &stale_read(&key)).is_ok_and(|found| found["count"] == "1");
         if is_missing {
             members[0].refuses("", "maintenance/snapshot", &json!({}), "raftmap recover");
         }

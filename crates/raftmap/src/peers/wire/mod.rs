@@ -23,7 +23,7 @@ use raftmap_raft::{
     VoteRequest,
 };
 use raftmap_replica::live::{PeerBatch, PeerMessage};
-use raftmap_replica::{RefusalKind, StateDigest};
+use raftmap_replica::{RefusalKind, StateDigest, Vitals};
 use raftmap_state::{LEVEL, LEVEL_FIRST};
 
 use self::fields::{
@@ -132,7 +132,10 @@ pub(super) fn message_bytes(message: &PeerMessage) -> usize {
             PeerMessage::Forward(forward) => forward.command.len(),
             PeerMessage::ForwardReply(reply) => forward::content_bytes(reply),
             PeerMessage::MemberCall(forwarded) => forward::call_content_bytes(&forwarded.call),
-            PeerMessage::GiveUp { .. } | PeerMessage::AskRoom | PeerMessage::HasRoom => 0,
+            PeerMessage::GiveUp { .. }
+            | PeerMessage::AskRoom
+            | PeerMessage::HasRoom
+            | PeerMessage::Vitals(_) => 0,
             PeerMessage::Formation(message) => formation::content_bytes(message),
         }
 }
@@ -167,20 +170,18 @@ fn refusal_from_wire(refusal: &peer::Refusal) -> Refusal {
 }
 
 fn batch_into_wire(batch: PeerBatch, level: u8) -> peer::Batch {
-    let mut formation = None;
-    let messages = batch.messages.into_iter();
-    let messages = messages.filter_map(|message| message_into_wire(message, level, &mut formation)).collect();
-    peer::Batch {
+    let mut wire = peer::Batch {
         group_id: GroupId::DEFAULT.0,
         clock_ms: batch.clock_ms,
         applied_index: batch.applied.0,
         running_digest: u128_into_wire(batch.digest),
-        messages,
         milestone: batch.milestone.map(digest_into_wire).into(),
         scan: batch.scan.map(digest_into_wire).into(),
         log_time_ms: batch.log_time_ms,
-        formation: formation.into(),
-    }
+        ..peer::Batch::default()
+    };
+    batch.messages.into_iter().for_each(|message| add_message(&mut wire, message, level));
+    wire
 }
 
 fn batch_from_wire(batch: peer::Batch) -> Result<PeerBatch, WireError> {
@@ -191,6 +192,7 @@ fn batch_from_wire(batch: peer::Batch) -> Result<PeerBatch, WireError> {
     let messages = batch.messages.into_iter().map(message_from_wire);
     let formation = batch.formation.as_option().map(formation::from_wire);
     let formation = formation.map(|message| message.map(PeerMessage::Formation));
+    let vitals = batch.vitals.as_option().map(|vitals| Ok(PeerMessage::Vitals(vitals_from_wire(vitals))));
     Ok(PeerBatch {
         clock_ms: batch.clock_ms,
         log_time_ms: batch.log_time_ms,
@@ -198,8 +200,18 @@ fn batch_from_wire(batch: peer::Batch) -> Result<PeerBatch, WireError> {
         digest: u128_from_wire("the running digest", &batch.running_digest)?,
         milestone: batch.milestone.as_option().map(digest_from_wire).transpose()?,
         scan: batch.scan.as_option().map(digest_from_wire).transpose()?,
-        messages: messages.chain(formation).collect::<Result<_, _>>()?,
+        messages: messages.chain(formation).chain(vitals).collect::<Result<_, _>>()?,
     })
+}
+
+fn vitals_into_wire(vitals: Vitals) -> peer::Vitals {
+    let Vitals { free_bytes, required_bytes, copy_bytes, is_stalled, apply_ns } = vitals;
+    peer::Vitals { free_bytes, required_bytes, copy_bytes, stalled: is_stalled, apply_ns }
+}
+
+fn vitals_from_wire(vitals: &peer::Vitals) -> Vitals {
+    let peer::Vitals { free_bytes, required_bytes, copy_bytes, stalled, apply_ns } = *vitals;
+    Vitals { free_bytes, required_bytes, copy_bytes, is_stalled: stalled, apply_ns }
 }
 
 fn digest_into_wire(StateDigest { index, digest }: StateDigest) -> peer::StateDigest {
@@ -213,13 +225,9 @@ fn digest_from_wire(digest: &peer::StateDigest) -> Result<StateDigest, WireError
     })
 }
 
-/// Encodes a message. Formation messages are stored in `formation` instead, because servers of earlier versions close
-/// the connection at an unknown message, but ignore an unknown field of a batch.
-fn message_into_wire(
-    message: PeerMessage,
-    level: u8,
-    formation: &mut Option<peer::Formation>,
-) -> Option<peer::PeerMessage> {
+/// Encodes a message. Some have fields of their own, because servers of earlier versions close the connection at an
+/// unknown message, but ignore an unknown field of a batch.
+fn add_message(batch: &mut peer::Batch, message: PeerMessage, level: u8) {
     use peer::peer_message::Message as Kind;
     let message = if old_forms::are_needed(level) { old_forms::downgrade(message) } else { message };
     let message = match message {
@@ -231,11 +239,15 @@ fn message_into_wire(
         PeerMessage::HasRoom => Kind::HasRoom(peer::HasRoom {}),
         PeerMessage::GiveUp { sequence } => Kind::GiveUp(peer::GiveUp { sequence }),
         PeerMessage::Formation(message) => {
-            *formation = Some(formation::into_wire(message));
-            return None;
+            batch.formation = Some(formation::into_wire(message)).into();
+            return;
+        }
+        PeerMessage::Vitals(vitals) => {
+            batch.vitals = Some(vitals_into_wire(vitals)).into();
+            return;
         }
     };
-    Some(peer::PeerMessage { message: Some(message) })
+    batch.messages.push(peer::PeerMessage { message: Some(message) });
 }
 
 fn message_from_wire(message: peer::PeerMessage) -> Result<PeerMessage, WireError> {

@@ -80,7 +80,7 @@ impl Database {
     }
 
     pub(super) fn has_new_form(&self, key: &'static str) -> bool {
-        self.source().get(0, &key.into()).is_some_and(|(record, _)| needs_large_writes(&record.value))
+        self.stored(&key.into()).is_some_and(|value| needs_large_writes(&value))
     }
 }
 

@@ -15,8 +15,8 @@ use bytes::Bytes;
 use raftmap::state::live::{Body, Command};
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{
-    ElementsId, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, KeyHead, StateMachine, UnreadValue,
-    Txn, Write, WriteRequest,
+    ElementsId, KeyHead, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, StateMachine,
+    Txn, UnreadValue, Write, WriteRequest,
 };
 use raftmap_raft::{Entry, GroupId, Payload, Term};
 
@@ -87,6 +87,13 @@ impl Database {
 
     fn source(&self) -> Arc<dyn Source> {
         Arc::new(ViewSource::new(Box::new(self.0.reader().open_element_view().unwrap())))
+    }
+
+    /// The stored value of a key.
+    fn stored(&self, key: &Bytes) -> Option<Bytes> {
+        let source = self.source();
+        let head = source.head(0, key)?;
+        Some(head.unread.map_or(head.record.value, |unread| source.read(&unread)))
     }
 
     fn draft(&self) -> Draft {
@@ -415,6 +422,28 @@ fn a_large_collection_whose_new_expiry_time_passes_is_not_lost_during_a_rename()
     }
     assert!(database.commit(draft.take_transaction().unwrap()));
     database.check("EXISTS a b -> 0");
+}
+
+#[test]
+fn commands_about_keys_read_no_large_value_and_renames_keep_it() {
+    let (mut database, value) = (Database::new(), "v".repeat(5_000));
+    database.run_all(&["a", "b", "c"].map(|key| format!("SET {key} {value}")));
+    database.0.persist().unwrap();
+    let mut draft = database.draft();
+    let lines =
+        ["EXISTS a b x", "TYPE a", "STRLEN a", "PEXPIRE a 900", "PTTL a", "RENAME a d", "DEL b", "SET c 1"];
+    assert_eq!(
+        lines.map(|line| run_on(&mut draft, line)),
+        ["2", "string", "5000", "1", "900", "OK", "1", "OK"]
+    );
+    assert!(draft.handled_bytes() < 200, "{} bytes", draft.handled_bytes());
+    assert_eq!(run_on(&mut draft, "GET d"), value);
+    let txn = draft.take_transaction().unwrap();
+    assert!(
+        txn.then.iter().all(|operation| !matches!(operation, Operation::Put(put) if put.value.len() > 10))
+    );
+    assert!(database.commit(txn));
+    database.check(&format!("GET d -> {value}\n PTTL d -> 900\n EXISTS a b -> 0\n APPEND d w -> 5001"));
 }
 
 /// Counts the rows that ranges return.

@@ -20,8 +20,8 @@ impl Database {
 
     /// When the timer of a key is due. That must be as its value says.
     pub(super) fn timer_ms(&self, key: &'static str) -> Option<u64> {
-        let due_ms = crate::collection::due_ms(&self.source().get(0, &key.into())?.0.value)?;
-        assert!(self.source().get(0, &key_timer(&key.into(), due_ms).0).is_some(), "{key} has no timer");
+        let due_ms = crate::collection::due_ms(&self.stored(&key.into())?)?;
+        assert!(self.stored(&key_timer(&key.into(), due_ms).0).is_some(), "{key} has no timer");
         Some(due_ms)
     }
 
@@ -160,7 +160,7 @@ fn one_step_frees_many_parts_of_a_removed_range() {
 fn a_key_that_cannot_be_tended_gets_no_new_timer() {
     let mut database = Database::with_long_keys();
     database.check("LTRIM l 0 0 -> OK");
-    let value = database.source().get(0, &"l".into()).unwrap().0.value;
+    let value = database.stored(&"l".into()).unwrap();
     let copy = Operation::Put(PutEntry { key: "copy".into(), value, ttl_ms: None });
     database.commit(Txn { then: vec![copy], ..Txn::default() });
     let mut draft = database.draft();

@@ -1,7 +1,7 @@
 //! Carries out the effects of replicas.
 
 use raftmap_raft::{GroupId, LogIndex, NodeId, Snapshot, StateId};
-use raftmap_replica::{Effect, Event, RefusalKind, StateDigest};
+use raftmap_replica::{Effect, Event, RefusalKind, StateDigest, StateSize};
 use raftmap_state::{Get, MemoryEngine, MemoryIngest, SnapshotInstall, StateMachine};
 
 use super::{Cluster, Completion};
@@ -21,6 +21,13 @@ impl Cluster {
             let server = self.nodes.get_mut(&id).unwrap();
             match effect {
                 Effect::Write(write) => server.write(write),
+                Effect::RecordApplied(position) => server.config.applied_before = Some(position),
+                Effect::Probe if server.hanging_reads => {}
+                Effect::Probe => server.events.push_back(Event::Probed(server.size)),
+                Effect::DropState => {
+                    server.size = StateSize::default();
+                    server.events.push_back(Event::StateDropped);
+                }
                 Effect::Send { to, batch } => self.network.push_back((NodeId(id), to, batch)),
                 Effect::Apply(mut entries) => {
                     server.misapply(&mut entries);
@@ -46,7 +53,9 @@ impl Cluster {
                 Effect::Unsubscribe { number } => server.worker.unsubscribe(number),
                 Effect::PersistState => {
                     let position = server.worker.machine().persist().unwrap();
-                    server.events.push_back(Event::StatePersisted(position.index));
+                    // A slow state machine has not reported its last entries yet.
+                    let reported = server.replica.status().raft.applied;
+                    server.events.push_back(Event::StatePersisted(position.index.min(reported)));
                 }
                 Effect::FetchSnapshot { from, at_least } => self.fetch_snapshot(id, from.0, at_least),
                 // Copies complete at once, so there is nothing to cancel.

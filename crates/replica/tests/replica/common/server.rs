@@ -9,7 +9,8 @@ use raftmap_raft::{
     TermRun, Write, WriteId,
 };
 use raftmap_replica::{
-    Event, LogSize, Notice, Replica, ReplicaConfig, Serves, StateHealth, StateView, StateWorker, StopKind,
+    Event, LogSize, Notice, Replica, ReplicaConfig, Serves, StateHealth, StateSize, StateView, StateWorker,
+    StopKind,
 };
 use raftmap_state::live::{Body, Command};
 use raftmap_state::{Engine, MemberAddress, MemoryEngine, Snapshot as _, StateMachine, WriteRequest};
@@ -18,7 +19,7 @@ use super::{ELECTION_TICKS, HEARTBEAT_TICKS, member};
 
 pub(crate) struct Server {
     pub(crate) replica: Replica,
-    pub(super) config: ReplicaConfig,
+    pub(crate) config: ReplicaConfig,
     pub(super) hard_state: HardState,
     pub(crate) worker: StateWorker<MemoryEngine>,
     pub(crate) log: Vec<Entry>,
@@ -27,7 +28,10 @@ pub(crate) struct Server {
     pub(crate) slow_disk: bool,
     /// Whether the state machine reports its results only when the test asks for that.
     pub(crate) slow_state: bool,
-    pub(super) unreported: Option<Event>,
+    /// Whether probes are never answered.
+    pub(crate) hanging_reads: bool,
+    pub(crate) size: StateSize,
+    pub(crate) unreported: Option<Event>,
     pub(crate) writes: usize,
     pub(crate) notices: Vec<Notice>,
     pub(crate) refused: Vec<(NodeId, String)>,
@@ -82,6 +86,8 @@ impl Server {
             unsynced: Vec::new(),
             slow_disk: false,
             slow_state: false,
+            hanging_reads: false,
+            size: StateSize::default(),
             unreported: None,
             writes: 0,
             notices: Vec::new(),

@@ -24,7 +24,7 @@ pub(super) fn pack(
     let folder = &files.folder;
     let bytes = match copy(files, records) {
         // Another program may have taken the space since it was measured. The server works without this copy.
-        Err(error) if error.source.downcast_ref().is_some_and(is_out_of_space) => {
+        Err(error) if error.is_out_of_space() => {
             return match folder.remove(Name::Unfinished) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
                 _ => Ok(None),
@@ -64,8 +64,4 @@ fn copy(files: &FileSet, records: &[Address]) -> Result<u64, EngineError> {
 
 fn failed(error: io::Error) -> EngineError {
     EngineError::new("clean its value files", error)
-}
-
-fn is_out_of_space(error: &io::Error) -> bool {
-    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
 }

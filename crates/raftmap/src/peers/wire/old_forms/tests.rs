@@ -5,7 +5,7 @@ use raftmap_raft::{ChangeRefusal, Outcome, Term};
 use raftmap_replica::{Failure, Reason as Why};
 use raftmap_state::MemberAddress;
 
-use super::super::{message_from_wire, message_into_wire};
+use super::super::{add_message, message_from_wire};
 use super::*;
 
 const RELEASED_LEVELS: [u8; 4] = [3, 5, 9, 13];
@@ -14,7 +14,9 @@ const RELEASED_LEVELS: [u8; 4] = [3, 5, 9, 13];
 #[track_caller]
 fn check(message: &PeerMessage, old: &str, new: &str) {
     for (level, expected) in RELEASED_LEVELS.map(|level| (level, old)).into_iter().chain([(14, new)]) {
-        let bytes = message_into_wire(message.clone(), level, &mut None).unwrap().encode_to_vec();
+        let mut batch = peer::Batch::default();
+        add_message(&mut batch, message.clone(), level);
+        let bytes = batch.messages[0].encode_to_vec();
         assert_eq!(HEXLOWER.encode(&bytes), expected.replace(' ', ""), "{message:?} at level {level}");
         let decoded = message_from_wire(peer::PeerMessage::decode_from_slice(&bytes).unwrap());
         assert_eq!(decoded.as_ref(), Ok(message), "level {level}");
