@@ -5,6 +5,7 @@
    full                pwrite fails with ENOSPC
    short               pwrite writes half of its pages (Linux never ends a write within a page)
    slow                fdatasync takes N ms longer, where N is the content of the file
+   pread               this call waits
    clock               the wall clock is off by N ms; other clocks are correct
    suspended           the machine was suspended for N ms, which only CLOCK_BOOTTIME shows */
 #define _GNU_SOURCE
@@ -13,6 +14,7 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <sys/syscall.h>
 #include <sys/types.h>
 #include <time.h>
 #include <unistd.h>
@@ -73,6 +75,14 @@ ssize_t pwrite64(int fd, const void *bytes, size_t count, off64_t offset) {
 
 ssize_t pwrite(int fd, const void *bytes, size_t count, off_t offset) {
     return pwrite64(fd, bytes, count, offset);
+}
+
+ssize_t pread64(int fd, void *bytes, size_t count, off64_t offset) {
+    while (is_enabled("pread")) {
+        struct timespec step = {0, 10 * 1000000};
+        nanosleep(&step, NULL);
+    }
+    return syscall(SYS_pread64, fd, bytes, count, offset);
 }
 
 /* The offset of a clock. It is read far more often than it changes, so it is cached for 100 ms. Concurrent threads may

@@ -20,6 +20,8 @@ pub enum SystemFault {
     Short,
     /// `fdatasync` takes this many milliseconds longer.
     Slow(u64),
+    /// `pread` waits until the fault ends.
+    HangingReads,
     /// The wall clock is wrong by this many milliseconds.
     Clock(i64),
     /// The machine was suspended for this many milliseconds.
@@ -35,6 +37,7 @@ impl SystemFault {
             Self::Full => ("full", String::new()),
             Self::Short => ("short", String::new()),
             Self::Slow(ms) => ("slow", ms.to_string()),
+            Self::HangingReads => ("pread", String::new()),
             Self::Clock(ms) => ("clock", ms.to_string()),
             Self::Suspended(ms) => ("suspended", ms.to_string()),
         }

@@ -153,3 +153,21 @@ async fn no_acknowledged_write_is_lost_when_all_servers_are_killed() {
     load.more(1).await;
     world.verify(&load.stop().await).await;
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_server_that_returns_alone_from_a_crash_serves_what_it_had_served() {
+    let mut world = World::start().await;
+    let (client, first) = (world.client().await.unwrap(), world.ids()[0]);
+    must_put(&client, "deleted", "v").await;
+    client.delete("deleted").await.unwrap();
+    let revision = must_put(&client, "kept", "v").await;
+    let record = world.group_dir(first).join("applied");
+    let recorded = || Some(u64::from_le_bytes(*std::fs::read(&record).ok()?.get(4..)?.first_chunk()?));
+    until("the record of what is applied", async || recorded().filter(|index| *index >= revision)).await;
+    let alone = world.client_among(&[first]).await;
+    world.kill_all().unwrap();
+    world.spawn(first, |_| {}).unwrap();
+    let kept = until("a stale read", async || alone.get("kept").stale().await.ok()).await;
+    assert_eq!(kept.map(|entry| entry.revision), Some(revision));
+    assert!(alone.get("deleted").stale().await.unwrap().is_none());
+}

@@ -63,5 +63,6 @@ mod support;
 mod threads;
 mod todo;
 mod traces;
+mod unequal;
 mod upgrades;
 mod watches;

@@ -259,3 +259,40 @@ async fn the_setting_that_the_error_names_allows_a_larger_reply() {
         .await;
     }
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn commands_about_keys_neither_read_nor_write_large_values() {
+    const VALUE_BYTES: usize = 250_000;
+    let mut world = one_server(&[]).await;
+    let only = world.ids()[0];
+    with_addresses(&world, |servers| {
+        let (mut client, value) = (connect(&servers[0], 0), vec![b'v'; VALUE_BYTES]);
+        (0..12).for_each(|key| redis::cmd("SET").arg((key, &value)).exec(&mut client).unwrap());
+    })
+    .await;
+    world.stop(only).await.unwrap();
+    world.start(only).await.unwrap();
+    let io = format!("/proc/{}/io", world.pid(only).unwrap());
+    with_addresses(&world, move |servers| {
+        let moved_bytes = || -> usize {
+            let text = std::fs::read_to_string(&io).unwrap();
+            text.lines().filter_map(|line| line.split_once("char: ")?.1.parse::<usize>().ok()).sum()
+        };
+        let mut client = connect(&servers[0], 0);
+        for (lines, replies) in [
+            ("DBSIZE, KEYS 0, EXISTS 0 1 x, TYPE 2, STRLEN 3, TTL 4", "12 [0] 2 string 250000 -1"),
+            ("EXPIRE 0 600", "1"),
+            ("PERSIST 0, RENAME 1 one", "1 OK"),
+            ("SET 2 small", "OK"),
+            ("DEL 3", "1"),
+            ("SET 4 small, INCR n, DEL 5, EXPIRE 6 600", "OK 1 1 1"),
+            ("SET 7 small, EXISTS 8", "OK 1"),
+            ("FLUSHDB, DBSIZE", "OK 0"),
+        ] {
+            let before = moved_bytes();
+            assert_eq!(send(&mut client, lines).join(" "), replies);
+            assert!(moved_bytes() - before < VALUE_BYTES, "{lines}: {} bytes", moved_bytes() - before);
+        }
+    })
+    .await;
+}
