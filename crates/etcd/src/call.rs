@@ -130,6 +130,9 @@ impl Call {
 
     /// Waits until a long response may hold its snapshot while it is sent.
     pub(crate) async fn long_response(&self) -> Result<impl Send + Sync + use<>, Error> {
+        if let Some(opened_before) = self.shared.node.crowding_views() {
+            self.http.end_snapshots_before(opened_before);
+        }
         Ok(self.http.hold_snapshot(self.node_call().deadline).await?)
     }
 

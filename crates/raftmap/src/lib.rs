@@ -9,6 +9,8 @@ mod data_dir;
 pub mod front;
 mod listen;
 pub mod local_cluster;
+#[doc(hidden)]
+pub mod memory;
 pub mod node;
 pub mod observe;
 mod out_file;

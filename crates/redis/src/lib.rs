@@ -129,9 +129,10 @@ pub struct RedisPortOptions {
     pub receipts: bool,
     /// The maximum size of a string, item, member, field value, stream entry or message: up to 60 MiB, by default 16.
     pub value_bytes_max: Option<usize>,
-    /// How much a command, script or transaction may write: up to 256 MiB, by default 64.
+    /// How much a command, script or transaction may write: up to 256 MiB, by default 64, or 16 with little memory.
     pub write_bytes_max: Option<usize>,
-    /// How many keys a command, script or transaction may read or write: up to 4 million, by default 1 million.
+    /// How many keys a command, script or transaction may read or write: up to 4 million, by default 1 million, or a
+    /// quarter of that with little memory.
     pub write_keys_max: Option<usize>,
     /// If set, clients without a certificate or a token must send this password.
     pub password: Option<RedisPassword>,
@@ -146,9 +147,10 @@ pub struct RedisPortOptions {
 impl RedisPortOptions {
     fn limits(&self) -> io::Result<Limits> {
         let default = Limits::default();
+        let value_bytes_max = self.value_bytes_max.unwrap_or(default.value_bytes_max);
         let limits = Limits {
-            value_bytes_max: self.value_bytes_max.unwrap_or(default.value_bytes_max),
-            write_bytes_max: self.write_bytes_max.unwrap_or(default.write_bytes_max),
+            value_bytes_max,
+            write_bytes_max: self.write_bytes_max.unwrap_or(default.write_bytes_max.max(value_bytes_max)),
             write_keys_max: self.write_keys_max.unwrap_or(default.write_keys_max),
         };
         limits.check().map(|()| limits).map_err(|reason| io::Error::new(io::ErrorKind::InvalidInput, reason))

@@ -12,6 +12,9 @@ const WRITE_KEYS_CEILING: usize = 4_000_000;
 /// the limit by this much, and what a script makes of it by as much again.
 const ROOM_BYTES: usize = 64 << 10;
 
+/// With less memory, the largest write is smaller by default. A server holds about 600 MiB for a million keys.
+const FULL_WRITE_MEMORY_BYTES: usize = 768 << 20;
+
 /// The memory for an argument, besides its bytes.
 pub(crate) const WORD_BYTES: usize = 32;
 
@@ -47,7 +50,12 @@ pub(crate) struct Limits {
 
 impl Default for Limits {
     fn default() -> Self {
-        Self { value_bytes_max: 16 << 20, write_bytes_max: 64 << 20, write_keys_max: 1_000_000 }
+        let divisor = if raftmap::memory::limit_bytes() < FULL_WRITE_MEMORY_BYTES { 4 } else { 1 };
+        Self {
+            value_bytes_max: 16 << 20,
+            write_bytes_max: (64 << 20) / divisor,
+            write_keys_max: 1_000_000 / divisor,
+        }
     }
 }
 

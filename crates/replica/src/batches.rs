@@ -27,6 +27,10 @@ pub(crate) struct Batches {
     window: usize,
     window_bytes: usize,
     uncommitted: VecDeque<Batch>,
+    /// The last index and the size of batches that the followers have committed without this server. They stay in memory
+    /// until its disk has them.
+    unsynced: VecDeque<(LogIndex, usize)>,
+    unsynced_bytes: usize,
     /// Whether each quorum includes a distant server.
     is_distant: bool,
     commit_time: RecentMin,
@@ -51,6 +55,8 @@ impl Batches {
             window: config.raft.max_inflight_messages,
             window_bytes: config.raft.max_inflight_bytes,
             uncommitted: VecDeque::new(),
+            unsynced: VecDeque::new(),
+            unsynced_bytes: 0,
             is_distant: false,
             commit_time: RecentMin::default(),
             sync_time: RecentMin::default(),
@@ -80,11 +86,19 @@ impl Batches {
         }
         while let Some(batch) = self.uncommitted.pop_front_if(|batch| batch.last <= commit) {
             self.commit_time.record(batch.proposed_ms, now_ms);
+            self.unsynced.push_back((batch.last, batch.bytes));
+            self.unsynced_bytes += batch.bytes;
+        }
+        while let Some((_, bytes)) = self.unsynced.pop_front_if(|(last, _)| *last <= durable) {
+            self.unsynced_bytes -= bytes;
         }
     }
 
     /// Whether another batch may be proposed. Only a large one may start while the servers work on another.
     pub(crate) fn have_room(&mut self, is_large: bool, now_ms: u64) -> bool {
+        if self.unsynced_bytes >= self.window_bytes {
+            return false;
+        }
         let allows = |busy: usize| busy == 0 || (busy < self.busy_max && is_large);
         let count = self.uncommitted.len();
         if allows(count) {
@@ -133,6 +147,8 @@ impl Batches {
     /// never be committed.
     pub(crate) fn clear(&mut self) {
         self.uncommitted.clear();
+        self.unsynced.clear();
+        self.unsynced_bytes = 0;
         self.until_ms = None;
     }
 }
@@ -196,6 +212,18 @@ mod tests {
         }
         assert!(!batches.have_room(true, 125));
         assert_eq!(batches.until_ms(), None, "only a commit makes room");
+    }
+
+    #[test]
+    fn a_leader_stays_within_a_window_of_its_own_disk() {
+        let mut batches = measured(0, 0);
+        for (last, has_room) in [(2, true), (3, false)] {
+            batches.proposed(LogIndex(last), 1, 500, 100);
+            batches.advance(COMMITTED, LogIndex(last), 100);
+            assert_eq!(batches.have_room(true, 100), has_room);
+        }
+        batches.advance(LogIndex(2), LogIndex(3), 100);
+        assert!(batches.have_room(false, 100));
     }
 
     #[test]

@@ -17,7 +17,7 @@ pub struct CompactionConfig {
     /// The size that remains, so that followers that lag less need no snapshot.
     pub tail_bytes: u64,
     /// The maximum size on disk while the log keeps entries for other members. 0: a quarter of the free disk space,
-    /// including what the log already uses.
+    /// including what the log already uses, up to 16 times the memory.
     pub max_bytes: u64,
 }
 
@@ -149,6 +149,8 @@ pub(crate) struct Compaction {
     next: Extent,
     /// The maximum size on disk, if other members need entries or if entries are small.
     max_bytes: u64,
+    /// See [`crate::ReplicaConfig::log_share_bytes_max`].
+    share_bytes_max: u64,
     /// Whether the log is larger than usual, because the last compaction kept entries for other members.
     is_extended: bool,
     /// The log must be compacted up to this entry, because it is corrupted on disk.
@@ -166,10 +168,15 @@ impl Compaction {
             persisting: false,
             next: Extent::default(),
             max_bytes: max_bytes.max(config.start_bytes),
+            share_bytes_max: u64::MAX,
             is_extended: false,
             corrupted: None,
             space_low: false,
         }
+    }
+
+    pub(crate) fn with_share_up_to(self, share_bytes_max: u64) -> Self {
+        Self { share_bytes_max, ..self }
     }
 
     /// Records a write to the log.
@@ -192,7 +199,7 @@ impl Compaction {
         }
         self.space_low = space.is_low();
         let CompactionConfig { start_bytes, max_bytes, .. } = self.config;
-        let share_bytes = (space.free_bytes + self.log_bytes()) / DISK_SHARE;
+        let share_bytes = self.share_bytes_max.min((space.free_bytes + self.log_bytes()) / DISK_SHARE);
         let spare_bytes = space.free_bytes.saturating_sub(space.required_bytes());
         let max_bytes = if max_bytes == 0 { share_bytes } else { max_bytes };
         self.max_bytes = max_bytes.min(spare_bytes).max(start_bytes);
@@ -412,7 +419,7 @@ mod tests {
     fn the_limit_is_a_share_of_the_disk_unless_it_is_set() {
         let limit = |max_bytes: u64, free_bytes| {
             let config = CompactionConfig { max_bytes, ..CONFIG };
-            let mut compaction = Compaction::new(config, LogSize::default());
+            let mut compaction = Compaction::new(config, LogSize::default()).with_share_up_to(20_000_000);
             compaction.wrote(&append(1, 20));
             compaction.measured(spare(free_bytes));
             compaction.max_bytes()
@@ -421,6 +428,7 @@ mod tests {
         assert_eq!(limit(0, 40_000_000 - log_bytes), 10_000_000);
         assert_eq!(limit(0, 0), 1_000_000, "a log may always grow to its usual size");
         assert_eq!(limit(3_000_000, 40_000_000), 3_000_000);
+        assert_eq!([0, 30_000_000].map(|set| limit(set, 1 << 40)), [20_000_000, 30_000_000]);
     }
 
     /// Each of these writes takes a whole block.

@@ -50,6 +50,9 @@ pub struct ReplicaConfig {
     pub scan_every_ms: Option<u64>,
     /// When the log is compacted.
     pub compaction: CompactionConfig,
+    /// The most that the log takes for other members, unless [`CompactionConfig::max_bytes`] is set. Its index is in
+    /// memory, and has up to a hundredth of its size.
+    pub log_share_bytes_max: u64,
     /// The log keeps entries for members that were heard from within this many ticks.
     pub retention_ticks: u32,
 }
@@ -75,6 +78,7 @@ impl ReplicaConfig {
             clock_skew_max_ms: 5_000,
             scan_every_ms: Some(24 * 60 * 60 * 1_000),
             compaction: CompactionConfig::default(),
+            log_share_bytes_max: u64::MAX,
             retention_ticks: 6_000,
         }
     }

@@ -143,7 +143,8 @@ impl Replica {
             gave_way: None,
             gathering_reads: Gathering::new(config.concurrent_requests_min),
             gathering_writes: Gathering::new(config.concurrent_requests_min),
-            compaction: Compaction::new(config.compaction, log_size),
+            compaction: Compaction::new(config.compaction, log_size)
+                .with_share_up_to(config.log_share_bytes_max),
             retention: Retention::new(config.retention_ticks),
             kept_for: Vec::new(),
             copying: Copying::default(),

@@ -4,9 +4,9 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use clap::Args;
+use raftmap::memory;
 use raftmap::node::CompactionConfig;
 
-use super::memory;
 use crate::connect::available_cores;
 
 /// The default of `connections-max` on the smallest machines.
@@ -48,9 +48,9 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 65_536)]
     pub(super) requests_max: usize,
 
-    /// Memory for the latest changes, in MiB (1 to 1048576), with which interrupted watches continue; the map etcd takes a quarter more
-    #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
-    pub(super) watch_mib: u64,
+    /// Memory for the latest changes, in MiB (1 to 1048576), with which interrupted watches continue; the map etcd takes a quarter more [default: 64, or less below 2 GiB of memory]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    pub(super) watch_mib: Option<u64>,
 
     /// How long etcd clients can read and watch earlier revisions, in minutes; 0: until they compact them; use the same value on all servers
     #[arg(long, value_name = "MINUTES", default_value_t = 60, value_parser = clap::value_parser!(u64).range(..=1 << 32))]
@@ -89,7 +89,7 @@ pub(super) struct LimitArgs {
     pub(super) log_mib: u64,
 
     /// Log size up to which entries are kept for a server that lags, copies the data or was offline for a moment, in MiB (log-mib to
-    /// 1048576) [default: a quarter of the disk space that is free or used by the log]
+    /// 1048576) [default: a quarter of the disk space that is free or used by the log, up to 16 times the memory]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(super) log_max_mib: Option<u64>,
 

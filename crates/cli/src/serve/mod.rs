@@ -8,7 +8,6 @@ pub(crate) mod as_etcd;
 mod check;
 mod files;
 mod limits;
-mod memory;
 mod ports;
 mod ready_file;
 mod redis_access;

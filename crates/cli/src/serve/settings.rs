@@ -93,7 +93,9 @@ impl ServerSettings {
         config.limits.operations_max = limits.operations_max;
         config.requests_max = limits.requests_max;
         config.cores = limits.cores();
-        config.watch_bytes = usize::try_from(limits.watch_mib << 20).unwrap_or(usize::MAX);
+        if let Some(mib) = limits.watch_mib {
+            config.watch_bytes = usize::try_from(mib << 20).unwrap_or(usize::MAX);
+        }
         config.space_reserve_bytes = limits.space_reserve_mib.saturating_mul(1 << 20);
         config.etcd_history =
             (limits.etcd_history_minutes > 0).then(|| Duration::from_secs(60 * limits.etcd_history_minutes));
@@ -118,7 +120,10 @@ impl ServerSettings {
     pub(super) fn client_port_config(&self, connections_max: usize) -> ClientPortConfig {
         let request_timeout = Duration::from_millis(self.timing.request_timeout_ms);
         let defaults = ClientPortConfig::default();
+        let largest_bytes = self.limits.request_bytes_max.max(self.limits.answer_bytes_max as usize);
         ClientPortConfig {
+            // With little memory, the default may not have room for the largest message in base64.
+            held_bytes_max: defaults.held_bytes_max.max(largest_bytes.saturating_mul(2)),
             connections_max,
             connections_per_address_max: self.limits.connections_per_address_max(connections_max),
             handshakes_max: defaults.handshakes_max.min(connections_max),

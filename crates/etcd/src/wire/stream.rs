@@ -19,8 +19,8 @@ use crate::error::{self, Error};
 /// Messages up to this size are not counted. So lease renewals and small events never wait for other clients.
 const UNCOUNTED_BYTES_MAX: usize = 16 << 10;
 
-/// The most memory that is counted for one message. A revision can be larger than all memory for streams, and must still
-/// be sent.
+/// The most that is counted for one message, if memory is ample. A revision can be larger than all memory for streams,
+/// and must still be sent.
 const COUNTED_BYTES_MAX: usize = 48 << 20;
 
 /// The memory of the message that a stream is sending.
@@ -48,7 +48,7 @@ impl MessageMemory {
     }
 
     fn counted(bytes: usize) -> usize {
-        if bytes <= UNCOUNTED_BYTES_MAX { 0 } else { bytes.min(COUNTED_BYTES_MAX) }
+        if bytes <= UNCOUNTED_BYTES_MAX { 0 } else { bytes.min(raftmap::memory::scaled(COUNTED_BYTES_MAX)) }
     }
 }
 

@@ -374,6 +374,13 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         async { Err(Failure::not_applied(Code::Unsupported, "this server has no previews")) }
     }
 
+    /// A snapshot keeps the rows in memory that were not on disk when it was opened. If all of them keep too much, this
+    /// returns the time before which the excess was opened. Those scans should end before another one starts.
+    #[doc(hidden)]
+    fn crowding_views(&self) -> Option<Instant> {
+        None
+    }
+
     /// Starts a scan. Its pages are read from one snapshot, which is released when the stream is dropped.
     fn submit_scan(
         &self,

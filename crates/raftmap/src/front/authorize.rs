@@ -65,6 +65,11 @@ impl<N: ReadAndWrite> ProtectedNode<N> {
         self.node.limits()
     }
 
+    /// See [`ReadAndWrite::crowding_views`].
+    pub(super) fn crowding_views(&self) -> Option<Instant> {
+        self.node.crowding_views()
+    }
+
     /// See [`ReadAndWrite::members_index`].
     pub(super) fn members_index(&self) -> impl Fn() -> u64 + Send + use<N> {
         let node = Arc::clone(&self.node);

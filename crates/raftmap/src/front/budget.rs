@@ -41,7 +41,8 @@ pub(super) struct Budget {
 
 #[derive(Default)]
 struct Holders {
-    by_address: HashMap<usize, Weak<Reservation>, RandomState>,
+    /// Each with the time since which it holds something.
+    by_address: HashMap<usize, (Instant, Weak<Reservation>), RandomState>,
     /// Those that were stalled at the last search; the longest stalled one is last.
     stalled: Vec<(Instant, Weak<Reservation>)>,
     searched_at: Option<Instant>,
@@ -99,16 +100,20 @@ impl Budget {
         while let Some((since, holder)) = self.next_stalled() {
             let is_stalled =
                 |holder: &Arc<Reservation>| holder.bytes() > 0 && holder.stall.since() == Some(since);
-            if let Some(holder) = holder.upgrade().filter(is_stalled)
-                && holder.stall.give_way()
-            {
-                // Its task may need a moment to drop it.
-                holder.shrink(usize::MAX);
-                metrics::counter!("raftmap_front_stalled_total").increment(1);
+            if holder.upgrade().filter(is_stalled).is_some_and(|holder| holder.give_way()) {
                 return true;
             }
         }
         false
+    }
+
+    /// Frees what the holders from before this time have, if they are waiting for their clients, however briefly.
+    pub(super) fn reclaim_older(&self, before: Instant) {
+        let all: Vec<_> = self.holders().by_address.values().cloned().collect();
+        let old = all.into_iter().filter(|(since, _)| *since < before);
+        for holder in old.filter_map(|(_, holder)| holder.upgrade()) {
+            holder.give_way();
+        }
     }
 
     fn next_stalled(&self) -> Option<(Instant, Weak<Reservation>)> {
@@ -117,7 +122,7 @@ impl Budget {
             return holders.stalled.pop();
         }
         holders.searched_at = Some(now);
-        let all: Vec<_> = holders.by_address.values().cloned().collect();
+        let all: Vec<_> = holders.by_address.values().map(|(_, holder)| holder.clone()).collect();
         // A holder that is dropped during the search takes the lock.
         drop(holders);
         let since = |holder: &Weak<Reservation>| holder.upgrade().filter(|it| it.bytes() > 0)?.stall.since();
@@ -133,6 +138,17 @@ impl Budget {
 impl Reservation {
     pub(super) fn bytes(&self) -> usize {
         self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Ends the request and releases its reservation. Returns false if it does not wait for its client.
+    fn give_way(&self) -> bool {
+        let gives_way = self.stall.give_way();
+        if gives_way {
+            // Its task may need a moment to drop it.
+            self.shrink(usize::MAX);
+            metrics::counter!("raftmap_front_stalled_total").increment(1);
+        }
+        gives_way
     }
 
     /// Reserves `bytes` more.
@@ -154,7 +170,10 @@ impl Reservation {
         }
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
         if total > budget.limit / LISTED_DIVISOR && !self.is_listed.swap(true, Ordering::Relaxed) {
-            budget.holders().by_address.insert(self.this.as_ptr().addr(), self.this.clone());
+            budget
+                .holders()
+                .by_address
+                .insert(self.this.as_ptr().addr(), (Instant::now(), self.this.clone()));
         }
         Ok(())
     }
@@ -244,6 +263,23 @@ mod tests {
         let (first, second, ()) =
             tokio::join!(first.grow_within(6, TIMEOUT), second.grow_within(4, TIMEOUT), release);
         assert_eq!((first, second, budget.free()), (Ok(()), Ok(()), 0));
+    }
+
+    #[tokio::test]
+    async fn old_holders_give_way_although_the_pool_has_room() {
+        let budget = Budget::new(9);
+        let [old, busy, young] = [(); 3].map(|()| budget.share(&Arc::default()));
+        [&old, &busy].into_iter().for_each(|holder| holder.grow(1).unwrap());
+        tokio::time::sleep(Duration::from_millis(1)).await;
+        let between = Instant::now();
+        young.grow(1).unwrap();
+        let mut stalls = [&old, &young].map(|it| Box::pin(it.stall.wait_for(std::future::pending::<()>())));
+        for stall in &mut stalls {
+            assert!(futures::poll!(stall).is_pending());
+        }
+        budget.reclaim_older(between);
+        assert_eq!([&old, &busy, &young].map(|holder| holder.bytes()), [0, 1, 1]);
+        assert_eq!(stalls[0].as_mut().await.unwrap_err().code, Code::Overloaded);
     }
 
     #[tokio::test]

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rustix::process::{Resource, getrlimit};
 
+use crate::memory;
 use crate::observe::audit::Audit;
 use crate::observe::traces::Tracer;
 use crate::tls::renewal::ServerTls;
@@ -85,7 +86,8 @@ impl Default for PipelineLimits {
 }
 
 impl Default for ClientPortConfig {
-    /// The limit of connections is two thirds of the process's limit of open files, from 1,024 to 32,768.
+    /// The limit of connections is two thirds of the process's limit of open files, from 1,024 to 32,768. Requests
+    /// and responses may take 160 MiB, or less below 2 GiB of memory.
     fn default() -> Self {
         let files = getrlimit(Resource::Nofile).current.and_then(|files| usize::try_from(files).ok());
         let connections_max = (files.unwrap_or(usize::MAX) / 3 * 2).clamp(1024, 32_768);
@@ -103,7 +105,7 @@ impl Default for ClientPortConfig {
             drain_timeout: Duration::from_secs(10),
             request_timeout: Duration::from_secs(10),
             request_timeout_max: Duration::from_secs(60),
-            held_bytes_max: 160 << 20,
+            held_bytes_max: memory::scaled(160 << 20),
             scans_max: 64,
             map_watches_max: 262_144,
             watches_max: 65_536,

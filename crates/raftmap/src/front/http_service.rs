@@ -141,7 +141,7 @@ impl<S> ServiceHandler<S> {
             meters: Arc::clone(meters),
             sizes: EncodedSizes::new(limits),
             budget: Budget::new(config.held_bytes_max),
-            stream_budget: Budget::new(watch::BYTES_MAX),
+            stream_budget: watch::budget(),
             probe_budget: Budget::new(PROBE_BYTES_MAX),
             snapshots: Budget::new(config.scans_max),
         };
@@ -280,6 +280,12 @@ impl HttpCall {
     /// An empty share of the port's memory for the messages of streams.
     pub fn stream_memory(&self) -> HeldMemory {
         HeldMemory(self.port.stream_budget.share(&self.stall))
+    }
+
+    /// See [`crate::ReadAndWrite::crowding_views`]. Call it before [`Self::hold_snapshot`].
+    #[doc(hidden)]
+    pub fn end_snapshots_before(&self, opened_before: Instant) {
+        self.port.snapshots.reclaim_older(opened_before.into());
     }
 
     /// Waits until this request may hold a snapshot while its response is sent, until the result is dropped.

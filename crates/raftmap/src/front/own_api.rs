@@ -37,7 +37,7 @@ pub(super) fn gate<N: ReadAndWrite>(
         scans: Budget::new(config.scans_max),
         waiting_scans: Arc::new(Semaphore::new(scan::WAITING_MAX)),
         watches: Arc::new(Semaphore::new(config.map_watches_max.min(Semaphore::MAX_PERMITS))),
-        watch_budget: Budget::new(watch::BYTES_MAX),
+        watch_budget: watch::budget(),
         backups: Arc::new(Semaphore::new(1)),
         stop: stop.clone(),
     }));

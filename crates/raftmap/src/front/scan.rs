@@ -41,6 +41,9 @@ pub(super) async fn open<N: ReadAndWrite>(
     let config = &calls.config;
     let page_bytes_max = config.scan_page_bytes.min(calls.node.limits().answer_bytes_max);
     let input = convert::scan(request, page_bytes_max, arrival, calls.node.limits())?;
+    if let Some(opened_before) = calls.node.crowding_views() {
+        calls.scans.reclaim_older(opened_before.into());
+    }
     let permit = calls.scans.share(&share.stall);
     permit.grow(1).map_err(|_| too_many_scans(config))?;
     let request_id = input.input().call.request_id.clone();

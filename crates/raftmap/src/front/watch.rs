@@ -35,8 +35,8 @@ fn next_keepalive(since: Duration, port: u16) -> Duration {
 
 static STARTED: LazyLock<Instant> = LazyLock::new(Instant::now);
 
-/// Memory limit for the unsent messages of all watches.
-pub(super) const BYTES_MAX: usize = 64 << 20;
+/// Memory limit for the unsent messages of all watches, if memory is ample.
+const BYTES_MAX: usize = 64 << 20;
 /// The most that is counted for one message. A value can be as large as all that memory, and must still be sent.
 const COUNTED_BYTES_MAX: usize = BYTES_MAX / 4 * 3;
 /// Size limits of a message: when memory is low, and when there is enough.
@@ -45,6 +45,11 @@ const MESSAGE_BYTES: (usize, usize) = (4 << 10, 256 << 10);
 const FREE_MEMORY_DIVISOR: usize = 32;
 /// How long a message waits for free memory. A single large value may fill it if many clients watch its key.
 const MEMORY_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The memory for the unsent messages of a port's watches.
+pub(super) fn budget() -> Arc<Budget> {
+    Budget::new(crate::memory::scaled(BYTES_MAX))
+}
 
 /// Returns the next message once `share` has memory for it. A message that has to wait is dropped and built again
 /// later, so that it uses no memory meanwhile.
@@ -56,7 +61,7 @@ async fn next_message(
 ) -> Result<(v1::WatchResponse, usize), Failure> {
     let message_of = |page| {
         let message = convert::watch_response(page);
-        let bytes = message.counted_bytes().min(COUNTED_BYTES_MAX);
+        let bytes = message.counted_bytes().min(crate::memory::scaled(COUNTED_BYTES_MAX));
         (message, bytes)
     };
     let (message, mut bytes) = message_of(pages.next(bytes_max as u64, idle).await?);
@@ -230,7 +235,7 @@ mod tests {
 
     #[tokio::test]
     async fn the_largest_value_is_sent_and_leaves_memory_for_other_watches() {
-        let (budget, value_bytes) = (Budget::new(BYTES_MAX), raftmap_state::validate::VALUE_BYTES_CEILING);
+        let (budget, value_bytes) = (budget(), raftmap_state::validate::VALUE_BYTES_CEILING);
         let share = budget.share(&Arc::default());
         let mut pages: WatchPages = Box::new(SingleChange { value_bytes, is_returned: false });
         let (message, _) = next_message(&mut pages, &share, 4096, Duration::ZERO).await.unwrap();

@@ -15,6 +15,7 @@ use raftmap_state::validate::RequestLimits;
 use raftmap_state::{DiskOptions, StateError};
 
 use super::etcd_urls::EtcdListen;
+use crate::memory;
 use crate::observe::traces::Tracer;
 use crate::peers::{Security, SecurityError};
 use crate::runtime::NodeError;
@@ -79,7 +80,8 @@ pub struct NodeConfig {
 }
 
 impl NodeConfig {
-    /// The default settings: ticks of 10 ms, heartbeats every 150 ms, elections after 0.5 to 1 s.
+    /// The default settings: ticks of 10 ms, heartbeats every 150 ms, elections after 0.5 to 1 s. Caches
+    /// are smaller if the machine or the container has less than 2 GiB of memory.
     pub fn new(data_dir: impl Into<PathBuf>, peer_listen: SocketAddr, tls: Option<TlsFiles>) -> Self {
         Self {
             data_dir: data_dir.into(),
@@ -90,7 +92,7 @@ impl NodeConfig {
             etcd_history: Some(Duration::from_secs(60 * 60)),
             limits: RequestLimits::default(),
             log: LogOptions::default(),
-            engine: DiskOptions::default(),
+            engine: DiskOptions { cache_bytes: memory::scaled(64 << 20) as u64, ..DiskOptions::default() },
             tick: Duration::from_millis(10),
             election_timeout: Duration::from_millis(500),
             heartbeat: Duration::from_millis(150),
@@ -99,7 +101,7 @@ impl NodeConfig {
             snapshot_bytes_per_second: 0,
             scan_every: Some(Duration::from_secs(24 * 60 * 60)),
             scan_bytes_per_second: 16 << 20,
-            watch_bytes: 64 << 20,
+            watch_bytes: memory::scaled(64 << 20),
             requests_max: 65_536,
             clock_skew_max: Duration::from_secs(5),
             cores: thread::available_parallelism().unwrap_or(NonZeroUsize::MIN),

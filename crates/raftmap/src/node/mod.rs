@@ -107,6 +107,7 @@ struct Shared {
     cluster_clock: ClusterClock,
     watches: Arc<Watches>,
     reads: Arc<Reads>,
+    blocking_permits: Arc<Semaphore>,
     /// Limits the number of waiting transactions.
     wait_permits: Semaphore,
     peers: Arc<Peers>,

@@ -112,6 +112,7 @@ fn replica_config(config: &NodeConfig, identity: &Identity) -> Result<ReplicaCon
         requests_max: config.requests_max,
         clock_skew_max_ms: u64::try_from(config.clock_skew_max.as_millis()).unwrap_or(u64::MAX),
         compaction: config.compaction_of(identity.node()),
+        log_share_bytes_max: 16 * crate::memory::limit_bytes() as u64,
         retention_ticks: config.ticks(OFFLINE_LOG_RETENTION),
         scan_every_ms: config.scan_every.map(|every| u64::try_from(every.as_millis()).unwrap_or(u64::MAX)),
         ..ReplicaConfig::new(raft, member_of(identity))

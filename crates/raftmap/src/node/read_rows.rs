@@ -29,10 +29,8 @@ impl Node {
         }
         let (reply, rows) = oneshot::channel();
         let timing = Arc::clone(reads);
-        reads.read_on_other_thread(move || {
-            if !reply.is_closed() {
-                let _caller_gone = reply.send(timing.timed(read));
-            }
+        let _queued = reads.read_on_other_thread(move || {
+            let _caller_gone = reply.send(timing.timed(read));
         });
         let stopped = |_| self.stopped_failure(FailureOutcome::NotApplied);
         // Boxed, so that the future of a read that needs no timer is small.

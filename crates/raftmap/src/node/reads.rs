@@ -2,10 +2,10 @@
 //! the disk, all clients of that thread would wait too. Reads then go to other threads.
 
 use std::cell::Cell;
-use std::collections::VecDeque;
+use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::sys::resource::{UsageWho, getrusage};
@@ -35,9 +35,25 @@ pub(super) struct Reads {
 /// Reads on other threads.
 #[derive(Default)]
 struct OtherThreads {
-    waiting: VecDeque<Box<dyn FnOnce() + Send>>,
+    /// By number, in the order of their arrival.
+    waiting: BTreeMap<u64, Box<dyn FnOnce() + Send>>,
+    next_number: u64,
     /// The number of running threads. None of them stops while reads are waiting.
     readers: usize,
+}
+
+/// Dropping this removes a read that has not begun. So the queue holds only reads whose memory a port still counts, even
+/// if the disk hangs.
+pub(super) struct QueuedRead<'a> {
+    reads: &'a Reads,
+    number: u64,
+}
+
+impl Drop for QueuedRead<'_> {
+    fn drop(&mut self) {
+        // Freed without the lock.
+        let _read = self.reads.other_threads().waiting.remove(&self.number);
+    }
 }
 
 thread_local! {
@@ -85,20 +101,30 @@ impl Reads {
     }
 
     /// Runs `read` on another thread.
-    pub(super) fn read_on_other_thread(self: &Arc<Self>, read: impl FnOnce() + Send + 'static) {
-        let mut other_threads = self.other_threads.lock().unwrap_or_else(PoisonError::into_inner);
-        other_threads.waiting.push_back(Box::new(read));
+    pub(super) fn read_on_other_thread(
+        self: &Arc<Self>,
+        read: impl FnOnce() + Send + 'static,
+    ) -> QueuedRead<'_> {
+        let mut other_threads = self.other_threads();
+        let number = other_threads.next_number;
+        other_threads.next_number += 1;
+        other_threads.waiting.insert(number, Box::new(read));
         if other_threads.readers < READERS_MAX {
             other_threads.readers += 1;
             let reads = Arc::clone(self);
             self.runtime.spawn_blocking(move || while reads.read_next() {});
         }
+        QueuedRead { reads: self, number }
+    }
+
+    fn other_threads(&self) -> MutexGuard<'_, OtherThreads> {
+        self.other_threads.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Runs the read that has waited longest. Returns whether there was one.
     fn read_next(&self) -> bool {
-        let mut other_threads = self.other_threads.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some(read) = other_threads.waiting.pop_front() else {
+        let mut other_threads = self.other_threads();
+        let Some((_, read)) = other_threads.waiting.pop_first() else {
             other_threads.readers -= 1;
             return false;
         };
@@ -151,6 +177,21 @@ mod tests {
             assert_eq!(read.unwrap().unwrap().value, "1");
         }
         assert!(reads.are_disk_bound(), "the reads ran on other threads");
-        until(|| reads.other_threads.lock().unwrap().readers == 0).await;
+        until(|| reads.other_threads().readers == 0).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn while_the_disk_hangs_reads_that_time_out_hold_no_memory() {
+        let (_folder, node, _client) = start().await;
+        let (disk, request) = (Arc::new(tokio::sync::RwLock::new(())), Arc::new(()));
+        let hang = disk.write().await;
+        for _ in 0..3 * READERS_MAX {
+            let (disk, request) = (Arc::clone(&disk), Arc::clone(&request));
+            let read = move || drop((disk.blocking_read(), request));
+            let deadline = Instant::now() + Duration::from_millis(1);
+            assert!(node.read_rows(usize::MAX, deadline, read).await.is_err());
+        }
+        assert!(Arc::strong_count(&request) <= 1 + READERS_MAX);
+        drop(hang);
     }
 }

@@ -2,7 +2,7 @@
 //! the state is up to date.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::stream;
 use raftmap_proto::v1;
@@ -22,11 +22,22 @@ use crate::api::{
     MembersChange, ReadAndWrite, ReadOptions, ScanInput, ScanPage, ScanPages, WatchPages, WriteInput,
     random_session_id,
 };
+use crate::memory;
 use crate::runtime::{Callback, NodeError, Reply, StateHandle};
+
+/// The snapshots of slow scans may keep this part of the memory.
+const VIEWS_MEMORY_DIVISOR: usize = 6;
+
+/// How many long reads run at once. The others wait with their callers, which count their memory and can give up.
+pub(super) const BLOCKING_MAX: usize = 256;
 
 impl ReadAndWrite for Node {
     fn limits(&self) -> &RequestLimits {
         &self.shared.limits
+    }
+
+    fn crowding_views(&self) -> Option<Instant> {
+        self.shared.state.get().crowding_views(memory::limit_bytes() / VIEWS_MEMORY_DIVISOR)
     }
 
     async fn submit_write(&self, write: Checked<WriteInput>) -> Result<Answer, Failure> {
@@ -313,6 +324,11 @@ impl Node {
         &self,
         read: impl FnOnce() -> T + Send + 'static,
     ) -> Result<T, Failure> {
+        let permit = Arc::clone(&self.shared.blocking_permits).acquire_owned().await;
+        let read = move || {
+            let _permit = permit;
+            read()
+        };
         tokio::task::spawn_blocking(read).await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 

@@ -15,6 +15,7 @@ use tokio::task;
 use super::large_writes::{COMMAND_HEAD_BYTES, PARTS_IN_FLIGHT_MAX};
 use super::opened::Opened;
 use super::reads::Reads;
+use super::requests::BLOCKING_MAX;
 use super::versioned::{Feed, Versioned};
 use super::waits::WAITING_MAX;
 use super::watches::Watches;
@@ -123,6 +124,7 @@ fn connect(
         cluster_clock: ClusterClock::new(),
         watches: Watches::new(worker.machine().reader().changed_keys()),
         reads: Arc::new(Reads::new(runtimes.peers())),
+        blocking_permits: Arc::new(Semaphore::new(BLOCKING_MAX)),
         wait_permits: Semaphore::new(WAITING_MAX),
         peers: Arc::new(peers),
         runtimes,

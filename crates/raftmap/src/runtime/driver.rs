@@ -295,9 +295,7 @@ impl Driver {
                 Effect::Fetch { purpose, from, to, max_bytes } => {
                     drop(self.handles.log.fetches.send(FetchJob::Entries { purpose, from, to, max_bytes }));
                 }
-                Effect::Subscribe { number, awaited } => {
-                    self.handles.state_jobs.send(StateJob::Subscribe(number, awaited));
-                }
+                Effect::Subscribe { number, awaited } => self.handles.state_jobs.subscribe(number, awaited),
                 Effect::Unsubscribe { number } => self.handles.state_jobs.unsubscribe(number),
                 Effect::Send { to, batch } => self.handles.peers.send_live(to, batch),
                 Effect::RefusePeer { peer, reason, kind } => {

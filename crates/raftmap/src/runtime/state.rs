@@ -40,6 +40,11 @@ impl StateHandle {
         self.engine.usage()
     }
 
+    /// See [`DiskEngine::crowding_views`].
+    pub(crate) fn crowding_views(&self, bytes_max: usize) -> Option<std::time::Instant> {
+        self.engine.crowding_views(bytes_max)
+    }
+
     /// Approximate size on disk.
     pub(crate) fn bytes(&self) -> u64 {
         self.engine.disk_bytes()

@@ -5,6 +5,7 @@
 //! - The state thread applies committed entries with the [`StateKeeper`]. The driver applies small batches itself if
 //!   that cannot block; see [`StateQueue`].
 
+use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -195,8 +196,8 @@ impl<D: Disk> FetchWorker<D> {
 pub(crate) enum StateJob {
     /// Applies entries.
     Apply(Vec<Entry>),
-    /// Watches the condition with this number, and reports whether it holds; see [`raftmap_replica::Effect::Subscribe`].
-    Subscribe(u64, Awaited),
+    /// Watches conditions, and reports whether they hold; see [`raftmap_replica::Effect::Subscribe`].
+    Subscribe(Subscriptions),
     /// Stops watching the condition with this number.
     Unsubscribe(u64),
     /// Makes the state so far durable, while further entries are applied.
@@ -209,6 +210,18 @@ pub(crate) enum StateJob {
     Hold(oneshot::Receiver<()>),
 }
 
+/// The conditions of a job, by number. They can change until the thread takes them. So while applying hangs, transactions
+/// that give up waiting leave nothing in its queue.
+#[derive(Clone, Default)]
+pub(crate) struct Subscriptions(Arc<Mutex<Option<BTreeMap<u64, Awaited>>>>);
+
+impl Subscriptions {
+    /// `None`: the job has begun.
+    fn lock(&self) -> MutexGuard<'_, Option<BTreeMap<u64, Awaited>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 /// Passes work from the replica's driver to the state machine. The driver applies small batches itself if that
 /// cannot block: waking another thread, and being woken by it, takes longer. Everything else goes to the state
 /// machine's thread.
@@ -216,6 +229,8 @@ pub(crate) struct StateQueue {
     jobs: Sender<StateJob>,
     shared: Arc<SharedState>,
     inline_entries_max: usize,
+    /// Those of the last job, unless a job that changes the state has followed.
+    subscriptions: Subscriptions,
 }
 
 impl StateQueue {
@@ -231,14 +246,16 @@ impl StateQueue {
             Threading::Combined => INLINE_ENTRIES_MAX,
             Threading::Separate => SEPARATE_INLINE_ENTRIES_MAX,
         };
-        (Self { jobs, shared, inline_entries_max }, move || thread_state.run(&queue))
+        (Self { jobs, shared, inline_entries_max, subscriptions: Subscriptions::default() }, move || {
+            thread_state.run(&queue)
+        })
     }
 
     /// Applies entries, directly or on the thread.
     ///
     /// # Errors
     /// Fails if the state machine fails. The node then stops.
-    pub(crate) fn apply(&self, entries: Vec<Entry>) -> Result<(), NodeError> {
+    pub(crate) fn apply(&mut self, entries: Vec<Entry>) -> Result<(), NodeError> {
         let are_few = entries.len() <= self.inline_entries_max
             && entries.iter().map(Entry::size_bytes).sum::<usize>() <= INLINE_BYTES_MAX;
         // The lock is free while the thread has no jobs.
@@ -252,18 +269,38 @@ impl StateQueue {
         Ok(())
     }
 
+    /// Watches the condition with this number.
+    pub(crate) fn subscribe(&mut self, number: u64, awaited: Awaited) {
+        if let Some(unsent) = self.subscriptions.lock().as_mut() {
+            unsent.insert(number, awaited);
+            return;
+        }
+        self.subscriptions = Subscriptions(Arc::new(Mutex::new(Some([(number, awaited)].into()))));
+        self.push(StateJob::Subscribe(self.subscriptions.clone()));
+    }
+
     /// Stops watching the condition with this number.
     pub(crate) fn unsubscribe(&self, number: u64) {
+        if self.subscriptions.lock().as_mut().and_then(|unsent| unsent.remove(&number)).is_some() {
+            return;
+        }
         // This is faster than waking the thread.
         if self.shared.waiting.load(Ordering::Acquire) == 0 {
             self.shared.keeper().worker.unsubscribe(number);
         } else {
-            self.send(StateJob::Unsubscribe(number));
+            self.push(StateJob::Unsubscribe(number));
         }
     }
 
     /// Adds a job for the thread, after all previous ones.
-    pub(crate) fn send(&self, job: StateJob) {
+    pub(crate) fn send(&mut self, job: StateJob) {
+        if Arc::strong_count(&self.subscriptions.0) > 1 {
+            self.subscriptions = Subscriptions::default();
+        }
+        self.push(job);
+    }
+
+    fn push(&self, job: StateJob) {
         self.shared.waiting.fetch_add(1, Ordering::AcqRel);
         // If the thread is gone, it has failed, and the node stops with its error.
         let _gone = self.jobs.send(job);
@@ -288,9 +325,12 @@ impl SharedState {
             let mut keeper = self.keeper();
             match job {
                 StateJob::Apply(entries) => keeper.apply(&entries)?,
-                StateJob::Subscribe(number, awaited) => {
-                    let event = keeper.worker.subscribe(number, awaited)?;
-                    keeper.inbox.event(event);
+                StateJob::Subscribe(subscriptions) => {
+                    let taken = subscriptions.lock().take();
+                    for (number, awaited) in taken.unwrap_or_default() {
+                        let event = keeper.worker.subscribe(number, awaited)?;
+                        keeper.inbox.event(event);
+                    }
                 }
                 StateJob::Unsubscribe(number) => keeper.worker.unsubscribe(number),
                 StateJob::Persist => keeper.persist()?,

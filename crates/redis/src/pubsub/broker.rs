@@ -11,7 +11,8 @@ use super::queue::Queue;
 use super::subscribers::Subscribers;
 use super::topic::{Topic, TopicKind};
 
-/// The messages of this many writes of the largest size can wait for subscribers, but at least so many bytes.
+/// The messages of this many writes of the largest size can wait for subscribers, but with ample memory at least so
+/// many bytes.
 const BACKLOG_WRITES: usize = 4;
 const BACKLOG_BYTES_MIN: usize = 256 << 20;
 
@@ -26,7 +27,8 @@ pub(crate) struct Broker {
 impl Broker {
     /// Without a node, it only announces new primaries.
     pub(crate) fn new(node: Option<&Node>, write_bytes_max: usize) -> Self {
-        let bytes_max = write_bytes_max.saturating_mul(BACKLOG_WRITES).max(BACKLOG_BYTES_MIN);
+        let bytes_max =
+            write_bytes_max.saturating_mul(BACKLOG_WRITES).max(raftmap::memory::scaled(BACKLOG_BYTES_MIN));
         Self {
             subscribers: Mutex::new(Subscribers::new(bytes_max)),
             feed: node.map(|node| MessageFeed::new(node.clone(), bytes_max)),

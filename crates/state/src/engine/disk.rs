@@ -15,6 +15,7 @@ use std::ops::RangeInclusive;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 use bytes::Bytes;
 
@@ -35,7 +36,8 @@ use crate::format::layout::{self, Owner};
 use crate::space::DiskSpace;
 
 /// The minimum and maximum size of a layer. Each compaction of the log seals a layer, too. The maximum usually holds all
-/// rows between two of them, so that they become one table instead of a large and a small one.
+/// rows between two of them, so that they become one table instead of a large and a small one. It is lower with a smaller
+/// cache than the default.
 const LAYER_BYTES: RangeInclusive<u64> = 16 << 20..=96 << 20;
 /// Between these limits, a layer has this fraction of the size of all tables. Its rows are spread over the whole key
 /// range, so each layer is merged with most tables. The fewer layers there are, the less is merged per row.
@@ -63,6 +65,7 @@ struct Core {
     writer: Mutex<Writer>,
     /// The free space in the newest layer, in bytes.
     room_bytes: AtomicU64,
+    cache_bytes: u64,
 }
 
 struct Writer {
@@ -81,9 +84,11 @@ impl DiskEngine {
         let recent = Arc::new(Recent::default());
         let tables = Tables::open(directory, options, Arc::clone(&recent))?;
         let flusher = Flusher::start(Arc::clone(&recent), Arc::clone(&tables))?;
-        let layer_full_at = layer_bytes(tables.disk_bytes());
+        let cache_bytes = options.cache_bytes;
+        let layer_full_at = layer_bytes(tables.disk_bytes(), cache_bytes);
         let writer = Mutex::new(Writer { layer_full_at, added_bytes: 0 });
-        let core = Arc::new(Core { flusher, tables, recent, writer, room_bytes: layer_full_at.into() });
+        let core =
+            Arc::new(Core { flusher, tables, recent, writer, room_bytes: layer_full_at.into(), cache_bytes });
         Ok(Self { cleaner: Arc::new(CleanerThread::start(Arc::clone(&core))?), core })
     }
 
@@ -116,6 +121,13 @@ impl DiskEngine {
         let (Usage { garbage_bytes, held_bytes, .. }, (rows_bytes, history_bytes)) =
             (self.usage(), self.core.recent.bytes());
         self.disk_bytes().saturating_sub(garbage_bytes + held_bytes) + rows_bytes + history_bytes
+    }
+
+    /// If snapshots keep more than `bytes_max` of rows in memory that are on disk by now: the time before which those were
+    /// opened that keep the excess.
+    #[doc(hidden)]
+    pub fn crowding_views(&self, bytes_max: usize) -> Option<Instant> {
+        self.core.recent.crowding_views(bytes_max)
     }
 
     /// Reads from the disk, past all caches. The caller can tell from the duration whether reads work.
@@ -198,7 +210,7 @@ impl Core {
     /// Seals the newest layer, to be written to tables.
     fn seal(&self) {
         // Reading the size may wait for the disk, so it is done before taking the lock that commits need.
-        let next_full_at = layer_bytes(self.tables.disk_bytes());
+        let next_full_at = layer_bytes(self.tables.disk_bytes(), self.cache_bytes);
         let mut writer = self.writer();
         self.flusher.seal();
         writer.layer_full_at = next_full_at;
@@ -263,8 +275,8 @@ impl Background for Arc<Core> {
 }
 
 /// The size at which a layer is sealed when the tables take `tables_bytes`.
-fn layer_bytes(tables_bytes: u64) -> u64 {
-    (tables_bytes / LAYER_FRACTION).clamp(*LAYER_BYTES.start(), *LAYER_BYTES.end())
+fn layer_bytes(tables_bytes: u64, cache_bytes: u64) -> u64 {
+    (tables_bytes / LAYER_FRACTION).min(cache_bytes / 2 * 3).clamp(*LAYER_BYTES.start(), *LAYER_BYTES.end())
 }
 
 /// An empty database that was just created.
@@ -428,8 +440,7 @@ mod tests {
 
     #[test]
     fn layers_grow_with_the_tables_within_bounds() {
-        assert_eq!(layer_bytes(0), 16 << 20);
-        assert_eq!(layer_bytes(1 << 29), 32 << 20);
-        assert_eq!(layer_bytes(1 << 40), 96 << 20);
+        let sizes = |cache_bytes| [0, 1 << 29, 1 << 40].map(|tables| layer_bytes(tables, cache_bytes) >> 20);
+        assert_eq!([1 << 30, 16 << 20, 0].map(sizes), [[16, 32, 96], [16, 24, 24], [16, 16, 16]]);
     }
 }

@@ -7,7 +7,8 @@
 use std::collections::BTreeMap;
 use std::hash::BuildHasher;
 use std::ops::Bound;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
+use std::time::Instant;
 
 use bytes::Bytes;
 use byteview::ByteView;
@@ -39,6 +40,8 @@ struct State {
     newest: Arc<Layer>,
     /// Oldest first.
     sealed: Vec<Arc<Layer>>,
+    /// Layers whose rows are in tables, and since when. Views may still keep them. Oldest first.
+    flushed: Vec<(Weak<Layer>, Instant)>,
     /// The number of open views for each commit that they show.
     open: BTreeMap<Sequence, usize>,
 }
@@ -216,7 +219,21 @@ impl Recent {
 
     /// Drops the oldest sealed layer, whose rows are in tables.
     pub(super) fn remove_oldest_sealed(&self) {
-        self.state().sealed.remove(0);
+        let mut state = self.state();
+        let layer = state.sealed.remove(0);
+        state.flushed.retain(|(layer, _)| layer.strong_count() > 0);
+        state.flushed.push((Arc::downgrade(&layer), Instant::now()));
+    }
+
+    /// See [`super::DiskEngine::crowding_views`].
+    pub(super) fn crowding_views(&self, bytes_max: usize) -> Option<Instant> {
+        let (flushed, mut bytes) = (self.state().flushed.clone(), 0);
+        flushed.into_iter().rev().find_map(|(layer, since)| {
+            let layer = layer.upgrade()?;
+            let rows = layer.read();
+            bytes += rows.bytes + rows.history.memory_bytes();
+            (bytes > bytes_max).then_some(since)
+        })
     }
 }
 
@@ -397,6 +414,28 @@ mod tests {
 
     fn view(recent: &Arc<Recent>) -> View {
         recent.view(|| ()).0
+    }
+
+    #[test]
+    fn the_oldest_views_are_the_excess_of_those_that_keep_flushed_layers() {
+        let recent = Arc::new(Recent::default());
+        let mut layer_bytes = 0;
+        let mut views = [(); 3].map(|()| {
+            layer_bytes = recent.commit(&[set("key", "value")]);
+            let opened = (Instant::now(), Some(view(&recent)));
+            recent.seal();
+            recent.remove_oldest_sealed();
+            std::thread::sleep(std::time::Duration::from_millis(1));
+            opened
+        });
+        let times = views.each_ref().map(|(opened, _)| *opened);
+        let excess = |layers| {
+            let before = recent.crowding_views(layers * layer_bytes);
+            times.iter().filter(|opened| Some(**opened) <= before).count()
+        };
+        assert_eq!([3, 2, 1].map(excess), [0, 1, 2]);
+        views[1].1 = None;
+        assert_eq!([2, 1].map(excess), [0, 1]);
     }
 
     fn versions(recent: &Recent, key: &str) -> usize {

@@ -232,7 +232,7 @@ mod tests {
             read("-log-mib 3 --log-mib=4 --name --watch-mib", variables).unwrap();
         assert_eq!(
             (limits.log_mib, limits.watch_mib, limits.etcd_keep_history, &*log),
-            (4, 2, false, "error")
+            (4, Some(2), false, "error")
         );
     }
 }

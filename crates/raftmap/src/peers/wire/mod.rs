@@ -38,6 +38,9 @@ use super::hello::Hello;
 /// about a hundred times its encoded size; those that servers send need two to three times.
 const MEMORY_FACTOR: usize = 4;
 
+/// About the size of a batch without messages.
+const UNCOUNTED_FRAME_BYTES: usize = 128;
+
 /// A frame of a stream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Frame {
@@ -90,6 +93,7 @@ impl Frame {
 
     /// Decodes a gRPC message without its prefix. `bytes_max` is the maximum size of a frame.
     pub(super) fn decode(bytes: Bytes, bytes_max: usize) -> Result<Self, WireError> {
+        let frame_bytes = bytes.len();
         let frame: peer::PeerFrame = DecodeOptions::new()
             .with_max_message_size(bytes_max)
             .with_element_memory_limit(bytes_max * MEMORY_FACTOR)
@@ -98,7 +102,7 @@ impl Frame {
         Ok(match frame.frame.ok_or(WireError::Variant("the frame"))? {
             Wire::Hello(hello) => Self::Hello(Hello::from_wire(hello)?),
             Wire::Refusal(refusal) => Self::Refusal(refusal_from_wire(&refusal)),
-            Wire::Batch(batch) => Self::Batch(batch_from_wire(batch)?),
+            Wire::Batch(batch) => Self::Batch(with_own_entries(batch_from_wire(batch)?, frame_bytes)),
             Wire::SnapshotRequest(request) => Self::Snapshot(snapshot::request_from_wire(request)?),
             Wire::SnapshotBegin(peer::SnapshotBegin { resumed, bytes }) => {
                 Self::Snapshot(SnapshotFrame::Begin { resumed, bytes })
@@ -202,6 +206,26 @@ fn batch_from_wire(batch: peer::Batch) -> Result<PeerBatch, WireError> {
         scan: batch.scan.as_option().map(digest_from_wire).transpose()?,
         messages: messages.chain(formation).chain(vitals).collect::<Result<_, _>>()?,
     })
+}
+
+/// Entries stay in memory for a while, and count only their own size. So they must not keep a frame that is mostly
+/// something else, such as the large replies to forwarded writes.
+fn with_own_entries(mut batch: PeerBatch, frame_bytes: usize) -> PeerBatch {
+    fn entries(batch: &mut PeerBatch) -> impl Iterator<Item = &mut Entry> {
+        batch.messages.iter_mut().flat_map(|message| match message {
+            PeerMessage::Raft(Message { body: Body::Append(append), .. }) => &mut append.entries[..],
+            _ => &mut [],
+        })
+    }
+    let counted_bytes: usize = entries(&mut batch).map(|entry| entry.size_bytes()).sum();
+    if frame_bytes > 2 * counted_bytes + UNCOUNTED_FRAME_BYTES {
+        for entry in entries(&mut batch) {
+            if let Payload::Command(command) = &mut entry.payload {
+                *command = Bytes::copy_from_slice(command);
+            }
+        }
+    }
+    batch
 }
 
 fn vitals_into_wire(vitals: Vitals) -> peer::Vitals {

@@ -352,6 +352,27 @@ fn entry(index: u64, payload: Payload) -> Entry {
 }
 
 #[test]
+fn an_entry_keeps_its_frame_only_if_that_is_mostly_entries() {
+    let keeps_frame = |entry_bytes: usize, other_bytes: usize| {
+        let mut batch = append_of(vec![entry(1, Payload::Command(vec![1; entry_bytes].into()))]);
+        let command = vec![2; other_bytes].into();
+        batch.messages.push(PeerMessage::Forward(Forward {
+            sequence: 1,
+            timeout_ms: 1,
+            wait_ms: 0,
+            command,
+        }));
+        let frame = Frame::Batch(batch).encode_for(LEVEL, 1 << 20).unwrap().slice(HEADER_SIZE..);
+        let Ok(Frame::Batch(batch)) = Frame::decode(frame.clone(), 1 << 20) else { panic!("not a batch") };
+        let PeerMessage::Raft(Message { body: Body::Append(append), .. }) = &batch.messages[0] else {
+            panic!("not an append")
+        };
+        frame.as_ptr_range().contains(&append.entries[0].payload.to_bytes().as_ptr())
+    };
+    assert_eq!([keeps_frame(100_000, 100), keeps_frame(100, 100_000)], [true, false]);
+}
+
+#[test]
 fn formation_messages_are_encoded_beside_the_other_messages() {
     let founders =
         FormationRecord { level: 5, incarnations: [(NodeId(1), 7), (NodeId(2), u128::MAX)].into() };

@@ -1,14 +1,29 @@
-//! How much memory the server may use. The defaults of some limits follow it.
+//! How much memory the process may use. The sizes of caches and pools, and the defaults of some limits, follow it.
 
 use std::fs::read_to_string;
 use std::path::Path;
+use std::sync::LazyLock;
 
-/// Assumed if the system does not tell.
-const UNKNOWN_BYTES: usize = 2 << 30;
+/// From this limit on, caches and pools have their full size. It is also assumed if the system does not tell.
+const AMPLE_BYTES: usize = 2 << 30;
+/// Below this limit, they shrink no further: the largest value must still pass.
+const LEAST_BYTES: usize = 512 << 20;
 
 /// The memory of the machine, or the limit of the process's control group if that is lower.
-pub(super) fn limit_bytes() -> usize {
-    limit_in(Path::new("/")).unwrap_or(UNKNOWN_BYTES)
+pub fn limit_bytes() -> usize {
+    static LIMIT: LazyLock<usize> = LazyLock::new(|| limit_in(Path::new("/")).unwrap_or(AMPLE_BYTES));
+    *LIMIT
+}
+
+/// The size of a cache or pool that has `full` with ample memory.
+pub fn scaled(full: usize) -> usize {
+    scaled_to(limit_bytes(), full)
+}
+
+fn scaled_to(limit_bytes: usize, full: usize) -> usize {
+    /// In steps, so that a machine of 2 GiB has the full size, although its kernel keeps a part.
+    const STEP_BYTES: usize = 256 << 20;
+    full * limit_bytes.clamp(LEAST_BYTES, AMPLE_BYTES).div_ceil(STEP_BYTES) / (AMPLE_BYTES / STEP_BYTES)
 }
 
 fn limit_in(root: &Path) -> Option<usize> {
@@ -32,6 +47,12 @@ fn limit_in(root: &Path) -> Option<usize> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn sizes_follow_the_limit_from_a_quarter_to_their_full_size() {
+        let sizes = [100, 512, 960, 1024, 1950, 1 << 20].map(|mib| scaled_to(mib << 20, 64));
+        assert_eq!(sizes, [16, 16, 32, 32, 64, 64]);
+    }
 
     #[test]
     fn the_lowest_limit_of_the_machine_and_the_control_groups_counts() {
