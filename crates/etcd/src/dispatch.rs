@@ -119,7 +119,7 @@ async fn run_on_cluster(method: Method, input: &mut Input, request: &Parts) -> R
         }
         Method::Defragment => {
             let pb::DefragmentRequest {} = input.message().await?;
-            format.reply(&maintenance::defragment(call)?)
+            format.reply(&Box::pin(kv::defragment(call)).await?)
         }
         Method::Snapshot => {
             let pb::SnapshotRequest {} = input.message().await?;

@@ -81,5 +81,8 @@ pub const LEVEL_OF_LARGE_WRITES: u8 = 15;
 #[doc(hidden)]
 pub const LEVEL_OF_HEADS: u8 = 16;
 
+/// The lowest level at which a purge can drop the changes of the compacted revision without adding a revision.
+pub(crate) const LEVEL_OF_FULL_PURGES: u8 = 16;
+
 /// The highest level that this program understands.
 pub const LEVEL: u8 = 16;

@@ -5,8 +5,8 @@ use std::time::Instant;
 use raftmap::node::NodeId;
 use raftmap_etcd_proto::etcdserverpb::alarm_request::AlarmAction;
 use raftmap_etcd_proto::etcdserverpb::{
-    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, DefragmentResponse, MoveLeaderRequest,
-    MoveLeaderResponse, StatusResponse,
+    AlarmMember, AlarmRequest, AlarmResponse, AlarmType, MoveLeaderRequest, MoveLeaderResponse,
+    StatusResponse,
 };
 use raftmap_replica::ReplicaStatus;
 
@@ -72,12 +72,6 @@ pub(crate) async fn alarm(call: &Call, request: AlarmRequest) -> Result<AlarmRes
         }
     };
     Ok(AlarmResponse { header: call.shared.current_header()?.into(), alarms })
-}
-
-/// Succeeds at once, because the engine frees space by itself. Jobs that were set up for etcd can stay.
-pub(crate) fn defragment(call: &Call) -> Result<DefragmentResponse, Error> {
-    call.check_root()?;
-    Ok(DefragmentResponse { header: call.shared.current_header()?.into() })
 }
 
 pub(crate) async fn move_leader(

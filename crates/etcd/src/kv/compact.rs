@@ -1,10 +1,10 @@
-//! Compaction on request.
+//! Compaction and defragmentation on request.
 
 use std::time::Duration;
 
 use raftmap::state::versioned::Request;
 use raftmap::users::MapRights;
-use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse};
+use raftmap_etcd_proto::etcdserverpb::{CompactionRequest, CompactionResponse, DefragmentResponse};
 
 use crate::call::Call;
 use crate::error::Error;
@@ -33,6 +33,25 @@ pub(crate) async fn compact(call: &Call, request: CompactionRequest) -> Result<C
         }
     }
     Ok(response(revision))
+}
+
+/// The engine frees space by itself, except for what the compacted revision has deleted: a watch may start there. If that
+/// is much, this gives it up.
+pub(crate) async fn defragment(call: &Call) -> Result<DefragmentResponse, Error> {
+    call.check_root()?;
+    // As in etcd, the call needs no majority. Without one, nobody can have asked for more than this server frees anyway.
+    if let Ok(view) = call.view(false).await {
+        let compacted = view.compacted();
+        if call.read(&view, usize::MAX, |view| view.keeps_much_for_compacted()).await? {
+            drop(view);
+            tokio::select! {
+                removed = remove_before(call, compacted) => removed?,
+                error = call.interrupted() => return Err(error),
+            }
+            call.shared.write(Request::Purge(i64::MAX), None, call.node_call()).await?;
+        }
+    }
+    Ok(DefragmentResponse { header: call.shared.current_header()?.into() })
 }
 
 /// Returns when this server has removed the rows of the compacted revisions.

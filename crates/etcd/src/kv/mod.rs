@@ -16,7 +16,7 @@ use raftmap::api::{Code, Consistency, Failure, ReadOptions};
 use raftmap::node::VersionedView;
 use raftmap::state::versioned::{self, Outcome, Position, Request, TxnOutcome};
 
-pub(crate) use self::compact::compact;
+pub(crate) use self::compact::{compact, defragment};
 pub use self::fuzz::fuzz_request;
 pub(crate) use self::operation::Operation;
 pub(crate) use self::range_stream::range_stream;

@@ -123,6 +123,29 @@ async fn compaction_ends_only_watches_that_start_before_it() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn defragmenting_gives_up_a_compacted_deletion_only_if_it_is_large() {
+    let (_cluster, etcd) = one_server().await;
+    for (value_bytes, is_kept) in [(1000, true), (600_000, false)] {
+        for key in ["k/a", "k/b"] {
+            etcd.put(key, &"v".repeat(value_bytes)).await;
+        }
+        let delete = DeleteRangeRequest { key: bytes("k/"), range_end: end_of("k/"), ..Default::default() };
+        let deleted = etcd.kv().delete_range(delete).await.unwrap().into_owned().header.revision;
+        etcd.compact(deleted).await;
+        let (status, body) = etcd.http("POST /v3/maintenance/defragment", "", "{}").await;
+        assert!(status == 200 && body.contains(&format!("\"revision\":\"{deleted}\"")), "{body}");
+
+        let mut watches = etcd.watches().await;
+        watches.create(watch_prefix("k/", deleted)).await;
+        let first = watches.next().await;
+        assert_eq!(
+            (first.events.len(), first.compact_revision),
+            if is_kept { (2, 0) } else { (0, deleted + 1) }
+        );
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_bad_or_waiting_request_ends_no_other_watch_of_its_stream() {
     let (_cluster, etcd) =
         one_server_with(|_| {}, ClientPortConfig { map_watches_max: 2, ..port_config() }).await;

@@ -116,7 +116,7 @@ impl VersionedMap {
         let result = match &write.request {
             Request::Txn(txn) => step.txn(txn)?.map(Outcome::Txn),
             Request::Compact(revision) => step.compact(*revision)?,
-            Request::Purge(revision) => Ok(step.purge(*revision)?),
+            Request::Purge(revision) => Ok(step.purge(*revision, self.level)?),
             Request::Grant { lease, ttl_seconds } => step.grant(*lease, *ttl_seconds),
             Request::Renew(lease) => step.renew(*lease),
             Request::Revoke(lease) => step.revoke(*lease)?,

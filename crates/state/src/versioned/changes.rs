@@ -1,7 +1,7 @@
 //! Reads the history in order, across the forms of both feature levels.
 
 use super::change_row::{ChangeRow, ChangeRows};
-use super::version::Position;
+use super::version::{Change, Effect, Position};
 use super::view::View;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
@@ -23,6 +23,27 @@ impl<E: Engine> View<E> {
                 Ok(ChangeRow { at: row_key::decode_position(&key)?, is_old, row })
             })
         }))
+    }
+
+    /// Whether the compacted revision has deleted or replaced so much that it is worth giving up its changes. Only a
+    /// watch that starts at that revision can read them.
+    #[doc(hidden)]
+    pub fn keeps_much_for_compacted(&self) -> Result<bool, StateError> {
+        const MUCH_BYTES: usize = 1 << 20;
+        let revision = self.compacted();
+        if self.kept_from() > revision || self.counters.is_old(revision) {
+            return Ok(false);
+        }
+        let mut bytes = 0;
+        for change in self.changes(Position::start_of(revision), Position::after(revision)) {
+            let ChangeRow { at, row, .. } = change?;
+            bytes += match Change::decode(row)?.effect {
+                Effect::Put { previous, .. } => previous.map_or(0, |previous| previous.value.len()),
+                Effect::Delete(key) => key.len() + self.deleted_by(&key, at)?.value.len(),
+                Effect::Bulk(_) => return Ok(true),
+            };
+        }
+        Ok(bytes >= MUCH_BYTES)
     }
 
     pub(super) fn change(&self, at: Position) -> Result<ChangeRow, StateError> {

@@ -16,7 +16,8 @@ pub(crate) struct Counters {
     pub(crate) revision: i64,
     /// New reads and watches must not start below this revision.
     pub(crate) compacted: i64,
-    /// All changes from this revision on are stored, and the versions that they replaced.
+    /// All changes from this revision on are stored, and the versions that they replaced. At most one more than
+    /// `compacted`.
     pub(crate) kept_from: i64,
     /// What `kept_from` becomes at `grace_ends_ms`.
     pub(crate) next_kept_from: i64,

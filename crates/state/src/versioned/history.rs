@@ -13,6 +13,7 @@ use super::version::{Change, Position};
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::versioned::key as row_key;
+use crate::level::LEVEL_OF_FULL_PURGES;
 
 /// Small entries take turns, and remove this many compacted changes each. Finding the first of them costs as much as
 /// dozens more. A constant of the format.
@@ -45,11 +46,15 @@ impl<E: Engine> Step<'_, '_, E> {
         Ok(Ok(Outcome::Done))
     }
 
-    pub(super) fn purge(&mut self, revision: i64) -> Result<Outcome, StateError> {
+    pub(super) fn purge(&mut self, revision: i64, level: u8) -> Result<Outcome, StateError> {
         let counters = &mut self.counters;
-        if revision == i64::MAX && counters.has_level_10() && counters.kept_from == counters.revision {
-            // No compaction reaches the keys that the current revision deleted, and a full disk allows no other.
-            counters.restart_at(counters.revision + 1);
+        // No compaction reaches the keys that its own revision deleted, and a full disk allows no further revision.
+        if revision == i64::MAX && counters.has_level_10() {
+            if level >= LEVEL_OF_FULL_PURGES {
+                counters.kept_from += i64::from(counters.kept_from == counters.compacted);
+            } else if counters.kept_from == counters.revision {
+                counters.restart_at(counters.revision + 1);
+            }
         }
         counters.kept_from = counters.kept_from.max(revision.min(counters.compacted));
         counters.next_kept_from = counters.next_kept_from.max(counters.kept_from);

@@ -30,8 +30,9 @@ pub enum Request {
     Txn(Txn),
     /// Discards the history before this revision.
     Compact(i64),
-    /// Ends the grace time of the compacted history before this revision, and removes a part of its rows. From
-    /// feature level 10 on, `i64::MAX` also drops what only the current revision keeps, if that is all the history.
+    /// Ends the grace time of the compacted history before this revision, and removes a part of its rows. Once
+    /// that time is over, `i64::MAX` also drops the changes of the compacted revision itself. Below feature level 16, it
+    /// does so only if they are all the history, and adds an empty revision.
     Purge(i64),
     /// Creates a lease.
     Grant {

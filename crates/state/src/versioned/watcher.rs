@@ -95,7 +95,7 @@ impl Watcher {
         give_up_bytes: usize,
     ) -> Result<Option<Page>, StateError> {
         if self.next < view.counters.kept_from {
-            return Ok(Some(Page::Compacted(view.compacted())));
+            return Ok(Some(Page::Compacted(view.compacted().max(view.counters.kept_from))));
         }
         let end = span.through.min(view.revision()) + 1;
         let Self { keys, puts, deletions, previous, .. } = &*self;

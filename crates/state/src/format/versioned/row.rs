@@ -107,7 +107,8 @@ impl Counters {
         }
         decoder.end(WHAT)?;
         let Self { revision, compacted, kept_from, next_kept_from, .. } = counters;
-        let is_valid = [0, kept_from, next_kept_from, compacted, revision].is_sorted() && revision < i64::MAX;
+        let is_valid = [0, compacted, revision, i64::MAX - 1].is_sorted()
+            && [0, kept_from, next_kept_from, compacted + 1].is_sorted();
         if is_valid { Ok(counters) } else { Err(DecodeError::Malformed { what: WHAT }) }
     }
 }

@@ -76,8 +76,36 @@ fn a_purge_ends_the_grace_time_of_compacted_revisions_only() {
 }
 
 #[test]
-fn a_purge_of_everything_frees_what_the_last_revision_deleted() {
-    let mut store = Store::new();
+fn a_purge_of_everything_frees_what_the_compacted_revision_deleted() {
+    for later_writes in [0, 1] {
+        let mut store = Store::new();
+        store.change([put("a", &"v".repeat(1 << 20)), put("b", "v")]);
+        let deleted = store.change([Operation::Delete(range("a", "b"))]);
+        let revision = (0..later_writes).fold(deleted, |_, _| store.change([put("b", "later")]));
+        assert!(!store.view().keeps_much_for_compacted().unwrap());
+        store.run(Request::Compact(deleted)).unwrap();
+        store.finish_work();
+        assert!(store.view().keeps_much_for_compacted().unwrap());
+
+        for _ in 0..2 {
+            assert_eq!(store.answer(Request::Purge(i64::MAX)).revision, revision);
+            store.engine.clean().unwrap();
+        }
+        assert_eq!((store.engine.value_file_bytes(), store.keys_at(deleted).len()), (0, 1));
+        assert!(!store.view().keeps_much_for_compacted().unwrap());
+        let late = Watcher::new(all(), deleted).read(&store.view(), &Span::all(i64::MAX), usize::MAX);
+        assert_eq!(late.unwrap(), Page::Compacted(deleted + 1));
+        let last = store.change([put("b", "new")]);
+        assert_eq!(store.events(Watcher::new(all(), deleted + 1)).len(), later_writes + 1);
+        store.run(Request::Compact(last)).unwrap();
+        store.finish_work();
+        assert_eq!(store.view().kept_from(), last);
+    }
+}
+
+#[test]
+fn below_level_16_a_purge_of_everything_adds_a_revision() {
+    let mut store = Store::at_level(15);
     store.change([put("a", &"v".repeat(10_000)), put("b", "v")]);
     let revision = store.change([Operation::Delete(range("a", "b"))]);
     store.run(Request::Compact(revision)).unwrap();
