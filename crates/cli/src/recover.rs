@@ -97,8 +97,10 @@ impl Recover {
             confirm(&survivor, out)?;
         }
         let bar = progress_bar(0, "written");
-        let summary = survivor.write_backup(file, |bytes| bar.inc(bytes)).map_err(failure)?;
+        let (summary, lost) =
+            survivor.write_backup_of_the_rest(file, |bytes| bar.inc(bytes)).map_err(failure)?;
         bar.finish_and_clear();
+        lost.iter().try_for_each(|sentence| report(false, &format!("warning: {sentence}")))?;
         report(is_file, &summary_text(out, &summary, began.elapsed().as_secs_f64(), self.json))?;
         if !self.json {
             report(

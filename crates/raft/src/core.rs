@@ -471,6 +471,12 @@ impl Core {
         self.apply = ApplyStage::Idle;
     }
 
+    pub(crate) fn abandon_applying(&mut self) {
+        assert!(self.state_invalid, "a valid state machine must apply all entries");
+        assert!(matches!(self.apply, ApplyStage::Applying { .. }), "no entries are being applied");
+        self.apply = ApplyStage::Idle;
+    }
+
     /// Evicts old entries from memory; see [`Config::cache_bytes`].
     pub(crate) fn trim_cache(&mut self) {
         let Config { cache_bytes, max_inflight_bytes, .. } = self.config;

@@ -57,6 +57,11 @@ impl Raft {
         }
     }
 
+    /// After [`Input::InvalidateState`]: the state machine will not report the entries that it was applying.
+    pub fn abandon_applying(&mut self) {
+        self.core.abandon_applying();
+    }
+
     /// Whether this node may have lost entries that it has acknowledged.
     pub fn is_damaged(&self) -> bool {
         self.core.is_damaged()

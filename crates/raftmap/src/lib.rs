@@ -14,6 +14,7 @@ pub mod memory;
 pub mod node;
 pub mod observe;
 mod out_file;
+mod patience;
 #[doc(hidden)]
 pub mod peers;
 mod random;

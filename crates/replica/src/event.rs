@@ -61,6 +61,12 @@ pub enum Event {
         outcomes: Vec<Outcome>,
         view: StateView,
     },
+    /// The entries of [`Effect::Apply`] need a value that is damaged, and that no other server has any more. The state
+    /// machine applies nothing further.
+    ApplyingFailed {
+        /// The storage engine's error.
+        reason: String,
+    },
     /// The reply to [`Effect::Subscribe`]: the numbers of all subscriptions that hold.
     Satisfied(Vec<u64>),
     /// The client of this request is gone.

@@ -230,7 +230,8 @@ impl StateCheck {
     ) -> Result<Vec<Notice>, String> {
         if cluster.membership.all() == [cluster.own].into() {
             return Err(format!(
-                "its data cannot be read, and no other server has a copy: restore a backup ({reason})"
+                "its data cannot be read, and no other server has a copy: save the rest with `raftmap recover`, or \
+                 restore a backup ({reason})"
             ));
         }
         if !cluster.peers.ids().any(|id| self.digests.has_state(id)) {

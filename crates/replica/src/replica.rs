@@ -176,6 +176,7 @@ impl Replica {
                 self.fitness.compare(self.raft.durable(), now.monotonic_ms);
             }
             Event::Applied { outcomes, view } => self.applied(now, outcomes, view),
+            Event::ApplyingFailed { reason } => self.applying_failed(now, reason),
             Event::Satisfied(satisfied) => self.waits.set_satisfied(satisfied),
             Event::ClientGone(ctx) => self.cancel(ctx),
             // The state is invalid or being replaced, so its scans do not matter.
@@ -512,6 +513,18 @@ impl Replica {
             self.view.next_deadline_ms.is_some_and(|deadline_ms| deadline_ms <= self.view.log_time_ms);
         if (expired_remain || self.is_raising_level()) && self.raft.is_leader() {
             self.run_next_task(now);
+        }
+    }
+
+    fn applying_failed(&mut self, now: Now, reason: String) {
+        if self.health().is_usable() {
+            self.integrity_scan_failed(self.view.applied, reason);
+        }
+        // Otherwise, this server stops.
+        if !self.health().is_usable() {
+            self.applying.clear();
+            self.stalls.applied(now.monotonic_ms);
+            self.raft.abandon_applying();
         }
     }
 

@@ -57,3 +57,11 @@ pub enum StateError {
     #[error("the state machine stopped after an earlier error")]
     Stopped,
 }
+
+impl StateError {
+    /// Whether a value in a file is damaged. Only the read that needs it fails.
+    #[doc(hidden)]
+    pub fn is_bad_value(&self) -> bool {
+        matches!(self, Self::Engine(error) if error.is_bad_value())
+    }
+}

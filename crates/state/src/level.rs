@@ -84,5 +84,9 @@ pub const LEVEL_OF_HEADS: u8 = 16;
 /// The lowest level at which a purge can drop the changes of the compacted revision without adding a revision.
 pub(crate) const LEVEL_OF_FULL_PURGES: u8 = 16;
 
+/// The lowest level of a server that sends single rows to one whose value is damaged.
+#[doc(hidden)]
+pub const LEVEL_OF_ROW_COPIES: u8 = 16;
+
 /// The highest level that this program understands.
 pub const LEVEL: u8 = 16;

@@ -87,8 +87,9 @@ pub use earlier_names::{FailureCode, Introduction, LEVEL_OF_DRAWN_SESSIONS};
 pub use element_view::{ElementView, Elements, ElementsId, KeyHead, UnreadValue};
 #[doc(hidden)]
 pub use engine::{
-    Damage, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest, MemoryEngine,
-    MemoryIngest, MemorySnapshot, Row, RowChange, Snapshot, Usage, shadow,
+    Damage, DamagedValue, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest,
+    Loss, MemoryEngine, MemoryIngest, MemorySnapshot, Repair, Row, RowChange, RowCopy, Snapshot, Usage,
+    awaiting_repairs, shadow,
 };
 pub use engine::{DiskOptions, EngineError};
 pub use error::StateError;
@@ -106,7 +107,7 @@ pub use level::{
 };
 #[doc(hidden)]
 pub use level::{
-    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_VALUE_FILES,
+    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_ROW_COPIES, LEVEL_OF_VALUE_FILES,
     LEVEL_OF_WHOLE_LEASES,
 };
 #[doc(hidden)]

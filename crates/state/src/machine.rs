@@ -3,6 +3,7 @@
 mod awaited;
 mod changes;
 mod large;
+mod losses;
 mod maps;
 mod records;
 mod versioned;

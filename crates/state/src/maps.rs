@@ -53,6 +53,10 @@ impl Maps {
         if id == self.default { Some(&DEFAULT_MAP) } else { self.names.get(&id) }
     }
 
+    pub(crate) fn all(&self) -> impl Iterator<Item = (MapId, &MapName)> {
+        self.names.iter().map(|(id, name)| (*id, name)).chain([(self.default, &*DEFAULT_MAP)])
+    }
+
     /// The number of maps besides the default one.
     pub(crate) fn len(&self) -> usize {
         self.ids.len()

@@ -178,17 +178,21 @@ async fn a_single_server_does_not_start_again_on_data_that_a_scan_could_not_read
     world.form().await;
     let [only] = world.ids().try_into().unwrap();
     write(&world.client().await.unwrap()).await;
-    // A graceful shutdown writes all values to files, which only the scan reads afterwards.
+    // A graceful shutdown writes all rows to files.
     world.stop(only).await.unwrap();
     world.start(only).await.unwrap();
-    let mark = world.log_mark(only);
-    for entry in fs::read_dir(world.data_dir(only).join("state-0/map-values")).unwrap() {
-        File::options()
-            .write(true)
-            .open(entry.unwrap().path())
-            .unwrap()
-            .write_all_at(b"damage", 100)
-            .unwrap();
+    let (mark, deadline) = (world.log_mark(only), Instant::now() + TEST_TIMEOUT);
+    // A compaction may copy all rows to another file.
+    for attempt in 0.. {
+        let scanned = world.log_mark(only);
+        corrupt_tables(&world, only, |length| AMONG_ROWS(length) + attempt);
+        while world.is_running(only) && world.log_since(only, scanned).matches("all rows read").count() < 2 {
+            assert!(Instant::now() < deadline, "no scan has found the damage");
+            sleep(POLL).await;
+        }
+        if !world.is_running(only) {
+            break;
+        }
     }
     assert_eq!(world.wait_exit(only).await.unwrap().code(), Some(5));
     assert!(world.log_since(only, mark).contains("its data cannot be read"));

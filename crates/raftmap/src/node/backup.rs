@@ -48,7 +48,9 @@ impl RunningBackup {
     /// Reads the next part on a thread that may block.
     async fn next(self) -> Result<Option<(Bytes, Self)>, Failure> {
         let Self { node, mut parts, state } = self;
-        let (part, parts, state) = node.blocking(move || (parts.next(), parts, state)).await?;
+        let (part, parts, state) = node
+            .blocking(move || (crate::patience::awaiting_one_repair(|| parts.next()), parts, state))
+            .await?;
         if !state.is_readable() {
             let reason = "this server's data may be wrong; start the backup again on another server";
             return Err(Failure::not_applied(Code::NodeUnfit, reason));

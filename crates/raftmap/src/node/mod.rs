@@ -16,6 +16,7 @@ mod read_rows;
 mod reads;
 mod records;
 mod redis_servers;
+mod repairs;
 mod requests;
 mod start;
 mod state_view;

@@ -207,8 +207,12 @@ fn open_engine(
     suspect: bool,
 ) -> Result<(DiskEngine, StateMachine<DiskEngine>), StateError> {
     let engine = DiskEngine::open(path, config.engine)?;
-    if suspect {
-        engine.file_check().advance(u64::MAX)?;
+    // Damaged values are repaired, or fail alone, while the server runs.
+    if suspect
+        && let Err(error) = engine.file_check().advance(u64::MAX)
+        && !error.is_bad_value()
+    {
+        return Err(error.into());
     }
     let mut machine = StateMachine::open(engine.clone(), config.log.group)?;
     machine.keep_changes(config.watch_bytes);

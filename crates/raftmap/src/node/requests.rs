@@ -37,7 +37,7 @@ impl ReadAndWrite for Node {
     }
 
     fn crowding_views(&self) -> Option<Instant> {
-        self.shared.state.get().crowding_views(memory::limit_bytes() / VIEWS_MEMORY_DIVISOR)
+        self.shared.state.get().engine.crowding_views(memory::limit_bytes() / VIEWS_MEMORY_DIVISOR)
     }
 
     async fn submit_write(&self, write: Checked<WriteInput>) -> Result<Answer, Failure> {
@@ -332,8 +332,11 @@ impl Node {
         tokio::task::spawn_blocking(read).await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
-    /// Stops the node, because its engine cannot be read.
+    /// Stops the node, because its engine cannot be read. A damaged value fails only the request that needs it.
     pub(super) fn state_failed(&self, error: StateError) -> Failure {
+        if error.is_bad_value() {
+            return Failure::not_applied(Code::NodeUnfit, raftmap_client::with_causes(&error));
+        }
         let failure = Failure::not_applied(Code::NodeUnfit, error.to_string());
         self.shared.failstop.fail(NodeError::from(error));
         failure

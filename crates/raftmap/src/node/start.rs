@@ -56,6 +56,7 @@ impl Node {
         task::spawn(Arc::clone(&shared.watches).run(shared.state.clone()));
         let shared = Arc::new(shared);
         task::spawn(super::versioned::run_upkeep(Arc::downgrade(&shared)));
+        task::spawn(super::repairs::run(Arc::downgrade(&shared)));
         Ok(Self { shared })
     }
 

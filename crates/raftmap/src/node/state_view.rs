@@ -29,7 +29,7 @@ impl Deref for StateView {
 }
 
 impl StateView {
-    /// Stops the node after a failed read. Returns the failure for the client.
+    /// Stops the node after a failed read, unless only a value is damaged. Returns the failure for the client.
     pub fn fail(&self, error: StateError) -> Failure {
         self.node.state_failed(error)
     }

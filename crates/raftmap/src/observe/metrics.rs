@@ -173,6 +173,12 @@ pub const MORE_METRICS: &[Metric] = &[
     gauge("raftmap_etcd_history_bytes", &[], "Disk space of their history"),
     gauge("raftmap_value_bytes", &[], "Disk space of the current large values of all maps"),
     gauge("raftmap_garbage_bytes", &[], "Disk space of values, history and replaced tables to be freed"),
+    gauge(
+        "raftmap_damaged_values",
+        &[],
+        "Values that cannot be read from the disk, and are not repaired yet",
+    ),
+    counter("raftmap_repaired_values_total", &[], "Damaged values that were copied from another server"),
     gauge("raftmap_stuck", &[], "1: reads, the log or applying hang, or the disk has no room to catch up"),
 ];
 

@@ -92,6 +92,7 @@ pub use self::peer::{DisconnectReason, PeerStatus};
 #[expect(deprecated)]
 pub use self::released::{PeerEvent, PeerSink, Transport};
 pub use self::security::{PeerCheck, Security, SecurityError};
+pub(crate) use self::snapshots::rows::NoRow;
 pub use self::snapshots::{CopyStatus, FetchError, HeldSnapshot, SnapshotSource};
 #[doc(hidden)]
 pub use self::wire::fuzz_frame;
@@ -257,6 +258,18 @@ impl Peers {
         options: DiskOptions,
     ) -> impl Future<Output = Result<SnapshotHeader, FetchError>> + Send + use<> {
         Fetch::run(Arc::clone(&self.net), FetchTarget { from, at_least, group, dir, options })
+    }
+
+    /// Copies one row from another server.
+    pub(crate) async fn fetch_row(
+        &self,
+        from: NodeId,
+        row_key: bytes::Bytes,
+    ) -> Result<raftmap_state::RowCopy, NoRow> {
+        tokio::select! {
+            fetched = snapshots::rows::fetch(&self.net, from, row_key) => fetched,
+            () = self.net.stop.cancelled() => Err(NoRow::NotNow("this server stops".to_owned())),
+        }
     }
 
     /// The progress of [`Self::fetch_snapshot`]. It notifies when a copy starts, when its last entry is known, and when

@@ -9,7 +9,7 @@ use std::time::{Duration, Instant};
 
 use raftmap_client::with_causes;
 use raftmap_replica::{Event, StateDigest};
-use raftmap_state::{ContentDigest, Digest, EngineError, FileCheck, StateError};
+use raftmap_state::{ContentDigest, Digest, EngineError, FileCheck, StateError, awaiting_repairs};
 
 use super::failstop::{Failstop, NodeError};
 use super::inbox::Inbox;
@@ -50,11 +50,12 @@ impl IntegrityScanner {
         let (inbox, bytes_per_second) = (self.inbox.clone(), self.bytes_per_second);
         let is_cancelled = Arc::clone(&cancelled);
         let thread = self.failstop.spawn("scan", move || {
-            if let Some(found) = read(
-                Remaining { files: Some(files), rows, allowed_bytes: 0 },
-                bytes_per_second,
-                &is_cancelled,
-            )? {
+            let (remaining, cancelled) =
+                (Remaining { files: Some(files), rows, allowed_bytes: 0 }, Arc::clone(&is_cancelled));
+            let keeps_waiting = move |failed| failed == 0 && !cancelled.load(Ordering::Acquire);
+            if let Some(found) =
+                awaiting_repairs(keeps_waiting, || read(remaining, bytes_per_second, &is_cancelled))?
+            {
                 inbox.event(found);
             }
             Ok(())
@@ -90,14 +91,18 @@ impl Remaining {
             return Ok(None);
         }
         let Some(files) = &mut self.files else { return self.rows.advance(STEP_BYTES) };
-        if files.advance(STEP_BYTES)? {
+        // Damaged values are reported last, and are noted for their repair.
+        if files
+            .advance(STEP_BYTES)
+            .or_else(|error| if error.is_bad_value() { Ok(true) } else { Err(error) })?
+        {
             (self.files, self.allowed_bytes) = (None, 0);
         }
         Ok(None)
     }
 }
 
-/// Runs a scan to its end. Returns `None` if it is cancelled.
+/// Runs a scan to its end. Returns `None` if it is cancelled, or if a damaged value is not repaired.
 ///
 /// # Errors
 /// Fails if the engine fails for another reason than damaged rows. The node then stops.
@@ -117,6 +122,10 @@ fn read(
                 tracing::info!(%index, ?took, "integrity scan: all rows read, comparing with other servers");
                 metrics::histogram!("raftmap_scan_seconds").record(took);
                 return Ok(Some(Event::IntegrityScanDone(StateDigest { index, digest: digest.0 })));
+            }
+            Err(error) if error.is_bad_value() => {
+                tracing::warn!(%index, error = with_causes(&error), "integrity scan: cannot compare with other servers");
+                return Ok(None);
             }
             Err(error) if error.is_damage() => {
                 return Ok(Some(Event::IntegrityScanFailed { index, reason: with_causes(&error) }));

@@ -8,7 +8,7 @@ use std::time::Duration;
 use raftmap_client::with_causes;
 use raftmap_raft::{GroupId, LogIndex, Membership, NodeId, Snapshot, StateId};
 use raftmap_replica::Event;
-use raftmap_state::{DiskOptions, StateError};
+use raftmap_state::{DiskOptions, RowCopy, StateError};
 use tokio::runtime::Handle;
 use tokio_util::sync::CancellationToken;
 
@@ -120,7 +120,24 @@ impl SnapshotSource for StateSource {
     }
 
     fn failed(&self, error: StateError) {
-        self.failstop.fail(error.into());
+        if !error.is_bad_value() {
+            self.failstop.fail(error.into());
+        }
+    }
+
+    fn row(&self, row_key: &[u8]) -> Option<RowCopy> {
+        let state = self.slot.get();
+        let is_right = state.copyable().load(Ordering::Acquire) || state.is_halted.load(Ordering::Acquire);
+        match is_right.then(|| state.engine.copy_row(row_key))? {
+            Ok(copy) => Some(copy),
+            Err(error) => {
+                tracing::warn!(
+                    error = with_causes(&error),
+                    "cannot send a value that another server has lost"
+                );
+                None
+            }
+        }
     }
 
     fn log_written_for(&self) -> Duration {

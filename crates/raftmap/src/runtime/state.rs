@@ -9,20 +9,28 @@ use raftmap_state::{DiskEngine, DiskSpace, Reader, StateError, Usage};
 /// The state machine for readers. Its files stay on disk as long as a reader holds this.
 pub(crate) struct StateHandle {
     pub(crate) reader: Reader<DiskEngine>,
-    pub(super) engine: DiskEngine,
+    pub(crate) engine: DiskEngine,
     readable: AtomicBool,
     copyable: Arc<AtomicBool>,
+    /// Whether it was right until an entry needed a damaged value. Its other values can then still repair others'.
+    pub(super) is_halted: AtomicBool,
 }
 
 impl StateHandle {
     pub(crate) fn new(reader: Reader<DiskEngine>, engine: DiskEngine) -> Arc<Self> {
         let (readable, copyable) = (AtomicBool::new(true), Arc::new(AtomicBool::new(true)));
-        Arc::new(Self { reader, engine, readable, copyable })
+        Arc::new(Self { reader, engine, readable, copyable, is_halted: AtomicBool::default() })
     }
 
     /// A state that stands in for a deleted one.
     pub(super) fn unusable(reader: Reader<DiskEngine>, engine: DiskEngine) -> Arc<Self> {
-        Arc::new(Self { reader, engine, readable: AtomicBool::default(), copyable: Arc::default() })
+        Arc::new(Self {
+            reader,
+            engine,
+            readable: AtomicBool::default(),
+            copyable: Arc::default(),
+            is_halted: AtomicBool::default(),
+        })
     }
 
     /// Whether running reads may continue. The replica starts no new reads while they may not.
@@ -38,11 +46,6 @@ impl StateHandle {
     /// See [`DiskEngine::usage`].
     pub(crate) fn usage(&self) -> Usage {
         self.engine.usage()
-    }
-
-    /// See [`DiskEngine::crowding_views`].
-    pub(crate) fn crowding_views(&self, bytes_max: usize) -> Option<std::time::Instant> {
-        self.engine.crowding_views(bytes_max)
     }
 
     /// Approximate size on disk.

@@ -12,10 +12,13 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
+use raftmap_client::with_causes;
 use raftmap_log::{Disk, Log, LogReader};
 use raftmap_raft::{Entry, FetchPurpose, GroupId, LogIndex, LogPosition, StateId, Write};
 use raftmap_replica::{Event, StateSize, StateWorker};
-use raftmap_state::{Awaited, DiskEngine, DiskOptions, DiskSpace, Reader, StateError, StateMachine};
+use raftmap_state::{
+    Awaited, DiskEngine, DiskOptions, DiskSpace, Reader, StateError, StateMachine, awaiting_repairs,
+};
 use tokio::sync::oneshot;
 
 use super::failstop::{Failstop, NodeError};
@@ -43,6 +46,9 @@ const INLINE_BYTES_MAX: usize = 256 << 10;
 /// The limit on entries if the threading is [`Threading::Separate`]. Applying this many takes about as long as waking
 /// another thread.
 const SEPARATE_INLINE_ENTRIES_MAX: usize = 8;
+
+/// How many damaged values an error names.
+const NAMED_VALUES_MAX: usize = 5;
 
 /// Interval of checks whether a replaced state machine still has readers.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(1);
@@ -328,8 +334,7 @@ impl SharedState {
                 StateJob::Subscribe(subscriptions) => {
                     let taken = subscriptions.lock().take();
                     for (number, awaited) in taken.unwrap_or_default() {
-                        let event = keeper.worker.subscribe(number, awaited)?;
-                        keeper.inbox.event(event);
+                        keeper.subscribe(number, awaited)?;
                     }
                 }
                 StateJob::Unsubscribe(number) => keeper.worker.unsubscribe(number),
@@ -389,12 +394,41 @@ pub(crate) struct StateKeeper {
 impl StateKeeper {
     fn apply(&mut self, entries: &[Entry]) -> Result<(), NodeError> {
         let began = Instant::now();
-        let applied = self.worker.apply(entries)?;
+        let applied = match self.worker.apply(entries) {
+            Err(error) if error.is_bad_value() => {
+                let reason = self.halt(&error);
+                self.inbox.event(Event::ApplyingFailed { reason });
+                return Ok(());
+            }
+            applied => applied?,
+        };
         self.report(applied, entries.len(), began);
         match self.worker.take_integrity_scan() {
             Some(rows) => self.scanner.begin(self.slot.get().engine.file_check(), rows),
             None => Ok(()),
         }
+    }
+
+    fn subscribe(&mut self, number: u64, awaited: Awaited) -> Result<(), NodeError> {
+        let event = match self.worker.subscribe(number, awaited) {
+            Err(error) if error.is_bad_value() => Event::IntegrityScanFailed {
+                index: self.worker.machine().applied().index,
+                reason: self.halt(&error),
+            },
+            event => event?,
+        };
+        self.inbox.event(event);
+        Ok(())
+    }
+
+    /// Called when a value is needed that cannot be repaired. Returns the reason for the operator.
+    fn halt(&self, error: &StateError) -> String {
+        let state = self.slot.get();
+        state.is_halted.store(state.copyable().load(Ordering::Acquire), Ordering::Release);
+        // The applying thread knows only the address, but the attempt to repair it has found the key.
+        let values = state.engine.damaged_values(NAMED_VALUES_MAX).unwrap_or_default();
+        let losses = state.engine.losses(&values).unwrap_or_default();
+        losses.iter().fold(with_causes(error), |reason, loss| format!("{reason}; damaged: {loss}"))
     }
 
     /// Applies entries, unless that could block.

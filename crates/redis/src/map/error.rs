@@ -16,6 +16,11 @@ pub(crate) enum MapError {
 }
 
 impl MapError {
+    /// Commands about other keys must not fail with it.
+    pub(super) fn of_bad_value(failure: &Failure) -> Self {
+        Self::Invalid(Refusal(format!("ERR {}", failure.reason).into()))
+    }
+
     pub(super) fn of_write(failure: Failure) -> Self {
         let refusal = |prefix| Refusal(format!("{prefix} {}", failure.reason).into());
         match (failure.outcome, failure.code) {

@@ -55,9 +55,11 @@ struct OutOfDate {
 pub(crate) struct Snapshot(Arc<ViewSource<StateView>>);
 
 impl Snapshot {
-    /// Fails if a read from it has failed. What was read is then invalid, and the server stops.
+    /// Fails if a read from it has failed. What was read is then invalid, and the server stops, unless only a value is damaged.
     pub(crate) fn check(&self) -> Result<(), MapError> {
-        self.0.take_error().map_or(Ok(()), |error| Err(self.0.view.fail(error).into()))
+        let Some(error) = self.0.take_error() else { return Ok(()) };
+        let (is_bad_value, failure) = (error.is_bad_value(), self.0.view.fail(error));
+        Err(if is_bad_value { MapError::of_bad_value(&failure) } else { failure.into() })
     }
 }
 

@@ -146,6 +146,23 @@ fn rows_that_cannot_be_read_are_replaced() {
 }
 
 #[test]
+fn a_snapshot_replaces_a_state_that_cannot_apply_its_next_entry() {
+    for is_leader in [false, true] {
+        let (mut cluster, leader, followers) = scanned(3);
+        let wrong = if is_leader { leader } else { followers[0] };
+        cluster.nodes.get_mut(&wrong).unwrap().slow_state = true;
+        let put = cluster.put(leader, "other", "1");
+        cluster.until("it applies", |cluster| cluster.nodes[&wrong].unreported.is_some());
+        let server = cluster.nodes.get_mut(&wrong).unwrap();
+        (server.unreported, server.slow_state) = (None, false);
+        cluster.event(wrong, Event::ApplyingFailed { reason: "a checksum is wrong".to_owned() });
+        cluster.until("it is replaced", |cluster| is_replaced(cluster, wrong));
+        assert_eq!(matches!(cluster.completion_of(put), Completion::Answered(_)), !is_leader);
+        assert_eq!(read_key(&mut cluster, wrong), right_value());
+    }
+}
+
+#[test]
 fn a_single_server_with_unreadable_rows_exits_with_advice() {
     let (mut cluster, leader, _) = scanned(1);
     cluster.event(

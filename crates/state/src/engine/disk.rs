@@ -142,6 +142,10 @@ impl DiskEngine {
         self.cleaner.stop();
     }
 
+    pub(super) fn store(&self) -> &ValueStore {
+        self.core.store()
+    }
+
     /// Creates a check of the files that hold the current rows.
     pub fn file_check(&self) -> FileCheck {
         let had_values = self.core.store().marker().value_ends.map(|end| end > 0);

@@ -1,13 +1,20 @@
 //! Errors of engines, and which of them mean that data is damaged.
 
 use std::error::Error;
+use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use bytes::Bytes;
 use rustix::io::Errno;
 
-/// The engine failed or its data is corrupted. Nothing is retried; the node must stop.
+use crate::address::Address;
+use crate::format::table;
+use crate::format::versioned::key as versioned_key;
+
+/// The engine failed or its data is corrupted. Nothing is retried; the node must stop, unless only one value
+/// is damaged.
 #[derive(Debug, thiserror::Error)]
 #[error("the storage engine failed to {doing}")]
 pub struct EngineError {
@@ -28,7 +35,27 @@ impl EngineError {
     pub fn is_damage(&self) -> bool {
         self.source.downcast_ref().is_some_and(is_table_damage)
             || self.source.downcast_ref().is_some_and(FileError::is_damage)
+            || self.is_bad_value()
             || self.source.downcast_ref::<Arc<Self>>().is_some_and(|earlier| earlier.is_damage())
+    }
+
+    /// Whether a value in a file is damaged. All others can still be read.
+    #[doc(hidden)]
+    pub fn is_bad_value(&self) -> bool {
+        self.source.is::<BadValue>()
+    }
+
+    /// The error of a read that has found this damage in a record.
+    pub(super) fn of_record(self, address: Address) -> Self {
+        Self::new("read a value", BadValue { address, key: None, cause: self.source.to_string() })
+    }
+
+    /// Names the key in the error of a damaged value. `key_at` returns the key for its address.
+    pub(crate) fn naming(mut self, key_at: impl FnOnce(Address) -> Option<Bytes>) -> Self {
+        if let Some(bad) = self.source.downcast_mut::<BadValue>() {
+            bad.key = key_at(bad.address);
+        }
+        self
     }
 
     /// Whether the disk or a quota is full.
@@ -55,6 +82,41 @@ fn is_table_damage(error: &lsm_tree::Error) -> bool {
             None => true,
             Some(cause) => cause.downcast_ref().is_some_and(is_unreadable),
         },
+    }
+}
+
+#[derive(Debug, thiserror::Error)]
+struct BadValue {
+    address: Address,
+    key: Option<Bytes>,
+    cause: String,
+}
+
+impl fmt::Display for BadValue {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.key {
+            Some(key) => write!(f, "the value of {} is damaged: {}", Quoted(key), self.cause),
+            None => write!(f, "the value is damaged: {}", self.cause),
+        }
+    }
+}
+
+/// The client's key, or the name of an element, if the key of a row has it.
+pub(crate) fn key_in(row_key: &[u8]) -> Option<Bytes> {
+    let of_map = table::decode_map_key(row_key).map(|(_, key)| key);
+    let key = of_map.or_else(|| versioned_key::current_key(row_key)).map(Bytes::copy_from_slice);
+    key.or_else(|| versioned_key::deleted_key(row_key))
+}
+
+/// A key in a message.
+pub(super) struct Quoted<'a>(pub(super) &'a [u8]);
+
+impl fmt::Display for Quoted<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match str::from_utf8(self.0) {
+            Ok(text) => write!(f, "{text:?}"),
+            Err(_) => write!(f, "\"{}\"", self.0.escape_ascii()),
+        }
     }
 }
 

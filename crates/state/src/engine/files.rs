@@ -1,16 +1,18 @@
 //! Verifies the files of an engine.
 
 use std::any::Any;
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::Read;
 use std::path::PathBuf;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::vec::IntoIter;
 
 use rustix::fs::{Advice, fadvise};
 use xxhash_rust::xxh3::Xxh3;
 
 use super::cleaner::{StoredView, references};
-use super::error::{Cause, EngineError, FileError};
+use super::error::{Cause, EngineError, FileError, key_in};
 use crate::format::layout::{Owner, Use};
 
 /// The size of the read buffer.
@@ -23,7 +25,7 @@ pub(super) struct WrittenFile {
 }
 
 /// Reads all files of an engine from the disk, bypassing the page cache, and verifies their checksums. This finds any
-/// corruption, also in rows that are never read, in rows that newer ones replace, and in indexes. The files stay on
+/// corruption in tables, also in rows that newer ones replace and in indexes, and in all values in use. The files stay on
 /// disk while the check exists.
 pub struct FileCheck {
     files: IntoIter<WrittenFile>,
@@ -41,6 +43,20 @@ struct Reading {
     hash: Xxh3,
 }
 
+/// The damage in value files.
+#[derive(Default)]
+struct Findings {
+    /// By their position in the view.
+    files: BTreeSet<(Owner, usize)>,
+    first: Option<EngineError>,
+}
+
+impl Findings {
+    fn of(shared: &Mutex<Self>) -> MutexGuard<'_, Self> {
+        shared.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
 impl FileCheck {
     /// Checks `files`. They must exist as long as `held` does.
     pub(super) fn new(files: Vec<WrittenFile>, held: impl Any + Send) -> Self {
@@ -55,22 +71,51 @@ impl FileCheck {
         }
     }
 
-    /// Also checks the value files of a view, and that none is missing. `had_values` tells which owners ever had any.
+    /// Also checks the values that a view uses. `had_values` tells which owners ever had any.
+    ///
+    /// Files are read in order, which is fast. If one is damaged, its values in use are read one by one. So garbage does
+    /// not matter, and each damaged value is noted. The error of the first comes at the end.
     pub(super) fn with_values(self, view: &(impl StoredView + 'static), had_values: [bool; 2]) -> Self {
         /// What the check of a row counts as, in bytes.
         const ROW_BYTES: u64 = 128;
         let values = view.values().clone();
-        let files: Vec<_> = Owner::ALL.iter().flat_map(|owner| values.of(*owner).to_vec()).collect();
-        let records = files.into_iter().flat_map(|file| file.verify());
+        let findings = Arc::new(Mutex::new(Findings::default()));
+        let of_owner = |owner| {
+            values.of(owner).to_vec().into_iter().enumerate().map(move |(nth, file)| (owner, nth, file))
+        };
+        let files: Vec<_> = Owner::ALL.into_iter().flat_map(of_owner).collect();
+        let found = Arc::clone(&findings);
+        let records = files.into_iter().flat_map(move |(owner, nth, file)| {
+            let found = Arc::clone(&found);
+            file.verify().map(move |verified| match verified {
+                Err(error) if error.is_damage() => {
+                    Findings::of(&found).files.insert((owner, nth));
+                    Ok(0)
+                }
+                verified => verified,
+            })
+        });
         let (references, failed) = match references(view, had_values) {
             Ok(references) => (Some(references), None),
             Err(error) => (None, Some(Err(error))),
         };
-        let rows = references.into_iter().flatten().map(move |reference| match reference? {
-            (_, Use::Value { owner, address, .. }) => values.of(owner).find(address).map(|_| ROW_BYTES),
-            (_, Use::Nothing | Use::Obsolete) => Ok(ROW_BYTES),
+        let found = Arc::clone(&findings);
+        let rows = references.into_iter().flatten().map(move |reference| {
+            let (key, Use::Value { owner, address, .. }) = reference? else { return Ok(ROW_BYTES) };
+            let (files, mut found) = (values.of(owner), Findings::of(&found));
+            if files.find(address).is_ok_and(|nth| !found.files.contains(&(owner, nth))) {
+                return Ok(ROW_BYTES);
+            }
+            match files.read_record(address) {
+                Err(error) if error.is_bad_value() => {
+                    _ = found.first.get_or_insert(error.naming(|_| key_in(&key)))
+                }
+                read => drop(read?),
+            }
+            Ok(ROW_BYTES + u64::from(address.bytes))
         });
-        Self { further: Box::new(records.chain(failed).chain(rows)), ..self }
+        let first_value = std::iter::from_fn(move || Findings::of(&findings).first.take().map(Err));
+        Self { further: Box::new(records.chain(failed).chain(rows).chain(first_value)), ..self }
     }
 
     /// How much the steps so far have read. A large value makes a step exceed its size.

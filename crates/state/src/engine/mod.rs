@@ -24,6 +24,7 @@ mod options;
 mod priority;
 mod read_ahead;
 mod recent;
+mod repair;
 mod sorted_batch;
 mod table_list;
 mod table_sets;
@@ -39,10 +40,13 @@ pub use self::cleaner::Usage;
 pub use self::directory::shadow;
 pub use self::disk::{DiskEngine, DiskIngest, DiskSnapshot, FreshDiskEngine};
 pub use self::error::EngineError;
+pub(crate) use self::error::key_in;
 pub use self::files::FileCheck;
 pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
 pub use self::options::DiskOptions;
 pub(crate) use self::read_ahead::ReadAhead;
+pub use self::repair::{DamagedValue, Loss, Repair, RowCopy};
+pub use self::values::awaiting_repairs;
 use crate::address::Address;
 
 /// A row that a batch sets (`Some`) or removes (`None`).

@@ -18,6 +18,8 @@ pub(crate) struct ReadAhead<I, T, R> {
     address_of: fn(&T) -> Option<Address>,
     read: R,
     set_value: fn(&mut T, Bytes),
+    /// For the error of a damaged value.
+    key_of: fn(&T) -> Option<Bytes>,
     /// The items that were taken from the front and from the back, each in the order in which they were taken.
     ready: [VecDeque<T>; 2],
     items_per_read: usize,
@@ -35,8 +37,9 @@ where
         address_of: fn(&T) -> Option<Address>,
         read: R,
         set_value: fn(&mut T, Bytes),
+        key_of: fn(&T) -> Option<Bytes>,
     ) -> Self {
-        Self { items, address_of, read, set_value, ready: Default::default(), items_per_read: 1 }
+        Self { items, address_of, read, set_value, key_of, ready: Default::default(), items_per_read: 1 }
     }
 
     fn next_at(&mut self, end: usize, take: impl Fn(&mut I) -> Option<Result<T, E>>) -> Result<Option<T>, E> {
@@ -59,8 +62,12 @@ where
             addresses.extend(address);
         }
         self.items_per_read = (self.items_per_read * 2).min(ITEMS_MAX);
+        let key_at = |address| {
+            items.iter().find(|item| (self.address_of)(item) == Some(address)).and_then(self.key_of)
+        };
+        let values = (self.read)(&addresses).map_err(|error| error.naming(key_at))?;
         let with_address = items.iter_mut().filter(|item| (self.address_of)(item).is_some());
-        with_address.zip((self.read)(&addresses)?).for_each(|(item, value)| (self.set_value)(item, value));
+        with_address.zip(values).for_each(|(item, value)| (self.set_value)(item, value));
         self.ready[end] = items.into();
         Ok(self.ready[end].pop_front())
     }

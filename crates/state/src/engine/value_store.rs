@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use bytes::{Buf, BufMut, Bytes};
 
 use super::Row;
-use super::error::EngineError;
+use super::error::{EngineError, key_in};
 use super::read_ahead::ReadAhead;
 use super::values::{FileSet, Folder, Values};
 use crate::format::layout::{self, Owner};
@@ -125,7 +125,10 @@ impl ValuesView {
             Wanted::Rows => layout::pointer_of,
             Wanted::Heads => layout::bare_pointer_of,
         };
-        if pointer_of(key, &stored).is_some() { self.read_row(&stored) } else { Ok(stored) }
+        if pointer_of(key, &stored).is_none() {
+            return Ok(stored);
+        }
+        self.read_row(&stored).map_err(|error| error.naming(|_| key_in(key)))
     }
 
     /// Like [`Self::resolve`], for a range.
@@ -144,6 +147,7 @@ impl ValuesView {
             address,
             move |addresses| files.read_all(addresses),
             |(_, row), filed| *row = layout::row_of(row, filed),
+            |(key, _)| key_in(key),
         )
     }
 }

@@ -25,7 +25,8 @@ const POINTER_TAG: [u8; 8] = [u8::MAX; 8];
 pub(super) const POINTER_BYTES: usize = 20;
 /// How much of a row follows its pointer: the longest header, and the start of the value, which has the type of a Redis
 /// key and the time of its timer.
-const START_BYTES: usize = 24 + 32;
+const START_BYTES: usize = ROW_HEADER_BYTES_MAX + 32;
+pub(crate) const ROW_HEADER_BYTES_MAX: usize = 24;
 
 const HISTORY_KEY_BYTES: usize = 17;
 

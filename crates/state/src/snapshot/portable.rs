@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
-use crate::engine::{EngineError, ReadAhead, Row, Snapshot};
+use crate::engine::{EngineError, ReadAhead, Row, Snapshot, key_in};
 use crate::format::layout::Kept;
 use crate::format::versioned::Holder;
 use crate::format::{DecodeError, table};
@@ -42,7 +42,12 @@ pub(crate) fn portable_rows(view: &Arc<impl Snapshot>, start: &[u8]) -> Portable
         };
         (key, holder.map_or(row, portable))
     };
-    let with_values =
-        ReadAhead::new(decoded, address, move |addresses| view.read_values(addresses), set_value);
+    let with_values = ReadAhead::new(
+        decoded,
+        address,
+        move |addresses| view.read_values(addresses),
+        set_value,
+        |((key, _), _)| key_in(key),
+    );
     Box::new(with_values.map(move |decoded| decoded.map(encode)))
 }

@@ -242,6 +242,12 @@ impl<E: Engine> View<E> {
             if self.reads_values { |(_, version)| version.value.address() } else { |_| None };
         let snapshot = Arc::clone(&self.snapshot);
         let set_value = |(_, version): &mut Item, value| version.value = Value::Inline(value);
-        ReadAhead::new(versions, address, move |addresses| snapshot.read_values(addresses), set_value)
+        ReadAhead::new(
+            versions,
+            address,
+            move |addresses| snapshot.read_values(addresses),
+            set_value,
+            |(key, _)| Some(key.clone()),
+        )
     }
 }

@@ -6,9 +6,9 @@ use std::path::Path;
 use raftmap_client::with_causes;
 use raftmap_log::{ExaminedHardState, ExaminedLog, IdentityError, LogEnd, OpenError, ReadOnlyDisk};
 use raftmap_raft::LogIndex;
-use raftmap_state::{Digest, Discarded, DiskEngine, FileCheck, SnapshotInstall, StateMachine};
+use raftmap_state::{Digest, Discarded, DiskEngine, SnapshotInstall, StateMachine};
 
-use super::{NoState, Stopped, StoppedError};
+use super::{NoState, Stopped, StoppedError, verify_files};
 use crate::backup::CHUNK_BYTES;
 use crate::text::counted;
 
@@ -158,8 +158,9 @@ fn check_state(stopped: &Stopped, report: &mut CheckReport) {
         log.is_ok_and(|log| log.base.is_none() && log.last.index == LogIndex(0))
     };
     let name = "state machine";
-    match stopped.state_and_files() {
-        Ok((machine, mut files)) => match check_files(&mut files).and_then(|()| check_rows(&machine)) {
+    match stopped.state_and_engine() {
+        Ok((_, engine)) if !check_files(&engine, report) => {}
+        Ok((machine, _)) => match check_rows(&machine) {
             Ok((keys, digest)) => {
                 let applied = machine.applied();
                 let text = format!(
@@ -191,9 +192,12 @@ fn check_state(stopped: &Stopped, report: &mut CheckReport) {
     }
 }
 
-/// Verifies every byte of the files.
-fn check_files(files: &mut FileCheck) -> Result<(), String> {
-    files.advance(u64::MAX).map(drop).map_err(|error| with_causes(&error))
+/// Adds a part for each thing that is wrong with the files. Returns whether there was none.
+fn check_files(engine: &DiskEngine, report: &mut CheckReport) -> bool {
+    let wrong = verify_files(engine);
+    let is_whole = wrong.is_empty();
+    wrong.into_iter().for_each(|text| report.add("state machine", Finding::Damaged, text));
+    is_whole
 }
 
 /// Reads and validates every row. Returns the number of keys, and the digest of all rows.

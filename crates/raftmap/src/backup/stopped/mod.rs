@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 
 use raftmap_log::{Examination, LogOptions, OpenError, ReadOnlyDisk, examine};
 use raftmap_raft::{LogPosition, StateId};
-use raftmap_state::{DiskEngine, DiskOptions, EngineError, FileCheck, StateError, StateMachine, shadow};
+use raftmap_state::{DiskEngine, DiskOptions, EngineError, Loss, StateError, StateMachine, shadow};
 use tempfile::TempDir;
 
 use crate::runtime::StateDirs;
@@ -84,12 +84,7 @@ impl Stopped {
     }
 
     /// Opens the current state machine in a new shadow. Changes to it do not affect later shadows.
-    fn state(&self) -> Result<StateMachine<DiskEngine>, NoState> {
-        self.state_and_files().map(|(machine, _)| machine)
-    }
-
-    /// Like [`Self::state`], with a check of all files. Rows can be read without that check.
-    fn state_and_files(&self) -> Result<(StateMachine<DiskEngine>, FileCheck), NoState> {
+    fn state_and_engine(&self) -> Result<(StateMachine<DiskEngine>, DiskEngine), NoState> {
         let state = self.state_id().ok_or(NoState::LogUnreadable)?;
         let original = StateDirs::new(&self.dir).path(state);
         if !original.is_dir() {
@@ -100,8 +95,7 @@ impl Stopped {
         shadow(&original, &target)?;
         let engine = DiskEngine::open(&target, DiskOptions::default())?;
         engine.stop_cleaning();
-        let files = engine.file_check();
-        Ok((StateMachine::open(engine, LogOptions::default().group)?, files))
+        Ok((StateMachine::open(engine.clone(), LogOptions::default().group)?, engine))
     }
 
     /// Returns why a state machine that has applied `applied` does not match the log, if so.
@@ -131,4 +125,17 @@ impl Stopped {
             )
         })
     }
+}
+
+/// The keys whose values reads and checks of `engine` have found damaged.
+fn losses(engine: &DiskEngine) -> Result<Vec<Loss>, StateError> {
+    engine.losses(&engine.damaged_values(usize::MAX)?)
+}
+
+/// Verifies the files. Returns what is wrong: each damaged value, or another error.
+fn verify_files(engine: &DiskEngine) -> Vec<String> {
+    let Err(error) = engine.file_check().advance(u64::MAX) else { return Vec::new() };
+    let losses = if error.is_bad_value() { losses(engine).unwrap_or_default() } else { Vec::new() };
+    let named = losses.iter().map(|loss| format!("{loss} is damaged"));
+    [raftmap_client::with_causes(&error)].into_iter().chain(named).collect()
 }

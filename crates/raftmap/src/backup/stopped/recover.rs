@@ -5,9 +5,9 @@ use std::path::Path;
 use raftmap_client::with_causes;
 use raftmap_log::{LogEnd, LogError, LogOptions, RealDisk, fence};
 use raftmap_raft::{LogIndex, LogPosition, Membership, NodeId, Term};
-use raftmap_state::{Discarded, DiskEngine, DiskOptions, SnapshotError, StateError, StateMachine};
+use raftmap_state::{Discarded, DiskEngine, DiskOptions, Loss, SnapshotError, StateError, StateMachine};
 
-use super::{NoState, Stopped, StoppedError};
+use super::{NoState, Stopped, StoppedError, losses, verify_files};
 use crate::backup::{BackupHeader, BackupParts, BackupReader, BackupSummary, Origin, OutFile, OutFileError};
 
 /// Size of the log entries that are applied at a time.
@@ -99,10 +99,10 @@ impl Survivor {
                 None
             }
         };
-        let applied = match stopped.state_and_files() {
-            Ok((machine, mut files)) => {
+        let applied = match stopped.state_and_engine() {
+            Ok((machine, engine)) => {
                 // A damaged file is only reported, because the rows may still be readable.
-                wrong.extend(files.advance(u64::MAX).err().map(|error| with_causes(&error)));
+                wrong.extend(verify_files(&engine));
                 Some(machine.applied())
             }
             // No state machine exists yet, because all entries are still in the log.
@@ -130,12 +130,12 @@ impl Survivor {
     }
 
     /// Opens the state machine on disk, or an empty one if all entries are in the log.
-    fn machine(&self) -> Result<StateMachine<DiskEngine>, NoState> {
-        match self.stopped.state() {
+    fn machine(&self) -> Result<(StateMachine<DiskEngine>, DiskEngine), NoState> {
+        match self.stopped.state_and_engine() {
             Err(NoState::Missing(_)) if self.applied == Some(LogPosition::default()) => {
                 let empty = self.stopped.scratch.path().join("empty");
                 let engine = DiskEngine::open(&empty, DiskOptions::default())?;
-                Ok(StateMachine::open(engine, LogOptions::default().group)?)
+                Ok((StateMachine::open(engine.clone(), LogOptions::default().group)?, engine))
             }
             state => state,
         }
@@ -169,20 +169,47 @@ impl Survivor {
     ///
     /// # Errors
     /// Fails if data cannot be read or written. The directory may be fenced by then, but is not changed otherwise.
-    pub fn write_backup(
+    pub fn write_backup(self, out: OutFile, written: impl FnMut(u64)) -> Result<BackupSummary, RecoverError> {
+        self.save(out, written, None)
+    }
+
+    /// Like [`Self::write_backup`], but a damaged value is no error. Its key is left out. An element of a collection is
+    /// filled with zeros instead. Also returns a sentence about each such key.
+    ///
+    /// # Errors
+    /// Fails as [`Self::write_backup`] does.
+    #[doc(hidden)]
+    pub fn write_backup_of_the_rest(
+        self,
+        out: OutFile,
+        written: impl FnMut(u64),
+    ) -> Result<(BackupSummary, Vec<String>), RecoverError> {
+        let mut lost = Vec::new();
+        Ok((self.save(out, written, Some(&mut lost))?, lost))
+    }
+
+    fn save(
         mut self,
         mut out: OutFile,
         mut written: impl FnMut(u64),
+        lost: Option<&mut Vec<String>>,
     ) -> Result<BackupSummary, RecoverError> {
         let node = self.node();
         let nothing = |reason: String| RecoverError::Nothing { node, reason };
         let Some(reaches) = self.reaches else { return Err(nothing(self.wrong.join("; "))) };
-        let mut machine = self.machine().map_err(|error| nothing(with_causes(&error)))?;
+        let (mut machine, engine) = self.machine().map_err(|error| nothing(with_causes(&error)))?;
+        let mut lost = lost.filter(|_| !self.wrong.is_empty());
+        if lost.is_some() {
+            engine.substitute_damaged_values();
+        }
         while machine.applied().index < reaches.index
             && let Ok(log) = &mut self.stopped.examination.log
         {
             let next = machine.applied().index.next();
             machine.apply(&log.reader.entries(next, reaches.index, APPLIED_BYTES)?)?;
+        }
+        if let Some(lost) = &mut lost {
+            lost.extend(delete_damaged(&mut machine, &engine)?);
         }
         let snapshot = machine.reader().snapshot()?;
         let header = BackupHeader::of(snapshot.header(), Origin::Survivor, self.cluster(), node);
@@ -195,16 +222,38 @@ impl Survivor {
             written(part.len() as u64);
         }
         let (summary, _) = reader.finish()?;
+        if let Some(lost) = lost {
+            // A restore discards the history.
+            let kept =
+                losses(&engine)?.into_iter().filter(|loss| matches!(loss, Loss::Key(..) | Loss::Element(..)));
+            lost.extend(kept.map(|loss| format!("{loss} is damaged, and is saved as zeros: set it again")));
+        }
         out.sync()?;
         let reason = format!(
             "`raftmap recover` saved the data of server {node} (revision {}, xxh3 {:032x}); use the cluster \
              that was restored from that file",
-            reaches.index, summary.digest
+            header.position.index, summary.digest
         );
         fence(&RealDisk, self.dir(), &reason)?;
         out.commit()?;
         Ok(summary)
     }
+}
+
+/// Deletes the keys whose values cannot be read. Returns a sentence about each.
+fn delete_damaged(
+    machine: &mut StateMachine<DiskEngine>,
+    engine: &DiskEngine,
+) -> Result<Vec<String>, StateError> {
+    // Reading all values notes the damaged ones.
+    machine.reader().content_digest()?.advance(u64::MAX)?;
+    let mut deleted = Vec::new();
+    for loss in losses(engine)? {
+        if machine.delete_lost(&loss)? {
+            deleted.push(format!("{loss} is damaged, and is left out"));
+        }
+    }
+    Ok(deleted)
 }
 
 /// The known survivors of a cluster.

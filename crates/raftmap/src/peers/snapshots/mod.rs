@@ -21,6 +21,7 @@ mod fetch;
 mod install;
 mod pacer;
 mod pieces;
+pub(super) mod rows;
 mod serve;
 mod source;
 

@@ -14,7 +14,8 @@ use tracing::{info, warn};
 
 use super::cache::Entry;
 use super::source::HeldSnapshot;
-use super::{pieces, store_failure};
+use super::{pieces, rows, store_failure};
+use crate::patience::awaiting_one_repair;
 use crate::peers::frames::{FrameReader, FrameWriter};
 use crate::peers::meters::SnapshotMeters;
 use crate::peers::net::Net;
@@ -51,7 +52,7 @@ enum SendError {
     /// The peer gets this reason.
     #[error("not sent: {0}")]
     Denied(Denied),
-    /// The store failed, so the node stops.
+    /// The store failed.
     #[error("{0}")]
     Store(String),
     #[error("{0}")]
@@ -63,7 +64,14 @@ enum SendError {
 async fn send_snapshot(net: &Net, peer: &Peer, connected: PeerConnection) {
     let PeerConnection { hello, address, connection, mut reader, mut writer, mut trust, .. } = connected;
     let request = match read_request(net, &mut reader).await {
-        Ok(request) => request,
+        Ok(Request::Snapshot(request)) => request,
+        Ok(Request::Row(row_key)) => {
+            match rows::serve(net, &mut writer, row_key, peer.outbox_for(&hello.member).is_some()).await {
+                Ok(()) => connection.finish(CLOSE_TIMEOUT).await,
+                Err(reason) => warn!(peer = %peer.id, %address, %reason, "sending a value failed"),
+            }
+            return;
+        }
         Err(send_error) => {
             warn!(peer = %peer.id, %address, reason = %send_error, "the snapshot request failed");
             if let SendError::Rejected(reason) = send_error {
@@ -113,8 +121,13 @@ async fn send_snapshot(net: &Net, peer: &Peer, connected: PeerConnection) {
     }
 }
 
+enum Request {
+    Snapshot(SnapshotRequest),
+    Row(Bytes),
+}
+
 /// Reads the request of the peer.
-async fn read_request(net: &Net, reader: &mut FrameReader) -> Result<SnapshotRequest, SendError> {
+async fn read_request(net: &Net, reader: &mut FrameReader) -> Result<Request, SendError> {
     let within = net.limits.handshake_timeout;
     let frame = match timeout(within, reader.next()).await {
         Ok(Ok(Some(frame))) => frame,
@@ -124,7 +137,8 @@ async fn read_request(net: &Net, reader: &mut FrameReader) -> Result<SnapshotReq
         Err(_) => return Err(SendError::TimedOut(within)),
     };
     match Frame::decode(frame, net.frame_bytes_max()) {
-        Ok(Frame::Snapshot(SnapshotFrame::Request(request))) => Ok(request),
+        Ok(Frame::Snapshot(SnapshotFrame::Request(request))) => Ok(Request::Snapshot(request)),
+        Ok(Frame::Snapshot(SnapshotFrame::RowRequest(row_key))) => Ok(Request::Row(row_key)),
         Ok(Frame::Refusal(refusal)) => Err(SendError::Refused(refusal.reason)),
         Ok(_) => Err(SendError::Rejected("the first frame is not a request for a snapshot".to_owned())),
         Err(error) => Err(SendError::Rejected(error.to_string())),
@@ -232,7 +246,7 @@ impl Sending<'_> {
         // Keeps the view until the read has finished, even if the future is dropped.
         let view = Arc::clone(view);
         let read = spawn_blocking(move || {
-            let chunk = chunks.next().transpose();
+            let chunk = awaiting_one_repair(|| chunks.next()).transpose();
             drop(view);
             chunk.map(|chunk| (chunks, chunk))
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
 use std::time::Duration;
 
-use raftmap_state::{DiskSnapshot, SnapshotReader, StateError};
+use raftmap_state::{DiskSnapshot, RowCopy, SnapshotReader, StateError};
 
 /// Provides the state that is sent to other servers.
 pub trait SnapshotSource: Send + Sync + 'static {
@@ -16,8 +16,15 @@ pub trait SnapshotSource: Send + Sync + 'static {
     /// Fails if the store fails. The caller then also reports that with [`Self::failed`].
     fn snapshot(&self) -> Result<Option<HeldSnapshot>, StateError>;
 
-    /// Reports that the store failed while a snapshot was taken or read. The node then stops.
+    /// Reports that the store failed while a snapshot was taken or read. The node then stops, unless only a
+    /// value is damaged.
     fn failed(&self, error: StateError);
+
+    /// One row, or `None` if this server cannot send it. It is called on a thread that may block.
+    #[doc(hidden)]
+    fn row(&self, _row_key: &[u8]) -> Option<RowCopy> {
+        None
+    }
 
     /// Total duration of log writes, including syncs. Its growth shows how much clients write.
     fn log_written_for(&self) -> Duration;

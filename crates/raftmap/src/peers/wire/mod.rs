@@ -108,6 +108,11 @@ impl Frame {
                 Self::Snapshot(SnapshotFrame::Begin { resumed, bytes })
             }
             Wire::SnapshotDenied(denied) => Self::Snapshot(snapshot::denied_from_wire(denied)?),
+            Wire::RowRequest(row_key) => Self::Snapshot(SnapshotFrame::RowRequest(row_key)),
+            Wire::RowBegin(peer::RowBegin { applied, exists }) => Self::Snapshot(SnapshotFrame::RowBegin {
+                applied: index("the applied index", applied)?,
+                exists,
+            }),
             Wire::SnapshotChunk(chunk) => Self::Snapshot(SnapshotFrame::Chunk(chunk)),
             Wire::SnapshotPiece(peer::SnapshotPiece { bytes, last }) => {
                 Self::Snapshot(SnapshotFrame::Piece { bytes, last })

@@ -26,6 +26,10 @@ pub(in crate::peers) enum SnapshotFrame {
     Chunk(Bytes),
     /// A part of a chunk that does not fit in a frame.
     Piece { bytes: Bytes, last: bool },
+    /// Requests the row with this key.
+    RowRequest(Bytes),
+    /// If the row exists, it follows as a chunk.
+    RowBegin { applied: LogIndex, exists: bool },
 }
 
 /// A request for a snapshot.
@@ -75,6 +79,10 @@ pub(super) fn into_wire(frame: SnapshotFrame) -> Wire {
         }
         SnapshotFrame::Chunk(chunk) => Wire::SnapshotChunk(chunk),
         SnapshotFrame::Piece { bytes, last } => Wire::SnapshotPiece(peer::SnapshotPiece { bytes, last }),
+        SnapshotFrame::RowRequest(row_key) => Wire::RowRequest(row_key),
+        SnapshotFrame::RowBegin { applied, exists } => {
+            Wire::RowBegin(peer::RowBegin { applied: applied.0, exists })
+        }
     }
 }
 

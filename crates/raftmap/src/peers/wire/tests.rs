@@ -288,6 +288,8 @@ fn snapshot_frame() -> impl Strategy<Value = SnapshotFrame> {
         any::<(bool, u64)>().prop_map(|(resumed, bytes)| SnapshotFrame::Begin { resumed, bytes }),
         denied.prop_map(SnapshotFrame::Denied),
         bytes().prop_map(SnapshotFrame::Chunk),
+        bytes().prop_map(SnapshotFrame::RowRequest),
+        (index(), any::<bool>()).prop_map(|(applied, exists)| SnapshotFrame::RowBegin { applied, exists }),
         (bytes(), any::<bool>()).prop_map(|(bytes, last)| SnapshotFrame::Piece { bytes, last }),
     ]
 }
@@ -332,7 +334,8 @@ proptest! {
     #[test]
     fn the_counted_size_is_never_below_the_encoded_size(message in message(), level in 13..=LEVEL) {
         let counted = message_bytes(&message);
-        let encoded = message_into_wire(message, level, &mut None).map_or(0, |wire| wire.encode_to_vec().len());
+        let wire = batch_into_wire(batch_of(vec![message]), level).messages.pop();
+        let encoded = wire.map_or(0, |wire| wire.encode_to_vec().len());
         prop_assert!(encoded <= counted + 8, "counted {counted}, encoded {encoded}");
     }
 }

@@ -173,7 +173,12 @@ impl Pass {
         for reference in references(view, has_files(view))?.take_while(|_| !is_cancelled()) {
             match reference? {
                 (_, Use::Value { owner, address, is_current }) => {
-                    let file = &mut tallies[owner as usize][view.values().of(owner).find(address)?];
+                    let files = view.values().of(owner);
+                    let Ok(nth) = files.find(address) else {
+                        files.damaged.note(address);
+                        continue;
+                    };
+                    let file = &mut tallies[owner as usize][nth];
                     file.used_bytes += record_bytes(address);
                     file.used_records += 1;
                     self.values += 1;
@@ -254,8 +259,16 @@ impl Pass {
         report_garbage(usage.garbage_bytes);
         for Group { owner, tally, records } in groups.into_iter().take_while(|_| !is_cancelled()) {
             let may_fit = tally.used_bytes <= engine.free_space()?.bytes;
-            lacked_space =
-                !may_fit || !engine.store().of(owner).replace(tally.addresses.clone(), &records)?;
+            let values = engine.store().of(owner);
+            // Such files stay until the value is repaired, or no longer used.
+            if !records.is_empty() && values.files().damaged.has_any_in(&tally.addresses) {
+                continue;
+            }
+            lacked_space = !may_fit
+                || match values.replace(tally.addresses.clone(), &records) {
+                    Err(error) if error.is_bad_value() => continue,
+                    replaced => !replaced?,
+                };
             if lacked_space {
                 break;
             }

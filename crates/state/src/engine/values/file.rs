@@ -195,6 +195,26 @@ impl ValueFile {
         if record::is_valid(&record, address) { Ok(Some(record)) } else { Err(self.corrupted()) }
     }
 
+    /// Fills `start` with the start of a record, without verifying it.
+    pub(super) fn read_start(&self, address: Address, start: &mut [u8]) -> Result<(), EngineError> {
+        match self.locate(address, start)? {
+            Place::Copied => Ok(()),
+            Place::Offset(offset) => self.reader()(offset, start).map_err(|error| self.unreadable(error)),
+        }
+    }
+
+    /// Writes a damaged record again.
+    pub(super) fn overwrite(&self, address: Address, value: &[u8]) -> Result<(), EngineError> {
+        let Place::Offset(offset) = self.locate(address, &mut [])? else { return Ok(()) };
+        let mut record = BytesMut::with_capacity(HEADER_BYTES + value.len());
+        record::put(&mut record, address, value);
+        let written = self.folder.overwrite(self.name, offset, &record);
+        written
+            .and_then(|()| self.folder.drop_cache(self.name))
+            .map_err(|error| self.failed("repair a value", Cause::Disk(error)))?;
+        self.read(address, true).map(drop)
+    }
+
     /// Verifies the records that are written, one for each item, which is its size. Reads bypass the page cache.
     pub(in crate::engine) fn verify(
         self: Arc<Self>,

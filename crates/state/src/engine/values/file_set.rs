@@ -6,18 +6,22 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::damaged::DamagedRecords;
 use super::file::ValueFile;
 use super::folder::Folder;
 use super::name::Name;
-use super::record::{self, record_bytes};
+use super::record::{self, HEADER_BYTES, record_bytes};
 use crate::address::Address;
 use crate::engine::error::{Cause, EngineError, FileError};
+use crate::format::layout::ROW_HEADER_BYTES_MAX;
 
 /// Files in the order of their addresses. They stay on disk as long as this exists.
 #[derive(Debug)]
 pub(in crate::engine) struct FileSet {
     pub(super) folder: Arc<dyn Folder>,
     pub(super) files: Vec<Arc<ValueFile>>,
+    /// Shared with earlier and later sets.
+    pub(in crate::engine) damaged: Arc<DamagedRecords>,
 }
 
 impl Deref for FileSet {
@@ -41,14 +45,37 @@ impl FileSet {
         })
     }
 
-    /// Reads and verifies a record.
-    pub(super) fn read_record(&self, address: Address) -> Result<Vec<u8>, EngineError> {
-        Ok(self[self.find(address)?].read(address, true)?.expect("a read that may wait has a result"))
+    fn read_file(&self, address: Address, may_wait: bool) -> Result<Option<Vec<u8>>, EngineError> {
+        self[self.find(address)?].read(address, may_wait)
+    }
+
+    pub(in crate::engine) fn is_readable(&self, address: Address) -> bool {
+        self.read_file(address, true).is_ok()
+    }
+
+    /// Reads and verifies a record. Notes it if it is damaged.
+    pub(in crate::engine) fn read_record(&self, address: Address) -> Result<Vec<u8>, EngineError> {
+        match self.read_file(address, true) {
+            Err(error) if error.is_damage() => {
+                self.damaged.note(address);
+                Err(error.of_record(address))
+            }
+            read => Ok(read?.expect("a read that may wait has a result")),
+        }
     }
 
     /// Reads a value.
     pub(in crate::engine) fn read(&self, address: Address) -> Result<Bytes, EngineError> {
-        self.read_record(address).map(record::into_value)
+        let record = match self.read_record(address) {
+            Err(error) if error.is_bad_value() && self.damaged.has_substitutes() => {
+                Ok(self.substitute(address))
+            }
+            Err(error) if error.is_bad_value() && self.damaged.await_repair(address) => {
+                self.read_record(address)
+            }
+            read => read,
+        };
+        record.map(record::into_value)
     }
 
     /// Reads values. The disk loads all of them at the same time, which matters since they can be far apart.
@@ -56,12 +83,40 @@ impl FileSet {
         if let [address] = addresses {
             return Ok(vec![self.read(*address)?]);
         }
-        let cached = addresses.iter().map(|address| self[self.find(*address)?].read(*address, false));
-        let cached: Vec<_> = cached.collect::<Result<_, _>>()?;
+        // An error occurs again in the read that waits.
+        let cached: Vec<_> =
+            addresses.iter().map(|address| self.read_file(*address, false).ok().flatten()).collect();
         let complete = |(record, address): (Option<Vec<u8>>, &Address)| match record {
             Some(record) => Ok(record::into_value(record)),
             None => self.read(*address),
         };
         cached.into_iter().zip(addresses).map(complete).collect()
+    }
+
+    /// Zeros, after what is left of the header of a row. A pointer from before [`crate::LEVEL_OF_HEADS`] does not have it.
+    fn substitute(&self, address: Address) -> Vec<u8> {
+        let mut record = vec![0; HEADER_BYTES + address.bytes as usize];
+        let start_bytes = record.len().min(HEADER_BYTES + ROW_HEADER_BYTES_MAX);
+        if self.read_start(address, &mut record[..start_bytes]).is_err() {
+            record.fill(0);
+        }
+        record
+    }
+
+    fn read_start(&self, address: Address, start: &mut [u8]) -> Result<(), EngineError> {
+        self[self.find(address)?].read_start(address, start)
+    }
+
+    /// Whether a damaged record still has its checksum, and that is the one of this value.
+    pub(in crate::engine) fn has_checksum_of(&self, address: Address, value: &[u8]) -> bool {
+        let mut header = [0; HEADER_BYTES];
+        self.read_start(address, &mut header).is_ok() && record::has_checksum_of(&header, address, value)
+    }
+
+    /// Writes a damaged record again.
+    pub(in crate::engine) fn overwrite(&self, address: Address, value: &[u8]) -> Result<(), EngineError> {
+        self[self.find(address)?].overwrite(address, value)?;
+        self.damaged.forget(address);
+        Ok(())
     }
 }

@@ -35,6 +35,9 @@ pub(in crate::engine) trait Folder: Debug + Send + Sync {
     /// Makes the next reads come from the disk, as far as the file is synced.
     fn drop_cache(&self, name: Name) -> io::Result<()>;
 
+    /// Replaces a part of a file durably.
+    fn overwrite(&self, name: Name, offset: u64, bytes: &[u8]) -> io::Result<()>;
+
     /// Shortens a file durably.
     fn truncate(&self, name: Name, bytes: u64) -> io::Result<()>;
 

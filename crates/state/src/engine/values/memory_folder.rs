@@ -160,6 +160,14 @@ impl Folder for MemoryFolder {
         Ok(())
     }
 
+    fn overwrite(&self, name: Name, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        self.change(|state| {
+            let rest = state.file(name)?.content.get_mut(usize::try_from(offset).ok()?..)?;
+            rest.get_mut(..bytes.len())?.copy_from_slice(bytes);
+            Some(())
+        })
+    }
+
     fn truncate(&self, name: Name, bytes: u64) -> io::Result<()> {
         self.change(|state| {
             let file = state.file(name)?;

@@ -9,6 +9,7 @@
 //! files       [ packed: ▪  ▪▪   ▪ , index ]   (deleted)   [ plain ▪▪▪▪▪▪▪ ][ plain ▪▪▪│▪▪ in memory
 //! ```
 
+mod damaged;
 mod file;
 mod file_set;
 mod folder;
@@ -24,6 +25,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+pub use self::damaged::awaiting_repairs;
 use self::file::ValueFile;
 pub(super) use self::file_set::FileSet;
 pub(super) use self::folder::Folder;
@@ -80,7 +82,8 @@ impl State {
     fn change_files(&mut self, change: impl FnOnce(&mut Vec<Arc<ValueFile>>)) {
         let mut files = self.files.to_vec();
         change(&mut files);
-        self.files = Arc::new(FileSet { folder: Arc::clone(&self.files.folder), files });
+        let (folder, damaged) = (Arc::clone(&self.files.folder), Arc::clone(&self.files.damaged));
+        self.files = Arc::new(FileSet { folder, files, damaged });
     }
 }
 
@@ -90,7 +93,7 @@ impl Values {
         let files = recovery::recover(&folder, end)?;
         let state = State {
             generation: files.iter().map(|file| file.name.generation()).max().unwrap_or(0),
-            files: Arc::new(FileSet { folder: Arc::clone(&folder), files }),
+            files: Arc::new(FileSet { folder: Arc::clone(&folder), files, damaged: Arc::default() }),
             growing: None,
             unsynced: Vec::new(),
             retired: Vec::new(),
@@ -117,7 +120,7 @@ impl Values {
             growing: state.growing.as_ref().and_then(same),
             unsynced: state.unsynced.iter().filter_map(same).collect(),
             retired: state.retired.iter().map(copy).collect(),
-            files: Arc::new(FileSet { folder: Arc::clone(&folder), files }),
+            files: Arc::new(FileSet { folder: Arc::clone(&folder), files, damaged: Arc::default() }),
             ..*state
         };
         let (state, settled_end) = (Mutex::new(state), self.settled_end().into());
@@ -229,7 +232,7 @@ impl Values {
 
     /// Replaces complete and synced files, which cover these addresses, by one with only `records`, if there are any.
     /// No durable row may refer to the others. Only one thread at a time may call this. Returns `false` if the new file
-    /// did not fit on the disk.
+    /// did not fit on the disk. After the error of a damaged value, nothing has changed either.
     pub(super) fn replace(&self, addresses: Range<u64>, records: &[Address]) -> Result<bool, EngineError> {
         let generation = self.state().generation + 1;
         let mut packed = None;

@@ -24,9 +24,10 @@ pub(super) fn pack(
     let folder = &files.folder;
     let bytes = match copy(files, records) {
         // Another program may have taken the space since it was measured. The server works without this copy.
-        Err(error) if error.is_out_of_space() => {
+        Err(error) if error.is_out_of_space() || error.is_bad_value() => {
             return match folder.remove(Name::Unfinished) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
+                _ if error.is_bad_value() => Err(error),
                 _ => Ok(None),
             };
         }

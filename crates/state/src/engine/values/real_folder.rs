@@ -136,6 +136,12 @@ impl Folder for RealFolder {
         Ok(fadvise(&self.readable(name)?, 0, None, Advice::DontNeed)?)
     }
 
+    fn overwrite(&self, name: Name, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        let file = File::options().write(true).open(self.path(name))?;
+        file.write_all_at(bytes, offset)?;
+        file.sync_data()
+    }
+
     fn truncate(&self, name: Name, bytes: u64) -> io::Result<()> {
         let path = self.path(name);
         if path.is_symlink() {

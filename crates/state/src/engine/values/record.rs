@@ -36,6 +36,11 @@ pub(super) fn is_valid(mut record: &[u8], address: Address) -> bool {
     record.get_u32_le() == address.bytes && record.get_u64_le() == xxh3_64(record) ^ address.start
 }
 
+/// Whether a header has the checksum of this value.
+pub(super) fn has_checksum_of(header: &[u8; HEADER_BYTES], address: Address, value: &[u8]) -> bool {
+    (&header[4..]).get_u64_le() == xxh3_64(value) ^ address.start
+}
+
 pub(super) fn into_value(record: Vec<u8>) -> Bytes {
     let mut value = Bytes::from(record);
     value.advance(HEADER_BYTES);

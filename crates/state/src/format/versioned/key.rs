@@ -23,6 +23,16 @@ pub(crate) fn client_key(row_key: &Bytes) -> Bytes {
     row_key.slice(1..)
 }
 
+/// The client's key, if this is the row of a current version.
+pub(crate) fn current_key(row_key: &[u8]) -> Option<&[u8]> {
+    row_key.strip_prefix(&[CURRENT])
+}
+
+/// The client's key, if this is the row of a deleted version.
+pub(crate) fn deleted_key(row_key: &[u8]) -> Option<Bytes> {
+    row_key.starts_with(&[DELETED]).then(|| decode_deleted(row_key).ok()).flatten().map(|(key, _)| key)
+}
+
 pub(crate) fn current_range(range: &KeyRange) -> (Bytes, Bytes) {
     range_in(CURRENT, range)
 }

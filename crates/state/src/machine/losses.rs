@@ -1,0 +1,37 @@
+//! Deletes keys whose values are lost, so that the others can be saved.
+
+use raftmap_raft::{Entry, Payload};
+
+use super::StateMachine;
+use crate::command::{Body, Command, Write};
+use crate::engine::{Engine, Loss};
+use crate::error::StateError;
+use crate::map_name::MapName;
+use crate::request::{Delete, WriteRequest};
+use crate::versioned::{self, Keys, Operation, Request, Txn};
+
+impl<E: Engine> StateMachine<E> {
+    /// Applies an entry that is in no log, and deletes the key if its whole value is lost. Returns whether it was.
+    ///
+    /// # Errors
+    /// If the engine fails.
+    #[doc(hidden)]
+    pub fn delete_lost(&mut self, loss: &Loss) -> Result<bool, StateError> {
+        let Loss::Key(map, key) = loss.clone() else { return Ok(false) };
+        let (map, request) = if map == MapName::versioned() {
+            let request =
+                Request::Txn(Txn { then: vec![Operation::Delete(Keys::One(key))], ..Txn::default() });
+            (
+                MapName::default(),
+                WriteRequest::Versioned(Box::new(versioned::Write { request, history_seconds: 0 })),
+            )
+        } else {
+            (map, WriteRequest::Delete(Delete { keys: vec![key], return_previous: false }))
+        };
+        let body = Body::Write(Write { map, request, session: None, answer_bytes_max: u32::MAX });
+        let payload = Payload::Command(Command { stamped_time_ms: None, trace: None, body }.encode());
+        let last = self.applied();
+        let outcomes = self.apply(&[Entry { term: last.term, index: last.index.next(), payload }])?;
+        Ok(outcomes.iter().all(|outcome| outcome.result.is_ok()))
+    }
+}
