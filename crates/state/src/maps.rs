@@ -54,7 +54,7 @@ impl Maps {
     }
 
     pub(crate) fn all(&self) -> impl Iterator<Item = (MapId, &MapName)> {
-        self.names.iter().map(|(id, name)| (*id, name)).chain([(self.default, &*DEFAULT_MAP)])
+        self.names.iter().map(|(id, name)| (*id, name)).chain([(self.default, &DEFAULT_MAP)])
     }
 
     /// The number of maps besides the default one.

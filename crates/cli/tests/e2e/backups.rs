@@ -51,7 +51,7 @@ pub(crate) fn restore(world: &World, id: NodeId, file: &Path) -> Command {
 }
 
 /// Three servers of a new cluster that is restored from a file.
-async fn restored(file: &Path) -> World {
+pub(crate) async fn restored(file: &Path) -> World {
     let mut world = World::create_for_failover(3, |plan| plan.cluster = "new".parse().unwrap()).await;
     for id in world.ids() {
         fs::remove_dir_all(world.data_dir(id)).unwrap();

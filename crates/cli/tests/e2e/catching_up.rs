@@ -43,6 +43,36 @@ fn snapshot_requests(world: &World, id: NodeId, mark: usize) -> usize {
     world.log_since(id, mark).matches(SNAPSHOT_REQUESTED).count()
 }
 
+fn peak_mib(world: &mut World, id: NodeId) -> u64 {
+    let status = std::fs::read_to_string(format!("/proc/{}/status", world.pid(id).unwrap())).unwrap();
+    let kib = status.lines().find_map(|line| line.strip_prefix("VmHWM:")?.trim().strip_suffix(" kB"));
+    kib.unwrap().parse::<u64>().unwrap() >> 10
+}
+
+/// It receives entries faster than it applies them.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn a_server_catches_up_in_about_as_much_memory_as_the_others_use() {
+    let mut world = World::start_with(&["--log-mib", "2048"]).await;
+    let leader = world.agree(&world.ids()).await;
+    let [away, other] = world.others(&[leader])[..] else { panic!("three servers") };
+    world.stop(away).await.unwrap();
+    let client = world.client_among(&[leader]).await;
+    for mib in 0..300 {
+        let entries = (0..256).map(|nth| (format!("{nth}/{}", mib % 50), vec![7; 4096]));
+        client.put_many(entries).timeout(TEST_TIMEOUT).await.unwrap();
+    }
+    let mark = world.log_mark(away);
+    world.start(away).await.unwrap();
+    for index in (50..=300).step_by(50) {
+        world.status_when(away, "further", |status| status.applied_index >= index).await;
+    }
+    world.agree(&world.ids()).await;
+    assert_eq!(snapshot_requests(&world, away, mark), 0);
+    let peaks = [away, other].map(|id| peak_mib(&mut world, id));
+    assert!(peaks[0] < peaks[1] + 100, "{peaks:?} MiB");
+}
+
 /// The leaders keep the log for the server, even after a change of leader, and compact it soon afterwards.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]

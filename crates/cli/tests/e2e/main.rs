@@ -29,6 +29,7 @@ mod backups;
 mod catching_up;
 mod clocks;
 mod crashes;
+mod damaged_values;
 #[path = "../../../raftmap/tests/front/dial.rs"]
 mod dial;
 mod disks;

@@ -253,7 +253,9 @@ impl StateQueue {
             Threading::Separate => SEPARATE_INLINE_ENTRIES_MAX,
         };
         (Self { jobs, shared, inline_entries_max, subscriptions: Subscriptions::default() }, move || {
-            thread_state.run(&queue)
+            // It has no way around a damaged value, so it waits until the queue is gone.
+            let shared = Arc::downgrade(&thread_state);
+            awaiting_repairs(move |_| shared.strong_count() > 1, || thread_state.run(&queue))
         })
     }
 

@@ -22,6 +22,7 @@ mod model;
 mod reads;
 mod refused;
 mod renewals;
+mod repairs;
 mod scans;
 mod sessions;
 mod snapshot_stream;
