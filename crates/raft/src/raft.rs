@@ -62,6 +62,11 @@ impl Raft {
         self.core.abandon_applying();
     }
 
+    /// The size of the entries in memory that are committed and durable, so that they could be read from the log.
+    pub fn evictable_bytes(&self) -> usize {
+        self.core.log.cached_size_bytes(LogIndex(1), self.commit().min(self.durable()))
+    }
+
     /// Whether this node may have lost entries that it has acknowledged.
     pub fn is_damaged(&self) -> bool {
         self.core.is_damaged()

@@ -232,6 +232,11 @@ impl Replica {
         self.outbox.take(&PeerBatch { clock_ms, log_time_ms, ..self.state.own_digests(&self.view) })
     }
 
+    /// See [`Raft::evictable_bytes`].
+    pub fn evictable_bytes(&self) -> usize {
+        self.raft.evictable_bytes()
+    }
+
     /// The number of upcoming ticks that cause no action unless another event arrives; see [`Raft::quiet_ticks`]. 0
     /// while a request is pending or a key may expire, because these deadlines are not counted in ticks.
     pub fn quiet_ticks(&self) -> u32 {

@@ -84,6 +84,7 @@ impl World {
         }
         let delay = clock.global(due).max(now + Time(1)) - now;
         self.schedule(delay, SimEvent::Timer(id, timer));
+        self.check_memory(id)?;
         self.check_waits(id, clocks)
     }
 
@@ -118,11 +119,13 @@ impl World {
             Effect::Write(write) => self.queue_write(id, write),
             Effect::RecordApplied(position) => self.record_applied(id, position),
             Effect::Probe => {
-                let delay = READ_TIME.draw(&mut self.rng) + self.servers[&id].disk_delay;
+                let delay = READ_TIME.draw(&mut self.rng)
+                    + self.servers[&id].disk_delay
+                    + self.servers[&id].read_delay();
                 self.schedule(delay, SimEvent::Probed(id));
                 Ok(())
             }
-            Effect::DropState => broken!("server {id} gives up its state, although that frees no space"),
+            Effect::DropState => self.drop_state(id),
             Effect::Send { to, batch } => {
                 for message in &batch.messages {
                     self.check_promise(id, to, message)?;
@@ -166,7 +169,9 @@ impl World {
                 Ok(())
             }
             Effect::Fetch { purpose, from, to, max_bytes } => {
-                let delay = READ_TIME.draw(&mut self.rng) + self.servers[&id].disk_delay;
+                let delay = READ_TIME.draw(&mut self.rng)
+                    + self.servers[&id].disk_delay
+                    + self.servers[&id].read_delay();
                 self.schedule(delay, SimEvent::Fetched(id, Box::new(Fetch { purpose, from, to, max_bytes })));
                 Ok(())
             }
@@ -193,7 +198,7 @@ impl World {
                 self.check_may_read(id)?;
                 self.check_recovered(id)?;
                 if let Some(attempt) = self.attempts.get(&ctx).cloned() {
-                    let delay = READ_TIME.draw(&mut self.rng);
+                    let delay = READ_TIME.draw(&mut self.rng) + self.servers[&id].read_delay();
                     self.schedule(delay, SimEvent::Read(id, attempt));
                 }
                 Ok(())

@@ -38,6 +38,8 @@ pub(crate) enum SimEvent {
     Space(NodeId),
     /// A server has tried a read of its disk.
     Probed(NodeId),
+    /// The files of a state that was given up are deleted.
+    StateDropped(NodeId),
     Scrub(NodeId),
     /// A server reads its state machine for a request.
     Read(NodeId, Attempt),
@@ -79,6 +81,7 @@ pub(crate) enum FaultEnd {
     Links(Vec<(NodeId, NodeId)>),
     DiskDelay(NodeId, Time),
     DiskSpace(NodeId),
+    Handicap(NodeId, crate::plan::Handicap),
     Clients(NodeId),
 }
 
@@ -98,6 +101,7 @@ impl SimEvent {
             | Self::Fetched(id, _)
             | Self::Space(id)
             | Self::Probed(id)
+            | Self::StateDropped(id)
             | Self::Scrub(id)
             | Self::Read(id, _)
             | Self::Request(id, _) => Some(*id),

@@ -83,6 +83,12 @@ impl World {
                 self.server(id).disk_full += 1;
                 self.schedule(duration, SimEvent::FaultEnd(FaultEnd::DiskSpace(id)));
             }
+            Fault::Handicap { target, handicap, duration } => {
+                let id = self.resolve(target);
+                self.count("handicaps");
+                self.begin_handicap(id, handicap);
+                self.schedule(duration, SimEvent::FaultEnd(FaultEnd::Handicap(id, handicap)));
+            }
             Fault::Partition { links, duration } => {
                 self.count("partitions");
                 links.iter().for_each(|link| self.cut(*link));
@@ -147,6 +153,7 @@ impl World {
                 self.server(id).disk_delay = delay;
             }
             FaultEnd::DiskSpace(id) => self.server(id).disk_full -= 1,
+            FaultEnd::Handicap(id, handicap) => return self.end_handicap(id, handicap),
             FaultEnd::Clients(id) => self.server(id).clients_cut -= 1,
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! The log thread of a server, and its disk.
 
 use raftmap_raft::{NodeId, Write};
-use raftmap_replica::{Event, StateSize};
+use raftmap_replica::Event;
 use raftmap_state::DiskSpace;
 
 use crate::events::{Fetch, SimEvent};
@@ -15,7 +15,6 @@ const IDLE_AFTER: Time = Time::ms(50);
 const SPACE_INTERVAL: Time = Time::secs(1);
 
 /// The free space of a disk that is not nearly full, and the space that must remain free.
-const FREE_BYTES: u64 = 1 << 30;
 const RESERVE_BYTES: u64 = 1 << 20;
 
 impl World {
@@ -99,16 +98,10 @@ impl World {
     }
 
     pub(crate) fn space(&mut self, id: NodeId) -> Checked {
-        let free_bytes = if self.servers[&id].disk_full > 0 { 1 } else { FREE_BYTES };
+        let free_bytes = self.servers[&id].free_bytes();
         let space = DiskSpace { free_bytes, reserve_bytes: RESERVE_BYTES, upkeep_bytes: 0 };
         self.deliver(id, Event::Space(space));
         self.schedule(SPACE_INTERVAL, SimEvent::Space(id));
-        Ok(())
-    }
-
-    /// States take no space here.
-    pub(crate) fn probed(&mut self, id: NodeId) -> Checked {
-        self.deliver(id, Event::Probed(StateSize::default()));
         Ok(())
     }
 

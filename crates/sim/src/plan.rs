@@ -16,7 +16,7 @@ use self::generate::{DRAWN_SEPARATELY, FaultGenerator, upgrades, wipes};
 use crate::time::Time;
 
 pub use self::environment::{Environment, Spread, Versioned};
-pub use self::faults::{CLASSES, Class, Crash, Fault, MembersChange, Planned, Target};
+pub use self::faults::{CLASSES, Class, Crash, Fault, Handicap, MembersChange, Planned, Target};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Plan {
@@ -31,6 +31,8 @@ pub struct Plan {
     pub environment: Environment,
     /// The faults, in order of time.
     pub faults: Vec<Planned>,
+    /// What one server suffers after all other faults, while the cluster must serve.
+    pub last_handicap: Option<(Target, Handicap)>,
 }
 
 /// The choices of the user.
@@ -90,9 +92,18 @@ impl Plan {
             let often = choice.classes.contains(&Class::Wipes);
             faults.extend(wipes(&mut rng, nodes, faults_end, often));
         }
+        let mut rng = Rng::with_seed(seed ^ 0x0E_0A1);
+        let mut last_handicap = None;
+        if choice.classes.contains(&Class::Unequal) || (choice.classes.is_empty() && rng.u32(..4) == 0) {
+            environment.are_unequal = true;
+            environment.window_bytes = [500, 5_000, environment.window_bytes][rng.usize(..3)];
+            let mut generator = FaultGenerator { rng: &mut rng, nodes: voters };
+            faults.extend(generator.handicaps(faults_end));
+            last_handicap = Some(generator.handicap());
+        }
         faults.retain(|planned| planned.at < faults_end);
         faults.sort_by_key(|planned| planned.at);
-        Self { seed, nodes, voters, faults_end, environment, faults }
+        Self { seed, nodes, voters, faults_end, environment, faults, last_handicap }
     }
 
     /// Skips all faults except those with these numbers. Faults keep their numbers.

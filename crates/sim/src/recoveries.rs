@@ -1,32 +1,13 @@
 //! Checks that a restarted server does not answer reads from a state much older than one that it has served.
 
-use std::collections::VecDeque;
-
-use raftmap_raft::{LogIndex, LogPosition, NodeId};
+use raftmap_raft::{LogPosition, NodeId};
 
 use crate::oracle::{Checked, broken};
-use crate::time::Time;
+use crate::served::Served;
 use crate::world::World;
 
-/// How much of the time before its stop a server may forget.
-const FORGOTTEN_MAX: Time = Time::secs(2);
 /// These delay or undo the record of what was applied.
 const EXCUSES: [&str; 3] = ["slow disks", "pauses", "writes lost or misplaced"];
-
-/// The states that a server has read.
-#[derive(Default)]
-pub(crate) struct Served {
-    /// Since its last start, with the time of the first read.
-    recent: VecDeque<(Time, LogIndex)>,
-    floor: LogIndex,
-}
-
-impl Served {
-    pub(crate) fn stopped(&mut self, now: Time) {
-        let early = self.recent.drain(..).filter(|(at, _)| *at + FORGOTTEN_MAX <= now);
-        self.floor = early.map(|(_, index)| index).fold(self.floor, LogIndex::max);
-    }
-}
 
 impl World {
     pub(crate) fn record_applied(&mut self, id: NodeId, position: LogPosition) -> Checked {

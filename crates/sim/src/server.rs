@@ -19,7 +19,7 @@ use raftmap_state::{
 };
 
 use crate::plan::{Environment, Plan, Versioned};
-use crate::recoveries::Served;
+use crate::served::Served;
 use crate::time::Time;
 use crate::transfer::Transfer;
 
@@ -54,6 +54,13 @@ pub(crate) struct Server {
     pub(crate) paused: bool,
     /// The additional time for each disk operation.
     pub(crate) disk_delay: Time,
+    pub(crate) handicaps: Vec<crate::plan::Handicap>,
+    /// The events that wait for reads that hang, each with its incarnation.
+    pub(crate) hanging: Vec<(Option<u64>, crate::events::SimEvent)>,
+    /// Whether it has deleted its state for the space, and installed no other.
+    pub(crate) has_dropped_state: bool,
+    /// The highest index that any of its states has had.
+    pub(crate) applied_max: LogIndex,
     /// The number of faults that currently disconnect clients.
     pub(crate) clients_cut: u32,
     /// Whether the server was removed from the cluster, and never starts again.
@@ -69,6 +76,7 @@ pub(crate) struct Server {
     pub(crate) doubtful_states: Vec<(LogIndex, u128)>,
     /// The number of faults that currently make the disk report that it is nearly full.
     pub(crate) disk_full: u32,
+    pub(crate) had_full_disk: bool,
     /// A planned silent error of the next write to the log.
     pub(crate) silent_error: Option<DiskFault>,
     /// The disk operation that fails or has failed.
@@ -180,6 +188,10 @@ impl Server {
             level: plan.first_level(id),
             paused: false,
             disk_delay: Time(0),
+            handicaps: Vec::new(),
+            hanging: Vec::new(),
+            has_dropped_state: false,
+            applied_max: LogIndex(0),
             clients_cut: 0,
             retired: false,
             misapplies: false,
@@ -187,6 +199,7 @@ impl Server {
             installed: None,
             doubtful_states: Vec::new(),
             disk_full: 0,
+            had_full_disk: false,
             silent_error: None,
             error_armed: None,
             served: Served::default(),
@@ -355,6 +368,7 @@ fn replica_config(environment: &Environment, identity: &Identity, level: u8, see
         disk_stall_ticks: 10 * ELECTION_TICKS,
         max_append_bytes: environment.append_bytes,
         max_inflight_messages: environment.inflight,
+        max_inflight_bytes: environment.window_bytes,
         max_command_bytes: ENTRY_BYTES_MAX,
         max_apply_bytes: environment.apply_bytes,
         cache_bytes: environment.cache_bytes,

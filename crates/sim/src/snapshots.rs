@@ -37,7 +37,9 @@ impl World {
     fn check_snapshot_needed(&self, id: NodeId, from: NodeId) -> Checked {
         let (server, leader) = (&self.servers[&id], &self.servers[&from]);
         let is_new = id.0 > self.plan.voters && server.installed.is_none();
-        let logs_were_cut = self.budget.any_damage() || self.faults.contains_key("full disks");
+        let logs_were_cut = self.budget.any_damage()
+            || self.faults.contains_key("full disks")
+            || self.servers.values().any(|server| server.had_full_disk);
         if !self.plan.environment.keeps_all() || is_new || logs_were_cut {
             return Ok(());
         }
@@ -221,6 +223,7 @@ impl World {
         };
         let view = running.worker.view();
         server.installed = Some(view.applied);
+        (server.has_dropped_state, server.applied_max) = (false, server.applied_max.max(view.applied));
         self.count_repair("snapshots installed");
         self.trace.event(self.now, "installed", &[id.0, view.applied.0], || {
             format!("server {id} has installed a snapshot, up to {}", view.applied)

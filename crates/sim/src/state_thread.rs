@@ -29,7 +29,7 @@ impl World {
         if let Some(running) = &mut self.server(id).running {
             running.applying = entries;
         }
-        let delay = self.plan.environment.apply.draw(&mut self.rng);
+        let delay = self.plan.environment.apply.draw(&mut self.rng) + self.servers[&id].apply_delay();
         self.schedule(delay, SimEvent::Applied(id));
         Ok(())
     }
@@ -45,6 +45,7 @@ impl World {
         let Some(running) = &mut self.server(id).running else { return Ok(()) };
         running.had_wrong_state |= is_wrong;
         let view = running.worker.view();
+        self.server(id).applied_max = self.servers[&id].applied_max.max(view.applied);
         self.trace.event(self.now, "applied", &[id.0, view.applied.0], || {
             format!("server {id} has applied all up to {}", view.applied)
         });

@@ -28,6 +28,8 @@ use crate::watcher::Watcher;
 const SETTLE_TIMEOUT: Time = Time::secs(120);
 /// The maximum time until an abandoned lock can be acquired. Includes a pause of a server, of up to 15 seconds.
 const LOCK_TIMEOUT: Time = Time::secs(40);
+/// The maximum time until a leader with a handicap has given way.
+const HANDOVER_TIMEOUT: Time = Time::secs(20);
 /// The maximum number of events, to detect an endless loop.
 const EVENTS_MAX: u64 = 20_000_000;
 /// The number of events between two checks whether the cluster is settled.
@@ -224,6 +226,12 @@ impl World {
             self.clients.await_lock(0);
             let token = self.clients.set_timer(0);
             self.schedule(Time(1), SimEvent::ClientTimer(0, token));
+            if let Some((id, handicap)) = self.begin_last_handicap() {
+                self.run_until(self.now + LOCK_TIMEOUT + HANDOVER_TIMEOUT, |world| {
+                    !world.clients.awaits_lock()
+                })?;
+                self.end_handicap(id, handicap)?;
+            }
             settled = self.run_until_settled(self.now + LOCK_TIMEOUT)?;
         }
         if !settled {
@@ -234,8 +242,12 @@ impl World {
     }
 
     /// Continues until the cluster is settled. Returns `false` if it needs an operator.
-    fn run_until_settled(&mut self, mut end: Time) -> Result<bool, Violation> {
-        while !(self.events.is_multiple_of(EVENTS_PER_CHECK) && self.is_settled()) {
+    fn run_until_settled(&mut self, end: Time) -> Result<bool, Violation> {
+        self.run_until(end, Self::is_settled)
+    }
+
+    fn run_until(&mut self, mut end: Time, is_done: fn(&Self) -> bool) -> Result<bool, Violation> {
+        while !(self.events.is_multiple_of(EVENTS_PER_CHECK) && is_done(self)) {
             let Some(Reverse(next)) = self.queue.pop() else {
                 return broken!("deadlock: no events are left, but the cluster has not settled");
             };
@@ -266,7 +278,7 @@ impl World {
         self.servers.keys().copied().collect()
     }
 
-    fn dispatch(&mut self, incarnation: Option<u64>, event: SimEvent) -> Checked {
+    pub(crate) fn dispatch(&mut self, incarnation: Option<u64>, event: SimEvent) -> Checked {
         if let Some(id) = event.process() {
             let server = &self.servers[&id];
             if incarnation.is_some_and(|incarnation| incarnation != server.incarnation)
@@ -277,6 +289,10 @@ impl World {
             if server.paused {
                 // The sockets of a paused process still receive data, which it handles when it resumes.
                 self.deferred.entry(id).or_default().push((incarnation, event));
+                return Ok(());
+            }
+            if server.hangs_at(&event) {
+                self.server(id).hanging.push((incarnation, event));
                 return Ok(());
             }
         }
@@ -297,6 +313,10 @@ impl World {
             SimEvent::Fetched(id, fetch) => self.fetched(id, *fetch),
             SimEvent::Space(id) => self.space(id),
             SimEvent::Probed(id) => self.probed(id),
+            SimEvent::StateDropped(id) => {
+                self.deliver(id, raftmap_replica::Event::StateDropped);
+                Ok(())
+            }
             SimEvent::Scrub(id) => self.scrub(id),
             SimEvent::Read(id, attempt) => self.read(id, attempt),
             SimEvent::Start(id) => self.start(id),

@@ -2,7 +2,7 @@
 
 use std::fmt;
 
-use super::{Crash, Fault, MembersChange, Target};
+use super::{Crash, Fault, Handicap, MembersChange, Target};
 
 impl fmt::Display for Target {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -29,6 +29,18 @@ impl fmt::Display for Crash {
     }
 }
 
+impl fmt::Display for Handicap {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::HangingReads => f.write_str("has reads that hang"),
+            Self::SlowReads(by) => write!(f, "reads slower by {by} s"),
+            Self::SlowApplying(by) => write!(f, "applies slower by {by} s"),
+            Self::SmallDisk => f.write_str("has no room for a second state"),
+            Self::FullDisk => f.write_str("has a full disk"),
+        }
+    }
+}
+
 impl fmt::Display for Fault {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -52,6 +64,9 @@ impl fmt::Display for Fault {
             }
             Self::FullDisk { target, duration } => {
                 write!(f, "the disk of {target} is nearly full, for {duration} s")
+            }
+            Self::Handicap { target, handicap, duration } => {
+                write!(f, "{target} {handicap}, for {duration} s")
             }
             Self::Partition { links, duration } => {
                 f.write_str("these links are cut:")?;

@@ -50,6 +50,10 @@ pub struct Environment {
     pub append_bytes: usize,
     /// The maximum number of unacknowledged messages to a follower.
     pub inflight: usize,
+    /// The maximum size of the unacknowledged entries for a follower.
+    pub window_bytes: usize,
+    /// Whether servers have handicaps, and their states take disk space.
+    pub are_unequal: bool,
     /// The maximum size of the entries that are applied at once.
     pub apply_bytes: usize,
     /// The maximum number of uncommitted batches.
@@ -168,6 +172,8 @@ pub(super) fn draw(rng: &mut Rng) -> Environment {
         cache_bytes: [1, 2_000, 1 << 20][rng.usize(..3)],
         append_bytes: [1, 500, 1 << 20][rng.usize(..3)],
         inflight: [1, 2, 64][rng.usize(..3)],
+        window_bytes: 16 << 20,
+        are_unequal: false,
         apply_bytes: [1, 1_000, 1 << 20][rng.usize(..3)],
         batches: [1, 2, 4][rng.usize(..3)],
         clients: rng.u32(1..=12),

@@ -50,9 +50,11 @@ pub enum Class {
     Upgrades,
     /// Give servers new disks, and the ID that they had.
     Wipes,
+    /// Give servers smaller disks, slow or hanging reads, or slow applying.
+    Unequal,
 }
 
-pub const CLASSES: [Class; 19] = [
+pub const CLASSES: [Class; 20] = [
     Class::Kill,
     Class::Power,
     Class::Corruption,
@@ -72,6 +74,7 @@ pub const CLASSES: [Class; 19] = [
     Class::Divergence,
     Class::Upgrades,
     Class::Wipes,
+    Class::Unequal,
 ];
 
 /// The server that a fault affects.
@@ -93,6 +96,20 @@ pub struct Crash {
     pub corrupts_block: bool,
     /// Whether the store of the state machine is empty after the restart.
     pub engine_lost: bool,
+}
+
+/// What makes a server worse than the others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Handicap {
+    /// Its log still syncs.
+    HangingReads,
+    SlowReads(Time),
+    /// Each batch takes this much longer.
+    SlowApplying(Time),
+    /// A snapshot fits only in place of its state.
+    SmallDisk,
+    /// Its disk is so small that the state fills it.
+    FullDisk,
 }
 
 /// A membership change.
@@ -137,6 +154,8 @@ pub enum Fault {
     SlowDisk { target: Target, by: Time, duration: Time },
     /// A disk reports that it is nearly full.
     FullDisk { target: Target, duration: Time },
+    /// A server is worse than the others.
+    Handicap { target: Target, handicap: Handicap, duration: Time },
     /// All messages over some links are held.
     Partition {
         /// The sender and receiver of each link.

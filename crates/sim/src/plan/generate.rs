@@ -6,11 +6,11 @@ use fastrand::Rng;
 use raftmap_raft::NodeId;
 
 use super::environment::Spread;
-use super::faults::{Class, Crash, Fault, MembersChange, Planned, Target};
+use super::faults::{Class, Crash, Fault, Handicap, MembersChange, Planned, Target};
 use crate::time::Time;
 
 /// Fault classes with their own random number generators, so that they do not affect the other faults.
-pub(super) const DRAWN_SEPARATELY: [Class; 2] = [Class::Upgrades, Class::Wipes];
+pub(super) const DRAWN_SEPARATELY: [Class; 3] = [Class::Upgrades, Class::Wipes, Class::Unequal];
 
 /// Draws up to three disk wipes in sequence, in one run out of six unless `often` is set. They start either at any
 /// time, or while the cluster forms and soon after.
@@ -54,6 +54,28 @@ impl FaultGenerator<'_> {
 
     fn target(&mut self) -> Target {
         if self.rng.u32(..3) == 0 { Target::Leader } else { Target::Server(self.server()) }
+    }
+
+    pub(super) fn handicap(&mut self) -> (Target, Handicap) {
+        let by = Time::ms([20, 200, 2_000][self.rng.usize(..3)]);
+        let all = [
+            Handicap::HangingReads,
+            Handicap::SlowReads(by),
+            Handicap::SlowApplying(by),
+            Handicap::SmallDisk,
+            Handicap::FullDisk,
+        ];
+        (if self.rng.bool() { Target::Leader } else { self.target() }, all[self.rng.usize(..all.len())])
+    }
+
+    /// Draws up to four handicaps. They last long, since servers need seconds to notice them.
+    pub(super) fn handicaps(&mut self, until: Time) -> Vec<Planned> {
+        let planned = |_| {
+            let ((target, handicap), at) = (self.handicap(), self.spread(Time(0), until));
+            let duration = self.spread(Time::secs(1), until - at);
+            Planned { at, fault: Fault::Handicap { target, handicap, duration }, skipped: false }
+        };
+        (0..4).map(planned).collect::<Vec<_>>().split_off(self.rng.usize(..4))
     }
 
     /// Draws a duration that is usually short.
@@ -101,7 +123,7 @@ impl FaultGenerator<'_> {
                 Fault::Disconnect { a, b }
             }
             // Chaos is part of the environment. The others are drawn elsewhere.
-            Class::Chaos | Class::Upgrades | Class::Wipes => return,
+            Class::Chaos | Class::Upgrades | Class::Wipes | Class::Unequal => return,
             Class::Pauses => Fault::Pause { target: self.target(), duration: self.duration() },
             Class::Clocks => {
                 let jump_max_ms = [100, 5_000, 3_600_000, 365 * 86_400_000][self.rng.usize(..4)];
