@@ -54,6 +54,9 @@ pub enum Failure {
     /// A client was harmed by others, or the server needed too much memory.
     #[error("beside misbehaving clients: {0}")]
     Neighbors(String),
+    /// A server that lags or restarts exceeds a bound, or holds up the others.
+    #[error("{0}")]
+    Unequal(String),
     /// Under constant load, a resource or a latency keeps growing, or nothing succeeds.
     #[error("{0}")]
     Soak(String),
@@ -75,6 +78,7 @@ impl Failure {
             Self::Cluster(_) | Self::Unexpected { .. } | Self::History { .. } | Self::Soak(_) => true,
             Self::Watch(_) | Self::Lock(_) | Self::Redis(_) | Self::Etcd { .. } | Self::Neighbors(_) => true,
             Self::Differs(_) | Self::Lost { .. } | Self::WrongExit { .. } | Self::Members(_) => true,
+            Self::Unequal(_) => true,
             Self::Machine { .. } | Self::Client(_) | Self::Unsupported(_) => false,
         }
     }

@@ -24,8 +24,10 @@ mod redis_session;
 mod rig;
 mod shim;
 mod soak;
+mod stale_reads;
 mod supported;
 mod torture;
+mod unequal;
 mod volumes;
 mod watcher;
 

@@ -315,6 +315,7 @@ fn print_report(report: &Report) {
     println!("acknowledged writes {} · lost 0", report.acknowledged_writes);
     println!("keys read again at the end {} · changed 0", report.keys_read_again);
     println!("states shown to watchers {} · wrong 0", report.watched);
+    println!("stale reads {} · too old after a restart 0", report.stale_reads);
     println!("writes under a lock {} · overwritten 0", report.under_lock);
     println!("numbers counted by Redis clients {} · lost 0 · doubled 0", report.by_redis);
     println!("items queued by Redis clients {} · lost 0 · out of turn 0", report.queued);

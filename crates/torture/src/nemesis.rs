@@ -9,6 +9,8 @@ use raftmap_raft::NodeId;
 /// The latest start of a fault, and its maximum duration.
 const START_MAX_MS: u64 = 1_500;
 const DURATION_MAX_MS: u64 = 2_500;
+/// How long a server takes to notice that it is stuck.
+const STUCK_AFTER: Duration = Duration::from_secs(6);
 
 /// A kind of fault, as selected by `--faults`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, clap::ValueEnum, serde::Serialize)]
@@ -28,6 +30,12 @@ pub enum Class {
     Disconnect,
     /// Delay syncs.
     SlowDisk,
+    /// Let reads hang or take long, while syncs work.
+    BadReads,
+    /// Delay the thread that applies entries.
+    SlowApplying,
+    /// Leave a server less free space than it requires.
+    SmallDisk,
     /// Let writes or syncs fail, or cut a write short.
     DiskError,
     /// Fill a disk.
@@ -38,6 +46,13 @@ pub enum Class {
     Power,
     /// Add, remove and replace servers, in addition to other faults.
     Members,
+}
+
+impl Class {
+    /// Whether the server stays up but falls behind, until it notices that it is stuck.
+    pub(crate) fn is_lasting(self) -> bool {
+        matches!(self, Self::BadReads | Self::SlowApplying | Self::SmallDisk)
+    }
 }
 
 impl fmt::Display for Class {
@@ -83,11 +98,12 @@ impl Fault {
             3 if may_affect_several => Target::Some(2),
             _ => Target::Some(1),
         };
+        let noticed_after = if class.is_lasting() { STUCK_AFTER } else { Duration::ZERO };
         Self {
             class,
             target,
             at: Duration::from_millis(rng.u64(100..START_MAX_MS)),
-            duration: Duration::from_millis(rng.u64(20..DURATION_MAX_MS)),
+            duration: Duration::from_millis(rng.u64(20..DURATION_MAX_MS)) + noticed_after,
             random: rng.u64(..),
         }
     }

@@ -1,4 +1,4 @@
-//! Waits for client processes, with a timeout.
+//! Waits for client processes, with a timeout, and measures servers.
 
 use std::time::Duration;
 
@@ -31,4 +31,11 @@ pub(crate) async fn wait_for_exit(client: Child) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::Client(String::from_utf8_lossy(&output.stderr).trim().to_owned()))
+}
+
+/// The resident memory of a process, without mapped files.
+pub(crate) fn memory_kib(pid: u32) -> std::io::Result<u64> {
+    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let memory = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
+    Ok(memory.and_then(|text| text.trim().strip_suffix(" kB")?.parse().ok()).unwrap_or(0))
 }

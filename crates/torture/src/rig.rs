@@ -156,6 +156,9 @@ impl Rig {
             }
             Class::Disconnect => self.links.with_proxies(|network| network.cut(id)),
             Class::SlowDisk => self.set_fault(id, SystemFault::Slow(pick(random, &[30, 300, 1_500])))?,
+            Class::BadReads => {
+                self.set_fault(id, pick(random, &[SystemFault::HangingReads, SystemFault::SlowReads(20)]))?
+            }
             Class::DiskError => {
                 self.may_exit.insert(id);
                 self.set_fault(
@@ -166,13 +169,14 @@ impl Rig {
                     ),
                 )?;
             }
+            Class::SlowApplying => {
+                self.set_fault(id, SystemFault::SlowApplying(pick(random, &[1_000, 60_000])))?
+            }
+            // Below the reserve; in the first case also below the half at which a follower stops.
+            Class::SmallDisk => self.fill_disk(id, pick(random, &[30 << 20, 60 << 20]))?,
             Class::FullDisk => {
                 self.may_exit.insert(id);
-                let fill = |volumes: &Volumes| volumes.fill(id);
-                self.volumes
-                    .as_ref()
-                    .map_or(Ok(()), fill)
-                    .map_err(machine_error("fill the disk of a server"))?;
+                self.fill_disk(id, 1 << 20)?;
             }
             Class::Clock => {
                 let by_ms = pick(random, &[2_000, -2_000, 3_600_000, -3_600_000]);
@@ -200,7 +204,10 @@ impl Rig {
                 Class::Pause => self.resume(id)?,
                 Class::Partition | Class::OneWay | Class::SlowLinks => self.links.heal()?,
                 Class::Disconnect | Class::Members => {}
-                Class::SlowDisk | Class::Clock => self.clear_faults(id)?,
+                Class::SlowDisk | Class::BadReads | Class::SlowApplying | Class::Clock => {
+                    self.clear_faults(id)?
+                }
+                Class::SmallDisk => self.free_disk(id)?,
                 Class::DiskError | Class::FullDisk => {
                     self.clear_faults(id)?;
                     self.free_disk(id)?;
@@ -293,6 +300,11 @@ impl Rig {
     fn clear_faults(&self, id: NodeId) -> Result<(), Failure> {
         let clear = |shim: &Shim| shim.clear(&id.to_string());
         self.shim.as_ref().map_or(Ok(()), clear).map_err(machine_error("end a fault"))
+    }
+
+    fn fill_disk(&self, id: NodeId, free_bytes: u64) -> Result<(), Failure> {
+        let fill = |volumes: &Volumes| volumes.fill(id, free_bytes);
+        self.volumes.as_ref().map_or(Ok(()), fill).map_err(machine_error("fill the disk of a server"))
     }
 
     fn free_disk(&self, id: NodeId) -> Result<(), Failure> {

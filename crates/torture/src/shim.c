@@ -6,6 +6,8 @@
    short               pwrite writes half of its pages (Linux never ends a write within a page)
    slow                fdatasync takes N ms longer, where N is the content of the file
    pread               this call waits
+   slow-pread          it takes N ms longer
+   slow-applying       the thread that applies entries sleeps N ms whenever it reads the clock
    clock               the wall clock is off by N ms; other clocks are correct
    suspended           the machine was suspended for N ms, which only CLOCK_BOOTTIME shows */
 #define _GNU_SOURCE
@@ -14,6 +16,8 @@
 #include <fcntl.h>
 #include <stdio.h>
 #include <stdlib.h>
+#include <string.h>
+#include <sys/prctl.h>
 #include <sys/syscall.h>
 #include <sys/types.h>
 #include <time.h>
@@ -45,13 +49,17 @@ static long fault_value(const char *fault) {
     return strtol(text, NULL, 10);
 }
 
-int fdatasync(int fd) {
-    int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
-    /* Sleeps in steps, so that the delay ends as soon as the fault is removed. */
-    for (long waited = 0; waited < fault_value("slow"); waited += 10) {
+/* Sleeps in steps, so that the delay ends as soon as the fault is removed. */
+static void delay(const char *fault) {
+    for (long waited = 0; waited < fault_value(fault); waited += 10) {
         struct timespec step = {0, 10 * 1000000};
         nanosleep(&step, NULL);
     }
+}
+
+int fdatasync(int fd) {
+    int (*real)(int) = (int (*)(int))dlsym(RTLD_NEXT, "fdatasync");
+    delay("slow");
     if (is_enabled("fdatasync")) {
         errno = EIO;
         return -1;
@@ -82,6 +90,7 @@ ssize_t pread64(int fd, void *bytes, size_t count, off64_t offset) {
         struct timespec step = {0, 10 * 1000000};
         nanosleep(&step, NULL);
     }
+    delay("slow-pread");
     return syscall(SYS_pread64, fd, bytes, count, offset);
 }
 
@@ -106,10 +115,15 @@ static long offset_ms_of(struct clock_offset *clock, int (*real)(clockid_t, stru
 
 int clock_gettime(clockid_t clock, struct timespec *time) {
     static struct clock_offset wall = {"clock", -1000, 0}, boot = {"suspended", -1000, 0};
+    static struct clock_offset applying = {"slow-applying", -1000, 0};
     static int (*_Atomic cached)(clockid_t, struct timespec *);
     int (*real)(clockid_t, struct timespec *) = cached;
     if (real == NULL) {
         cached = real = (int (*)(clockid_t, struct timespec *))dlsym(RTLD_NEXT, "clock_gettime");
+    }
+    char thread[16];
+    if (offset_ms_of(&applying, real) > 0 && prctl(PR_GET_NAME, thread) == 0 && strcmp(thread, "raftmap-state") == 0) {
+        delay(applying.fault);
     }
     int result = real(clock, time);
     struct clock_offset *offset = clock == CLOCK_REALTIME || clock == CLOCK_REALTIME_COARSE ? &wall : clock == CLOCK_BOOTTIME ? &boot : NULL;

@@ -22,6 +22,10 @@ pub enum SystemFault {
     Slow(u64),
     /// `pread` waits until the fault ends.
     HangingReads,
+    /// `pread` takes this many milliseconds longer, and so does applying entries that read.
+    SlowReads(u64),
+    /// The thread that applies entries sleeps this many milliseconds whenever it reads the clock.
+    SlowApplying(u64),
     /// The wall clock is wrong by this many milliseconds.
     Clock(i64),
     /// The machine was suspended for this many milliseconds.
@@ -38,6 +42,8 @@ impl SystemFault {
             Self::Short => ("short", String::new()),
             Self::Slow(ms) => ("slow", ms.to_string()),
             Self::HangingReads => ("pread", String::new()),
+            Self::SlowReads(ms) => ("slow-pread", ms.to_string()),
+            Self::SlowApplying(ms) => ("slow-applying", ms.to_string()),
             Self::Clock(ms) => ("clock", ms.to_string()),
             Self::Suspended(ms) => ("suspended", ms.to_string()),
         }

@@ -52,8 +52,10 @@ impl SupportedFaults {
     /// What a kind of fault requires, if that is missing.
     pub fn missing(&self, class: Class) -> Option<&str> {
         match class {
-            Class::SlowDisk | Class::DiskError | Class::Clock => self.missing_for_shim.as_deref(),
-            Class::FullDisk | Class::Power => self.missing_for_volumes.as_deref(),
+            Class::SlowDisk | Class::BadReads | Class::SlowApplying | Class::DiskError | Class::Clock => {
+                self.missing_for_shim.as_deref()
+            }
+            Class::FullDisk | Class::SmallDisk | Class::Power => self.missing_for_volumes.as_deref(),
             Class::SlowLinks | Class::Disconnect => self.missing_for_proxies.as_deref(),
             Class::Kill | Class::Pause | Class::Partition | Class::OneWay | Class::Members => None,
         }

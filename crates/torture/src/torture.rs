@@ -32,7 +32,9 @@ use crate::redis_counters::RedisCounters;
 use crate::redis_session;
 use crate::rig::Rig;
 use crate::shim::Shim;
+use crate::stale_reads::{StaleReaders, StaleReads};
 use crate::supported::SupportedFaults;
+use crate::unequal;
 use crate::volumes::Volumes;
 use crate::watcher::Watcher;
 
@@ -96,6 +98,8 @@ pub struct Report {
     pub acknowledged_writes: u64,
     /// The number of states that watchers received.
     pub watched: u64,
+    /// The number of reads that did not ask the leader.
+    pub stale_reads: u64,
     /// The number of writes under a lock.
     pub under_lock: u64,
     /// The number of increments by Redis clients.
@@ -130,6 +134,7 @@ struct Run<'a> {
     events: Vec<String>,
     /// The records at the end of each round. Nothing writes to these keys afterwards.
     final_records: Vec<Records>,
+    stale_reads: StaleReads,
     report: Report,
 }
 
@@ -192,11 +197,13 @@ pub(crate) fn create_rig(
     Ok(Rig::new(plan.create()?, links, shim, volumes))
 }
 
-/// Draws one to three faults, and adds those that every round has. The first one rotates through all kinds.
+/// Draws one to three faults, and adds those that every round has. The first one rotates through all kinds. If it makes
+/// a server unequal, it comes alone, so that the majority is healthy.
 fn draw(settings: &Settings, round: u64, rng: &mut Rng) -> Vec<Fault> {
     let classes = &settings.classes;
     let mut faults = vec![Fault::draw(pick(round, classes), rng)];
-    for _ in 0..rng.u32(..3) {
+    let others = rng.u32(..3);
+    for _ in 0..if faults[0].class.is_lasting() { 0 } else { others } {
         faults.push(Fault::draw(classes[rng.usize(..classes.len())], rng));
     }
     faults.extend(settings.always.iter().map(|class| Fault::draw(*class, rng)));
@@ -221,7 +228,8 @@ impl<'a> Run<'a> {
         let client = rig.cluster.client().await?;
         let operator = Operator::new(settings.server_program.clone(), members);
         let (final_records, events, report) = (Vec::new(), Vec::new(), Report::default());
-        Ok(Self { settings, rig, operator, client, etcd_clients: None, events, final_records, report })
+        let (etcd_clients, stale_reads) = (None, StaleReads::default());
+        Ok(Self { settings, rig, operator, client, etcd_clients, events, final_records, stale_reads, report })
     }
 
     async fn round(&mut self, round: u64, faults: &[Fault], seed: u64) -> Result<String, Failure> {
@@ -253,6 +261,7 @@ impl<'a> Run<'a> {
         for client in &mut clients {
             wait_until_connected(client).await?;
         }
+        let stale_readers = StaleReaders::start(&self.rig.cluster).await?;
         sleep(QUIET_TIME).await;
         self.inject_faults(faults).await?;
         self.rig.end_faults()?;
@@ -270,6 +279,7 @@ impl<'a> Run<'a> {
         for client in clients {
             wait_for_exit(client).await?;
         }
+        self.report.stale_reads += self.stale_reads.check(stale_readers)?;
         self.report.under_lock += counters.finish().await?;
         if let Some((counters, queues)) = redis_clients {
             let (counted, queued) = tokio::join!(counters.finish(), queues.finish());
@@ -359,6 +369,9 @@ impl<'a> Run<'a> {
                     }
                     None => {
                         let (_, fault, ids) = active.remove(0);
+                        if let ([_], [faulty]) = (faults, &ids[..]) {
+                            unequal::check(&mut self.rig, fault.class, *faulty).await?;
+                        }
                         self.rig.end_fault(fault, &ids)?;
                         self.reapply(&active)?;
                     }

@@ -111,18 +111,20 @@ impl Volumes {
         Ok(copies)
     }
 
-    /// Fills the disk of a server, except for 1 MiB.
+    /// Fills the disk of a server, except for `free_bytes`.
     ///
     /// # Errors
     /// Returns an error if a command fails.
-    pub(crate) fn fill(&self, id: NodeId) -> io::Result<()> {
+    pub(crate) fn fill(&self, id: NodeId, free_bytes: u64) -> io::Result<()> {
         let dir = self.dir(id)?;
         let space = rustix::fs::statvfs(dir)?;
-        let bytes = (space.f_bavail * space.f_frsize).saturating_sub(1 << 20);
+        let bytes = (space.f_bavail * space.f_frsize).saturating_sub(free_bytes);
         if bytes == 0 {
             return Ok(());
         }
-        run(Command::new("fallocate").arg("-l").arg(bytes.to_string()).arg(dir.join(FILLER)))
+        let filled = fs::metadata(dir.join(FILLER)).map_or(0, |file| file.len());
+        let range = [format!("--offset={filled}"), format!("--length={bytes}")];
+        run(Command::new("fallocate").args(range).arg(dir.join(FILLER)))
     }
 
     /// Frees the space that [`Self::fill`] took.

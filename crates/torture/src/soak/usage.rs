@@ -10,6 +10,7 @@ use raftmap_raft::NodeId;
 use serde::Serialize;
 
 use crate::error::{Failure, machine_error};
+use crate::processes::memory_kib;
 use crate::rig::Rig;
 
 /// The resource usage of a server.
@@ -59,9 +60,6 @@ impl Processes {
 
 /// KiB of memory, bytes on disk, and open files.
 fn measure(pid: u32, data_dir: &Path) -> io::Result<[u64; 3]> {
-    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
-    let memory = status.lines().find_map(|line| line.strip_prefix("RssAnon:"));
-    let memory = memory.and_then(|text| text.trim().strip_suffix(" kB")?.parse().ok()).unwrap_or(0);
     let open_files = fs::read_dir(format!("/proc/{pid}/fd"))?.count() as u64;
-    Ok([memory, bytes_below(data_dir)?, open_files])
+    Ok([memory_kib(pid)?, bytes_below(data_dir)?, open_files])
 }

@@ -1,0 +1,56 @@
+//! Checks a cluster in which one server has the only fault: the others serve, and its memory does not grow with its lag.
+
+use std::time::{Duration, Instant};
+
+use bytes::Bytes;
+use raftmap_client::Error;
+use raftmap_raft::NodeId;
+use tokio::time::sleep;
+
+use crate::error::{Failure, machine_error};
+use crate::nemesis::Class;
+use crate::processes::memory_kib;
+use crate::rig::Rig;
+
+const TIMEOUT: Duration = Duration::from_secs(60);
+const KEY: &str = "healthy-majority";
+/// The backlog of a server that applies slowly or lacks space, and how much of it may show in its memory.
+const BACKLOG_MIB: u64 = 256;
+const GROWTH_MIB_MAX: u64 = BACKLOG_MIB / 2;
+
+pub(crate) async fn check(rig: &mut Rig, class: Class, faulty: NodeId) -> Result<(), Failure> {
+    let Some(healthy) = rig.cluster.ids().into_iter().find(|id| *id != faulty) else { return Ok(()) };
+    let client = rig.cluster.client_of(healthy).await?;
+    serves(|| client.put(KEY, "")).await?;
+    serves(|| client.get(KEY)).await?;
+    if !matches!(class, Class::SlowApplying | Class::SmallDisk) {
+        return Ok(());
+    }
+    let mut memory_mib = || -> Result<u64, Failure> {
+        Ok(memory_kib(rig.cluster.pid(faulty)?).map_err(machine_error("measure a server's memory"))? >> 10)
+    };
+    let (before, value) = (memory_mib()?, Bytes::from(vec![b'x'; 1 << 20]));
+    for written in 1..=BACKLOG_MIB {
+        serves(|| client.put(KEY, value.clone())).await?;
+        let growth = memory_mib()?.saturating_sub(before);
+        if growth > GROWTH_MIB_MAX {
+            return Err(Failure::Unequal(format!(
+                "server {faulty} takes {growth} MiB more memory, after {written} MiB were written"
+            )));
+        }
+    }
+    serves(|| client.put(KEY, "")).await
+}
+
+async fn serves<T, C: IntoFuture<Output = Result<T, Error>>>(call: impl Fn() -> C) -> Result<(), Failure> {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        match call().await {
+            Ok(_) => return Ok(()),
+            Err(error) if Instant::now() >= deadline => {
+                return Err(Failure::Unequal(format!("a healthy majority does not serve: {error}")));
+            }
+            Err(_) => sleep(Duration::from_millis(100)).await,
+        }
+    }
+}
