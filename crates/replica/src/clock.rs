@@ -232,6 +232,12 @@ impl Clock {
         self.peer_times.clear();
     }
 
+    pub(crate) fn forget_term(&mut self, term: Term) {
+        for known in [&mut self.log_time, &mut self.earlier] {
+            known.take_if(|known| known.term == term);
+        }
+    }
+
     /// Updates log time from an applied entry.
     pub(crate) fn advance_to(&mut self, log_time_ms: u64, now: Now) {
         if let Some(known) = self.log_time.filter(|known| known.at(now) < log_time_ms) {

@@ -66,6 +66,8 @@ pub struct Replica {
     /// The proposals of this server among the entries that are being applied.
     applying: Vec<(LogIndex, Ctx)>,
     clock: Clock,
+    /// This leader's entry about an outage, until it is committed.
+    outage: Option<LogPosition>,
     peers: Peers,
     formation: Formation,
     leader_watch: LeaderWatch,
@@ -124,6 +126,7 @@ impl Replica {
             view,
             applying: Vec::new(),
             clock: Clock::new(config.clock_skew_max_ms),
+            outage: None,
             peers,
             formation,
             leader_watch: LeaderWatch::new(config.leaderless_wait_ms),
@@ -205,6 +208,7 @@ impl Replica {
 
     /// Returns the effects of all events since the last call, in order.
     pub fn take_effects(&mut self, now: Now) -> Vec<Effect> {
+        self.settle_outage();
         if self.raft.is_leader() {
             // Its first messages carry its log time, if possible.
             self.knows_log_time(now);
@@ -228,7 +232,8 @@ impl Replica {
         for effect in self.waits.take_effects() {
             self.outbox.effect(effect);
         }
-        let (clock_ms, log_time_ms) = (now.wall_ms, self.log_time_to_send_ms(now).unwrap_or(0));
+        let log_time_ms = self.log_time_to_send_ms(now).filter(|_| self.outage.is_none());
+        let (clock_ms, log_time_ms) = (now.wall_ms, log_time_ms.unwrap_or(0));
         self.outbox.take(&PeerBatch { clock_ms, log_time_ms, ..self.state.own_digests(&self.view) })
     }
 

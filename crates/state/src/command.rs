@@ -55,6 +55,9 @@ pub enum Body {
     Scan,
     /// Corrects the times that clients see. Needs [`crate::LEVEL_OF_TIME_OFFSETS`].
     SetTimeOffset(TimeOffset),
+    /// Says that the wall clocks have set log time after an outage, so that it may have jumped ahead. Needs
+    /// [`crate::LEVEL_OF_OUTAGES`].
+    Outage,
     /// Stores a piece of a large write. Needs [`crate::LEVEL_OF_LARGE_WRITES`].
     Part(Box<Part>),
     /// Applies a write that is encoded as blocks. Needs [`crate::LEVEL_OF_LARGE_WRITES`].

@@ -88,5 +88,9 @@ pub(crate) const LEVEL_OF_FULL_PURGES: u8 = 16;
 #[doc(hidden)]
 pub const LEVEL_OF_ROW_COPIES: u8 = 16;
 
+/// The lowest level at which each outage extends the leases, not only the first after a renewal.
+#[doc(hidden)]
+pub const LEVEL_OF_OUTAGES: u8 = 16;
+
 /// The highest level that this program understands.
 pub const LEVEL: u8 = 16;

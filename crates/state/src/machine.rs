@@ -512,6 +512,7 @@ impl<E: Engine> StateMachine<E> {
                 step.overlay.set(Bytes::from_static(&table::SCANNED_KEY), encode_scanned(step.log_time_ms));
                 Ok(Ok(Answer::Done))
             }
+            Body::Outage => self.versioned.note_outage(step.overlay, log_time_ms).map(|()| Ok(Answer::Done)),
             Body::SetTimeOffset(offset) => {
                 self.applied.offset = offset;
                 Ok(Ok(Answer::Done))

@@ -1,10 +1,11 @@
 //! Log time: how this server learns it, and continues it as leader.
 
-use raftmap_raft::{LogIndex, NodeId, Term};
-use raftmap_state::LEVEL_OF_TIME_OFFSETS;
+use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
+use raftmap_state::live::Body;
+use raftmap_state::{LEVEL_OF_OUTAGES, LEVEL_OF_TIME_OFFSETS};
 
 use super::Replica;
-use crate::event::Now;
+use crate::event::{Notice, Now};
 use crate::peer::PeerBatch;
 
 impl Replica {
@@ -71,13 +72,33 @@ impl Replica {
             return true;
         }
         // Entries that are not applied yet may have a later time.
-        if self.view.applied_term != term {
+        if self.view.applied_term != term || self.raft.transfer_target().is_some() {
             return false;
         }
         let mut others = self.raft.membership().all();
         others.remove(&self.raft.id());
         let resumed = self.clock.resume(term, self.view.log_time_ms, self.view.time_offset, &others, now);
-        resumed.map(|notice| self.outbox.notice(notice)).is_some()
+        let Some(notice) = resumed else { return false };
+        let may_have_leases = self.view.level >= LEVEL_OF_OUTAGES && self.view.next_deadline_ms.is_some();
+        if may_have_leases && matches!(notice, Notice::TimeResumed { .. }) {
+            self.propose_own(now, Body::Outage);
+            self.outage = Some(LogPosition { term, index: self.raft.last_index() });
+        }
+        self.outbox.notice(notice);
+        true
+    }
+
+    /// A time from the wall clocks must not reach the log without the entry that protects leases from it. So a leader
+    /// sends it only once that entry is committed, and forgets it if it is deposed before.
+    pub(super) fn settle_outage(&mut self) {
+        let Some(LogPosition { term, index }) = self.outage else { return };
+        let still_leads = self.raft.is_leader() && self.raft.term() == term;
+        if !still_leads {
+            self.clock.forget_term(term);
+        }
+        if !still_leads || self.raft.commit() >= index {
+            self.outage = None;
+        }
     }
 
     /// The last entry up to `end` that may have a stamp, and its term. The first entry of a term has none.

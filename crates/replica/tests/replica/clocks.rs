@@ -3,9 +3,10 @@
 use raftmap_raft::NodeId;
 use raftmap_replica::live::PeerBatch;
 use raftmap_replica::{Event, Notice};
-use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record};
+use raftmap_state::versioned::{Request, Write};
+use raftmap_state::{Get, LEVEL, LEVEL_OF_RENEWALS, Record, WriteRequest};
 
-use crate::common::{Cluster, Completion, put_with_ttl};
+use crate::common::{Cluster, Completion, change, put_with_ttl};
 
 const HOUR_MS: i64 = 3_600_000;
 const YEAR_MS: i64 = 365 * 24 * HOUR_MS;
@@ -182,6 +183,26 @@ fn time_passes_while_all_servers_are_down() {
     assert!(get(&mut cluster, "short").is_none());
     assert!(get(&mut cluster, "long").is_some());
     assert_keys_expire_on_time(&mut cluster, "all have restarted");
+}
+
+#[test]
+fn a_lease_survives_each_outage_at_which_the_clocks_jump_ahead() {
+    let mut cluster = cluster([0; 3]);
+    let grant = Write { request: Request::Grant { lease: 1, ttl_seconds: 20 }, history_seconds: 0 };
+    let leader = cluster.elect();
+    let write = cluster.request(leader, 10_000, change(WriteRequest::Versioned(Box::new(grant))));
+    cluster.until("the grant is complete", |cluster| cluster.ended.contains_key(&write));
+    let leases_after = |cluster: &mut Cluster, ms| {
+        let leader = cluster.elect();
+        cluster.pass(ms);
+        cluster.nodes[&leader].worker.machine().reader().open_versioned_view().unwrap().leases().unwrap()
+    };
+    for outage in 0..3 {
+        cluster.now.wall_ms += HOUR_MS.cast_unsigned();
+        (1..=3).for_each(|id| cluster.restart_with(id, LEVEL));
+        assert_eq!(leases_after(&mut cluster, 4_000), [1], "outage {outage}");
+    }
+    assert_eq!(leases_after(&mut cluster, 20_000), [0; 0]);
 }
 
 /// Below this level, the times that clients see cannot be corrected.

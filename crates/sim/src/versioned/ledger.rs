@@ -67,6 +67,8 @@ pub(crate) struct Ledger {
     unpaused_ms: u64,
     /// When the last term with leases started, and the log time up to which interruptions extend leases.
     spared_ms: (u64, u64),
+    /// The log time of the last outage.
+    outage_ms: Option<u64>,
     offset: TimeOffset,
     /// How much faster than real time a clock can run.
     drift_ppm: u32,
@@ -93,6 +95,7 @@ impl Ledger {
             has_pause: false,
             unpaused_ms: 0,
             spared_ms: (0, 0),
+            outage_ms: None,
             offset: TimeOffset(0),
             drift_ppm,
         }
@@ -142,6 +145,7 @@ impl Ledger {
         }
         match command.body {
             Body::SetTimeOffset(offset) => self.offset = offset,
+            Body::Outage => self.outage_ms = Some(self.model.log_time_ms),
             Body::Write(write) => {
                 let WriteRequest::Versioned(versioned) = &write.request else { return Ok(()) };
                 if command.stamped_time_ms.is_none() {
@@ -192,8 +196,12 @@ impl Ledger {
                 break;
             }
             let overdue = self.model.leases.get_mut(&lease).expect("it was just listed");
-            let deadline_ms = self.spared_ms.1.min(self.spared_ms.0 + 1000 * overdue.ttl_seconds);
-            if !overdue.is_extended && deadline_ms > self.model.log_time_ms {
+            let deadline_ms = match overdue.is_extended {
+                true => self.outage_ms.map_or(0, |outage_ms| outage_ms + 1000 * overdue.ttl_seconds),
+                false => self.spared_ms.1.min(self.spared_ms.0 + 1000 * overdue.ttl_seconds),
+            };
+            if deadline_ms > self.model.log_time_ms {
+                self.counts.add("leases that a further outage extended", overdue.is_extended);
                 (overdue.deadline_ms, overdue.is_extended) = (deadline_ms, true);
                 self.counts.add("leases that an interruption extended", true);
                 continue;

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
-    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS,
+    LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_OUTAGES,
     LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS,
     LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
 };
@@ -62,6 +62,7 @@ const VERSIONED: u8 = 15;
 const PART: u8 = 16;
 const COMMIT: u8 = 17;
 const COMMIT_WITH_RESULTS: u8 = 18;
+const OUTAGE: u8 = 19;
 
 /// A command together with the encoding of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -141,7 +142,7 @@ impl Command {
                 put_session_limits(&mut out, &session.limits);
                 put_varint(&mut out, session.in_use_ms);
             }
-            Body::Time | Body::Scan => {}
+            Body::Time | Body::Scan | Body::Outage => {}
             Body::RecordMember(member) => {
                 put_varint(&mut out, member.node_id.0);
                 out.put_u128_le(member.incarnation);
@@ -268,6 +269,7 @@ impl Command {
             [VERSION, SET_TIME_OFFSET, ..] => LEVEL_OF_TIME_OFFSETS,
             [VERSION, PART | COMMIT, ..] => LEVEL_OF_LARGE_WRITES,
             [VERSION, COMMIT_WITH_RESULTS, ..] => LEVEL_OF_HEADS,
+            [VERSION, OUTAGE, ..] => LEVEL_OF_OUTAGES,
             _ => u8::MAX,
         }
     }
@@ -379,6 +381,7 @@ impl Body {
             Self::IntroduceMember(_) => INTRODUCE_MEMBER,
             Self::RaiseLevel(_) => RAISE_LEVEL,
             Self::Scan => SCAN,
+            Self::Outage => OUTAGE,
             Self::SetTimeOffset(_) => SET_TIME_OFFSET,
             Self::Part(_) => PART,
             Self::Commit(commit) if commit.answer_bytes_max.is_some() => COMMIT_WITH_RESULTS,
@@ -508,6 +511,7 @@ fn decode_other(decoder: &mut Decoder, kind: u8) -> Result<Body, DecodeError> {
         }
         RAISE_LEVEL => Ok(Body::RaiseLevel(decoder.level("raised level")?)),
         SCAN => Ok(Body::Scan),
+        OUTAGE => Ok(Body::Outage),
         PART => Ok(Body::Part(Box::new(decode_part(decoder)?))),
         SET_TIME_OFFSET => Ok(Body::SetTimeOffset(TimeOffset(decoder.i64_le("time offset")?))),
         value => Err(DecodeError::Unknown { what: "command kind", value }),

@@ -77,6 +77,20 @@ impl VersionedMap {
         Ok(())
     }
 
+    /// Gives all leases their whole time to live from now on, if they would expire before.
+    pub(crate) fn note_outage<E: Engine>(
+        &mut self,
+        overlay: &mut Overlay<'_, E>,
+        log_time_ms: u64,
+    ) -> Result<(), StateError> {
+        if self.leases.count() > 0 {
+            let mut step = self.step(overlay, log_time_ms)?;
+            step.counters.outage_ms = log_time_ms;
+            self.keep(self.finish(step));
+        }
+        Ok(())
+    }
+
     /// Keeps up to `bytes_max` bytes of summaries for watchers.
     pub(crate) fn keep_summaries(&self, bytes_max: usize) {
         self.summaries.set_limit(bytes_max);

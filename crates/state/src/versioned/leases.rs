@@ -6,7 +6,7 @@
 //! No client can renew while there is no leader, and one may wait for a frozen leader long after the election. So after
 //! a new term's first command, a lease has its whole time to live; below feature level 11, at most as long as the
 //! interruption took. It gets this extension only once for each renewal: frequent elections must not keep abandoned
-//! leases alive.
+//! leases alive. But it gets one after each outage, since wrong wall clocks may then have advanced log time too far.
 
 use super::answer::{Outcome, Rejection};
 use super::counters::Counters;
@@ -20,10 +20,13 @@ use crate::format::versioned::key as row_key;
 pub const TTL_SECONDS_MAX: u64 = 9_000_000_000;
 
 impl Counters {
-    /// The deadline that a lease gets when it expires, unless it was extended before. It may have passed.
+    /// The deadline that a lease gets when it expires, if any. It may have passed.
     pub(super) fn extension_ms(&self, lease: LeaseRow) -> Option<u64> {
-        let whole_ttl_ms = self.resumed_ms.saturating_add(lease.ttl_seconds * 1000);
-        (!lease.is_extended).then_some(whole_ttl_ms.min(self.spared_until_ms))
+        let whole_ttl_from = |start_ms: u64| start_ms.saturating_add(lease.ttl_seconds * 1000);
+        match lease.is_extended {
+            true => (self.outage_ms > 0).then(|| whole_ttl_from(self.outage_ms)),
+            false => Some(whole_ttl_from(self.resumed_ms).min(self.spared_until_ms)),
+        }
     }
 }
 

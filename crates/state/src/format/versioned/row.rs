@@ -53,7 +53,7 @@ impl LeaseRow {
 }
 
 impl Counters {
-    pub(crate) const BYTES_MAX: usize = 14 * VARINT_BYTES_MAX + 3 * Position::BYTES_MAX;
+    pub(crate) const BYTES_MAX: usize = 15 * VARINT_BYTES_MAX + 3 * Position::BYTES_MAX;
 
     pub(crate) fn put(&self, out: &mut BytesMut) {
         for revision in [self.revision, self.compacted, self.kept_from, self.next_kept_from] {
@@ -76,6 +76,9 @@ impl Counters {
             put_varint(out, self.keys);
             put_optional(out, self.first_sweep);
             put_optional(out, self.old_rows_from);
+            if self.outage_ms > 0 {
+                put_varint(out, self.outage_ms);
+            }
         }
     }
 
@@ -101,6 +104,12 @@ impl Counters {
             (counters.history_from, counters.keys) = (decoder.signed(WHAT)?, decoder.varint(WHAT)?);
             counters.first_sweep = decoder.optional_position(WHAT)?;
             counters.old_rows_from = decoder.optional_position(WHAT)?;
+            if !decoder.is_empty() {
+                counters.outage_ms = decoder.varint(WHAT)?;
+                if counters.outage_ms == 0 {
+                    return Err(DecodeError::Malformed { what: WHAT });
+                }
+            }
             if !(1..=counters.revision.saturating_add(1)).contains(&counters.history_from) {
                 return Err(DecodeError::Malformed { what: WHAT });
             }
