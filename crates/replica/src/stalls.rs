@@ -49,6 +49,7 @@ pub(crate) struct Stalls {
     space_ticks: u32,
     current: Option<Stall>,
     window: Window,
+    /// The last one in which it applied something. A slow leader leaves its followers mostly idle.
     last_window: Window,
 }
 
@@ -140,11 +141,14 @@ impl Stalls {
     }
 
     /// Ends the window of the speed if it is over, and returns whether this server was then mostly busy with slow batches.
+    /// A batch can take longer than a window, which then waits for it.
     pub(crate) fn end_window(&mut self, now_ms: u64) -> Option<bool> {
         let Window { since_ms, busy_ms, batches, .. } = self.window;
-        (now_ms >= since_ms + WINDOW_MS).then(|| {
-            self.last_window =
-                std::mem::replace(&mut self.window, Window { since_ms: now_ms, ..Window::default() });
+        (now_ms >= since_ms + WINDOW_MS && (batches > 0 || self.applying.is_none())).then(|| {
+            let ended = std::mem::replace(&mut self.window, Window { since_ms: now_ms, ..Window::default() });
+            if batches > 0 {
+                self.last_window = ended;
+            }
             2 * busy_ms >= now_ms - since_ms && busy_ms >= SLOW_BATCH_MS * batches
         })
     }
