@@ -28,7 +28,7 @@ use crate::error::{Failure, machine_error};
 const PERIOD: Duration = Duration::from_secs(60);
 /// How many times as long the 99th percentile may be. Runs of a single period are too short to judge that.
 const SLOWER_TIMES_MAX: u32 = 3;
-/// The figure of docs/planning.md for a server whose ports are all full.
+/// A server with ample memory stays below this while all its ports are full.
 const MEMORY_MIB_MAX: u64 = 2048;
 
 #[derive(Debug, Serialize)]
