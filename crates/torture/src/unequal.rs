@@ -19,7 +19,9 @@ const BACKLOG_MIB: u64 = 256;
 const GROWTH_MIB_MAX: u64 = BACKLOG_MIB / 2;
 
 pub(crate) async fn check(rig: &mut Rig, class: Class, faulty: NodeId) -> Result<(), Failure> {
-    let Some(healthy) = rig.cluster.ids().into_iter().find(|id| *id != faulty) else { return Ok(()) };
+    let others: Vec<NodeId> = rig.cluster.ids().into_iter().filter(|id| *id != faulty).collect();
+    // One of two servers is no majority.
+    let [healthy, _, ..] = others[..] else { return Ok(()) };
     let client = rig.cluster.client_of(healthy).await?;
     serves(|| client.put(KEY, "")).await?;
     serves(|| client.get(KEY)).await?;
