@@ -14,11 +14,11 @@ pub mod memory;
 pub mod node;
 pub mod observe;
 mod out_file;
-mod patience;
 #[doc(hidden)]
 pub mod peers;
 mod random;
 mod reach;
+mod repair_wait;
 mod repeats;
 mod runtime;
 #[doc(hidden)]

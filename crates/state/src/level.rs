@@ -22,7 +22,7 @@
 //! | 13 | nothing in the log; the Redis port has lists, streams and fields that expire, and forwards commands |
 //! | 14 | nothing in the log; peer messages for subscriptions, disk space and changes of members |
 //! | 15 | writes that are staged in parts; transactions without results; large values on the Redis port |
-//! | 16 | tables have the start of each row that is in a value file; transactions whose results omit values |
+//! | 16 | tables have the start of each row that is in a value file; transactions whose results omit values; copies of single rows; full purges; outages |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;

@@ -49,7 +49,7 @@ impl RunningBackup {
     async fn next(self) -> Result<Option<(Bytes, Self)>, Failure> {
         let Self { node, mut parts, state } = self;
         let (part, parts, state) = node
-            .blocking(move || (crate::patience::awaiting_one_repair(|| parts.next()), parts, state))
+            .blocking(move || (crate::repair_wait::awaiting_one_repair(|| parts.next()), parts, state))
             .await?;
         if !state.is_readable() {
             let reason = "this server's data may be wrong; start the backup again on another server";

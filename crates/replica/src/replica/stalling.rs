@@ -41,7 +41,7 @@ impl Replica {
                 linearizable && self.view.applied < self.raft.commit().max(self.reports.highest_applied())
             }
         };
-        // This type cannot grow. The server's own clients are told the stall instead.
+        // This type cannot grow. The server's own clients receive the stall as the reason.
         if hangs { Err(Reason::StateLost) } else { Ok(()) }
     }
 

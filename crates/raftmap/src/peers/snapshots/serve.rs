@@ -15,7 +15,6 @@ use tracing::{info, warn};
 use super::cache::Entry;
 use super::source::HeldSnapshot;
 use super::{pieces, rows, store_failure};
-use crate::patience::awaiting_one_repair;
 use crate::peers::frames::{FrameReader, FrameWriter};
 use crate::peers::meters::SnapshotMeters;
 use crate::peers::net::Net;
@@ -23,6 +22,7 @@ use crate::peers::peer::Peer;
 use crate::peers::session::PeerConnection;
 use crate::peers::stream_end::{CLOSE_TIMEOUT, Status, StreamError};
 use crate::peers::wire::{Denied, Frame, SnapshotFrame, SnapshotRequest};
+use crate::repair_wait::awaiting_one_repair;
 
 /// Sends a snapshot to a peer that has identified itself, and keeps the view for a while so that the peer can resume.
 pub(in crate::peers) async fn serve(net: &Net, peer: &Peer, connected: PeerConnection) {

@@ -1,7 +1,7 @@
 //! The records that could not be read, until they are repaired or no longer used.
 //!
-//! A read of such a record fails alone. A thread that cannot do without it [waits](awaiting_repairs) for whoever
-//! [repairs](crate::engine::repair) it.
+//! A read of such a record fails alone. A thread that cannot do without it [waits](awaiting_repairs) until it is
+//! [repaired](crate::engine::repair).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,25 +17,25 @@ use crate::address::Address;
 /// Further records are noted once there is room, when they are read again.
 const RECORDS_MAX: usize = 1 << 16;
 /// How often a waiting thread asks whether to go on.
-const PATIENCE_INTERVAL: Duration = Duration::from_millis(50);
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 
-type Patience = Box<dyn Fn(u32) -> bool>;
+type WaitCondition = Box<dyn Fn(u32) -> bool>;
 
 thread_local! {
-    static PATIENCE: RefCell<Option<Patience>> = const { RefCell::new(None) };
+    static WAIT_CONDITION: RefCell<Option<WaitCondition>> = const { RefCell::new(None) };
 }
 
 /// Runs `read`. If it meets a damaged value, it waits for the repair as long as `keeps_waiting` says so. That gets the
 /// number of attempts that have failed meanwhile.
 pub fn awaiting_repairs<T>(keeps_waiting: impl Fn(u32) -> bool + 'static, read: impl FnOnce() -> T) -> T {
     /// Also after a panic, since the thread may belong to a pool.
-    struct Restore(Option<Patience>);
+    struct Restore(Option<WaitCondition>);
     impl Drop for Restore {
         fn drop(&mut self) {
-            PATIENCE.set(self.0.take());
+            WAIT_CONDITION.set(self.0.take());
         }
     }
-    let _restore = Restore(PATIENCE.replace(Some(Box::new(keeps_waiting))));
+    let _restore = Restore(WAIT_CONDITION.replace(Some(Box::new(keeps_waiting))));
     read()
 }
 
@@ -69,16 +69,18 @@ impl DamagedRecords {
 
     /// Returns whether another read may succeed.
     pub(super) fn await_repair(&self, address: Address) -> bool {
-        PATIENCE.with_borrow(|patience| {
+        WAIT_CONDITION.with_borrow(|condition| {
             let mut records = self.records();
-            let (Some(keeps_waiting), Some(record)) = (patience, records.get(&address)) else { return false };
+            let (Some(keeps_waiting), Some(record)) = (condition, records.get(&address)) else {
+                return false;
+            };
             let attempts_before = record.failed_attempts;
             while let Some(record) = records.get(&address) {
                 let attempts = record.failed_attempts.saturating_sub(attempts_before);
                 if (record.is_hopeless && attempts > 0) || !keeps_waiting(attempts) {
                     return false;
                 }
-                let waited = self.changed.wait_timeout(records, PATIENCE_INTERVAL);
+                let waited = self.changed.wait_timeout(records, POLL_INTERVAL);
                 records = waited.unwrap_or_else(PoisonError::into_inner).0;
             }
             true
