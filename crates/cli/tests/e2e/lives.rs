@@ -3,6 +3,7 @@
 use std::fs;
 use std::time::Duration;
 
+use rustix::process::{Pid, Signal, kill_process};
 use tokio::time::sleep;
 
 use crate::support::{Load, World, until};
@@ -27,6 +28,22 @@ async fn servers_shut_down_one_after_another_without_a_failed_call() {
     let ledger = load.stop().await;
     ledger.assert_no_failure();
     world.verify(&ledger).await;
+}
+
+/// This happens when all servers are stopped at once. The election timeout is as long as a shutdown may take.
+#[tokio::test(flavor = "multi_thread")]
+async fn a_leader_shuts_down_cleanly_when_its_successor_disappears() {
+    let mut world = World::start().await;
+    let leader = world.agree(&world.ids()).await;
+    let followers = world.others(&[leader]);
+    followers.iter().for_each(|id| world.pause(*id).unwrap());
+    let (mark, pid) = (world.log_mark(leader), world.pid(leader).unwrap());
+    kill_process(Pid::from_raw(pid.cast_signed()).unwrap(), Signal::TERM).unwrap();
+    world.wait_for_log(leader, mark, "transferring leadership").await;
+    followers.iter().for_each(|id| world.kill(*id).unwrap());
+    world.wait_exit(leader).await.unwrap();
+    let log = world.log_text(leader);
+    assert!(log.contains("server: stopped") && !log.contains("TimedOut"), "{log}");
 }
 
 /// The resources that a process has used.

@@ -171,10 +171,15 @@ impl Node {
     /// complete log. New requests wait for the next leader. Returns when the transfer is done or has failed;
     /// [`crate::api::ReadAndWrite::status`] shows which.
     pub async fn hand_over(&self, to: Option<NodeId>) {
+        self.transfer_leadership(to, |_| true).await;
+    }
+
+    /// Like [`Self::hand_over`], but returns early if the successor is not worth waiting for.
+    async fn transfer_leadership(&self, to: Option<NodeId>, waits_for: impl Fn(NodeId) -> bool) {
         self.shared.inbox.event(Event::TransferLeadership { to });
         let in_progress = async || {
             let status = self.replica_status().await;
-            status.is_ok_and(|status| status.raft.transfer_target.is_some())
+            status.is_ok_and(|status| status.raft.transfer_target.is_some_and(&waits_for))
         };
         while in_progress().await {
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -192,7 +197,10 @@ impl Node {
     /// Shuts the node down gracefully: it transfers leadership if possible, refuses new requests, and gives running
     /// ones `timeout` to finish. Then its threads stop.
     pub async fn shut_down(&self, timeout: Duration) {
-        self.hand_over(None).await;
+        // The successor may shut down, too. An election timeout can be longer than the time that is left to save the state.
+        let is_connected =
+            |id| self.shared.peers.status().iter().any(|peer| peer.id == id && peer.connected.is_some());
+        self.transfer_leadership(None, is_connected).await;
         // Followers close their links once they have the answers to what they have forwarded.
         let _timed_out =
             tokio::time::timeout(timeout.min(LINKS_TIMEOUT), self.shared.peers.links_ended()).await;
