@@ -1,5 +1,6 @@
 //! Redis commands that wait for items, and units that followers forward.
 
+use std::collections::HashSet;
 use std::fs;
 use std::io::Write;
 use std::net::Shutdown;
@@ -10,6 +11,7 @@ use raftmap::users::Token;
 use redis::{Connection, Value};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use tokio::task::block_in_place;
 
 use crate::redis::{ARGUMENTS, Redis};
 use crate::redis_databases::{ask, connect};
@@ -121,7 +123,7 @@ async fn waiters_of_followers_move_to_the_next_leader() {
     let leader = world.leader().await.unwrap();
     world.stop(leader).await.unwrap();
     world.agree(&world.others(&[leader])).await;
-    tokio::task::block_in_place(|| {
+    block_in_place(|| {
         send(&mut connect(&other, 0), "RPUSH jobs a b");
         let mut replies = waiters.each_mut().map(reply);
         replies.sort();
@@ -136,7 +138,7 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
     let leader = world.leader().await.unwrap();
     let other = Redis::address_of(&world, world.others(&[leader])[0]).unwrap();
     let first = Redis::address_of(&world, leader).unwrap();
-    let _client = tokio::task::block_in_place(|| {
+    let _client = block_in_place(|| {
         let mut client = connect(&first, 0);
         send(&mut client, "RPUSH jobs arrived reset unconfirmed");
         // Its receipt is larger than a value.
@@ -152,7 +154,7 @@ async fn with_receipts_an_item_returns_unless_it_has_arrived() {
     resetting.readable().await.unwrap();
     // With a reply that it has not read, this resets the connection, once no process has a copy of it.
     drop(resetting);
-    let _client = tokio::task::block_in_place(|| {
+    let _client = block_in_place(|| {
         wait_for(&first, "INFO stats", "raftmap_pops_put_back:1");
         let mut client = connect(&first, 0);
         assert_eq!(send(&mut client, "RPOP jobs"), ["unconfirmed"]);
@@ -169,7 +171,7 @@ async fn with_receipts_an_item_returns_if_a_script_has_only_popped_it() {
     let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
     let leader = world.leader().await.unwrap();
     let address = Redis::address_of(&world, leader).unwrap();
-    tokio::task::block_in_place(|| send(&mut connect(&address, 0), "ZADD due 1 moved 2 named 3 popped"));
+    block_in_place(|| send(&mut connect(&address, 0), "ZADD due 1 moved 2 named 3 popped"));
     let pop = "local job = redis.call('zrange', 'due', 0, 0)[1] redis.call('zrem', 'due', job)";
     for rest in ["redis.call('lpush', 'active', job)", "", ""] {
         let mut resetting = TcpStream::connect(&address).await.unwrap();
@@ -187,7 +189,7 @@ async fn with_receipts_an_item_returns_if_a_script_has_only_popped_it() {
 async fn with_receipts_an_item_returns_if_the_transaction_after_its_pop_is_interrupted() {
     let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
     let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
-    tokio::task::block_in_place(|| send(&mut connect(&address, 0), "RPUSH due a b"));
+    block_in_place(|| send(&mut connect(&address, 0), "RPUSH due a b"));
     let mut resetting = TcpStream::connect(&address).await.unwrap();
     for (request, expected) in [
         ("LPOP due", "$1\r\na\r\n"),
@@ -260,7 +262,7 @@ async fn a_forwarded_script_has_the_permissions_of_its_user() {
         }
         client
     };
-    tokio::task::block_in_place(|| {
+    block_in_place(|| {
         std::thread::scope(|scope| {
             for server in &servers {
                 scope.spawn(|| work(server, &till, false));
@@ -298,4 +300,32 @@ async fn too_long_names_are_errors_of_their_commands_but_many_gaps_are_not() {
         assert_eq!(send(&mut client, "LREM l 0 a, LLEN l, LINDEX l 50000"), ["100000", "100000", "b"]);
     })
     .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn the_waiters_of_a_stalled_follower_take_few_jobs_until_it_resumes() {
+    const JOBS: usize = 100;
+    let mut world = World::start_with(&ARGUMENTS).await;
+    let follower = world.others(&[world.leader().await.unwrap()])[0];
+    let address = Redis::address_of(&world, follower).unwrap();
+    let mut waiters: Vec<Connection> =
+        with_addresses(&world, move |_| (0..JOBS).map(|_| block(&address, "BLPOP jobs 0")).collect()).await;
+    let leader = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
+    world.pause(follower).unwrap();
+    let left: usize = block_in_place(|| {
+        let mut producer = connect(&leader, 0);
+        for number in 0..JOBS {
+            let job = format!("{number:02}").repeat(1 << 19);
+            redis::cmd("RPUSH").arg("jobs").arg(job).exec(&mut producer).unwrap();
+        }
+        ask(&mut producer, "LLEN jobs")
+    });
+    assert!(left >= JOBS / 2, "{left} jobs are left");
+    world.resume(follower).unwrap();
+    // After a long pause, the link is lost, and the follower closes the connections of its waiters.
+    let replies = waiters.iter_mut().filter_map(|waiter| waiter.recv_response().ok().map(text));
+    let jobs: Vec<String> = block_in_place(|| replies.collect());
+    assert!(jobs.iter().all(|job| job.len() > 1 << 20), "no waiter gets a null reply");
+    assert_eq!(jobs.iter().collect::<HashSet<_>>().len(), jobs.len());
 }

@@ -9,7 +9,7 @@ use foldhash::HashMap;
 use raftmap::node::Node;
 use raftmap::peers::{LinkReader, LinkWriter};
 use tokio::task::spawn_blocking;
-use tokio::time::{sleep, timeout};
+use tokio::time::sleep;
 use tokio_util::sync::CancellationToken;
 
 use super::mesh;
@@ -76,6 +76,7 @@ impl Accepted {
     async fn read(self: &Arc<Self>, mut inbox: Inbox) -> Option<()> {
         let mut receiver = Receiver::default();
         loop {
+            self.outbox.until_room().await;
             let message = inbox.next().await?;
             if let Some(server) = mesh::hello_of(&message) {
                 let followers = &self.shared.relay.followers;
@@ -100,7 +101,7 @@ impl Accepted {
                 ToLeader::Wait(database, unit) => {
                     let wait = unit.steps().next()?.wait().filter(|wait| wait.wanted != Wanted::Entry)?;
                     let leave = waiting.entry(number).insert_entry(self.ended.child_token()).get().clone();
-                    this.wait(number, database, &unit, &wait, leave);
+                    this.wait(number, database, unit, wait, leave);
                 }
                 ToLeader::Leave => waiting.get(&number).into_iter().for_each(CancellationToken::cancel),
             }
@@ -111,19 +112,41 @@ impl Accepted {
         self: Arc<Self>,
         number: u64,
         database: usize,
-        unit: &Arc<Unit>,
-        wait: &Wait,
+        unit: Arc<Unit>,
+        wait: Wait,
         leave: CancellationToken,
     ) {
         // It gets its place now, in the order of the messages.
-        let result = run::wait_here(&self.shared, database, unit, wait, leave.clone(), || ());
-        let (unit, limit) = (Arc::clone(unit), wait.timeout.unwrap_or(Duration::MAX));
+        let (mut pause, found_nothing) = (leave.child_token(), || ());
+        let attempt = run::wait_here(&self.shared, database, &unit, &wait, pause.clone(), found_nothing);
         tokio::spawn(async move {
-            let mut result = pin!(result);
+            let mut attempt = pin!(attempt);
             // The follower ends the wait earlier, unless it has stalled.
-            let in_time = timeout(limit, &mut result).await;
-            leave.cancel();
-            let result = if let Ok(result) = in_time { result } else { result.await };
+            let mut time_is_over = pin!(sleep(wait.timeout.unwrap_or(Duration::MAX)));
+            let result = loop {
+                tokio::select! {
+                    biased;
+                    result = &mut attempt => break result,
+                    () = &mut time_is_over => leave.cancel(),
+                    // Items stay in the map, where other servers' clients can take them.
+                    () = self.outbox.until_full() => pause.cancel(),
+                }
+                let result = attempt.as_mut().await;
+                if !matches!(result, Ok(None))
+                    || leave.run_until_cancelled(self.outbox.until_room()).await.is_none()
+                {
+                    break result;
+                }
+                pause = leave.child_token();
+                attempt.set(run::wait_here(
+                    &self.shared,
+                    database,
+                    &unit,
+                    &wait,
+                    pause.clone(),
+                    found_nothing,
+                ));
+            };
             self.waiting.lock().unwrap_or_else(PoisonError::into_inner).remove(&number);
             if !self.outbox.send(ToFollower::Done(number, vec![result.clone()]).encode())
                 && let Some(undo) = result.ok().flatten().and_then(|replies| Undo::of(&unit, &replies))

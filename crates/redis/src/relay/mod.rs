@@ -147,7 +147,8 @@ impl Relay {
 
     fn announce(&self, message: &ToFollower) {
         let mut followers = self.followers.lock().unwrap_or_else(PoisonError::into_inner);
-        let message = message.encode();
-        followers.retain(|follower| follower.send(message.clone()));
+        // A list of busy keys is only a hint, and would be outdated after a full outbox.
+        let (is_hint, message) = (matches!(message, ToFollower::Busy(_)), message.encode());
+        followers.retain(|follower| (is_hint && follower.is_full()) || follower.send(message.clone()));
     }
 }

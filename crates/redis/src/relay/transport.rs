@@ -2,7 +2,7 @@
 
 use bytes::{Buf, Bytes, BytesMut};
 use raftmap::peers::{LinkReader, LinkWriter};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::codec::{LENGTH_BYTES, put_len, split_front};
 
@@ -10,19 +10,36 @@ use crate::codec::{LENGTH_BYTES, put_len, split_front};
 const MESSAGE_BYTES_MAX: usize = 3 << 29;
 /// No further message joins a write of this size.
 const WRITE_BYTES: usize = 256 << 10;
+/// An outbox is full while so much waits behind the message that is being sent.
+const FULL_BYTES: usize = 16 << 20;
 
-/// The queue of messages to send. Each client has only one request in it.
+/// The queue of messages to send. It drops none, since a reply can contain a job. So the leader starts no work for a
+/// follower while its outbox is full. In the other direction, requests count as the memory of their clients.
 #[derive(Clone)]
-pub(super) struct Outbox(mpsc::UnboundedSender<Vec<u8>>);
+pub(super) struct Outbox {
+    messages: mpsc::UnboundedSender<Vec<u8>>,
+    queued_bytes: watch::Sender<usize>,
+}
+
+/// Changes the count, and wakes those who wait only if it crosses the limit.
+fn count(queued_bytes: &watch::Sender<usize>, change: impl FnOnce(usize) -> usize) {
+    queued_bytes.send_if_modified(|bytes| {
+        let before = std::mem::replace(bytes, change(*bytes));
+        (before >= FULL_BYTES) != (*bytes >= FULL_BYTES)
+    });
+}
 
 impl Outbox {
     /// Also returns the future that sends the messages, until the link fails.
     pub(super) fn new(mut writer: LinkWriter) -> (Self, impl Future<Output = ()>) {
         let (sender, mut messages) = mpsc::unbounded_channel::<Vec<u8>>();
+        let outbox = Self { messages: sender, queued_bytes: watch::Sender::new(0) };
+        let queued_bytes = outbox.queued_bytes.clone();
         let write = async move {
             while let Some(first) = messages.recv().await {
                 let (mut out, mut last) = (Vec::new(), first);
                 loop {
+                    count(&queued_bytes, |bytes| bytes - last.len());
                     put_len(&mut out, last.len());
                     // A large message is not copied.
                     if out.len() + last.len() >= WRITE_BYTES {
@@ -37,20 +54,36 @@ impl Outbox {
                 }
             }
         };
-        (Self(sender), write)
+        (outbox, write)
     }
 
     pub(super) fn is_same(&self, other: &Self) -> bool {
-        self.0.same_channel(&other.0)
+        self.messages.same_channel(&other.messages)
     }
 
     /// Returns `false` if the link has failed, so that the message is certainly not sent.
     pub(super) fn send(&self, message: Vec<u8>) -> bool {
-        self.0.send(message).is_ok()
+        count(&self.queued_bytes, |bytes| bytes + message.len());
+        self.messages.send(message).is_ok()
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        *self.queued_bytes.borrow() >= FULL_BYTES
+    }
+
+    pub(super) async fn until_full(&self) {
+        drop(self.queued_bytes.subscribe().wait_for(|bytes| *bytes >= FULL_BYTES).await);
+    }
+
+    /// Does not end if the link has failed while the outbox was full.
+    pub(super) async fn until_room(&self) {
+        if self.is_full() {
+            drop(self.queued_bytes.subscribe().wait_for(|bytes| *bytes < FULL_BYTES).await);
+        }
     }
 
     pub(super) fn is_open(&self) -> bool {
-        !self.0.is_closed()
+        !self.messages.is_closed()
     }
 }
 
