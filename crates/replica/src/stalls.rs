@@ -159,3 +159,19 @@ impl Stalls {
         ((busy_ms + 1) * 1_000_000).checked_div(entries).unwrap_or(0)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_that_spans_windows_counts_as_slow_and_its_speed_outlasts_idle_windows() {
+        let mut stalls = Stalls::new(10);
+        stalls.applying(1, 0);
+        assert_eq!(stalls.end_window(2 * WINDOW_MS), None);
+        stalls.applied(3 * WINDOW_MS);
+        assert_eq!(stalls.end_window(3 * WINDOW_MS), Some(true));
+        assert_eq!(stalls.end_window(4 * WINDOW_MS), Some(false));
+        assert_eq!(stalls.apply_ns() / 1_000_000, 3 * WINDOW_MS + 1);
+    }
+}

@@ -106,3 +106,31 @@ async fn a_leader_whose_reads_hang_gives_way_and_says_so() {
     world.wait_for_log(stuck, 0, "this server is no longer stuck").await;
     assert_eq!(must_get(&world.client_among(&[stuck]).await, "k").await.as_deref(), Some("v"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: a real timeout"]
+async fn space_returns_soon_although_the_disk_was_slow_during_the_last_cleaning() {
+    let (mut world, only) = (World::create_with(1, |_| {}).await, NodeId(1));
+    world.form().await;
+    let client = world.client().await.unwrap();
+    let keys = |batch: usize| (0..1000).map(move |number| format!("page:{batch}/{number}"));
+    for batch in 0..10 {
+        client.put_many(keys(batch).map(|key| (key, vec![7; 2000]))).await.unwrap();
+    }
+    world.stop(only).await.unwrap();
+    let shim = Shim::build(&world.path("faults")).expect("`cc` compiles the shim");
+    let preload = |_, command: &mut Command| {
+        shim.preload("only", command).unwrap();
+        shim.inject("only", SystemFault::SlowReads(20)).unwrap();
+    };
+    world.start_changed(&[only], preload).await;
+    let value_bytes = async || world.metric(only, "raftmap_value_bytes").await;
+    until("a pass of the cleaner", async || value_bytes().await.filter(|bytes| *bytes > 16 << 20)).await;
+    shim.clear("only").unwrap();
+    for batch in 0..10 {
+        client.delete_many(keys(batch)).await.unwrap();
+    }
+    let files = world.data_dir(only).join("state-0/map-values");
+    let has_none = async || std::fs::read_dir(&files).unwrap().next().is_none().then_some(());
+    until("the value files to be deleted", has_none).await;
+}
