@@ -101,12 +101,14 @@ fn replica_config(config: &NodeConfig, identity: &Identity) -> Result<ReplicaCon
         .map_err(|error| StartFailure::Setting(format!("cannot read random numbers: {error}")))?;
     let (election_ticks, heartbeat_ticks) =
         (config.ticks(config.election_timeout), config.ticks(config.heartbeat));
+    let defaults = raftmap_raft::Config::new(identity.node(), seed);
     let raft = raftmap_raft::Config {
         election_ticks,
         heartbeat_ticks,
         disk_stall_ticks: 10 * election_ticks,
         max_command_bytes: config.log.entry_bytes_max,
-        ..raftmap_raft::Config::new(identity.node(), seed)
+        max_inflight_bytes: crate::memory::scaled(defaults.max_inflight_bytes),
+        ..defaults
     };
     Ok(ReplicaConfig {
         requests_max: config.requests_max,

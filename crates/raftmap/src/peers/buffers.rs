@@ -34,7 +34,7 @@ impl Pool {
         buffer.clear();
         self.bytes += buffer.capacity();
         self.unused.push_back(buffer);
-        while self.bytes > UNUSED_BYTES_MAX
+        while self.bytes > crate::memory::scaled(UNUSED_BYTES_MAX)
             && let Some(oldest) = self.unused.pop_front()
         {
             self.bytes -= oldest.capacity();
@@ -95,6 +95,6 @@ mod tests {
         let mut pool = Pool::default();
         pool.put(BytesMut::with_capacity(1000));
         (0..5).for_each(|_| pool.put(BytesMut::with_capacity(BUFFER_BYTES_MAX)));
-        assert_eq!((pool.take(1000), pool.bytes), (None, UNUSED_BYTES_MAX));
+        assert_eq!((pool.take(1000), pool.bytes), (None, crate::memory::scaled(UNUSED_BYTES_MAX)));
     }
 }

@@ -58,7 +58,7 @@ impl Default for PeerLimits {
             frame_bytes_max: 8 << 20,
             outbox_messages_max: 65_536,
             outbox_bytes_max: 64 << 20,
-            inbox_bytes_max: 16 << 20,
+            inbox_bytes_max: u32::try_from(crate::memory::scaled(16 << 20)).unwrap_or(u32::MAX),
             handshakes_max: 64,
             unknown_peers_max: 64,
             handshake_timeout: Duration::from_secs(5),
