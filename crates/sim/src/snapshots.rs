@@ -24,6 +24,7 @@ const FAST_CHUNK_BYTES: usize = 1 << 20;
 impl World {
     pub(crate) fn fetch_snapshot(&mut self, id: NodeId, from: NodeId, at_least: LogIndex) -> Checked {
         self.check_snapshot_needed(id, from)?;
+        let from = self.replaced_sender.filter(|(wrong, _)| *wrong == from).map_or(from, |(_, other)| other);
         if let Some(running) = &mut self.server(id).running {
             running.transfer = Some(Transfer { from, at_least, failures: 0, stream: None });
         }
@@ -77,6 +78,25 @@ impl World {
         }
         environment.chunk_bytes = FAST_CHUNK_BYTES;
         self.count_repair("copies that their operator sped up");
+        true
+    }
+
+    /// A real leader sends its state although that is wrong, but here it must not (see [`crate::budget`]). If it needs the
+    /// receivers for a majority, it cannot commit the check that would expose it. So, once, a correct server takes its
+    /// place as the sender. Returns whether one has.
+    pub(crate) fn replace_wrong_sender(&mut self) -> bool {
+        let serving = self.servers.values().filter_map(|server| {
+            let running = server.running.as_ref().filter(|running| running.serves.snapshots)?;
+            Some((server.id, running.replica.status().raft))
+        });
+        let (wrong, correct): (Vec<_>, Vec<_>) = serving.partition(|(id, _)| self.budget.is_state_wrong(*id));
+        let leader = wrong.iter().find(|(id, status)| status.leader == Some(*id));
+        let other = correct.iter().max_by_key(|(_, status)| status.applied);
+        let Some(((leader, _), (other, _))) = leader.zip(other).filter(|_| self.replaced_sender.is_none())
+        else {
+            return false;
+        };
+        self.replaced_sender = Some((*leader, *other));
         true
     }
 

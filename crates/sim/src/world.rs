@@ -95,6 +95,8 @@ pub(crate) struct World {
     pub(crate) faults_ended: bool,
     /// Whether a server has cancelled an outdated snapshot transfer since the faults ended.
     pub(crate) are_copies_too_slow: bool,
+    /// A leader with a wrong state, and the server that sends snapshots in its place.
+    pub(crate) replaced_sender: Option<(NodeId, NodeId)>,
     /// The number of requests that are not those of clients.
     pub(crate) own_requests: u64,
     /// Servers that were correctly informed that they were removed.
@@ -145,6 +147,7 @@ impl World {
             attempts: BTreeMap::new(),
             faults_ended: false,
             are_copies_too_slow: false,
+            replaced_sender: None,
             own_requests: 0,
             notified_removed: BTreeSet::new(),
             joined: BTreeSet::new(),
@@ -263,7 +266,7 @@ impl World {
                 self.restart_correct_servers_first();
                 end = self.now + SETTLE_TIMEOUT;
             }
-            if self.now > end && self.speed_up_slow_copies() {
+            if self.now > end && (self.speed_up_slow_copies() || self.replace_wrong_sender()) {
                 end = self.now + SETTLE_TIMEOUT;
             }
             if self.now > end || self.events > EVENTS_MAX {
