@@ -10,18 +10,20 @@ use buffa_codegen::{BytesRepr, CodeGenConfig};
 use protox::prost_reflect::{DescriptorPool, FileDescriptor, MessageDescriptor};
 
 /// The files for which the public code is generated.
-const FILES: [&str; 5] = [
+const FILES: [&str; 6] = [
     "map.proto",
     "cluster.proto",
+    "contents.proto",
     "peer_0_2.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
 ];
 
 /// The files that reflection returns.
-const DESCRIBED: [&str; 5] = [
+const DESCRIBED: [&str; 6] = [
     "map.proto",
     "cluster.proto",
+    "contents.proto",
     "grpc/health/v1/health.proto",
     "grpc/reflection/v1/reflection.proto",
     "grpc/reflection/v1alpha/reflection.proto",

@@ -7,10 +7,10 @@ use std::time::Instant as StdInstant;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    AddMemberRequest, BackupRequest, BackupResponse, CommitRequest, ImportEtcdRequest, MapsRequest,
-    MapsResponse, MembersRequest, MembersResponse, OpenSessionRequest, OpenSessionResponse,
-    RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest, StatusResponse, WatchRequest,
-    WatchResponse,
+    AddMemberRequest, BackupRequest, BackupResponse, ChangeEtcdRequest, ChangeEtcdResponse, CommitRequest,
+    ImportEtcdRequest, MapsRequest, MapsResponse, MembersRequest, MembersResponse, OpenSessionRequest,
+    OpenSessionResponse, RemoveMemberRequest, ScanRequest, ScanResponse, StatusRequest, StatusResponse,
+    SummaryRequest, SummaryResponse, WatchRequest, WatchResponse,
 };
 use tokio::time::Instant;
 
@@ -158,6 +158,40 @@ impl Call for CommitRequest {
 
     fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {
         unsupported("imports need the client port")
+    }
+}
+
+impl Call for ChangeEtcdRequest {
+    type Response = ChangeEtcdResponse;
+
+    const FAILURE_IS_HARMLESS: bool = false;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<ChangeEtcdResponse, Failed> {
+        link.call(until, async |calls, options| {
+            Ok(calls.contents.change_etcd_with_options(self.clone(), options).await?.into_owned())
+        })
+        .await
+    }
+
+    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, ChangeEtcdResponse> {
+        unsupported("changes of the map etcd need a port")
+    }
+}
+
+impl Call for SummaryRequest {
+    type Response = SummaryResponse;
+
+    const FAILURE_IS_HARMLESS: bool = true;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<SummaryResponse, Failed> {
+        link.call(until, async |calls, options| {
+            Ok(calls.contents.summary_with_options(self.clone(), options).await?.into_owned())
+        })
+        .await
+    }
+
+    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, SummaryResponse> {
+        unsupported("a summary needs the client port")
     }
 }
 

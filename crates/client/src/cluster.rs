@@ -38,6 +38,26 @@ impl Client {
         self.call(v1::StatusRequest::default()).await.map(Status::of)
     }
 
+    /// Calls `Contents/Summary`.
+    ///
+    /// # Errors
+    /// [`Error::NotApplied`] if no server responded in time, or if its version is too old.
+    #[doc(hidden)]
+    pub async fn summary(&self) -> Result<v1::SummaryResponse, Error> {
+        self.call(v1::SummaryRequest::default()).await
+    }
+
+    /// Calls `Contents/ChangeEtcd`.
+    ///
+    /// # Errors
+    /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].
+    #[doc(hidden)]
+    pub async fn change_etcd(&self, request: v1::ChangeEtcdRequest) -> Result<v1::ChangeEtcdResponse, Error> {
+        let bytes = |change: &v1::EtcdChange| change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
+        let bytes = request.changes.iter().map(bytes).sum();
+        self.call_with_size(request, bytes).await
+    }
+
     /// Adds a server, or changes the addresses of a member. Returns once the new server is a learner. It becomes a
     /// voter automatically when it has caught up, and then replaces the voter `replaces`, if set;
     /// [`Self::cluster_members`] shows when. The caller needs an operator's certificate.

@@ -27,9 +27,11 @@ use crate::repair::first_batch_at;
 use crate::segment::SegmentFolder;
 use crate::text_file::{make_text, read_text};
 
-const IDENTITY: &str = "identity";
+/// The file that makes a directory a data directory.
+pub const IDENTITY: &str = "identity";
 const IDENTITY_NEW: &str = "identity.new";
-const UNFINISHED: &str = "init-unfinished";
+/// The file that marks a data directory without an identity as incomplete.
+pub const UNFINISHED: &str = "init-unfinished";
 const FENCED: &str = "fenced";
 const FENCED_NEW: &str = "fenced.new";
 const FENCED_BYTES_MAX: u64 = 4 << 10;

@@ -67,10 +67,10 @@ pub enum OpenError {
     #[error("{}: another process has this data directory open", .0.display())]
     Locked(PathBuf),
     /// The directory is not a data directory.
-    #[error("{}: not a data directory; `raftmap init` creates one", .0.display())]
+    #[error("{}: not a data directory; `raftmap serve` with --members creates one", .0.display())]
     NotInitialised(PathBuf),
     /// `init` or `restore` was interrupted.
-    #[error("{}: `raftmap init` or `raftmap restore` was interrupted here; delete the directory and run it again", .0.display())]
+    #[error("{}: its creation was interrupted; delete the directory, and repeat the command that created it", .0.display())]
     InitCutShort(PathBuf),
     /// The directory is fenced: no server may start on it.
     #[error("{}: this data directory must not be used any more: {reason}", path.display())]
@@ -184,7 +184,7 @@ pub enum InitError {
         node: NodeId,
     },
     /// An earlier `init` or `restore` was interrupted.
-    #[error("{}: `raftmap init` or `raftmap restore` was interrupted here; delete the directory and run it again", .0.display())]
+    #[error("{}: its creation was interrupted; delete the directory, and repeat the command that created it", .0.display())]
     CutShort(PathBuf),
     /// The directory has other content.
     #[error(

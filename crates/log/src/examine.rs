@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use raftmap_raft::{Base, HardState, LogIndex, LogPosition, Membership, Term, TermRun};
 
+use crate::applied::AppliedFile;
 use crate::block::BLOCK_BYTES;
 use crate::classify::Ending;
 use crate::damage::Damage;
@@ -30,6 +31,8 @@ pub struct Examination<D: Disk> {
     pub hard_state: Result<ExaminedHardState, OpenError>,
     /// The log, or the error that would keep a server from starting.
     pub log: Result<ExaminedLog<D>, OpenError>,
+    /// See [`crate::Recovered::applied`].
+    pub applied: Option<LogPosition>,
     _lock: D::Lock,
 }
 
@@ -107,6 +110,7 @@ pub fn examine<D: Disk>(disk: &D, dir: &Path, options: &LogOptions) -> Result<Ex
         unreadable,
     });
     let folder = SegmentFolder { disk: disk.clone(), path: directory::group_path(dir, options.group) };
+    let applied = AppliedFile::open(disk.clone(), &folder.path).ok().and_then(|(_, applied)| applied);
     let found = read_log(&folder, ids);
     let term = hard_state.as_ref().ok().map(|examined| examined.hard_state.term);
     let log = match found {
@@ -121,7 +125,7 @@ pub fn examine<D: Disk>(disk: &D, dir: &Path, options: &LogOptions) -> Result<Ex
         Err(error) => Err(error),
     };
     let fenced = directory::fenced(disk, dir, &names)?;
-    Ok(Examination { identity, fenced, hard_state, log, _lock: lock })
+    Ok(Examination { identity, fenced, hard_state, log, applied, _lock: lock })
 }
 
 fn examined<D: Disk>(folder: SegmentFolder<D>, found: FoundLog, segments: usize) -> ExaminedLog<D> {

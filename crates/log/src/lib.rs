@@ -65,7 +65,7 @@ mod text_file;
 pub use crate::batch::batch_bytes;
 pub use crate::cut::Cut;
 pub use crate::damage::{Damage, DamageReason};
-pub use crate::directory::fence;
+pub use crate::directory::{IDENTITY as IDENTITY_FILE, UNFINISHED as UNFINISHED_FILE, fence};
 pub use crate::disk::locked::LockedFile;
 pub use crate::disk::read_only::ReadOnlyDisk;
 pub use crate::disk::real::RealDisk;

@@ -1,12 +1,15 @@
-//! Creates the data directories of new servers.
+//! Creates the data directories of new servers, and empties those that were never used.
 
-use std::io;
+use std::fs::{self, DirBuilder, File};
+use std::io::{self, ErrorKind};
+use std::os::unix::fs::DirBuilderExt;
 use std::path::Path;
 
 use raftmap_log::{
-    Identity, IdentityError, InitError, Log, LogOptions, RealDisk, RestoredFrom, ServerAddresses,
+    IDENTITY_FILE, Identity, IdentityError, InitError, Log, LogEnd, LogError, LogOptions, ReadOnlyDisk,
+    RealDisk, RestoredFrom, ServerAddresses, UNFINISHED_FILE, examine,
 };
-use raftmap_raft::NodeId;
+use raftmap_raft::{LogIndex, NodeId};
 
 use crate::access::tls::identity::{ClusterName, cluster_id};
 use crate::random::random_u64;
@@ -79,4 +82,73 @@ pub(crate) fn initial_identity(
     }
     let incarnation = random_u64().map_err(InitFailure::Random)?;
     Ok(Identity::new(cluster_id(cluster), node, incarnation, members)?)
+}
+
+/// A directory that is about to become a data directory. No other process can prepare it until this is dropped.
+#[derive(Debug)]
+pub struct Unfinished {
+    _lock: File,
+}
+
+impl Unfinished {
+    /// Creates the directory if it is missing, and empties it if its creation was interrupted.
+    ///
+    /// # Errors
+    /// Fails if the disk fails, or if another process is creating a data directory there.
+    pub fn clear(data_dir: &Path) -> Result<Self, InitFailure> {
+        let clear = || {
+            match DirBuilder::new().mode(0o700).create(data_dir) {
+                Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
+                _ => {}
+            }
+            let lock = File::open(data_dir)?;
+            lock.try_lock().map_err(|_| io::Error::other("another process is creating it"))?;
+            empty_if_unfinished(data_dir)?;
+            Ok(Self { _lock: lock })
+        };
+        let failed = |source| LogError::Io { operation: "create", path: data_dir.to_owned(), source };
+        clear().map_err(|source| InitError::Log(failed(source.into())).into())
+    }
+}
+
+/// The mark goes last, so that this can be interrupted, too.
+fn empty_if_unfinished(data_dir: &Path) -> io::Result<()> {
+    let mark = data_dir.join(UNFINISHED_FILE);
+    if data_dir.join(IDENTITY_FILE).try_exists()? || !mark.try_exists()? {
+        return Ok(());
+    }
+    for entry in fs::read_dir(data_dir)? {
+        let entry = entry?;
+        if entry.file_type()?.is_dir() {
+            fs::remove_dir_all(entry.path())?;
+        } else if entry.path() != mark {
+            fs::remove_file(entry.path())?;
+        }
+    }
+    File::open(data_dir)?.sync_all()?;
+    fs::remove_file(mark)
+}
+
+/// Whether this is the data directory of a stopped server that has never voted or had an entry.
+fn is_unused(data_dir: &Path) -> bool {
+    let Ok(found) = examine(&ReadOnlyDisk, data_dir, &LogOptions::default()) else { return false };
+    let is_empty =
+        found.log.as_ref().is_ok_and(|log| log.last.index == LogIndex(0) && log.end == LogEnd::Whole);
+    let has_not_voted =
+        found.hard_state.as_ref().is_ok_and(|it| it.hard_state.vote.is_none() && it.highest_index.is_none());
+    let has_state = found.applied.is_some() || found.identity.restored_from().is_some();
+    is_empty && has_not_voted && !has_state
+}
+
+/// Empties the data directory of a stopped server that has never voted or had an entry. Returns whether it has.
+///
+/// # Errors
+/// Fails if the disk fails.
+pub fn discard_if_unused(data_dir: &Path) -> io::Result<bool> {
+    if !is_unused(data_dir) {
+        return Ok(false);
+    }
+    fs::rename(data_dir.join(IDENTITY_FILE), data_dir.join(UNFINISHED_FILE))?;
+    File::open(data_dir)?.sync_all()?;
+    empty_if_unfinished(data_dir).map(|()| true)
 }

@@ -8,6 +8,7 @@ use futures::future::join_all;
 use raftmap_client::{
     AccessRefusal, Client, MemberStatus, Security, SetupError, SetupFailure, StatusResponse,
 };
+use raftmap_proto::v1::SummaryResponse;
 use raftmap_proto::v1::member::Role;
 use raftmap_proto::v1::member_status::State;
 use raftmap_raft::NodeId;
@@ -87,7 +88,16 @@ impl MemberView {
 
     /// Its last durable entry, according to itself or else to the leader.
     pub fn last_log_index(&self) -> Option<u64> {
-        self.own.as_ref().or(self.by_leader.as_ref()).map(|status| status.last_log_index)
+        self.own.as_ref().or(self.known_by_leader()).map(|status| status.last_log_index)
+    }
+
+    /// How many entries of the leader's log it lacks, if the leader knows that.
+    pub fn lag(&self) -> Option<u64> {
+        self.known_by_leader().map(|status| status.lag)
+    }
+
+    fn known_by_leader(&self) -> Option<&MemberStatus> {
+        self.by_leader.as_ref().filter(|status| crate::api::has_responded(status))
     }
 
     /// Whether it may have lost acknowledged entries. New servers are also marked as damaged by a leader.
@@ -135,6 +145,22 @@ pub async fn ask_with_refusal(
         next = unasked(&answers, &asked);
     }
     (combine(&answers, silent), first_refusal)
+}
+
+/// Requests the summary of each member that has responded. Older versions give none.
+pub async fn summaries(
+    view: &ClusterView,
+    security: &Security,
+    timeout: Duration,
+) -> BTreeMap<NodeId, SummaryResponse> {
+    let summary = async |member: &MemberView| {
+        Some((
+            member.id,
+            connect(&member.client_address, security, timeout).await.ok()?.summary().await.ok()?,
+        ))
+    };
+    let responding = view.members.iter().filter(|member| member.own.is_some());
+    join_all(responding.map(summary)).await.into_iter().flatten().collect()
 }
 
 /// Why a server gave no status.

@@ -240,7 +240,7 @@ impl Peers {
         if founding_hash != own.founding_hash {
             return objection(format!(
                 "server {node_id} was created with other initial members than server {}, or from another \
-                 backup: compare the options of `raftmap init` or `raftmap restore` on both",
+                 backup: compare the options with which both were created",
                 own.node_id
             ));
         }

@@ -12,7 +12,7 @@ use hyper::client::conn::http2::{self, SendRequest};
 use hyper::rt::{Read, Write};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use raftmap_proto::v1::{ClusterClient, LargeKeysClient, MapClient};
+use raftmap_proto::v1::{ClusterClient, ContentsClient, LargeKeysClient, MapClient};
 use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_rustls::TlsConnector;
@@ -81,6 +81,7 @@ pub(crate) struct Channel {
     pub(crate) map: MapClient<Transport>,
     pub(crate) large_keys: LargeKeysClient<Transport>,
     pub(crate) cluster: ClusterClient<Transport>,
+    pub(crate) contents: ContentsClient<Transport>,
     pub(super) transport: Transport,
 }
 
@@ -114,6 +115,7 @@ pub(super) async fn dial(endpoint: &Endpoint, secured: Option<&Secured>) -> Resu
         has_succeeded: AtomicBool::new(false),
         map: MapClient::new(transport.clone(), config.clone()),
         large_keys: LargeKeysClient::new(transport.clone(), config.clone()),
+        contents: ContentsClient::new(transport.clone(), config.clone()),
         cluster: ClusterClient::new(transport.clone(), config),
         transport,
     })

@@ -374,6 +374,22 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         async { Err(Failure::not_applied(Code::Unsupported, "this server has no previews")) }
     }
 
+    /// `Contents/Summary`.
+    #[doc(hidden)]
+    fn summary(&self) -> impl Future<Output = Result<v1::SummaryResponse, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no summary")) }
+    }
+
+    /// `Contents/ChangeEtcd`.
+    #[doc(hidden)]
+    fn change_etcd(
+        &self,
+        _request: v1::ChangeEtcdRequest,
+        _call: Call,
+    ) -> impl Future<Output = Result<v1::ChangeEtcdResponse, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no versioned map")) }
+    }
+
     /// A snapshot keeps the rows in memory that were not on disk when it was opened. If all of them keep too much, this
     /// returns the time before which the excess was opened. Those scans should end before another one starts.
     #[doc(hidden)]
@@ -501,4 +517,9 @@ pub trait ReadAndWrite: Send + Sync + 'static {
     fn scan(&self, input: ScanInput) -> impl Future<Output = Result<ScanPages, Failure>> + Send {
         async move { self.submit_scan(Checked::scan(MapName::default(), input, self.limits())?).await }
     }
+}
+
+/// Whether the leader knows the log of this member. To a new leader that has had no response, it looks empty.
+pub(crate) fn has_responded(by_leader: &v1::MemberStatus) -> bool {
+    by_leader.last_log_index > 0 || by_leader.reachable
 }

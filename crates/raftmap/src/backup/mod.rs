@@ -11,6 +11,7 @@
 //! one chunk is in memory at a time.
 
 mod error;
+mod folder;
 mod generation;
 mod header;
 mod parts;
@@ -19,11 +20,14 @@ mod restore;
 pub mod stopped;
 
 pub use self::error::BackupError;
+pub(crate) use self::folder::BackupFolder;
 pub use self::generation::{GenerationError, generation_of};
 pub use self::header::{BackupHeader, Origin, is_backup};
 pub use self::parts::BackupParts;
 pub use self::reader::{BackupReader, BackupSummary, read_file};
 pub use self::restore::{RestoreError, RestorePlan, init_with_state, restore, restore_as, restore_in};
+#[doc(hidden)]
+pub use self::{reader::read_from, restore::restore_from};
 #[doc(hidden)]
 pub use crate::out_file::{OutFile, OutFileError};
 

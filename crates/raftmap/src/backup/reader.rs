@@ -167,9 +167,20 @@ const READ_BYTES: usize = 1 << 20;
 pub fn read_file<I: Ingest>(
     path: &Path,
     ingest: I,
+    read: impl FnMut(u64),
+) -> Result<(BackupSummary, SnapshotInstall<I>), BackupError> {
+    read_from(File::open(path)?, ingest, read)
+}
+
+/// Like [`read_file`], for any source of bytes.
+///
+/// # Errors
+/// Fails as [`read_file`] does.
+pub fn read_from<I: Ingest>(
+    mut file: impl Read,
+    ingest: I,
     mut read: impl FnMut(u64),
 ) -> Result<(BackupSummary, SnapshotInstall<I>), BackupError> {
-    let mut file = File::open(path)?;
     let mut reader = BackupReader::new(ingest);
     let mut buffer = vec![0; READ_BYTES];
     loop {

@@ -2,7 +2,7 @@
 
 use std::error::Error;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Read};
 use std::path::Path;
 
 use raftmap_log::{Identity, InitError, Log, LogOptions, RealDisk, RestoredFrom, ServerAddresses};
@@ -12,9 +12,9 @@ use raftmap_state::{Discarded, DiskEngine, DiskOptions, EngineError, OfNewCluste
 use super::error::BackupError;
 use super::generation::{self, GenerationError, generation_of};
 use super::header::BackupHeader;
-use super::reader::{BackupSummary, read_file};
+use super::reader::{BackupSummary, read_from};
 use crate::access::tls::identity::{ClusterName, cluster_id};
-use crate::data_dir::{InitFailure, initial_identity};
+use crate::data_dir::{InitFailure, Unfinished, initial_identity};
 use crate::runtime::StateDirs;
 
 /// The server and cluster to create.
@@ -44,13 +44,15 @@ pub enum RestoreError {
     #[error("the backup is from Raft group {0}, which this version of raftmap does not support")]
     OtherGroup(GroupId),
     /// The backup is empty.
-    #[error("the backup was taken before the first write: there is nothing to restore; use `raftmap init`")]
+    #[error(
+        "the backup was taken before the first write: there is nothing to restore; start an empty cluster"
+    )]
     Empty,
     /// Revisions could repeat.
     #[error(transparent)]
     Generation(#[from] GenerationError),
     /// The file changed while it was read.
-    #[error("the file changed during the restore: delete the new data directory, and restore again")]
+    #[error("the file changed during the restore: restore again")]
     Changed,
     /// The identity is invalid, or the directory cannot be created.
     #[error(transparent)]
@@ -74,7 +76,8 @@ impl From<EngineError> for RestoreError {
 
 /// Creates the data directory of a server of a new cluster from the backup in `file`. Sessions and cluster time
 /// continue from there, and revisions in a later generation. The file is read twice, so that a damaged one creates
-/// nothing. `read` is called with the number of bytes after each read.
+/// nothing. What an interrupted restore has left in `data_dir` is replaced. `read` is called with the number of bytes
+/// after each read.
 ///
 /// # Errors
 /// Fails if the file is damaged or incomplete, or if the directory cannot be created. The result is then not a data
@@ -115,9 +118,24 @@ pub fn restore_as(
     plan: RestorePlan,
     generation: Option<u64>,
     has_etcd_trust: bool,
+    read: impl FnMut(u64),
+) -> Result<(Identity, BackupSummary), RestoreError> {
+    restore_from(|| File::open(file), data_dir, plan, generation, has_etcd_trust, read)
+}
+
+/// Like [`restore_as`]. `open` returns the bytes of the backup, and is called twice.
+///
+/// # Errors
+/// Fails as [`restore_in`] does.
+pub fn restore_from<R: Read>(
+    open: impl Fn() -> io::Result<R>,
+    data_dir: &Path,
+    plan: RestorePlan,
+    generation: Option<u64>,
+    has_etcd_trust: bool,
     mut read: impl FnMut(u64),
 ) -> Result<(Identity, BackupSummary), RestoreError> {
-    let (summary, _) = read_file(file, Discarded, &mut read)?;
+    let (summary, _) = read_from(open().map_err(BackupError::Io)?, Discarded, &mut read)?;
     let BackupHeader { position: last, group, cluster, .. } = summary.header;
     if cluster_id(&plan.cluster) == cluster {
         return Err(RestoreError::SameCluster(plan.cluster));
@@ -132,6 +150,7 @@ pub fn restore_as(
     let identity = initial_identity(&plan.cluster, plan.node, plan.members)?;
     let identity = if has_etcd_trust { identity.with_etcd_trust() } else { identity };
     let identity = identity.restored(RestoredFrom { position, digest: summary.digest });
+    let (_unfinished, file) = (Unfinished::clear(data_dir)?, open().map_err(BackupError::Io)?);
     init_restored(data_dir, &identity, |state| make_state(file, state, &summary, position.index, &mut read))?;
     Ok((identity, summary))
 }
@@ -169,7 +188,7 @@ fn init_restored<E: From<InitError>>(
 
 /// Creates a durable state machine in its own directory, as if it had applied a log up to `begins_at`.
 fn make_state(
-    file: &Path,
+    file: impl Read,
     directory: &Path,
     expected: &BackupSummary,
     begins_at: LogIndex,
@@ -179,7 +198,7 @@ fn make_state(
     let generations = generation_of(begins_at) - generation_of(expected.header.position.index);
     let gaps = u32::try_from(generations).expect("a generation has 22 bits");
     let (summary, install) =
-        read_file(file, OfNewCluster::new(fresh.ingest()?, begins_at).with_gaps(gaps), read)?;
+        read_from(file, OfNewCluster::new(fresh.ingest()?, begins_at).with_gaps(gaps), read)?;
     if summary != *expected {
         return Err(RestoreError::Changed);
     }

@@ -211,6 +211,20 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         self.node.import_etcd(import, call).await
     }
 
+    pub(super) async fn change_etcd(
+        &self,
+        request: v1::ChangeEtcdRequest,
+        call: Call,
+    ) -> Result<v1::ChangeEtcdResponse, Failure> {
+        self.caller_rights.rights.in_etcd().check_drop()?;
+        self.node.change_etcd(request, call).await
+    }
+
+    pub(super) async fn summary(&self) -> Result<v1::SummaryResponse, Failure> {
+        let summary = self.node.summary().await?;
+        self.caller_rights.caller.rights().map(|_| summary)
+    }
+
     /// Only a user who may write all keys of the map may exceed the ordinary limits.
     pub(super) async fn commit(
         &self,

@@ -41,6 +41,8 @@ pub(super) enum Kind {
     ImportEtcd,
     Commit,
     Preview,
+    Summary,
+    ChangeEtcd,
 }
 
 impl Kind {
@@ -58,6 +60,7 @@ impl Kind {
             | Self::Status
             | Self::EtcdRead
             | Self::Preview
+            | Self::Summary
             | Self::Overview => true,
             Self::Put
             | Self::Delete
@@ -70,11 +73,12 @@ impl Kind {
             | Self::EtcdWait
             | Self::ImportEtcd
             | Self::Commit
+            | Self::ChangeEtcd
             | Self::Redis => false,
         }
     }
 
-    const ALL: [Self; 24] = [
+    const ALL: [Self; 26] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -99,6 +103,8 @@ impl Kind {
         Self::ImportEtcd,
         Self::Commit,
         Self::Preview,
+        Self::Summary,
+        Self::ChangeEtcd,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -127,6 +133,8 @@ impl Kind {
             Self::ImportEtcd => "ImportEtcd",
             Self::Commit => "Commit",
             Self::Preview => "Preview",
+            Self::Summary => "Summary",
+            Self::ChangeEtcd => "ChangeEtcd",
         }
     }
 }

@@ -50,6 +50,7 @@ mod config;
 mod connection;
 mod connection_limit;
 mod console;
+mod contents;
 mod convert;
 mod cork;
 mod directory;

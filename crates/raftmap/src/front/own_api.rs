@@ -44,7 +44,7 @@ pub(super) fn gate<N: ReadAndWrite>(
     let cluster = v1::ClusterServer::new(calls.clone());
     let console = v1::ConsoleServer::new(Overview::new(calls.clone(), node, history));
     let large_keys = v1::LargeKeysServer::new(calls.clone());
-    let served =
-        Chain(v1::MapServer::new(calls), Chain(cluster, Chain(console, Chain(large_keys, standard))));
+    let rare = Chain(large_keys, Chain(v1::ContentsServer::new(calls.clone()), standard));
+    let served = Chain(v1::MapServer::new(calls), Chain(cluster, Chain(console, rare)));
     Gate::new(served, sizes, Arc::clone(config), Arc::clone(meters), Budget::new(config.held_bytes_max))
 }

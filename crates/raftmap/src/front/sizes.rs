@@ -108,6 +108,20 @@ impl Counted for v1::AddMemberResponse {
     }
 }
 
+impl Counted for v1::SummaryResponse {
+    fn counted_bytes(&self) -> usize {
+        2 * ITEM_BYTES + self.request_id.len() + self.cluster.len() + self.backup_failure.len()
+    }
+}
+
+impl Counted for v1::ChangeEtcdResponse {
+    fn counted_bytes(&self) -> usize {
+        ITEM_BYTES
+            + self.request_id.len()
+            + size_of::<i64>() * (self.missing_leases.len() + self.key_leases.len())
+    }
+}
+
 impl Counted for v1::ImportEtcdResponse {
     fn counted_bytes(&self) -> usize {
         ITEM_BYTES + self.request_id.len()

@@ -137,6 +137,10 @@ pub struct NodeOptions {
     /// The `HOST:PORT` at which clients reach this server's Redis port. `None`: the host of its client address, with the
     /// port of [`NodeConfig::redis_listen`].
     pub redis_advertise: Option<String>,
+    /// Where the members are, if that may have changed. The server tries these addresses besides those that the cluster
+    /// knows, and publishes its own.
+    #[doc(hidden)]
+    pub members: Vec<raftmap_log::ServerAddresses>,
     /// Required for a data directory with etcd's kind of trust, and refused for any other.
     #[doc(hidden)]
     pub etcd_trust: Option<EtcdTrust>,

@@ -1,6 +1,8 @@
 //! A node: one server of a cluster. `raftmap serve` runs one, and programs can embed one.
 
+mod addresses;
 mod backup;
+mod backup_schedule;
 mod check;
 mod client;
 mod config;
@@ -20,6 +22,8 @@ mod repairs;
 mod requests;
 mod start;
 mod state_view;
+mod summary;
+mod tallies;
 mod versioned;
 mod waits;
 mod watches;
@@ -43,9 +47,12 @@ use crate::peers::Peers;
 use crate::runtime::{AddressBook, Failstop, Inbox, Meters, Runtimes, StateSlot};
 
 use self::reads::Reads;
+use self::tallies::{Backups, KeyCounter};
 use self::versioned::Versioned;
 use self::watches::Watches;
 
+#[doc(hidden)]
+pub use self::backup_schedule::BackupSchedule;
 pub use self::check::SettingsError;
 #[doc(hidden)]
 pub use self::config::EtcdTrust;
@@ -62,6 +69,8 @@ pub use self::versioned::{VersionedView, VersionedWatch};
 pub use crate::VERSION;
 pub use crate::access::tls::identity::cluster_id;
 pub use crate::data_dir::{InitFailure, init, init_joining};
+#[doc(hidden)]
+pub use crate::data_dir::{Unfinished, discard_if_unused};
 pub use crate::runtime::{ClusterClock, NodeError, NodeStop, StopCause};
 pub use raftmap_log::{RestoredFrom, ServerAddresses};
 use raftmap_raft::LogIndex;
@@ -81,6 +90,10 @@ pub struct Node {
 
 struct Shared {
     identity: Identity,
+    /// For people: see `SummaryResponse.cluster`.
+    cluster_name: String,
+    key_counter: KeyCounter,
+    backups: watch::Sender<Backups>,
     addresses: Arc<AddressBook>,
     limits: RequestLimits,
     /// Larger writes are staged.
@@ -184,6 +197,10 @@ impl Node {
         while in_progress().await {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
+    }
+
+    fn is_shut_down(&self) -> bool {
+        self.shared.shut_down.load(Ordering::Relaxed)
     }
 
     /// Makes this server lag, for tests: it still logs and acknowledges new entries, but applies none of them until the

@@ -74,6 +74,11 @@ impl Opened {
             tracing::info!(
                 "this server is new: it does not vote until its cluster has formed, or a leader accepts it"
             );
+            if identity.restored_from().is_some() {
+                tracing::info!(
+                    "if a listed member will never start, restore again with only those that exist"
+                );
+            }
         } else if restored.hard_state.damaged {
             tracing::error!(
                 "this server may have lost acknowledged entries: it does not vote until a leader has sent them again"

@@ -150,6 +150,18 @@ impl ReadAndWrite for Node {
         })
     }
 
+    async fn summary(&self) -> Result<v1::SummaryResponse, Failure> {
+        Ok(self.summarize(self.replica_status().await?.raft.applied).await)
+    }
+
+    async fn change_etcd(
+        &self,
+        request: v1::ChangeEtcdRequest,
+        call: Call,
+    ) -> Result<v1::ChangeEtcdResponse, Failure> {
+        self.change_versioned(request, call).await
+    }
+
     async fn submit_commit(&self, txn: Checked<WriteInput>) -> Result<Option<LogIndex>, Failure> {
         self.commit_checked(txn).await
     }
@@ -196,7 +208,10 @@ impl ReadAndWrite for Node {
 
     async fn change_members(&self, change: MembersChange, call: Call) -> Result<(), Failure> {
         let kind = match change {
-            MembersChange::Add(member_address) => RequestKind::AddMember(member_address),
+            MembersChange::Add(member_address) => {
+                self.check_address_is_free(&member_address).await?;
+                RequestKind::AddMember(member_address)
+            }
             MembersChange::Remove(id) => RequestKind::RemoveMember(id),
         };
         self.change_members_in_turn(kind, call).await?.map_err(|failure| self.failure(failure))

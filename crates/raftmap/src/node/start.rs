@@ -50,6 +50,7 @@ impl Node {
         let (inbox, events) = Inbox::new(config.requests_max);
         let (ready, is_ready) = watch::channel(false);
         let (leader_sender, leader) = watch::channel(None);
+        let own = options.members.iter().find(|member| member.node == opened.identity.node()).cloned();
         let shared = connect(&config, options, &opened, inbox, is_ready, leader)?;
         let work = start_threads(&config, &shared, opened, events, Ready(ready), leader_sender)?;
         *shared.work.lock().unwrap_or_else(PoisonError::into_inner) = Some(work);
@@ -57,6 +58,9 @@ impl Node {
         let shared = Arc::new(shared);
         task::spawn(super::versioned::run_upkeep(Arc::downgrade(&shared)));
         task::spawn(super::repairs::run(Arc::downgrade(&shared)));
+        if let Some(own) = own {
+            task::spawn(super::addresses::publish(Arc::downgrade(&shared), own));
+        }
         Ok(Self { shared })
     }
 
@@ -89,7 +93,10 @@ fn connect(
         Some(trust) => (trust.security, trust.more_peer_listen),
         None => (security(config, identity)?, Vec::new()),
     };
-    let mut peers_config = peers_config(config, security, identity, replica.status().raft.damaged);
+    let own = options.members.iter().find(|member| member.node == identity.node());
+    let addresses = Arc::new(AddressBook::new(identity, own.cloned()));
+    let mut peers_config =
+        peers_config(config, security, identity, &addresses, replica.status().raft.damaged);
     if let Some(address) = options.redis_advertise {
         peers_config.redis_address = address;
     }
@@ -98,12 +105,16 @@ fn connect(
     let peers = runtimes
         .listen(address, peers_config, inbox.clone(), source)
         .map_err(|source| StartFailure::Listen { address, source })?;
+    peers.also_try(options.members.into_iter().map(|member| (member.node, member.peer_address)).collect());
     for address in more_addresses {
         runtimes.also_listen(address, &peers).map_err(|source| StartFailure::Listen { address, source })?;
     }
     Ok(Shared {
         identity: identity.clone(),
-        addresses: Arc::new(AddressBook::new(identity)),
+        cluster_name: cluster_name(config, identity),
+        key_counter: super::tallies::KeyCounter::new(),
+        backups: watch::Sender::default(),
+        addresses,
         limits: config.limits,
         entry_bytes_max: config.log.entry_bytes_max.saturating_sub(COMMAND_HEAD_BYTES),
         part_permits: Semaphore::new(PARTS_IN_FLIGHT_MAX),
@@ -144,8 +155,19 @@ fn security(config: &NodeConfig, identity: &Identity) -> Result<Security, StartF
     Ok(Security::tls_of_files(files, identity.node())?)
 }
 
-fn peers_config(config: &NodeConfig, security: Security, identity: &Identity, damaged: bool) -> PeersConfig {
-    let client_address = identity.own().map(|member| member.client_address.clone()).unwrap_or_default();
+fn cluster_name(config: &NodeConfig, identity: &Identity) -> String {
+    let certified = config.tls.as_ref().and_then(|files| Credentials::load(files).ok()?.identity().ok());
+    certified.map_or_else(|| format!("{:x}", identity.cluster() >> 64), |own| own.cluster.to_string())
+}
+
+fn peers_config(
+    config: &NodeConfig,
+    security: Security,
+    identity: &Identity,
+    addresses: &AddressBook,
+    damaged: bool,
+) -> PeersConfig {
+    let client_address = addresses.of(identity.node()).map(|own| own.client_address).unwrap_or_default();
     let redis_address = config
         .redis_listen
         .and_then(|listen| redis_servers::reachable_address(listen, &client_address))
@@ -158,7 +180,7 @@ fn peers_config(config: &NodeConfig, security: Security, identity: &Identity, da
         redis_address,
         etcd_url: etcd_url.unwrap_or_default(),
         damaged,
-        members: identity.addresses().map(|member| (member.node, member.peer_address.clone())).collect(),
+        members: addresses.peer_addresses(),
         security,
         limits: PeerLimits {
             snapshot_bytes_per_second: Some(config.snapshot_bytes_per_second).filter(|bytes| *bytes > 0),
@@ -194,7 +216,10 @@ fn start_threads(
         failstop: failstop.clone(),
         cancel: Mutex::default(),
     };
-    let own_addresses = identity.own().map(|own| format!("{},{}", own.peer_address, own.client_address));
+    let own_addresses = shared
+        .addresses
+        .of(identity.node())
+        .map(|own| format!("{},{}", own.peer_address, own.client_address));
     let handles = DriverHandles {
         tick: config.tick,
         log,

@@ -180,6 +180,12 @@ pub const MORE_METRICS: &[Metric] = &[
     ),
     counter("raftmap_repaired_values_total", &[], "Damaged values that were copied from another server"),
     gauge("raftmap_stuck", &[], "1: reads, the log or applying hang, or the disk has no room to catch up"),
+    gauge(
+        "raftmap_backup_timestamp_seconds",
+        &[],
+        "With scheduled backups: when the last one was written, in seconds since 1970; 0: never",
+    ),
+    counter("raftmap_backups_failed_total", &[], "Scheduled backups that have failed"),
 ];
 
 const fn counter(name: &'static str, labels: &'static [&'static str], help: &'static str) -> Metric {

@@ -11,4 +11,4 @@ pub mod traces;
 
 pub use self::metrics::memory_bytes;
 #[doc(hidden)]
-pub use self::stderr::write_last_line;
+pub use self::stderr::{copy_lines_to, write_last_line};

@@ -1,9 +1,11 @@
 //! Writes log lines to standard error, and drops them while nobody reads them. Otherwise, a full pipe would block the
 //! server.
 
+use std::fs::File;
 use std::io::{self, Write};
 use std::mem;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::sync::{Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::Duration;
 
 use rustix::event::{PollFd, PollFlags, Timespec, poll};
@@ -19,6 +21,13 @@ const LAST_LINE_TIMEOUT: Duration = Duration::from_secs(1);
 const CHUNK_BYTES: usize = 4096;
 
 static STDERR: Mutex<Stderr> = Mutex::new(Stderr { dropped: 0 });
+
+static COPIES: OnceLock<Vec<File>> = OnceLock::new();
+
+/// From now on, these files get all lines, too. Only the first call counts.
+pub fn copy_lines_to(files: Vec<File>) {
+    COPIES.get_or_init(|| files);
+}
 
 struct Stderr {
     /// Number of lines dropped since the last written one.
@@ -69,16 +78,25 @@ fn stderr() -> MutexGuard<'static, Stderr> {
 
 /// Writes `bytes`. Returns `false` if not all of them were written in time.
 fn write_all(bytes: &[u8], timeout: Duration) -> bool {
+    let copies = COPIES.get().into_iter().flatten().map(File::as_fd);
+    let outputs = [rustix::stdio::stderr()].into_iter().chain(copies);
+    outputs.filter(|output| !write_to(*output, bytes, timeout)).count() == 0
+}
+
+fn write_to(output: BorrowedFd<'_>, mut bytes: &[u8], timeout: Duration) -> bool {
     let timeout = Timespec::try_from(timeout).ok();
-    bytes.chunks(CHUNK_BYTES).all(|chunk| {
-        let stderr = rustix::stdio::stderr();
-        let ready = poll(&mut [PollFd::new(&stderr, PollFlags::OUT)], timeout.as_ref());
-        // If writing fails, there is no place to report it.
-        ready.is_ok_and(|ready| ready > 0) && {
-            let _failed = io::stderr().write_all(chunk);
-            true
+    while !bytes.is_empty() {
+        if !poll(&mut [PollFd::new(&output, PollFlags::OUT)], timeout.as_ref()).is_ok_and(|ready| ready > 0) {
+            return false;
         }
-    })
+        match rustix::io::retry_on_intr(|| rustix::io::write(output, &bytes[..bytes.len().min(CHUNK_BYTES)]))
+        {
+            Ok(written @ 1..) => bytes = &bytes[written..],
+            // There is no place to report it.
+            Ok(0) | Err(_) => break,
+        }
+    }
+    true
 }
 
 /// The format of log lines.

@@ -88,7 +88,12 @@ pub(super) async fn dial(net: &Net, peer: &Peer, rpc: Rpc) -> Result<PeerConnect
     let Some(dialed) = known else { return Err(broken("its address is not known yet".to_owned())) };
     // An address may belong to another server, so each attempt starts with the next address until the peer is found.
     let first = peer.first_address.fetch_add(1, Ordering::Relaxed);
-    let socket = reach::connect(&dialed, first).await.map_err(broken)?;
+    let other = net.other_addresses.get().and_then(|all| all.get(&peer.id)).filter(|_| rpc == Rpc::Stream);
+    let (dialed, nth_ip) = match other.filter(|other| **other != dialed) {
+        Some(other) => (if first.is_multiple_of(2) { other.clone() } else { dialed }, first / 2),
+        None => (dialed, first),
+    };
+    let socket = reach::connect(&dialed, nth_ip).await.map_err(broken)?;
     let address = socket.peer_addr().map_err(|error| broken(error.to_string()))?;
     // Messages are already batched, so the kernel must not wait for more.
     socket.set_nodelay(true).map_err(|error| broken(error.to_string()))?;

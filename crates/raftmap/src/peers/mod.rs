@@ -84,7 +84,7 @@ use self::snapshots::{CopyStatusSender, Fetch, FetchTarget, Pacer, SnapshotCache
 
 pub use self::events::{PeerInfo, Refusal, Room, SinkClosed};
 pub use self::hello::PROTOCOL;
-pub use self::joining::{DescribeCluster, ask_for_cluster};
+pub use self::joining::{DescribeCluster, answer_before_start, ask_for_cluster};
 pub use self::limits::PeerLimits;
 #[doc(hidden)]
 pub use self::link_ends::{Link, LinkReader, LinkWriter};
@@ -172,6 +172,7 @@ impl Peers {
             limits,
             peers: RwLock::default(),
             foreign: Mutex::default(),
+            other_addresses: OnceLock::new(),
             describe_cluster: OnceLock::new(),
             links: Mutex::default(),
             open_links: watch::Sender::default(),
@@ -276,6 +277,11 @@ impl Peers {
     /// it ends.
     pub fn copying(&self) -> watch::Receiver<Option<CopyStatus>> {
         self.net.copy.subscribe()
+    }
+
+    /// From now on, dials peers at these addresses and at their known ones in turn. Only the first call counts.
+    pub(crate) fn also_try(&self, addresses: BTreeMap<NodeId, String>) {
+        self.net.other_addresses.get_or_init(|| addresses);
     }
 
     /// Sets the addresses of the other servers, as `host:port`. Only these are dialed; host names are resolved again

@@ -38,6 +38,8 @@ pub(super) struct Net {
     pub(super) peers: RwLock<BTreeMap<NodeId, Arc<Peer>>>,
     /// The first few servers of other clusters that have sent a hello.
     pub(super) foreign: Mutex<BTreeSet<NodeId>>,
+    /// Further addresses of peers, from the operator. They may be newer or older than those in the log.
+    pub(super) other_addresses: OnceLock<BTreeMap<NodeId, String>>,
     pub(super) describe_cluster: OnceLock<DescribeCluster>,
     /// Takes the links that other servers open.
     pub(super) links: Mutex<Option<mpsc::Sender<Link>>>,

@@ -204,7 +204,7 @@ pub(super) async fn run_session(
         return false;
     }
     // New servers report themselves as damaged, too.
-    info!(peer = %peer.id, %address, version = info.version, level, may_vote = !damaged, "connected");
+    info!(peer = %peer.id, %address, version = info.version, feature_level = level, may_vote = !damaged, "connected");
 
     let session = Session { net, sink, peer, level, outbox: &outbox };
     let ended = session.run(&mut reader, &mut writer, &replaced, &mut trust).await;

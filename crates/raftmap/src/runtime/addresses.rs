@@ -11,16 +11,18 @@ use raftmap_state::MemberAddress;
 /// The addresses of servers: those in the log, else those in the data directory.
 pub(crate) struct AddressBook {
     initial: BTreeMap<NodeId, ServerAddresses>,
+    /// This server's addresses, if its operator has given them. They replace all others.
+    own: Option<ServerAddresses>,
     known: RwLock<BTreeMap<NodeId, ServerAddresses>>,
     /// The index of the entry that changed members or addresses last.
     index: AtomicU64,
 }
 
 impl AddressBook {
-    pub(crate) fn new(identity: &Identity) -> Self {
+    pub(crate) fn new(identity: &Identity, own: Option<ServerAddresses>) -> Self {
         let initial: BTreeMap<_, _> =
-            identity.addresses().map(|member| (member.node, member.clone())).collect();
-        Self { known: RwLock::new(initial.clone()), initial, index: AtomicU64::new(0) }
+            identity.addresses().chain(&own).map(|member| (member.node, member.clone())).collect();
+        Self { known: RwLock::new(initial.clone()), initial, own, index: AtomicU64::new(0) }
     }
 
     fn known(&self) -> RwLockReadGuard<'_, BTreeMap<NodeId, ServerAddresses>> {
@@ -33,6 +35,7 @@ impl AddressBook {
             let MemberAddress { node_id, peer_address, client_address, replaces: _ } = member_address.clone();
             (node_id, ServerAddresses { node: node_id, peer_address, client_address })
         }));
+        known.extend(self.own.iter().map(|own| (own.node, own.clone())));
         known.retain(|id, _| !removed.contains(id));
         *self.known.write().unwrap_or_else(PoisonError::into_inner) = known;
         self.index.store(index.0, Ordering::Relaxed);

@@ -57,8 +57,8 @@ pub enum NodeError {
     Expelled(String),
     /// The cluster knows this server with another data directory.
     #[error(
-        "{reason}: delete its data directory, start a server with the ID {new_id} in its place \
-         (docs/members.md, \"Replace a server\"), and run `raftmap member replace {id} {new_id}={addresses}`"
+        "{reason}: as an operator, run `raftmap member replace {id} {new_id}={addresses}`, and start the new server \
+         with an empty data directory (docs/recover.md, \"A lost disk\")"
     )]
     DataLost {
         /// Why the other servers refuse it.

@@ -81,7 +81,10 @@ pub(super) fn log_notice(notice: &Notice) {
             );
         }
         Notice::LevelRaised { level } => {
-            tracing::info!(level, "feature level raised: servers with an older version can no longer join");
+            tracing::info!(
+                feature_level = level,
+                "feature level raised: servers with an older version can no longer join"
+            );
         }
         Notice::Diverged { peer, index } => {
             tracing::error!(%peer, %index, "this server's data differs from the peer's: one of the two is wrong");

@@ -157,14 +157,14 @@ fn a_file_that_changes_during_the_restore_creates_no_data_directory() {
     let opened = Log::open(RealDisk, &fixture.data("data"), &LogOptions::default());
     assert!(matches!(opened.map(drop), Err(OpenError::InitCutShort(_))));
     fs::write(&fixture.file, file()).unwrap();
-    assert!(fixture.restore("data", 1).unwrap_err().to_string().contains("was interrupted here"));
+    fixture.restore("data", 1).expect("a repeat replaces what is left");
 }
 
 #[test]
 fn unusable_backups_are_refused() {
     let fixture = Fixture::new();
     for (group, applied, part) in
-        [(GroupId(2), true, "from Raft group 2"), (GroupId::DEFAULT, false, "use `raftmap init`")]
+        [(GroupId(2), true, "from Raft group 2"), (GroupId::DEFAULT, false, "start an empty cluster")]
     {
         let mut machine = StateMachine::open(MemoryEngine::new(), group).unwrap();
         if applied {

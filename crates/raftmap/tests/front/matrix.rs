@@ -166,6 +166,7 @@ enum Call {
     Members,
     Status,
     Overview,
+    Summary,
     AddMember,
     RemoveMember,
     Backup,
@@ -181,6 +182,7 @@ fn calls() -> Vec<(String, Call, Needs)> {
         ("Members", Call::Members, Needs::Authentication),
         ("Status", Call::Status, Needs::Authentication),
         ("Overview", Call::Overview, Needs::Authentication),
+        ("Summary", Call::Summary, Needs::Authentication),
         ("AddMember", Call::AddMember, Needs::Admin),
         ("RemoveMember", Call::RemoveMember, Needs::Admin),
         ("Backup", Call::Backup, Needs::Admin),
@@ -337,6 +339,10 @@ async fn ask(clients: &Clients, call: Call) -> Result<Vec<Bytes>, Failed> {
         Call::Members => cluster.members(v1::MembersRequest::default()).await.map(drop)?,
         Call::Status => cluster.status(v1::StatusRequest::default()).await.map(drop)?,
         Call::Overview => console.overview(v1::OverviewRequest::default()).await.map(drop)?,
+        Call::Summary => {
+            let contents = v1::ContentsClient::new(clients.transport.0.clone(), clients.transport.1.clone());
+            contents.summary(v1::SummaryRequest::default()).await.map(drop)?;
+        }
         Call::AddMember => cluster.add_member(v1::AddMemberRequest::default()).await.map(drop)?,
         Call::RemoveMember => cluster.remove_member(v1::RemoveMemberRequest::default()).await.map(drop)?,
         Call::Backup => {

@@ -12,11 +12,12 @@ use raftmap_proto::v1::failure::Code;
 
 use crate::support::{Certificates, Clients, Connection, TestServer, code, failure, put, soon};
 
-const SERVICES: [&str; 7] = [
+const SERVICES: [&str; 8] = [
     "raftmap.v1.Map",
     "raftmap.v1.LargeKeys",
     "raftmap.v1.Cluster",
     "raftmap.v1.Console",
+    "raftmap.v1.Contents",
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",
     "grpc.reflection.v1alpha.ServerReflection",

@@ -92,12 +92,12 @@ pub(super) async fn report<T>(mut settings: watch::Receiver<T>, expiry_of: fn(&T
                 .set(not_after as f64);
             match Notice::of(not_after, now) {
                 Some(Notice::Expired) => {
-                    error!(certificate, "a certificate has expired: replace its file, see `raftmap certs`");
+                    error!(certificate, "a certificate has expired: replace its file (docs/recover.md)");
                 }
                 Some(Notice::Expires(days)) => {
                     warn!(
                         certificate,
-                        days, "a certificate expires soon: replace its file, see `raftmap certs`"
+                        days, "a certificate expires soon: replace its file (docs/recover.md)"
                     );
                 }
                 None => {}

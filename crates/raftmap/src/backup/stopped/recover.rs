@@ -3,11 +3,15 @@
 use std::path::Path;
 
 use raftmap_client::with_causes;
-use raftmap_log::{LogEnd, LogError, LogOptions, RealDisk, fence};
+use raftmap_log::{LogEnd, LogError, LogOptions, RealDisk, RestoredFrom, ServerAddresses, fence};
 use raftmap_raft::{LogIndex, LogPosition, Membership, NodeId, Term};
-use raftmap_state::{Discarded, DiskEngine, DiskOptions, Loss, SnapshotError, StateError, StateMachine};
+use raftmap_state::{
+    Discarded, DiskEngine, DiskOptions, Loss, MemberAddress, OfNewCluster, SnapshotError, StateError,
+    StateMachine,
+};
 
 use super::{NoState, Stopped, StoppedError, losses, verify_files};
+use crate::backup::generation::{GenerationError, starting_revision};
 use crate::backup::{BackupHeader, BackupParts, BackupReader, BackupSummary, Origin, OutFile, OutFileError};
 
 /// Size of the log entries that are applied at a time.
@@ -28,6 +32,7 @@ pub struct Survivor {
     pub members: Membership,
     /// Descriptions of all problems.
     pub wrong: Vec<String>,
+    addresses: Option<ServerAddresses>,
 }
 
 /// Why saving the data failed.
@@ -99,10 +104,16 @@ impl Survivor {
                 None
             }
         };
+        let (node, mut addresses) = (examination.identity.node(), examination.identity.own().cloned());
         let applied = match stopped.state_and_engine() {
             Ok((machine, engine)) => {
                 // A damaged file is only reported, because the rows may still be readable.
                 wrong.extend(verify_files(&engine));
+                let (_, published) = machine.reader().member_addresses().unwrap_or_default();
+                let own = published.into_iter().find(|member| member.node_id == node);
+                if let Some(MemberAddress { peer_address, client_address, .. }) = own {
+                    addresses = Some(ServerAddresses { node, peer_address, client_address });
+                }
                 Some(machine.applied())
             }
             // No state machine exists yet, because all entries are still in the log.
@@ -114,7 +125,7 @@ impl Survivor {
                 None
             }
         };
-        let mut survivor = Self { stopped, term, log, applied, reaches: None, members, wrong };
+        let mut survivor = Self { stopped, term, log, applied, reaches: None, members, wrong, addresses };
         survivor.reaches = survivor.last_recoverable();
         Ok(survivor)
     }
@@ -156,6 +167,25 @@ impl Survivor {
         self.stopped.examination.identity.cluster()
     }
 
+    /// Whether the server ran in place of etcd.
+    #[doc(hidden)]
+    pub fn has_etcd_trust(&self) -> bool {
+        self.stopped.examination.identity.has_etcd_trust()
+    }
+
+    /// The last known addresses of the server.
+    #[doc(hidden)]
+    pub fn addresses(&self) -> Option<&ServerAddresses> {
+        self.addresses.as_ref()
+    }
+
+    /// The last entry that the server is known to have applied, in memory or on disk.
+    #[doc(hidden)]
+    pub fn served(&self) -> LogPosition {
+        let both = self.applied.into_iter().chain(self.stopped.examination.applied);
+        both.max_by_key(|position| position.index).unwrap_or_default()
+    }
+
     /// Why no server can start on this directory any more, if it is fenced.
     pub fn fenced(&self) -> Option<&str> {
         self.stopped.examination.fenced.as_deref()
@@ -188,12 +218,34 @@ impl Survivor {
         Ok((self.save(out, written, Some(&mut lost))?, lost))
     }
 
-    fn save(
-        mut self,
-        mut out: OutFile,
-        mut written: impl FnMut(u64),
+    /// Creates the state machine of a new cluster in the new directory `state`, as a restore of this server's backup
+    /// would. Also returns a sentence about each damaged key.
+    ///
+    /// # Errors
+    /// Fails if data cannot be read or written. The data directory is unchanged.
+    #[doc(hidden)]
+    pub fn write_state(&mut self, state: &Path) -> Result<(RestoredFrom, Vec<String>), RecoverError> {
+        let last = self.reaches.unwrap_or_default();
+        let nothing =
+            |error: GenerationError| RecoverError::Nothing { node: self.node(), reason: error.to_string() };
+        let position = LogPosition { index: starting_revision(last.index, None).map_err(nothing)?, ..last };
+        let fresh = DiskEngine::fresh(state, DiskOptions::default()).map_err(StateError::from)?;
+        let ingest = fresh.ingest();
+        let mut reader =
+            BackupReader::new(OfNewCluster::new(ingest.map_err(StateError::from)?, position.index));
+        let mut lost = Vec::new();
+        self.read_all(Some(&mut lost), |part| Ok(reader.feed(part)?))?;
+        let (summary, install) = reader.finish()?;
+        drop(install.finish()?);
+        Ok((RestoredFrom { position, digest: summary.digest }, lost))
+    }
+
+    /// Applies the whole log, and passes the parts of a backup to `take`.
+    fn read_all(
+        &mut self,
         lost: Option<&mut Vec<String>>,
-    ) -> Result<BackupSummary, RecoverError> {
+        mut take: impl FnMut(&[u8]) -> Result<(), RecoverError>,
+    ) -> Result<(), RecoverError> {
         let node = self.node();
         let nothing = |reason: String| RecoverError::Nothing { node, reason };
         let Some(reaches) = self.reaches else { return Err(nothing(self.wrong.join("; "))) };
@@ -213,26 +265,38 @@ impl Survivor {
         }
         let snapshot = machine.reader().snapshot()?;
         let header = BackupHeader::of(snapshot.header(), Origin::Survivor, self.cluster(), node);
-        // The data is verified while it is written, so that errors are found now, not during a restore.
-        let mut reader = BackupReader::new(Discarded);
-        for part in BackupParts::new(&header, &snapshot) {
-            let part = part?;
-            reader.feed(&part)?;
-            out.write(&part)?;
-            written(part.len() as u64);
-        }
-        let (summary, _) = reader.finish()?;
+        BackupParts::new(&header, &snapshot).try_for_each(|part| take(&part?))?;
         if let Some(lost) = lost {
             // A restore discards the history.
             let kept =
                 losses(&engine)?.into_iter().filter(|loss| matches!(loss, Loss::Key(..) | Loss::Element(..)));
             lost.extend(kept.map(|loss| format!("{loss} is damaged, and is saved as zeros: set it again")));
         }
+        Ok(())
+    }
+
+    fn save(
+        mut self,
+        mut out: OutFile,
+        mut written: impl FnMut(u64),
+        lost: Option<&mut Vec<String>>,
+    ) -> Result<BackupSummary, RecoverError> {
+        // The data is verified while it is written, so that errors are found now, not during a restore.
+        let mut reader = BackupReader::new(Discarded);
+        self.read_all(lost, |part| {
+            reader.feed(part)?;
+            out.write(part)?;
+            written(part.len() as u64);
+            Ok(())
+        })?;
+        let (summary, _) = reader.finish()?;
         out.sync()?;
         let reason = format!(
-            "`raftmap recover` saved the data of server {node} (revision {}, xxh3 {:032x}); use the cluster \
+            "`raftmap recover` saved the data of server {} (revision {}, xxh3 {:032x}); use the cluster \
              that was restored from that file",
-            header.position.index, summary.digest
+            self.node(),
+            summary.header.position.index,
+            summary.digest
         );
         fence(&RealDisk, self.dir(), &reason)?;
         out.commit()?;

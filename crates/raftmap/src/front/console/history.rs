@@ -98,7 +98,10 @@ fn sample(
         reads: clamped(now.reads.saturating_sub(before.reads)),
         read_us,
         leads,
-        lags: others.map(|member| v1::Lag { id: member.id, entries: member.lag }).collect(),
+        lags: others
+            .filter(|member| crate::api::has_responded(member))
+            .map(|member| v1::Lag { id: member.id, entries: member.lag })
+            .collect(),
     };
     Some((sample, now))
 }
@@ -114,7 +117,7 @@ mod tests {
     fn status(commit_index: u64, leads: bool) -> v1::StatusResponse {
         let state = if leads { v1::member_status::State::LEADER } else { v1::member_status::State::FOLLOWER };
         let own = v1::MemberStatus { id: 1, commit_index, state: state.into(), ..Default::default() };
-        let other = v1::MemberStatus { id: 2, lag: 5, ..Default::default() };
+        let other = v1::MemberStatus { id: 2, lag: 5, last_log_index: 95, ..Default::default() };
         v1::StatusResponse { answered_by: 1, members: vec![own, other], ..Default::default() }
     }
 

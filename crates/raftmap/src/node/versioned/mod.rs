@@ -1,5 +1,6 @@
 //! Access to the [versioned map](raftmap_state::versioned), for the port that etcd's clients use. It checks no rights.
 
+mod changes;
 mod feed;
 mod shared;
 mod space;

@@ -13,6 +13,9 @@ import { lookNow, onStatus, state } from './watch.js';
 
 const EVENTS_SHOWN = 6;
 
+/** An older count of keys is shown with its age. */
+const COUNT_RECENT_MS = 5000;
+
 /** The fields that are shown for a server, in order. `null`: unknown to this server. */
 const FACTS = [
   ['Term', (member) => number(member.term)],
@@ -60,6 +63,7 @@ export function start() {
 function draw() {
   const { view, phase } = state;
   drawHeadline();
+  setText(byId('summary'), state.summary ? summaryText(state.summary) : '');
   drawRefusal();
   byId('cluster-seen').hidden = !view;
   if (view) {
@@ -104,6 +108,17 @@ function drawHeadline() {
   }
   parts.push(`Seen from server ${view.by}.`);
   setText(byId('subline'), parts.join(' '));
+}
+
+/** What the cluster stores, in a sentence. */
+function summaryText({ cluster, keys, keysAgeMs = 0, bytes = 0, backupEveryMs, backupAgeMs, backupFailure }) {
+  const age = Number(keysAgeMs) >= COUNT_RECENT_MS ? ` ${uptime(Number(keysAgeMs))} ago` : '';
+  const count = keys === undefined ? 'keys not counted yet' : counted(Number(keys), 'key', 'keys') + age;
+  const parts = [`Cluster ${cluster}: ${count}, ${size(Number(bytes))} on disk.`];
+  if (backupAgeMs !== undefined) parts.push(`This server's last backup is ${uptime(Number(backupAgeMs))} old.`);
+  else if (backupEveryMs) parts.push('This server has no backup yet.');
+  if (backupFailure) parts.push(`Its last attempt has failed: ${backupFailure}.`);
+  return parts.join(' ');
 }
 
 function drawRefusal() {

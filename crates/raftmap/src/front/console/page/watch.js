@@ -7,6 +7,7 @@ import { Failure } from './failure.js';
 const EVERY_MS = 1000;
 const TIMEOUT_MS = 2500;
 const PAUSE_MAX_MS = 5000;
+const SUMMARY_EVERY_MS = 5000;
 
 /** The period that the graphs cover. */
 export const HISTORY_MS = 15 * 60_000;
@@ -14,13 +15,14 @@ export const HISTORY_MS = 15 * 60_000;
 /**
  * The latest state. `phase`: `starting`, `fine`, `silent` (no response), `unauthenticated`, `denied`. `view`: the last
  * known state of the cluster; `seenAt`: its time. `since`: when the phase started. `histories`: measurements of the
- * servers since the previous request, `{ id, samples }`.
+ * servers since the previous request, `{ id, samples }`. `summary`: what the server of this page stores.
  */
-export const state = { phase: 'starting', since: Date.now(), view: null, seenAt: 0, histories: [], failure: null, retryAt: 0 };
+export const state = { phase: 'starting', since: Date.now(), view: null, summary: null, seenAt: 0, histories: [], failure: null, retryAt: 0 };
 
 const listeners = [];
 let wake = () => {};
 let failures = 0;
+let summarizeAt = 0;
 /** Whether the server has an older version that only reports its own status. */
 let isAlone = false;
 
@@ -53,6 +55,7 @@ async function look() {
     const options = { timeoutMs: TIMEOUT_MS };
     const historyMs = state.seenAt === 0 ? HISTORY_MS : Math.min(HISTORY_MS, Date.now() - state.seenAt + 2 * EVERY_MS);
     const [servers, members] = await Promise.all([askAll(historyMs, options), call('Cluster/Members', {}, options)]);
+    summarize(options);
     const now = Date.now();
     state.view = viewOf(servers.map(({ status }) => status), members);
     state.seenAt = now;
@@ -72,9 +75,19 @@ async function look() {
     else {
       // This user must not see earlier data any more.
       state.view = null;
+      state.summary = null;
       enter('denied');
     }
   }
+}
+
+/** Nothing waits for this: counting keys can take a while, and older servers cannot. */
+function summarize(options) {
+  if (Date.now() < summarizeAt) return;
+  summarizeAt = Date.now() + SUMMARY_EVERY_MS;
+  call('Contents/Summary', {}, options).catch(() => null).then((summary) => {
+    state.summary = summary;
+  });
 }
 
 function enter(phase) {

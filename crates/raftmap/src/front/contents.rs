@@ -1,0 +1,45 @@
+//! Implements the service `Contents`.
+
+use std::pin::pin;
+
+use connectrpc::{RequestContext, ServiceRequest, ServiceResult};
+use raftmap_proto::v1;
+
+use super::calls::caller_rights;
+use super::convert;
+use super::meters::Kind;
+use super::service::Service;
+use crate::api::ReadAndWrite;
+
+#[allow(refining_impl_trait, reason = "the responses are plain messages")]
+impl<N: ReadAndWrite> v1::Contents for Service<N> {
+    async fn summary(
+        &self,
+        ctx: RequestContext,
+        request: ServiceRequest<'_, v1::SummaryRequest>,
+    ) -> ServiceResult<v1::SummaryResponse> {
+        let arrival = &self.0.arrival(&ctx, request.request_id);
+        let call = async {
+            let request_id = convert::call(request.request_id.to_owned(), arrival)?.request_id;
+            let summary = self.0.node.authorize(caller_rights(&ctx)).summary().await?;
+            Ok(v1::SummaryResponse { request_id, ..summary })
+        };
+        self.0.unary(Kind::Summary, &ctx, request.request_id, arrival, pin!(call)).await
+    }
+
+    async fn change_etcd(
+        &self,
+        ctx: RequestContext,
+        request: ServiceRequest<'_, v1::ChangeEtcdRequest>,
+    ) -> ServiceResult<v1::ChangeEtcdResponse> {
+        let arrival = &self.0.arrival(&ctx, request.request_id);
+        let message = request.to_owned_message();
+        let call = async {
+            let call = convert::call(message.request_id.clone(), arrival)?;
+            let request_id = call.request_id.clone();
+            let response = self.0.node.authorize(caller_rights(&ctx)).change_etcd(message, call).await?;
+            Ok(v1::ChangeEtcdResponse { request_id, ..response })
+        };
+        self.0.unary(Kind::ChangeEtcd, &ctx, request.request_id, arrival, pin!(call)).await
+    }
+}

@@ -1,0 +1,106 @@
+//! Writes backups into a folder at an interval.
+
+use std::convert::Infallible;
+use std::io;
+use std::num::NonZeroUsize;
+use std::path::PathBuf;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+use futures::StreamExt;
+use metrics::{counter, gauge};
+use tokio::sync::{mpsc, oneshot};
+
+use super::Node;
+use super::tallies::Backups;
+use crate::api::Call;
+use crate::backup::BackupFolder;
+
+/// A failed backup is repeated after this time, if the interval is longer.
+const RETRY_AFTER: Duration = Duration::from_secs(600);
+const START_TIMEOUT: Duration = Duration::from_secs(60);
+
+/// Where and how often a server writes backups.
+#[derive(Clone, Debug)]
+pub struct BackupSchedule {
+    /// The folder. It is created if its parent exists.
+    pub folder: PathBuf,
+    /// The time from the end of a backup to the start of the next.
+    pub every: Duration,
+    /// How many backups to keep.
+    pub kept: NonZeroUsize,
+    /// A backup fails after this time, because it keeps old data on the disk.
+    pub time_max: Duration,
+}
+
+impl Node {
+    /// Writes backups until the future is dropped.
+    #[doc(hidden)]
+    pub async fn back_up_regularly(&self, schedule: &BackupSchedule) -> Infallible {
+        let (folder, failures) = (
+            BackupFolder::new(schedule.folder.clone(), self.identity()),
+            counter!("raftmap_backups_failed_total"),
+        );
+        failures.increment(0);
+        self.report_backups(Backups { every: schedule.every, last: None, failure: None });
+        let found = folder.clone();
+        let last = on_own_thread(move || Ok(found.last_time())).await.ok().flatten();
+        let mut backups = Backups { every: schedule.every, last, failure: None };
+        let mut pause = backups.age().map_or(Duration::ZERO, |age| schedule.every.saturating_sub(age));
+        loop {
+            self.report_backups(backups.clone());
+            tokio::time::sleep(pause).await;
+            match self.back_up(folder.clone(), schedule).await {
+                Ok(()) => {
+                    (backups.last, backups.failure, pause) = (Some(SystemTime::now()), None, schedule.every)
+                }
+                Err(error) => {
+                    tracing::error!(%error, folder = %schedule.folder.display(), "the scheduled backup has failed");
+                    failures.increment(1);
+                    (backups.failure, pause) = (Some(error.to_string()), schedule.every.min(RETRY_AFTER));
+                }
+            }
+        }
+    }
+
+    fn report_backups(&self, backups: Backups) {
+        let since_epoch = backups.last.and_then(|last| last.duration_since(UNIX_EPOCH).ok());
+        gauge!("raftmap_backup_timestamp_seconds").set(since_epoch.unwrap_or_default().as_secs() as f64);
+        self.shared.backups.send_replace(backups);
+    }
+
+    async fn back_up(&self, folder: BackupFolder, schedule: &BackupSchedule) -> io::Result<()> {
+        drop(self.shared.ready.clone().wait_for(|is_ready| *is_ready).await);
+        let call = Call { request_id: String::new(), deadline: Instant::now() + START_TIMEOUT, trace: None };
+        let mut backup = self.begin_backup(call).await.map_err(|failure| io::Error::other(failure.reason))?;
+        // The folder may be on the disk of the data. It must then leave room for writes until somebody notices.
+        let space = self.replica_status().await.ok().and_then(|status| status.space);
+        let free_bytes_min = space.map_or(0, |space| space.required_bytes().saturating_mul(2));
+        let ((sender, mut parts), kept) = (mpsc::channel(1), schedule.kept.get());
+        let read = async move {
+            while let Some(part) = backup.parts.next().await
+                && sender.send(part.map_err(|failure| io::Error::other(failure.reason))).await.is_ok()
+            {
+            }
+        };
+        let write = on_own_thread(move || {
+            let (path, summary) =
+                folder.write(std::iter::from_fn(|| parts.blocking_recv()), free_bytes_min)?;
+            tracing::info!(file = %path.display(), keys = summary.keys, bytes = summary.bytes, "backup written");
+            folder
+                .prune(&path, kept)
+                .unwrap_or_else(|error| tracing::warn!(%error, "cannot delete old backups"));
+            Ok(())
+        });
+        let both = tokio::time::timeout(schedule.time_max, futures::future::join(read, write)).await;
+        both.map_err(|_| io::Error::other("it has exceeded backup-minutes-max"))?.1
+    }
+}
+
+/// The folder may be on a network disk that hangs. A shutdown does not wait for this thread.
+async fn on_own_thread<T: Send + 'static>(
+    work: impl FnOnce() -> io::Result<T> + Send + 'static,
+) -> io::Result<T> {
+    let (sender, result) = oneshot::channel();
+    std::thread::Builder::new().name("raftmap-backup".to_owned()).spawn(move || drop(sender.send(work())))?;
+    result.await.map_err(io::Error::other)?
+}
