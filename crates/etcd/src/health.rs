@@ -54,6 +54,23 @@ fn checks_at(path: &str) -> Option<&'static [&'static str]> {
     }
 }
 
+/// The response to a probe before the node has started.
+pub(crate) fn page_while_starting(path: &str) -> Option<Response<ReplyBody>> {
+    const REASON: &str = "the member is starting: see its log";
+    let (status, content_type, text) = match path {
+        "/health" => {
+            let (status, body) = health::page(Err(REASON.to_owned()));
+            (status, JSON, body.into())
+        }
+        _ if path.starts_with("/livez") => (StatusCode::OK, TEXT, "ok\n".into()),
+        _ if path.starts_with("/readyz") || path == "/metrics" => {
+            (StatusCode::SERVICE_UNAVAILABLE, TEXT, REASON.into())
+        }
+        _ => return None,
+    };
+    Some(ReplyBody::whole(status, content_type, text))
+}
+
 pub(crate) fn not_found() -> Response<ReplyBody> {
     ReplyBody::whole(
         StatusCode::NOT_FOUND,

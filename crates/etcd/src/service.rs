@@ -102,7 +102,10 @@ async fn admit(
     if call.is_gzip && has_stream && call.format == Format::Json {
         return Err(Error::unsupported("a stream of JSON cannot be compressed"));
     }
-    if !matches!(route.method, Method::Authenticate | Method::HealthCheck | Method::HealthWatch) {
+    // As in etcd 3.7. Start scripts ask whether they have to log in.
+    let is_public = route.method == Method::AuthStatus && call.shared.users.is_some();
+    if !is_public && !matches!(route.method, Method::Authenticate | Method::HealthCheck | Method::HealthWatch)
+    {
         auth::identify(call, &request.headers).await?;
     }
     if call.requires_leader && !call.shared.becomes_ready().await {

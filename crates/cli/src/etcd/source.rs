@@ -42,6 +42,7 @@ pub(crate) struct Source<'a> {
 /// The state of the source at one revision.
 #[derive(Clone, Copy)]
 pub(crate) struct Snapshot {
+    pub(crate) cluster_id: u64,
     pub(crate) revision: i64,
     pub(crate) keys: u64,
 }
@@ -146,7 +147,8 @@ async fn snapshot(etcd: &Connection) -> Result<Snapshot, ConnectError> {
     let count =
         RangeRequest { key: ALL_KEYS, range_end: ALL_KEYS, count_only: true, ..RangeRequest::default() };
     let counted = etcd.kv.range(count).await?.into_owned();
-    Ok(Snapshot { revision: counted.header.revision, keys: counted.count.cast_unsigned() })
+    let (cluster_id, revision) = (counted.header.cluster_id, counted.header.revision);
+    Ok(Snapshot { cluster_id, revision, keys: counted.count.cast_unsigned() })
 }
 
 /// The limit of the next page, after one with this many keys and bytes.

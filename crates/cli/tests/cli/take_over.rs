@@ -185,6 +185,16 @@ fn a_repeat_finishes_a_killed_run_and_never_makes_the_source_writable() {
 }
 
 #[test]
+fn a_take_over_of_another_etcd_is_refused_and_keeps_the_keys_of_the_first() {
+    let (setup, (_other_server, other)) = (Setup::new(), server_with_etcd_port(&[]));
+    setup.take_over(&[], |_, _| {}).text();
+    let proxy = EtcdProxy::before(&other.address);
+    let error = proxy.run(import(&setup.server, &proxy.address).arg("--take-over"), |_, _| {}).failure(1);
+    assert!(error.contains("the map etcd is in use") && !proxy.has_alarm(), "{error}");
+    setup.assert_taken_over();
+}
+
+#[test]
 fn a_write_to_the_map_fails_the_take_over() {
     let setup = Setup::new();
     let write = |_| {

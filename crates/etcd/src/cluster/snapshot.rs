@@ -39,7 +39,7 @@ pub(crate) async fn save(
     if is_local {
         if !call.shared.node.has_replayed_log().await? {
             let reason = "this member has no leader, and a snapshot would lack writes from before its restart: start \
-                          the other members, or stop this one and run `raftmap recover DATA-DIR/member/raftmap`";
+                          the other members, or restart this one with --force-new-cluster (docs/recover.md)";
             return Err(Error { status: Status::FailedPrecondition, ..Error::invalid(reason) });
         }
         tracing::warn!("there is no leader: the snapshot may lack the latest writes");

@@ -3,14 +3,16 @@
 use std::sync::Arc;
 
 use metrics::{
-    Counter, CounterFn, Gauge, Histogram, HistogramFn, Key, KeyName, Label, Metadata, Recorder, SharedString,
-    Unit,
+    Counter, CounterFn, Gauge, GaugeFn, Histogram, HistogramFn, Key, KeyName, Label, Metadata, Recorder,
+    SharedString, Unit,
 };
 
 /// raftmap's name, etcd's name, and its label for the other server.
-const ALIASES: [(&str, &str, Option<&str>); 6] = [
+const ALIASES: [(&str, &str, Option<&str>); 8] = [
     ("raftmap_log_write_seconds", "etcd_disk_wal_fsync_duration_seconds", None),
     ("raftmap_apply_seconds", "etcd_disk_backend_commit_duration_seconds", None),
+    ("raftmap_etcd_revision", "etcd_debugging_mvcc_current_revision", None),
+    ("raftmap_etcd_compacted_revision", "etcd_debugging_mvcc_compact_revision", None),
     ("raftmap_peer_sent_bytes_total", "etcd_network_peer_sent_bytes_total", Some("To")),
     ("raftmap_peer_received_bytes_total", "etcd_network_peer_received_bytes_total", Some("From")),
     ("raftmap_peer_dials_failed_total", "etcd_network_peer_sent_failures_total", Some("To")),
@@ -40,6 +42,20 @@ impl CounterFn for Both<Counter> {
     }
 }
 
+impl GaugeFn for Both<Gauge> {
+    fn increment(&self, value: f64) {
+        self.0.iter().for_each(|gauge| gauge.increment(value));
+    }
+
+    fn decrement(&self, value: f64) {
+        self.0.iter().for_each(|gauge| gauge.decrement(value));
+    }
+
+    fn set(&self, value: f64) {
+        self.0.iter().for_each(|gauge| gauge.set(value));
+    }
+}
+
 impl HistogramFn for Both<Histogram> {
     fn record(&self, value: f64) {
         self.0.iter().for_each(|histogram| histogram.record(value));
@@ -66,7 +82,9 @@ impl<R: Recorder> Recorder for WithAliases<R> {
     }
 
     fn register_gauge(&self, key: &Key, metadata: &Metadata<'_>) -> Gauge {
-        self.0.register_gauge(key, metadata)
+        let own = self.0.register_gauge(key, metadata);
+        let Some(alias) = alias(key) else { return own };
+        Gauge::from_arc(Arc::new(Both([own, self.0.register_gauge(&alias, metadata)])))
     }
 
     fn register_histogram(&self, key: &Key, metadata: &Metadata<'_>) -> Histogram {

@@ -19,6 +19,7 @@ pub(crate) struct CallMeters {
 struct MethodMeters {
     labels: [(&'static str, &'static str); 3],
     started: Counter,
+    requests: Counter,
     succeeded: Counter,
     /// Only for calls with one response.
     seconds: Option<Histogram>,
@@ -38,6 +39,11 @@ impl MethodMeters {
         Self {
             labels,
             started: counter!("grpc_server_started_total", &labels),
+            requests: counter!(
+                "etcd_server_client_requests_total",
+                "client_api_version" => "unknown",
+                "type" => if kind == "unary" { "unary" } else { "stream" },
+            ),
             succeeded: handled(&labels, "OK".to_owned()),
             seconds: (kind == "unary").then(|| histogram!("grpc_server_handling_seconds", &labels)),
             sent_bytes: counter!("etcd_network_client_grpc_sent_bytes_total"),
@@ -68,6 +74,7 @@ impl CallMeters {
     pub(crate) fn start(&self, method: Method) -> Measured {
         let meters = Arc::clone(&self.methods[method as usize]);
         meters.started.increment(1);
+        meters.requests.increment(1);
         Measured { meters, started_at: Some(Instant::now()) }
     }
 }

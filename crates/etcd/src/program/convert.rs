@@ -37,8 +37,15 @@ pub(super) const BY_SNAPSHOT: &str = "start etcd again, stop its clients, run `e
 const BATCH_ITEMS: usize = 4096;
 const BATCH_BYTES: usize = 1 << 20;
 
-/// Builds the state machine in `state`, and then the data directory `target` with it.
-pub(super) fn run(database: &File, segments: &[PathBuf], state: &Path, target: &Path) -> io::Result<()> {
+/// Builds the state machine in `state`, and then the data directory `target` with it. `is_forced`: the operator has
+/// given up what only other members have.
+pub(super) fn run(
+    database: &File,
+    segments: &[PathBuf],
+    is_forced: bool,
+    state: &Path,
+    target: &Path,
+) -> io::Result<()> {
     let in_file = |name: &Path| {
         let name = name.file_name().unwrap_or_default().display().to_string();
         move |error: io::Error| {
@@ -56,7 +63,7 @@ pub(super) fn run(database: &File, segments: &[PathBuf], state: &Path, target: &
     let in_database = in_file(Path::new("db"));
     let bolt = Bolt::open(database.try_clone()?).map_err(&in_database)?;
     let contents = Contents::read(&bolt).map_err(&in_database)?;
-    let identity = identity(&wal, &contents)?;
+    let identity = identity(&wal, &contents, is_forced)?;
     tracing::info!("converting the database of etcd");
 
     let engine = DiskEngine::open(state, DiskOptions::default()).map_err(io::Error::other)?;
@@ -77,7 +84,7 @@ pub(super) fn run(database: &File, segments: &[PathBuf], state: &Path, target: &
 }
 
 /// The identity of the member whose files these are, if they hold everything that its cluster has acknowledged.
-fn identity(wal: &Wal, contents: &Contents) -> io::Result<Identity> {
+fn identity(wal: &Wal, contents: &Contents, is_forced: bool) -> io::Result<Identity> {
     let refuse =
         |reason: &str| Err(io::Error::other(format!("{reason}; nothing was changed; {BY_SNAPSHOT}")));
     let Some(own) =
@@ -88,7 +95,7 @@ fn identity(wal: &Wal, contents: &Contents) -> io::Result<Identity> {
     match wal.restored_members() {
         Some(count) if count == contents.members.len() as u64 => {}
         Some(_) => return refuse("it was restored by a version of etcd before 3.5"),
-        None if contents.members.len() > 1 => {
+        None if contents.members.len() > 1 && !is_forced => {
             return refuse("it is from a member of an etcd cluster, and may lack what other members have");
         }
         None if wal.last_change > contents.applied_index => {

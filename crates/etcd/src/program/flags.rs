@@ -1,7 +1,7 @@
 //! Every flag of etcd 3.4 to 3.7, and what it does here. In the lists, a flag with `?` is a switch.
 
 /// They do what they do in etcd.
-const HONORED: &str = "name data-dir config-file version? help? h? \
+const HONORED: &str = "name data-dir config-file version? help? h? force-new-cluster? \
     listen-client-urls listen-client-http-urls listen-peer-urls listen-metrics-urls advertise-client-urls \
     initial-advertise-peer-urls initial-cluster initial-cluster-state initial-cluster-token strict-reconfig-check? \
     heartbeat-interval election-timeout max-request-bytes max-txn-ops max-learners max-concurrent-streams \
@@ -34,28 +34,26 @@ const WITHOUT_EFFECT: &str = "snapshot-count snapshot-catchup-entries max-snapsh
     cluster-active-size cluster-remove-delay cluster-sync-interval config force? max-result-buffer \
     max-retry-attempts peer-election-timeout peer-heartbeat-interval retry-interval snapshot? v? vv?";
 
-/// They are errors, unless they have the value that turns them off.
-const REFUSED: [(&str, Refusal); 7] = [
-    (
-        "force-new-cluster?",
-        Refusal {
-            off: "false",
-            instead: "run `raftmap recover DATA-DIR/member/raftmap`, and restore its backup with `raftmap restore --as-etcd`",
-        },
-    ),
-    (
-        "discovery discovery-srv discovery-endpoints discovery-token",
-        Refusal { off: "", instead: "list the members in --initial-cluster" },
-    ),
+/// They ask for what raftmap lacks, unless they have the value that turns them off. The member starts without it, and
+/// logs this.
+const LACKING: [(&str, Lack); 5] = [
+    (DISCOVERY, Lack { off: "", instead: "a member without data needs the members in --initial-cluster" }),
     (
         "enable-v2? experimental-enable-v2v3",
-        Refusal { off: "false", instead: "only version 3 of the API is served" },
+        Lack { off: "false", instead: "calls of version 2 of the API are refused" },
     ),
-    ("proxy", Refusal { off: "off", instead: "use `grpc-proxy` of etcd's own program" }),
-    ("wal-dir", Refusal { off: "", instead: "the log is in the data directory" }),
-    ("host-whitelist", Refusal { off: "*", instead: "calls of browsers are always refused" }),
-    ("enable-log-rotation?", Refusal { off: "false", instead: "use logrotate with copytruncate" }),
+    (
+        "wal-dir",
+        Lack { off: "", instead: "the log is in the data directory; only a conversion reads etcd's" },
+    ),
+    ("host-whitelist", Lack { off: "*", instead: "calls of browsers are always refused" }),
+    ("enable-log-rotation?", Lack { off: "false", instead: "use logrotate with copytruncate" }),
 ];
+
+pub(super) const DISCOVERY: &str = "discovery discovery-srv discovery-endpoints discovery-token";
+
+/// A start without it would make a member of a machine that is not meant to store data.
+const PROXY: Lack = Lack { off: "off", instead: "use `grpc-proxy` of etcd's own program" };
 
 /// Older versions have these with the prefix `experimental-`.
 const ONCE_EXPERIMENTAL: &str = "max-learners watch-progress-notify-interval peer-skip-client-san-verification \
@@ -84,11 +82,12 @@ pub struct OtherFlag<'a> {
 pub(super) enum Effect {
     Honored,
     None,
-    Refused(Refusal),
+    Lacking(Lack),
+    Refused(Lack),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Refusal {
+pub(super) struct Lack {
     pub(super) off: &'static str,
     pub(super) instead: &'static str,
 }
@@ -102,7 +101,8 @@ fn listed(names: &'static str, effect: Effect) -> impl Iterator<Item = Flag> {
 }
 
 fn all() -> impl Iterator<Item = Flag> {
-    let refused = REFUSED.into_iter().flat_map(|(names, refusal)| listed(names, Effect::Refused(refusal)));
+    let lacking = LACKING.into_iter().flat_map(|(names, lack)| listed(names, Effect::Lacking(lack)));
+    let refused = lacking.chain(listed("proxy", Effect::Refused(PROXY)));
     listed(HONORED, Effect::Honored).chain(listed(WITHOUT_EFFECT, Effect::None)).chain(refused)
 }
 
@@ -117,16 +117,14 @@ pub(super) fn find(name: &str) -> Option<Flag> {
 pub(super) fn help() -> String {
     let lines =
         |names| listed(names, Effect::None).map(|flag| format!("  --{}\n", flag.name)).collect::<String>();
-    let refused: String = REFUSED
-        .iter()
-        .map(|(names, refusal)| format!("{}      {}\n", lines(names), refusal.instead))
-        .collect();
+    let explained = |(names, lack): (_, Lack)| format!("{}      {}\n", lines(names), lack.instead);
+    let (refused, lacking) = (explained(("proxy", PROXY)), LACKING.map(explained).concat());
     format!(
         "Runs a raftmap server in place of etcd.\n\n\
          Usage: etcd [FLAGS]\n       raftmap etcd [FLAGS]\n\n\
          The variable ETCD_DATA_DIR sets --data-dir, and so on. With --config-file, only that file sets etcd's flags.\n\
          Flags that etcd once had with the prefix experimental- can have it here, too.\n\n\
-         Refused:\n{refused}\nAccepted, but without effect:\n{}\nAs in etcd:\n{}",
+         Refused:\n{refused}\nAccepted, but not supported:\n{lacking}\nAccepted, but without effect:\n{}\nAs in etcd:\n{}",
         lines(WITHOUT_EFFECT),
         lines(HONORED),
     )

@@ -7,7 +7,7 @@ use raftmap_log::Identity;
 use super::settings::Initial;
 use crate::url::Url;
 
-fn hash(bytes: &[u8]) -> u64 {
+pub(super) fn hash(bytes: &[u8]) -> u64 {
     u64::from_be_bytes(
         *digest(&SHA1_FOR_LEGACY_USE_ONLY, bytes).as_ref().first_chunk().expect("a hash has 20 bytes"),
     )

@@ -18,6 +18,7 @@ pub(super) struct Given {
 impl Given {
     /// Reads Go's syntax: one or two dashes, and the value after `=` or, except for a switch, in the next argument.
     pub(super) fn of_arguments(arguments: &[String], others: &[OtherFlag<'_>]) -> Result<Self, String> {
+        let arguments = arguments.strip_suffix(&["--".to_owned()]).unwrap_or(arguments);
         let (mut given, mut rest) = (Self::default(), arguments.iter());
         while let Some(argument) = rest.next() {
             let Some(text) = argument.strip_prefix("--").or_else(|| argument.strip_prefix('-')) else {
@@ -95,23 +96,26 @@ impl Given {
         Ok(())
     }
 
-    /// Fails if a refused flag is set. Returns the flags without effect.
-    pub(super) fn check_effects(&self) -> Result<Vec<&'static str>, String> {
+    /// Fails if a refused flag is set, and warns of unsupported ones. Returns the flags without effect.
+    pub(super) fn check_effects(&mut self) -> Result<Vec<&'static str>, String> {
         let mut without_effect = Vec::new();
         for (flag, value) in self.values.values() {
             match flag.effect {
                 Effect::Honored => {}
-                Effect::Refused(refusal) if *value != refusal.off => {
-                    return Err(format!("--{} is not supported: {}", flag.name, refusal.instead));
+                Effect::Refused(lack) if *value != lack.off => {
+                    return Err(format!("--{} is not supported: {}", flag.name, lack.instead));
                 }
-                Effect::None | Effect::Refused(_) => without_effect.push(flag.name),
+                Effect::Lacking(lack) if *value != lack.off => {
+                    self.warnings.push(format!("--{} is not supported: {}", flag.name, lack.instead));
+                }
+                Effect::None | Effect::Lacking(_) | Effect::Refused(_) => without_effect.push(flag.name),
             }
         }
         Ok(without_effect)
     }
 
     pub(super) fn text(&self, name: &str) -> Option<&str> {
-        debug_assert_eq!(flags::find(name).map(|flag| flag.effect), Some(Effect::Honored), "{name}");
+        debug_assert!(flags::find(name).is_some_and(|flag| flag.effect != Effect::None), "{name}");
         self.values.get(name).map(|(_, value)| value.as_str())
     }
 
@@ -140,6 +144,27 @@ impl Given {
             let number = text.parse().ok().filter(|number| range.contains(number));
             number.ok_or_else(|| format!("use a number from {} to {}", range.start(), range.end()))
         })
+    }
+
+    /// Like [`Self::number`], for a flag with which etcd starts whatever its number. Outside of `range`, 0 means the
+    /// default, and another number the nearest end.
+    pub(super) fn nearest(
+        &self,
+        name: &str,
+        default: u32,
+        range: RangeInclusive<u32>,
+        warnings: &mut Vec<String>,
+    ) -> Result<u32, String> {
+        let set: u64 = self
+            .parse(name, &default.to_string(), |text| text.parse().map_err(|_| "use a number".to_owned()))?;
+        let nearest = match u32::try_from(set).unwrap_or(u32::MAX) {
+            0 if !range.contains(&0) => default,
+            set => set.clamp(*range.start(), *range.end()),
+        };
+        if u64::from(nearest) != set {
+            warnings.push(format!("--{name} is {set}, and counts as {nearest}"));
+        }
+        Ok(nearest)
     }
 
     /// The value for one of some words, in any letter case.
@@ -200,13 +225,12 @@ mod tests {
             ("--auto-tls true", "after `=`"),
             ("--auto-tls=yes", "true or false"),
             ("grpc-proxy start", "etcd's own program"),
-            ("--force-new-cluster", "raftmap recover"),
             ("--proxy=on", "--proxy is not supported"),
         ] {
-            let error = of(arguments).and_then(|given| given.check_effects()).unwrap_err();
+            let error = of(arguments).and_then(|mut given| given.check_effects()).unwrap_err();
             assert!(error.contains(expected), "{arguments}: {error}");
         }
-        let given = of("--proxy off --enable-v2=false --wal-dir= --snapshot-count 10 --name a").unwrap();
+        let mut given = of("--proxy off --enable-v2=false --wal-dir= --snapshot-count 10 --name a").unwrap();
         assert_eq!(given.check_effects().unwrap(), ["enable-v2", "proxy", "snapshot-count"]);
     }
 }

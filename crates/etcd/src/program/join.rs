@@ -14,11 +14,15 @@ use serde::{Deserialize, Serialize};
 
 use super::found::{addresses, incarnation};
 use super::settings::Initial;
+use super::standing::Standing;
 use crate::cluster::members;
 use crate::shared::Shared;
 use crate::url::Url;
 
 /// How long the other members may take to respond, and to learn of this one.
+/// How the error begins if the cluster was asked, and has not taken this member.
+pub const CANNOT_JOIN: &str = "cannot join the cluster";
+
 const TIMEOUT: Duration = Duration::from_secs(30);
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_AFTER: Duration = Duration::from_millis(200);
@@ -31,6 +35,16 @@ pub(super) struct Description {
     /// Whether a majority has confirmed one since the question.
     pub(super) has_leader: bool,
     members: Vec<Member>,
+    #[serde(default)]
+    pub(super) standing: Option<Standing>,
+}
+
+impl Description {
+    /// What a member says while it waits on a copy of its directory.
+    pub(super) fn of_copy(standing: Option<Standing>) -> Bytes {
+        let description = Self { identity: String::new(), has_leader: false, members: Vec::new(), standing };
+        serde_json::to_vec(&description).unwrap_or_default().into()
+    }
 }
 
 #[derive(Debug, Deserialize, Serialize)]
@@ -41,13 +55,17 @@ struct Member {
     addresses: Vec<String>,
 }
 
-pub(super) fn describer(shared: &Arc<Shared>) -> DescribeCluster {
+/// `of_copy`: how this member has started, if on a copy. Other copies need to hear the same until there is a leader.
+pub(super) fn describer(shared: &Arc<Shared>, of_copy: Option<Standing>) -> DescribeCluster {
     let shared = Arc::downgrade(shared);
-    Box::new(move || describe(shared.clone()).boxed())
+    Box::new(move || describe(shared.clone(), of_copy).boxed())
 }
 
-async fn describe(shared: Weak<Shared>) -> Result<Bytes, String> {
+async fn describe(shared: Weak<Shared>, of_copy: Option<Standing>) -> Result<Bytes, String> {
     let shared = shared.upgrade().ok_or("it is stopping")?;
+    let raft = shared.node.replica_status().await.map_err(|failure| failure.reason)?.raft;
+    let standing =
+        of_copy.filter(|standing| standing.is_unchanged(&raft)).or_else(|| Standing::of_running(&raft));
     let members =
         members::all(&shared).await.map_err(|error| error.to_string())?.into_iter().map(|member| Member {
             id: member.id,
@@ -63,6 +81,7 @@ async fn describe(shared: Weak<Shared>) -> Result<Bytes, String> {
         identity: shared.node.identity().to_text(),
         has_leader: shared.is_ready() && shared.node.confirm_read(call).await.is_ok(),
         members: members.collect(),
+        standing,
     };
     serde_json::to_vec(&description).map(Bytes::from).map_err(|error| error.to_string())
 }
@@ -92,6 +111,9 @@ pub(super) async fn existing_cluster(
         let mut reasons = String::new();
         for url in &others {
             let found = ask(security, &url.address, &own[0].address).await.and_then(|description| {
+                if description.members.is_empty() {
+                    return Err("it has not started yet".to_owned());
+                }
                 let is_own = |member: &Member| {
                     own.iter()
                         .any(|url| member.addresses.iter().any(|it| it.eq_ignore_ascii_case(&url.address)))
@@ -108,12 +130,15 @@ pub(super) async fn existing_cluster(
                 ))
             });
             match found {
-                Ok((place, description)) => return identity(&description, &description.members[place]),
+                Ok((place, description)) => {
+                    let identity = identity(&description, &description.members[place]);
+                    return identity.map_err(|reason| format!("{CANNOT_JOIN}: {reason}"));
+                }
                 Err(reason) => reasons += &format!("; {url}: {reason}"),
             }
         }
         if Instant::now() >= deadline {
-            return Err(format!("cannot join the cluster{reasons}"));
+            return Err(format!("{CANNOT_JOIN}{reasons}"));
         }
         tokio::time::sleep(RETRY_AFTER).await;
     }

@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::os::fd::AsFd;
 use std::os::unix::fs::FileTypeExt;
 
 use raftmap::front::{Entrance, Listener, Security};
@@ -134,6 +135,19 @@ impl Bound {
             Listener::Tcp(listener) => listener.local_addr().ok(),
             Listener::Unix(_) => None,
         })
+    }
+
+    /// Another handle of the same socket.
+    pub(super) fn try_clone(&self) -> std::io::Result<Self> {
+        let listener = match &self.listener {
+            Listener::Tcp(it) => {
+                Listener::Tcp(TcpListener::from_std(it.as_fd().try_clone_to_owned()?.into())?)
+            }
+            Listener::Unix(it) => {
+                Listener::Unix(UnixListener::from_std(it.as_fd().try_clone_to_owned()?.into())?)
+            }
+        };
+        Ok(Self { listener, ..*self })
     }
 
     /// `tls` must be there if a URL has such a scheme.

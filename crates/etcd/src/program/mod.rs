@@ -4,21 +4,25 @@
 //! |---|---|
 //! | `flags`, `given`, `yaml`, `values` | what each flag does, and how the command line, variables and a file set it |
 //! | `settings` | the checked settings |
-//! | `tls`, `verify` | etcd's kind of trust |
-//! | `directory`, `origin` | the data directory, and whether it is a copy |
-//! | `found`, `join`, `convert` | three ways to a first data directory: a new cluster, a running one, or etcd's files |
-//! | `listen`, `server`, `tasks` | what a node needs before it starts, its ports, and their work in the background |
+//! | `tls`, `verify`, `lenient` | etcd's kind of trust |
+//! | `directory`, `origin`, `standing` | the data directory, whether it is a copy, and whether that may start |
+//! | `found`, `join`, `convert`, `force` | four ways to a data directory: a new cluster, a running one, etcd's files, or a survivor's |
+//! | `listen`, `starting`, `server`, `tasks` | what a node needs before it starts, its ports, and their work in the background |
 
 mod convert;
 mod directory;
 mod flags;
+mod force;
 mod found;
 mod given;
 mod join;
+mod lenient;
 mod listen;
 mod origin;
 mod server;
 mod settings;
+mod standing;
+mod starting;
 mod tasks;
 mod tls;
 mod values;
@@ -28,9 +32,10 @@ mod yaml;
 use std::fs::File;
 use std::io::Read;
 
-pub use self::directory::DATA_DIRECTORY;
+pub use self::directory::{DATA_DIRECTORY, mark_as_used};
 pub use self::flags::OtherFlag;
 use self::given::Given;
+pub use self::join::CANNOT_JOIN;
 pub use self::server::{Ports, Prepared, Stopped};
 pub use self::settings::{LogOutput, Logs, Settings};
 use crate::shared::ETCD_VERSION;

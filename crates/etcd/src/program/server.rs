@@ -12,9 +12,9 @@ use raftmap::{Node, NodeConfig, NodeOptions, ReadAndWrite, peers};
 
 use super::directory::Directory;
 use super::listen::{self, Bound};
-use super::origin::Origin;
+use super::origin::{Origin, Start};
 use super::settings::{Retention, Settings};
-use super::{found, join, tasks};
+use super::{found, join, starting, tasks};
 use crate::auth::ReplicatedUsers;
 use crate::service::{Monitoring, Service};
 use crate::shared::{ETCD_VERSION, Kind, Shared};
@@ -29,6 +29,7 @@ pub struct Prepared {
     client_tls: Option<Security>,
     directory: Arc<Directory>,
     origin: Origin,
+    start: Start,
 }
 
 /// The open ports of a server.
@@ -97,17 +98,23 @@ impl Prepared {
             (Bound::all(&listen.client_urls).await?, Bound::all(&listen.metrics_urls).await?);
         drop(Bound::all(&listen.peer_urls).await?);
 
-        let directory = prepare(settings, &security).await?;
-        let origin = Origin::of(&directory.own())
-            .map_err(|error| format!("cannot read {}: {error}", directory.own().display()))?;
-        let may_be_old_copy = origin.may_be_old_copy(&security, &own.peer_urls[0].address).await;
         let mut addresses =
             listen.peer_urls.iter().map(listen::socket_address).collect::<Result<Vec<_>, _>>()?;
         addresses.sort();
         addresses.dedup();
+        let start = async {
+            let directory = prepare(settings, &security).await?;
+            let origin = Origin::of(&directory.own())
+                .map_err(|error| format!("cannot read {}: {error}", directory.own().display()))?;
+            let start = origin.wait(&directory, &security, (&addresses, &own.peer_urls[0].address)).await?;
+            Ok::<_, String>((directory, origin, start))
+        };
+        let sockets: Vec<_> = clients.iter().chain(&monitoring).collect();
+        let (directory, origin, start) = starting::meanwhile(&sockets, client_tls.as_ref(), start).await?;
+        let may_be_old_copy = matches!(start, Start::Repaired);
         (config.data_dir, config.peer_listen) = (directory.own(), addresses.remove(0));
         options.etcd_trust = Some(EtcdTrust { security, more_peer_listen: addresses, may_be_old_copy });
-        Ok(Self { clients, monitoring, client_tls, directory, origin })
+        Ok(Self { clients, monitoring, client_tls, directory, origin, start })
     }
 
     /// The first TCP address for clients.
@@ -131,7 +138,7 @@ impl Prepared {
         config: ClientPortConfig,
         cores: NonZeroUsize,
     ) -> Result<Ports, String> {
-        let Self { clients, monitoring, client_tls, directory, origin } = self;
+        let Self { clients, monitoring, client_tls, directory, origin, start } = self;
         let config = ClientPortConfig { streams_max: settings.streams_max, ..config };
         let users = Arc::new(ReplicatedUsers::new(node.clone(), settings.login, cores));
         let shared = Arc::new(Shared::new(
@@ -140,7 +147,8 @@ impl Prepared {
             Some(Arc::clone(&users)),
             &config,
         ));
-        node.describe_cluster_with(join::describer(&shared));
+        let of_copy = if let Start::Together(standing) = start { Some(standing) } else { None };
+        node.describe_cluster_with(join::describer(&shared, of_copy));
         shared.spawn(tasks::record_origin(Arc::clone(&shared), origin));
         shared.spawn(tasks::watch_peers(Arc::clone(&shared)));
         if let Retention::Revisions(kept) = settings.retention {
@@ -193,10 +201,27 @@ impl Ports {
 
 /// Returns the data directory, with data that a node can start on.
 async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<Directory>, String> {
-    let directory = Arc::new(Directory::lock(&settings.data_dir)?);
+    let directory = Arc::new(Directory::lock(settings)?);
     let existing = Arc::clone(&directory);
-    if !tokio::task::spawn_blocking(move || existing.prepare()).await.map_err(|error| error.to_string())?? {
+    let forced_at = settings.forces_new_cluster.then(|| settings.own.peer_urls[0].address.clone());
+    let prepare_existing = move || {
+        let has_data = existing.prepare()?;
+        forced_at
+            .filter(|_| has_data)
+            .map_or(Ok(()), |address| existing.force_new_cluster(&address))
+            .map(|()| has_data)
+    };
+    if !tokio::task::spawn_blocking(prepare_existing).await.map_err(|error| error.to_string())?? {
         let (initial, name) = (settings.initial.as_ref().map_err(String::clone)?, &settings.own.name);
+        if let Some(folder) = directory.data_beside().filter(|_| !initial.exists) {
+            return Err(format!(
+                "{} has the data of a member, but not where it belongs: correct --data-dir, or move it away to start without data",
+                folder.display()
+            ));
+        }
+        if settings.forces_new_cluster {
+            tracing::warn!("--force-new-cluster has found no data in {}", settings.data_dir.display());
+        }
         let identity = match initial.exists {
             true => join::existing_cluster(initial, name, security).await?,
             false => found::new_cluster(initial, name)?,

@@ -9,7 +9,7 @@ use raftmap::NodeConfig;
 use super::given::Given;
 use super::listen::{self, Listen};
 use super::tls::TlsSettings;
-use super::values;
+use super::{flags, values};
 use crate::auth::LoginSettings;
 use crate::shared::{Own, STREAMS_MAX};
 use crate::url::Url;
@@ -27,6 +27,9 @@ pub struct Settings {
     pub(super) warnings: Vec<String>,
     pub(super) without_effect: Vec<&'static str>,
     pub(super) data_dir: PathBuf,
+    /// Where etcd had its log, if not in the data directory.
+    pub(super) wal_dir: Option<PathBuf>,
+    pub(super) forces_new_cluster: bool,
     pub(super) own: Own,
     pub(super) listen: Listen,
     pub(super) tls: TlsSettings,
@@ -50,6 +53,8 @@ pub struct Logs {
     pub is_json: bool,
     /// Where to.
     pub output: LogOutput,
+    /// Where else.
+    pub copies: Vec<LogOutput>,
 }
 
 /// Where logs go.
@@ -85,7 +90,7 @@ impl Settings {
     pub(super) fn of(mut given: Given) -> Result<Self, String> {
         let without_effect = given.check_effects()?;
         let (mut warnings, listen) = (std::mem::take(&mut given.warnings), Listen::of(&given)?);
-        let own = own(&given, &listen)?;
+        let own = own(&given, &listen, &mut warnings)?;
         let ms = |name, default| {
             given.number(name, default, 1..=50_000).map(|ms| Duration::from_millis(ms.into()))
         };
@@ -99,13 +104,20 @@ impl Settings {
             data_dir: given
                 .text("data-dir")
                 .map_or_else(|| format!("{}.etcd", own.name).into(), PathBuf::from),
+            wal_dir: given.text("wal-dir").map(PathBuf::from),
+            forces_new_cluster: given.is_on("force-new-cluster"),
             tls: TlsSettings::of(&given, &listen, &mut warnings)?,
             initial: initial(&given, &own),
             heartbeat,
             election_timeout,
-            request_bytes_max: given.number("max-request-bytes", 3 << 19, 1..=REQUEST_BYTES_MAX)? as usize,
-            streams_max: given.number("max-concurrent-streams", STREAMS_MAX, 1..=u32::MAX)?,
-            retention: retention(&given)?,
+            request_bytes_max: given.nearest(
+                "max-request-bytes",
+                3 << 19,
+                1..=REQUEST_BYTES_MAX,
+                &mut warnings,
+            )? as usize,
+            streams_max: given.nearest("max-concurrent-streams", STREAMS_MAX, 1..=u32::MAX, &mut warnings)?,
+            retention: retention(&given, &mut warnings)?,
             login: login(&given, &mut warnings)?,
             own,
             listen,
@@ -125,7 +137,7 @@ impl Settings {
     }
 }
 
-fn own(given: &Given, listen: &Listen) -> Result<Own, String> {
+fn own(given: &Given, listen: &Listen, warnings: &mut Vec<String>) -> Result<Own, String> {
     let is_listening_elsewhere =
         given.text("listen-client-urls").is_some() && given.text("advertise-client-urls").is_none();
     let client_urls = match is_listening_elsewhere {
@@ -136,15 +148,17 @@ fn own(given: &Given, listen: &Listen) -> Result<Own, String> {
         Some(_) => given.parse("initial-advertise-peer-urls", "", listen::peer_urls)?,
         None => listen::reachable(&listen.peer_urls),
     };
-    let progress_interval = given.parse("watch-progress-notify-interval", "0", values::duration)?;
+    let progress_interval = given.parse("watch-progress-notify-interval", "0", |text| {
+        values::duration(if text.starts_with('-') { "0" } else { text })
+    })?;
     Ok(Own {
         name: given.text("name").unwrap_or("default").to_owned(),
         client_urls,
         peer_urls,
         has_peer_tls: listen.has_peer_tls(),
-        learners_max: given.number("max-learners", 1, 0..=1000)? as usize,
+        learners_max: given.nearest("max-learners", 1, 0..=1000, warnings)? as usize,
         checks_changes: given.text("strict-reconfig-check") != Some("false"),
-        txn_operations_max: given.number("max-txn-ops", 128, 1..=u32::MAX)? as usize,
+        txn_operations_max: given.nearest("max-txn-ops", 128, 1..=u32::MAX, warnings)? as usize,
         progress_interval: match progress_interval {
             Duration::ZERO => Duration::from_secs(600),
             interval => interval.max(Duration::from_millis(100)),
@@ -153,6 +167,11 @@ fn own(given: &Given, listen: &Listen) -> Result<Own, String> {
 }
 
 fn initial(given: &Given, own: &Own) -> Result<Initial, String> {
+    if let Some(name) = flags::DISCOVERY.split(' ').find(|name| given.text(name).is_some()) {
+        return Err(format!(
+            "--{name} is not supported: remove it, and list the members in --initial-cluster"
+        ));
+    }
     let mut urls: BTreeMap<String, String> = BTreeMap::new();
     for member in given.list("initial-cluster") {
         let (name, url) = member
@@ -193,14 +212,20 @@ fn initial(given: &Given, own: &Own) -> Result<Initial, String> {
     })
 }
 
-fn retention(given: &Given) -> Result<Retention, String> {
+fn retention(given: &Given, warnings: &mut Vec<String>) -> Result<Retention, String> {
     let counts_revisions =
         given.choice("auto-compaction-mode", "periodic", &[("periodic", false), ("revision", true)])?;
     given.parse("auto-compaction-retention", "0", |text| match (text.parse::<u32>(), counts_revisions) {
         (Ok(0), _) => Ok(Retention::All),
         (Ok(count), true) => Ok(Retention::Revisions(count.into())),
         (Ok(hours), false) => Ok(Retention::Time(Duration::from_secs(3600 * u64::from(hours.min(1 << 20))))),
-        (Err(_), true) => Err("use a number of revisions".to_owned()),
+        // etcd keeps as many revisions as the duration has nanoseconds.
+        (Err(_), true) => values::duration(text).map(|_| {
+            warnings.push(
+                "nothing is compacted: by revision, --auto-compaction-retention must be a number".to_owned(),
+            );
+            Retention::All
+        }),
         (Err(_), false) => Ok(match values::duration(text)? {
             Duration::ZERO => Retention::All,
             time => Retention::Time(time.max(Duration::from_secs(1))),
@@ -212,7 +237,7 @@ fn login(given: &Given, warnings: &mut Vec<String>) -> Result<LoginSettings, Str
     let options = given.list("auth-token");
     let token_ttl = match options.first().map(String::as_str) {
         None | Some("simple") => {
-            Duration::from_secs(given.number("auth-token-ttl", 300, 1..=u32::MAX)?.into())
+            Duration::from_secs(given.nearest("auth-token-ttl", 300, 1..=u32::MAX, warnings)?.into())
         }
         Some("jwt") => {
             warnings.push("of --auth-token, only ttl has an effect: tokens are signed with a key that the cluster keeps".to_owned());
@@ -221,7 +246,11 @@ fn login(given: &Given, warnings: &mut Vec<String>) -> Result<LoginSettings, Str
         }
         Some(_) => return Err("--auth-token must start with simple or jwt".to_owned()),
     };
-    let bcrypt_cost = given.number("bcrypt-cost", 10, 4..=31)?;
+    // The nearest cost would make passwords weak, or a login take days.
+    let bcrypt_cost = given.number("bcrypt-cost", 10, 4..=31).unwrap_or_else(|reason| {
+        warnings.push(format!("{reason}; it counts as 10"));
+        10
+    });
     let extends_tokens = options.first().is_none_or(|kind| kind != "jwt");
     Ok(LoginSettings {
         by_certificate: given.is_on("client-cert-auth"),
@@ -237,24 +266,28 @@ fn logs(given: &Given) -> Result<Logs, String> {
         ("info", "info"),
         ("warn", "warn"),
         ("error", "error"),
+        ("dpanic", "error"),
         ("panic", "error"),
         ("fatal", "error"),
     ];
     let output = |name: String| match &*name {
         "default" | "stderr" | "systemd/journal" => LogOutput::Stderr,
         "stdout" => LogOutput::Stdout,
-        _ => LogOutput::File(name.into()),
+        _ => LogOutput::File(name.strip_prefix("file://").unwrap_or(&name).into()),
     };
-    let mut outputs: Vec<_> =
-        [given.list("log-outputs"), given.list("log-output")].concat().into_iter().map(output).collect();
-    outputs.dedup();
-    if outputs.len() > 1 {
-        return Err("--log-outputs can have only one output".to_owned());
+    let mut outputs = Vec::new();
+    for output in [given.list("log-outputs"), given.list("log-output")].concat().into_iter().map(output) {
+        if !outputs.contains(&output) {
+            outputs.push(output);
+        }
     }
+    // The others get copies of what is written to standard error.
+    outputs.sort_by_key(|output| *output == LogOutput::Stderr);
     Ok(Logs {
         level: given.choice("log-level", if given.is_on("debug") { "debug" } else { "info" }, &levels)?,
         is_json: given.choice("log-format", "json", &[("json", true), ("console", false)])?,
         output: outputs.pop().unwrap_or(LogOutput::Stderr),
+        copies: outputs,
     })
 }
 
@@ -296,16 +329,35 @@ mod tests {
     }
 
     #[test]
+    fn what_etcd_starts_with_is_at_most_a_warning() {
+        for (arguments, expected) in [
+            ("--max-request-bytes 104857600", "counts as 33554432"),
+            ("--auth-token-ttl 0", "counts as 300"),
+            ("--bcrypt-cost 99", "counts as 10"),
+            ("--auto-compaction-mode revision --auto-compaction-retention 1h", "nothing is compacted"),
+            ("--enable-v2", "version 2 of the API are refused"),
+            ("--host-whitelist a,b", "browsers"),
+            ("--discovery-srv example.org", "a member without data"),
+            (
+                "--cert-file a --key-file b --client-cert-auth --listen-client-urls https://127.0.0.1:1",
+                "every client",
+            ),
+        ] {
+            let warnings = of(arguments).unwrap().warnings.join("\n");
+            assert!(warnings.contains(expected), "{arguments}: {warnings}");
+        }
+    }
+
+    #[test]
     fn settings_that_cannot_work_are_refused() {
         for (arguments, expected) in [
-            ("--max-request-bytes 33554433", "from 1 to 33554432"),
+            ("--max-request-bytes much", "use a number"),
+            ("--discovery-srv example.org", "list the members"),
             ("--election-timeout 400", "5 times"),
             ("--listen-client-urls http://etcd.example:2379", "IP address"),
             ("--listen-client-urls https://127.0.0.1:2379", "--cert-file"),
             ("--listen-peer-urls http://127.0.0.1:1,https://127.0.0.1:2", "same scheme"),
             ("--cert-file a", "--key-file"),
-            ("--cert-file a --key-file b --client-cert-auth", "--trusted-ca-file"),
-            ("--peer-cert-file a --peer-key-file b --peer-cert-allowed-cn c", "--peer-trusted-ca-file"),
             ("--cipher-suites AES", "cipher suite"),
             ("--tls-min-version TLS1.3 --tls-max-version TLS1.2", "no version"),
             ("--initial-cluster a=http://127.0.0.1:1", "no member with the --name"),

@@ -20,6 +20,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, RootCertStore, ServerConfig, SupportedProtocolVersion};
 
 use super::given::Given;
+use super::lenient::{Lenient, may_sign};
 use super::listen::Listen;
 use super::verify::{Allowed, OfMember, Restricted, revoked_serials};
 use crate::certificate;
@@ -53,6 +54,9 @@ struct Port {
     own: Option<Pair>,
     /// With it, callers need a certificate.
     ca: Option<PathBuf>,
+    /// Whether callers need a certificate although there is no CA, so that all are rejected.
+    lacks_ca: bool,
+    is_for_clients: bool,
     crl: Option<PathBuf>,
     allowed: Allowed,
 }
@@ -113,8 +117,10 @@ impl Port {
         is_used: bool,
     ) -> Result<Option<Self>, String> {
         let path = |name: &str| given.text(name).map(PathBuf::from);
-        let port = Self {
-            own: Pair::of(given, prefix)?,
+        let mut port = Self {
+            lacks_ca: false,
+            is_for_clients: prefix.is_empty(),
+            own: if is_used { Pair::of(given, prefix)? } else { None },
             ca: path(&format!("{prefix}trusted-ca-file")),
             crl: path(crl),
             allowed: Allowed { names, hosts: given.list(hosts) },
@@ -122,7 +128,9 @@ impl Port {
         let is_restricted = given.is_on(&format!("{prefix}client-cert-auth"))
             || port.crl.is_some()
             || !port.allowed.is_everyone();
-        if is_restricted && port.ca.is_none() && (is_used || port.own.is_some()) {
+        port.lacks_ca = is_restricted && port.ca.is_none();
+        // etcd would accept the certificates of all public CAs. A member without peers could not serve anybody.
+        if port.lacks_ca && is_used && !port.is_for_clients {
             return Err(format!(
                 "the certificates of callers can only be checked with --{prefix}trusted-ca-file"
             ));
@@ -144,21 +152,33 @@ impl Port {
         Ok(Restricted { inner, revoked, allowed: self.allowed.clone() })
     }
 
+    fn verifier(&self, provider: &Arc<CryptoProvider>) -> Result<Arc<dyn ClientCertVerifier>, String> {
+        let (mut roots, trusted) = match &self.ca {
+            Some(ca) => (roots(ca)?, certificates(ca).map_err(|error| error.to_string())?),
+            None if self.lacks_ca => (root_of_nobody()?, Vec::new()),
+            None => return Ok(WebPkiClientVerifier::no_client_auth()),
+        };
+        if self.is_for_clients {
+            // webpki takes any root as a CA, and needs at least one.
+            let signers = trusted.iter().filter(|it| certificate::parse(it).is_some_and(|it| may_sign(&it)));
+            roots = RootCertStore::empty();
+            if let (0, _) = roots.add_parsable_certificates(signers.cloned()) {
+                roots = root_of_nobody()?;
+            }
+        }
+        let strict = WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(provider)).build();
+        let strict = strict.map_err(|error| error.to_string())?;
+        let inner = if self.is_for_clients { Arc::new(Lenient { strict, trusted }) } else { strict };
+        Ok(Arc::new(self.restricted(inner)?))
+    }
+
     fn listener(
         &self,
         own: &Pair,
         provider: &Arc<CryptoProvider>,
         versions: &[&'static SupportedProtocolVersion],
     ) -> Result<ServerSettings, String> {
-        let verifier: Arc<dyn ClientCertVerifier> = match &self.ca {
-            None => WebPkiClientVerifier::no_client_auth(),
-            Some(ca) => {
-                let inner =
-                    WebPkiClientVerifier::builder_with_provider(roots(ca)?.into(), Arc::clone(provider))
-                        .build();
-                Arc::new(self.restricted(inner.map_err(|error| error.to_string())?)?)
-            }
-        };
+        let verifier = self.verifier(provider)?;
         let mut config = own.load(|chain, key| {
             let builder =
                 ServerConfig::builder_with_provider(Arc::clone(provider)).with_protocol_versions(versions)?;
@@ -200,6 +220,13 @@ fn roots(path: &Path) -> Result<RootCertStore, String> {
     }
 }
 
+/// A CA whose key is thrown away.
+fn root_of_nobody() -> Result<RootCertStore, String> {
+    let made = rcgen::generate_simple_self_signed([]).map_err(|error| error.to_string())?;
+    let mut roots = RootCertStore::empty();
+    roots.add(made.cert.into()).map(|()| roots).map_err(|error| error.to_string())
+}
+
 impl TlsSettings {
     pub(super) fn of(given: &Given, listen: &Listen, warnings: &mut Vec<String>) -> Result<Self, String> {
         let client = Port::of(
@@ -217,6 +244,12 @@ impl TlsSettings {
         )?;
         if peer.as_ref().is_none_or(|peer| peer.ca.is_none()) {
             warnings.push("peers are not authenticated: anyone who reaches --listen-peer-urls can act as a member; use https and --peer-trusted-ca-file".to_owned());
+        }
+        if client.as_ref().is_some_and(|client| client.lacks_ca) {
+            warnings.push(
+                "every client with TLS is rejected: certificates can only be checked with --trusted-ca-file"
+                    .to_owned(),
+            );
         }
         if given.text("trusted-ca-file").is_some() {
             let open = listen.client_urls.iter().filter(|url| !url.has_tls);
@@ -242,7 +275,7 @@ impl TlsSettings {
             checks_source: !given.is_on("peer-skip-client-san-verification"),
             versions,
             provider: Arc::new(provider),
-            self_signed_years: given.number("self-signed-cert-validity", 1, 1..=1000)?,
+            self_signed_years: given.nearest("self-signed-cert-validity", 1, 1..=1000, warnings)?,
         })
     }
 

@@ -86,7 +86,8 @@ impl ClientCertVerifier for Restricted<Arc<dyn ClientCertVerifier>> {
         others: &[CertificateDer<'_>],
         now: UnixTime,
     ) -> Result<ClientCertVerified, Error> {
-        let verified = self.inner.verify_client_cert(leaf, others, now).inspect_err(|_| explain(leaf))?;
+        let verified =
+            self.inner.verify_client_cert(leaf, others, now).inspect_err(|error| explain(leaf, error))?;
         self.check(leaf, others)?;
         Ok(verified)
     }
@@ -118,10 +119,11 @@ impl ClientCertVerifier for Restricted<Arc<dyn ClientCertVerifier>> {
     }
 }
 
-/// Logs a certificate that etcd would accept. Anyone can present one, so this happens only once.
-fn explain(rejected: &CertificateDer<'_>) {
+/// Logs a peer's certificate that etcd would accept. Anyone can present one, so this happens only once.
+fn explain(rejected: &CertificateDer<'_>, error: &Error) {
     static EXPLAINED: Once = Once::new();
-    if is_ca_or_version_1(rejected) {
+    if matches!(error, Error::InvalidCertificate(CertificateError::Other(_))) && is_ca_or_version_1(rejected)
+    {
         let name = common_name(rejected).unwrap_or_default();
         EXPLAINED.call_once(|| tracing::warn!(name, "a rejected certificate is that of a CA, or has X.509 version 1: issue one with `basicConstraints=CA:FALSE`"));
     }

@@ -1,14 +1,19 @@
 //! etcd's configuration file. Its keys are the names of flags, but for some sections.
-//!
-//! It is read as a stream of events, so that neither aliases nor nesting can multiply its size.
+
+use std::collections::BTreeMap;
 
 use yaml_rust2::parser::{Event, Parser};
 use yaml_rust2::scanner::TScalarStyle;
 
-use super::flags;
+use super::flags::{self, Effect, Flag};
 use super::given::Given;
 
 pub(super) const BYTES_MAX: usize = 1 << 20;
+
+/// Aliases can multiply the size of a file. A value counts with its text and [`VALUE_BYTES`].
+const EXPANDED_BYTES_MAX: usize = 4 << 20;
+const VALUE_BYTES: usize = 64;
+const DEPTH_MAX: usize = 16;
 
 pub(super) fn parse(bytes: &[u8]) -> Result<Given, String> {
     if bytes.len() > BYTES_MAX {
@@ -16,23 +21,45 @@ pub(super) fn parse(bytes: &[u8]) -> Result<Given, String> {
     }
     let text = raftmap::text::decode(bytes).map_err(|error| error.to_string())?;
     let mut reader =
-        Reader { parser: Parser::new_from_str(&text), line: 1, given: Given::default(), unknown: Vec::new() };
-    reader.file().map_err(|reason| format!("line {}: {reason}", reader.line))?;
-    if !reader.unknown.is_empty() {
-        // etcd ignores them without a word, so files in use have such keys.
-        reader
-            .given
+        Reader { parser: Parser::new_from_str(&text), line: 1, anchors: BTreeMap::new(), bytes: 0 };
+    let (document, has_more) =
+        reader.document().map_err(|reason| format!("line {}: {reason}", reader.line))?;
+    let mut file = File::default();
+    file.section("", &document)?;
+    // etcd ignores both without a word, so files in use have them.
+    if !file.unknown.is_empty() {
+        file.given
             .warnings
-            .push(format!("these keys name no flag, and are ignored: {}", reader.unknown.join(", ")));
+            .push(format!("these keys name no flag, and are ignored: {}", file.unknown.join(", ")));
     }
-    Ok(reader.given)
+    if has_more {
+        file.given.warnings.push("only the first document of the configuration file counts".to_owned());
+    }
+    Ok(file.given)
+}
+
+#[derive(Clone)]
+enum Value {
+    Null,
+    /// A scalar, and whether it has no quotes.
+    Text(String, bool),
+    List(Vec<Value>),
+    Map(Vec<Entry>),
+}
+
+#[derive(Clone)]
+struct Entry {
+    line: usize,
+    key: String,
+    value: Value,
 }
 
 struct Reader<'a> {
     parser: Parser<std::str::Chars<'a>>,
     line: usize,
-    given: Given,
-    unknown: Vec<String>,
+    /// The values with an anchor, and their expanded sizes.
+    anchors: BTreeMap<usize, (Value, usize)>,
+    bytes: usize,
 }
 
 impl Reader<'_> {
@@ -42,53 +69,111 @@ impl Reader<'_> {
         next.map(|(event, _)| event).map_err(|error| error.info().to_owned())
     }
 
-    fn file(&mut self) -> Result<(), String> {
-        let mut has_settings = false;
-        loop {
+    /// Returns the entries of the first document, and whether another one follows.
+    fn document(&mut self) -> Result<(Vec<Entry>, bool), String> {
+        let entries = loop {
             match self.next()? {
-                Event::StreamEnd => return Ok(()),
+                Event::StreamEnd => return Ok((Vec::new(), false)),
                 Event::StreamStart | Event::DocumentStart | Event::DocumentEnd => {}
-                Event::Scalar(text, style, ..) if is_null(&text, style) => {}
-                Event::MappingStart(..) if !std::mem::replace(&mut has_settings, true) => self.section("")?,
-                _ => return Err("the file must be one document with lines such as `name: value`".to_owned()),
+                event => match self.value(event, 0)? {
+                    Value::Null => {}
+                    Value::Map(entries) => break entries,
+                    _ => return Err("the file must have lines such as `name: value`".to_owned()),
+                },
             }
-        }
+        };
+        Ok((entries, self.next().and_then(|_| self.next()) != Ok(Event::StreamEnd)))
     }
 
-    fn section(&mut self, section: &str) -> Result<(), String> {
-        loop {
-            let key = match self.next()? {
-                Event::MappingEnd => return Ok(()),
-                Event::Scalar(key, ..) => key,
-                _ => return Err("a key must be text".to_owned()),
+    fn count(&mut self, bytes: usize) -> Result<(), String> {
+        self.bytes += bytes;
+        (self.bytes <= EXPANDED_BYTES_MAX)
+            .then_some(())
+            .ok_or_else(|| "the file has too many values".to_owned())
+    }
+
+    /// Reads the value that begins with `event`.
+    fn value(&mut self, event: Event, depth: usize) -> Result<Value, String> {
+        let before = self.bytes;
+        self.count(VALUE_BYTES)?;
+        let (value, anchor) = match event {
+            _ if depth > DEPTH_MAX => return Err("the values are nested too deeply".to_owned()),
+            Event::Alias(anchor) => {
+                let (value, bytes) =
+                    self.anchors.get(&anchor).ok_or("an alias is inside of its own anchor")?.clone();
+                return self.count(bytes).map(|()| value);
+            }
+            Event::Scalar(text, style, anchor, _) if is_null(&text, style) => (Value::Null, anchor),
+            Event::Scalar(text, style, anchor, _) => {
+                self.count(text.len())?;
+                (Value::Text(text, style == TScalarStyle::Plain), anchor)
+            }
+            Event::SequenceStart(anchor, _) => {
+                let mut items = Vec::new();
+                while let Some(event) = Some(self.next()?).filter(|event| *event != Event::SequenceEnd) {
+                    items.push(self.value(event, depth + 1)?);
+                }
+                (Value::List(items), anchor)
+            }
+            Event::MappingStart(anchor, _) => (Value::Map(self.entries(depth + 1)?), anchor),
+            _ => return Err("a value is missing".to_owned()),
+        };
+        if anchor != 0 {
+            self.anchors.insert(anchor, (value.clone(), self.bytes - before));
+        }
+        Ok(value)
+    }
+
+    /// Reads a mapping. Of entries with the same key, the last one counts.
+    fn entries(&mut self, depth: usize) -> Result<Vec<Entry>, String> {
+        let (mut merged, mut entries) = (Vec::new(), Vec::new());
+        while let Some(event) = Some(self.next()?).filter(|event| *event != Event::MappingEnd) {
+            let line = self.line;
+            let Value::Text(key, _) = self.value(event, depth)? else {
+                return Err("a key must be text".to_owned());
             };
-            match self.next()? {
-                Event::Scalar(text, style, ..) if is_null(&text, style) => {}
-                Event::Scalar(text, style, ..) => {
-                    self.set(section, &key, &text, style == TScalarStyle::Plain)?
-                }
-                Event::SequenceStart(..) => {
-                    let items = self.items()?;
-                    self.set(section, &key, &items.join(","), false)?;
-                }
-                Event::MappingStart(..) if section.is_empty() => self.section(&key)?,
-                _ => return Err(format!("the value of {key} must be text or a list, and not an alias")),
+            let event = self.next()?;
+            match self.value(event, depth)? {
+                Value::List(maps) if key == "<<" => merged.extend(maps),
+                map if key == "<<" => merged.push(map),
+                value => entries.push(Entry { line, key, value }),
             }
         }
+        let mut all = Vec::new();
+        for map in merged.into_iter().rev() {
+            let Value::Map(entries) = map else { return Err("only mappings can be merged".to_owned()) };
+            all.extend(entries);
+        }
+        all.extend(entries);
+        Ok(all)
     }
+}
 
-    fn items(&mut self) -> Result<Vec<String>, String> {
-        let mut items = Vec::new();
-        loop {
-            match self.next()? {
-                Event::SequenceEnd => return Ok(items),
-                Event::Scalar(item, ..) => items.push(item),
-                _ => return Err("the items of a list must be text".to_owned()),
+/// How the names of settings with numbers end. Templates write large ones as `1.048576e+07`.
+const NUMBERS: [&str; 6] = ["-bytes", "-ops", "-streams", "-interval", "-timeout", "-ttl"];
+
+/// The settings of a file.
+#[derive(Default)]
+struct File {
+    given: Given,
+    unknown: Vec<String>,
+}
+
+impl File {
+    fn section(&mut self, section: &str, entries: &[Entry]) -> Result<(), String> {
+        for Entry { line, key, value } in entries {
+            match value {
+                Value::Null => {}
+                Value::Map(entries) if section.is_empty() && flags::find(key).is_none() => {
+                    self.section(key, entries)?
+                }
+                value => self.set(section, key, value).map_err(|reason| format!("line {line}: {reason}"))?,
             }
         }
+        Ok(())
     }
 
-    fn set(&mut self, section: &str, key: &str, value: &str, is_plain: bool) -> Result<(), String> {
+    fn set(&mut self, section: &str, key: &str, value: &Value) -> Result<(), String> {
         let (key, is_of_security) = (key.to_ascii_lowercase(), section.ends_with("-transport-security"));
         let name = match (section, &*key) {
             ("", "experimental-snapshot-catch-up-entries") => "snapshot-catchup-entries".to_owned(),
@@ -99,26 +184,53 @@ impl Reader<'_> {
             ("socket-options", _) => format!("socket-{key}"),
             _ => format!("{section}.{key}"),
         };
-        let Some(flag) = flags::find(&name).filter(|flag| flag.name != "config-file") else {
-            if is_of_security && !["", "false"].contains(&value) {
+        let (is_plain, value) = (matches!(value, Value::Text(_, true)), text_of(value));
+        let is_setting = |flag: &Flag| !["config-file", "version", "help", "h"].contains(&flag.name);
+        let Some(flag) = flags::find(&name).filter(is_setting) else {
+            // In a section for TLS, this key of etcd restricts who can connect. It ignores unknown ones.
+            if is_of_security && key == "allowed-cn" && value.as_deref() != Some("") {
                 return Err(format!("{key} in {section} is not supported"));
             }
             self.unknown.push(name);
             return Ok(());
         };
+        if flag.effect == Effect::None {
+            if value.is_none_or(|value| self.given.set(flag, &value).is_err()) {
+                self.unknown.push(name);
+            }
+            return Ok(());
+        }
+        let value = value.ok_or_else(|| format!("the value of {key} must be text, or a list of texts"))?;
+        let is_number = is_plain && NUMBERS.iter().any(|end| flag.name.ends_with(end));
+        let number = value.replace('_', "").parse::<f64>().ok().filter(|it| is_number && it.fract() == 0.0);
+        let value = number.map_or(value, |number| format!("{number:.0}"));
         // etcd reads YAML 1.1, and a number for a duration as nanoseconds.
         let value = match &*value.to_ascii_lowercase() {
             "yes" | "on" | "y" if flag.is_switch => "true".to_owned(),
             "no" | "off" | "n" if flag.is_switch => "false".to_owned(),
+            "no" | "false" | "n" if flag.name == "proxy" => "off".to_owned(),
             _ if flag.name == "watch-progress-notify-interval"
                 && is_plain
                 && value.parse::<u64>().is_ok() =>
             {
                 format!("{value}ns")
             }
-            _ => value.to_owned(),
+            _ => value,
         };
         self.given.set(flag, &value)
+    }
+}
+
+/// The value as in a flag.
+fn text_of(value: &Value) -> Option<String> {
+    let scalar = |value: &Value| match value {
+        Value::Null => Some(String::new()),
+        Value::Text(text, _) => Some(text.clone()),
+        Value::List(_) | Value::Map(_) => None,
+    };
+    match value {
+        Value::List(items) => Some(items.iter().map(scalar).collect::<Option<Vec<_>>>()?.join(",")),
+        value => scalar(value),
     }
 }
 
@@ -156,14 +268,36 @@ mod tests {
     }
 
     #[test]
+    fn aliases_merges_and_unknown_parts_are_read_as_etcd_does() {
+        let text = "name: &name a\ndata-dir: *name\nextra: {deep: {deeper: [{x: y}]}}\n\
+            client-transport-security: &tls {cert-file: c.pem, key-file: c.key, ca-file: old.pem}\n\
+            peer-transport-security:\n  key-file: p.key\n  <<: *tls\n---\nname: b\n";
+        let given = parse(text.as_bytes()).unwrap();
+        let texts =
+            ["name", "data-dir", "peer-cert-file", "peer-key-file"].map(|name| given.text(name).unwrap());
+        assert_eq!(texts, ["a", "a", "c.pem", "p.key"]);
+        let warnings = given.warnings.join("\n");
+        assert!(
+            warnings.contains("extra.deep, ca-file") && warnings.contains("first document"),
+            "{warnings}"
+        );
+    }
+
+    #[test]
     fn what_cannot_be_honored_is_refused_with_its_line() {
         for (text, expected) in [
-            ("name: &a x\ndata-dir: *a", "line 2: the value of data-dir"),
+            ("name: a\ndata-dir: {b: c}", "line 2: the value of data-dir"),
+            (
+                &(1..30).fold("a0: &a0 x\n".to_owned(), |text, n| {
+                    format!("{text}a{n}: &a{n} [*a{0}, *a{0}]\n", n - 1)
+                }),
+                "too many",
+            ),
             (
                 "name: a\nclient-transport-security:\n  allowed-cn: [x]",
                 "line 3: allowed-cn in client-transport-security",
             ),
-            ("name: a\n---\nname: b", "one document"),
+            ("- name", "lines such as"),
             ("name: 'a", "line 1"),
             (&"[".repeat(100_000), "line 1"),
             (&" ".repeat(BYTES_MAX + 1), "can have"),

@@ -2,6 +2,7 @@
 
 mod own_flags;
 
+use std::cell::Cell;
 use std::env;
 use std::fs::File;
 use std::io;
@@ -12,8 +13,10 @@ use clap::Args;
 use raftmap::front::ClientPortConfig;
 use raftmap::node::{Node, NodeConfig, NodeOptions, StartFailure};
 use raftmap::observe::http::upkeep;
-use raftmap_etcd::program::{Invocation, LogOutput, Ports, Prepared, Settings, Stopped};
-use rustix::stdio::{dup2_stderr, stdout};
+use raftmap::observe::{copy_lines_to, write_last_line};
+use raftmap_etcd::program::{Invocation, LogOutput, Logs, Ports, Prepared, Settings, Stopped};
+use rustix::stdio::{dup2_stderr, stderr, stdout};
+use serde_json::json;
 
 use self::own_flags::OwnFlags;
 use super::ready_file::Addresses;
@@ -67,21 +70,35 @@ impl AsEtcd {
             Invocation::Serve(etcd) => etcd,
         };
         let (settings, warnings) = own.settings(&etcd, &variables).map_err(Failure::Usage)?;
-        redirect_logs(&etcd.logs.output)?;
-        server::run(&Member { etcd: &etcd, settings: &settings, warnings }, &settings)
+        redirect_logs(&etcd.logs)?;
+        let member = Member { etcd: &etcd, settings: &settings, warnings, is_rejected: Cell::new(false) };
+        let result = server::run(&member, &settings);
+        // After a fatal line, start scripts delete the member's data and replace it. So it must have none.
+        if let Err(Failure::Failed(reason)) = &result
+            && member.is_rejected.get()
+            && etcd.is_without_data()
+        {
+            write_last_line(
+                &json!({ "level": "fatal", "msg": "this member cannot start", "error": reason }).to_string(),
+            );
+        }
+        result
     }
 }
 
-fn redirect_logs(output: &LogOutput) -> Result<(), Failure> {
-    let redirected = match output {
-        LogOutput::Stderr => Ok(()),
-        LogOutput::Stdout => dup2_stderr(stdout()),
-        LogOutput::File(path) => {
-            let file = File::options().create(true).append(true).open(path);
-            dup2_stderr(file.map_err(|error| Failure::io("open", path, &error))?)
-        }
+fn redirect_logs(logs: &Logs) -> Result<(), Failure> {
+    let unusable = |error: io::Error| Failure::Failed(format!("cannot use --log-outputs: {error}"));
+    let open = |output: &LogOutput| match output {
+        LogOutput::Stderr => stderr().try_clone_to_owned().map(File::from).map_err(unusable),
+        LogOutput::Stdout => stdout().try_clone_to_owned().map(File::from).map_err(unusable),
+        LogOutput::File(path) => File::options()
+            .create(true)
+            .append(true)
+            .open(path)
+            .map_err(|error| Failure::io("open", path, &error)),
     };
-    redirected.map_err(|error| Failure::Failed(format!("cannot use --log-outputs: {error}")))
+    copy_lines_to(logs.copies.iter().map(open).collect::<Result<_, _>>()?);
+    dup2_stderr(open(&logs.output)?).map_err(|error| unusable(error.into()))
 }
 
 /// A server in place of etcd.
@@ -90,6 +107,8 @@ struct Member<'a> {
     settings: &'a ServerSettings,
     /// Found before the log was open.
     warnings: Vec<String>,
+    /// Whether the cluster does not take it.
+    is_rejected: Cell<bool>,
 }
 
 impl Kind for Member<'_> {
@@ -112,7 +131,10 @@ impl Kind for Member<'_> {
         options: &mut NodeOptions,
     ) -> Result<(Prepared, Addresses), Failure> {
         tokio::spawn(upkeep(raftmap_etcd::init_metrics().map_err(Failure::Failed)?));
-        let prepared = Prepared::new(self.etcd, config, options).await.map_err(Failure::Failed)?;
+        let prepared = Prepared::new(self.etcd, config, options).await;
+        let prepared = prepared
+            .inspect_err(|error| self.is_rejected.set(error.starts_with(raftmap_etcd::program::CANNOT_JOIN)))
+            .map_err(Failure::Failed)?;
         let (client, metrics) = (prepared.client_address(), prepared.metrics_address());
         let peer = Some(config.peer_listen);
         Ok((prepared, Addresses { client, peer, metrics, etcd: client, ..Addresses::default() }))
@@ -133,11 +155,14 @@ impl Kind for Member<'_> {
             .unwrap_or_else(|error| tracing::warn!(%error, "cannot tell systemd that the server is ready"));
     }
 
-    async fn stopped(node: &Node) -> Exit {
+    async fn stopped(&self, node: &Node) -> Exit {
         match Stopped::of(node).await {
             // As etcd, so that systemd does not start a removed member again.
             Stopped::Removed => Exit::Gracefully(Ok(())),
-            Stopped::Refused(reason) => Exit::Gracefully(Err(Failure::Failed(reason))),
+            Stopped::Refused(reason) => {
+                self.is_rejected.set(true);
+                Exit::Gracefully(Err(Failure::Failed(reason)))
+            }
             Stopped::Failed(reason) => {
                 Exit::AtOnce(Failure::ServerStopped { id: node.identity().node().0, reason })
             }

@@ -17,8 +17,11 @@ use crate::settings::{is_flag, with_variables};
 const NO_REDIS: &str = "only `raftmap serve` has a Redis port";
 
 /// etcd has flags with the names `config` and `log-format`, so only the variables of these two are refused.
-const REFUSED: [(&str, &str); 29] = [
+const REFUSED: [(&str, &str); 32] = [
     ("data", "use --data-dir"),
+    ("members", "use --initial-cluster"),
+    ("id", "use --name"),
+    ("cluster", "use --initial-cluster-token"),
     ("config", "use --config-file for etcd's flags, and RAFTMAP_* variables for the other settings"),
     ("certs", "use --cert-file, --key-file and --trusted-ca-file, and their counterparts for peers"),
     ("ca", "use --trusted-ca-file and --peer-trusted-ca-file"),

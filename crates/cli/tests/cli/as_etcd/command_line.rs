@@ -101,7 +101,7 @@ fn a_mistake_is_reported_before_any_data_exists() {
     let [mut first, mut second] = ["a", "b"].map(|name| Member::new(folder.path(), name, "http"));
     first.start();
     for (flags, code, expected) in [
-        ("--force-new-cluster".to_owned(), 2, "raftmap recover"),
+        ("--proxy on".to_owned(), 2, "grpc-proxy"),
         ("--config-file missing.yaml".to_owned(), 2, "cannot read missing.yaml"),
         (format!("--listen-peer-urls {}", first.peer_url()), 1, "cannot listen at"),
         ("--data-dir a.etcd".to_owned(), 1, "another server"),

@@ -283,7 +283,7 @@ fn after_a_crash_the_last_member_keeps_its_users_and_gives_no_snapshot_that_lack
         let is_missing =
             !members[0].call_as("", "kv/range", &stale_read(&key)).is_ok_and(|found| found["count"] == "1");
         if is_missing {
-            members[0].refuses("", "maintenance/snapshot", &json!({}), "raftmap recover");
+            members[0].refuses("", "maintenance/snapshot", &json!({}), "--force-new-cluster");
         }
         members[1].start();
         members[0].wait_for_log(READY);

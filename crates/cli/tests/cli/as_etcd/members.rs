@@ -138,44 +138,74 @@ fn an_earlier_copy_of_a_directory_does_not_vote_away_a_write() {
     b.wait_for_log(READY);
     assert!(b.has("only at a and b"));
     b.wait_for_log("this server votes again");
+}
 
-    // If all were moved, only the operator knows that nothing is missing.
-    for member in &mut members {
-        member.stop();
-        copy(member, "member", "moved");
-        copy(member, "moved", "member");
+/// Replaces the directory of a stopped member by a copy.
+fn move_to_new_volume(member: &Member) {
+    copy(member, "member", "moved");
+    copy(member, "moved", "member");
+}
+
+fn wait_for_origins(members: &[Member]) {
+    for member in members {
+        let origin = member.data_dir().join("member/raftmap.origin");
+        let has_all = || fs::read_to_string(&origin).is_ok_and(|text| text.lines().count() == members.len());
+        wait_until("it knows the other voters", has_all);
     }
-    members.iter_mut().for_each(Member::spawn);
-    members.iter().for_each(|member| member.wait_for_log(WAITS));
-    members
-        .iter()
-        .for_each(|member| fs::remove_file(member.data_dir().join("member/raftmap.origin")).unwrap());
-    members.iter().for_each(|member| member.wait_for_log(READY));
-    assert!(members[2].has("only at a and b"));
 }
 
 #[test]
-fn a_copy_waits_if_the_others_have_no_majority_without_it() {
+fn all_members_start_on_copies_unless_these_are_from_different_times() {
     let folder = tempfile::tempdir().unwrap();
-    let mut members = cluster::<2>(folder.path(), "http");
+    let mut members = cluster_for_failover::<3>(folder.path());
     start_all(&mut members);
-    let [_, moved] = &mut members;
-    let origin = moved.data_dir().join("member/raftmap.origin");
-    wait_until("it knows the other", || {
-        fs::read_to_string(&origin).is_ok_and(|text| text.lines().count() == 2)
-    });
+    wait_for_origins(&members);
+    members[0].put("first", "");
+    members.iter_mut().for_each(Member::stop);
+    members.iter().for_each(|member| copy(member, "member", "old"));
+    members.iter().for_each(move_to_new_volume);
+    members[0].spawn();
+    members[0].wait_for_log("the data directory is a copy");
+    assert_eq!(["/livez", "/readyz"].map(|path| members[0].get(path).unwrap().0), [200, 503]);
+    start_all(&mut members[1..]);
+    members[0].wait_for_log(READY);
+    members[0].put("second", "");
+    assert!(members[2].has("first"));
+
+    members.iter_mut().for_each(Member::stop);
+    move_to_new_volume(&members[0]);
+    members[1..].iter().for_each(|member| copy(member, "old", "member"));
+    members.iter_mut().for_each(Member::spawn);
+    let advice = format!("start only the member at {} with --force-new-cluster", members[0].peer);
+    members.iter().for_each(|member| member.wait_for_log(&advice));
+    members.iter_mut().for_each(Member::stop);
+    members[0].flags += " --force-new-cluster";
+    members[0].start();
+    assert!(members[0].has("second"));
+}
+
+#[test]
+fn a_copy_starts_if_each_election_needs_the_original_or_if_the_operator_says_so() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut members = cluster_for_failover::<2>(folder.path());
+    start_all(&mut members);
+    wait_for_origins(&members);
+    let [other, moved] = &mut members;
     // Until its election timeout, the other one still believes in a leader.
     moved.signal(Signal::KILL);
     moved.exit_code();
-    copy(moved, "member", "moved");
-    copy(moved, "moved", "member");
-    moved.spawn();
-    moved.wait_for_log("the data directory is a copy");
-    fs::remove_file(origin).unwrap();
-    moved.wait_for_log(READY);
-
+    move_to_new_volume(moved);
+    moved.start();
     let add = |url: String| json!({ "peerURLs": [url] });
     moved.refuses("", "cluster/member/add", &add(format!("https://{}", moved.peer)), "already exists");
+
+    other.stop();
+    moved.stop();
+    move_to_new_volume(moved);
+    moved.spawn();
+    moved.wait_for_log("raftmap.origin");
+    fs::remove_file(moved.data_dir().join("member/raftmap.origin")).unwrap();
+    moved.wait_for_log("waiting for a leader");
 }
 
 #[test]

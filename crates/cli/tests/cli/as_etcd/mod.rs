@@ -5,5 +5,6 @@ mod files;
 mod http;
 mod member;
 mod members;
+mod rescues;
 mod trust;
 mod users;

@@ -165,13 +165,11 @@ fn one_certificate_serves_all_members_and_the_name_of_a_client_is_its_user() {
         ("another cipher", by_tls_1_2(cipher_suite::TLS_ECDHE_ECDSA_WITH_AES_128_GCM_SHA256)),
         ("no certificate", client(&ca, None, ALL_CIPHER_SUITES)),
         ("a revoked certificate", presenting("nobody")),
-        ("the certificate of the CA", presenting("ca")),
     ] {
         assert!(put_with(refused, "orders/1").unwrap_err().starts_with(NO_RESPONSE), "{what}");
     }
     authority.revoke("till");
     wait_until("the new list is loaded", || put_with(presenting("till"), "orders/1").is_err());
-    b.wait_for_log("is that of a CA");
 }
 
 #[test]

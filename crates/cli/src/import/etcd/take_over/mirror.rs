@@ -71,7 +71,7 @@ impl<'a> Mirror<'a> {
 
     /// Continues the watch at etcd's current revision. All keys must be compared again.
     pub(super) async fn skip_lost_changes(&mut self, access: &'a Access) -> Result<(), Error> {
-        let (source, Snapshot { revision, keys }) = Source::open(access).await?;
+        let (source, Snapshot { revision, keys, .. }) = Source::open(access).await?;
         (self.source, self.changes, self.keys) = (source, Changes::after(access, revision), keys);
         Ok(())
     }

@@ -90,7 +90,12 @@ impl<'a> TakeOver<'a> {
             }
             // Rounded up, so that a later run chooses the same revision and can continue this one.
             let rounded = (snapshot.revision / REVISION_GAP + 1).saturating_mul(REVISION_GAP);
-            let target = Target::begin(client, rounded, Sizes::default()).await?;
+            // A run with another source does not: it would delete the keys of this one.
+            let source_name = format!("{} {}", snapshot.cluster_id, access.address.uri);
+            let mark =
+                xxhash_rust::xxh3::xxh3_64(source_name.as_bytes()) % (REVISION_GAP.cast_unsigned() / 2);
+            let target =
+                Target::begin(client, rounded.saturating_add(mark.cast_signed()), Sizes::default()).await?;
             Ok(Mirror::new(access, (source, snapshot), target, client.map(MapName::versioned().as_str())))
         };
         interrupts.end(begin).await
