@@ -1,5 +1,5 @@
 # docker build -f deploy/Dockerfile -t raftmap .
-# Create the data directory once, with the options from docs/deploy.md: docker run --rm -v data-1:/data raftmap init --data /data/node ...
+# With RAFTMAP_MEMBERS, as --members in docs/deploy.md, the server creates its data directory.
 FROM rust:1.95-bookworm AS build
 WORKDIR /src
 COPY . .

@@ -162,7 +162,7 @@ impl Dev {
                 parse(&own.client_address).zip(parse(&own.peer_address)).filter(|_| is_single_server);
             let Some((client, peer)) = addresses else {
                 return Err(Failure::Usage(format!(
-                    "{} belongs to a server of a cluster: start it with `raftmap serve`",
+                    "{} belongs to a server of a cluster: start it with that server's own command",
                     data.display()
                 )));
             };

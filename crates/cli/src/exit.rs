@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{ExitCode, ExitStatus};
 
-use raftmap::backup::{OutFileError, RestoreError};
+use raftmap::backup::OutFileError;
 use raftmap::local_cluster::LocalClusterError;
 use raftmap::node::{InitFailure, NodeError, StartFailure};
 use raftmap::observe::write_last_line;
@@ -25,9 +25,9 @@ Exit codes:
   1    failed; the write was not applied
   2    invalid arguments or input; the write was not applied, and a retry would fail again
   3    outcome unknown; the write may have been applied, or may still be
-  4    no such key (get), the key was not as expected (cas, extend), or it was locked (lock)
+  4    no such key (get, revert), the key was not as expected (cas, extend), or it was locked (lock)
   5    the server stopped (serve): its disk failed, an internal error occurred, or it was removed from the cluster
-  6    damaged data directory (check, recover) or backup (restore)
+  6    damaged data directory (check, recover) or backup (check, restore, revert)
   7    some data was left out, and the rest was written (import --strict)
   130  interrupted";
 
@@ -102,18 +102,6 @@ impl Failure {
                 Self::OutcomeUnknown(message)
             }
             failure => failure,
-        }
-    }
-
-    /// The failure of a restore, which created nothing.
-    pub(crate) fn of_restore(file: &Path, error: RestoreError) -> Self {
-        match error {
-            RestoreError::Backup(error) if error.is_invalid_file() => {
-                Self::Damaged(format!("{}: {error}\nNothing was restored.", file.display()))
-            }
-            RestoreError::SameCluster(_) | RestoreError::Generation(_) => Self::Usage(error.to_string()),
-            RestoreError::Init(error) => error.into(),
-            error => Self::Failed(format!("{}: {error}", file.display())),
         }
     }
 
@@ -196,7 +184,7 @@ fn in_plain_words(message: String) -> String {
         ("invalid peer certificate: UnknownIssuer", "the server's certificate is from another CA"),
         (
             "invalid peer certificate: Other(OtherError(CaUsedAsEndEntity))",
-            "the server's certificate is self-signed, but must be from the cluster's CA (see `raftmap certs`)",
+            "the server's certificate is self-signed, but must be from the cluster's CA",
         ),
     ];
     terms.iter().fold(message, |message, (term, plain)| message.replace(term, plain))
@@ -259,7 +247,7 @@ pub(super) fn refused(refusal: AccessRefusal, reason: &str) -> Failure {
     Failure::Failed(match refusal {
         AccessRefusal::Denied => format!("access denied: {reason}"),
         AccessRefusal::CertificateDates => format!(
-            "authentication failed: {reason}\nRenew the certificate with `raftmap certs`, or correct the clock."
+            "authentication failed: {reason}\nRenew the certificate (docs/recover.md), or correct the clock."
         ),
         AccessRefusal::Unauthenticated => format!(
             "authentication failed: {reason}\nCheck that the certificate or token belongs to this cluster and is \

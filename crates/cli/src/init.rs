@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use clap::Args;
 use raftmap::node;
 use raftmap::tls::identity::ClusterName;
-use raftmap_client::cluster::{Member, MemberAddresses, Members};
+use raftmap_client::cluster::{Member, MemberAddresses, Members, Role};
 use raftmap_client::{Client, Identity, Security, Tls};
 use raftmap_log::{Identity as ServerIdentity, RestoredFrom, ServerAddresses};
 use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
@@ -27,9 +27,14 @@ Examples:
     raftmap init --cluster shop --data data --id 4 --member 4=host4:7001,host4:7000 \\
       --join host1:7000,host2:7000 --certs certs";
 
+const PEER_PORT: u16 = 7001;
+const CLIENT_PORT: u16 = 7000;
+const MEMBER_SYNTAX: &str =
+    "use ID=HOST, or ID=PEER_ADDRESS,CLIENT_ADDRESS, for example 1=host1:7001,host1:7000";
+
 /// Create the data directory of a server
 ///
-/// Run this once per server, with the same initial members on all of them.
+/// `raftmap serve --members` does this by itself. Otherwise, run this once per server, with the same initial members on all of them.
 ///
 /// With --join, prepare a server for a running cluster: --member names only this server, and the other
 /// members come from the cluster. Then add it with `raftmap member add`.
@@ -80,20 +85,34 @@ pub(super) fn parse_id(text: &str) -> Result<NodeId, String> {
 }
 
 pub(super) fn parse_member(text: &str) -> Result<ServerAddresses, String> {
-    let syntax_error = "use ID=PEER_ADDRESS,CLIENT_ADDRESS, for example 1=host1:7001,host1:7000";
-    let (id, addresses) = text.split_once('=').ok_or(syntax_error)?;
-    let (peer, client) = addresses.split_once(',').ok_or(syntax_error)?;
-    for address in [peer, client] {
+    let (id, addresses) = text.split_once('=').ok_or(MEMBER_SYNTAX)?;
+    let (peer_address, client_address) = parse_addresses(addresses)?;
+    Ok(ServerAddresses { node: parse_id(id)?, peer_address, client_address })
+}
+
+/// Parses a peer address and a client address, or a host that has the default ports.
+pub(super) fn parse_addresses(text: &str) -> Result<(String, String), String> {
+    let (peer, client) = match text.split_once(',') {
+        Some((peer, client)) => (peer.to_owned(), client.to_owned()),
+        None if text.contains(':') && !text.ends_with(']') => return Err(MEMBER_SYNTAX.to_owned()),
+        None => (format!("{text}:{PEER_PORT}"), format!("{text}:{CLIENT_PORT}")),
+    };
+    for address in [&peer, &client] {
         check_address(address)?;
     }
     if peer == client {
         return Err(format!("{peer} cannot be both the peer port and the client port: use two ports"));
     }
-    Ok(ServerAddresses {
-        node: parse_id(id)?,
-        peer_address: peer.to_owned(),
-        client_address: client.to_owned(),
-    })
+    Ok((peer, client))
+}
+
+/// The hosts of a server, as `raftmap certs` takes them.
+pub(super) fn hosts_of(server: &ServerAddresses) -> Vec<String> {
+    let host =
+        |address: &String| address.rsplit_once(':').unwrap_or_default().0.trim_matches(['[', ']']).to_owned();
+    let mut hosts = [&server.peer_address, &server.client_address].map(host).to_vec();
+    hosts.dedup();
+    hosts
 }
 
 /// Other servers connect to this address. So it needs a host and a port, and must not be an unspecified address such as
@@ -118,7 +137,7 @@ impl Init {
     }
 
     fn init_cluster(self) -> Result<(), Failure> {
-        let members = self.members.len();
+        let (members, next) = (self.members.len(), self.next_step());
         let identity = node::init(&self.data, &self.cluster, self.id, self.members)?;
         if self.json {
             return print_json(&self.data, &self.cluster, &identity);
@@ -136,7 +155,7 @@ impl Init {
                 members - 1
             ))?;
         }
-        output::line(&format!("next: raftmap serve --data {data} --certs DIR"))
+        output::line(&next)
     }
 
     async fn join(self) -> Result<(), Failure> {
@@ -149,38 +168,29 @@ impl Init {
         }
         let client = Client::builder(self.join.clone(), self.security()?).connect_or_explain().await?;
         let known = client.cluster_members().await?;
-        let initial_members: Vec<_> = known.initial_members.iter().map(to_founding_member).collect();
-        let is_contact = |member: &&Member| member.id != id.0 && !member.peer_address.is_empty();
-        let contacts = known.members.iter().filter(is_contact).map(|member| ServerAddresses {
-            node: NodeId(member.id),
-            peer_address: member.peer_address.clone(),
-            client_address: member.client_address.clone(),
-        });
-        if initial_members.iter().any(|initial| initial.node == id) {
-            return Err(Failure::Failed(format!(
-                "ID {id} belongs to an initial member of the cluster, and IDs are never reused: choose a new one"
-            )));
-        }
-        let identity = node::init_joining(
-            &self.data,
-            &self.cluster,
-            own.clone(),
-            initial_members,
-            restored_from(&known)?,
-            contacts.collect(),
-        )?;
+        let identity = init_joining(&self.data, &self.cluster, own.clone(), &known)?;
         if self.json {
             return print_json(&self.data, &self.cluster, &identity);
         }
         let (data, checksum) = (self.data.display(), identity.founding_hash());
         output::line(&format!("{data}: server {id}, to join cluster {}", self.cluster))?;
         output::line(&format!("checksum of the initial members: {checksum:032x} (from the cluster)"))?;
-        let certs = self.certs.as_deref().map_or("DIR".to_owned(), |folder| folder.display().to_string());
-        output::line(&format!("next: raftmap serve --data {data} --certs {certs}"))?;
+        output::line(&self.next_step())?;
+        let is_replaced = |member: &&Member| {
+            member.role == Role::Voter && member.peer_address.eq_ignore_ascii_case(&own.peer_address)
+        };
+        let replaced = known.members.iter().find(is_replaced);
+        let action = replaced.map_or("add".to_owned(), |replaced| format!("replace {}", replaced.id));
         output::line(&format!(
-            "then, as an operator: raftmap member add {id}={},{} --as OPERATOR",
+            "then, as an operator: raftmap member {action} {id}={},{} --as OPERATOR",
             own.peer_address, own.client_address
         ))
+    }
+
+    fn next_step(&self) -> String {
+        let certs = self.certs.as_deref().unwrap_or("certs".as_ref()).display();
+        let security = if self.insecure { "--insecure".to_owned() } else { format!("--certs {certs}") };
+        format!("next: raftmap serve --data {} {security}", self.data.display())
     }
 
     /// The credentials for requests to the cluster: the certificate of the server itself.
@@ -205,6 +215,29 @@ impl Init {
             token: None,
         }))
     }
+}
+
+/// Creates the data directory of a server that joins the cluster which has returned `known`.
+pub(super) fn init_joining(
+    data: &Path,
+    cluster: &ClusterName,
+    own: ServerAddresses,
+    known: &Members,
+) -> Result<ServerIdentity, Failure> {
+    let id = own.node;
+    let initial_members: Vec<_> = known.initial_members.iter().map(to_founding_member).collect();
+    let is_contact = |member: &&Member| member.id != id.0 && !member.peer_address.is_empty();
+    let contacts = known.members.iter().filter(is_contact).map(|member| ServerAddresses {
+        node: NodeId(member.id),
+        peer_address: member.peer_address.clone(),
+        client_address: member.client_address.clone(),
+    });
+    if initial_members.iter().any(|initial| initial.node == id) {
+        return Err(Failure::Failed(format!(
+            "ID {id} belongs to an initial member of the cluster, and IDs are never reused: choose a new one"
+        )));
+    }
+    Ok(node::init_joining(data, cluster, own, initial_members, restored_from(known)?, contacts.collect())?)
 }
 
 /// Prints the created data directory as JSON.

@@ -76,7 +76,15 @@ pub(crate) fn with_file(mut serve: Command, path: &Path) -> Result<(Command, Vec
             return Err(invalid("set twice".to_owned()));
         }
         let id = arg.get_id().clone();
-        let mut text = text_of(&value, is_flag(arg)).map_err(invalid)?;
+        let mut text = match &value {
+            toml::Value::Array(items) if matches!(arg.get_action(), ArgAction::Append) => items
+                .iter()
+                .map(|item| text_of(item, false))
+                .collect::<Result<Vec<_>, _>>()
+                .map(|items| items.join(" ")),
+            value => text_of(value, is_flag(arg)),
+        }
+        .map_err(invalid)?;
         if let Some(reason) = rejection(&serve, arg, &text) {
             // Try again without surrounding white space. Paths, where it may be intended, are never rejected for it.
             if text.trim() == text || rejection(&serve, arg, text.trim()).is_some() {

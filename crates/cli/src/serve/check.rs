@@ -4,7 +4,7 @@ use std::net::{IpAddr, SocketAddr};
 
 use raftmap::NodeConfig;
 use raftmap::users::Remarks;
-use raftmap_log::Identity;
+use raftmap_log::{Identity, ServerAddresses};
 
 use super::addresses::{listen_address, own_entry, read_identity};
 use super::redis_access::PASSWORD_VARIABLE;
@@ -27,7 +27,8 @@ impl Serve {
         }
         let node = NodeConfig { data_dir: self.data.clone(), ..self.settings.node_config() };
         remarks.warnings.extend(node.check().map_err(|error| Failure::Usage(error.to_string()))?);
-        if !self.data.try_exists().unwrap_or(true) {
+        self.members.check()?;
+        if self.members.creates(&self.data) || !self.data.try_exists().unwrap_or(true) {
             let verdict =
                 format!("valid; certificates not checked, because {} does not exist", self.data.display());
             return Ok((verdict, remarks));
@@ -74,6 +75,7 @@ impl Serve {
         identity: &Identity,
         [client, peer]: [SocketAddr; 2],
     ) -> Result<Checked, Failure> {
+        self.members.check_identity(identity)?;
         let all = [
             ("client-listen", Some(client)),
             ("peer-listen", Some(peer)),
@@ -95,13 +97,25 @@ impl Serve {
     }
 
     pub(super) fn client_listen(&self, identity: &Identity) -> Result<SocketAddr, Failure> {
-        let all = identity.addresses().map(|member| member.client_address.as_str());
-        listen_address(self.client_listen, &own_entry(identity)?.client_address, all)
+        let (own, all) = self.addresses(identity)?;
+        listen_address(
+            self.client_listen,
+            &own.client_address,
+            all.iter().map(|member| &*member.client_address),
+        )
     }
 
     pub(super) fn peer_listen(&self, identity: &Identity) -> Result<SocketAddr, Failure> {
-        let all = identity.addresses().map(|member| member.peer_address.as_str());
-        listen_address(self.peer_listen, &own_entry(identity)?.peer_address, all)
+        let (own, all) = self.addresses(identity)?;
+        listen_address(self.peer_listen, &own.peer_address, all.iter().map(|member| &*member.peer_address))
+    }
+
+    /// The addresses of this server and of all: from `--members` if that lists it, or else from its directory.
+    fn addresses(&self, identity: &Identity) -> Result<(ServerAddresses, Vec<ServerAddresses>), Failure> {
+        Ok(match self.members.listed(identity.node()) {
+            Some(own) => (own, self.members.list()),
+            None => (own_entry(identity)?.clone(), identity.addresses().cloned().collect()),
+        })
     }
 }
 

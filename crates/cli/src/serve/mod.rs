@@ -8,6 +8,7 @@ pub(crate) mod as_etcd;
 mod check;
 mod files;
 mod limits;
+mod members;
 mod ports;
 mod ready_file;
 mod redis_access;
@@ -22,8 +23,10 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
+use raftmap::node::{NodeError, discard_if_unused};
 
 pub(crate) use self::addresses::{own_entry, read_identity};
+use self::members::MemberArgs;
 pub(crate) use self::redis_access::RedisAccessArgs;
 pub(crate) use self::redis_limits::RedisLimitArgs;
 use self::security::SecurityArgs;
@@ -33,8 +36,10 @@ use super::init::check_address;
 
 const EXAMPLES: &str = "\
 Examples:
-  Run the server whose data directory `raftmap init` created:
-    raftmap serve --data data --certs certs
+  On each of three machines, at the first start and at later ones:
+    raftmap serve --data data --certs certs --members 1=host1,2=host2,3=host3
+  With a backup every hour, of which the last 24 are kept:
+    raftmap serve --data data --certs certs --backup-dir /mnt/backups
   With metrics, health checks and JSON logs:
     raftmap serve --data data --certs certs --metrics-listen 127.0.0.1:7002 --log-format json
   With a settings file, and one setting overridden:
@@ -55,7 +60,7 @@ Examples:
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Serve {
-    /// Data directory, created by `raftmap init` or `raftmap restore`
+    /// Data directory; with --members, it is created if there is none
     #[arg(long, value_name = "DIR")]
     data: PathBuf,
 
@@ -64,17 +69,20 @@ pub(crate) struct Serve {
     config: Option<PathBuf>,
 
     #[command(flatten)]
+    members: MemberArgs,
+
+    #[command(flatten)]
     security: SecurityArgs,
 
     #[command(flatten)]
     redis_access: RedisAccessArgs,
 
-    /// Client port: where to listen for clients [default: the client address given to `init`; for a host name its port on all addresses, or
+    /// Client port: where to listen for clients [default: its client address; for a host name its port on all addresses, or
     /// on loopback if that is all the name means]
     #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
     client_listen: Option<SocketAddr>,
 
-    /// Peer port: where to listen for other servers [default: the peer address given to `init`, in the same way]
+    /// Peer port: where to listen for other servers [default: its peer address, in the same way]
     #[arg(long, value_name = "IP:PORT", help_heading = "Addresses")]
     peer_listen: Option<SocketAddr>,
 
@@ -118,6 +126,16 @@ fn parse_address(text: &str) -> Result<String, String> {
 impl Serve {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.redis_limits.check(self.redis_listen.is_some())?;
-        server::run(&self, &self.settings)
+        self.members.check()?;
+        let result = server::run(&self, &self.settings);
+        let is_rejected = matches!(
+            result,
+            Err(Failure::ServerStopped { reason: NodeError::DataLost { .. } | NodeError::Expelled(_), .. })
+        );
+        // Then the next start asks the cluster which server this is.
+        if is_rejected && !self.members.list().is_empty() {
+            discard_if_unused(&self.data).map_err(|error| Failure::io("empty", &self.data, &error))?;
+        }
+        result
     }
 }

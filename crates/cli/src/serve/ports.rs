@@ -67,6 +67,10 @@ impl Kind for Serve {
         remarks.notes.iter().for_each(|note| tracing::info!("{note}"));
         remarks.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         options.redis_advertise.clone_from(&self.redis_advertise);
+        if self.members.creates(&self.data) {
+            self.members.create(&self.data, &self.security).await?;
+        }
+        options.members = self.members.list();
         let identity = read_identity(&self.data)?;
         let (client_listen, peer_address) = (self.client_listen(&identity)?, self.peer_listen(&identity)?);
         let checked = self.check_identity(&identity, [client_listen, peer_address])?;
@@ -124,9 +128,11 @@ impl Kind for Serve {
         Ok(ports)
     }
 
-    async fn stopped(node: &Node) -> Exit {
-        let NodeStop { cause, error: reason, .. } = node.stopped().await;
-        let is_rejected = matches!(cause, StopCause::Removed | StopCause::Refused);
+    async fn stopped(&self, node: &Node) -> Exit {
+        let (reason, is_rejected) = tokio::select! {
+            NodeStop { cause, error, .. } = node.stopped() => (error, matches!(cause, StopCause::Removed | StopCause::Refused)),
+            reason = self.members.is_late(node, &self.security) => (raftmap::node::NodeError::Expelled(reason), true),
+        };
         let failure = Failure::ServerStopped { id: node.identity().node().0, reason };
         if is_rejected { Exit::Gracefully(Err(failure)) } else { Exit::AtOnce(failure) }
     }

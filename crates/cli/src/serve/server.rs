@@ -50,7 +50,7 @@ pub(super) trait Kind {
     async fn announce(_ports: &Self::Ports) {}
 
     /// Waits until the node stops by itself.
-    async fn stopped(node: &Node) -> Exit;
+    async fn stopped(&self, node: &Node) -> Exit;
 
     /// Closes the ports gracefully while the node shuts down.
     async fn close(ports: Self::Ports, node_shutdown: impl Future<Output = ()>);
@@ -114,11 +114,18 @@ async fn serve<K: Kind>(kind: &K, settings: &ServerSettings) -> Result<(), Failu
         K::announce(&ports).await;
         std::future::pending().await
     };
+    let back_up = async {
+        match settings.backup_schedule() {
+            Some(schedule) => node.back_up_regularly(&schedule).await,
+            None => std::future::pending().await,
+        }
+    };
     let rejected = tokio::select! {
         biased;
         never = announce => never,
+        never = back_up => match never {},
         Ok(Err(error)) = written => return Err(error.into()),
-        exit = K::stopped(&node) => match exit {
+        exit = kind.stopped(&node) => match exit {
             Exit::Gracefully(result) => Some(result),
             Exit::AtOnce(failure) => return Err(failure),
         },
@@ -138,7 +145,7 @@ async fn serve<K: Kind>(kind: &K, settings: &ServerSettings) -> Result<(), Failu
     }
     tokio::select! {
         // If a disk fails during the shutdown, that is still a failure.
-        Exit::AtOnce(failure) | Exit::Gracefully(Err(failure)) = K::stopped(&node) => Err(failure),
+        Exit::AtOnce(failure) | Exit::Gracefully(Err(failure)) = kind.stopped(&node) => Err(failure),
         () = close => {
             tracing::info!("stopped");
             Ok(())

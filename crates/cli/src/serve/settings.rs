@@ -1,11 +1,13 @@
 //! The settings that `raftmap serve` and `raftmap etcd` share. An option that is added here works under both.
 
 use std::net::Ipv4Addr;
+use std::num::{NonZeroU32, NonZeroUsize};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use clap::{Args, ValueEnum};
 use raftmap::front::ClientPortConfig;
+use raftmap::node::BackupSchedule;
 use raftmap::observe::audit::Audit;
 use raftmap::observe::logs;
 use raftmap::{NodeConfig, NodeOptions};
@@ -28,6 +30,18 @@ pub(super) struct ServerSettings {
 
     #[command(flatten)]
     pub(super) traces: TraceArgs,
+
+    /// Folder into which this server writes verified backups; use another disk than that of the data [default: off]
+    #[arg(long, value_name = "DIR", help_heading = "Backups")]
+    backup_dir: Option<PathBuf>,
+
+    /// Interval between these backups, in seconds [default: 3600]
+    #[arg(long, value_name = "SECONDS", help_heading = "Backups")]
+    backup_every: Option<NonZeroU32>,
+
+    /// Number of its backups that the server keeps there [default: 24]
+    #[arg(long, value_name = "COUNT", help_heading = "Backups")]
+    backups_kept: Option<NonZeroUsize>,
 
     /// Log level, or levels by target, for example info,raftmap::front=debug
     #[arg(long, env = "RAFTMAP_LOG", value_name = "FILTER", default_value = "info", help_heading = "Logs")]
@@ -60,6 +74,11 @@ impl ServerSettings {
     /// Checks the settings that are not part of the node's configuration. Returns warnings.
     pub(super) fn check(&self) -> Result<Vec<String>, Failure> {
         logs::check(&self.log).map_err(|error| Failure::Usage(error.to_string()))?;
+        if self.backup_dir.is_none() && (self.backup_every.is_some() || self.backups_kept.is_some()) {
+            return Err(Failure::Usage(
+                "--backup-every and --backups-kept require --backup-dir DIR".to_owned(),
+            ));
+        }
         let files = [("ready-file", &self.ready_file), ("audit-log", &self.audit_log)];
         for (name, path) in files {
             path.as_deref().map_or(Ok(()), |path| check_folder(name, path))?;
@@ -73,6 +92,15 @@ impl ServerSettings {
             "accept-loss discards damaged writes if this is the only member, and has no effect otherwise; remove the \
              setting after one start"
                 .to_owned()
+        })
+    }
+
+    pub(super) fn backup_schedule(&self) -> Option<BackupSchedule> {
+        Some(BackupSchedule {
+            folder: self.backup_dir.clone()?,
+            every: Duration::from_secs(self.backup_every.map_or(3600, NonZeroU32::get).into()),
+            kept: self.backups_kept.unwrap_or(const { NonZeroUsize::new(24).unwrap() }),
+            time_max: Duration::from_secs(60 * self.timing.backup_minutes_max),
         })
     }
 

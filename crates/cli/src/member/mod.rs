@@ -1,15 +1,20 @@
 //! `raftmap member`: lists and changes the members of a cluster.
 
+mod list;
+mod successor;
+
 use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use data_encoding::HEXLOWER;
-use raftmap_client::cluster::{self, MemberAddresses, Members, Role};
+use raftmap_client::cluster::{self, Members, Role};
 use raftmap_client::{Client, Error};
 use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
 use serde_json::{Value, json};
 
+use self::list::{addresses, find};
+use self::successor::{Successor, parse_successor};
 use super::connect::{ConnectArgs, block_on};
 use super::exit::{self, Failure};
 use super::init::{parse_id, parse_member};
@@ -20,8 +25,10 @@ const EXAMPLES: &str = "\
 Examples:
   List the members:
     raftmap member list
-  Add a server; start it with `raftmap init --join` and `raftmap serve`, before or after:
-    raftmap member add 4=host4:7001,host4:7000 --as admin
+  Add a server; start it with `raftmap serve --members`, before or after:
+    raftmap member add 4=host4 --as admin
+  Replace server 2, which has lost its disk, by a new server on the same machine:
+    raftmap member replace 2 --as admin
   Replace server 2 by server 4, in one change:
     raftmap member replace 2 4=host4:7001,host4:7000 --as admin
   Remove a server, running or not:
@@ -97,9 +104,11 @@ struct Replace {
     #[arg(value_name = "ID", value_parser = parse_id)]
     removed: NodeId,
 
-    /// New server: its ID, and the HOST:PORT of its peer port and of its client port
-    #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
-    member: ServerAddresses,
+    /// New server: its ID, and the HOST:PORT of its peer port and of its client port [default: at the same addresses]
+    ///
+    /// Without an ID, it gets the next unused one, and a certificate if the folder of --certs has ca.key.
+    #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_successor)]
+    member: Option<Successor>,
 
     #[command(flatten)]
     wait: Wait,
@@ -163,9 +172,20 @@ impl Member {
             Action::Add(Add { member, wait, output_format, connect }) => {
                 block_on(add_server(&connect, member, None, &wait, output_format))
             }
-            Action::Replace(Replace { removed, member, wait, output_format, connect }) => {
-                block_on(add_server(&connect, member, Some(removed), &wait, output_format))
-            }
+            Action::Replace(Replace { removed, member, wait, output_format, connect }) => block_on(async {
+                let member = match member {
+                    Some(Successor::Named(member)) => Some(member),
+                    Some(Successor::At(addresses)) => {
+                        successor::add(&connect, removed, Some(addresses)).await?
+                    }
+                    None => successor::add(&connect, removed, None).await?,
+                };
+                let Some(member) = member else {
+                    let text = format!("server {removed} is no longer a member: nothing is left to do");
+                    return output_format.print(&text, json!({ "replaces": removed.0 }));
+                };
+                add_server(&connect, member, Some(removed), &wait, output_format).await
+            }),
             Action::Remove(Remove { id, output_format, connect }) => {
                 block_on(remove_server(&connect, id, output_format))
             }
@@ -226,18 +246,6 @@ fn role(member: &cluster::Member) -> &'static str {
     }
 }
 
-fn find(members: &Members, id: NodeId) -> Option<&cluster::Member> {
-    members.members.iter().find(|member| member.id == id.0)
-}
-
-fn addresses(member: ServerAddresses) -> MemberAddresses {
-    MemberAddresses {
-        id: member.node.0,
-        peer_address: member.peer_address,
-        client_address: member.client_address,
-    }
-}
-
 async fn add_server(
     connect: &ConnectArgs,
     member: ServerAddresses,
@@ -251,8 +259,8 @@ async fn add_server(
         && (&known.peer_address, &known.client_address) != (&member.peer_address, &member.client_address)
     {
         return Err(Failure::Failed(format!(
-            "server {id} is a member already, with the addresses {},{}: change them with `raftmap member move`",
-            known.peer_address, known.client_address
+            "server {id} is a member already, with the addresses {},{}: change them with `raftmap member move {id}={},{}`",
+            known.peer_address, known.client_address, member.peer_address, member.client_address
         )));
     }
     client.add_member(addresses(member), replaces.map(|removed| removed.0)).await?;
@@ -356,7 +364,10 @@ async fn change_addresses(
 ) -> Result<(), Failure> {
     let (id, client) = (member.node, connect.cluster_client().await?);
     if find(&client.cluster_members().await?, id).is_none() {
-        let message = format!("server {id} is not a member: add it with `raftmap member add`");
+        let message = format!(
+            "server {id} is not a member: add it with `raftmap member add {id}={},{}`",
+            member.peer_address, member.client_address
+        );
         return Err(Failure::Failed(message));
     }
     let text = format!(
