@@ -9,7 +9,9 @@
 //! | `encoding` | keys and values in arguments and output |
 //! | `text` | text from files and pipes, with size limits |
 //! | `output` | standard output |
-//! | `explain` | the state of servers in words |
+//! | `explain`, `summary` | the state of servers, and what they store, in words |
+//! | `backup_file` | backups from files and pipes |
+//! | `confirm` | the question before a step that cannot be undone |
 //! | `processes` | a process with all processes that it started |
 //! | `sink` | output files, and standard output for large output |
 //! | `request` | commands that send a request to a cluster; `shell` runs them, too |
@@ -28,12 +30,14 @@ macro_rules! note {
 mod add;
 mod arguments;
 mod backup;
+mod backup_file;
 mod bench;
 mod cas;
 mod certs;
 mod check;
 mod completions;
 mod config;
+mod confirm;
 mod connect;
 mod console;
 mod count;
@@ -60,12 +64,14 @@ mod put;
 mod recover;
 mod request;
 mod restore;
+mod revert;
 mod scan;
 mod serve;
 mod settings;
 mod shell;
 mod sink;
 mod status;
+mod summary;
 mod text;
 mod token;
 mod top;
@@ -89,10 +95,9 @@ Examples:
 
   Start a cluster of three machines. Create the certificates once; copy ca.pem, node-N.pem and node-N.key to server N:
     raftmap certs --cluster shop --out certs --server 1=host1 --server 2=host2 --server 3=host3 --client app
-  On each machine, with its own --id and the same members:
-    raftmap init --cluster shop --data data --id 1 --member 1=host1:7001,host1:7000 \\
-      --member 2=host2:7001,host2:7000 --member 3=host3:7001,host3:7000
-    raftmap serve --data data --certs certs
+  On each machine:
+    raftmap serve --data data --certs certs --members 1=host1,2=host2,3=host3
+  For other ports than 7001 and 7000, name each server with --member ID=PEER_ADDRESS,CLIENT_ADDRESS.
   From any machine that has ca.pem, app.pem and app.key:
     export RAFTMAP_ENDPOINTS=host1:7000,host2:7000,host3:7000 RAFTMAP_CERTS=certs RAFTMAP_AS=app
     raftmap put greeting hello
@@ -138,6 +143,7 @@ enum Command {
     Map(map::Map),
     Member(member::Member),
     Backup(backup::Backup),
+    Revert(revert::Revert),
     Restore(restore::Restore),
     Check(check::Check),
     Recover(recover::Recover),
@@ -235,6 +241,7 @@ fn run(command: Command) -> Result<(), Failure> {
         Command::Map(map) => map.run(),
         Command::Member(member) => member.run(),
         Command::Backup(backup) => backup.run(),
+        Command::Revert(revert) => revert.run(),
         Command::Restore(restore) => restore.run(),
         Command::Check(check) => check.run(),
         Command::Recover(recover) => recover.run(),

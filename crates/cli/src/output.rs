@@ -59,6 +59,12 @@ pub(crate) fn failure(error: io::Error) -> Failure {
     }
 }
 
+/// A path as one word of a shell command.
+pub(crate) fn quoted(path: &std::path::Path) -> String {
+    let text = path.to_string_lossy();
+    shlex::try_quote(&text).map_or_else(|_| text.to_string(), String::from)
+}
+
 /// Formats rows as a table with aligned columns.
 pub(crate) fn aligned<const COLUMNS: usize>(rows: &[[String; COLUMNS]]) -> String {
     let mut widths = [0; COLUMNS];

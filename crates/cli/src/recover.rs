@@ -1,17 +1,19 @@
 //! `raftmap recover`.
 
 use std::env;
-use std::io::{BufRead, IsTerminal, Write, stderr, stdin};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 use clap::Args;
 use raftmap::backup::OutFile;
 use raftmap::stopped::{RecoverError, Survivor, Survivors};
+use raftmap_log::ServerAddresses;
 use raftmap_raft::{LogPosition, Membership, NodeId};
 use serde_json::{Value, json};
 
 use super::backup::{progress_bar, report, summary_text};
+use super::check::data_directory;
+use super::confirm::confirm;
 use super::exit::{self, Failure};
 use super::output;
 
@@ -62,7 +64,7 @@ pub(crate) struct Recover {
 
 impl Recover {
     pub(crate) fn run(mut self) -> Result<(), Failure> {
-        self.dirs.append(&mut self.data);
+        self.dirs = self.dirs.iter().chain(&self.data).map(|dir| data_directory(dir)).collect();
         match self.out.clone() {
             None => self.show(),
             Some(out) => self.save(&out),
@@ -94,8 +96,9 @@ impl Recover {
         let scratch = if is_file { folder.to_owned() } else { env::temp_dir() };
         let survivor = Survivor::look(dir, &scratch).map_err(super::check::failure)?;
         if !self.yes {
-            confirm(&survivor, out)?;
+            confirm_fence(&survivor, out)?;
         }
+        let options = restore_options(&survivor);
         let bar = progress_bar(0, "written");
         let (summary, lost) =
             survivor.write_backup_of_the_rest(file, |bytes| bar.inc(bytes)).map_err(failure)?;
@@ -106,9 +109,9 @@ impl Recover {
             report(
                 is_file,
                 &format!(
-                    "{} is fenced: no server can start on it\nnext: raftmap restore {} --cluster NEWNAME ...",
+                    "{} is fenced: no server can start on it\nnext: raftmap restore {} {options}",
                     dir.display(),
-                    out.display()
+                    output::quoted(out)
                 ),
             )?;
         }
@@ -122,6 +125,13 @@ fn failure(error: RecoverError) -> Failure {
         RecoverError::Nothing { .. } => Failure::Damaged(error.to_string()),
         error => Failure::Failed(error.to_string()),
     }
+}
+
+/// The directory that the server's command names.
+fn named_dir(survivor: &Survivor) -> &Path {
+    let dir = survivor.dir().components().as_path();
+    let is_inside = survivor.has_etcd_trust() && dir.ends_with(raftmap_etcd::program::DATA_DIRECTORY);
+    dir.ancestors().nth(2).filter(|_| is_inside).unwrap_or(dir)
 }
 
 /// The directories must belong to different servers of one cluster.
@@ -145,26 +155,30 @@ fn check_survivors(survivors: &[Survivor]) -> Result<(), Failure> {
     Ok(())
 }
 
-fn confirm(survivor: &Survivor, out: &Path) -> Result<(), Failure> {
-    let unconfirmed = |message: &str| Failure::Usage(format!("{message}; nothing was done"));
-    if !stdin().is_terminal() {
-        return Err(unconfirmed("confirmation required: without a terminal, use --yes"));
-    }
+fn confirm_fence(survivor: &Survivor, out: &Path) -> Result<(), Failure> {
     let last_entry = survivor.reaches.map_or_else(|| "nothing".to_owned(), |reaches| position(Some(reaches)));
-    let prompt = format!(
-        "Server {} has all data up to {last_entry}.\nWrite it to {}, and fence {}, so that no server can start on it again? Type yes: ",
+    confirm(&format!(
+        "Server {} has all data up to {last_entry}.\nWrite it to {}, and fence {}, so that no server can start on it again?",
         survivor.node(),
         out.display(),
         survivor.dir().display()
-    );
-    let (mut err, mut answer) = (stderr().lock(), String::new());
-    let read = write!(err, "{prompt}")
-        .and_then(|()| err.flush())
-        .and_then(|()| stdin().lock().read_line(&mut answer));
-    match read {
-        Ok(_) if answer.trim() == "yes" => Ok(()),
-        _ => Err(unconfirmed("not confirmed")),
+    ))
+}
+
+/// The options with which `raftmap restore` makes a cluster of one in the place of `survivor`.
+fn restore_options(survivor: &Survivor) -> String {
+    let (id, dir) = (survivor.node(), named_dir(survivor));
+    let mut addresses = survivor.addresses().map(|it| format!("{},{}", it.peer_address, it.client_address));
+    let mut kind = "";
+    if survivor.has_etcd_trust() {
+        // Such a member publishes its client address when it starts.
+        let with_any_client_port = |it: &ServerAddresses| format!("{},localhost:1", it.peer_address);
+        (addresses, kind) = (survivor.addresses().map(with_any_client_port), " --as-etcd");
     }
+    let (mut new, name) = (dir.as_os_str().to_owned(), format!("restored-{:08x}", fastrand::u32(..)));
+    new.push("-restored");
+    let (new, addresses) = (output::quoted(Path::new(&new)), addresses.unwrap_or_default());
+    format!("--cluster {name} --data {new} --id {id} --member {id}={addresses}{kind}")
 }
 
 fn position(position: Option<LogPosition>) -> String {
@@ -232,7 +246,7 @@ fn verdict(survivors: &Survivors) -> String {
     let Some(best) = survivors.best() else {
         return "None of these directories has a readable state machine: nothing can be saved.".to_owned();
     };
-    let (node, dir) = (best.node(), best.dir().display());
+    let (node, dir) = (best.node(), output::quoted(named_dir(best)));
     let reaches = position(best.reaches);
     let lost = if survivors.may_have_lost() {
         format!(
@@ -244,9 +258,15 @@ fn verdict(survivors: &Survivors) -> String {
         "No acknowledged write is lost: the missing servers are no majority, and could not acknowledge a write alone."
             .to_owned()
     };
+    let next = match best.has_etcd_trust() {
+        true => {
+            format!("To continue with its data, start the member of {dir} once with --force-new-cluster.")
+        }
+        false => format!("To save its data: raftmap recover {dir} --out recovered.backup"),
+    };
     format!(
         "Server {node} has the most complete log.\n{lost}\nThe last writes in its log may never have been acknowledged.\n\
-         To save its data: raftmap recover {dir} --out FILE"
+         {next}"
     )
 }
 

@@ -2,18 +2,20 @@
 
 use std::fs;
 use std::os::unix::fs::DirBuilderExt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use clap::Args;
-use raftmap::backup::{BackupHeader, BackupSummary, Origin, RestorePlan, generation_of, restore_as};
+use raftmap::backup::{
+    BackupHeader, BackupSummary, Origin, RestoreError, RestorePlan, generation_of, restore_from,
+};
 use raftmap::tls::identity::ClusterName;
 use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
 use serde_json::json;
 
-use super::backup::progress_bar;
+use super::backup_file::BackupFile;
 use super::exit::{self, Failure};
-use super::init::{parse_id, parse_member};
+use super::init::{hosts_of, parse_id, parse_member};
 use super::output;
 
 const EXAMPLES: &str = "\
@@ -28,11 +30,12 @@ Examples:
 ///
 /// The new cluster needs a new name, so that servers of the old one cannot join it. Keys keep their revisions and expiry times, and
 /// sessions continue. New revisions are higher than all that the old cluster has returned. Restore the same file with the same options on
-/// all servers of the new cluster: servers with different backups reject each other. If the file is damaged, nothing is created.
+/// all servers of the new cluster: servers with different backups reject each other. If the file is damaged, nothing is created. If the
+/// command is interrupted, run it again. To bring back keys in a running cluster, use `raftmap revert`.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Restore {
-    /// Backup file
+    /// Backup file, or - for standard input; it may be compressed with gzip or zstd
     #[arg(value_name = "FILE")]
     file: PathBuf,
 
@@ -72,24 +75,25 @@ impl Restore {
     pub(crate) fn run(self) -> Result<(), Failure> {
         let Self { file, cluster, data, id, members, generation, as_etcd, json: as_json } = self;
         let count = output::counted(members.len() as u64, "member");
-        let bytes = fs::metadata(&file).map_err(|error| Failure::io("read", &file, &error))?.len();
-        // The file is read twice.
-        let bar = progress_bar(2 * bytes, "read");
+        let file = BackupFile::open(&file)?;
+        // The disk that has room for the data has room for a copy of the backup, too.
+        let near = data.ancestors().find(|folder| folder.is_dir()).unwrap_or(Path::new("."));
+        let file = file.rereadable(near)?;
+        let next = next_steps(&data, &cluster, &members, as_etcd);
         let plan = RestorePlan { cluster: cluster.clone(), node: id, members };
-        let (directory, next) = match as_etcd {
-            true => (
-                data.join(raftmap_etcd::program::DATA_DIRECTORY),
-                format!("raftmap etcd --data-dir {} ...", data.display()),
-            ),
-            false => (data.clone(), format!("raftmap serve --data {} --certs DIR", data.display())),
-        };
+        let directory = if as_etcd { data.join(raftmap_etcd::program::DATA_DIRECTORY) } else { data.clone() };
         if let Some(member) = directory.parent().filter(|_| as_etcd) {
             let created = fs::DirBuilder::new().recursive(true).mode(0o700).create(member);
             created.map_err(|error| Failure::io("create", member, &error))?;
         }
-        let restored = restore_as(&file, &directory, plan, generation, as_etcd, |read| bar.inc(read));
+        let bar = file.progress_bar(2);
+        let restored = restore_from(|| file.content(&bar), &directory, plan, generation, as_etcd, |_| {});
         bar.finish_and_clear();
-        let (identity, summary) = restored.map_err(|error| Failure::of_restore(&file, error))?;
+        let (identity, summary) = restored.map_err(|error| failure(&file, error))?;
+        if let Some(member) = directory.parent().filter(|_| as_etcd) {
+            raftmap_etcd::program::mark_as_used(member)
+                .map_err(|error| Failure::io("write", member, &error))?;
+        }
         let BackupSummary { header, keys, digest, .. } = summary;
         let revision = header.position.index;
         let start_revision = identity.restored_from().map_or(revision, |from| from.position.index);
@@ -115,7 +119,33 @@ impl Restore {
             "checksum of the initial members and the backup: {:032x} (must be the same on all servers)",
             identity.founding_hash()
         ))?;
-        output::line(&format!("next: {next}"))
+        output::line(&next)
+    }
+}
+
+fn next_steps(data: &Path, cluster: &ClusterName, members: &[ServerAddresses], as_etcd: bool) -> String {
+    let data = output::quoted(data);
+    if as_etcd {
+        return format!("next: start the member with its usual flags, and --data-dir {data}");
+    }
+    let server =
+        |member: &ServerAddresses| format!(" --server {}={}", member.node, hosts_of(member).join(","));
+    let servers: String = members.iter().map(server).collect();
+    format!(
+        "next, once for all servers: raftmap certs --cluster {cluster} --out certs-{cluster} --client app --operator admin{servers}\n\
+         then: raftmap serve --data {data} --certs certs-{cluster}"
+    )
+}
+
+fn failure(file: &BackupFile, error: RestoreError) -> Failure {
+    match error {
+        RestoreError::Backup(error) => match file.failure(&error) {
+            Failure::Damaged(message) => Failure::Damaged(format!("{message}\nNothing was restored.")),
+            failure => failure,
+        },
+        RestoreError::SameCluster(_) | RestoreError::Generation(_) => Failure::Usage(error.to_string()),
+        RestoreError::Init(error) => error.into(),
+        error => Failure::Failed(format!("{}: {error}", file.path.display())),
     }
 }
 

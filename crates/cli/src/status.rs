@@ -1,11 +1,14 @@
 //! `raftmap status`.
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
 use raftmap::survey::{self, Away, ClusterView, MemberView};
 use raftmap_client::MemberStatus;
+use raftmap_proto::v1::SummaryResponse;
 use raftmap_proto::v1::member::Role;
+use raftmap_raft::NodeId;
 use raftmap_state::LEVEL_FIRST;
 use serde::Serialize;
 
@@ -13,6 +16,7 @@ use super::exit::{self, Failure};
 use super::explain::{self, own_statuses, role, uptime};
 use super::output::{self, aligned};
 use super::request::{Connection, Request};
+use super::summary::{Summary, backup_note};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -47,7 +51,8 @@ impl Request for Status {
         let (endpoints, security) = (to.options().endpoints()?, to.options().security()?);
         let timeout = to.options().timeout().min(TIMEOUT_MAX);
         let (view, refusal) = survey::ask_with_refusal(endpoints, &security, timeout).await;
-        let report = Report::new(&view);
+        let mut report = Report::new(&view);
+        report.add(&survey::summaries(&view, &security, timeout).await);
         if self.json {
             let json = serde_json::to_value(&report)
                 .map_err(|error| Failure::Failed(format!("the report cannot be written as JSON: {error}")))?;
@@ -84,6 +89,8 @@ struct Report {
     term: u64,
     /// The feature level that the cluster uses; `null` if no server that responded knows feature levels.
     feature_level: Option<u32>,
+    #[serde(flatten)]
+    summary: Summary,
     members: Vec<Row>,
     /// Endpoints that did not respond and belong to no known member.
     silent: Vec<Silent>,
@@ -147,8 +154,16 @@ impl Report {
                 .map(|status| status.feature_level)
                 .max()
                 .filter(|level| *level > 0),
+            summary: Summary::default(),
             members: view.members.iter().map(|member| Row::new(member, view)).collect(),
             silent: silent.collect(),
+        }
+    }
+
+    fn add(&mut self, summaries: &BTreeMap<NodeId, SummaryResponse>) {
+        self.summary = Summary::of(summaries, self.leader.map(NodeId));
+        for row in &mut self.members {
+            row.notes.extend(summaries.get(&NodeId(row.id)).and_then(backup_note));
         }
     }
 
@@ -170,6 +185,7 @@ impl Report {
         for silent in &self.silent {
             text.push_str(&format!("no answer from {}: {}\n", silent.address, silent.reason));
         }
+        text.extend(self.summary.text().map(|summary| summary + "\n"));
         text
     }
 }
@@ -180,17 +196,15 @@ impl Row {
         let leads = view.leader == Some(member.id);
         let measured = own.filter(|status| status.disk_required_bytes > 0);
         let copy = own.filter(|status| status.copies_from > 0);
-        let known_by_leader = member.by_leader.as_ref().filter(|status| status.last_log_index > 0);
         Self {
             id: member.id.0,
             client_address: member.client_address.clone(),
             role: own.map(role),
             term: own.map(|status| status.term),
-            // To a new leader that has had no response from the member, its log looks empty.
             last_log_index: member.last_log_index().filter(|index| *index > 0),
             commit_index: own.map(|status| status.commit_index),
             applied_index: own.map(|status| status.applied_index),
-            lag: if leads { Some(0) } else { known_by_leader.map(|status| status.lag) },
+            lag: if leads { Some(0) } else { member.lag() },
             answers: own.is_some(),
             reached_by_leader: member.by_leader.as_ref().map(|status| status.reachable),
             damaged: member.damaged(),

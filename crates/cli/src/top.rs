@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use raftmap::survey::Watch;
+use raftmap::survey::{self, ClusterView, Watch};
+use raftmap_client::Security;
 use ratatui::crossterm::event::KeyCode;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::MissedTickBehavior;
@@ -14,6 +15,7 @@ use super::exit::{self, Failure};
 use super::live::history::History;
 use super::live::screen::Screen;
 use super::live::terminal::{Input, Terminal};
+use super::summary::Summary;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -40,6 +42,8 @@ pub(crate) struct Top {
 /// How often the screen is redrawn.
 const FRAME_INTERVAL: Duration = Duration::from_millis(250);
 
+const SUMMARY_INTERVAL: Duration = Duration::from_secs(5);
+
 const KEYS: [(&str, &str); 1] = [("q", "quit")];
 
 impl Top {
@@ -56,10 +60,10 @@ impl Top {
             let mut terminate = signal(SignalKind::terminate()).map_err(failed)?;
             let mut interrupt = signal(SignalKind::interrupt()).map_err(failed)?;
             let mut hangup = signal(SignalKind::hangup()).map_err(failed)?;
-            let watch = Watch::start(&endpoints, security, interval);
+            let watch = Watch::start(&endpoints, security.clone(), interval);
             // A signal drops the view's future, which restores the terminal.
             tokio::select! {
-                quit = watch_until_quit(watch, Terminal::take()?) => quit,
+                quit = watch_until_quit(watch, security, Terminal::take()?) => quit,
                 _ = terminate.recv() => Err(Failure::Interrupted),
                 _ = interrupt.recv() => Err(Failure::Interrupted),
                 _ = hangup.recv() => Err(Failure::Interrupted),
@@ -68,13 +72,28 @@ impl Top {
     }
 }
 
-async fn watch_until_quit(mut watch: Watch, mut terminal: Terminal) -> Result<(), Failure> {
+async fn watch_until_quit(
+    mut watch: Watch,
+    security: Security,
+    mut terminal: Terminal,
+) -> Result<(), Failure> {
     let (mut history, last_action) = (History::new(Instant::now()), BTreeMap::new());
     let mut frames = tokio::time::interval(FRAME_INTERVAL);
     frames.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let summarize = async |view: ClusterView, pause| {
+        tokio::time::sleep(pause).await;
+        Summary::of(&survey::summaries(&view, &security, SUMMARY_INTERVAL).await, view.leader).text()
+    };
+    let mut is_first = true;
+    let (mut summary, mut summarizing) = (None, Box::pin(summarize(ClusterView::default(), FRAME_INTERVAL)));
     loop {
         tokio::select! {
             _ = frames.tick() => {}
+            text = &mut summarizing => {
+                let view = watch.view();
+                let pause = if std::mem::replace(&mut is_first, view.members.is_empty()) { FRAME_INTERVAL } else { SUMMARY_INTERVAL };
+                (summary, summarizing) = (text, Box::pin(summarize(view, pause)));
+            }
             input = terminal.next() => match input {
                 None | Some(Input::Key(KeyCode::Char('q') | KeyCode::Esc)) => return Ok(()),
                 Some(Input::Interrupt) => return Err(Failure::Interrupted),
@@ -86,6 +105,7 @@ async fn watch_until_quit(mut watch: Watch, mut terminal: Terminal) -> Result<()
         let screen = Screen {
             title: "raftmap top",
             age: history.age(now),
+            summary: summary.clone(),
             history: &history,
             selected: None,
             last_action: &last_action,

@@ -236,6 +236,7 @@ impl Live {
             },
         });
         draw(Screen {
+            summary: None,
             title: "raftmap demo",
             age: self.history.age(now),
             history: &self.history,

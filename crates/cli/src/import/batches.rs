@@ -4,54 +4,47 @@ use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
 use futures::future::try_join_all;
-use raftmap_client::{Client, Error, Expected, Operation, Txn};
-use raftmap_redis::dump::timer_of;
-use raftmap_state::internal::{import_key, needs_elements};
-use raftmap_state::validate::RequestLimits;
+use raftmap_client::{Client, Error, Operation};
+use raftmap_state::internal::needs_elements;
 
+use super::collection::{Collection, CollectionError, is_large};
 use super::features::Features;
 use super::lines::{Line, LineError};
 use super::progress::{Witness, Written};
 use crate::exit::Failure;
 
 /// The maximum number of lines in a request.
-const BATCH_LINES_MAX: usize = 64;
+pub(crate) const BATCH_LINES_MAX: usize = 64;
 /// The maximum size of the keys and values in a request. A single line may be larger.
-const BATCH_BYTES_MAX: usize = 64 << 10;
+pub(crate) const BATCH_BYTES_MAX: usize = 64 << 10;
 
 /// The maximum size of the keys and values of all requests in flight. A single request may be larger. Other clients'
 /// writes have to wait for these.
 const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
 
-/// The time to live of a temporary key, so that an interrupted import does not leave it behind.
-const TEMPORARY_TTL: Duration = Duration::from_secs(3600);
-
-/// The value of a temporary key. It gets the header of its collection together with the last elements.
-const UNFINISHED: &[u8] = b"unfinished import";
-
 /// The requests in flight.
-pub(super) struct InFlight {
+pub(crate) struct InFlight {
     requests_max: usize,
     requests: usize,
     bytes: usize,
 }
 
 impl InFlight {
-    pub(super) fn new(requests_max: usize) -> Self {
+    pub(crate) fn new(requests_max: usize) -> Self {
         Self { requests_max, requests: 0, bytes: 0 }
     }
 
     /// Whether another request may be sent.
-    pub(super) fn has_room(&self) -> bool {
+    pub(crate) fn has_room(&self) -> bool {
         self.requests < self.requests_max && self.bytes < IN_FLIGHT_BYTES_MAX
     }
 
-    pub(super) fn begin(&mut self, bytes: usize) {
+    pub(crate) fn begin(&mut self, bytes: usize) {
         self.requests += 1;
         self.bytes += bytes;
     }
 
-    pub(super) fn end(&mut self, bytes: usize) {
+    pub(crate) fn end(&mut self, bytes: usize) {
         self.requests -= 1;
         self.bytes -= bytes;
     }
@@ -177,65 +170,32 @@ fn has_elements(line: &Line) -> bool {
     !line.elements.is_empty() || needs_elements(&line.value)
 }
 
-/// Whether so many bytes can exceed the default limits of ordinary requests.
-fn is_large(bytes: usize) -> bool {
-    bytes > RequestLimits::default().value_bytes_max
-}
-
 /// Whether a line has a value or an element that [`is_large`].
 pub(super) fn has_large_part(line: &Line) -> bool {
     line.elements.iter().chain([&line.value]).any(|part| is_large(part.len()))
 }
 
-/// Sends a transaction whose largest part has `bytes` bytes. Returns whether its conditions held.
-async fn commit(txn: Txn<'_>, features: Features, bytes: usize) -> Result<bool, Error> {
-    if features.has_large_writes() && is_large(bytes) {
-        txn.commit_large(bytes).await
-    } else {
-        Ok(txn.await?.succeeded)
-    }
-}
-
-/// Writes the elements to a temporary key, part by part, and then renames it. So no client sees half of a collection.
 async fn put_with_elements(
     client: &Client,
     features: Features,
     line: &Line,
     ttl: Option<Duration>,
 ) -> Result<(), Failure> {
-    let temporary = import_key(&line.key, fastrand::u64(..));
-    // A large request can be applied twice, so ordinary ones create and rename the key.
-    let padding = |end: Option<&Bytes>| end.is_none_or(|part| is_large(part.len())).then(Bytes::new);
-    let (before, after) = (padding(line.elements.first()), padding(line.elements.last()));
-    let parts: Vec<&Bytes> = before.iter().chain(&line.elements).chain(&after).collect();
-    for (nth, &part) in parts.iter().enumerate() {
-        let is_last = nth + 1 == parts.len();
-        let value = if is_last { line.value.clone() } else { Bytes::from_static(UNFINISHED) };
-        let bytes = value.len().max(part.len());
-        let expected = if nth == 0 { Expected::Absent } else { Expected::Present };
-        let elements = Operation::elements(temporary.clone(), value, part.clone());
-        let mut txn = client.txn().when(temporary.clone(), expected).then(elements);
-        if is_last {
-            let key = line.key.clone();
-            txn = txn.then(Operation::rename(temporary.clone(), key.clone()));
-            if let Some((timer, value)) = timer_of(&key, &line.value) {
-                txn = txn.then(Operation::put(timer, value));
-            }
-            txn = txn.then(match ttl {
-                Some(ttl) => Operation::extend(key, ttl),
-                None => Operation::persist(key),
-            });
-        } else {
-            txn = txn.then(Operation::extend(temporary.clone(), TEMPORARY_TTL));
+    let put = async {
+        let (mut collection, key) = (Collection::new(client, features, line.key.clone()), line.key.clone());
+        for part in &line.elements {
+            collection.add(part.clone()).await?;
         }
-        if !commit(txn, features, bytes).await.map_err(|error| failure(&error, line))? {
-            let number = line.number;
-            return Err(Failure::Failed(format!(
-                "line {number}: its temporary key was deleted\nRun the import again."
-            )));
-        }
-    }
-    Ok(())
+        let expiry = match ttl {
+            Some(ttl) => Operation::extend(key, ttl),
+            None => Operation::persist(key),
+        };
+        collection.finish(line.value.clone(), expiry).await
+    };
+    put.await.map_err(|error| match error {
+        CollectionError::Cluster(error) => failure(&error, line),
+        error => Failure::Failed(format!("line {}: {error}\nRun the import again.", line.number)),
+    })
 }
 
 fn failure(error: &Error, line: &Line) -> Failure {

@@ -36,7 +36,9 @@ pub(super) fn unusable(head: &[u8]) -> Option<&'static str> {
         digits > 0 && length[digits..].starts_with(b"\r\n$")
     };
     match () {
-        () if is_backup(head) => Some("a backup of raftmap: create a cluster from it with `raftmap restore`"),
+        () if is_backup(head) => Some(
+            "a backup of raftmap: bring back its keys with `raftmap revert`, or create a cluster with `raftmap restore`",
+        ),
         () if is_command() => {
             Some("an append-only file of Redis: import the dump that BGSAVE writes, or use --from-redis")
         }

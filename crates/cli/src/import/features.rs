@@ -19,16 +19,16 @@ const RAISE_PAUSE: Duration = Duration::from_millis(50);
 
 /// The features that all servers of a cluster support.
 #[derive(Clone, Copy)]
-pub(super) struct Features {
+pub(crate) struct Features {
     pub(super) level: u8,
 }
 
 impl Features {
-    pub(super) async fn of(client: &Client) -> Result<Self, Failure> {
+    pub(crate) async fn of(client: &Client) -> Result<Self, Failure> {
         Ok(Self { level: level(client, LEVEL_OF_LARGE_WRITES).await? })
     }
 
-    pub(super) fn has_large_writes(self) -> bool {
+    pub(crate) fn has_large_writes(self) -> bool {
         self.level >= LEVEL_OF_LARGE_WRITES
     }
 
@@ -39,9 +39,9 @@ impl Features {
 
 /// The largest keys and values that a cluster accepts in ordinary requests.
 #[derive(Clone, Copy)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     pub(super) key_bytes_max: usize,
-    pub(super) value_bytes_max: usize,
+    pub(crate) value_bytes_max: usize,
 }
 
 impl Limits {
@@ -52,7 +52,7 @@ impl Limits {
     }
 
     /// Servers name their limits only when they refuse a request. An empty key makes sure that they do.
-    pub(super) async fn of(client: &Client) -> Result<Self, Failure> {
+    pub(crate) async fn of(client: &Client) -> Result<Self, Failure> {
         let limit = async |key_bytes: usize, value_bytes: usize| {
             let expected = Expected::Value(vec![0; value_bytes].into());
             match client.txn().when(vec![b'k'; key_bytes], expected).when("", Expected::Absent).await {

@@ -8,10 +8,11 @@
 //! also allows a run to continue where an earlier one stopped: `progress` records up to which line all writes are
 //! acknowledged.
 
-mod batches;
+pub(crate) mod batches;
+pub(crate) mod collection;
 mod detect;
 mod etcd;
-mod features;
+pub(crate) mod features;
 mod foreign;
 mod hashed;
 mod input_format;
@@ -19,7 +20,7 @@ mod last_lines;
 mod left_out;
 pub(super) mod lines;
 mod numbered_lines;
-mod progress;
+pub(crate) mod progress;
 mod redis_copy;
 mod redis_values;
 mod running_redis;

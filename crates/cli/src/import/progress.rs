@@ -302,7 +302,7 @@ pub(super) struct Written {
     pub(super) witness: Option<Witness>,
 }
 
-pub(super) fn progress_bar(keys: u64, skipped: u64) -> ProgressBar {
+pub(crate) fn progress_bar(keys: u64, skipped: u64) -> ProgressBar {
     let style =
         ProgressStyle::with_template("{bar:40} {human_pos} of {human_len} keys, {per_sec}, {eta} left");
     let bar = ProgressBar::new(keys).with_style(style.expect("the template is well-formed"));

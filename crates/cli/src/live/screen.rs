@@ -25,6 +25,8 @@ const RATE_COLUMNS: usize = 20;
 pub(crate) struct Screen<'a> {
     pub(crate) title: &'a str,
     pub(crate) age: Duration,
+    /// What the cluster stores.
+    pub(crate) summary: Option<String>,
     pub(crate) history: &'a History,
     /// The server that keyboard commands apply to.
     pub(crate) selected: Option<u64>,
@@ -110,6 +112,7 @@ impl Screen<'_> {
                 Style::new().add_modifier(Modifier::REVERSED | Modifier::BOLD),
             ),
             Span::raw(format!("  {leads} · {age}")),
+            Span::raw(self.summary.as_ref().map_or_else(String::new, |summary| format!(" · {summary}"))),
         ])
     }
 
@@ -277,6 +280,7 @@ mod tests {
         let history = history();
         let (last_action, p99s) = (BTreeMap::from([(3, "stalled (disk)")]), VecDeque::from([1, 2, 3]));
         let screen = Screen {
+            summary: None,
             title: "raftmap demo",
             age: Duration::from_secs(61),
             history: &history,

@@ -93,7 +93,7 @@ impl Servers<'_> {
             Some(_) if leads => ("●", "leader", Color::Green),
             Some(own) => ("○", explain::role(own), Color::Cyan),
         };
-        let lag = if leads { Some(0) } else { member.by_leader.as_ref().map(|status| status.lag) };
+        let lag = if leads { Some(0) } else { member.lag() };
         let texts = [
             if is_selected { "▶".to_owned() } else { String::new() },
             member.id.to_string(),

@@ -1,0 +1,86 @@
+//! A backup as a state machine in a temporary folder.
+
+use std::env;
+use std::fmt::Display;
+use std::fs::{self, File};
+use std::io;
+use std::os::unix::fs::PermissionsExt;
+
+use bytes::Bytes;
+use raftmap::backup::BackupSummary;
+use raftmap_state::{DiskEngine, DiskOptions, KeyRange, MapName, Reader, Scan, ScanCursor, StateMachine};
+use tempfile::TempDir;
+
+use crate::backup_file::BackupFile;
+use crate::exit::Failure;
+
+const FOLDER_PREFIX: &str = "raftmap-revert-";
+
+pub(super) struct Loaded {
+    pub(super) summary: BackupSummary,
+    reader: Reader<DiskEngine>,
+    _machine: StateMachine<DiskEngine>,
+    _folder: (TempDir, File),
+}
+
+pub(super) fn unusable_copy(error: impl Display) -> Failure {
+    let folder = env::temp_dir();
+    Failure::Failed(format!(
+        "cannot use a temporary file in {}: {error}; TMPDIR sets the folder",
+        folder.display()
+    ))
+}
+
+impl Loaded {
+    pub(super) fn of(file: &BackupFile) -> Result<Self, Failure> {
+        let folder = locked_folder().map_err(unusable_copy)?;
+        let fresh = DiskEngine::fresh(&folder.0.path().join("state"), DiskOptions::default())
+            .map_err(unusable_copy)?;
+        let (summary, install) = file.read(fresh.ingest().map_err(unusable_copy)?)?;
+        let machine = install.finish().map_err(unusable_copy)?;
+        Ok(Self { summary, reader: machine.reader(), _machine: machine, _folder: folder })
+    }
+
+    /// Returns hashes as a server with this limit does, so that equal ones compare as equal.
+    pub(super) fn read_hashes_as(&mut self, value_bytes_max: usize) {
+        self.reader = self.reader.clone().with_value_limit(value_bytes_max);
+    }
+
+    pub(super) fn maps(&self) -> Result<Vec<MapName>, Failure> {
+        self.reader.maps().map_err(unusable_copy)
+    }
+
+    /// The keys of a range, each followed by its elements.
+    pub(super) fn scan(
+        &self,
+        map: &MapName,
+        KeyRange { start, end }: KeyRange,
+    ) -> Result<ScanCursor, Failure> {
+        self.reader.scan_with_elements(map, &Scan { start, end, ..Scan::default() }).map_err(unusable_copy)
+    }
+
+    /// The lease of a key of the map `etcd`; 0 if it has none.
+    pub(super) fn lease_of(&self, key: &Bytes) -> Result<i64, Failure> {
+        let view = self.reader.open_versioned_view().map_err(unusable_copy)?.without_values();
+        Ok(view.get(key, view.end()).map_err(unusable_copy)?.map_or(0, |found| found.lease))
+    }
+}
+
+/// Creates a folder, and deletes those of runs that were killed: these have no lock.
+fn locked_folder() -> io::Result<(TempDir, File)> {
+    for entry in fs::read_dir(env::temp_dir())?.flatten() {
+        let is_ours = entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX);
+        // A run locks its folder before it creates the state.
+        let is_used = is_ours && entry.path().join("state").exists();
+        if is_used && File::open(entry.path()).is_ok_and(|folder| folder.try_lock().is_ok()) {
+            let _of_another_user = fs::remove_dir_all(entry.path());
+        }
+    }
+    let folder = tempfile::Builder::new()
+        .prefix(FOLDER_PREFIX)
+        .permissions(fs::Permissions::from_mode(0o700))
+        .tempdir()?;
+    let lock = File::open(folder.path())?;
+    lock.lock()?;
+    Ok((folder, lock))
+}
