@@ -43,6 +43,7 @@ test('every server shows what the leader knows', async (context) => {
     const card = cards[`Server ${dead}`];
     return card.state === 'offline' && Number(card.Lag) >= 5;
   }));
+  await until('the name, the keys and the size are shown', async () => /^Cluster \w+: 5 keys.* on disk/.test(await running[1].textContent('#summary')));
   for (const page of pages) assert.deepEqual(page.faults, []);
 });
 

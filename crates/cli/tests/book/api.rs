@@ -15,7 +15,7 @@ fn page() -> String {
 #[test]
 fn every_call_is_documented() {
     let page = page();
-    for file in ["map.proto", "cluster.proto"] {
+    for file in ["map.proto", "cluster.proto", "contents.proto"] {
         let proto = proto(file);
         let calls = proto.lines().filter_map(|line| line.trim().strip_prefix("rpc ")?.split('(').next());
         let mut count = 0;

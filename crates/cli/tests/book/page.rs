@@ -88,13 +88,13 @@ pub(crate) fn target_of(name: &str, path: &str) -> String {
 fn blocks(text: &str) -> Vec<Block> {
     let mut blocks: Vec<Block> = Vec::new();
     let mut headings: Vec<(usize, String)> = Vec::new();
-    let mut inside = false;
+    let (mut inside, mut indent) = (false, "");
     for (number, line) in (1..).zip(text.lines()) {
         let content = line.trim_start();
         if inside && content.trim_end() == "```" {
             inside = false;
         } else if inside {
-            blocks.last_mut().unwrap().lines.push(line.to_owned());
+            blocks.last_mut().unwrap().lines.push(line.strip_prefix(indent).unwrap_or(line).to_owned());
         } else if let Some(info) = content.strip_prefix("```") {
             let mut words = info.split(',').map(|word| word.trim().to_owned());
             let language = words.next().unwrap_or_default();
@@ -106,7 +106,8 @@ fn blocks(text: &str) -> Vec<Block> {
                 sections,
                 lines: Vec::new(),
             });
-            inside = true;
+            // A block in a list is indented.
+            (inside, indent) = (true, &line[..line.len() - content.len()]);
         } else if let Some((level, title)) = heading(line) {
             headings.retain(|(above, _)| *above < level);
             headings.push((level, anchor(title)));

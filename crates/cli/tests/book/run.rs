@@ -25,7 +25,7 @@ struct Running<'a> {
 }
 
 /// Commands on the pages that other packages provide.
-const TOOLS: [&str; 2] = ["curl", "redis-cli"];
+const TOOLS: [&str; 4] = ["curl", "etcdctl", "openssl", "redis-cli"];
 
 #[test]
 #[ignore = "needs time: the demo, and a cluster for each page"]

@@ -47,6 +47,8 @@ fn no_command_leaves_a_header_without_its_elements() {
     assert!(redis::cmd("SETRANGE").arg("built").arg(9).arg(&header[9..]).exec(&mut redis).is_err());
     redis_reply(&one, "del built");
     assert!(one.run("export").text() == exported);
+    one.run("extend list --ttl-ms 3600000").text();
+    assert_ne!(redis_reply(&one, "ttl list"), "-1\n");
 
     // This stream has no elements any more, although its header counts a group.
     redis_reply(&one, "xgroup destroy empty mail");

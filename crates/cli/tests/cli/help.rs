@@ -43,7 +43,7 @@ fn every_help_text_ends_with_exit_codes_and_examples() {
 #[test]
 fn the_main_help_text_has_the_first_steps_and_exit_codes() {
     let help = run(raftmap().arg("--help")).text();
-    for part in ["raftmap demo", "raftmap certs", "raftmap init", "raftmap serve", "Exit codes:"] {
+    for part in ["raftmap demo", "raftmap certs", "raftmap serve", "Exit codes:"] {
         assert!(help.contains(part), "{part}: {help}");
     }
     for command in COMMANDS {
@@ -69,9 +69,9 @@ fn invalid_arguments_exit_with_2_and_the_reason() {
         ("get key --endpoints h --insecure", "not an endpoint"),
         ("certs --cluster shop --out certs", "nothing to create"),
         ("certs --cluster a/b --out certs --client x", "is not a valid name"),
-        ("init --cluster c --data d --id 1 --member 1=h:1", "use ID=PEER_ADDRESS,CLIENT_ADDRESS"),
+        ("init --cluster c --data d --id 1 --member 1=h:1", "or ID=PEER_ADDRESS,CLIENT_ADDRESS"),
         ("init --cluster c --data d --id 0 --member 1=h:1,h:2", "is not a server ID"),
-        ("restore f --cluster c --data d --id 1 --member 1=h:1", "use ID=PEER_ADDRESS,CLIENT_ADDRESS"),
+        ("restore f --cluster c --data d --id 1 --member 1=h:1", "or ID=PEER_ADDRESS,CLIENT_ADDRESS"),
         ("backup --insecure", "--out"),
         ("recover", "<DIR>"),
         ("recover a b --out f", "one directory"),

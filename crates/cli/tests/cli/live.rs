@@ -152,6 +152,7 @@ fn top_shows_a_cluster_until_it_is_closed() {
     top.wait("memory and the time of syncs are shown", |text| {
         text.contains(" MiB ") && (text.contains(" ms ") || text.contains(" µs "))
     });
+    top.wait("the keys are counted", |text| text.contains(": 1 key"));
     top.press("q");
     assert_eq!(top.end().0, Some(0));
 }

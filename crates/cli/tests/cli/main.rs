@@ -28,6 +28,7 @@ mod maps;
 mod member;
 mod names;
 mod out;
+mod rescue;
 mod screen;
 mod serve;
 mod settings;

@@ -106,7 +106,7 @@ fn a_server_that_cannot_start_explains_why_and_what_to_do() {
 
     let wiped = folder.join("wiped");
     let error = serve(&wiped, &["--certs", certs_text]);
-    assert!(error.contains("not a data directory; `raftmap init` creates one"), "{error}");
+    assert!(error.contains("not a data directory; `raftmap serve` with --members creates one"), "{error}");
     std::fs::create_dir(&wiped).unwrap();
     let error = serve(&wiped, &["--certs", certs_text]);
     assert!(error.contains("not a data directory"), "{error}");

@@ -118,7 +118,7 @@ fn a_server_does_not_start_with_an_invalid_file() {
     assert!(error.contains("log-mb") && error.contains("raftmap.toml"), "{error}");
     let file = write(folder.path(), "both.toml", "data = \"d\"\ninsecure = true\ncerts = \"certs\"\n");
     let error = run(raftmap().args(["serve", "--config"]).arg(&file)).failure(1);
-    assert!(error.contains("raftmap init"), "{error}");
+    assert!(error.contains("not a data directory"), "{error}");
 }
 
 #[test]

@@ -12,7 +12,8 @@ pub(super) const PAGE: &str = include_str!("../../../../../docs/troubleshooting.
 const OF_CLIENTS: [&str; 6] = ["endpoints", "certs", "ca", "cert", "key", "insecure"];
 
 /// Messages with these flags either arise only under `raftmap serve`, or say what applies in place of etcd.
-const ONLY_SERVE: [(&str, &str); 6] = [
+const ONLY_SERVE: [(&str, &str); 7] = [
+    ("log/src/error.rs", "members"),
     ("raftmap/src/node/config.rs", "certs"),
     ("raftmap/src/node/config.rs", "data"),
     ("raftmap/src/api/mod.rs", "etcd-listen"),
@@ -21,7 +22,7 @@ const ONLY_SERVE: [(&str, &str); 6] = [
     ("etcd/src/auth/calls.rs", "users"),
 ];
 
-pub(super) fn files_below(path: &Path) -> Vec<PathBuf> {
+pub(crate) fn files_below(path: &Path) -> Vec<PathBuf> {
     if path.is_file() {
         return vec![path.to_owned()];
     }

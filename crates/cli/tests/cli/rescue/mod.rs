@@ -1,0 +1,10 @@
+//! Starts, replacements and rescues of `raftmap serve`. Each printed command runs as printed.
+
+mod backups;
+mod messages;
+mod printed;
+mod revert;
+mod shop;
+mod starts;
+
+pub(crate) use self::shop::shell;
