@@ -357,7 +357,7 @@ mod tests {
             ("--listen-client-urls http://etcd.example:2379", "IP address"),
             ("--listen-client-urls https://127.0.0.1:2379", "--cert-file"),
             ("--listen-peer-urls http://127.0.0.1:1,https://127.0.0.1:2", "same scheme"),
-            ("--cert-file a", "--key-file"),
+            ("--listen-client-urls https://127.0.0.1:2379 --cert-file a", "set both"),
             ("--cipher-suites AES", "cipher suite"),
             ("--tls-min-version TLS1.3 --tls-max-version TLS1.2", "no version"),
             ("--initial-cluster a=http://127.0.0.1:1", "no member with the --name"),
