@@ -140,6 +140,11 @@ class Attempts {
     return this.#timeoutMs;
   }
 
+  /** Whether no server has been asked yet. */
+  get isFirst() {
+    return this.#sent === 0;
+  }
+
   /** Whether the write may have been applied by an earlier attempt, or may still be. */
   get maybeApplied() {
     return this.#maybeApplied;

@@ -64,7 +64,7 @@ class Calls {
    * @param {(call: import("./runner.cjs").Call) => Promise<T>} attempt
    */
   #run(options, kind, attempt) {
-    return this.#runner.run(this.#scope, options, { isAtOnce: this.#isAtOnce, ...kind }, attempt);
+    return this.#runner.run(this.#scope, options, this.#isAtOnce ? { ...kind, isAtOnce: true } : kind, attempt);
   }
 
   /** The answer to a request for nothing. @template T @param {T} answer @returns {Promise<T>} */

@@ -125,9 +125,9 @@ const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "timeoutMs", "attem
 const READ_OPTIONS = [...CALL_OPTIONS, "stale", "minRevision"];
 
 /** @param {ReadOptions} options */
-const freshness = ({ stale = false, minRevision = 0 }) => ({
-  ...(stale ? { consistency: "STALE" } : {}),
-  minRevision: `${BigInt(minRevision)}`,
+const freshness = ({ stale = false, minRevision }) => ({
+  consistency: stale ? "STALE" : undefined,
+  minRevision: minRevision === undefined ? undefined : `${BigInt(minRevision)}`,
 });
 
 /**
@@ -191,8 +191,10 @@ class Client {
   }
 
   /** Returns the entry of a key, or `undefined` if the key does not exist. @param {Data} key @param {ReadOptions} [options] */
-  async get(key, options) {
-    return (await this.getMany([key], options))[0];
+  async get(key, options = {}) {
+    check(options, READ_OPTIONS);
+    const { results } = await this.#calls.read("Map/Get", { keys: [keyMessage(key)], ...freshness(options) }, options);
+    return entryIn(results[0]);
   }
 
   /**

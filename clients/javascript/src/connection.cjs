@@ -10,7 +10,8 @@ const { clearInterval, setInterval } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
 const { hostAndPort } = require("./endpoints.cjs");
 const { Lookup } = require("./lookup.cjs");
-const { Envelopes, envelope, failureIn } = require("./protocol.cjs");
+const { Pipelines } = require("./pipeline.cjs");
+const { Envelopes, envelope, failureIn, failureOf } = require("./protocol.cjs");
 const { Limit } = require("./waiting.cjs");
 
 // A server that owes a response and sends nothing is asked for a sign of life. After this many intervals without any, it is given up.
@@ -27,6 +28,8 @@ const CONNECTION_WINDOW = 16 << 20;
 const SESSION_MEMORY_MB = 256; // Node's own limit is less than a few large requests take
 
 const { NGHTTP2_CANCEL } = http2.constants;
+
+const STREAM_HEADERS = { "content-type": "application/connect+json" };
 
 const NO_NAME_SERVER = "no name server responds";
 
@@ -47,6 +50,7 @@ class Connection {
   #security;
   #headers;
   #lookup = new Lookup();
+  #pipelines = new Pipelines(() => this.#request("Map/Pipeline", STREAM_HEADERS));
   /** @type {unknown} */
   #error;
   #hasAnswered = false;
@@ -90,6 +94,7 @@ class Connection {
       .on("error", (error) => (this.#error ??= error))
       .on("connect", () => this.isOpen && this.#session.setLocalWindowSize(CONNECTION_WINDOW))
       .on("remoteSettings", () => (this.#hasAnswered = true))
+      .on("goaway", () => this.#pipelines.end())
       .on("goaway", onLost)
       .on("close", onLost)
       .on("close", () => this.#apart?.close());
@@ -119,9 +124,7 @@ class Connection {
    * @returns {Promise<any>}
    */
   async call(method, message, timeoutMs, outer) {
-    // The server gives up a little earlier, so that its reason arrives in time.
-    const serverMs = timeoutMs - Math.min(timeoutMs * 0.1, 1000);
-    const headers = { "content-type": "application/json", "connect-timeout-ms": `${Math.ceil(serverMs)}` };
+    const headers = { "content-type": "application/json", "connect-timeout-ms": `${serverMs(timeoutMs)}` };
     const stream = this.#request(method, headers, message);
     const limit = new Limit(timeoutMs, "elsewhere", outer);
     // A large response is not requested again while more of it arrives.
@@ -137,6 +140,37 @@ class Connection {
     } finally {
       limit.end();
     }
+  }
+
+  /**
+   * Does the same, in one message with the other calls of this turn of the event loop if that is possible.
+   * @param {string} method
+   * @param {string} message
+   * @param {number} timeoutMs
+   * @param {Limit} outer
+   * @returns {Promise<any>}
+   */
+  async callTogether(method, message, timeoutMs, outer) {
+    const limit = new Limit(timeoutMs, "elsewhere", outer);
+    let outcome;
+    this.#expect();
+    try {
+      const sent = this.isOpen && this.#pipelines.call(method, message, serverMs(timeoutMs), limit);
+      if (sent) outcome = await sent;
+    } catch (error) {
+      throw this.#failed(error);
+    } finally {
+      this.#waiting -= 1;
+      limit.end();
+    }
+    if (outcome?.response) return outcome.response;
+    if (outcome) {
+      const failure = failureOf(outcome.failure);
+      if (failure.code !== "UNAUTHENTICATED") throw Failed.refused(this.server, failure);
+      // The server identified the client when the stream began. It does so anew for a request.
+      this.#pipelines.end();
+    }
+    return await this.call(method, message, timeoutMs, outer);
   }
 
   /**
@@ -172,7 +206,7 @@ class Connection {
    * @param {string} message
    */
   stream(method, message) {
-    const stream = this.#request(method, { "content-type": "application/connect+json" }, envelope(message));
+    const stream = this.#request(method, STREAM_HEADERS, envelope(message));
     const pieces = stream[Symbol.asyncIterator]();
     const envelopes = new Envelopes();
     /** @param {() => void} [onPiece] @returns {Promise<any>} */
@@ -206,13 +240,14 @@ class Connection {
   /**
    * @param {string} method
    * @param {import("node:http2").OutgoingHttpHeaders} headers
-   * @param {string | Buffer} body
+   * @param {string | Buffer} [body] Without it, the request stays open.
    */
   #request(method, headers, body) {
     const request = { ":method": "POST", ":path": `/raftmap.v1.${method}`, "connect-protocol-version": "1" };
     try {
       const stream = this.#session.request({ ...request, ...headers, ...this.#headers });
-      stream.on("error", () => {}).end(body); // who reads the response finds out
+      stream.on("error", () => {}); // who reads the response finds out
+      if (body !== undefined) stream.end(body);
       return stream;
     } catch (cause) {
       // The connection ended a moment ago.
@@ -253,16 +288,20 @@ class Connection {
    * @param {Promise<T>} response
    */
   async #owed(response) {
-    this.#waiting += 1;
-    if (!this.#checks) {
-      this.#bytesRead = this.#socket.bytesRead;
-      this.#checks = setInterval(() => this.#check(), CHECK_INTERVAL_MS).unref();
-    }
+    this.#expect();
     try {
       return await response;
     } finally {
       this.#waiting -= 1;
     }
+  }
+
+  /** The server owes one more response. */
+  #expect() {
+    this.#waiting += 1;
+    if (this.#checks) return;
+    this.#bytesRead = this.#socket.bytesRead;
+    this.#checks = setInterval(() => this.#check(), CHECK_INTERVAL_MS).unref();
   }
 
   /** Counts intervals, not time: if this process was busy, what the server sent meanwhile is read before the next one. */
@@ -288,6 +327,9 @@ class Connection {
     this.#session.destroy(error);
   }
 }
+
+/** The server gives up a little earlier than the client, so that its reason arrives in time. @param {number} timeoutMs */
+const serverMs = (timeoutMs) => Math.ceil(timeoutMs - Math.min(timeoutMs * 0.1, 1000));
 
 /**
  * @param {import("node:http2").ClientHttp2Stream} stream

@@ -24,6 +24,7 @@
 //   sessions.cjs     opens sessions
 //   network.cjs      keeps connections
 //   connection.cjs, protocol.cjs   HTTP/2 and the Connect protocol
+//   pipeline.cjs     sends the calls of one turn of the event loop together
 //   turns.cjs        lets a limited number of calls run
 //   waiting.cjs      time limits and queues
 

@@ -75,7 +75,7 @@ class Network {
    * @param {import("./waiting.cjs").Limit} limit
    */
   async pick(isAnyRight, limit) {
-    const open = this.#pickOpen(isAnyRight);
+    const open = this.pickOpen(isAnyRight);
     if (open) return open;
     this.#waiting += 1;
     try {
@@ -86,8 +86,8 @@ class Network {
     }
   }
 
-  /** @param {boolean} isAnyRight */
-  #pickOpen(isAnyRight) {
+  /** The same without waiting: nothing if there is no connection. @param {boolean} isAnyRight */
+  pickOpen(isAnyRight) {
     const server = this.#servers.pick({ isAnyRight, now: performance.now() });
     return server && this.#connections.get(server);
   }
@@ -96,7 +96,7 @@ class Network {
   async #waitForOpen(isAnyRight, limit) {
     const since = performance.now();
     for (;;) {
-      const open = this.#pickOpen(isAnyRight);
+      const open = this.pickOpen(isAnyRight);
       if (open) return open;
       const why = this.#servers.whyNone(since);
       if (why.facts.next === "end") throw why;

@@ -48,6 +48,15 @@ function failureIn(error) {
 }
 
 /**
+ * The failure in a response of a pipeline, where it is JSON.
+ * @param {{ reason?: string, outcome?: string, code?: string | number, field?: string, limit?: string, retryAfterMs?: number }} message
+ * @returns {Failure}
+ */
+function failureOf({ reason = "", outcome, code = CODES[0], field = "", limit = "0", retryAfterMs = 0 }) {
+  return { reason, isNotApplied: outcome === "NOT_APPLIED", code: `${code}`, field, limit: Number(limit), retryAfterMs };
+}
+
+/**
  * The fields of a protobuf message that has only text and integers. Other fields are newer than this client, and are skipped.
  * @param {Buffer} bytes
  */
@@ -92,6 +101,11 @@ class Envelopes {
   #pieces = [];
   #length = 0;
 
+  /** Whether no part of a message is waiting for its rest. */
+  get isEmpty() {
+    return this.#length === 0;
+  }
+
   /** @param {Buffer} piece */
   add(piece) {
     this.#pieces.push(piece);
@@ -104,8 +118,8 @@ class Envelopes {
     if (this.#pieces[0].length < PREFIX_BYTES) this.#pieces = [Buffer.concat(this.#pieces)];
     const end = PREFIX_BYTES + this.#pieces[0].readUInt32BE(1);
     if (this.#length < end) return undefined;
-    const all = Buffer.concat(this.#pieces);
-    this.#pieces = [all.subarray(end)];
+    const all = this.#pieces.length === 1 ? this.#pieces[0] : Buffer.concat(this.#pieces);
+    this.#pieces = end < all.length ? [all.subarray(end)] : [];
     this.#length -= end;
     return { isEnd: (all[0] & END_OF_STREAM) !== 0, message: JSON.parse(all.toString("utf8", PREFIX_BYTES, end)) };
   }
@@ -114,3 +128,4 @@ class Envelopes {
 exports.envelope = envelope;
 exports.Envelopes = Envelopes;
 exports.failureIn = failureIn;
+exports.failureOf = failureOf;

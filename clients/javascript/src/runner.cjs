@@ -98,11 +98,15 @@ class Runner {
     const share = waitMs > 0 || isAtOnce ? 0 : this.#turns.share(bytes);
     this.network.enter();
     try {
-      if (share > 0) await this.#takeTurn(scope, signal, share, timeoutMs);
+      if (share > 0 && !this.#turns.takeAtOnce(share)) await this.#waitForTurn(scope, signal, share, timeoutMs);
+      const attempts = new Attempts({ now: performance.now(), isWrite, timeoutMs: timeoutMs + waitMs, attemptTimeoutMs });
+      const limit = new Limit(attempts.timeoutMs, "stop");
+      let ignoreSignal;
       try {
-        const attempts = new Attempts({ now: performance.now(), isWrite, timeoutMs: timeoutMs + waitMs, attemptTimeoutMs });
-        return await this.#within(scope, signal, new Limit(attempts.timeoutMs, "stop"), (limit) => this.#repeat({ attempts, limit }, attempt));
+        ignoreSignal = this.#enter(scope, signal, limit);
+        return await this.#repeat({ attempts, limit }, attempt);
       } finally {
+        this.#leave(scope, limit, ignoreSignal);
         this.#turns.end(share);
       }
     } finally {
@@ -116,34 +120,39 @@ class Runner {
    * @param {number} share
    * @param {number} timeoutMs
    */
-  async #takeTurn(scope, signal, share, timeoutMs) {
-    if (this.#turns.takeAtOnce(share)) return;
+  async #waitForTurn(scope, signal, share, timeoutMs) {
+    const limit = new Limit(Infinity, "stop");
+    const ignoreSignal = this.#enter(scope, signal, limit);
     try {
-      await this.#within(scope, signal, new Limit(Infinity, "stop"), (limit) => this.#turns.take(share, timeoutMs, limit));
+      await this.#turns.take(share, timeoutMs, limit);
     } catch (error) {
       const { message, facts } = /** @type {Failed} */ (error);
       throw new NotApplied({ ...facts, reason: message, attempts: 0, isFinal: facts.next === "end" });
+    } finally {
+      this.#leave(scope, limit, ignoreSignal);
     }
   }
 
   /**
-   * @template T
+   * Lets the signal and `close` stop a limit, until `#leave`.
    * @param {Scope} scope
    * @param {AbortSignal | undefined} signal
    * @param {Limit} limit
-   * @param {(limit: Limit) => Promise<T>} action
    */
-  async #within(scope, signal, limit, action) {
+  #enter(scope, signal, limit) {
     const ignoreSignal = signal && stopOnAbort(limit, signal);
-    const scopes = [this.#scope, scope];
-    for (const each of scopes) each.add(limit);
-    try {
-      return await action(limit.hold());
-    } finally {
-      limit.end();
-      ignoreSignal?.();
-      for (const each of scopes) each.delete(limit);
-    }
+    this.#scope.add(limit);
+    scope.add(limit);
+    limit.hold();
+    return ignoreSignal;
+  }
+
+  /** @param {Scope} scope @param {Limit} limit @param {(() => void) | undefined} ignoreSignal */
+  #leave(scope, limit, ignoreSignal) {
+    limit.end();
+    ignoreSignal?.();
+    this.#scope.delete(limit);
+    scope.delete(limit);
   }
 
   /**
@@ -170,8 +179,11 @@ class Runner {
   }
 
   /** One attempt at one server. @param {Call} call @param {string} method @param {Message} message */
-  async ask(call, method, message) {
-    return await this.askAt(await this.network.pick(message.consistency !== undefined, call.limit), call, method, message);
+  ask(call, method, message) {
+    const isAnyRight = message.consistency !== undefined;
+    const open = this.network.pickOpen(isAnyRight);
+    if (open) return this.askAt(open, call, method, message);
+    return this.network.pick(isAnyRight, call.limit).then((connection) => this.askAt(connection, call, method, message));
   }
 
   /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
@@ -181,6 +193,8 @@ class Runner {
     const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs, this.network.hasOneMember);
     try {
       if (waitMs > 0) return await connection.callWaiting(method, text, timeoutMs, limit);
+      // A retry is sent alone, since other calls in its message may have caused the failure.
+      if (attempts.isFirst) return await connection.callTogether(method, text, timeoutMs, limit);
       return await connection.call(method, text, timeoutMs, limit);
     } catch (error) {
       this.network.learn(connection, error);

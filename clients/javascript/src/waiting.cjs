@@ -16,9 +16,9 @@ class Limit {
   #timer;
   #timeoutMs;
   #deadline;
-  #isOver;
-  /** @type {Set<(why: Failed) => void>} */
-  #listeners = new Set();
+  #next;
+  /** One or two, as a rule: a set would cost more. @type {((why: Failed) => void)[]} */
+  #listeners = [];
   /** Why it is over. @type {Failed | undefined} */
   #why;
   #leave;
@@ -31,10 +31,10 @@ class Limit {
   constructor(timeoutMs, next, outer) {
     this.#timeoutMs = timeoutMs;
     this.#deadline = performance.now() + timeoutMs;
-    this.#isOver = () => this.stop(new Failed(`no response within ${Math.round(timeoutMs)} ms`, { next, isTimeout: true }));
+    this.#next = next;
     // If this process was busy, responses have arrived that it has not read yet. It does so before the immediate.
     // A timer can be almost a millisecond early.
-    if (timeoutMs < Infinity) this.#timer = setTimeout(() => setImmediate(this.#isOver), timeoutMs + 1).unref();
+    if (timeoutMs < Infinity) this.#timer = setTimeout(() => setImmediate(() => this.#timeOut()), timeoutMs + 1).unref();
     this.#leave = outer?.onStop((why) => this.stop(why));
   }
 
@@ -58,15 +58,18 @@ class Limit {
 
   /** Throws if the limit is over. */
   check() {
-    if (performance.now() >= this.#deadline) this.#isOver();
+    if (performance.now() >= this.#deadline) this.#timeOut();
     if (this.#why) throw this.#why;
   }
 
   /** Calls the listener when the limit is over, and returns what takes it back. @param {(why: Failed) => void} listener */
   onStop(listener) {
     if (this.#why) listener(this.#why);
-    this.#listeners.add(listener);
-    return () => this.#listeners.delete(listener);
+    this.#listeners.push(listener);
+    return () => {
+      const at = this.#listeners.indexOf(listener);
+      if (at >= 0) this.#listeners.splice(at, 1);
+    };
   }
 
   /**
@@ -94,6 +97,10 @@ class Limit {
   end() {
     clearTimeout(this.#timer);
     this.#leave?.();
+  }
+
+  #timeOut() {
+    this.stop(new Failed(`no response within ${Math.round(this.#timeoutMs)} ms`, { next: this.#next, isTimeout: true }));
   }
 }
 

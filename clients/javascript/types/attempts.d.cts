@@ -65,6 +65,8 @@ declare class Attempts {
     });
     /** How long the call may take. */
     get timeoutMs(): number;
+    /** Whether no server has been asked yet. */
+    get isFirst(): boolean;
     /** Whether the write may have been applied by an earlier attempt, or may still be. */
     get maybeApplied(): boolean;
     /**

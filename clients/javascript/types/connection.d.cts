@@ -26,6 +26,15 @@ declare class Connection {
      */
     call(method: string, message: string, timeoutMs: number, outer?: Limit): Promise<any>;
     /**
+     * Does the same, in one message with the other calls of this turn of the event loop if that is possible.
+     * @param {string} method
+     * @param {string} message
+     * @param {number} timeoutMs
+     * @param {Limit} outer
+     * @returns {Promise<any>}
+     */
+    callTogether(method: string, message: string, timeoutMs: number, outer: Limit): Promise<any>;
+    /**
      * Does the same with a request that waits at the server.
      * @param {string} method
      * @param {string} message

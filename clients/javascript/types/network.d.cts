@@ -21,6 +21,8 @@ declare class Network {
      * @param {import("./waiting.cjs").Limit} limit
      */
     pick(isAnyRight: boolean, limit: import("./waiting.cjs").Limit): Promise<Connection>;
+    /** The same without waiting: nothing if there is no connection. @param {boolean} isAnyRight */
+    pickOpen(isAnyRight: boolean): "" | Connection | undefined;
     /** Learns from a request that failed. @param {Connection} connection @param {unknown} error */
     learn(connection: Connection, error: unknown): void;
 }

@@ -1,6 +1,7 @@
 export { envelope };
 export { Envelopes };
 export { failureIn };
+export { failureOf };
 export type Failure = {
     reason: string;
     isNotApplied: boolean;
@@ -25,11 +26,26 @@ export type Failure = {
  * @returns {Failure | undefined}
  */
 declare function failureIn(error: any): Failure | undefined;
+/**
+ * The failure in a response of a pipeline, where it is JSON.
+ * @param {{ reason?: string, outcome?: string, code?: string | number, field?: string, limit?: string, retryAfterMs?: number }} message
+ * @returns {Failure}
+ */
+declare function failureOf({ reason, outcome, code, field, limit, retryAfterMs }: {
+    reason?: string;
+    outcome?: string;
+    code?: string | number;
+    field?: string;
+    limit?: string;
+    retryAfterMs?: number;
+}): Failure;
 /** A message as it stands in a stream. @param {string} text */
 declare function envelope(text: string): Buffer<ArrayBuffer>;
 /** Reads the messages of a stream, whatever pieces they arrive in. */
 declare class Envelopes {
     #private;
+    /** Whether no part of a message is waiting for its rest. */
+    get isEmpty(): boolean;
     /** @param {Buffer} piece */
     add(piece: Buffer): void;
     /** The next message, once all of it has arrived. `isEnd`: it is the last one, and at most has an error. */

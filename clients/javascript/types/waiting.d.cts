@@ -25,7 +25,7 @@ declare class Limit {
     /** Throws if the limit is over. */
     check(): void;
     /** Calls the listener when the limit is over, and returns what takes it back. @param {(why: Failed) => void} listener */
-    onStop(listener: (why: Failed) => void): () => boolean;
+    onStop(listener: (why: Failed) => void): () => void;
     /**
      * Settles like `promise`, or rejects when the limit is over.
      * @template T

@@ -41,10 +41,11 @@ export async function startMock(context, { delayMs = 0, ...changes } = {}) {
   });
   server.on("stream", async (stream, headers) => {
     stream.on("error", () => {});
+    const method = headers[":path"].split("/").pop();
+    if (method === "Pipeline") return; // like a proxy that waits for the end of a request
     const pieces = [];
     for await (const piece of stream) pieces.push(piece);
     const body = Buffer.concat(pieces);
-    const method = headers[":path"].split("/").pop();
     const request = JSON.parse(body[0] === 0 ? body.subarray(5) : body);
     mock.requests.push({ method, request });
     const answer = typeof answers[method] === "function" ? answers[method](request) : answers[method];
