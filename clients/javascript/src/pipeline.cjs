@@ -74,9 +74,12 @@ class Pipe {
     const text = `{"tag":${tag},"timeoutMs":${serverMs},"${field}":${request}}`;
     this.#length += text.length;
     return new Promise((resolve, reject) => {
-      this.#calls.set(tag, { field, text, limit, resolve, reject });
+      const call = { field, text, limit, resolve, reject };
+      this.#calls.set(tag, call);
       limit.onStop((why) => {
-        if (!this.#calls.delete(tag)) return;
+        // After its response, the tag can belong to a call of the next message.
+        if (this.#calls.get(tag) !== call) return;
+        this.#calls.delete(tag);
         reject(why);
         if (this.#isSent) this.#endIfDone();
       });

@@ -100,3 +100,17 @@ test("a connection that is closing keeps no stream, but its calls finish", async
   streams[1].answer(1);
   assert.equal(streams[1].isClosed, true);
 });
+
+test("a timeout just after its response does not touch the next call with that tag", async () => {
+  const { streams, call } = start();
+  const limit = new Limit(Infinity, "stop");
+  void call(limit);
+  await nextTurn();
+  streams[0].answer(1);
+  const next = call();
+  limit.stop(new Error("late"));
+  await nextTurn();
+  assert.equal(streams[0].messages.length, 2);
+  streams[0].answer(1);
+  assert.ok((await next).response);
+});
