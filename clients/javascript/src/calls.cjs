@@ -35,12 +35,22 @@ class Calls {
     return new Calls(this.#runner, name, this.#owner ?? this);
   }
 
+  /** The same, but they also end together. @param {string} name @returns {Calls} */
+  inMap(name) {
+    const calls = this.ofMap(name);
+    calls.#scope = this.#scope;
+    return calls;
+  }
+
   /** The same calls, but they do not wait for their turn: a lock would be lost meanwhile. @returns {Calls} */
   get atOnce() {
-    const calls = new Calls(this.#runner, this.#map, this.#owner ?? this);
-    calls.#scope = this.#scope;
+    const calls = this.inMap(this.#map);
     calls.#isAtOnce = true;
     return calls;
+  }
+
+  get keyTurns() {
+    return this.#runner.keyTurns;
   }
 
   get isClosed() {

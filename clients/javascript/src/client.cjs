@@ -3,8 +3,9 @@
 "use strict";
 
 const process = require("node:process");
+const { checkArguments, isRecord, kindOf, requireOptions, warn } = require("./arguments.cjs");
 const { Calls } = require("./calls.cjs");
-const { CALL_OPTIONS, check, entryIn, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, check, entryIn, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
 const { readEndpoints } = require("./endpoints.cjs");
 const { readVariables } = require("./environment.cjs");
 const { withJson } = require("./json.cjs");
@@ -14,6 +15,8 @@ const { Runner } = require("./runner.cjs");
 const { Scan } = require("./scan.cjs");
 const { secure } = require("./tls.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
+const { Coding } = require("./typed/coding.cjs");
+const { TypedMap } = require("./typed/map.cjs");
 const { Watch } = require("./watch.cjs");
 const { Watching } = require("./watching.cjs");
 
@@ -24,6 +27,7 @@ const { Watching } = require("./watching.cjs");
 /** @typedef {import("./data.cjs").NewEntry} NewEntry */
 /** @typedef {import("./data.cjs").Range} Range */
 /** @typedef {import("./lock.cjs").LockOptions} LockOptions */
+/** @template V @typedef {import("./typed/coding.cjs").TypedOptions<V>} TypedOptions */
 
 /**
  * @typedef {object} CallOptions
@@ -122,7 +126,6 @@ const { Watching } = require("./watching.cjs");
  */
 
 const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "timeoutMs", "attemptTimeoutMs", "discover", "map"];
-const READ_OPTIONS = [...CALL_OPTIONS, "stale", "minRevision"];
 
 /** @param {ReadOptions} options */
 const freshness = ({ stale = false, minRevision }) => ({
@@ -146,6 +149,7 @@ class Client {
    * @param {ClientOptions} [options]
    */
   constructor(endpoints, options = {}) {
+    checkArguments("new Client", arguments);
     const { ca, certificate, key, token, timeoutMs = 10_000, attemptTimeoutMs = 2000, discover = true, map = "", ...others } = options;
     check({ timeoutMs, attemptTimeoutMs, ...others }, CLIENT_OPTIONS);
     this.#defaults = { timeoutMs, attemptTimeoutMs };
@@ -165,6 +169,7 @@ class Client {
    * @param {ClientOptions} [options] These take precedence.
    */
   static fromEnvironment(options = {}) {
+    checkArguments("Client.fromEnvironment", arguments);
     const read = readVariables(process.env);
     return new Client(read.endpoints, { ...read.options, ...options });
   }
@@ -176,7 +181,44 @@ class Client {
    * @returns {Client}
    */
   map(name) {
+    checkArguments("client.map", arguments);
+    if (typeof name !== "string") warn(`client.map(name) takes a string, not ${kindOf(name)}; the default map has the name ""`);
     return new Client(/** @type {any} */ (this.#calls.ofMap(name)), this.#defaults);
+  }
+
+  /**
+   * @template [V=unknown]
+   * @overload
+   * @param {string} name
+   * @param {TypedOptions<V> & { keys?: "string" }} [options]
+   * @returns {TypedMap<string, V>}
+   */
+  /**
+   * @template [V=unknown]
+   * @overload
+   * @param {string} name
+   * @param {TypedOptions<V> & { keys: "number" }} options
+   * @returns {TypedMap<number, V>}
+   */
+  /**
+   * @template [V=unknown]
+   * @overload
+   * @param {string} name
+   * @param {TypedOptions<V> & { keys: "bigint" }} options
+   * @returns {TypedMap<bigint, V>}
+   */
+  /**
+   * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
+   * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`.
+   * @param {string} name
+   * @param {TypedOptions<any> & { keys?: "string" | "number" | "bigint" }} [options]
+   * @returns {TypedMap<any, any>}
+   */
+  typed(name, options = {}) {
+    if (typeof name !== "string") throw new TypeError(`typed(name, options) needs the name of a map, not ${kindOf(name)}; that of the default map is ""`);
+    requireOptions("typed(name, options)", arguments, 1, ["keys", "parse", "codec"]);
+    const client = new Client(/** @type {any} */ (this.#calls.inMap(name)), this.#defaults);
+    return new TypedMap({ client, name, timeoutMs: this.#defaults.timeoutMs, turns: this.#calls.keyTurns }, new Coding(name, options));
   }
 
   /**
@@ -185,6 +227,7 @@ class Client {
    * @returns {Promise<string[]>}
    */
   async maps(options = {}) {
+    checkArguments("client.maps", arguments);
     check(options, CALL_OPTIONS);
     const { maps = [] } = await this.#calls.readCluster("Map/Maps", options);
     return maps;
@@ -192,6 +235,7 @@ class Client {
 
   /** Returns the entry of a key, or `undefined` if the key does not exist. @param {Data} key @param {ReadOptions} [options] */
   async get(key, options = {}) {
+    checkArguments("client.get", arguments);
     check(options, READ_OPTIONS);
     const { results } = await this.#calls.read("Map/Get", { keys: [keyMessage(key)], ...freshness(options) }, options);
     return entryIn(results[0]);
@@ -204,6 +248,7 @@ class Client {
    * @returns {Promise<(Entry | undefined)[]>}
    */
   async getMany(keys, options = {}) {
+    checkArguments("client.getMany", arguments);
     check(options, READ_OPTIONS);
     if (keys.length === 0) return this.#calls.answer([]);
     const { results } = await this.#calls.read("Map/Get", { keys: keys.map(keyMessage), ...freshness(options) }, options);
@@ -212,6 +257,7 @@ class Client {
 
   /** Sets a key and returns the revision of the write. @param {Data} key @param {Data} value @param {PutOptions} [options] */
   async put(key, value, { ttlMs, ...options } = {}) {
+    checkArguments("client.put", arguments);
     return (await this.putMany([{ key, value, ttlMs }], options)).revision;
   }
 
@@ -222,6 +268,7 @@ class Client {
    * @returns {Promise<{ revision: bigint, previous: (Entry | undefined)[] }>}
    */
   async putMany(entries, options = {}) {
+    checkArguments("client.putMany", arguments);
     const message = { entries: entries.map(putMessage), ...previousOption(options) };
     if (entries.length === 0) return this.#calls.answer(withJson({ revision: 0n, previous: [] }));
     const { revision, previous = [] } = await this.#calls.write("Map/Put", message, options);
@@ -236,17 +283,20 @@ class Client {
    * @returns {Promise<{ revision: bigint, previous: Entry | undefined }>}
    */
   async exchange(key, value, { ttlMs, ...options } = {}) {
+    checkArguments("client.exchange", arguments);
     const { revision, previous } = await this.putMany([{ key, value, ttlMs }], { ...options, returnPrevious: true });
     return withJson({ revision, previous: previous[0] });
   }
 
   /** Deletes a key and returns whether it existed. @param {Data} key @param {CallOptions} [options] */
   async delete(key, options) {
-    return (await this.deleteMany([key], options)).deleted > 0;
+    checkArguments("client.delete", arguments);
+    return (await this.deleteMany([key], isRecord(options) ? options : Object.assign({}, options))).deleted > 0;
   }
 
   /** Deletes a key and returns its last entry, or `undefined` if it did not exist. @param {Data} key @param {CallOptions} [options] */
   async pop(key, options) {
+    checkArguments("client.pop", arguments);
     return (await this.deleteMany([key], { ...options, returnPrevious: true })).previous[0];
   }
 
@@ -257,6 +307,7 @@ class Client {
    * @returns {Promise<{ revision: bigint, deleted: number, previous: (Entry | undefined)[] }>}
    */
   async deleteMany(keys, options = {}) {
+    checkArguments("client.deleteMany", arguments);
     const message = { keys: keys.map(keyMessage), ...previousOption(options) };
     if (keys.length === 0) return this.#calls.answer(withJson({ revision: 0n, deleted: 0, previous: [] }));
     const { revision, deleted = "0", previous = [] } = await this.#calls.write("Map/Delete", message, options);
@@ -270,6 +321,7 @@ class Client {
    * @returns {Promise<{ revision: bigint, hadKeys: boolean }>}
    */
   async clear(options = {}) {
+    checkArguments("client.clear", arguments);
     check(options, CALL_OPTIONS);
     const { revision, dropped = false } = await this.#calls.write("Map/DropMap", {}, options);
     return withJson({ revision: BigInt(revision), hadKeys: dropped });
@@ -284,7 +336,8 @@ class Client {
    * @param {PutOptions} [options]
    */
   async compareAndSwap(key, revision, value, { ttlMs, ...options } = {}) {
-    const done = await this.transact([hasRevision(key, revision)], [put(key, value, { ttlMs })], [], options);
+    checkArguments("client.compareAndSwap", arguments);
+    const done = await this.transact([hasRevision(key, BigInt(revision))], [put(key, value, { ttlMs })], [], options);
     return done.succeeded ? done.revision : undefined;
   }
 
@@ -297,6 +350,7 @@ class Client {
    * @returns {Promise<TransactionResult>}
    */
   async transact(conditions, then, otherwise = [], { waitMs, ...options } = {}) {
+    checkArguments("client.transact", arguments);
     check({ waitMs, ...options }, [...CALL_OPTIONS, "waitMs"]);
     const transaction = { conditions, then, otherwise };
     if (waitMs === undefined) return await run(this.#calls, transaction, options);
@@ -311,6 +365,7 @@ class Client {
    * @param {ScanOptions} [options]
    */
   scan(range = "", options = {}) {
+    checkArguments("client.scan", arguments);
     check(options, [...READ_OPTIONS, "limit", "reverse", "keysOnly"]);
     const { limit = 0, reverse = false, keysOnly = false } = options;
     const message = { ...rangeMessage(range), limit, reverse, keysOnly, ...freshness(options) };
@@ -326,6 +381,7 @@ class Client {
    * @param {WatchOptions} [options]
    */
   watch(range = "", { after = 0, keysOnly = false, timeoutMs = this.#defaults.timeoutMs, signal, ...others } = {}) {
+    checkArguments("client.watch", arguments);
     check({ timeoutMs, ...others }, ["after", "keysOnly", "timeoutMs", "signal"]);
     const { attemptTimeoutMs } = this.#defaults;
     return new Watching(this.#calls, new Watch(range, { after, keysOnly }), { timeoutMs, attemptTimeoutMs, signal });
@@ -333,10 +389,11 @@ class Client {
 
   /**
    * Keeps a copy of the entries whose keys begin with a prefix in memory. Returns once it is complete.
-   * @param {Data} [prefix] Everything by default.
+   * @param {Data | Range} [prefix] A prefix, or a range. Everything by default.
    * @param {{ timeoutMs?: number }} [options]
    */
   async mirror(prefix = "", options = {}) {
+    checkArguments("client.mirror", arguments);
     check(options, ["timeoutMs"]);
     const abort = new AbortController();
     const watching = this.watch(prefix, { ...options, signal: abort.signal });
@@ -351,6 +408,7 @@ class Client {
    * @param {LockOptions} [options]
    */
   async lock(key, options = {}) {
+    checkArguments("client.lock", arguments);
     check(options, [...CALL_OPTIONS, "ttlMs", "value", "waitMs"]);
     return await take(this.#calls, key, options);
   }
@@ -363,6 +421,7 @@ class Client {
    * @param {Omit<LockOptions, "value">} [options]
    */
   async lead(key, value, options) {
+    checkArguments("client.lead", arguments);
     return await this.lock(key, { ...options, value });
   }
 
@@ -372,6 +431,7 @@ class Client {
    * @returns {Promise<{ term: bigint, membershipIndex: bigint, members: Member[] }>}
    */
   async members(options = {}) {
+    checkArguments("client.members", arguments);
     check(options, CALL_OPTIONS);
     const { term = "0", membershipIndex = "0", members = [] } = await this.#calls.readCluster("Cluster/Members", options);
     const unknown = { clientAddress: "", peerAddress: "", leader: false, version: "" };
@@ -384,6 +444,8 @@ class Client {
 
   /** Closes all connections. Calls in progress fail. */
   close() {
+    // Other arguments come from using it as a listener.
+    if (typeof arguments[0] === "function") warn("client.close() takes no callback: the client is closed when it returns");
     this.#calls.close();
   }
 }

@@ -2,6 +2,7 @@
 
 "use strict";
 
+const { checkArguments, warn } = require("./arguments.cjs");
 const { dataJson, number } = require("./json.cjs");
 
 /**
@@ -51,6 +52,7 @@ function positive(name, number) {
  */
 function check(options, names) {
   for (const [name, value] of Object.entries(options)) {
+    if (name === "0") throw new TypeError(`a string or a list is in the place of an object with ${names.join(", ")}`);
     if (!names.includes(name)) throw new TypeError(`there is no option ${name} here, only ${names.join(", ")}`);
     if (value === undefined || (name === "waitMs" && value === 0)) continue;
     if (name.endsWith("Ms") || name === "limit") positive(name, value);
@@ -59,6 +61,7 @@ function check(options, names) {
 
 /** What all calls take. */
 const CALL_OPTIONS = ["timeoutMs", "attemptTimeoutMs", "signal"];
+const READ_OPTIONS = [...CALL_OPTIONS, "stale", "minRevision"];
 
 /** @typedef {{ key: string, value?: string, revision: string, expiresAtMs?: string }} EntryMessage */
 
@@ -110,7 +113,8 @@ const ENTRY_PROPERTIES = ["key", "value", "ttlMs", "revision", "expiresAtMs"];
 /** @param {NewEntry} entry */
 function putMessage(entry) {
   check(entry, ENTRY_PROPERTIES);
-  const { key, value, ttlMs } = entry;
+  const { key, value, ttlMs, revision, expiresAtMs } = /** @type {NewEntry & Partial<Entry>} */ (entry);
+  if (expiresAtMs && !revision) warn("client.putMany(entries, options) ignores expiresAtMs in an entry: pass ttlMs");
   const expiry = ttlMs === undefined ? {} : { ttlMs: `${Math.ceil(positive("ttlMs", ttlMs))}` };
   return { key: keyMessage(key), value: valueMessage(value), ...expiry };
 }
@@ -121,13 +125,22 @@ function putMessage(entry) {
  */
 
 /** Holds if the key does not exist. @param {Data} key @returns {Condition} */
-const absent = (key) => ({ key: keyMessage(key), exists: false });
+function absent(key) {
+  checkArguments("absent", arguments);
+  return { key: keyMessage(key), exists: false };
+}
 
 /** Holds if the key exists, with any value. @param {Data} key @returns {Condition} */
-const present = (key) => ({ key: keyMessage(key), exists: true });
+function present(key) {
+  checkArguments("present", arguments);
+  return { key: keyMessage(key), exists: true };
+}
 
 /** @deprecated The earlier name of `present`. @param {Data} key @returns {Condition} */
-const exists = (key) => present(key);
+function exists(key) {
+  checkArguments("exists", arguments);
+  return present(key);
+}
 
 /**
  * Holds if the key was last set at this revision. Revision 0: if the key does not exist.
@@ -135,10 +148,16 @@ const exists = (key) => present(key);
  * @param {bigint | number} revision
  * @returns {Condition}
  */
-const hasRevision = (key, revision) => ({ key: keyMessage(key), revision: `${BigInt(revision)}` });
+function hasRevision(key, revision) {
+  checkArguments("hasRevision", arguments);
+  return { key: keyMessage(key), revision: `${BigInt(revision)}` };
+}
 
 /** Holds if the key has this value. @param {Data} key @param {Data} value @returns {Condition} */
-const hasValue = (key, value) => ({ key: keyMessage(key), value: valueMessage(value) });
+function hasValue(key, value) {
+  checkArguments("hasValue", arguments);
+  return { key: keyMessage(key), value: valueMessage(value) };
+}
 
 /**
  * An operation of a transaction, from `put`, `del`, `get`, `extend` or `add`.
@@ -157,10 +176,11 @@ const hasValue = (key, value) => ({ key: keyMessage(key), value: valueMessage(va
  * @param {{ ttlMs?: number }} [options]
  * @returns {Operation}
  */
-const put = (key, value, options = {}) => {
+function put(key, value, options = {}) {
+  checkArguments("put", arguments);
   check(options, ["ttlMs"]);
   return { put: putMessage({ key, value, ...options }) };
-};
+}
 
 /**
  * Lets a key expire `ttlMs` from now on. Without it, the key does not expire. Value and revision stay.
@@ -168,11 +188,12 @@ const put = (key, value, options = {}) => {
  * @param {{ ttlMs?: number }} [options]
  * @returns {Operation}
  */
-const extend = (key, options = {}) => {
+function extend(key, options = {}) {
+  checkArguments("extend", arguments);
   check(options, ["ttlMs"]);
   const { ttlMs = 0 } = options;
   return { extend: { key: keyMessage(key), ttlMs: `${Math.ceil(ttlMs)}` } };
-};
+}
 
 /**
  * Adds to the whole number that a key holds, in decimal digits. A key that does not exist counts as 0. If the value is no number,
@@ -181,13 +202,22 @@ const extend = (key, options = {}) => {
  * @param {bigint | number} amount
  * @returns {Operation}
  */
-const add = (key, amount) => ({ add: { key: keyMessage(key), amount: `${BigInt(amount)}` } });
+function add(key, amount) {
+  checkArguments("add", arguments);
+  return { add: { key: keyMessage(key), amount: `${BigInt(amount)}` } };
+}
 
 /** Deletes a key. @param {Data} key @returns {Operation} */
-const del = (key) => ({ delete: keyMessage(key) });
+function del(key) {
+  checkArguments("del", arguments);
+  return { delete: keyMessage(key) };
+}
 
 /** Reads a key. @param {Data} key @returns {Operation} */
-const get = (key) => ({ get: keyMessage(key) });
+function get(key) {
+  checkArguments("get", arguments);
+  return { get: keyMessage(key) };
+}
 
 /**
  * The keys that have the prefix and lie between the bounds. What is left out does not limit them.
@@ -221,6 +251,7 @@ function bounds(prefix) {
 }
 
 exports.CALL_OPTIONS = CALL_OPTIONS;
+exports.READ_OPTIONS = READ_OPTIONS;
 exports.absent = absent;
 exports.add = add;
 exports.check = check;

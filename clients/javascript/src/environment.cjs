@@ -4,6 +4,7 @@
 
 const { readdirSync, readFileSync } = require("node:fs");
 const { join } = require("node:path");
+const { checkArguments } = require("./arguments.cjs");
 const { readToken } = require("./tls.cjs");
 
 /**
@@ -13,6 +14,7 @@ const { readToken } = require("./tls.cjs");
  * @returns {{ ca: Uint8Array, certificate: Uint8Array, key: Uint8Array }}
  */
 function readCertificates(folder, name = "client") {
+  checkArguments("readCertificates", arguments);
   const read = (/** @type {string} */ file) => readFile(join(folder, file), folder);
   return { ca: read("ca.pem"), certificate: read(`${name}.pem`), key: read(`${name}.key`) };
 }

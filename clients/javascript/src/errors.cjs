@@ -53,6 +53,27 @@ class NotFree extends NotApplied {}
 /** The write may have been applied, or may still be. A new call is a new write, so read before you repeat it. */
 class OutcomeUnknown extends RaftmapError {}
 
+/** A stored key or value is not of the type of its typed map. */
+class DecodeError extends Error {
+  /**
+   * @param {string} message
+   * @param {{ map: string, storedKey: Uint8Array, storedValue?: Uint8Array, cause: unknown }} facts
+   */
+  constructor(message, { map, storedKey, storedValue, cause }) {
+    super(message, { cause });
+    this.name = "DecodeError";
+    /** The name of the map. */
+    this.map = map;
+    /** The bytes of the key. */
+    this.storedKey = storedKey;
+    /** The bytes of the value. Missing if the key is of another type. */
+    this.storedValue = storedValue;
+    /** As in `RaftmapError`: the same call would fail again. */
+    this.isFinal = true;
+  }
+}
+
+exports.DecodeError = DecodeError;
 exports.NotApplied = NotApplied;
 exports.NotFree = NotFree;
 exports.OutcomeUnknown = OutcomeUnknown;

@@ -2,6 +2,8 @@
 // Both load the same classes. Timers are those of Node.js, also where Jest has replaced the global ones.
 //
 //   client.cjs       the calls
+//   typed/           typed maps, which use these calls
+//   arguments.cjs    arguments in the wrong place
 //   data.cjs         keys, values, conditions and operations
 //   scan.cjs         scans
 //   mirror.cjs       copies in memory
@@ -26,6 +28,7 @@
 //   connection.cjs, protocol.cjs   HTTP/2 and the Connect protocol
 //   pipeline.cjs     sends the calls of one turn of the event loop together
 //   turns.cjs        lets a limited number of calls run
+//   patience.cjs     ends the calls that wait in vain
 //   waiting.cjs      time limits and queues
 
 "use strict";
@@ -33,7 +36,7 @@
 const { Client } = require("./client.cjs");
 const { absent, add, del, exists, extend, get, hasRevision, hasValue, present, put } = require("./data.cjs");
 const { readCertificates } = require("./environment.cjs");
-const { NotApplied, NotFree, OutcomeUnknown, RaftmapError } = require("./errors.cjs");
+const { DecodeError, NotApplied, NotFree, OutcomeUnknown, RaftmapError } = require("./errors.cjs");
 
 /** @typedef {import("./client.cjs").ClientOptions} ClientOptions */
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
@@ -56,13 +59,22 @@ const { NotApplied, NotFree, OutcomeUnknown, RaftmapError } = require("./errors.
 /** @typedef {import("./lock.cjs").Lock} Lock */
 /** @typedef {import("./lock.cjs").LockOptions} LockOptions */
 /** @typedef {import("./mirror.cjs").Mirror} Mirror */
-/** @typedef {import("./scan.cjs").Scan} Scan */
+/** @template [Item=Entry] @typedef {import("./scan.cjs").Scan<Item>} Scan */
 /** @typedef {import("./watching.cjs").Watching} Watching */
 /** @typedef {import("./watch.cjs").Change} Change */
 /** @typedef {import("./watch.cjs").ChangeKind} ChangeKind */
 /** @typedef {import("./watch.cjs").Changes} Changes */
+/** @template V @typedef {import("./typed/coding.cjs").Codec<V>} Codec */
+/** @template K @typedef {import("./typed/coding.cjs").KeyRange<K>} KeyRange */
+/** @template V @typedef {import("./typed/coding.cjs").TypedOptions<V>} TypedOptions */
+/** @template K, V @typedef {import("./typed/map.cjs").TypedMap<K, V>} TypedMap */
+/** @template K, V @typedef {import("./typed/mirror.cjs").TypedMirror<K, V>} TypedMirror */
+/** @template K, V @typedef {import("./typed/watch.cjs").TypedChange<K, V>} TypedChange */
+/** @template K, V @typedef {import("./typed/watch.cjs").TypedChanges<K, V>} TypedChanges */
+/** @template K, V @typedef {import("./typed/watch.cjs").TypedWatch<K, V>} TypedWatch */
 
 exports.Client = Client;
+exports.DecodeError = DecodeError;
 exports.NotApplied = NotApplied;
 exports.NotFree = NotFree;
 exports.OutcomeUnknown = OutcomeUnknown;

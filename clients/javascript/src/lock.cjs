@@ -6,6 +6,7 @@
 "use strict";
 
 const { randomBytes } = require("node:crypto");
+const { checkArguments } = require("./arguments.cjs");
 const { atUptime, uptimeMs } = require("./clock.cjs");
 const { CALL_OPTIONS, absent, check, del, extend, hasRevision, put } = require("./data.cjs");
 const { NotFree } = require("./errors.cjs");
@@ -157,6 +158,7 @@ class Lock {
    * @param {CallOptions} [options]
    */
   async transact(then, options) {
+    checkArguments("lock.transact", arguments);
     const result = await runHeld(this.#calls, this.#held, then, options);
     if (!result.succeeded) this.#lose();
     return result;
@@ -164,6 +166,7 @@ class Lock {
 
   /** Lets others have the lock at once. Does nothing if it is lost. @param {CallOptions} [options] */
   async release(options) {
+    checkArguments("lock.release", arguments);
     this.#end();
     await free(this.#calls, this.#held, options);
   }

@@ -2,6 +2,7 @@
 
 "use strict";
 
+const { checkArguments } = require("./arguments.cjs");
 const { toBytes } = require("./data.cjs");
 
 /** @typedef {import("./data.cjs").Data} Data */
@@ -42,12 +43,14 @@ class Mirror {
 
   /** Returns the entry of a key, or `undefined` if the key does not exist. @param {Data} key @returns {Entry | undefined} */
   get(key) {
+    checkArguments("mirror.get", arguments);
     const entry = this.#entries.get(nameOf(key));
     return entry && this.#exists(entry) ? entry : undefined;
   }
 
   /** Returns all entries, in key order. @returns {Entry[]} */
   entries() {
+    checkArguments("mirror.entries", arguments);
     const names = [...this.#entries.keys()].sort();
     return names.map((name) => /** @type {Entry} */ (this.#entries.get(name))).filter((entry) => this.#exists(entry));
   }
@@ -69,6 +72,7 @@ class Mirror {
    * @returns {Promise<bigint | undefined>}
    */
   async changed() {
+    checkArguments("mirror.changed", arguments);
     while (!this.#hasNews && !this.#error && !this.#isOver) await new Promise((resolve) => this.#waiting.push(() => resolve(undefined)));
     const error = this.#error;
     this.#error = undefined;

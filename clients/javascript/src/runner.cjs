@@ -9,6 +9,7 @@ const { NotApplied } = require("./errors.cjs");
 const { Network } = require("./network.cjs");
 const { Sessions } = require("./sessions.cjs");
 const { Turns } = require("./turns.cjs");
+const { KeyTurns } = require("./typed/key-turns.cjs");
 const { Limit, stopOnAbort } = require("./waiting.cjs");
 
 const CLOSED = new Failed("the client is closed", { next: "end" });
@@ -52,6 +53,7 @@ class Runner {
   /** All calls. */
   #scope = new Scope();
   #turns = new Turns();
+  keyTurns = new KeyTurns();
 
   /**
    * @param {string[]} endpoints

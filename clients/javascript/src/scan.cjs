@@ -1,4 +1,4 @@
-// What `Client.scan` returns.
+// What `Client.scan` returns, and the iteration of a typed map.
 
 "use strict";
 
@@ -12,12 +12,15 @@ const { Entry } = require("./data.cjs");
  *
  * If a server fails after the first page, the iteration ends with an error: continue after the last key with a new scan, which is at a
  * later revision. An awaited scan starts again by itself.
- * @implements {AsyncIterable<Entry>}
- * @implements {PromiseLike<Entry[]>}
+ * @template [Item=Entry]
+ * @implements {AsyncIterable<Item>}
+ * @implements {PromiseLike<Item[]>}
  */
 class Scan {
   #pages;
   #allPages;
+  /** @type {(entry: Entry) => any} */
+  #decode = (entry) => entry;
 
   /**
    * @param {() => AsyncIterable<Page>} pages
@@ -28,23 +31,37 @@ class Scan {
     this.#allPages = allPages;
   }
 
-  /** @returns {AsyncGenerator<Entry, void, undefined>} */
+  /**
+   * The same scan with other items.
+   * @template Item
+   * @param {Scan} scan
+   * @param {(entry: Entry) => Item} decode
+   * @returns {Scan<Item>}
+   */
+  static decoded(scan, decode) {
+    /** @type {Scan<Item>} */
+    const decoded = new Scan(scan.#pages, scan.#allPages);
+    decoded.#decode = decode;
+    return decoded;
+  }
+
+  /** @returns {AsyncGenerator<Item, void, undefined>} */
   async *[Symbol.asyncIterator]() {
     for await (const { entries = [] } of this.#pages()) {
-      for (const entry of entries) yield new Entry(entry);
+      for (const entry of entries) yield this.#decode(new Entry(entry));
     }
   }
 
-  /** @returns {Promise<Entry[]>} */
+  /** @returns {Promise<Item[]>} */
   async #all() {
     const pages = await this.#allPages();
-    return pages.flatMap(({ entries = [] }) => entries.map((entry) => new Entry(entry)));
+    return pages.flatMap(({ entries = [] }) => entries.map((entry) => this.#decode(new Entry(entry))));
   }
 
   /**
-   * @template [T=Entry[]]
+   * @template [T=Item[]]
    * @template [E=never]
-   * @param {((entries: Entry[]) => T | PromiseLike<T>) | null} [resolved]
+   * @param {((entries: Item[]) => T | PromiseLike<T>) | null} [resolved]
    * @param {((error: any) => E | PromiseLike<E>) | null} [rejected]
    * @returns {Promise<T | E>}
    */
@@ -55,7 +72,7 @@ class Scan {
   /**
    * @template [E=never]
    * @param {((error: any) => E | PromiseLike<E>) | null} [rejected]
-   * @returns {Promise<Entry[] | E>}
+   * @returns {Promise<Item[] | E>}
    */
   catch(rejected) {
     return this.#all().catch(rejected);
@@ -63,7 +80,7 @@ class Scan {
 
   /**
    * @param {(() => void) | null} [settled]
-   * @returns {Promise<Entry[]>}
+   * @returns {Promise<Item[]>}
    */
   finally(settled) {
     return this.#all().finally(settled);

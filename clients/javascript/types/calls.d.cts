@@ -11,8 +11,11 @@ declare class Calls {
     constructor(runner: import("./runner.cjs").Runner, map?: string, owner?: Calls);
     /** The calls to another map of the cluster. They share all but their end; sessions, too, belong to the cluster. @param {string} name */
     ofMap(name: string): Calls;
+    /** The same, but they also end together. @param {string} name @returns {Calls} */
+    inMap(name: string): Calls;
     /** The same calls, but they do not wait for their turn: a lock would be lost meanwhile. @returns {Calls} */
     get atOnce(): Calls;
+    get keyTurns(): import("./typed/key-turns.cjs").KeyTurns;
     get isClosed(): boolean;
     close(): void;
     /** The answer to a request for nothing. @template T @param {T} answer @returns {Promise<T>} */

@@ -1,6 +1,7 @@
 export { Client };
 import { Mirror } from "./mirror.cjs";
 import { Scan } from "./scan.cjs";
+import { TypedMap } from "./typed/map.cjs";
 import { Watching } from "./watching.cjs";
 export type Data = import("./data.cjs").Data;
 export type Entry = import("./data.cjs").Entry;
@@ -9,6 +10,7 @@ export type Operation = import("./data.cjs").Operation;
 export type NewEntry = import("./data.cjs").NewEntry;
 export type Range = import("./data.cjs").Range;
 export type LockOptions = import("./lock.cjs").LockOptions;
+export type TypedOptions<V> = import("./typed/coding.cjs").TypedOptions<V>;
 export type CallOptions = {
     /**
      * How long the call may take, with all its attempts.
@@ -201,6 +203,99 @@ declare class Client {
      */
     map(name: string): Client;
     /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys?: "string" }} [options]
+     * @returns {TypedMap<string, V>}
+     */
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys: "number" }} options
+     * @returns {TypedMap<number, V>}
+     */
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys: "bigint" }} options
+     * @returns {TypedMap<bigint, V>}
+     */
+    /**
+     * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
+     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`.
+     * @param {string} name
+     * @param {TypedOptions<any> & { keys?: "string" | "number" | "bigint" }} [options]
+     * @returns {TypedMap<any, any>}
+     */
+    typed<V = unknown>(name: string, options?: TypedOptions<V> & {
+        keys?: "string";
+    }): TypedMap<string, V>;
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys?: "string" }} [options]
+     * @returns {TypedMap<string, V>}
+     */
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys: "number" }} options
+     * @returns {TypedMap<number, V>}
+     */
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys: "bigint" }} options
+     * @returns {TypedMap<bigint, V>}
+     */
+    /**
+     * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
+     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`.
+     * @param {string} name
+     * @param {TypedOptions<any> & { keys?: "string" | "number" | "bigint" }} [options]
+     * @returns {TypedMap<any, any>}
+     */
+    typed<V = unknown>(name: string, options: TypedOptions<V> & {
+        keys: "number";
+    }): TypedMap<number, V>;
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys?: "string" }} [options]
+     * @returns {TypedMap<string, V>}
+     */
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys: "number" }} options
+     * @returns {TypedMap<number, V>}
+     */
+    /**
+     * @template [V=unknown]
+     * @overload
+     * @param {string} name
+     * @param {TypedOptions<V> & { keys: "bigint" }} options
+     * @returns {TypedMap<bigint, V>}
+     */
+    /**
+     * Returns a map of the cluster with values of the type `V`. The default map has the name `""`. Its keys are strings, or what `keys` says:
+     * safe integers with `"number"`, integers of up to 64 bits with `"bigint"`.
+     * @param {string} name
+     * @param {TypedOptions<any> & { keys?: "string" | "number" | "bigint" }} [options]
+     * @returns {TypedMap<any, any>}
+     */
+    typed<V = unknown>(name: string, options: TypedOptions<V> & {
+        keys: "bigint";
+    }): TypedMap<bigint, V>;
+    /**
      * Returns the names of the maps that have keys, as far as this client may read any of them. The default map has the name `""`.
      * @param {CallOptions} [options]
      * @returns {Promise<string[]>}
@@ -287,7 +382,7 @@ declare class Client {
      * @param {Data | Range} [range] A prefix, or a range. Everything by default.
      * @param {ScanOptions} [options]
      */
-    scan(range?: Data | Range, options?: ScanOptions): Scan;
+    scan(range?: Data | Range, options?: ScanOptions): Scan<import("./data.cjs").Entry>;
     /**
      * Returns the entries of a range, then every change to them, as they come: `for await (const { changes } of client.watch("user/"))`.
      *
@@ -299,10 +394,10 @@ declare class Client {
     watch(range?: Data | Range, { after, keysOnly, timeoutMs, signal, ...others }?: WatchOptions): Watching;
     /**
      * Keeps a copy of the entries whose keys begin with a prefix in memory. Returns once it is complete.
-     * @param {Data} [prefix] Everything by default.
+     * @param {Data | Range} [prefix] A prefix, or a range. Everything by default.
      * @param {{ timeoutMs?: number }} [options]
      */
-    mirror(prefix?: Data, options?: {
+    mirror(prefix?: Data | Range, options?: {
         timeoutMs?: number;
     }): Promise<Mirror>;
     /**

@@ -1,4 +1,5 @@
 export { CALL_OPTIONS };
+export { READ_OPTIONS };
 export { absent };
 export { add };
 export { check };
@@ -55,6 +56,7 @@ declare function positive(name: string, number: number): number;
 declare function check(options: object, names: string[]): void;
 /** What all calls take. */
 declare const CALL_OPTIONS: string[];
+declare const READ_OPTIONS: string[];
 export type EntryMessage = {
     key: string;
     value?: string;
@@ -116,20 +118,20 @@ export type Condition = {
  * @typedef {{ key: string, exists?: boolean, revision?: string, value?: string }} Condition
  */
 /** Holds if the key does not exist. @param {Data} key @returns {Condition} */
-declare const absent: (key: Data) => Condition;
+declare function absent(key: Data): Condition;
 /** Holds if the key exists, with any value. @param {Data} key @returns {Condition} */
-declare const present: (key: Data) => Condition;
+declare function present(key: Data): Condition;
 /** @deprecated The earlier name of `present`. @param {Data} key @returns {Condition} */
-declare const exists: (key: Data) => Condition;
+declare function exists(key: Data): Condition;
 /**
  * Holds if the key was last set at this revision. Revision 0: if the key does not exist.
  * @param {Data} key
  * @param {bigint | number} revision
  * @returns {Condition}
  */
-declare const hasRevision: (key: Data, revision: bigint | number) => Condition;
+declare function hasRevision(key: Data, revision: bigint | number): Condition;
 /** Holds if the key has this value. @param {Data} key @param {Data} value @returns {Condition} */
-declare const hasValue: (key: Data, value: Data) => Condition;
+declare function hasValue(key: Data, value: Data): Condition;
 export type Operation = {
     put?: ReturnType<typeof putMessage>;
     delete?: string;
@@ -159,18 +161,18 @@ export type Operation = {
  * @param {{ ttlMs?: number }} [options]
  * @returns {Operation}
  */
-declare const put: (key: Data, value: Data, options?: {
+declare function put(key: Data, value: Data, options?: {
     ttlMs?: number;
-}) => Operation;
+}): Operation;
 /**
  * Lets a key expire `ttlMs` from now on. Without it, the key does not expire. Value and revision stay.
  * @param {Data} key
  * @param {{ ttlMs?: number }} [options]
  * @returns {Operation}
  */
-declare const extend: (key: Data, options?: {
+declare function extend(key: Data, options?: {
     ttlMs?: number;
-}) => Operation;
+}): Operation;
 /**
  * Adds to the whole number that a key holds, in decimal digits. A key that does not exist counts as 0. If the value is no number,
  * the transaction fails and changes nothing.
@@ -178,11 +180,11 @@ declare const extend: (key: Data, options?: {
  * @param {bigint | number} amount
  * @returns {Operation}
  */
-declare const add: (key: Data, amount: bigint | number) => Operation;
+declare function add(key: Data, amount: bigint | number): Operation;
 /** Deletes a key. @param {Data} key @returns {Operation} */
-declare const del: (key: Data) => Operation;
+declare function del(key: Data): Operation;
 /** Reads a key. @param {Data} key @returns {Operation} */
-declare const get: (key: Data) => Operation;
+declare function get(key: Data): Operation;
 export type Range = {
     prefix?: Data;
     /**

@@ -1,3 +1,4 @@
+export { DecodeError };
 export { NotApplied };
 export { NotFree };
 export { OutcomeUnknown };
@@ -50,4 +51,25 @@ declare class NotFree extends NotApplied {
 }
 /** The write may have been applied, or may still be. A new call is a new write, so read before you repeat it. */
 declare class OutcomeUnknown extends RaftmapError {
+}
+/** A stored key or value is not of the type of its typed map. */
+declare class DecodeError extends Error {
+    /** The name of the map. */
+    map: string;
+    /** The bytes of the key. */
+    storedKey: Uint8Array<ArrayBufferLike>;
+    /** The bytes of the value. Missing if the key is of another type. */
+    storedValue: Uint8Array<ArrayBufferLike> | undefined;
+    /** As in `RaftmapError`: the same call would fail again. */
+    isFinal: boolean;
+    /**
+     * @param {string} message
+     * @param {{ map: string, storedKey: Uint8Array, storedValue?: Uint8Array, cause: unknown }} facts
+     */
+    constructor(message: string, { map, storedKey, storedValue, cause }: {
+        map: string;
+        storedKey: Uint8Array;
+        storedValue?: Uint8Array;
+        cause: unknown;
+    });
 }

@@ -3,6 +3,7 @@ export { Scope };
 import { Attempts, Failed } from "./attempts.cjs";
 import { Network } from "./network.cjs";
 import { Sessions } from "./sessions.cjs";
+import { KeyTurns } from "./typed/key-turns.cjs";
 import { Limit, stopOnAbort } from "./waiting.cjs";
 export type CallOptions = import("./client.cjs").CallOptions;
 export type Connection = import("./connection.cjs").Connection;
@@ -56,6 +57,7 @@ declare class Runner {
      * @type {Sessions[]}
      */
     waiting: Sessions[];
+    keyTurns: KeyTurns;
     /**
      * @param {string[]} endpoints
      * @param {{ security: import("./tls.cjs").Security | undefined, discover: boolean, timeoutMs: number, attemptTimeoutMs: number }}

@@ -1,11 +1,7 @@
 export { Turns };
 export type Limit = import("./waiting.cjs").Limit;
 /** @typedef {import("./waiting.cjs").Limit} Limit */
-/**
- * The time of a call begins with its turn. To wait for that has no limit as long as the servers answer other calls.
- *
- * A program that starts tens of thousands of calls at once is busy for seconds, and reads no answer meanwhile. That time does not count.
- */
+/** The time of a call begins with its turn. To wait for that has no limit as long as the servers answer other calls. */
 declare class Turns {
     #private;
     /** What a call with a request of so many bytes takes up. @param {number} bytes */
@@ -18,7 +14,7 @@ declare class Turns {
      * @param {number} timeoutMs
      * @param {Limit} limit
      */
-    take(share: number, timeoutMs: number, limit: Limit): Promise<void>;
+    take(share: number, timeoutMs: number, limit: Limit): Promise<number>;
     /** @param {number} share */
     end(share: number): void;
     /** A server has answered a call. */

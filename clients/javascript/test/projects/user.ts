@@ -1,7 +1,8 @@
 // A program in TypeScript: it compiles with the declarations of the installed package.
 
 import {
-  absent, type Change, Client, type ClientOptions, del, type Entry, get, hasRevision, type Lock, NotApplied, put, readCertificates,
+  absent, type Change, Client, type ClientOptions, type Codec, DecodeError, del, type Entry, get, hasRevision, type Lock, NotApplied, put,
+  readCertificates, type Scan, type TypedMap,
 } from "raftmap";
 
 const options: ClientOptions = { ...readCertificates("certs", "app"), timeoutMs: 5000 };
@@ -14,7 +15,8 @@ const { previous } = await client.putMany([{ key: "a", value: value ?? "", ttlMs
 const swapped: bigint | undefined = await client.compareAndSwap("a", previous[0]?.revision ?? 0, "b");
 const { succeeded, entries } = await client.transact([absent("a"), hasRevision("b", 5)], [put("a", "b", { ttlMs: 5 }), del("c")], [get("a")]);
 for await (const { keyText } of client.scan({ prefix: "a", after: "ab" }, { limit: 5 })) keyText.toUpperCase();
-const all: Entry[] = await client.scan("a");
+const scan: Scan = client.scan("a");
+const all: Entry[] = await scan;
 const keys: string[] = await client.scan("a").then((found) => found.map(({ keyText }) => keyText));
 const leader: string | undefined = (await client.members()).members.find((member) => member.leader)?.clientAddress;
 
@@ -42,5 +44,62 @@ await client.put("a", 5);
 await client.put("a", "b", { ttl: 5 });
 // @ts-expect-error: the key may be missing
 (await client.get("a")).value;
+
+/** Compiles only if the value has exactly this type: `any` would pass for every other one. */
+const is = <Expected>() => <Actual>(value: Actual, ..._: 0 extends 1 & Actual ? [never] : [Actual, Expected] extends [Expected, Actual] ? [] : [never]) => value;
+
+interface User {
+  name: string;
+  tags?: string[];
+}
+declare const parseUser: (value: unknown) => User;
+const dates: Codec<Date> = { encode: (date) => date.toISOString(), decode: (stored) => new Date(new TextDecoder().decode(stored)) };
+
+const stock = client.typed<number>("stock");
+const users = client.typed("users", { keys: "number", parse: parseUser });
+is<TypedMap<string, number>>()(stock);
+is<TypedMap<number, User>>()(users);
+is<TypedMap<bigint, Date>>()(client.typed("logins", { keys: "bigint", codec: dates }));
+is<TypedMap<number, string>>()(client.typed<string>("names", { keys: "number" }));
+is<unknown>()(await client.typed("anything").get("a"));
+
+is<number | undefined>()(await stock.get("apples", { stale: true }));
+is<number>()(await stock.update("apples", (count = 0) => count + 1));
+is<boolean>()(await stock.transact(["apples", "pears"], (counts) => counts.set("pears", counts.get("apples") ?? 0).delete("apples")));
+is<void>()(await stock.transact(["apples"], (counts) => counts.clear()));
+is<number[]>()(await users.keys({ limit: 5 }));
+is<Map<string, number>>()(new Map(await stock.range({ prefix: "a" })));
+for await (const entry of users) is<[number, User]>()(entry);
+await users.forEach((user, id) => is<[User, number]>()([user, id] as [typeof user, typeof id]));
+for await (const { changes } of users.watch({ start: 5 }, { after: 5n })) {
+  for (const change of changes) {
+    if (change.error instanceof DecodeError) is<Uint8Array>()(change.error.storedKey);
+    else if (change.kind === "put") is<User>()(change.value);
+  }
+}
+is<User | undefined>()((await users.mirror()).get(1));
+
+// @ts-expect-error: a value of another type
+await stock.set("apples", "3");
+// @ts-expect-error: a key of another type
+await users.get("1");
+// @ts-expect-error: the expiry is an option
+await stock.set("apples", 3, 60_000);
+// @ts-expect-error: the key may be missing
+await stock.update("apples", (count) => count + 1);
+// @ts-expect-error: the function must return the new value
+await stock.update("apples", () => {});
+// @ts-expect-error: the function must not be async
+await stock.update("apples", async (count = 0) => count + 1);
+// @ts-expect-error: the function must not be async
+await stock.transact(["apples"], async (counts) => counts.clear());
+// @ts-expect-error: the keys are an array
+await stock.transact("apples", (counts) => counts.clear());
+// @ts-expect-error: integer keys have no prefix
+users.range({ prefix: "1" });
+// @ts-expect-error: the check is for another type
+client.typed<number>("users", { parse: parseUser });
+// @ts-expect-error: there are no such keys
+client.typed("users", { keys: "integer" });
 
 export { all, done, entries, keys, leader, succeeded, swapped };

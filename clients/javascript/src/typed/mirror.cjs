@@ -1,0 +1,80 @@
+// The mirror of a typed map.
+
+"use strict";
+
+const { refuseMore } = require("../arguments.cjs");
+
+/**
+ * A copy of a typed map in memory, which is kept up to date until `close()`. Reads use no network.
+ *
+ * Each read decodes its value anew: a change to the result does not change the copy, and a value of another type fails only its own reads.
+ * @template K, V
+ */
+class TypedMirror {
+  #mirror;
+  #coding;
+
+  /** @param {import("../mirror.cjs").Mirror} mirror @param {import("./coding.cjs").Coding<K, V>} coding */
+  constructor(mirror, coding) {
+    this.#mirror = mirror;
+    this.#coding = coding;
+  }
+
+  /** Returns the value of a key, or `undefined` if the key does not exist. @param {K} key @returns {V | undefined} */
+  get(key) {
+    refuseMore("get(key)", arguments, 1);
+    const entry = this.#mirror.get(this.#coding.encodeKey(key));
+    return entry && this.#coding.decodeValue(key, entry);
+  }
+
+  /** Returns whether a key exists. @param {K} key */
+  has(key) {
+    refuseMore("has(key)", arguments, 1);
+    return this.#mirror.get(this.#coding.encodeKey(key)) !== undefined;
+  }
+
+  /** Returns the keys, in order. @returns {K[]} */
+  keys() {
+    refuseMore("keys()", arguments, 0);
+    return this.#mirror.entries().map((entry) => this.#coding.decodeKey(entry));
+  }
+
+  /** Returns the keys with their values, in order. @returns {[K, V][]} */
+  entries() {
+    refuseMore("entries()", arguments, 0);
+    return this.#mirror.entries().map((entry) => this.#coding.decodeEntry(entry));
+  }
+
+  /** @returns {Iterator<[K, V]>} */
+  [Symbol.iterator]() {
+    return this.entries().values();
+  }
+
+  /** The revision of the last change in this copy. */
+  get revision() {
+    return this.#mirror.revision;
+  }
+
+  /** How long ago a server has confirmed that nothing is missing: a few seconds, while the servers can be reached. */
+  get ageMs() {
+    return this.#mirror.ageMs;
+  }
+
+  /**
+   * Waits until something has changed since the last call, and returns the revision; `undefined` once the mirror is closed.
+   *
+   * If no server answers, it ends with `NotApplied`. The mirror keeps what it has, and continues when one does.
+   */
+  async changed() {
+    refuseMore("changed()", arguments, 0);
+    return await this.#mirror.changed();
+  }
+
+  /** Ends the updates. */
+  close() {
+    refuseMore("close()", arguments, 0);
+    this.#mirror.close();
+  }
+}
+
+exports.TypedMirror = TypedMirror;

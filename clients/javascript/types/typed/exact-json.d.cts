@@ -1,0 +1,3 @@
+export { exactJson };
+/** @type {import("./coding.cjs").Codec<any>} */
+declare const exactJson: import("./coding.cjs").Codec<any>;

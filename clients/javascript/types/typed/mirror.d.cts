@@ -1,0 +1,34 @@
+export { TypedMirror };
+/**
+ * A copy of a typed map in memory, which is kept up to date until `close()`. Reads use no network.
+ *
+ * Each read decodes its value anew: a change to the result does not change the copy, and a value of another type fails only its own reads.
+ * @template K, V
+ */
+declare class TypedMirror<K, V> {
+    #private;
+    /** @param {import("../mirror.cjs").Mirror} mirror @param {import("./coding.cjs").Coding<K, V>} coding */
+    constructor(mirror: import("../mirror.cjs").Mirror, coding: import("./coding.cjs").Coding<K, V>);
+    /** Returns the value of a key, or `undefined` if the key does not exist. @param {K} key @returns {V | undefined} */
+    get(key: K): V | undefined;
+    /** Returns whether a key exists. @param {K} key */
+    has(key: K): boolean;
+    /** Returns the keys, in order. @returns {K[]} */
+    keys(): K[];
+    /** Returns the keys with their values, in order. @returns {[K, V][]} */
+    entries(): [K, V][];
+    /** @returns {Iterator<[K, V]>} */
+    [Symbol.iterator](): Iterator<[K, V]>;
+    /** The revision of the last change in this copy. */
+    get revision(): bigint;
+    /** How long ago a server has confirmed that nothing is missing: a few seconds, while the servers can be reached. */
+    get ageMs(): number;
+    /**
+     * Waits until something has changed since the last call, and returns the revision; `undefined` once the mirror is closed.
+     *
+     * If no server answers, it ends with `NotApplied`. The mirror keeps what it has, and continues when one does.
+     */
+    changed(): Promise<bigint | undefined>;
+    /** Ends the updates. */
+    close(): void;
+}
