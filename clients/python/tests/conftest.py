@@ -11,8 +11,20 @@ from typing import Any
 import pytest
 from servers import PATIENCE, Servers
 
-from raftmap import AsyncClient, AsyncLock, AsyncMirror, AsyncScan, AsyncWatch, Client
+from raftmap import (
+    AsyncClient,
+    AsyncLock,
+    AsyncMirror,
+    AsyncScan,
+    AsyncTypedMap,
+    AsyncTypedMirror,
+    AsyncTypedWatch,
+    AsyncWatch,
+    Client,
+)
 from raftmap._lock import AsyncLost
+
+ASYNC_TYPED = (AsyncTypedMap, AsyncTypedMirror, AsyncTypedWatch)
 
 
 @pytest.fixture(autouse=True)
@@ -54,9 +66,9 @@ class Awaited:
         return self._wrap(asyncio.run_coroutine_threadsafe(call, self._loop).result())
 
     def _wrap(self, result: Any) -> Any:
-        if isinstance(result, AsyncScan):
+        if isinstance(result, AsyncScan) or inspect.isasyncgen(result):
             return self._run(_collect(result))
-        if isinstance(result, (AsyncClient, AsyncWatch, AsyncLock, AsyncLost, AsyncMirror)):
+        if isinstance(result, (AsyncClient, AsyncWatch, AsyncLock, AsyncLost, AsyncMirror, *ASYNC_TYPED)):
             return Awaited(result, self._loop)
         return result
 

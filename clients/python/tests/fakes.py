@@ -9,6 +9,7 @@ from binascii import b2a_base64
 from collections import deque
 from collections.abc import Callable, Mapping
 from contextlib import suppress
+from functools import partial
 from typing import Any
 
 from h2.config import H2Configuration
@@ -31,6 +32,8 @@ SLOW, EARLY = "slow", "early"
 DELAY = "delay"
 #: The same, but the server responds with `DEADLINE` if the request has less time.
 WORK = "work"
+#: The last message of a stream that succeeds.
+END = b"\x02\0\0\0\x02{}"
 
 Response = Mapping[str, Any] | str
 Respond = Callable[[Mapping[str, Any]], Response]
@@ -47,7 +50,9 @@ def failure(code: str, *, applied: bool | None = False, retry_after_ms: int = 0)
             value >>= 7
         encoded.append(value)
     value = b2a_base64(encoded, newline=False).decode().rstrip("=")
-    return {"error": [{"type": "raftmap.v1.Failure", "value": value}]}
+    outcome = "UNKNOWN" if applied is None else "NOT_APPLIED"
+    in_pipeline = {"reason": "why", "outcome": outcome, "code": code, "retryAfterMs": retry_after_ms}
+    return {"error": [{"type": "raftmap.v1.Failure", "value": value}], "failure": in_pipeline}
 
 
 class FakeServer:
@@ -88,6 +93,15 @@ class FakeChannel:
         self._receiver = receiver
         self._io.channels.append(self)
 
+    def read_until(self, is_over: Callable[[], object], until: float) -> None:
+        pass
+
+    def read_in_background(self) -> None:
+        pass
+
+    def catch_up(self) -> None:
+        pass
+
     def flush(self) -> None:
         while self.outbox:
             data = self.outbox.popleft()
@@ -104,10 +118,35 @@ class FakeChannel:
                 self._http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
             elif isinstance(event, StreamEnded):
                 method, body = self._paths[event.stream_id].rpartition("/")[2], self._bodies[event.stream_id]
-                # The messages of a scan are in envelopes.
-                message = json.loads(body[5:] if method == "Scan" else body)
-                self._respond(event.stream_id, self._server.respond(method, message))
+                # The messages of a stream are in envelopes.
+                message = json.loads(body[5:] if method in ("Scan", "Pipeline") else body)
+                if method == "Pipeline" and method not in self._server.calls:
+                    self._serve_pipeline(event.stream_id, message)
+                else:
+                    self._respond(event.stream_id, self._server.respond(method, message))
         self._send()
+
+    def _serve_pipeline(self, stream: int, message: Mapping[str, Any]) -> None:
+        """Responds to each request as to a single one."""
+        self._server.requests.append(("Pipeline", message))
+        self._http.send_headers(stream, [(":status", "200")])
+        left = {tagged["tag"] for tagged in message["requests"]}
+
+        def send(tag: int, field: str, response: Mapping[str, Any]) -> None:
+            left.remove(tag)
+            content = {"failure": response["failure"]} if "error" in response else {field: response}
+            data = Envelopes.wrap(json.dumps({"responses": [{"tag": str(tag), **content}]}).encode())
+            with suppress(H2Error):
+                self._http.send_data(stream, data if left else data + END, end_stream=not left)
+            self._send()
+
+        for tagged in message["requests"]:
+            (field,) = tagged.keys() - {"tag", "timeoutMs"}
+            response = self._server.respond(field.title(), tagged[field])
+            if response == LOST:
+                self.close()
+            if not isinstance(response, str):
+                self._io.after(response.get(DELAY, 0), partial(send, tagged["tag"], field, response))
 
     def _respond(self, stream: int, response: Response) -> None:
         if not isinstance(response, str) and (work := response.get(WORK)):
@@ -124,7 +163,7 @@ class FakeChannel:
         failed = "error" in response
         content = json.dumps({"details": response["error"]} if failed else response).encode()
         if self._paths[stream].endswith("/Scan") and not failed:
-            content = Envelopes.wrap(content) + b"\x02\0\0\0\x02{}"
+            content = Envelopes.wrap(content) + END
         with suppress(H2Error):
             self._http.send_headers(stream, [(":status", "400" if failed else "200")])
         delay = response.get(SLOW, 0)
@@ -190,6 +229,8 @@ class FakeFlag:
 
 class FakeIo:
     """A network with these servers, by address. `SILENT` is an address that leads nowhere."""
+
+    has_event_loop = False
 
     def __init__(self, servers: Mapping[str, FakeServer | str]) -> None:
         self.servers, self.time = dict(servers), 0.0

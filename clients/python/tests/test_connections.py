@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import signal
 import threading
 import time
+from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing, suppress
 from typing import Any
@@ -12,7 +14,7 @@ from typing import Any
 import pytest
 from fakes import DELAY
 from mock_server import MockServer
-from servers import PATIENCE, until
+from servers import PATIENCE, Servers, until
 
 from raftmap import AsyncClient, AsyncWatch, Changes, Client, NotApplied, absent, put
 from raftmap import _connection as connection
@@ -123,3 +125,39 @@ def test_what_asks_for_nothing_is_answered_without_a_server(kind: Any) -> None:
             client.get_many([])
     with pytest.raises(NotApplied), Client("127.0.0.1:1", timeout=0.01) as client:
         client.transact([absent("a")], [put("a", "1")])
+
+
+def test_a_lone_caller_reads_its_responses_itself(monkeypatch: pytest.MonkeyPatch) -> None:
+    readers, on_end = [], connection.Connection.on_end
+
+    def noted(self: connection.Connection, stream: int) -> None:
+        readers.append(threading.current_thread())
+        on_end(self, stream)
+
+    monkeypatch.setattr(connection.Connection, "on_end", noted)
+    with MockServer(Put={"revision": "5"}) as server, Client(server.address, timeout=PATIENCE) as client:
+        until("a response on this thread", lambda: client.put("a", "1") and readers[-1] is threading.current_thread())
+
+
+def test_a_write_is_not_sent_on_a_connection_that_was_closed_while_idle(start: Callable[..., Servers]) -> None:
+    servers = start(size=1, tls=False)
+    with Client(servers.endpoints, timeout=PATIENCE) as client:
+        client.put("a", "1")
+        servers.kill(1)
+        with pytest.raises(NotApplied):
+            client.put("a", "2", timeout=0.1)
+
+
+def test_a_caller_that_is_interrupted_leaves_the_client_usable() -> None:
+    def interrupt(_: Any) -> Any:
+        signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
+        return {"results": [{}], DELAY: 0.2}
+
+    with MockServer(Get=interrupt, Put={"revision": "5"}) as server, Client(server.address, timeout=PATIENCE) as client:
+        before = signal.signal(signal.SIGINT, signal.default_int_handler)
+        try:
+            with pytest.raises(KeyboardInterrupt):
+                client.get("a")
+        finally:
+            signal.signal(signal.SIGINT, before)
+        assert client.put("a", "1") == 5

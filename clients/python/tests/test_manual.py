@@ -22,7 +22,9 @@ def test_the_examples_run(
     names: dict[str, Any] = {}
     for example in examples:
         exec(example, names)
-    names["client"].close()
+    with names["client"] as client:
+        for name in filter(None, client.maps()):
+            client.map(name).clear()
     # What they print is in their comments.
     expected = re.findall(r"print\(.*\)  # (.*)", "\n".join(examples))
     assert expected

@@ -3,8 +3,9 @@
     from raftmap import Client
 
     with Client("host1:7000,host2:7000,host3:7000", certs="certs", name="app") as client:
-        client.put("greeting", "hello")
-        print(client.get("greeting").text)
+        stock = client.typed("stock", str, int)
+        stock["apples"] = 3
+        stock.update("apples", lambda count: count + 1, default=0)
 
 `AsyncClient` is the same for `asyncio`. The client finds the leader, moves to another server if one fails, and retries
 until the timeout. A retried write is applied once. If a write fails, `NotApplied` says that it was not applied, and
@@ -12,10 +13,15 @@ until the timeout. A retried write is applied once. If a write fails, `NotApplie
 """
 
 from ._async_client import AsyncClient, AsyncScan
+from ._async_typed_map import AsyncTypedMap
 from ._client import Client, Scan
-from ._errors import ConfigurationError, NotApplied, NotFree, OutcomeUnknown, RaftmapError
+from ._coding import Codec
+from ._errors import ConfigurationError, DecodeError, NotApplied, NotFree, OutcomeUnknown, RaftmapError
 from ._lock import AsyncLock, Lock
 from ._mirror import AsyncMirror, Mirror
+from ._typed_map import TypedMap
+from ._typed_mirror import AsyncTypedMirror, TypedMirror
+from ._typed_watch import AsyncTypedWatch, TypedChange, TypedChanges, TypedWatch
 from ._types import (
     Change,
     Changes,
@@ -46,14 +52,19 @@ __all__ = [
     "AsyncLock",
     "AsyncMirror",
     "AsyncScan",
+    "AsyncTypedMap",
+    "AsyncTypedMirror",
+    "AsyncTypedWatch",
     "AsyncWatch",
     "Change",
     "Changes",
     "Cleared",
     "Client",
+    "Codec",
     "Committed",
     "Condition",
     "ConfigurationError",
+    "DecodeError",
     "Entry",
     "Lock",
     "Member",
@@ -67,6 +78,11 @@ __all__ = [
     "RaftmapError",
     "Role",
     "Scan",
+    "TypedChange",
+    "TypedChanges",
+    "TypedMap",
+    "TypedMirror",
+    "TypedWatch",
     "Watch",
     "Written",
     "absent",

@@ -9,11 +9,14 @@ from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Mappin
 from copy import copy
 from datetime import timedelta
 from types import TracebackType
-from typing import TypeVar
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import _calls as calls
+from ._arguments import check_leader_value, check_map_name
+from ._async_typed_map import AsyncTypedMap
 from ._asyncio import AsyncioIo
 from ._calls import Call, Text
+from ._coding import Codec, Coding, K, V
 from ._core import Core
 from ._errors import ClientClosed
 from ._forks import renew_in_children
@@ -23,6 +26,9 @@ from ._pages import Pages
 from ._settings import Configured
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
 from ._watch import AsyncWatch
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 C = TypeVar("C", bound="AsyncClient")
@@ -46,9 +52,21 @@ class AsyncClient(Configured):
 
     def map(self: C, name: str) -> C:
         self._check_open()
+        check_map_name(name)
         other = copy(self)
         other._owner, other._map, other._watches = self._owner or self, name, weakref.WeakSet()
         return other
+
+    if TYPE_CHECKING:
+        # Older type checkers know only the first form, which excludes unions.
+        @overload
+        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V]) -> AsyncTypedMap[K, V]: ...
+        @overload
+        def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> AsyncTypedMap[K, V]: ...
+
+    def typed(self, name: str, keys: type[K], values: object) -> AsyncTypedMap[K, Any]:
+        coding: Coding[K, Any] = Coding(name, keys, values)
+        return AsyncTypedMap(self.map(name), coding)
 
     async def maps(self, *, timeout: float | None = None) -> list[str]:
         return await self._call(calls.MAPS, timeout)
@@ -164,6 +182,7 @@ class AsyncClient(Configured):
         return AsyncLock(self._core, AsyncioIo(), key, value, ttl, wait)
 
     def lead(self, key: Text, value: Text, *, ttl: float | timedelta = 15, wait: float | None = None) -> AsyncLock:
+        check_leader_value(value)
         return self.lock(key, ttl=ttl, value=value, wait=wait)
 
     async def members(self, *, timeout: float | None = None) -> Members:

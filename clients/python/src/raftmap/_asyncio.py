@@ -7,7 +7,7 @@ import math
 import socket
 import time
 from collections import OrderedDict, deque
-from collections.abc import Awaitable
+from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
@@ -75,6 +75,15 @@ class AsyncioChannel:
     def _tick(self, receiver: Receiver) -> None:
         self._ticking = self._loop.call_later(TICK, self._tick, receiver)
         receiver.tick()
+
+    def read_until(self, is_over: Callable[[], object], until: float) -> None:
+        pass
+
+    def read_in_background(self) -> None:
+        pass
+
+    def catch_up(self) -> None:
+        pass
 
     def flush(self) -> None:
         """Sends at once what the system takes, and has a task send the rest: nobody who is cancelled interrupts it."""
@@ -257,6 +266,8 @@ def _settle(waiting: asyncio.Future[bool], result: bool) -> None:
 
 
 class AsyncioIo(Io):
+    has_event_loop = True
+
     def gate(self, places: int) -> AsyncioGate:
         return AsyncioGate(places)
 
@@ -288,5 +299,4 @@ class AsyncioIo(Io):
     async def sleep(self, seconds: float) -> None:
         await asyncio.sleep(seconds)
 
-    def now(self) -> float:
-        return time.monotonic()
+    now = staticmethod(time.monotonic)

@@ -3,15 +3,17 @@
 from __future__ import annotations
 
 import math
+import select
 import socket
 import threading
 import time
 from collections import deque
-from collections.abc import Coroutine
+from collections.abc import Callable, Coroutine
 
 # Another class in Python 3.10.
 from concurrent.futures import TimeoutError as FutureTimeout
 from contextlib import suppress
+from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
 from ._io import RECEIVE_BYTES, TICK, Address, Io, LookupTimeout, Receiver, seconds_left
@@ -34,34 +36,93 @@ def run(call: Coroutine[Any, Any, T]) -> T:
 
 
 class BlockingChannel:
-    """A thread reads the socket for as long as it is open. Whoever has something to send does so itself."""
+    """Whoever has something to send does so itself. A lone caller also reads its response; otherwise a thread reads."""
+
+    _receiver: Receiver
 
     def __init__(self, raw: socket.socket) -> None:
         self.outbox: deque[bytes] = deque()
         self._raw = raw
-        self._sending = threading.Lock()
+        self._sending, self._reading = threading.Lock(), threading.Lock()
+        self._is_readable, self._is_writable = _readiness(raw, to_write=False), _readiness(raw, to_write=True)
+        #: Wakes the thread.
+        self._wanted = threading.Event()
+        self._is_lost = False
 
     def start(self, receiver: Receiver) -> None:
-        self._raw.settimeout(TICK)
-        threading.Thread(target=self._read, args=(receiver,), name="raftmap connection", daemon=True).start()
+        self._receiver = receiver
+        self._raw.setblocking(False)
+        self._wanted.set()
+        threading.Thread(target=self._follow, name="raftmap connection", daemon=True).start()
 
-    def _read(self, receiver: Receiver) -> None:
-        failure: OSError | None = None
+    def read_until(self, is_over: Callable[[], object], until: float) -> None:
+        if not self._reading.acquire(blocking=False):
+            self.read_in_background()
+            return
         try:
-            while True:
-                try:
-                    data = self._raw.recv(RECEIVE_BYTES)
-                except TimeoutError:
-                    receiver.tick()
-                    continue
-                if not data:
+            while not (is_over() or self._is_lost):
+                left = until - time.monotonic()
+                self._read(min(max(left, 0.0), TICK))
+                if left <= 0:
                     break
-                receiver.received(data)
-        except OSError as error:
-            failure = error
         finally:
-            self._raw.close()
-            receiver.lost(failure)
+            self._reading.release()
+
+    def read_in_background(self) -> None:
+        if not self._wanted.is_set():
+            self._wanted.set()
+
+    def catch_up(self) -> None:
+        if self._reading.acquire(blocking=False):
+            try:
+                while not self._is_lost and not self._receiver.expects_data and self._read(0.0):
+                    pass
+            finally:
+                self._reading.release()
+
+    def _follow(self) -> None:
+        try:
+            while not self._is_lost:
+                if not self._wanted.wait(TICK):
+                    self.catch_up()
+                    self._receiver.tick()
+                    continue
+                self._wanted.clear()
+                with self._reading:
+                    self._read(0.0)
+                    while self._receiver.expects_data and not self._is_lost:
+                        self._read(TICK)
+        finally:
+            with self._reading:
+                self._lose(None)
+                self._raw.close()
+
+    def _read(self, seconds: float) -> bool:
+        """Passes on what arrives within this time, and returns whether anything did. The caller holds `_reading`."""
+        if not self._is_readable(seconds):
+            if seconds:
+                self._receiver.tick()
+            return False
+        try:
+            if data := self._raw.recv(RECEIVE_BYTES):
+                self._receiver.received(data)
+            else:
+                self._lose(None)
+        except BlockingIOError:
+            return False
+        except OSError as error:
+            self._lose(error)
+        except BaseException:
+            # A signal handler has raised, so a part of the data may be lost.
+            self._lose(ConnectionAbortedError("a call was interrupted"))
+            self.close()
+            raise
+        return True
+
+    def _lose(self, error: OSError | None) -> None:
+        self._is_lost = True
+        self._receiver.lost(error)
+        self._wanted.set()
 
     def flush(self) -> None:
         # A thread that finds another one sending leaves its data to that one, which looks again after the release.
@@ -80,34 +141,52 @@ class BlockingChannel:
                 self._sending.release()
 
     def _send(self, data: bytes) -> None:
-        rest, stuck_since = memoryview(data), time.monotonic()
+        rest = memoryview(data)
         while rest:
             try:
                 rest = rest[self._raw.send(rest) :]
-                stuck_since = time.monotonic()
-            except TimeoutError:
-                if time.monotonic() > stuck_since + SEND_PATIENCE:
+            except BlockingIOError:
+                if not self._is_writable(SEND_PATIENCE):
                     self.close()
-                    raise
+                    raise TimeoutError from None
 
     def close(self) -> None:
-        # This wakes the thread that reads.
+        # This wakes whoever reads.
         with suppress(OSError):
             self._raw.shutdown(socket.SHUT_RDWR)
+        self._wanted.set()
 
     def abandon(self) -> None:
         self._raw.close()
 
 
+def _readiness(raw: socket.socket, *, to_write: bool) -> Callable[[float], object]:
+    """A function that waits for some seconds until the socket is ready, and returns whether it is."""
+    # Windows lacks `poll`. Elsewhere, `select` fails in a program with many open files.
+    if not hasattr(select, "poll"):
+        lists: Any = ([], [raw], [raw]) if to_write else ([raw], [], [raw])
+        return lambda seconds: raw.fileno() < 0 or any(select.select(lists[0], lists[1], lists[2], seconds))
+    poll = select.poll()
+    poll.register(raw, select.POLLOUT if to_write else select.POLLIN)
+    return lambda seconds: poll.poll(seconds * 1000)
+
+
 class BlockingGate:
     def __init__(self, places: int) -> None:
-        self._places = threading.Semaphore(places)
+        # Several times faster than a `threading.Semaphore`, which is written in Python.
+        self._places: SimpleQueue[None] = SimpleQueue()
+        for _ in range(places):
+            self._places.put(None)
 
     async def enter(self, until: float) -> bool:
-        return self._places.acquire(timeout=min(max(0.0, until - time.monotonic()), threading.TIMEOUT_MAX))
+        try:
+            self._places.get(timeout=min(max(0.0, until - time.monotonic()), threading.TIMEOUT_MAX))
+        except Empty:
+            return False
+        return True
 
     def leave(self) -> None:
-        self._places.release()
+        self._places.put(None)
 
 
 class BlockingTurns:
@@ -173,5 +252,4 @@ class BlockingIo(Io):
     async def sleep(self, seconds: float) -> None:
         time.sleep(seconds)
 
-    def now(self) -> float:
-        return time.monotonic()
+    now = staticmethod(time.monotonic)

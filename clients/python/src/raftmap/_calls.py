@@ -2,12 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
 from typing import Any, Generic, TypeVar
 
 from . import _messages as messages
+from ._arguments import check_flag, check_integer, check_seconds
 from ._types import (
     Cleared,
     Committed,
@@ -28,7 +29,7 @@ Text = str | bytes
 Message = Mapping[str, Any]
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Call(Generic[T]):
     """A request that has one response."""
 
@@ -55,9 +56,16 @@ OF_CLUSTER = {MEMBERS.method, OPEN_SESSION.method, MAPS.method}
 CLEAR: Call[Cleared] = Call(
     "Map/DropMap", {}, lambda response: Cleared(_revision(response), response.get("dropped", False)), is_write=True
 )
+#: The first entry of the map, without its value.
+FIRST_KEY: Call[Entry | None] = Call(
+    "Map/ScanPage", {"limit": 1, "keysOnly": True}, lambda response: messages.entry(response.get("entries", [None])[0])
+)
 
 
 def freshness(stale: bool, min_revision: int) -> Message:
+    check_flag("stale", stale)
+    if min_revision:
+        check_integer("min_revision", min_revision)
     return {
         **({"consistency": "STALE"} if stale else {}),
         **({"minRevision": str(min_revision)} if min_revision else {}),
@@ -77,17 +85,28 @@ def get_many(keys: Iterable[Text], stale: bool, min_revision: int) -> Call[list[
 
 
 def get(key: Text, stale: bool, min_revision: int) -> Call[Entry | None]:
-    return _first(get_many([key], stale, min_revision))
+    request: dict[str, Any] = {"keys": [messages.base64(to_bytes(key))]}
+    if stale or min_revision:
+        request.update(freshness(stale, min_revision))
+    return Call("Map/Get", request, _only_entry, any_server=stale)
 
 
 def put_many(
     entries: Mapping[Text, Text] | Mapping[str, Text] | Mapping[bytes, Text] | Iterable[tuple[Text, Text]],
     ttl: float | timedelta | None,
 ) -> Call[int]:
-    pairs = entries.items() if isinstance(entries, Mapping) else entries
+    items = entries.items() if isinstance(entries, Mapping) else pairs(entries)
     ttl_ms = to_ttl_ms(ttl)
-    encoded = [messages.put_entry(to_bytes(key), to_bytes(value), ttl_ms) for key, value in pairs]
+    encoded = [messages.put_entry(to_bytes(key), to_bytes(value), ttl_ms) for key, value in items]
     return Call("Map/Put", {"entries": encoded}, _revision, is_write=True, response=None if encoded else NOTHING)
+
+
+def pairs(entries: Iterable[T]) -> Iterator[T]:
+    for pair in entries:
+        # A string of two letters would be taken for a key and a value.
+        if isinstance(pair, (str, bytes)):
+            raise TypeError(f"entries are a mapping or pairs of key and value, but one is a {type(pair).__name__}")
+        yield pair
 
 
 def exchange(key: Text, value: Text, ttl: float | timedelta | None) -> Call[Written]:
@@ -124,7 +143,8 @@ def pop(key: Text) -> Call[Entry | None]:
 def transact(
     conditions: Iterable[Condition], then: Iterable[Operation], otherwise: Iterable[Operation] = (), wait: float = 0.0
 ) -> Call[Committed]:
-    branches = {False: list(otherwise), True: list(then)}
+    branches = {False: _all_of(Operation, "otherwise", otherwise), True: _all_of(Operation, "then", then)}
+    check_seconds("wait", wait)
     if not wait >= 0:
         raise ValueError(f"a wait must be 0 seconds or more: {wait}")
     if wait and branches[False]:
@@ -140,12 +160,40 @@ def transact(
         return Committed(succeeded, _revision(response), gets, results)
 
     request = {
-        "conditions": [messages.condition(condition) for condition in conditions],
+        "conditions": [messages.condition(condition) for condition in _all_of(Condition, "conditions", conditions)],
         "then": [messages.operation(operation) for operation in branches[True]],
         "otherwise": [messages.operation(operation) for operation in branches[False]],
     }
     is_empty = not any(request.values())
     return Call("Map/Txn", request, read, is_write=True, response={**NOTHING, "succeeded": True} if is_empty else None)
+
+
+def replace(
+    found: Mapping[bytes, Entry | None], changes: Mapping[bytes, bytes | None], *, checks_expiry: bool
+) -> Call[Committed]:
+    """Sets or deletes keys and keeps their expiry, if all keys are still as they were found. Otherwise reads them."""
+    conditions: list[Message] = []
+    then: list[Message] = []
+    for key, entry in found.items():
+        name, expiry = messages.base64(key), entry.expires_at_ms if entry else None
+        conditions.append({"key": name, "revision": str(entry.revision if entry else 0)})
+        # A new expiry does not change the revision.
+        if entry and checks_expiry:
+            conditions.append({"key": name, "expiresAtMs": str(expiry or 0)})
+        if (value := changes.get(key)) is not None:
+            then.append({"put": messages.put_entry(key, value, 0)})
+            if expiry:
+                then.append({"expireAt": {"key": name, "timeMs": str(expiry)}})
+        elif key in changes:
+            then.append({"delete": name})
+
+    def read(response: Message) -> Committed:
+        succeeded = response.get("succeeded", False)
+        entries = [] if succeeded else messages.entries(response["results"], len(found))
+        return Committed(succeeded, _revision(response), entries)
+
+    otherwise = [{"get": messages.base64(key)} for key in found]
+    return Call("Map/Txn", {"conditions": conditions, "then": then, "otherwise": otherwise}, read, is_write=True)
 
 
 def compare_and_swap(key: Text, revision: int, value: Text, ttl: float | timedelta | None) -> Call[int | None]:
@@ -171,6 +219,10 @@ def scan(
     """The request of a scan."""
     if limit is not None and limit < 1:
         raise ValueError(f"a limit must be at least 1: {limit}")
+    if limit is not None:
+        check_integer("limit", limit)
+    check_flag("reverse", reverse)
+    check_flag("keys_only", keys_only)
     first, behind = _range(prefix, start, end)
     return {
         "start": messages.base64(first),
@@ -184,6 +236,7 @@ def scan(
 
 def watch(prefix: Text, keys: Iterable[Text] | None, start: Text, end: Text, keys_only: bool) -> Message:
     """The request of a watch, without the place where it continues."""
+    check_flag("keys_only", keys_only)
     ranges = [(key, key + b"\0") for key in map(to_bytes, _several(keys or ()))]
     if keys is None or prefix or start or end:
         ranges.append(_range(prefix, start, end))
@@ -207,10 +260,9 @@ def _end_of_prefix(prefix: bytes) -> bytes:
     return stem[:-1] + bytes([stem[-1] + 1]) if stem else b""
 
 
-def _first(several: Call[list[Entry | None]]) -> Call[Entry | None]:
-    return Call(
-        several.method, several.request, lambda response: several.read(response)[0], any_server=several.any_server
-    )
+def _only_entry(response: Message) -> Entry | None:
+    (result,) = response["results"]
+    return messages.entry(result.get("entry"))
 
 
 def _several(keys: Iterable[Text]) -> Sequence[Text]:
@@ -218,6 +270,16 @@ def _several(keys: Iterable[Text]) -> Sequence[Text]:
     if isinstance(keys, (str, bytes)):
         raise TypeError(f"several keys are a list, not {type(keys).__name__}")
     return list(keys)
+
+
+def _all_of(kind: type[T], name: str, given: Iterable[T]) -> list[T]:
+    if isinstance(given, kind):
+        raise TypeError(f"`{name}` must be a list: put the {kind.__name__} in brackets")
+    items = list(given)
+    for item in items:
+        if not isinstance(item, kind):
+            raise TypeError(f"`{name}` must be a list of {kind.__name__}s, but contains a {type(item).__name__}")
+    return items
 
 
 def _revision(response: Message) -> int:

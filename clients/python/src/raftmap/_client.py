@@ -8,11 +8,13 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from copy import copy
 from datetime import timedelta
 from types import TracebackType
-from typing import TypeVar, overload
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
 from . import _calls as calls
+from ._arguments import check_leader_value, check_map_name
 from ._blocking import BlockingIo, run
 from ._calls import Call, Text
+from ._coding import Codec, Coding, K, V
 from ._core import SCAN_AHEAD_BYTES, Core
 from ._errors import ClientClosed
 from ._forks import renew_in_children
@@ -20,8 +22,12 @@ from ._lock import Lock
 from ._mirror import Mirror
 from ._pages import Pages
 from ._settings import Configured
+from ._typed_map import TypedMap
 from ._types import Cleared, Committed, Condition, Entry, Members, Operation, Written
 from ._watch import Watch
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeForm
 
 T = TypeVar("T")
 C = TypeVar("C", bound="Client")
@@ -50,9 +56,27 @@ class Client(Configured):
         It has the settings of this client and shares its connections. To close it ends its watches alone.
         """
         self._open_core()
+        check_map_name(name)
         other = copy(self)
         other._owner, other._map, other._watches = self._owner or self, name, weakref.WeakSet()
         return other
+
+    if TYPE_CHECKING:
+        # Older type checkers know only the first form, which excludes unions.
+        @overload
+        def typed(self, name: str, keys: type[K], values: type[V] | Codec[V]) -> TypedMap[K, V]: ...
+        @overload
+        def typed(self, name: str, keys: type[K], values: TypeForm[V]) -> TypedMap[K, V]: ...
+
+    def typed(self, name: str, keys: type[K], values: object) -> TypedMap[K, Any]:
+        """Returns the map `name` with typed keys and values. The default map has the name `""`.
+
+        stock = client.typed("stock", str, int)
+
+        `keys` is `str`, `bytes` or `int`. `values` is a type that JSON can hold, or a `Codec`.
+        """
+        coding: Coding[K, Any] = Coding(name, keys, values)
+        return TypedMap(self.map(name), coding)
 
     def maps(self, *, timeout: float | None = None) -> list[str]:
         """Returns the names of the maps that have keys, as far as this client may read any of them.
@@ -228,6 +252,7 @@ class Client(Configured):
 
         Others `get` the key to learn who leads, here by `value`, and `watch` it to learn when that changes.
         """
+        check_leader_value(value)
         return self.lock(key, ttl=ttl, value=value, wait=wait)
 
     def members(self, *, timeout: float | None = None) -> Members:

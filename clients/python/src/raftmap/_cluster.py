@@ -62,6 +62,8 @@ class Cluster:
 
     def takes_refresh(self, now: float) -> bool:
         """Whether the caller is to ask for the members now. Other callers do not, until it had time for that."""
+        if now < self._refresh_at:
+            return False
         with self._lock:
             is_due = now >= self._refresh_at
             if is_due:

@@ -6,43 +6,19 @@ import ssl
 import threading
 from contextlib import suppress
 
-import h2.events as events
-from h2.config import H2Configuration
-from h2.connection import H2Connection
-from h2.errors import ErrorCodes
-from h2.exceptions import H2Error
-from h2.settings import SettingCodes, Settings
-
 from ._clock import AWAKE_PATIENCE
 from ._endpoints import Endpoint
 from ._exchange import Exchange, Interrupted
+from ._http2 import STREAM_WINDOW, Http2, ProtocolError, encode_headers
 from ._io import Channel, Io
 from ._tls import ALERT, ProtocolMismatch, Tls
 
 #: Seconds after which a connection without requests is closed. A server takes a limited number from one address.
 IDLE_MAX = 10.0
-#: How much of one response can wait here to be read. A scan that is read slowly holds back no other response.
-STREAM_WINDOW = 1 << 20
-#: The same for all responses together, which is no limit of its own.
-CONNECTION_WINDOW = 1 << 30
-#: The largest part of a response that comes in one piece.
-FRAME_MAX = 256 << 10
-#: How many requests a connection takes until its server has named the limit (RFC 9113, section 6.5.2).
-STREAMS_AT_FIRST = 100
-
-_CONFIG = H2Configuration(
-    client_side=True,
-    # Those that are sent are our own, and of a response only the status counts.
-    validate_outbound_headers=False,
-    normalize_outbound_headers=False,
-    validate_inbound_headers=False,
-    normalize_inbound_headers=False,
-)
-_SETTINGS = {
-    SettingCodes.ENABLE_PUSH: 0,
-    SettingCodes.INITIAL_WINDOW_SIZE: STREAM_WINDOW,
-    SettingCodes.MAX_FRAME_SIZE: FRAME_MAX,
-}
+#: The caller of a larger request does not read its response itself: it may be busy sending when the server responds.
+BRIEF_BYTES_MAX = 32 << 10
+#: The header, up to the length of its value.
+_TIMEOUT_HEADER = encode_headers([("connect-timeout-ms", "")])[:-1]
 
 
 class Full(Exception):
@@ -50,23 +26,25 @@ class Full(Exception):
 
 
 class Connection:
-    """One thread or task reads it (`received`, `lost`, `tick`), and any number of others use it."""
+    """One thread or task at a time reads it (`received`, `lost`), and any number of others use it."""
 
-    def __init__(self, io: Io, endpoint: Endpoint, context: ssl.SSLContext | None) -> None:
-        self._io, self._host = io, str(endpoint)
-        self._scheme = "https" if context else "http"
+    def __init__(
+        self, io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]]
+    ) -> None:
+        self._io, self._headers = io, headers
+        self._target = [(":method", "POST"), (":scheme", "https" if context else "http"), (":authority", str(endpoint))]
+        #: By method: the encoded headers that all its requests share.
+        self._heads: dict[str, bytes] = {}
         #: For all that follows, and the order in which it is sent.
         self.lock = threading.Lock()
         self._tls = Tls(context, endpoint.host) if context else None
-        self._http = H2Connection(_CONFIG)
+        self._http = Http2()
         self._exchanges: dict[int, Exchange] = {}
         self._channel: Channel | None = None
         self._ready = io.flag()
         self._is_retired = self._has_received = self._is_pinged = False
-        self._streams_max = STREAMS_AT_FIRST
         self._error: BaseException | None = None
         self._received_at = io.now()
-        self._unacknowledged = 0
         #: Since when it has no request.
         self._idle_since = io.uptime()
         self._asleep, self._awake_since = io.uptime() - io.now(), -1.0
@@ -74,8 +52,13 @@ class Connection:
     @property
     def has_room(self) -> bool:
         """Whether another request can be sent."""
-        is_usable = not (self._error or self._is_retired or self._is_old)
-        return is_usable and len(self._exchanges) < self._streams_max
+        is_usable = not (self._error or self._is_retired or self._is_old or self._http.is_exhausted)
+        return is_usable and len(self._exchanges) < self._http.streams_max
+
+    @property
+    def expects_data(self) -> bool:
+        """Whether a response or the TLS handshake is in progress."""
+        return bool(self._exchanges) or (self._tls is not None and not self._tls.is_ready)
 
     @property
     def _is_old(self) -> bool:
@@ -90,10 +73,6 @@ class Connection:
         """Begins, and waits until TLS is established."""
         self._channel = channel
         with self.lock:
-            self._http.local_settings = Settings(client=True, initial_values=_SETTINGS)
-            self._http.max_inbound_frame_size = FRAME_MAX
-            self._http.initiate_connection()
-            self._http.increment_flow_control_window(CONNECTION_WINDOW)
             if self._tls:
                 self._tls.shake_hands()
             self._write()
@@ -106,20 +85,36 @@ class Connection:
             if not self._tls.is_ready:
                 raise TimeoutError
 
-    def request(self, path: str, headers: list[tuple[str, str]], body: bytes) -> Exchange:
-        """Sends a request. If its server has no room for all of it, the rest follows when it has."""
+    def request(self, method: str, content: str, timeout_ms: int, body: bytes, *, is_brief: bool = False) -> Exchange:
+        """Sends a request. If its server has no room for all of it, the rest follows when it has.
+
+        With `is_brief`, the caller waits for the whole response, and no other thread ends the request.
+        """
+        channel = self._channel
+        assert channel is not None
+        if self._heads and not self._exchanges:
+            # The server may have closed the idle connection. A write that is sent there has an unknown outcome.
+            channel.catch_up()
         exchange = Exchange(self._io, self, body)
-        pseudo = [(":method", "POST"), (":scheme", self._scheme), (":authority", self._host), (":path", path)]
+        timeout = b"%d" % timeout_ms
         with self.lock:
             if not self.has_room:
                 raise Full
-            exchange.id = self._http.get_next_available_stream_id()
-            self._http.send_headers(exchange.id, pseudo + headers)
+            if is_brief and not self._exchanges and len(body) <= BRIEF_BYTES_MAX:
+                exchange.own_channel = channel
+            head = self._heads.get(method) or self._encode_head(method, content)
+            exchange.id = self._http.open(b"%s%s%c%s" % (head, _TIMEOUT_HEADER, len(timeout), timeout))
             self._exchanges[exchange.id] = exchange
-            self._send_body(exchange)
+            exchange.unsent = self._http.send(exchange.id, exchange.unsent)
             self._write()
-        self._flush()
+        if not exchange.own_channel:
+            channel.read_in_background()
+        channel.flush()
         return exchange
+
+    def _encode_head(self, method: str, content: str) -> bytes:
+        headers = [*self._target, (":path", f"/raftmap.v1.{method}"), ("content-type", content), *self._headers]
+        return self._heads.setdefault(method, encode_headers(headers))
 
     def consumed(self, exchange: Exchange, size: int) -> None:
         """So much of a response was read, and the server can send more of it."""
@@ -128,7 +123,7 @@ class Connection:
             return
         with self.lock:
             if exchange.id in self._exchanges:
-                self._http.increment_flow_control_window(exchange.credit, exchange.id)
+                self._http.grant(exchange.id, exchange.credit)
                 self._write()
         exchange.credit = 0
         self._flush()
@@ -140,8 +135,7 @@ class Connection:
                 return
             exchange.error = error or Interrupted()
             exchange.notify()
-            with suppress(H2Error):
-                self._http.reset_stream(exchange.id, ErrorCodes.CANCEL)
+            self._http.reset(exchange.id)
             self._write()
             self._rest()
         self._flush()
@@ -152,7 +146,7 @@ class Connection:
             if self._error or self._is_pinged:
                 return
             self._is_pinged = True
-            self._http.ping(bytes(8))
+            self._http.ping()
             self._write()
         self._flush()
 
@@ -184,10 +178,11 @@ class Connection:
             self._received_at, self._is_pinged = self._io.now(), False
             try:
                 self._take(data)
-            except (OSError, H2Error) as error:
+            except (OSError, ProtocolError) as error:
                 self._fail(error)
-            self._write()
-        self._flush()
+            has_output = self._write()
+        if has_output:
+            self._flush()
         if self._error:
             self.close()
 
@@ -222,64 +217,45 @@ class Connection:
         if not self._has_received and data[:5] == b"HTTP/":
             raise ProtocolMismatch("the server does not speak HTTP/2")
         self._has_received = True
-        for event in self._http.receive_data(data):
-            self._handle(event)
+        self._http.receive(data, self)
 
-    def _handle(self, event: events.Event) -> None:
-        if isinstance(event, events.RemoteSettingsChanged):
-            self._streams_max = self._http.remote_settings.max_concurrent_streams
-        if isinstance(event, (events.WindowUpdated, events.RemoteSettingsChanged)):
-            for waiting in list(self._exchanges.values()):
-                if waiting.unsent:
-                    self._send_body(waiting)
-            return
-        if isinstance(event, events.ConnectionTerminated):
-            self._terminate(event)
-            return
-        exchange = self._exchanges.get(getattr(event, "stream_id", None) or 0)
-        if isinstance(event, events.DataReceived):
-            self._acknowledge(event.flow_controlled_length or 0)
-        if not exchange:
-            return
-        if isinstance(event, events.ResponseReceived):
-            exchange.status = int(next((value for name, value in event.headers or [] if name == b":status"), 0))
-        elif isinstance(event, events.DataReceived):
-            if event.data:
-                exchange.parts.append(event.data)
-        elif isinstance(event, events.StreamEnded):
+    def on_status(self, stream: int, status: int) -> None:
+        if exchange := self._exchanges.get(stream):
+            exchange.status = status
+            exchange.notify()
+
+    def on_data(self, stream: int, data: bytes) -> None:
+        if data and (exchange := self._exchanges.get(stream)):
+            exchange.parts.append(data)
+            exchange.notify()
+
+    def on_end(self, stream: int) -> None:
+        if exchange := self._exchanges.get(stream):
             exchange.is_complete = True
+            if exchange.unsent:
+                self._http.reset(stream)
             self._remove(exchange)
-        elif isinstance(event, events.StreamReset):
-            exchange.is_rejected = event.error_code == ErrorCodes.REFUSED_STREAM
+
+    def on_reset(self, stream: int, is_rejected: bool) -> None:
+        if exchange := self._exchanges.get(stream):
+            exchange.is_rejected = is_rejected
             exchange.error = ConnectionResetError("the server ended the request")
             self._remove(exchange)
-        exchange.notify()
 
-    def _terminate(self, event: events.ConnectionTerminated) -> None:
+    def on_room(self) -> None:
+        for exchange in self._exchanges.values():
+            if exchange.unsent:
+                exchange.unsent = self._http.send(exchange.id, exchange.unsent)
+
+    def on_goaway(self, last_stream: int) -> None:
         """The server closes the connection, and says what it has not looked at."""
         for exchange in self._exchanges.values():
-            exchange.is_rejected = exchange.id > (event.last_stream_id or 0)
+            exchange.is_rejected = exchange.id > last_stream
         self._fail(ConnectionResetError("the server closed the connection"))
 
-    def _acknowledge(self, size: int) -> None:
-        self._unacknowledged += size
-        if self._unacknowledged > CONNECTION_WINDOW // 2:
-            self._http.increment_flow_control_window(self._unacknowledged)
-            self._unacknowledged = 0
-
-    def _send_body(self, exchange: Exchange) -> None:
-        """Sends as much of a request as the server has room for."""
-        while True:
-            room = min(self._http.local_flow_control_window(exchange.id), self._http.max_outbound_frame_size)
-            if room <= 0 and exchange.unsent:
-                return
-            part, exchange.unsent = exchange.unsent[:room], exchange.unsent[room:]
-            self._http.send_data(exchange.id, bytes(part), end_stream=not exchange.unsent)
-            if not exchange.unsent:
-                return
-
     def _remove(self, exchange: Exchange) -> None:
-        self._exchanges.pop(exchange.id, None)
+        del self._exchanges[exchange.id]
+        exchange.notify()
         self._rest()
 
     def _rest(self) -> None:
@@ -300,27 +276,30 @@ class Connection:
             exchange.notify()
         self._exchanges.clear()
 
-    def _write(self) -> None:
-        """Puts into the outbox what is to be sent. The lock is held, so that it stays in order."""
+    def _write(self) -> bool:
+        """Puts into the outbox what is to be sent, if anything. The lock is held, so that it stays in order."""
         if not self._tls:
-            data = self._http.data_to_send()
+            data = self._http.take()
         else:
-            if self._tls.is_ready and (plain := self._http.data_to_send()):
+            if self._tls.is_ready and (plain := self._http.take()):
                 with suppress(ssl.SSLError):
                     self._tls.encrypt(plain)
             data = self._tls.take()
         if data and self._channel:
             self._channel.outbox.append(data)
+        return bool(data)
 
     def _flush(self) -> None:
         if self._channel:
             self._channel.flush()
 
 
-async def connect(io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, until: float) -> Connection:
+async def connect(
+    io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]], until: float
+) -> Connection:
     """Connects to the first address of the host that responds."""
     channel = await _connect_to_any(io, endpoint, until)
-    connection = Connection(io, endpoint, context)
+    connection = Connection(io, endpoint, context, headers)
     try:
         await connection.open(channel, until)
         return connection

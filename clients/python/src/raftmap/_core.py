@@ -8,16 +8,17 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Awaitable, Callable, Mapping
-from copy import copy
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from . import _calls as calls
+from ._arguments import check_seconds
 from ._calls import Call, Message
 from ._cluster import Cluster, Server
 from ._errors import ClientClosed
 from ._exchange import Interrupted
 from ._io import Io
+from ._key_turns import KeyTurns
 from ._network import Network
 from ._pages import Pages
 from ._poll import Poll
@@ -43,7 +44,7 @@ SPREAD = 0.1
 SCAN_AHEAD_BYTES = 4 << 20
 
 
-@dataclass(frozen=True)
+@dataclass(slots=True)
 class Run:
     """A call that runs."""
 
@@ -64,13 +65,24 @@ class Core:
         self._turns, self._waiting_places = io.turns(CALLS_MAX), io.gate(CALLS_MAX)
         self._sessions, self._waiting_sessions = Sessions(io.gate(1)), WaitingSessions(io)
         self._polls: set[Poll] = set()
+        self.key_turns = KeyTurns(io)
         #: Empty: the default one.
         self._map = ""
 
+    @property
+    def io(self) -> Io:
+        return self._io
+
+    @property
+    def timeout(self) -> float:
+        """Of a call that has none of its own."""
+        return self._settings.timeout
+
     def of_map(self, name: str) -> Core:
         """The calls to another map. All else is shared: sessions, too, belong to the cluster."""
-        other = copy(self)
-        other._map = name
+        # Each call does this, and `copy` takes ten times as long.
+        other = Core.__new__(Core)
+        other.__dict__ = {**self.__dict__, "_map": name}
         return other
 
     def close(self) -> None:
@@ -94,6 +106,7 @@ class Core:
 
     async def call_at_once(self, call: Call[T], timeout: float | None = None) -> T:
         """The same for a call that cannot wait for a turn: a lock would be lost meanwhile."""
+        check_seconds("timeout", timeout)
         return await self._make(call, self._run(timeout, is_write=call.is_write))
 
     async def _make(self, call: Call[T], run: Run) -> T:
@@ -105,6 +118,8 @@ class Core:
         """The result of a transaction that waits until its conditions hold, but not longer than `wait` seconds."""
         if call.response is not None:
             return call.read(call.response)
+        if wait:
+            check_seconds("timeout", timeout)
         until = self._io.uptime() + wait
         while (left := until - self._io.uptime()) > 0:
             if self._network.is_closed:
@@ -191,7 +206,10 @@ class Core:
         return Run(timeout, deadline, History(is_write=is_write), waits_until)
 
     async def _begin(self, timeout: float | None, *, is_write: bool) -> Run:
-        timeout = self._settings.timeout if timeout is None else timeout
+        if timeout is None:
+            timeout = self._settings.timeout
+        else:
+            check_seconds("timeout", timeout)
         if not await self._turns.take(timeout):
             run = self._run(timeout, is_write=is_write)
             reason = f"{CALLS_MAX} other calls of this client are in progress, and no server responds to them"
@@ -290,9 +308,11 @@ class Core:
 
     async def _attempt(self, ask: Ask[T], run: Run, *, any_server: bool = False) -> T:
         """One attempt, at the leader if it is known."""
-        if self._cluster.takes_refresh(self._io.uptime()):
+        now = self._io.uptime()
+        if self._cluster.takes_refresh(now):
             await self._refresh(run)
-        return await self._ask(self._cluster.pick(self._io.uptime(), any_server=any_server), ask, run)
+            now = self._io.uptime()
+        return await self._ask(self._cluster.pick(now, any_server=any_server), ask, run)
 
     async def _refresh(self, run: Run) -> None:
         """Asks a server for the members and the leader."""

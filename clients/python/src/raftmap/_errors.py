@@ -5,6 +5,29 @@ class ConfigurationError(ValueError):
     """The client cannot be created: an endpoint, a certificate, a token or a variable is invalid."""
 
 
+class DecodeError(ValueError):
+    """A stored key or value does not have the type of its typed map."""
+
+    def __init__(
+        self,
+        message: str = "",
+        *,
+        map: str = "",
+        key: bytes = b"",
+        value: bytes | None = None,
+        is_removed: bool = False,
+    ) -> None:
+        super().__init__(message)
+        #: The name of the map.
+        self.map = map
+        #: The key, as it is stored.
+        self.key = key
+        #: The value, as it is stored; `None` if the key is what cannot be read.
+        self.value = value
+        #: Whether the call has removed the key.
+        self.is_removed = is_removed
+
+
 class ClientClosed(RuntimeError):
     """The client was closed before."""
 

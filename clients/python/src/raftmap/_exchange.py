@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from ._io import Flag, Io
+from ._io import Channel, Flag, Io
 
 if TYPE_CHECKING:
     from ._connection import Connection
@@ -34,6 +34,10 @@ class Exchange:
         self.is_rejected = False
         #: How much was read of it since the server was told so.
         self.credit = 0
+        #: Set if the caller may read the socket itself.
+        self.own_channel: Channel | None = None
+        #: Called whenever something has arrived, while the connection holds its lock.
+        self.on_news: Callable[[], None] | None = None
         self._news: Flag | None = None
 
     @property
@@ -46,6 +50,8 @@ class Exchange:
         if self._news:
             self._news.set()
             self._news = None
+        if self.on_news:
+            self.on_news()
 
     async def head(self, until: float) -> int:
         """The HTTP status."""
@@ -55,13 +61,19 @@ class Exchange:
     async def read(self, until: float) -> bytes:
         """The next part of the response's body; empty at its end."""
         await self._arrival(lambda: self.parts or self.is_complete, until)
-        if not self.parts:
-            return b""
+        return self.take() if self.parts else b""
+
+    def take(self) -> bytes:
+        """The next part of the body, which has arrived."""
         part = self.parts.popleft()
         self.connection.consumed(self, len(part))
         return part
 
     async def _arrival(self, is_here: Callable[[], object], until: float) -> None:
+        if self.own_channel:
+            self.own_channel.read_until(lambda: is_here() or self.error, until)
+            if is_here():
+                return
         while True:
             with self.connection.lock:
                 # What arrived before an error still counts.

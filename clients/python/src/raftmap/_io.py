@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import time
 from collections import deque
+from collections.abc import Callable
 from typing import Any, Protocol
 
 from ._clock import uptime
 
-#: How much is read from a socket at once.
-RECEIVE_BYTES = 256 << 10
+#: How much is read from a socket at once. From 128 KiB on, each buffer would be mapped and unmapped.
+RECEIVE_BYTES = 64 << 10
 #: Seconds between two calls of `Receiver.tick`, at most.
 TICK = 1.0
 #: An address of a host, as `socket.getaddrinfo` returns it.
@@ -26,6 +27,10 @@ class LookupTimeout(TimeoutError):
 
 class Receiver(Protocol):
     """What happens with a socket that is being read. The calls come one after the other, from a thread or a task."""
+
+    @property
+    def expects_data(self) -> bool:
+        """Whether somebody needs what arrives without delay."""
 
     def received(self, data: bytes) -> None: ...
 
@@ -44,6 +49,18 @@ class Channel(Protocol):
 
     def start(self, receiver: Receiver) -> None:
         """Starts to read."""
+
+    def read_until(self, is_over: Callable[[], object], until: float) -> None:
+        """Reads on the caller's thread, which saves waking another one, or leaves that to the background.
+
+        This and the next two methods do nothing in a channel that always reads in the background.
+        """
+
+    def read_in_background(self) -> None:
+        """Has a thread read for as long as the receiver expects data."""
+
+    def catch_up(self) -> None:
+        """Reads what has arrived while nobody was reading."""
 
     def flush(self) -> None:
         """Sends what is in `outbox`, unless another thread or task does so already."""
@@ -87,6 +104,9 @@ class Flag(Protocol):
 
 class Io(Protocol):
     """One way to wait."""
+
+    #: Whether the callers are tasks of an event loop, whose requests can share messages.
+    has_event_loop: bool = False
 
     def gate(self, places: int) -> Gate: ...
 

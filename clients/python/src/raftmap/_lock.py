@@ -10,6 +10,7 @@ from contextlib import suppress
 from types import TracebackType
 from typing import TypeVar
 
+from ._arguments import check_seconds
 from ._blocking import run
 from ._clock import uptime
 from ._errors import ClientClosed, RaftmapError
@@ -118,4 +119,5 @@ class AsyncLost:
 
 
 def _end(timeout: float | None) -> float:
+    check_seconds("timeout", timeout)
     return math.inf if timeout is None else uptime() + timeout

@@ -13,6 +13,7 @@ from contextlib import suppress
 from datetime import timedelta
 
 from . import _calls as calls
+from ._arguments import check_seconds
 from ._calls import Call, Text
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, NotFree, RaftmapError
@@ -55,6 +56,7 @@ class Locking:
         self.key = to_bytes(key)
         self._value = None if value is None else to_bytes(value)
         self._ttl = to_ttl_ms(ttl) / 1000
+        check_seconds("wait", wait)
         self._wait = math.inf if wait is None else wait
         if not self._wait >= 0:
             raise ValueError(f"a wait must be 0 seconds or more: {wait}")

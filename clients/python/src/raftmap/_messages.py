@@ -35,7 +35,13 @@ CODES = [
     "NOT_A_NUMBER",
     "OUT_OF_RANGE",
 ]
+#: The content types of calls with one message, and of streams.
+UNARY, STREAM = "application/json", "application/connect+json"
+#: The longest timeout that is sent to a server: a day. A call can have an infinite one.
+TIMEOUT_MAX_MS = 24 * 60 * 60 * 1000
 _NOT_APPLIED = 1
+_ENCODER = json.JSONEncoder(separators=(",", ":"), check_circular=False)
+_DECODER = json.JSONDecoder()
 #: By the names of `Change.Cause`.
 _KINDS: dict[Any, Literal["put", "extended", "deleted", "expired"]] = {
     "PUT": "put",
@@ -46,7 +52,18 @@ _KINDS: dict[Any, Literal["put", "extended", "deleted", "expired"]] = {
 
 
 def encode(message: Mapping[str, Any]) -> bytes:
-    return json.dumps(message, separators=(",", ":")).encode()
+    return _ENCODER.encode(message).encode()
+
+
+def decode(data: bytes) -> Any:
+    # `json.loads` spends as long on guessing the encoding and skipping spaces as on a small response.
+    return _DECODER.raw_decode(data.decode().lstrip())[0]
+
+
+def timeout_ms(seconds: float, wait: float = 0.0) -> int:
+    """What a server is told of an attempt that has so many seconds left, of which it may wait for `wait`."""
+    # A little less than the time that is left, so that the server's own error arrives in time.
+    return max(1, int(min((seconds - wait) * 900 + wait * 1000, TIMEOUT_MAX_MS)))
 
 
 def base64(data: bytes) -> str:
@@ -152,16 +169,35 @@ def refused(server: str, body: bytes | Mapping[str, Any], status: int = 200) -> 
 
     # A later version can have more codes.
     code = CODES[integer(4)] if integer(4) < len(CODES) else str(integer(4))
+    return _failed(server, text(1), integer(2) == _NOT_APPLIED, code, text(5), integer(6), integer(7))
+
+
+def failure(server: str, message: Mapping[str, Any]) -> Failed:
+    """What a `Failure` in a pipeline says."""
+    return _failed(
+        server,
+        message.get("reason", ""),
+        message.get("outcome") == "NOT_APPLIED",
+        str(message.get("code", CODES[0])),
+        message.get("field", ""),
+        int(message.get("limit", 0)),
+        int(message.get("retryAfterMs", 0)),
+    )
+
+
+def _failed(
+    server: str, reason: str, is_not_applied: bool, code: str, field: str, limit: int, retry_after_ms: int
+) -> Failed:
     return Failed(
         server,
-        text(1),
+        reason,
         # An unknown session applies nothing. What is unknown then is whether an earlier attempt was applied.
-        maybe_applied=integer(2) != _NOT_APPLIED and code != "SESSION_UNKNOWN",
+        maybe_applied=not is_not_applied and code != "SESSION_UNKNOWN",
         next=NEXT.get(code, Next.END),
         code=code,
-        field=text(5),
-        limit=integer(6),
-        retry_after=integer(7) / 1000,
+        field=field,
+        limit=limit,
+        retry_after=retry_after_ms / 1000,
     )
 
 

@@ -7,6 +7,7 @@ import threading
 from types import TracebackType
 from typing import TypeVar
 
+from ._arguments import check_seconds
 from ._calls import Text
 from ._errors import NotApplied
 from ._forks import renew_in_children
@@ -60,6 +61,11 @@ class Mirrored:
         """Seconds since a server has confirmed that nothing is missing: a few, while the servers can be reached."""
         self._resume()
         return self._watching.age
+
+    def _count(self) -> int:
+        self._resume()
+        with self._lock:
+            return sum(map(self._exists, self._entries.values()))
 
     def _exists(self, entry: Entry) -> bool:
         return entry.expires_at_ms is None or entry.expires_at_ms > self._watching.time_ms
@@ -133,6 +139,7 @@ class Mirror(Mirrored):
         Raises:
             NotApplied: If no server responds. The mirror keeps what it has, and continues when one does.
         """
+        check_seconds("timeout", timeout)
         self._resume()
         with self._news:
             self._news.wait_for(lambda: self._has_news or self._watch.has_ended, timeout)
@@ -189,6 +196,7 @@ class AsyncMirror(Mirrored):
             raise RuntimeError("this mirror is updated by the event loop of another process: create it after the fork")
 
     async def changed(self, *, timeout: float | None = None) -> int | None:
+        check_seconds("timeout", timeout)
         self._resume()
 
         async def wait() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import math
 import os
 import socket
@@ -12,12 +11,12 @@ from collections.abc import Mapping
 from contextlib import suppress
 from typing import Any
 
-from h2.exceptions import H2Error
-
-from . import _connection, _messages
+from . import _batch, _connection, _messages
+from ._batch import Alone, Batch, Part
 from ._cluster import Cluster, Server
 from ._connection import Connection, Full
 from ._exchange import Exchange
+from ._http2 import ProtocolError
 from ._io import Io, LookupTimeout
 from ._poll import Poll
 from ._retry import Failed
@@ -28,8 +27,8 @@ from ._tls import ProtocolMismatch
 CONNECT_TIMEOUT, UNPROVEN_CONNECT_TIMEOUT = 2.0, 1.0
 #: Seconds more for each byte of a request: 2 for a megabyte. To repeat one that is only slow would slow down others.
 SECONDS_PER_BYTE = 2e-6
-#: The longest timeout that is sent to a server: a day. A call can have an infinite one.
-TIMEOUT_MAX_MS = 24 * 60 * 60 * 1000
+#: A request whose batch was stuck for all but this time of its attempt does not start over at the same server.
+ALONE_SECONDS_MIN = 0.1
 #: OpenSSL's codes for a server certificate that no trusted CA has signed.
 _OTHER_CA = (2, 7, 18, 19, 20, 21, 24, 30)
 
@@ -50,6 +49,8 @@ class Network:
         self._lock = threading.Lock()
         self._connections: dict[Server, list[Connection]] = {}
         self._attempts: dict[Server, Attempt] = {}
+        #: The latest one for each server.
+        self._batches: dict[Server, Batch] = {}
         self.is_closed = False
 
     def close(self) -> None:
@@ -66,6 +67,7 @@ class Network:
 
     def retire(self, server: Server) -> None:
         """The server is of no more use."""
+        self._batches.pop(server, None)
         for connection in self._connections.pop(server, []):
             connection.retire()
 
@@ -87,7 +89,15 @@ class Network:
         """Sends a request that has one response, and returns that. The server may wait for `wait` seconds before it
         responds. It gets `extra` seconds more than usual, as long as it responds to pings."""
         body = _messages.encode(message)
-        exchange, until = await self.post(server, method, "application/json", body, deadline, wait=wait, extra=extra)
+        is_brief = not (wait or poll)
+        if self._io.has_event_loop and is_brief and method in _batch.FIELDS and len(body) <= _batch.REQUEST_BYTES_MAX:
+            try:
+                return await self._request_in_batch(server, method, body, deadline, extra)
+            except Alone:
+                pass
+        exchange, until = await self.post(
+            server, method, _messages.UNARY, body, deadline, wait=wait, extra=extra, is_brief=is_brief
+        )
         try:
             if poll:
                 poll.begin(exchange)
@@ -98,11 +108,58 @@ class Network:
         except BaseException as error:
             raise self.lost(server, exchange, error) from None
         if status == 200:
-            with suppress(ValueError):
-                return json.loads(response)
+            try:
+                return _messages.decode(response)
+            except ValueError:
+                pass
         raise _messages.refused(server.name, response, status)
 
-    async def head(self, exchange: Exchange, until: float, size: int, extra: float) -> int:
+    async def _request_in_batch(self, server: Server, method: str, body: bytes, deadline: float, extra: float) -> Any:
+        """The same, in one message with the other requests of this turn of the event loop."""
+        batch = self._batches.get(server)
+        if not (batch and batch.has_room):
+            connection = await self._connect(server, deadline)
+            batch = self._batches.get(server)
+            if not (batch and batch.has_room):
+                batch = self._batches[server] = Batch(self._io, server.name, connection)
+        part = batch.add(method, body, self.until(deadline, len(body), extra))
+        try:
+            try:
+                await self.head(part, part.until, len(body), extra)
+            except TimeoutError:
+                await self._await_late_response(part, deadline)
+        except Alone:
+            if batch.exchange and batch.exchange.unsent and self._io.now() > part.until - ALONE_SECONDS_MIN:
+                raise Failed(server.name, "no response in time", maybe_applied=False) from None
+            raise
+        except (OSError, ProtocolError) as error:
+            exchange = batch.exchange
+            if exchange is None:
+                raise Failed(server.name, "no response in time", maybe_applied=False) from None
+            if isinstance(error, TimeoutError):
+                batch.connection.doubt(exchange)
+            raise _lost(server.name, exchange, error) from None
+        finally:
+            batch.remove(part)
+            if self.is_closed:
+                batch.connection.retire()
+        response = part.response or {}
+        if "failure" in response:
+            raise _messages.failure(server.name, response["failure"])
+        return response.get(part.field)
+
+    async def _await_late_response(self, part: Part, deadline: float) -> None:
+        """A response can be large, or follow large ones. It is not repeated as long as more of them arrives."""
+        while not part.error:
+            until = min(deadline, part.batch.received_at + self._settings.attempt_timeout)
+            if until <= self._io.now():
+                break
+            with suppress(TimeoutError):
+                await part.head(until)
+                return
+        raise part.error or TimeoutError
+
+    async def head(self, exchange: Exchange | Part, until: float, size: int, extra: float) -> int:
         """The status of the response to a request of `size` bytes. Even with `extra` time, a connection that is silent
         is given up within the usual time of an attempt."""
         if not extra:
@@ -133,16 +190,15 @@ class Network:
         *,
         wait: float = 0.0,
         extra: float = 0.0,
+        is_brief: bool = False,
     ) -> tuple[Exchange, float]:
         """Sends a request. Returns with it until when its response has to begin."""
         while True:
             connection = await self._connect(server, deadline)
             until = self.until(deadline, len(body), wait + extra)
-            # A little less than the time that is left, so that the server's own error arrives in time.
-            timeout_ms = max(1, int(min((until - self._io.now() - wait) * 900 + wait * 1000, TIMEOUT_MAX_MS)))
-            headers = [("content-type", content), ("connect-timeout-ms", str(timeout_ms)), *self._settings.headers]
+            timeout_ms = _messages.timeout_ms(until - self._io.now(), wait)
             try:
-                exchange = connection.request(f"/raftmap.v1.{method}", headers, body)
+                exchange = connection.request(method, content, timeout_ms, body, is_brief=is_brief)
             except Full:
                 continue
             if self.is_closed:
@@ -152,6 +208,8 @@ class Network:
 
     async def read_all(self, exchange: Exchange, deadline: float) -> bytes:
         """The rest of a response. A slow one is not repeated, as long as more of it arrives."""
+        if exchange.is_complete:
+            return b"".join(exchange.parts)
         parts = []
         while part := await exchange.read(self.until(deadline)):
             parts.append(part)
@@ -159,6 +217,9 @@ class Network:
 
     async def _connect(self, server: Server, deadline: float) -> Connection:
         """A connection with room for a request: one that is there, or a new one."""
+        for connection in self._connections.get(server, ()):
+            if connection.has_room:
+                return connection
         while True:
             with self._lock:
                 connections = [each for each in self._connections.get(server, []) if not each.is_over]
@@ -181,7 +242,8 @@ class Network:
         is_usual = server.is_given or server.is_proven
         end = self._io.now() + (CONNECT_TIMEOUT if is_usual else UNPROVEN_CONNECT_TIMEOUT)
         try:
-            connection = await _connection.connect(self._io, server.endpoint, self._settings.tls, min(deadline, end))
+            tls, headers = self._settings.tls, self._settings.headers
+            connection = await _connection.connect(self._io, server.endpoint, tls, headers, min(deadline, end))
         except OSError as error:
             # If only the time of this call was over, others can still have some.
             if deadline >= end or not isinstance(error, TimeoutError):
@@ -203,7 +265,7 @@ class Network:
         if isinstance(error, TimeoutError):
             connection.doubt(exchange)
         connection.end(exchange)
-        if not isinstance(error, (OSError, H2Error)):
+        if not isinstance(error, (OSError, ProtocolError)):
             return error
         return _lost(server.name, exchange, error)
 
@@ -227,7 +289,7 @@ def _not_connected(server: str, error: OSError) -> Failed:
     return Failed(server, reason, maybe_applied=False, code=code, is_connected=False, is_refusal=is_refusal)
 
 
-def _lost(server: str, exchange: Exchange, error: OSError | H2Error) -> Failed:
+def _lost(server: str, exchange: Exchange, error: OSError | ProtocolError) -> Failed:
     """The request was sent, or a part of it."""
     if isinstance(error, ProtocolMismatch):
         return _not_connected(server, error)

@@ -40,9 +40,7 @@ class Pages:
     ) -> Pages:
         """Starts a scan, and reads so much of it. The server gets `extra` seconds more than usual to begin."""
         body = Envelopes.wrap(_messages.encode(request))
-        exchange, until = await network.post(
-            server, "Map/Scan", "application/connect+json", body, deadline, extra=extra
-        )
+        exchange, until = await network.post(server, "Map/Scan", _messages.STREAM, body, deadline, extra=extra)
         pages = cls(network, server, exchange)
         try:
             status = await network.head(exchange, until, len(body), extra)

@@ -10,6 +10,7 @@ from pathlib import Path
 from typing import TypeVar
 
 from . import _endpoints, _security
+from ._arguments import check_flag, check_map_name, check_seconds, warn
 from ._endpoints import Endpoint
 from ._errors import ConfigurationError
 from ._security import Pem
@@ -71,11 +72,17 @@ class Configured:
             ConfigurationError: If an argument is invalid.
             OSError: If a file cannot be read.
         """
+        check_seconds("timeout", timeout)
+        check_seconds("attempt_timeout", attempt_timeout)
+        check_flag("discover", discover)
+        check_map_name(map)
         if certs is not None:
             ca = ca if ca is not None else _security.in_folder(certs, "ca.pem")
             if token is None and certificate is None and key is None:
                 certificate = _security.in_folder(certs, f"{name or 'client'}.pem")
                 key = _security.in_folder(certs, f"{name or 'client'}.key")
+            elif name is not None:
+                warn("`name` is ignored, because a token or a certificate is given: remove one of them")
         elif name is not None:
             raise ConfigurationError("the name of a certificate needs the folder that contains it (`certs`)")
         if ca is None and (certificate is not None or key is not None):
@@ -128,7 +135,7 @@ class Configured:
         return cls(
             _variable("ENDPOINTS") or "",
             certs=certs,
-            name=name if certs else None,
+            name=name if certs and certificate is None else None,
             ca=ca,
             certificate=certificate,
             key=key,

@@ -9,6 +9,8 @@ from datetime import timedelta
 from enum import IntEnum
 from typing import Literal, NamedTuple
 
+from ._arguments import check_integer, check_seconds
+
 #: The longest time to live, in milliseconds: what fits into the protocol's 64 bits.
 _TTL_MS_MAX = 2**64 - 1
 
@@ -165,6 +167,7 @@ def present(key: str | bytes) -> Condition:
 
 def has_revision(key: str | bytes, revision: int) -> Condition:
     """The key was last set at this revision; 0: it does not exist."""
+    check_integer("revision", revision, ": pass `entry.revision`, or compare a value with `has_value` in `transact`")
     return Condition(to_bytes(key), int(revision))
 
 
@@ -212,7 +215,9 @@ def add(key: str | bytes, amount: int) -> Operation:
 
     The result's entry has the sum. If the value is no number, the transaction fails and changes nothing.
     """
-    return Operation("add", to_bytes(key), amount=operator.index(amount))
+    number = operator.index(amount)
+    check_integer("amount", amount)
+    return Operation("add", to_bytes(key), amount=number)
 
 
 def to_bytes(text: str | bytes) -> bytes:
@@ -230,6 +235,7 @@ def to_ttl_ms(ttl: float | timedelta | None) -> int:
     if ttl is None:
         return 0
     seconds = ttl.total_seconds() if isinstance(ttl, timedelta) else ttl
+    check_seconds("ttl", seconds)
     if not 0 < seconds < math.inf:
         raise ValueError(f"a ttl must be more than 0 seconds, and finite: {ttl}")
     return min(max(1, round(seconds * 1000)), _TTL_MS_MAX)

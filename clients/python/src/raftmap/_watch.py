@@ -6,6 +6,7 @@ from collections.abc import AsyncIterator, Callable, Iterator
 from types import TracebackType
 from typing import TypeVar
 
+from ._arguments import check_integer, check_seconds
 from ._blocking import run
 from ._calls import Call, Message
 from ._clock import uptime
@@ -29,6 +30,8 @@ class Watching:
 
     def __init__(self, core: Callable[[], Core], request: Message, after: int, timeout: float | None = None) -> None:
         """`core` returns the current one, or raises `ClientClosed`."""
+        check_integer("after", after)
+        check_seconds("timeout", timeout)
         self._core, self._request, self._timeout = core, request, timeout
         self._resume, self._poll = Resume(after), Poll()
         self._confirmed = uptime()

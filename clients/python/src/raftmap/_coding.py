@@ -1,0 +1,111 @@
+"""How a typed map stores its keys and values. The clients of all languages share this form."""
+
+from __future__ import annotations
+
+import re
+from typing import Any, Generic, Protocol, TypeVar, get_origin
+
+from ._errors import DecodeError
+from ._json import Json
+from ._types import Entry
+
+K = TypeVar("K", bound=str | bytes | int)
+V = TypeVar("V")
+
+#: An integer key has 20 digits, and a negative one is stored as its complement, so that the order is kept.
+_INTEGER = re.compile(rb"-?[0-9]{20}")
+_COMPLEMENT = 10**20
+_INTEGERS = range(-(2**63), 2**64)
+
+
+class Codec(Protocol[V]):
+    """Converts the values of a typed map to bytes and back. Both methods raise if they cannot."""
+
+    def encode(self, value: V, /) -> bytes: ...
+
+    def decode(self, data: bytes, /) -> V: ...
+
+
+class Coding(Generic[K, V]):
+    """The types of one map."""
+
+    def __init__(self, name: str, keys: Any, values: Any) -> None:
+        if not isinstance(name, str):
+            raise TypeError(f"the name of a map must be a str, not {type(name).__name__}")
+        # A `NewType` is its base at run time.
+        while hasattr(keys, "__supertype__"):
+            keys = keys.__supertype__
+        if keys not in (str, bytes, int):
+            raise TypeError(f"the key type must be str, bytes or int, not {keys!r}")
+        self.name, self._keys = name, keys
+        is_codec = hasattr(values, "encode") and hasattr(values, "decode")
+        self._codec: Codec[V] = (
+            values if is_codec and not isinstance(get_origin(values) or values, type) else Json(values)
+        )
+
+    def key(self, key: K) -> bytes:
+        if not isinstance(key, self._keys) or isinstance(key, bool):
+            raise TypeError(f"the keys of the map {self.name!r} are {self._keys.__name__}, not {type(key).__name__}")
+        if isinstance(key, str):
+            return key.encode()
+        if isinstance(key, bytes):
+            return key
+        if not _INTEGERS.start <= key < _INTEGERS.stop:
+            raise ValueError(f"integer keys range from -2**63 to 2**64 - 1: {key}")
+        return b"%020d" % key if key >= 0 else b"-%020d" % (_COMPLEMENT + key)
+
+    def value(self, key: K, value: V) -> bytes:
+        try:
+            data = self._codec.encode(value)
+        except (TypeError, ValueError) as error:
+            kind = TypeError if isinstance(error, TypeError) else ValueError
+            raise kind(f"cannot write the key {key!r} of the map {self.name!r}: {error}") from error
+        if not isinstance(data, bytes):
+            raise TypeError(f"the codec of the map {self.name!r} must return bytes, not {type(data).__name__}")
+        return data
+
+    def read_key(self, stored: bytes) -> K:
+        key: Any = stored
+        try:
+            if self._keys is str:
+                key = stored.decode()
+            elif self._keys is int:
+                key = _integer(stored)
+        except ValueError:
+            expected = "UTF-8" if self._keys is str else "an integer of 20 digits"
+            message = f"cannot read the key {stored!r} of the map {self.name!r}: it is not {expected}"
+            raise DecodeError(message, map=self.name, key=stored) from None
+        return key  # type: ignore[no-any-return]
+
+    def read(self, entry: Entry, *, is_removed: bool = False) -> V:
+        try:
+            return self._codec.decode(entry.value)
+        except Exception as error:
+            what = f"the key {self.describe(entry.key)} of the map {self.name!r}"
+            what = f"removed {what}, but cannot read its value" if is_removed else f"cannot read {what}"
+            raise DecodeError(
+                f"{what}: {error}", map=self.name, key=entry.key, value=entry.value, is_removed=is_removed
+            ) from error
+
+    def read_item(self, entry: Entry) -> tuple[K, V]:
+        return self.read_key(entry.key), self.read(entry)
+
+    def copy(self, encoded: bytes) -> V:
+        """A new value from a result of `value`."""
+        return self._codec.decode(encoded)
+
+    def describe(self, stored: bytes) -> str:
+        """A stored key, for a message."""
+        try:
+            return repr(self.read_key(stored))
+        except DecodeError:
+            return repr(stored)
+
+
+def _integer(stored: bytes) -> int:
+    if not _INTEGER.fullmatch(stored):
+        raise ValueError
+    number = int(stored[1:]) - _COMPLEMENT if stored.startswith(b"-") else int(stored)
+    if number not in _INTEGERS:
+        raise ValueError
+    return number

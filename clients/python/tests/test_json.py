@@ -1,0 +1,138 @@
+"""Which values a typed map accepts, and how it stores them."""
+
+from __future__ import annotations
+
+import math
+from dataclasses import InitVar, dataclass, field
+from datetime import date
+from typing import Annotated, Any, Literal, NewType, Optional, TypedDict
+
+import pytest
+from typing_extensions import NotRequired
+
+from raftmap import Client
+from raftmap._json import Json
+
+Name = NewType("Name", str)
+
+
+@dataclass(frozen=True)
+class Tree:
+    name: Name
+    children: list[Tree] = field(default_factory=list)
+    weight: float | None = None
+
+
+@dataclass(frozen=True)
+class Oak(Tree):
+    acorns: int = 0
+
+
+@dataclass
+class Counted:
+    count: int = field(default=0, init=False)
+
+
+@dataclass
+class Seeded:
+    seed: InitVar[int]
+
+
+@dataclass
+class Dated:
+    day: date
+
+
+class User(TypedDict):
+    name: str
+    age: NotRequired[int]
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "stored"),
+    [
+        (int, 2**70, "1180591620717411303424"),
+        (float, 0.1, "0.1"),
+        (float | int, 1, "1"),
+        (Optional[bool], None, "null"),  # noqa: UP045
+        (Annotated[Literal["on", "off"], "a switch"], "on", '"on"'),
+        (dict[str, list[int | None]], {"ä": [1, None]}, '{"ä":[1,null]}'),
+        (list, [{"a": 1.5}, "b"], '[{"a":1.5},"b"]'),
+        (
+            Tree,
+            Tree(Name("a"), [Tree(Name("b"), weight=2.0)]),
+            '{"name":"a","children":[{"name":"b","children":[],"weight":2.0}],"weight":null}',
+        ),
+        (User | None, {"name": "ann"}, '{"name":"ann"}'),
+        (User, {"name": "ann", "age": 3, "new": [1]}, '{"name":"ann","age":3,"new":[1]}'),
+    ],
+)
+def test_a_value_comes_back_as_it_was(kind: Any, value: Any, stored: str) -> None:
+    codec = Json(kind)
+    assert codec.encode(value) == stored.encode()
+    assert repr(codec.decode(stored.encode())) == repr(value)
+
+
+def test_what_other_programs_write_is_read() -> None:
+    assert repr(Json(Tree).decode(b'{ "weight": 1, "name": "a" }')) == "Tree(name='a', children=[], weight=1.0)"
+    assert Json(Counted).decode(b'{"count":3}').count == 3
+
+
+@pytest.mark.parametrize(
+    ("kind", "value", "reason"),
+    [
+        (int, True, "value must be int, not bool"),
+        (int, 1.0, "must be int, not float"),
+        (str, None, "must be str, not None"),
+        (str, "\ud800", "surrogates"),
+        (float, math.nan, "must be finite"),
+        (float, 2**53 + 1, "cannot hold exactly"),
+        (float, 10**400, "cannot hold exactly"),
+        (int | None, "1", r"must be int \| None, not str"),
+        (Literal[1], True, "must be one of 1"),
+        (list[int], (1, 2), "must be list, not tuple"),
+        (Any, {"a": [math.inf]}, r"value\['a'\]\[0\] must be finite"),
+        (Any, {1: 2}, "keys in JSON are str"),
+        (Any, {"a"}, "not set"),
+        (Tree, Oak(Name("a")), "must be Tree, not Oak"),
+        (Tree | None, Tree(Name("a"), [Tree(1)]), r"value\['children'\]\[0\]\['name'\] must be str"),
+        (User, {"age": 3}, "lacks the field 'name'"),
+    ],
+)
+def test_a_value_that_would_change_is_refused(kind: Any, value: Any, reason: str) -> None:
+    with pytest.raises((TypeError, ValueError), match=reason):
+        Json(kind).encode(value)
+
+
+def test_a_value_that_contains_itself_is_refused() -> None:
+    endless: list[Any] = []
+    endless.append(endless)
+    with pytest.raises(ValueError, match="contains itself"):
+        Json(Any).encode(endless)
+
+
+@pytest.mark.parametrize(
+    ("kind", "stored", "reason"),
+    [
+        (int, b"", "not JSON"),
+        (int, b"true", "must be int"),
+        (str, b'"\xff"', "utf-8"),
+        (float, b"NaN", "finite"),
+        (Any, b"[1e999]", "finite"),
+        (float, b"9007199254740993", "exactly"),
+        (Tree, b"{}", "lacks the field 'name'"),
+        (Tree, b'{"name":"a","acorns":1}', r"\['acorns'\] is not a field of Tree"),
+        (User, b'{"name":"ann","age":"3"}', r"\['age'\] must be int"),
+    ],
+)
+def test_a_stored_value_of_another_type_is_refused(kind: Any, stored: bytes, reason: str) -> None:
+    with pytest.raises((TypeError, ValueError), match=reason):
+        Json(kind).decode(stored)
+
+
+@pytest.mark.parametrize(
+    "kind", [bytes, set[int], tuple[int, int], dict[int, str], list[date], Dated, Seeded, Tree | User, "int", 0]
+)
+def test_an_unsupported_type_is_refused_when_the_map_is_made(kind: Any) -> None:
+    with Client("127.0.0.1:1") as client, pytest.raises(TypeError, match="Pass a codec"):
+        client.typed("m", str, kind)

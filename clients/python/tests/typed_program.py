@@ -1,0 +1,69 @@
+"""A user's program for `mypy --strict`. It reports needless ignores, so each one marks an error that it finds."""
+
+from collections.abc import Mapping, MutableMapping
+from dataclasses import dataclass
+from decimal import Decimal
+
+from typing_extensions import assert_type
+
+from raftmap import AsyncClient, AsyncTypedMap, Client, TypedMap
+
+
+@dataclass
+class Cart:
+    items: list[str]
+
+
+class Decimals:
+    def encode(self, value: Decimal) -> bytes:
+        return str(value).encode()
+
+    def decode(self, data: bytes) -> Decimal:
+        return Decimal(data.decode())
+
+
+def with_threads(client: Client) -> MutableMapping[str, int]:
+    stock = client.typed("stock", str, int)
+    assert_type(stock, TypedMap[str, int])
+    assert_type(client.typed("carts", int, Cart), TypedMap[int, Cart])
+    assert_type(client.typed("tags", bytes, dict[str, list[int]]), TypedMap[bytes, dict[str, list[int]]])
+    assert_type(client.typed("notes", str, str | None), TypedMap[str, str | None])
+    assert_type(client.typed("prices", str, Decimals()), TypedMap[str, Decimal])
+    assert_type(stock["apples"] + stock.get("pears", 0) + stock.pop("plums"), int)
+    assert_type(stock.update("apples", lambda count: count + 1, default=0), int)
+    assert_type(stock.update("apples", lambda count: (count or 0) + 1), int)
+    assert_type(stock.transact(["apples"], lambda found: found["apples"] > 0), bool)
+    assert_type(dict(stock.range("a", "b")), dict[str, int])
+    stock.update({"apples": 1})
+    stock.update(apples=1)
+    with stock.watch() as watch, stock.mirror() as mirror:
+        assert_type(next(watch).changes[0].value, int | None)
+        copy: Mapping[str, int] = mirror
+        assert_type(copy["apples"], int)
+        mirror["apples"] = 1  # type: ignore[index]
+
+    client.typed("stock", float, int)  # type: ignore[type-var]
+    client.compare_and_swap("apples", "5", "6")  # type: ignore[arg-type]
+    stock["apples"] = "3"  # type: ignore[assignment]
+    stock[1] = 3  # type: ignore[index]
+    stock.get("apples") + 1  # type: ignore[operator]
+    stock.put("apples", 3, 60)  # type: ignore[call-arg]
+    stock.update("apples", lambda count: count + 1)  # type: ignore[operator]
+    stock.update("apples", 4)  # type: ignore[call-overload]
+    stock.update({"apples": "3"})  # type: ignore[arg-type]
+    stock.transact([1], len)  # type: ignore[list-item]
+    return stock
+
+
+async def with_asyncio(client: AsyncClient) -> None:
+    carts = client.typed("carts", int, Cart)
+    assert_type(carts, AsyncTypedMap[int, Cart])
+    assert_type(await carts.get(1), Cart | None)
+    assert_type(await carts.update(1, lambda cart: Cart([*cart.items, "tea"]), default=Cart([])), Cart)
+    assert_type([item async for item in carts.items()], list[tuple[int, Cart]])
+    async with await carts.mirror() as mirror:
+        assert_type(mirror[1], Cart)
+
+    carts.put(1, Cart([]))  # type: ignore[unused-coroutine]
+    await carts.put("1", Cart([]))  # type: ignore[arg-type]
+    carts[1]  # type: ignore[index]
