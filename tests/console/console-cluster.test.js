@@ -74,3 +74,28 @@ test('the graphs have a past when the page opens', async (context) => {
   });
   assert.deepEqual(page.faults, []);
 });
+
+test('the lines run forwards when another server takes over the page', async (context) => {
+  const cluster = await Cluster.start(context);
+  const page = await openPage(await openBrowser(context));
+  await page.goto(await cluster.console(context));
+  const shownServer = async () => Number(/Seen from server (\d)/.exec(await page.textContent('#subline'))[1]);
+  /** The horizontal positions of the points of each line, by graph. */
+  const lines = () => page.evaluate(() => Object.fromEntries([...document.querySelectorAll('.graph')].map((graph) => [
+    graph.querySelector('h3').textContent,
+    [...graph.querySelectorAll('path.line')].map((path) => path.getAttribute('d').slice(1).split('L').map(parseFloat)),
+  ])));
+  const requests = async () => (await lines())['Requests per second'].flat().length;
+  await until('the graphs have a past', async () => await requests() >= 8);
+
+  // The next server reports the last seconds again.
+  const first = await shownServer();
+  await cluster.kill(first);
+  await until('another server is shown', async () => await shownServer() !== first);
+  const before = await requests();
+  await until('its measurements are drawn', async () => await requests() > before);
+  for (const [title, runs] of Object.entries(await lines())) {
+    for (const run of runs) assert.deepEqual(run, run.toSorted((a, b) => a - b), title);
+  }
+  assert.deepEqual(page.faults, []);
+});

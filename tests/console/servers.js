@@ -6,6 +6,7 @@ import { mkdtemp, open, readFile, rm } from 'node:fs/promises';
 import { createServer } from 'node:net';
 import { tmpdir } from 'node:os';
 import { join } from 'node:path';
+import { createInterface } from 'node:readline';
 import { setTimeout as sleep } from 'node:timers/promises';
 import { promisify } from 'node:util';
 
@@ -109,6 +110,18 @@ export class Cluster {
     const client = ['--endpoints', this.endpoints, '--certs', this.certs, '--as', 'app'];
     const { stdout } = await run(BINARY, [name, ...client, ...options]);
     return stdout;
+  }
+
+  /** The address that `raftmap console` prints. It runs until the test `context` is over. */
+  async console(context) {
+    const client = ['--endpoints', this.endpoints, '--certs', this.certs, '--as', 'app'];
+    const command = spawn(BINARY, ['console', '--no-open', ...client], { stdio: ['ignore', 'pipe', 'inherit'] });
+    context.after(() => command.kill());
+    for await (const line of createInterface({ input: command.stdout })) {
+      const [url] = /http:\S+/.exec(line) ?? [];
+      if (url) return url;
+    }
+    throw new Error('raftmap console printed no address');
   }
 
   /** The id of the server that leads, once one does. */

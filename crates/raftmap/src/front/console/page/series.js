@@ -9,6 +9,11 @@ const GAP_MS = 2500;
 class Series {
   points = [];
 
+  /** Whether a point at this time would come after all others. */
+  isNew(at) {
+    return at > (this.points.at(-1)?.at ?? -Infinity);
+  }
+
   push(at, values) {
     const last = this.points.at(-1);
     if (last && at - last.at > GAP_MS) this.points.push({ at: last.at + 1000, values: {} });
@@ -48,7 +53,8 @@ const seenUntil = new Map();
 export function see({ phase, view, histories }) {
   if (phase !== 'fine') return [];
   const fresh = histories.map(({ id, samples }) => ({ id, samples: freshOf(id, samples) }));
-  const own = fresh.find(({ id }) => id === view.by)?.samples ?? [];
+  // After a failover, another server can serve this page, or lead. It also reports the seconds that are already drawn.
+  const own = (fresh.find(({ id }) => id === view.by)?.samples ?? []).filter(({ at }) => answered.isNew(at));
   for (const { at, seconds, committed: entries = 0, writes = 0, reads = 0, readUs = null } of own) {
     committed.push(at, { entries: entries / seconds });
     answered.push(at, { writes: writes / seconds, reads: reads / seconds });
@@ -56,6 +62,7 @@ export function see({ phase, view, histories }) {
   }
   const leading = fresh.flatMap(({ id, samples }) => samples.filter(({ leads }) => leads).map((sample) => ({ id, ...sample })));
   for (const { id, at, lags = [] } of leading.sort((a, b) => a.at - b.at)) {
+    if (!lag.isNew(at)) continue;
     lag.push(at, Object.fromEntries(lags.map(({ id, entries = 0 }) => [id, Number(entries)])));
     if (leaders.at(-1)?.leader !== id) leaders.push({ at, leader: id });
   }
