@@ -125,6 +125,7 @@ const { Watching } = require("./watching.cjs");
  * @property {string} version
  */
 
+const PUT_OPTIONS = ["ttlMs", ...CALL_OPTIONS, "returnPrevious"];
 const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "timeoutMs", "attemptTimeoutMs", "discover", "map"];
 
 /** @param {ReadOptions} options */
@@ -258,6 +259,7 @@ class Client {
   /** Sets a key and returns the revision of the write. @param {Data} key @param {Data} value @param {PutOptions} [options] */
   async put(key, value, { ttlMs, ...options } = {}) {
     checkArguments("client.put", arguments);
+    check(options, PUT_OPTIONS);
     return (await this.putMany([{ key, value, ttlMs }], options)).revision;
   }
 
@@ -284,6 +286,7 @@ class Client {
    */
   async exchange(key, value, { ttlMs, ...options } = {}) {
     checkArguments("client.exchange", arguments);
+    check(options, PUT_OPTIONS);
     const { revision, previous } = await this.putMany([{ key, value, ttlMs }], { ...options, returnPrevious: true });
     return withJson({ revision, previous: previous[0] });
   }
@@ -337,6 +340,7 @@ class Client {
    */
   async compareAndSwap(key, revision, value, { ttlMs, ...options } = {}) {
     checkArguments("client.compareAndSwap", arguments);
+    check(options, ["ttlMs", ...CALL_OPTIONS, "waitMs"]);
     const done = await this.transact([hasRevision(key, BigInt(revision))], [put(key, value, { ttlMs })], [], options);
     return done.succeeded ? done.revision : undefined;
   }
@@ -452,7 +456,7 @@ class Client {
 
 /** @param {WriteManyOptions} options */
 function previousOption({ returnPrevious = false, ...options }) {
-  check(options, CALL_OPTIONS);
+  check(options, ["returnPrevious", ...CALL_OPTIONS]);
   return { returnPrevious };
 }
 

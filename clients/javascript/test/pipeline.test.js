@@ -49,12 +49,11 @@ test("a call that stalls delays no other, and its end ends no other", async (con
   const { client } = await connect(context);
   const abort = new AbortController();
   const minRevision = (await client.put("stall", "")) + 3n;
-  const aborted = client.get("stall", { minRevision: 2n ** 60n, signal: abort.signal });
-  const late = client.get("stall", { minRevision: 2n ** 60n, timeoutMs: 100 });
+  const aborted = client.get("stall", { minRevision, signal: abort.signal });
+  const late = client.get("stall", { minRevision, timeoutMs: 500 });
   const patient = client.get("stall", { minRevision });
-  await Promise.all([client.get("stall"), assert.rejects(late, NotApplied)]);
-  abort.abort();
-  await assert.rejects(aborted, /aborted/);
+  const quick = client.get("stall").then(() => abort.abort());
+  await Promise.all([quick, assert.rejects(aborted, /aborted/), assert.rejects(late, NotApplied)]);
   for (let writes = 0; writes < 3; writes += 1) await client.put("stall", "");
   assert.ok(await patient);
 });

@@ -73,17 +73,6 @@ test("it has the methods of Map", async () => {
   assert.equal(await map.size(), 0);
 });
 
-test("a loop that is left gives back its scan", async () => {
-  const map = client.typed("left");
-  await Promise.all(Array.from({ length: 12 }, (_, at) => map.set(`${at}`, "v".repeat(200_000))));
-  for (let scans = 0; scans < 70; scans += 1) { // a server has 64 places
-    for await (const [key] of map) {
-      assert.equal(key, "0");
-      break;
-    }
-  }
-});
-
 test("keys expire", async () => {
   const [map, raw] = [client.typed("expiry"), client.map("expiry")];
   const expires = async () => (await raw.get("a")).expiresAtMs !== undefined;

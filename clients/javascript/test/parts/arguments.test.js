@@ -25,7 +25,10 @@ test("a number in the place of ttlMs is refused, since the key would never expir
   ]) {
     await assert.rejects(call, { name: "TypeError", message: /pass \{ ttlMs: 60000 \}/ });
   }
-  await assert.rejects(client.delete("a", "b"), /a string or a list is in the place of an object with timeoutMs/);
+  for (const call of [client.put("a", "1", { ttl: 5 }), client.exchange("a", "1", { ttl: 5 }), client.compareAndSwap("a", 0, "1", { ttl: 5 })]) {
+    await assert.rejects(call, /no option ttl here, only ttlMs/);
+  }
+  await assert.rejects(client.delete("a", "b"), /a string or a list is in the place of an object with .*timeoutMs/);
   assert.deepEqual(mock.requests, []);
 });
 
