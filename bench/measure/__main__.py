@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from . import keys, kubernetes, large, pictures, redis, tables
+from . import keys, kubernetes, large, libraries, pictures, redis, tables
 from .commands import ROOT, TOOLS, Failure, run
 from .hosts import Host
 from .results import Results
@@ -36,6 +36,7 @@ MEASUREMENTS = (
     Measurement("calls", keys.calls, ("raftmap", "etcd")),
     *(Measurement(f"sizes/{size}", partial(keys.size, size), KEY_STORES) for size in keys.SIZES),
     Measurement("latency", keys.latency, KEY_STORES),
+    Measurement("libraries", libraries.gets, ("raftmap", "redis")),
     Measurement("kubernetes", kubernetes.kubernetes, ("etcd-port", "etcd")),
     Measurement("commands", redis.commands, ("redis-port", "redis")),
     Measurement("queues", redis.queues, ("redis-port", "redis")),

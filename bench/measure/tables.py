@@ -31,6 +31,11 @@ OWN = (
     Row("lock", "owners of a lock that 64 clients want"),
     Row("watchers", "a put reaches the last of 10,000 watchers", " ms"),
 )
+LIBRARIES = (
+    Row("python-64", "Python, asyncio: gets, 64 callers; redis-py"),
+    Row("python-1", "Python, blocking: gets, one caller; redis-py"),
+    Row("javascript-64", "JavaScript: gets, 64 callers; ioredis"),
+)
 ETCD = (
     Row("put-256-bytes", "puts of 256 B"),
     Row("put-4096-bytes", "puts of 4 KiB"),
@@ -146,6 +151,7 @@ def sections(results: Results) -> dict[str, str]:
     return {
         "setup": setup,
         "own": comparison(results, "raftmap", "etcd", OWN),
+        "libraries": comparison(results, "raftmap", "redis", LIBRARIES),
         "etcd": comparison(results, "etcd-port", "etcd", ETCD),
         "redis": comparison(results, "redis-port", "redis", REDIS),
         "large": large(results),
