@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 import os
+import re
 import socket
 import ssl
 import threading
@@ -31,6 +32,8 @@ SECONDS_PER_BYTE = 2e-6
 ALONE_SECONDS_MIN = 0.1
 #: OpenSSL's codes for a server certificate that no trusted CA has signed.
 _OTHER_CA = (2, 7, 18, 19, 20, 21, 24, 30)
+#: OpenSSL's names of the alerts with which a server refuses a certificate.
+_CERTIFICATE_ALERT = re.compile("ALERT_.*(CERTIFICATE|UNKNOWN_CA|DECRYPT_ERROR)")
 
 
 class Attempt:
@@ -278,6 +281,9 @@ def _not_connected(server: str, error: OSError) -> Failed:
         reason = f"the server's certificate is not valid: {error.verify_message.rstrip('.')}"
         if error.verify_code in _OTHER_CA:
             reason += "; check that the CA certificate belongs to this cluster"
+    elif isinstance(error, ssl.SSLError) and _CERTIFICATE_ALERT.search(error.reason or ""):
+        # The alert can arrive before the request is sent.
+        return _certificate_refused(server, error)
     elif isinstance(error, LookupTimeout):
         reason = "cannot look up the host name: no name server responded in time"
     elif isinstance(error, TimeoutError):
@@ -295,8 +301,7 @@ def _lost(server: str, exchange: Exchange, error: OSError | ProtocolError) -> Fa
         return _not_connected(server, error)
     if isinstance(error, ssl.SSLError) and "ALERT" in (error.reason or "") and not exchange.status:
         # In TLS 1.3, the client's handshake ends before the server checks its certificate (RFC 8446, section 4.4.2.4).
-        reason = f"the server refused the client certificate, or its absence: {_describe(error)}"
-        return Failed(server, reason, maybe_applied=False, code="UNAUTHENTICATED", is_refusal=True)
+        return _certificate_refused(server, error)
     if isinstance(error, TimeoutError):
         reason = "no response in time"
     elif isinstance(error, OSError):
@@ -304,6 +309,11 @@ def _lost(server: str, exchange: Exchange, error: OSError | ProtocolError) -> Fa
     else:
         reason = f"the response is not valid HTTP/2: {error}"
     return Failed(server, reason, maybe_applied=exchange.is_sent)
+
+
+def _certificate_refused(server: str, error: ssl.SSLError) -> Failed:
+    reason = f"the server refused the client certificate, or its absence: {_describe(error)}"
+    return Failed(server, reason, maybe_applied=False, code="UNAUTHENTICATED", is_refusal=True)
 
 
 def _describe(error: OSError) -> str:
