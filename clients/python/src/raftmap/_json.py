@@ -92,7 +92,7 @@ class _Forms:
     def _of_class(self, kind: Any) -> Form:
         try:
             hints = _hints(kind)
-        except NameError as error:
+        except (NameError, TypeError) as error:
             raise _unsupported(kind, f"the types of its fields are unknown ({error})") from None
         writers: dict[str, Convert] = {}
         readers: dict[str, Convert] = {}
