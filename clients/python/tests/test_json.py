@@ -75,7 +75,7 @@ def test_a_value_comes_back_as_it_was(kind: Any, value: Any, stored: str) -> Non
 
 def test_what_other_programs_write_is_read() -> None:
     assert repr(Json(Tree).decode(b'{ "weight": 1, "name": "a" }')) == "Tree(name='a', children=[], weight=1.0)"
-    assert Json(Counted).decode(b'{"count":3}').count == 3
+    assert Json(Counted).decode(b' {"count":3}\n').count == 3
 
 
 @pytest.mark.parametrize(
@@ -115,6 +115,7 @@ def test_a_value_that_contains_itself_is_refused() -> None:
     ("kind", "stored", "reason"),
     [
         (int, b"", "not JSON"),
+        (int, b"1 2", "not JSON"),
         (int, b"true", "must be int"),
         (str, b'"\xff"', "utf-8"),
         (float, b"NaN", "finite"),

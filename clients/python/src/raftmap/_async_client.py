@@ -205,8 +205,8 @@ class AsyncClient(Configured):
     ) -> None:
         await self.close()
 
-    async def _call(self, call: Call[T], timeout: float | None) -> T:
-        return await self._core().call(call, timeout)
+    def _call(self, call: Call[T], timeout: float | None) -> Awaitable[T]:
+        return self._core().call(call, timeout)
 
     def _check_open(self) -> None:
         if self._is_closed or (self._owner and self._owner._is_closed):
@@ -218,6 +218,8 @@ class AsyncClient(Configured):
         return core.of_map(self._map) if self._map else core
 
     def _core_of(self, loop: asyncio.AbstractEventLoop) -> Core:
+        if core := self._cores.get(loop):
+            return core
         with self._cores_lock:
             if loop not in self._cores:
                 for ended in [other for other in self._cores if other.is_closed()]:

@@ -40,7 +40,8 @@ class AsyncTypedMap(Generic[K, V]):
     @overload
     async def get(self, key: K, /, default: V | T) -> V | T: ...
     async def get(self, key: K, /, default: Any = None) -> Any:
-        return await self._calls.get(key, default)
+        entry = await self._calls.get(key)
+        return self._coding.read(entry) if entry else default
 
     async def contains(self, key: K) -> bool:
         return await self._calls.contains(key)

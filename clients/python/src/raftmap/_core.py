@@ -8,6 +8,7 @@ from __future__ import annotations
 import math
 import random
 from collections.abc import Awaitable, Callable, Mapping
+from copy import copy
 from dataclasses import dataclass
 from typing import Any, TypeVar
 
@@ -42,6 +43,8 @@ UNAWAITED_PAUSE = 0.5
 SPREAD = 0.1
 #: How much of a scan is read before its first entry is returned. Until then, a failure only delays it.
 SCAN_AHEAD_BYTES = 4 << 20
+#: For how many named maps a client keeps a `Core`.
+MAPS_KEPT = 256
 
 
 @dataclass(slots=True)
@@ -68,6 +71,8 @@ class Core:
         self.key_turns = KeyTurns(io)
         #: Empty: the default one.
         self._map = ""
+        #: Each call to a named map needs one of these.
+        self._maps: dict[str, Core] = {}
 
     @property
     def io(self) -> Io:
@@ -80,9 +85,11 @@ class Core:
 
     def of_map(self, name: str) -> Core:
         """The calls to another map. All else is shared: sessions, too, belong to the cluster."""
-        # Each call does this, and `copy` takes ten times as long.
-        other = Core.__new__(Core)
-        other.__dict__ = {**self.__dict__, "_map": name}
+        if not (other := self._maps.get(name)):
+            if len(self._maps) >= MAPS_KEPT:
+                self._maps.clear()
+            other = self._maps[name] = copy(self)
+            other._map = name
         return other
 
     def close(self) -> None:
@@ -109,10 +116,10 @@ class Core:
         check_seconds("timeout", timeout)
         return await self._make(call, self._run(timeout, is_write=call.is_write))
 
-    async def _make(self, call: Call[T], run: Run) -> T:
+    def _make(self, call: Call[T], run: Run) -> Awaitable[T]:
         if call.is_write:
-            return await self._write(call, run, self._sessions)
-        return await self._repeat(self._asking(call, call.request), run, any_server=call.any_server)
+            return self._write(call, run, self._sessions)
+        return self._repeat(self._asking(call, call.request), run, any_server=call.any_server)
 
     async def transact(self, call: Call[Committed], wait: float, timeout: float | None) -> Committed:
         """The result of a transaction that waits until its conditions hold, but not longer than `wait` seconds."""
@@ -306,13 +313,16 @@ class Core:
         finally:
             sessions.opening.leave()
 
-    async def _attempt(self, ask: Ask[T], run: Run, *, any_server: bool = False) -> T:
-        """One attempt, at the leader if it is known."""
+    def _attempt(self, ask: Ask[T], run: Run, *, any_server: bool = False) -> Awaitable[T]:
+        """One attempt, at the leader if it is known. Not `async`: each level of coroutines costs every call time."""
         now = self._io.uptime()
         if self._cluster.takes_refresh(now):
-            await self._refresh(run)
-            now = self._io.uptime()
-        return await self._ask(self._cluster.pick(now, any_server=any_server), ask, run)
+            return self._attempt_after_refresh(ask, run, any_server)
+        return self._ask(self._cluster.pick(now, any_server=any_server), ask, run)
+
+    async def _attempt_after_refresh(self, ask: Ask[T], run: Run, any_server: bool) -> T:
+        await self._refresh(run)
+        return await self._ask(self._cluster.pick(self._io.uptime(), any_server=any_server), ask, run)
 
     async def _refresh(self, run: Run) -> None:
         """Asks a server for the members and the leader."""

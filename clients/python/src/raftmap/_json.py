@@ -13,6 +13,7 @@ from typing import Annotated, Any, Literal, NamedTuple, Union, get_args, get_ori
 Convert = Callable[[Any], Any]
 
 _ENCODER = json.JSONEncoder(ensure_ascii=False, separators=(",", ":"), check_circular=False)
+_DECODER = json.JSONDecoder()
 #: Wrappers of a field's type in a `TypedDict`. By name, because Python 3.10 has them only in `typing_extensions`.
 _QUALIFIERS = ("Required", "NotRequired", "ReadOnly")
 
@@ -52,11 +53,22 @@ class Json:
 
     def decode(self, data: bytes) -> Any:
         try:
-            return self._read(json.loads(data.decode()))
+            return self._read(_parse(data.decode()))
         except Mismatch as mismatch:
             raise mismatch.explained() from None
         except json.JSONDecodeError as error:
             raise ValueError(f"the value is not JSON: {error}") from None
+
+
+def _parse(text: str) -> Any:
+    """`json.loads` takes three times as long for a small value, because it looks for spaces around it."""
+    try:
+        value, end = _DECODER.raw_decode(text)
+        if end == len(text):
+            return value
+    except json.JSONDecodeError:
+        pass
+    return json.loads(text)
 
 
 class _Forms:

@@ -8,7 +8,7 @@ import re
 import socket
 import ssl
 import threading
-from collections.abc import Mapping
+from collections.abc import Awaitable, Mapping
 from contextlib import suppress
 from typing import Any
 
@@ -162,11 +162,12 @@ class Network:
                 return
         raise part.error or TimeoutError
 
-    async def head(self, exchange: Exchange | Part, until: float, size: int, extra: float) -> int:
+    def head(self, exchange: Exchange | Part, until: float, size: int, extra: float) -> Awaitable[int]:
         """The status of the response to a request of `size` bytes. Even with `extra` time, a connection that is silent
         is given up within the usual time of an attempt."""
-        if not extra:
-            return await exchange.head(until)
+        return self._head_with_pings(exchange, until, size) if extra else exchange.head(until)
+
+    async def _head_with_pings(self, exchange: Exchange | Part, until: float, size: int) -> int:
         connection, interval = exchange.connection, self._settings.attempt_timeout / 2
         # A ping would have to wait behind a large request.
         check_at, pinged_at = self._io.now() + interval + size * SECONDS_PER_BYTE, -math.inf

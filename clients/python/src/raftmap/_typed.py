@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Coroutine, Iterable
 from datetime import timedelta
 from numbers import Real
 from typing import Any, Generic, TypeVar
@@ -12,7 +12,7 @@ from ._calls import Call, Message
 from ._coding import Coding, K, V
 from ._core import Core
 from ._pages import Pages
-from ._types import absent, extend, get, put
+from ._types import Entry, absent, extend, get, put
 from ._updates import Update, check_function, check_not_nested, check_result
 
 T = TypeVar("T")
@@ -29,12 +29,12 @@ class TypedCalls(Generic[K, V]):
         """`core` returns the current one of the map, or raises `ClientClosed`."""
         self._core, self._coding = core, coding
 
-    async def get(self, key: K, default: T) -> V | T:
-        entry = await self._core().call(calls.get(self._coding.key(key), False, 0), None)
-        return self._coding.read(entry) if entry else default
+    def get(self, key: K) -> Coroutine[Any, Any, Entry | None]:
+        """The caller decodes the entry, which saves the most frequent call a coroutine."""
+        return self._core().call(calls.get(self._coding.key(key), False, 0), None)
 
     async def contains(self, key: K) -> bool:
-        return await self._core().call(calls.get(self._coding.key(key), False, 0), None) is not None
+        return await self.get(key) is not None
 
     async def put(self, key: K, value: V, ttl: float | timedelta | None) -> None:
         stored = self._coding.key(key)
@@ -58,7 +58,7 @@ class TypedCalls(Generic[K, V]):
     async def setdefault(self, key: K, default: V) -> V:
         stored, value = self._coding.key(key), self._coding.value(key, default)
         # A read is cheaper than a transaction, and usually the key exists.
-        entry = await self._core().call(calls.get(stored, False, 0), None)
+        entry = await self.get(key)
         if not entry:
             done = await self._write([stored], calls.transact([absent(stored)], [put(stored, value)], [get(stored)]))
             entry = None if done.succeeded else done.entries[0]

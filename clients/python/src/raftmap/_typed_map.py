@@ -34,10 +34,9 @@ class TypedMap(MutableMapping[K, V]):
         self._calls = TypedCalls(client._open_core, coding)
 
     def __getitem__(self, key: K) -> V:
-        value: V = run(self._calls.get(key, MISSING))
-        if value is MISSING:
-            raise KeyError(key)
-        return value
+        if entry := run(self._calls.get(key)):
+            return self._coding.read(entry)
+        raise KeyError(key)
 
     def __setitem__(self, key: K, value: V) -> None:
         run(self._calls.put(key, value, None))
@@ -75,7 +74,8 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def get(self, key: K, /, default: V | T) -> V | T: ...
     def get(self, key: K, /, default: Any = None) -> Any:
-        return run(self._calls.get(key, default))
+        entry = run(self._calls.get(key))
+        return self._coding.read(entry) if entry else default
 
     def put(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> None:
         """Sets a key. It expires after `ttl` (seconds); without it, it does not expire."""
