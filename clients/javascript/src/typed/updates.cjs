@@ -8,9 +8,9 @@ const { get } = require("../data.cjs");
 const { NotApplied } = require("../errors.cjs");
 const { draft, unchanged } = require("./draft.cjs");
 
-// Milliseconds.
-const PAUSE_MAX = 100;
-const YOUNG = 500; // an older call no longer pauses, so that it wins against new ones
+// The longest pause after conflicts: in round trips, and as a share of the timeout.
+const PAUSE_ROUND_TRIPS = 64;
+const PAUSE_SHARE = 0.1;
 
 /** @typedef {import("../client.cjs").CallOptions} CallOptions */
 /** @typedef {import("../data.cjs").Entry} Entry */
@@ -24,12 +24,15 @@ const YOUNG = 500; // an older call no longer pauses, so that it wins against ne
  */
 
 /**
- * How long to pause after a conflict. With 0, the call continues at once with the entries that its transaction returned.
+ * Whether a call pauses after this many conflicts. It makes 2 attempts in a row, then 3, then 4. An attempt that follows a conflict at
+ * once needs no read, so it beats new calls, and a longer series beats shorter ones.
  * @param {number} conflicts
- * @param {number} ageMs
- * @param {number} chance from 0 to 1
  */
-const pauseAfter = (conflicts, ageMs, chance) => (conflicts < 2 || ageMs >= YOUNG ? 0 : chance * Math.min(2 ** conflicts, PAUSE_MAX));
+function endsSeries(conflicts) {
+  let end = 2;
+  for (let length = 3; end < conflicts; length += 1) end += length;
+  return end === conflicts;
+}
 
 /**
  * @template K, V, R
@@ -47,19 +50,21 @@ async function transact({ client, name, turns, timeoutMs: defaultMs }, coding, n
   return await turns.run(name, stored, { timeoutMs, signal }, async (leftMs) => {
     const began = performance.now();
     let entries = await client.getMany(stored, { ...options, timeoutMs: Math.ceil(leftMs) });
-    for (let conflicts = 1; ; conflicts += 1) {
+    for (let conflicts = 1, roundTripMs = Infinity; ; conflicts += 1) {
       const { result, operations } = draft(coding, keys, entries, change);
       if (operations.length === 0) return result;
+      const sent = performance.now();
       // It has a whole timeout: with only the rest, a call with many conflicts would end with an unknown outcome.
       const written = await write(client, stored, entries, operations, options);
       turns.answered();
       if (written.succeeded) return result;
 
-      const ageMs = performance.now() - began;
-      if (ageMs >= timeoutMs) throw tooBusy(coding.describe([...keys.keys()]), conflicts, timeoutMs);
-      const pauseMs = pauseAfter(conflicts, ageMs, Math.random());
-      if (pauseMs > 0) await sleep(pauseMs);
-      entries = pauseMs > 0 ? await client.getMany(stored, options) : written.entries;
+      if (performance.now() - began >= timeoutMs) throw tooBusy(coding.describe([...keys.keys()]), conflicts, timeoutMs);
+      // The shortest one, because others may include an election.
+      roundTripMs = Math.min(roundTripMs, performance.now() - sent);
+      const pauses = endsSeries(conflicts);
+      if (pauses) await sleep(Math.random() * Math.min(PAUSE_ROUND_TRIPS * roundTripMs, PAUSE_SHARE * timeoutMs));
+      entries = pauses ? await client.getMany(stored, options) : written.entries;
     }
   });
 }
@@ -90,5 +95,5 @@ function tooBusy(keys, conflicts, timeoutMs) {
   return new NotApplied({ reason, code: "DEADLINE", field: "", limit: 0, server: "", attempts: 0, isFinal: false });
 }
 
-exports.pauseAfter = pauseAfter;
+exports.endsSeries = endsSeries;
 exports.transact = transact;

@@ -7,14 +7,13 @@ import { NotApplied } from "../../src/errors.cjs";
 import { Client } from "../../src/index.js";
 import { Coding } from "../../src/typed/coding.cjs";
 import { KeyTurns } from "../../src/typed/key-turns.cjs";
-import { pauseAfter, transact } from "../../src/typed/updates.cjs";
+import { endsSeries, transact } from "../../src/typed/updates.cjs";
 import { startMock } from "./mock.js";
 
 const increment = (count = 0) => count + 1;
 
-test("pauses grow from the second conflict on, and end when a call is old", () => {
-  const cases = [[1, 0], [2, 0], [3, 10], [20, 499], [20, 500]];
-  assert.deepEqual(cases.map(([conflicts, ageMs]) => pauseAfter(conflicts, ageMs, 0.5)), [0, 2, 4, 50, 0]);
+test("series of attempts get longer", () => {
+  assert.deepEqual(Array.from({ length: 20 }, (_, at) => at + 1).filter(endsSeries), [2, 5, 9, 14, 20]);
 });
 
 test("calls for the same keys in another order do not block each other, and leave nothing behind", async () => {
