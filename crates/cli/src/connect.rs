@@ -3,7 +3,6 @@
 use std::convert::Infallible;
 use std::env::VarError;
 use std::ffi::OsString;
-use std::fs;
 use std::io;
 use std::num::NonZeroUsize;
 use std::path::{Path, PathBuf};
@@ -16,7 +15,7 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
 use raftmap::survey;
 use raftmap::users::{Token, TokenError};
-use raftmap_client::{Client, Identity, Security, Tls};
+use raftmap_client::{Client, Identity, Security, Tls, certificate_names};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
@@ -279,16 +278,6 @@ pub(crate) fn without_overridden_variables(command: Command, arguments: &[OsStri
         OVERRIDES.iter().filter(|(id, _)| is_on_command_line(&matches, id)).flat_map(|(_, ids)| *ids);
     let overridden: Vec<&str> = overridden.copied().filter(|id| !is_on_command_line(&matches, id)).collect();
     without_variables(command, &overridden)
-}
-
-/// The names of the clients and operators whose keys are in a certificate folder.
-fn certificate_names(folder: &Path) -> Vec<String> {
-    let names = fs::read_dir(folder).into_iter().flatten().flatten().map(|entry| entry.file_name());
-    let stem = |name: OsString| name.to_str().and_then(|name| name.strip_suffix(".key").map(str::to_owned));
-    let mut certificate_names: Vec<String> =
-        names.filter_map(stem).filter(|stem| stem != "ca" && !stem.starts_with("node-")).collect();
-    certificate_names.sort();
-    certificate_names
 }
 
 /// Runs a command's asynchronous part on this thread.

@@ -5,6 +5,7 @@ use std::io::{self, BufRead, Read};
 use std::path::Path;
 
 use raftmap::text;
+pub(crate) use raftmap_client::listed;
 
 /// Enough for the base64 encoding of a 64 MiB value, the largest that any server accepts.
 pub(crate) const LINE_BYTES_MAX: usize = 96 << 20;
@@ -49,15 +50,6 @@ pub(crate) fn read_text(path: &Path) -> io::Result<String> {
 /// Whether a password ends in a line break, as one from a file often does. Other stores compare it with that.
 pub(crate) fn has_line_end(password: &str) -> bool {
     password.ends_with(['\r', '\n'])
-}
-
-/// Splits a list. Parts can be separated by commas, semicolons or white space, and can be in quotes.
-pub(crate) fn listed(list: &str) -> impl Iterator<Item = &str> {
-    let is_separator = |character: char| {
-        character.is_whitespace()
-            || matches!(character, ',' | ';' | '\u{feff}' | '"' | '\'' | '“' | '”' | '„')
-    };
-    list.split(is_separator).filter(|part| !part.is_empty())
 }
 
 #[cfg(test)]

@@ -23,6 +23,7 @@ use crate::retry::{Failed, History, Next};
 use crate::servers::{Server, Servers};
 use crate::session::{Sequence, SessionSlot, WaitingSessions};
 use crate::timeouts::{Timeouts, sending_time};
+use crate::typed::Turns;
 use crate::write_limit::{IN_FLIGHT_BYTES_MAX, WriteLimit};
 
 /// A client of one map of a cluster: the default one, unless it was created by [`Client::map`]. Clones are cheap and
@@ -42,6 +43,7 @@ struct Inner {
     /// Separate sessions for transactions that wait at their server.
     waiting: WaitingSessions,
     contended: Contended,
+    turns: Turns,
     write_limit: WriteLimit,
 }
 
@@ -55,8 +57,8 @@ impl Client {
     pub(crate) fn new(servers: Servers, timeouts: Timeouts) -> Self {
         let (sessions, waiting, write_limit) =
             (SessionSlot::default(), WaitingSessions::default(), WriteLimit::default());
-        let contended = Contended::default();
-        let inner = Inner { servers, timeouts, sessions, waiting, contended, write_limit };
+        let (contended, turns) = (Contended::default(), Turns::default());
+        let inner = Inner { servers, timeouts, sessions, waiting, contended, turns, write_limit };
         Self { inner: Arc::new(inner), map: Arc::default() }
     }
 
@@ -83,6 +85,10 @@ impl Client {
 
     pub(crate) fn contended(&self) -> &Contended {
         &self.inner.contended
+    }
+
+    pub(crate) fn turns(&self) -> &Turns {
+        &self.inner.turns
     }
 
     pub(crate) fn servers(&self) -> &Servers {

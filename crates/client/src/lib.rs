@@ -1,5 +1,19 @@
 //! The Rust client of raftmap, a replicated map.
 //!
+//! Most programs need only the [`Map`], which has types for its keys and values:
+//!
+//! ```no_run
+//! use raftmap_client::{Client, Map};
+//!
+//! # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+//! let stock: Map<String, u32> = Client::from_env().await?.typed("stock");
+//! stock.insert("apples", &3).await?;
+//! stock.update("apples", |count| count.unwrap_or(0) + 1).await?;
+//! # Ok(()) }
+//! ```
+//!
+//! The [`Client`] itself works with bytes and revisions, and has locks and all options:
+//!
 //! ```no_run
 //! use raftmap_client::{Client, Expected, Swap, Tls};
 //!
@@ -73,6 +87,7 @@ mod clock;
 pub mod cluster;
 mod contended;
 mod entry;
+mod environment;
 mod error;
 mod local;
 mod local_service;
@@ -89,6 +104,7 @@ mod servers;
 mod session;
 mod timeouts;
 mod txn;
+pub mod typed;
 mod validity;
 mod watch;
 mod write;
@@ -101,6 +117,9 @@ pub use client::Client;
 #[doc(hidden)]
 pub use clock::Moment;
 pub use entry::Entry;
+pub use environment::EnvError;
+#[doc(hidden)]
+pub use environment::{certificate_names, listed};
 #[doc(hidden)]
 pub use error::{AccessRefusal, SetupFailure, with_causes};
 pub use error::{Cause, Error, SetupError};
@@ -121,6 +140,7 @@ pub use scan::{Entries, Page, Pages, Scan};
 pub use session::{Sequence, SessionSlot};
 pub use timeouts::{DEFAULT_ATTEMPT_TIMEOUT, DEFAULT_TIMEOUT, TIMEOUT_MAX};
 pub use txn::{CompareAndSwap, Expected, Operation, OperationResult, Swap, Txn, TxnAnswer};
+pub use typed::{Map, MapError};
 #[doc(hidden)]
 pub use validity::explain_certificate_dates;
 pub use watch::{Change, ChangeKind, Changes, Mirror, MirrorRequest, Watch, Watching};

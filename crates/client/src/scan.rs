@@ -9,7 +9,7 @@ use bytes::{Bytes, BytesMut};
 use futures::{Stream, StreamExt};
 use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::{ScanRequest, ScanResponse};
-use tokio::sync::OwnedSemaphorePermit;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 use crate::call::{Running, freshness_options, timeout_option};
 use crate::client::Client;
@@ -96,13 +96,25 @@ impl Scan<'_> {
         self
     }
 
+    /// Like awaiting the scan, but waits within its timeout if too many are open.
+    pub(crate) async fn open_in_turn(self) -> Result<Pages, Error> {
+        let Some(scans) = self.client.servers().scans() else { return self.open_with(None).await };
+        let permit = tokio::time::timeout(self.client.timeouts(self.timeout).call, scans.acquire_owned());
+        let permit = permit.await.ok().and_then(Result::ok).ok_or_else(too_many_scans)?;
+        self.open_with(Some(permit)).await
+    }
+
+    async fn open(self) -> Result<Pages, Error> {
+        let permit = self.client.servers().scans().map(Semaphore::try_acquire_owned).transpose();
+        self.open_with(permit.map_err(|_| too_many_scans())?).await
+    }
+
     /// Opens the scan at a server and waits for the first page. Until that has arrived, the scan can still move to
     /// another server, because it is not yet bound to one server's snapshot.
-    async fn open(mut self) -> Result<Pages, Error> {
+    async fn open_with(mut self, permit: Option<OwnedSemaphorePermit>) -> Result<Pages, Error> {
         self.request.consistency = self.freshness.consistency.into();
         self.request.min_revision = self.freshness.min_revision;
         let page_timeout = self.client.timeouts(self.timeout).call;
-        let permit = self.client.servers().scan_permit().map_err(|_| too_many_scans())?;
         let target = self.freshness.target();
         let pages = self.client.open(&self.request, target, self.timeout, page_timeout).await?;
         Ok(Pages { pages, state: State::Reading, _permit: permit })

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use raftmap_proto::v1::MembersResponse;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore, TryAcquireError};
+use tokio::sync::Semaphore;
 use tokio::time::Instant;
 
 use crate::calls::{Call, StreamingCall};
@@ -68,11 +68,11 @@ impl Servers {
         }
     }
 
-    /// A permit for one more scan, if their number is limited.
-    pub(crate) fn scan_permit(&self) -> Result<Option<OwnedSemaphorePermit>, TryAcquireError> {
+    /// The permits for scans, if their number is limited.
+    pub(crate) fn scans(&self) -> Option<Arc<Semaphore>> {
         match self {
-            Self::Remote { cluster, .. } => cluster.scan_permit().map(Some),
-            Self::Local(_) => Ok(None),
+            Self::Remote { cluster, .. } => Some(cluster.scans()),
+            Self::Local(_) => None,
         }
     }
 }

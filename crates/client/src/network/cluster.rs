@@ -5,7 +5,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use raftmap_proto::v1::{MembersRequest, MembersResponse};
-use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, TryAcquireError};
+use tokio::sync::{Notify, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
@@ -174,9 +174,9 @@ impl Cluster {
         &self.reads
     }
 
-    /// A permit for one more scan, of [`SCANS_MAX`].
-    pub(crate) fn scan_permit(&self) -> Result<OwnedSemaphorePermit, TryAcquireError> {
-        Arc::clone(&self.scans).try_acquire_owned()
+    /// The permits for [`SCANS_MAX`] scans.
+    pub(crate) fn scans(&self) -> Arc<Semaphore> {
+        Arc::clone(&self.scans)
     }
 
     /// Updates the leader and deprioritizes the server after a failed attempt at `link`.

@@ -1,0 +1,77 @@
+//! Errors of typed maps.
+
+use std::fmt;
+
+use bytes::Bytes;
+use raftmap_proto::v1::failure::Code;
+
+use crate::error::{Cause, Error};
+
+/// Why a call of a [`Map`](super::Map) failed.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum MapError {
+    /// The call has failed. The error says whether a write may have been applied.
+    #[error(transparent)]
+    Call(#[from] Error),
+    /// A stored key or value has another type than the map.
+    #[error(transparent)]
+    WrongType(Box<WrongType>),
+}
+
+impl MapError {
+    /// Returns whether the call may have changed the map. If not, it is safe to repeat.
+    pub fn maybe_applied(&self) -> bool {
+        match self {
+            Self::Call(error) => error.maybe_applied(),
+            Self::WrongType(wrong) => wrong.is_removed,
+        }
+    }
+}
+
+impl From<WrongType> for MapError {
+    fn from(wrong: WrongType) -> Self {
+        Self::WrongType(Box::new(wrong))
+    }
+}
+
+/// An entry whose key or value has another type than the map.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WrongType {
+    /// The name of the map.
+    pub map: String,
+    /// The key, as it is stored.
+    pub key: Bytes,
+    /// The value, as it is stored; empty if the call has read only keys.
+    pub value: Bytes,
+    /// Whether the call has removed the entry.
+    pub is_removed: bool,
+    pub(super) reason: String,
+}
+
+impl fmt::Display for WrongType {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "the key {} of ", quoted(&self.key))?;
+        match self.map.as_str() {
+            "" => f.write_str("the default map")?,
+            name => write!(f, "the map {name:?}")?,
+        }
+        write!(f, " {}{}", self.reason, if self.is_removed { "; it was removed" } else { "" })
+    }
+}
+
+impl std::error::Error for WrongType {}
+
+/// A stored key, for a message.
+pub(super) fn quoted(key: &[u8]) -> String {
+    str::from_utf8(key).map_or_else(|_| format!("\"{}\"", key.escape_ascii()), |text| format!("{text:?}"))
+}
+
+pub(super) fn invalid(reason: String) -> MapError {
+    not_applied(Code::INVALID, reason)
+}
+
+pub(super) fn not_applied(code: Code, reason: String) -> MapError {
+    Error::NotApplied(Box::new(Cause { reason, code: Some(code), ..Cause::default() })).into()
+}
