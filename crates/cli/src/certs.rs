@@ -66,7 +66,7 @@ pub(crate) struct Certs {
 fn parse_server(text: &str) -> Result<(NodeId, Vec<String>), String> {
     let (id, hosts) = text.split_once('=').ok_or("use ID=HOST, for example 1=host1")?;
     let hosts: Vec<String> = hosts.split(',').map(str::to_owned).collect();
-    Ok((super::init::parse_id(id)?, hosts))
+    Ok((raftmap::startup::parse_id(id)?, hosts))
 }
 
 impl Certs {

@@ -12,6 +12,7 @@ use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor
 use raftmap::local_cluster::free_loopback_addresses;
 use raftmap::node::{self, EtcdListen, Node, NodeConfig, NodeId, ServerAddresses};
 use raftmap::observe::logs::{self, LogFormat};
+use raftmap::startup::{own_entry, read_identity};
 use raftmap_etcd::EtcdPort;
 use raftmap_redis::RedisPort;
 use tempfile::TempDir;
@@ -22,7 +23,7 @@ use super::connect::block_on_all_cores;
 use super::console::{ConsoleProxy, open_browser};
 use super::exit::{self, Failure};
 use super::output;
-use super::serve::{RedisAccessArgs, RedisLimitArgs, own_entry, read_identity};
+use super::serve::{RedisAccessArgs, RedisLimitArgs};
 
 const EXAMPLES: &str = "\
 Examples:

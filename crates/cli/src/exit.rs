@@ -266,6 +266,17 @@ impl From<StartFailure> for Failure {
     }
 }
 
+impl From<raftmap::OpenFailure> for Failure {
+    fn from(error: raftmap::OpenFailure) -> Self {
+        match error {
+            raftmap::OpenFailure::Setting(message) => Self::Usage(message),
+            raftmap::OpenFailure::Init(error) => error.into(),
+            raftmap::OpenFailure::Start(error) => error.into(),
+            error => Self::Failed(error.to_string()),
+        }
+    }
+}
+
 impl From<InitFailure> for Failure {
     fn from(error: InitFailure) -> Self {
         match error {

@@ -1,15 +1,15 @@
 //! `raftmap init`.
 
-use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 
 use clap::Args;
 use raftmap::node;
+use raftmap::startup::{init_joining, parse_id, parse_member};
 use raftmap::tls::identity::ClusterName;
-use raftmap_client::cluster::{Member, MemberAddresses, Members, Role};
+use raftmap_client::cluster::{Member, Role};
 use raftmap_client::{Client, Identity, Security, Tls};
-use raftmap_log::{Identity as ServerIdentity, RestoredFrom, ServerAddresses};
-use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
+use raftmap_log::{Identity as ServerIdentity, ServerAddresses};
+use raftmap_raft::NodeId;
 use serde_json::json;
 
 use super::connect::block_on;
@@ -26,11 +26,6 @@ Examples:
   On a fourth machine, to join a running cluster; `raftmap member add` then makes it a member:
     raftmap init --cluster shop --data data --id 4 --member 4=host4:7001,host4:7000 \\
       --join host1:7000,host2:7000 --certs certs";
-
-const PEER_PORT: u16 = 7001;
-const CLIENT_PORT: u16 = 7000;
-const MEMBER_SYNTAX: &str =
-    "use ID=HOST, or ID=PEER_ADDRESS,CLIENT_ADDRESS, for example 1=host1:7001,host1:7000";
 
 /// Create the data directory of a server
 ///
@@ -78,34 +73,6 @@ pub(crate) struct Init {
     json: bool,
 }
 
-/// Parses a server ID. Each ID has only one valid spelling, for example without leading zeros.
-pub(super) fn parse_id(text: &str) -> Result<NodeId, String> {
-    let id = text.parse().ok().filter(|id: &u64| *id > 0 && id.to_string() == text);
-    id.map(NodeId).ok_or_else(|| format!("{text:?} is not a server ID: use a number from 1"))
-}
-
-pub(super) fn parse_member(text: &str) -> Result<ServerAddresses, String> {
-    let (id, addresses) = text.split_once('=').ok_or(MEMBER_SYNTAX)?;
-    let (peer_address, client_address) = parse_addresses(addresses)?;
-    Ok(ServerAddresses { node: parse_id(id)?, peer_address, client_address })
-}
-
-/// Parses a peer address and a client address, or a host that has the default ports.
-pub(super) fn parse_addresses(text: &str) -> Result<(String, String), String> {
-    let (peer, client) = match text.split_once(',') {
-        Some((peer, client)) => (peer.to_owned(), client.to_owned()),
-        None if text.contains(':') && !text.ends_with(']') => return Err(MEMBER_SYNTAX.to_owned()),
-        None => (format!("{text}:{PEER_PORT}"), format!("{text}:{CLIENT_PORT}")),
-    };
-    for address in [&peer, &client] {
-        check_address(address)?;
-    }
-    if peer == client {
-        return Err(format!("{peer} cannot be both the peer port and the client port: use two ports"));
-    }
-    Ok((peer, client))
-}
-
 /// The hosts of a server, as `raftmap certs` takes them.
 pub(super) fn hosts_of(server: &ServerAddresses) -> Vec<String> {
     let host =
@@ -113,22 +80,6 @@ pub(super) fn hosts_of(server: &ServerAddresses) -> Vec<String> {
     let mut hosts = [&server.peer_address, &server.client_address].map(host).to_vec();
     hosts.dedup();
     hosts
-}
-
-/// Other servers connect to this address. So it needs a host and a port, and must not be an unspecified address such as
-/// 0.0.0.0.
-pub(super) fn check_address(address: &str) -> Result<(), String> {
-    let syntax_error = || format!("{address:?} is not host:port (write IPv6 addresses in brackets)");
-    let (host, port) = address.rsplit_once(':').ok_or_else(syntax_error)?;
-    let port: u16 = port.parse().map_err(|_| syntax_error())?;
-    let bracketed = host.starts_with('[') && host.ends_with(']');
-    if host.is_empty() || port == 0 || (host.contains(':') && !bracketed) || host.contains('/') {
-        return Err(syntax_error());
-    }
-    if address.parse().is_ok_and(|address: SocketAddr| address.ip().is_unspecified()) {
-        return Err(format!("nobody can connect to {address}: use the server's host name or IP address"));
-    }
-    Ok(())
 }
 
 impl Init {
@@ -217,29 +168,6 @@ impl Init {
     }
 }
 
-/// Creates the data directory of a server that joins the cluster which has returned `known`.
-pub(super) fn init_joining(
-    data: &Path,
-    cluster: &ClusterName,
-    own: ServerAddresses,
-    known: &Members,
-) -> Result<ServerIdentity, Failure> {
-    let id = own.node;
-    let initial_members: Vec<_> = known.initial_members.iter().map(to_founding_member).collect();
-    let is_contact = |member: &&Member| member.id != id.0 && !member.peer_address.is_empty();
-    let contacts = known.members.iter().filter(is_contact).map(|member| ServerAddresses {
-        node: NodeId(member.id),
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
-    });
-    if initial_members.iter().any(|initial| initial.node == id) {
-        return Err(Failure::Failed(format!(
-            "ID {id} belongs to an initial member of the cluster, and IDs are never reused: choose a new one"
-        )));
-    }
-    Ok(node::init_joining(data, cluster, own, initial_members, restored_from(known)?, contacts.collect())?)
-}
-
 /// Prints the created data directory as JSON.
 fn print_json(data: &Path, cluster: &ClusterName, identity: &ServerIdentity) -> Result<(), Failure> {
     output::json(&json!({
@@ -249,52 +177,4 @@ fn print_json(data: &Path, cluster: &ClusterName, identity: &ServerIdentity) -> 
         "founding_members": identity.founding_members().len(),
         "founding": format!("{:032x}", identity.founding_hash()),
     }))
-}
-
-/// The backup from which the cluster was restored, if any.
-fn restored_from(known: &Members) -> Result<Option<RestoredFrom>, Failure> {
-    let Some(from) = &known.restored_from else { return Ok(None) };
-    let digest = from.digest.as_ref().try_into();
-    let digest = digest.map_err(|_| {
-        Failure::Failed(
-            "the cluster's backup has an unknown kind of digest: use the raftmap version of the servers"
-                .to_owned(),
-        )
-    })?;
-    let position = LogPosition { term: Term(from.term), index: LogIndex(from.revision) };
-    Ok(Some(RestoredFrom { position, digest: u128::from_be_bytes(digest) }))
-}
-
-fn to_founding_member(member: &MemberAddresses) -> ServerAddresses {
-    ServerAddresses {
-        node: NodeId(member.id),
-        peer_address: member.peer_address.clone(),
-        client_address: member.client_address.clone(),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_member_has_an_id_and_two_addresses() {
-        let member = parse_member("2=host2:7001,[::1]:7000").unwrap();
-        assert_eq!((member.node, member.client_address.as_str()), (NodeId(2), "[::1]:7000"));
-        for (text, part) in [
-            ("host2:7001,host2:7000", "use ID="),
-            ("2=host2:7001", "use ID="),
-            ("0=host2:7001,host2:7000", "not a server ID"),
-            ("02=host2:7001,host2:7000", "not a server ID"),
-            ("2=host2,host2:7000", "not host:port"),
-            ("2=host2:7001,host2:70000", "not host:port"),
-            ("2=::1:7001,host2:7000", "not host:port"),
-            ("2=https://host2:7001,host2:7000", "not host:port"),
-            ("2=0.0.0.0:7001,host2:7000", "nobody can connect"),
-            ("2=host2:7000,host2:7000", "two ports"),
-        ] {
-            let error = parse_member(text).unwrap_err();
-            assert!(error.contains(part), "{text}: {error}");
-        }
-    }
 }

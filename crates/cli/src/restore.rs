@@ -8,6 +8,7 @@ use clap::Args;
 use raftmap::backup::{
     BackupHeader, BackupSummary, Origin, RestoreError, RestorePlan, generation_of, restore_from,
 };
+use raftmap::startup::{parse_id, parse_member};
 use raftmap::tls::identity::ClusterName;
 use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
@@ -15,7 +16,7 @@ use serde_json::json;
 
 use super::backup_file::BackupFile;
 use super::exit::{self, Failure};
-use super::init::{hosts_of, parse_id, parse_member};
+use super::init::hosts_of;
 use super::output;
 
 const EXAMPLES: &str = "\

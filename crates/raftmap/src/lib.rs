@@ -22,6 +22,8 @@ mod repair_wait;
 mod repeats;
 mod runtime;
 #[doc(hidden)]
+pub mod startup;
+#[doc(hidden)]
 pub mod survey;
 #[doc(hidden)]
 pub mod text;
@@ -34,8 +36,11 @@ pub use backup::stopped;
 pub use node::{Node, NodeConfig, NodeOptions};
 /// The client API, which [`Node::client`] offers too.
 pub use raftmap_client as client;
+pub use raftmap_client::{Map, MapError};
 /// The types of requests and responses.
 pub use raftmap_state as state;
+#[doc(inline)]
+pub use startup::{OpenFailure, Opening};
 
 /// The version of raftmap.
 pub const VERSION: &str = env!("CARGO_PKG_VERSION");

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use clap::{Args, Subcommand};
 use data_encoding::HEXLOWER;
+use raftmap::startup::{parse_id, parse_member};
 use raftmap_client::cluster::{self, Members, Role};
 use raftmap_client::{Client, Error};
 use raftmap_log::ServerAddresses;
@@ -17,7 +18,6 @@ use self::list::{addresses, find};
 use self::successor::{Successor, parse_successor};
 use super::connect::{ConnectArgs, block_on};
 use super::exit::{self, Failure};
-use super::init::{parse_id, parse_member};
 use super::output::{self, aligned};
 use super::request::{Connection, Once, Request};
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use raftmap::startup::{parse_addresses, parse_member};
 use raftmap::tls::certs::{Authority, LIFETIME};
 use raftmap::tls::identity::Role as Holder;
 use raftmap_client::cluster::{Member, Role};
@@ -12,7 +13,7 @@ use raftmap_raft::NodeId;
 use super::list::{self, find};
 use crate::connect::ConnectArgs;
 use crate::exit::Failure;
-use crate::init::{hosts_of, parse_addresses, parse_member};
+use crate::init::hosts_of;
 
 /// A peer address and a client address.
 type Addresses = (String, String);

@@ -3,10 +3,10 @@
 use std::net::{IpAddr, SocketAddr};
 
 use raftmap::NodeConfig;
+use raftmap::startup::read_identity;
 use raftmap::users::Remarks;
-use raftmap_log::{Identity, ServerAddresses};
+use raftmap_log::Identity;
 
-use super::addresses::{listen_address, own_entry, read_identity};
 use super::redis_access::PASSWORD_VARIABLE;
 use super::security::Checked;
 use super::{Failure, Serve};
@@ -27,14 +27,15 @@ impl Serve {
         }
         let node = NodeConfig { data_dir: self.data.clone(), ..self.settings.node_config() };
         remarks.warnings.extend(node.check().map_err(|error| Failure::Usage(error.to_string()))?);
-        self.members.check()?;
-        if self.members.creates(&self.data) || !self.data.try_exists().unwrap_or(true) {
+        let startup = self.startup();
+        startup.check()?;
+        if startup.creates(&self.data) || !self.data.try_exists().unwrap_or(true) {
             let verdict =
                 format!("valid; certificates not checked, because {} does not exist", self.data.display());
             return Ok((verdict, remarks));
         }
         let identity = read_identity(&self.data)?;
-        let listen = [self.client_listen(&identity)?, self.peer_listen(&identity)?];
+        let listen = startup.listen_addresses(&identity, [self.peer_listen, self.client_listen])?;
         remarks.extend(self.check_identity(&identity, listen)?.remarks());
         remarks.warnings.extend(self.settings.accept_loss_warning());
         Ok((format!("valid: the data directory belongs to server {}", identity.node()), remarks))
@@ -73,9 +74,9 @@ impl Serve {
     pub(super) fn check_identity(
         &self,
         identity: &Identity,
-        [client, peer]: [SocketAddr; 2],
+        [peer, client]: [SocketAddr; 2],
     ) -> Result<Checked, Failure> {
-        self.members.check_identity(identity)?;
+        self.startup().check_identity(identity)?;
         let all = [
             ("client-listen", Some(client)),
             ("peer-listen", Some(peer)),
@@ -94,28 +95,6 @@ impl Serve {
             }
         }
         self.security.check(identity)
-    }
-
-    pub(super) fn client_listen(&self, identity: &Identity) -> Result<SocketAddr, Failure> {
-        let (own, all) = self.addresses(identity)?;
-        listen_address(
-            self.client_listen,
-            &own.client_address,
-            all.iter().map(|member| &*member.client_address),
-        )
-    }
-
-    pub(super) fn peer_listen(&self, identity: &Identity) -> Result<SocketAddr, Failure> {
-        let (own, all) = self.addresses(identity)?;
-        listen_address(self.peer_listen, &own.peer_address, all.iter().map(|member| &*member.peer_address))
-    }
-
-    /// The addresses of this server and of all: from `--members` if that lists it, or else from its directory.
-    fn addresses(&self, identity: &Identity) -> Result<(ServerAddresses, Vec<ServerAddresses>), Failure> {
-        Ok(match self.members.listed(identity.node()) {
-            Some(own) => (own, self.members.list()),
-            None => (own_entry(identity)?.clone(), identity.addresses().cloned().collect()),
-        })
     }
 }
 

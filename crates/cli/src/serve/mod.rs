@@ -23,16 +23,14 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 
 use clap::Args;
-use raftmap::node::{NodeError, discard_if_unused};
+use raftmap::startup::{Startup, check_address};
 
-pub(crate) use self::addresses::{own_entry, read_identity};
 use self::members::MemberArgs;
 pub(crate) use self::redis_access::RedisAccessArgs;
 pub(crate) use self::redis_limits::RedisLimitArgs;
 use self::security::SecurityArgs;
 use self::settings::ServerSettings;
 use super::exit::{self, Failure};
-use super::init::check_address;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -126,16 +124,15 @@ fn parse_address(text: &str) -> Result<String, String> {
 impl Serve {
     pub(crate) fn run(self) -> Result<(), Failure> {
         self.redis_limits.check(self.redis_listen.is_some())?;
-        self.members.check()?;
+        self.startup().check()?;
         let result = server::run(&self, &self.settings);
-        let is_rejected = matches!(
-            result,
-            Err(Failure::ServerStopped { reason: NodeError::DataLost { .. } | NodeError::Expelled(_), .. })
-        );
-        // Then the next start asks the cluster which server this is.
-        if is_rejected && !self.members.list().is_empty() {
-            discard_if_unused(&self.data).map_err(|error| Failure::io("empty", &self.data, &error))?;
+        if let Err(Failure::ServerStopped { reason, .. }) = &result {
+            self.startup().discard_if_rejected(&self.data, reason)?;
         }
         result
+    }
+
+    fn startup(&self) -> Startup {
+        self.members.startup(self.security.certificates())
     }
 }

@@ -11,11 +11,12 @@ use raftmap::front::{Admission, ClientPort, ClientPortConfig, ConnectionAcceptor
 use raftmap::node::{EtcdListen, Node, NodeConfig, NodeOptions, NodeStop, StartFailure, StopCause};
 use raftmap::observe::http::{Observation, Probes, upkeep};
 use raftmap::observe::metrics;
+use raftmap::startup::read_identity;
 use raftmap_etcd::EtcdPort;
 use raftmap_redis::{RedisPassword, RedisPort, RedisPortOptions};
 use tokio::net::TcpListener;
 
-use super::addresses::{bind_for_clients, bind_if_set, read_identity};
+use super::addresses::{bind_for_clients, bind_if_set};
 use super::ready_file::Addresses;
 use super::server::{Exit, Kind};
 use super::{Serve, security};
@@ -67,13 +68,15 @@ impl Kind for Serve {
         remarks.notes.iter().for_each(|note| tracing::info!("{note}"));
         remarks.warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
         options.redis_advertise.clone_from(&self.redis_advertise);
-        if self.members.creates(&self.data) {
-            self.members.create(&self.data, &self.security).await?;
+        let startup = self.startup();
+        if startup.creates(&self.data) {
+            startup.create(&self.data).await?;
         }
-        options.members = self.members.list();
+        options.members.clone_from(&startup.members);
         let identity = read_identity(&self.data)?;
-        let (client_listen, peer_address) = (self.client_listen(&identity)?, self.peer_listen(&identity)?);
-        let checked = self.check_identity(&identity, [client_listen, peer_address])?;
+        let [peer_address, client_listen] =
+            startup.listen_addresses(&identity, [self.peer_listen, self.client_listen])?;
+        let checked = self.check_identity(&identity, [peer_address, client_listen])?;
         let recorder = match self.etcd_listen {
             Some(_) => raftmap_etcd::init_metrics().map_err(Failure::Failed)?,
             None => metrics::init().map_err(|error| Failure::Failed(error.to_string()))?,
@@ -129,9 +132,10 @@ impl Kind for Serve {
     }
 
     async fn stopped(&self, node: &Node) -> Exit {
+        let startup = self.startup();
         let (reason, is_rejected) = tokio::select! {
             NodeStop { cause, error, .. } = node.stopped() => (error, matches!(cause, StopCause::Removed | StopCause::Refused)),
-            reason = self.members.is_late(node, &self.security) => (raftmap::node::NodeError::Expelled(reason), true),
+            reason = startup.is_late(node) => (raftmap::node::NodeError::Expelled(reason), true),
         };
         let failure = Failure::ServerStopped { id: node.identity().node().0, reason };
         if is_rejected { Exit::Gracefully(Err(failure)) } else { Exit::AtOnce(failure) }

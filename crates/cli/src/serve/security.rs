@@ -6,17 +6,16 @@ use std::{fs, io};
 
 use clap::{Args, ValueEnum};
 use raftmap::front::{Admission, Security};
-use raftmap::node::{StartFailure, cluster_id};
-use raftmap::tls::config::{ClientAuth, Credentials, TlsError, TlsFiles, certificates};
-use raftmap::tls::identity::{ClusterName, Identity as Holder, Role};
+use raftmap::node::StartFailure;
+use raftmap::startup::Certificates;
+use raftmap::tls::config::{ClientAuth, Credentials, TlsError, TlsFiles};
+use raftmap::tls::identity::ClusterName;
 use raftmap::tls::renewal::ServerTls;
 use raftmap::users::{Remarks, Users, UsersError};
 use raftmap_log::Identity;
-use raftmap_raft::NodeId;
 use tokio::net::TcpListener;
 
 use super::super::exit::Failure;
-use super::super::init::parse_id;
 use super::super::output;
 
 #[derive(Args)]
@@ -116,26 +115,12 @@ impl SecurityArgs {
             let (client_auth, users) = (ClientAuth::None, self.users.clone());
             return Ok(Checked { files: None, client_auth, cluster: None, users });
         }
-        let files = self.files(identity.node())?;
+        let (files, cluster) = self.certificates().of(identity)?;
         let failed = |error: TlsError| Failure::from(StartFailure::Tls(error));
         let credentials = Credentials::load(&files).map_err(failed)?;
-        let own = credentials.identity().map_err(failed)?;
-        let owner_of_data = if cluster_id(&own.cluster) != identity.cluster() {
-            Some("another cluster".to_owned())
-        } else if own.role != Role::Node(identity.node()) {
-            Some(format!("server {}", identity.node()))
-        } else {
-            None
-        };
-        if let Some(owner_of_data) = owner_of_data {
-            return Err(Failure::Failed(format!(
-                "wrong certificate or data directory: {} belongs to {own}, and the data directory to {owner_of_data}",
-                files.certificate.display(),
-            )));
-        }
         let (client_auth, cluster) = match self.client_auth {
-            ClientCertificates::Required => (ClientAuth::Required, Some(own.cluster)),
-            ClientCertificates::Optional => (ClientAuth::Optional, Some(own.cluster)),
+            ClientCertificates::Required => (ClientAuth::Required, Some(cluster)),
+            ClientCertificates::Optional => (ClientAuth::Optional, Some(cluster)),
             ClientCertificates::None => (ClientAuth::None, None),
         };
         // Builds the TLS settings of the client port only to check that the certificate matches the key.
@@ -158,62 +143,10 @@ impl SecurityArgs {
         })
     }
 
-    /// The servers whose certificates are here.
-    pub(super) fn certified_ids(&self) -> Vec<NodeId> {
-        if let Some(path) = &self.cert {
-            let holder =
-                certificates(path).ok().and_then(|chain| Holder::of_certificate(chain.first()?).ok());
-            return if let Some(Holder { role: Role::Node(id), .. }) = holder {
-                vec![id]
-            } else {
-                Vec::new()
-            };
-        }
-        let entries = self.certs.iter().flat_map(fs::read_dir).flatten().flatten();
-        let id_in = |name: &str| parse_id(name.strip_prefix("node-")?.strip_suffix(".pem")?).ok();
-        entries.filter_map(|entry| id_in(entry.file_name().to_str()?)).collect()
-    }
-
-    pub(super) fn lacks_certificate_of(&self, id: NodeId) -> bool {
-        let is_loadable = || self.files(id).is_ok_and(|files| Credentials::load(&files).is_ok());
-        !(self.insecure || (self.certified_ids().contains(&id) && is_loadable()))
-    }
-
-    /// The name of the cluster, and how a server without data asks the others. If `id` has been replaced, there may
-    /// only be the certificate of its successor.
-    pub(super) fn of_server(
-        &self,
-        id: NodeId,
-    ) -> Result<(Option<ClusterName>, raftmap_client::Security), Failure> {
-        if self.insecure {
-            return Ok((None, raftmap_client::Security::Insecure));
-        }
-        let certified = self.certified_ids();
-        let successor = certified.iter().copied().max().filter(|last| *last > id && !certified.contains(&id));
-        let files = self.files(successor.unwrap_or(id))?;
-        let own =
-            Credentials::load(&files).and_then(|loaded| loaded.identity()).map_err(StartFailure::Tls)?;
-        let read = |path: &PathBuf| fs::read(path).map_err(|error| Failure::io("read", path, &error));
-        let tls = raftmap_client::Tls::new(read(&files.ca)?, read(&files.certificate)?, read(&files.key)?);
-        Ok((Some(own.cluster), tls.into()))
-    }
-
-    fn files(&self, id: NodeId) -> Result<TlsFiles, Failure> {
-        let stem = format!("node-{id}");
-        let file = |given: &Option<PathBuf>, name: String| {
-            let in_folder = || self.certs.as_ref().map(|folder| folder.join(name));
-            given.clone().or_else(in_folder).ok_or_else(|| {
-                Failure::Usage(
-                    "no certificates given: set --certs DIR, or --ca, --cert and --key; create them with `raftmap certs`"
-                        .to_owned(),
-                )
-            })
-        };
-        Ok(TlsFiles {
-            ca: file(&self.ca, "ca.pem".to_owned())?,
-            certificate: file(&self.cert, format!("{stem}.pem"))?,
-            key: file(&self.key, format!("{stem}.key"))?,
-        })
+    pub(super) fn certificates(&self) -> Certificates {
+        let (folder, ca, certificate, key) =
+            (self.certs.clone(), self.ca.clone(), self.cert.clone(), self.key.clone());
+        Certificates { folder, ca, certificate, key, is_insecure: self.insecure }
     }
 }
 

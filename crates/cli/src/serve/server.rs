@@ -3,9 +3,9 @@
 use raftmap::front::ClientPortConfig;
 use raftmap::node::StartFailure;
 use raftmap::observe::logs::{self, LogFormat};
+use raftmap::startup::read_identity;
 use raftmap::{Node, NodeConfig, NodeOptions};
 
-use super::addresses::read_identity;
 use super::files;
 use super::ready_file::{self, Addresses};
 use super::settings::{Format, ServerSettings};

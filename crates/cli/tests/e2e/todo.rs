@@ -21,7 +21,7 @@ const BROWSERS: usize = 4;
 async fn website(world: &World) -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = listener.local_addr().unwrap();
-    tokio::spawn(app::serve(listener, world.client().await.unwrap()));
+    tokio::spawn(app::serve(listener, world.client().await.unwrap().typed("todo")));
     address
 }
 
@@ -131,11 +131,11 @@ async fn concurrent_changes_are_not_overwritten() {
     // The request is repeated, also by another client with the same ID.
     assert_eq!(send(website, "PUT", "/items/a", "buy milk").await.0, 200);
     assert_eq!(send(website, "PUT", "/items/a", "sell milk").await.0, 409);
-    let revision = list(website).await["a"]["revision"].as_u64().unwrap();
-    let done = format!("/items/a/done?revision={revision}");
+    let version = list(website).await["a"]["version"].as_u64().unwrap();
+    let done = format!("/items/a/done?version={version}");
     assert_eq!(send(website, "POST", &done, "").await.0, 200);
     assert_eq!(send(website, "POST", &done, "").await.0, 200, "a repeated request must succeed");
-    assert_eq!(send(website, "POST", &format!("/items/a/open?revision={revision}"), "").await.0, 409);
+    assert_eq!(send(website, "POST", &format!("/items/a/open?version={version}"), "").await.0, 409);
     assert_eq!(list(website).await["a"]["done"], true);
     for (method, path, body, status) in [
         ("PUT", "/items/b", " ", 400),
@@ -147,11 +147,10 @@ async fn concurrent_changes_are_not_overwritten() {
         assert_eq!(send(website, method, path, body).await.0, status, "{method} {path}");
     }
     // A waiting request returns after a change.
-    let path = format!("/items?after={revision}");
-    send_until_confirmed(website, "GET", &path, "").await;
+    send_until_confirmed(website, "GET", "/items?after=0", "").await;
     let listed: serde_json::Value =
         serde_json::from_str(&send_until_confirmed(website, "GET", "/items", "").await.1).unwrap();
-    let path = format!("/items?after={}", listed["revision"]);
+    let path = format!("/items?after={}", listed["tag"]);
     let (waited, removed) =
         tokio::join!(send(website, "GET", &path, ""), send(website, "DELETE", "/items/a", ""));
     assert_eq!(removed.0, 200);

@@ -3,46 +3,61 @@
 //! | request | response |
 //! |---|---|
 //! | `GET /` | the page |
-//! | `GET /items` | the items as JSON, in the order in which they were added, and their revision |
-//! | `GET /items?after=REVISION` | the same, once an item has changed since that revision, or after 20 seconds |
+//! | `GET /items` | the items as JSON, in the order in which they were added, and a tag of that list |
+//! | `GET /items?after=TAG` | the same, once the list has another tag, or after 20 seconds |
 //! | `PUT /items/ID` with a text | adds an item; the browser chooses the ID, so that a retry adds nothing twice |
-//! | `POST /items/ID/done`, `.../open` | changes the item, if its revision still equals `?revision=` |
+//! | `POST /items/ID/done`, `.../open` | changes the item, if its version still equals `?version=` |
 //! | `DELETE /items/ID` | removes it |
 //!
 //! A response of 200 means that the change is on disk on a majority of the servers. 503 means that it may or may not
 //! have been applied. All requests can be retried, and the page does so until it knows the result.
 
 use std::convert::Infallible;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use bytes::Bytes;
+use futures::TryStreamExt;
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt, Full, Limited};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::{TokioIo, TokioTimer};
-use raftmap_client::{Client, Error, Expected, Swap};
+use raftmap::{Map, MapError};
+use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use tokio::net::TcpListener;
 
 const PAGE: &str = include_str!("page.html");
-const PREFIX: &str = "todo/";
 const TEXT_BYTES_MAX: usize = 4096;
 const ID_BYTES_MAX: usize = 64;
 /// How long a page waits for a change before it sends the next request.
 const WAIT: Duration = Duration::from_secs(20);
 
+#[derive(Hash, Serialize, Deserialize)]
+pub(crate) struct Item {
+    id: String,
+    text: String,
+    done: bool,
+    added: Duration,
+    /// Rises with each change, so that a late request cannot undo a newer one.
+    version: u64,
+}
+
+/// The items by their IDs.
+type Items = Map<String, Item>;
+
 /// Serves the list until the listener fails.
-pub(crate) async fn serve(listener: TcpListener, client: Client) -> io::Result<()> {
+pub(crate) async fn serve(listener: TcpListener, items: Items) -> io::Result<()> {
     loop {
         let (socket, _) = listener.accept().await?;
-        let client = client.clone();
+        let items = items.clone();
         tokio::spawn(async move {
             let service = service_fn(move |request| {
-                let client = client.clone();
-                async move { Ok::<_, Infallible>(answer(&client, request).await) }
+                let items = items.clone();
+                async move { Ok::<_, Infallible>(answer(&items, request).await) }
             });
             // A browser may disconnect during a request.
             let _gone = http1::Builder::new()
@@ -53,23 +68,22 @@ pub(crate) async fn serve(listener: TcpListener, client: Client) -> io::Result<(
     }
 }
 
-async fn answer(client: &Client, request: Request<Incoming>) -> Response<Full<Bytes>> {
+async fn answer(items: &Items, request: Request<Incoming>) -> Response<Full<Bytes>> {
     let (head, body) = request.into_parts();
     let path: Vec<&str> = head.uri.path().trim_start_matches('/').split('/').collect();
     let number = |name: &str| head.uri.query()?.strip_prefix(name)?.strip_prefix('=')?.parse().ok();
-    let revision = number("revision");
     let answered = match (&head.method, &path[..]) {
         (&Method::GET, [""]) => return response(StatusCode::OK, "text/html; charset=utf-8", PAGE.into()),
-        (&Method::GET, ["items"]) => items(client, number("after")).await,
+        (&Method::GET, ["items"]) => list(items, number("after")).await,
         (&Method::PUT, ["items", id]) if is_id(id) => match text(body).await {
-            Some(text) => add(client, id, &text).await,
+            Some(text) => add(items, id, &text).await,
             None => return refuse(StatusCode::BAD_REQUEST, "an item is a text of 1 to 4096 bytes"),
         },
-        (&Method::POST, ["items", id, state @ ("done" | "open")]) if is_id(id) => match revision {
-            Some(revision) => change(client, id, revision, *state == "done").await,
-            None => return refuse(StatusCode::BAD_REQUEST, "which revision? ?revision=N"),
+        (&Method::POST, ["items", id, state @ ("done" | "open")]) if is_id(id) => match number("version") {
+            Some(version) => change(items, id, version, *state == "done").await,
+            None => return refuse(StatusCode::BAD_REQUEST, "the version is missing: add ?version=N"),
         },
-        (&Method::DELETE, ["items", id]) if is_id(id) => client.delete(key(id)).await.map(|_| Ok(json!({}))),
+        (&Method::DELETE, ["items", id]) if is_id(id) => items.remove(*id).await.map(|_| Ok(json!({}))),
         _ => return refuse(StatusCode::NOT_FOUND, "there is no such thing"),
     };
     match answered {
@@ -80,72 +94,52 @@ async fn answer(client: &Client, request: Request<Incoming>) -> Response<Full<By
 }
 
 /// The requested data, or the reason for a conflict; or an error of the cluster.
-type Answered = Result<Result<Value, &'static str>, Error>;
+type Answered = Result<Result<Value, &'static str>, MapError>;
 
-async fn items(client: &Client, after: Option<u64>) -> Answered {
-    if let Some(after) = after {
-        let mut watching = client.watch().prefix(PREFIX).keys_only().after(after).await?;
-        if let Ok(changes) = tokio::time::timeout(WAIT, watching.next_changes()).await {
-            changes?;
-        }
-    }
-    let mut pages = client.scan().prefix(PREFIX).await?;
-    let (mut items, mut revision) = (Vec::new(), 0);
-    while let Some(page) = pages.next_page().await? {
-        revision = page.revision;
-        for entry in page.entries {
-            let Ok(Value::Object(mut item)) = serde_json::from_slice(&entry.value) else { continue };
-            let id = String::from_utf8_lossy(&entry.key[PREFIX.len()..]).into_owned();
-            item.insert("id".to_owned(), id.into());
-            item.insert("revision".to_owned(), entry.revision.into());
-            items.push(Value::Object(item));
-        }
-    }
-    items.sort_by_key(|item| item["added_ms"].as_u64());
-    Ok(Ok(json!({ "revision": revision, "items": items })))
-}
-
-async fn add(client: &Client, id: &str, text: &str) -> Answered {
-    let now = std::time::SystemTime::now().duration_since(std::time::UNIX_EPOCH).unwrap_or_default();
-    let item = json!({ "text": text, "done": false, "added_ms": u64::try_from(now.as_millis()).unwrap_or(u64::MAX) });
-    match client.compare_and_swap(key(id), Expected::Absent, item.to_string()).await? {
-        Swap::Done { revision } => Ok(Ok(json!({ "revision": revision }))),
-        // An earlier attempt has added it, but its response did not arrive.
-        Swap::Refused { current: Some(entry) } if text_of(&entry.value).as_deref() == Some(text) => {
-            Ok(Ok(json!({ "revision": entry.revision })))
-        }
-        Swap::Refused { .. } => Ok(Err("there is another item of that id")),
-    }
-}
-
-async fn change(client: &Client, id: &str, revision: u64, done: bool) -> Answered {
-    let Some(entry) = client.get(key(id)).await? else { return Ok(Err("the item was removed")) };
-    let Ok(mut item) = serde_json::from_slice::<Value>(&entry.value) else {
-        return Ok(Err("this is no item"));
+async fn list(items: &Items, after: Option<u64>) -> Answered {
+    let read = async || {
+        let mut all: Vec<Item> = items.iter().map_ok(|(_, item)| item).try_collect().await?;
+        all.sort_by_key(|item| item.added);
+        // JavaScript's numbers have 53 bits.
+        Ok::<_, MapError>((BuildHasherDefault::<DefaultHasher>::default().hash_one(&all) >> 11, all))
     };
-    // A retry, because the first response did not arrive.
-    if entry.revision != revision && item["done"] == done {
-        return Ok(Ok(json!({ "revision": entry.revision })));
+    if let Some(known) = after {
+        // The mirror starts before the read, so it misses no later change.
+        let mut mirror = items.mirror().await?;
+        if read().await?.0 == known {
+            tokio::time::timeout(WAIT, mirror.changed()).await.unwrap_or(Ok(()))?;
+        }
     }
-    item["done"] = done.into();
-    match client.compare_and_swap(key(id), Expected::Revision(revision), item.to_string()).await? {
-        Swap::Done { revision } => Ok(Ok(json!({ "revision": revision }))),
-        Swap::Refused { .. } => Ok(Err("somebody else has changed the item")),
-    }
+    let (tag, all) = read().await?;
+    Ok(Ok(json!({ "tag": tag, "items": all })))
 }
 
-fn key(id: &str) -> String {
-    format!("{PREFIX}{id}")
+async fn add(items: &Items, id: &str, text: &str) -> Answered {
+    let added = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let new = || Item { id: id.to_owned(), text: text.to_owned(), done: false, added, version: 1 };
+    // If the item exists, an earlier attempt may have added it, whose response did not arrive.
+    let item = items.update(id, |item| item.unwrap_or_else(new)).await?;
+    Ok(if item.text == text { Ok(json!({})) } else { Err("another item has that ID") })
+}
+
+async fn change(items: &Items, id: &str, version: u64, done: bool) -> Answered {
+    let change = items.transact([id], |items| {
+        Ok(match items.get_mut(id) {
+            None => Err("the item was removed"),
+            Some(item) if item.done == done => Ok(json!({})),
+            Some(item) if item.version != version => Err("somebody else has changed the item"),
+            Some(item) => {
+                (item.done, item.version) = (done, version + 1);
+                Ok(json!({}))
+            }
+        })
+    });
+    change.await
 }
 
 fn is_id(id: &str) -> bool {
     (1..=ID_BYTES_MAX).contains(&id.len())
         && id.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-')
-}
-
-fn text_of(value: &[u8]) -> Option<String> {
-    let item: Value = serde_json::from_slice(value).ok()?;
-    item["text"].as_str().map(str::to_owned)
 }
 
 async fn text(body: Incoming) -> Option<String> {

@@ -1,34 +1,41 @@
-//! A to-do list as a small website, which keeps its items in raftmap.
+//! A to-do list as a small website. Each copy of the program is a server of the cluster that keeps the items.
 //!
 //! ```text
-//! cargo run --release -- demo          # in one terminal: three servers to kill; `?` says how to reach them
-//! export RAFTMAP_CERTS=raftmap-demo/certs RAFTMAP_ENDPOINTS=127.0.0.1:...
-//! cargo run --release --example todo   # in another one
+//! export TODO_MEMBERS="1=127.0.0.1:7101,127.0.0.1:7100 2=127.0.0.1:7201,127.0.0.1:7200 3=127.0.0.1:7301,127.0.0.1:7300"
+//! TODO_ID=1 TODO_LISTEN=127.0.0.1:8081 cargo run --example todo   # and the same with 2 and 3, in other terminals
 //! ```
 //!
-//! Then open http://127.0.0.1:8080, add items, and kill servers meanwhile. An item that is shown as saved is never
-//! lost, however many servers are killed. `TODO_LISTEN` sets another address.
+//! Then open http://127.0.0.1:8081, add items, and kill copies meanwhile. An item that is shown as saved is never lost.
+//! The data is in the folder `todo-ID`. On separate machines, set `RAFTMAP_CERTS` to the folder from `raftmap certs`.
+//!
+//! Without `TODO_ID`, the program is a client of the cluster at `RAFTMAP_ENDPOINTS`. The website's code is the same.
 
 mod app;
 
+use std::env::var;
 use std::error::Error;
 
-use raftmap_client::{Client, Tls};
+use raftmap::Node;
+use raftmap::client::Client;
 use tokio::net::TcpListener;
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let setting =
-        |name: &str| std::env::var(name).map_err(|_| format!("set the environment variable {name}"));
-    let (endpoints, certs) = (setting("RAFTMAP_ENDPOINTS")?, setting("RAFTMAP_CERTS")?);
-    let name = std::env::var("RAFTMAP_AS").unwrap_or_else(|_| "client".to_owned());
-    let read = |file: String| std::fs::read(format!("{certs}/{file}"));
-    let tls =
-        Tls::new(read("ca.pem".to_owned())?, read(format!("{name}.pem"))?, read(format!("{name}.key"))?);
-    let client = Client::connect(endpoints.split(',').map(str::to_owned), tls).await?;
-    let listener =
-        TcpListener::bind(std::env::var("TODO_LISTEN").as_deref().unwrap_or("127.0.0.1:8080")).await?;
-    println!("the list is at http://{}", listener.local_addr()?);
-    app::serve(listener, client).await?;
-    Ok(())
+    let listener = TcpListener::bind(var("TODO_LISTEN").as_deref().unwrap_or("127.0.0.1:8080")).await?;
+    let serve = async |client: Client| {
+        println!("the list is at http://{}", listener.local_addr()?);
+        app::serve(listener, client.typed("todo")).await
+    };
+    let Ok(id) = var("TODO_ID") else { return Ok(serve(Client::from_env().await?).await?) };
+
+    let members = var("TODO_MEMBERS").map_err(|_| "set TODO_MEMBERS, such as 1=host1,2=host2,3=host3")?;
+    let node = Node::open(format!("todo-{id}"), id.parse()?, members);
+    let node = match var("RAFTMAP_CERTS") {
+        Ok(certs) => node.certs(certs).await?,
+        Err(_) => node.insecure().listen_on([127, 0, 0, 1].into()).await?,
+    };
+    tokio::select! {
+        reason = node.failed() => Err(reason.into()),
+        served = serve(node.client()) => Ok(served?),
+    }
 }

@@ -70,8 +70,7 @@ impl Node {
 /// Writes this server's addresses to the log, if they differ from those that the cluster knows.
 pub(super) async fn publish(shared: Weak<Shared>, own: ServerAddresses) {
     let mut has_warned = false;
-    while let Some(node) = shared.upgrade().map(|shared| Node { shared }).filter(|node| !node.is_shut_down())
-    {
+    while let Some(node) = shared.upgrade().map(Node::of).filter(|node| !node.is_shut_down()) {
         let is_ready = *node.shared.ready.borrow();
         match if is_ready { node.try_to_publish(&own).await } else { Ok(false) } {
             Ok(true) => return,

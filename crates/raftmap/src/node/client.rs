@@ -37,7 +37,7 @@ impl EmbeddedNode for Weak<Shared> {
     type Node = Node;
 
     fn running(&self) -> Option<Node> {
-        self.upgrade().filter(|shared| !shared.inbox.is_closed()).map(|shared| Node { shared })
+        self.upgrade().filter(|shared| !shared.inbox.is_closed()).map(Node::of)
     }
 
     fn stopped(&self) -> Option<String> {

@@ -36,10 +36,11 @@ use std::time::{Duration, Instant};
 
 use raftmap_client::{Client, SessionSlot};
 use raftmap_log::Identity;
-use raftmap_replica::Event;
+use raftmap_replica::{Event, StopKind};
 use raftmap_state::validate::RequestLimits;
 use tokio::sync::{Semaphore, watch};
 use tokio::task;
+use tokio_util::sync::CancellationToken;
 
 use crate::access::tls::config::TlsFiles;
 use crate::api::Failure;
@@ -86,6 +87,20 @@ pub type FoundingMember = ServerAddresses;
 #[derive(Clone)]
 pub struct Node {
     shared: Arc<Shared>,
+    /// Only in the handles that [`Node::open`] gives to the program.
+    keeper: Option<Arc<Keeper>>,
+}
+
+/// The task that keeps the client port of an opened node. It has a handle of its own, so it must end with the others.
+struct Keeper {
+    stop: CancellationToken,
+    ended: CancellationToken,
+}
+
+impl Drop for Keeper {
+    fn drop(&mut self) {
+        self.stop.cancel();
+    }
 }
 
 struct Shared {
@@ -150,6 +165,35 @@ impl Drop for Shared {
 }
 
 impl Node {
+    fn of(shared: Arc<Shared>) -> Self {
+        Self { shared, keeper: None }
+    }
+
+    /// Runs a task beside the node. Its token is cancelled when the returned handle is shut down, or dropped with all
+    /// clones. [`Self::shut_down`] and [`Self::stopped`] wait for its end.
+    pub(crate) fn kept_by<F>(self, keep: impl FnOnce(Self, CancellationToken) -> F) -> Self
+    where
+        F: Future<Output = ()> + Send + 'static,
+    {
+        let keeper = Keeper { stop: CancellationToken::new(), ended: CancellationToken::new() };
+        let (keeping, ended) = (keep(self.clone(), keeper.stop.clone()), keeper.ended.clone().drop_guard());
+        task::spawn(async move {
+            keeping.await;
+            drop(ended);
+        });
+        Self { keeper: Some(Arc::new(keeper)), ..self }
+    }
+
+    /// Stops the node, because its cluster would refuse it.
+    pub(crate) fn expel(&self, reason: String) {
+        self.shared.failstop.stop(NodeStop::of_replica(
+            StopKind::Refused,
+            reason,
+            self.identity().node(),
+            "",
+        ));
+    }
+
     /// The identity of this server.
     pub fn identity(&self) -> &Identity {
         &self.shared.identity
@@ -177,7 +221,11 @@ impl Node {
 
     /// Like [`Self::failed`], and also tells a removal from the cluster from a failure.
     pub async fn stopped(&self) -> NodeStop {
-        self.shared.failstop.stopped().await
+        let stop = self.shared.failstop.stopped().await;
+        if let Some(keeper) = &self.keeper {
+            keeper.ended.cancelled().await;
+        }
+        stop
     }
 
     /// Transfers leadership, if this server is the leader: to `to`, or else to the connected server with the most
@@ -214,6 +262,13 @@ impl Node {
     /// Shuts the node down gracefully: it transfers leadership if possible, refuses new requests, and gives running
     /// ones `timeout` to finish. Then its threads stop.
     pub async fn shut_down(&self, timeout: Duration) {
+        let Some(keeper) = &self.keeper else { return self.stop_gracefully(timeout).await };
+        keeper.stop.cancel();
+        self.stop_gracefully(timeout).await;
+        let _timed_out = tokio::time::timeout(timeout.max(LINKS_TIMEOUT), keeper.ended.cancelled()).await;
+    }
+
+    async fn stop_gracefully(&self, timeout: Duration) {
         // The successor may shut down, too. An election timeout can be longer than the time that is left to save the state.
         let is_connected =
             |id| self.shared.peers.status().iter().any(|peer| peer.id == id && peer.connected.is_some());

@@ -31,7 +31,7 @@ pub(super) async fn run(shared: Weak<Shared>) {
         let Some(shared) = shared.upgrade().filter(|shared| !shared.shut_down.load(Ordering::Relaxed)) else {
             return;
         };
-        let (state, node) = (shared.state.get(), Node { shared });
+        let (state, node) = (shared.state.get(), Node::of(shared));
         let count = state.engine.damaged_count();
         metrics::gauge!("raftmap_damaged_values").set(u32::try_from(count).unwrap_or(u32::MAX));
         if count == 0 {

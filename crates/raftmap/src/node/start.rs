@@ -61,7 +61,7 @@ impl Node {
         if let Some(own) = own {
             task::spawn(super::addresses::publish(Arc::downgrade(&shared), own));
         }
-        Ok(Self { shared })
+        Ok(Self::of(shared))
     }
 
     /// From now on, servers that want to join get the result of `describe`, which must not hold this node.

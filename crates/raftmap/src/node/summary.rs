@@ -35,7 +35,8 @@ impl Node {
             cluster: self.shared.cluster_name.clone(),
             keys: count.map(|count| count.keys),
             keys_age_ms: count.map(age).map_or(0, millis),
-            bytes: self.state_bytes(),
+            // The newest rows are only in the log.
+            bytes: self.state_bytes().max(self.shared.state.get().engine.copy_bytes()),
             backup_every_ms: millis(backups.every),
             backup_age_ms: backups.age().map(millis),
             backup_failure: backups.failure.unwrap_or_default(),

@@ -58,7 +58,7 @@ impl Watching for NodeWatch {
 impl NodeWatch {
     fn node(&self) -> Result<Node, Failure> {
         match self.node.upgrade() {
-            Some(shared) if !shared.watches.have_ended() => Ok(Node { shared }),
+            Some(shared) if !shared.watches.have_ended() => Ok(Node::of(shared)),
             _ => Err(Failure::not_applied(
                 Code::ShuttingDown,
                 "this server has stopped; retry on another server",

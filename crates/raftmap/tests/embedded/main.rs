@@ -3,5 +3,7 @@
 
 mod client;
 mod nodes;
+mod open;
 mod start;
+mod typed;
 mod wait;

@@ -27,7 +27,7 @@ pub(in crate::node) async fn run_upkeep(shared: Weak<Shared>) {
             return;
         };
         // The next round tries again, and a failure of the engine stops the node.
-        let _failed = Node { shared }.keep_up(&mut seen).await;
+        let _failed = Node::of(shared).keep_up(&mut seen).await;
     }
 }
 

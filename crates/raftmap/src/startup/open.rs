@@ -1,0 +1,189 @@
+//! `Node::open`: what `raftmap serve --members` does, for a program that embeds a node.
+
+use std::fmt;
+use std::future::IntoFuture;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::BoxFuture;
+use raftmap_raft::NodeId;
+use tokio::net::TcpListener;
+use tokio_util::sync::CancellationToken;
+
+use super::{Certificates, OpenFailure, Startup, parse_list, read_identity};
+use crate::access::tls::config::ClientAuth;
+use crate::access::tls::renewal::ServerTls;
+use crate::front::{Admission, ClientPort, ClientPortConfig, Security};
+use crate::node::{Node, NodeConfig, NodeOptions, StartFailure, StopCause};
+
+/// How long a node that its cluster has rejected may take to send its last messages.
+const REJECTED_TIMEOUT: Duration = Duration::from_secs(1);
+
+impl Node {
+    /// Runs server `id` of a cluster in this program, with its data in the directory `data`. The same call serves the first
+    /// start and all later ones, like `raftmap serve --members`:
+    ///
+    /// * If there is data, the node opens it.
+    /// * Otherwise, it forms a new cluster with the other `members`.
+    /// * If they are a running cluster already, it joins once an operator has added it. Until then, the call waits, and
+    ///   logs the command for that with `tracing`.
+    ///
+    /// `members` lists each server as `ID=HOST`, for the ports 7001 and 7000, or as `ID=PEER_ADDRESS,CLIENT_ADDRESS`. The
+    /// node serves both ports, so commands and other programs can use the cluster, too.
+    ///
+    /// ```no_run
+    /// use raftmap::{Map, Node};
+    ///
+    /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
+    /// let node = Node::open("data", 1, "1=host1,2=host2,3=host3").certs("certs").await?;
+    /// let stock: Map<String, u32> = node.client().typed("stock");
+    /// stock.insert("apples", &3).await?;
+    /// # Ok(()) }
+    /// ```
+    ///
+    /// It returns before the cluster has a leader. Calls wait for one within their timeout.
+    pub fn open(data: impl Into<PathBuf>, id: u64, members: impl Into<String>) -> Opening {
+        let (data, members, certificates) = (data.into(), members.into(), Certificates::default());
+        Opening { data, id, members, certificates, listen_on: None, changes: Vec::new() }
+    }
+}
+
+type Change = Box<dyn FnOnce(&mut NodeConfig) + Send>;
+
+/// A node that has not started. Choose [`Self::certs`] or [`Self::insecure`], and await it.
+#[must_use = "the node starts once this is awaited"]
+pub struct Opening {
+    data: PathBuf,
+    id: u64,
+    members: String,
+    certificates: Certificates,
+    listen_on: Option<IpAddr>,
+    changes: Vec<Change>,
+}
+
+impl Opening {
+    /// Uses TLS, with the files that `raftmap certs` has written to `folder`. Clients need a certificate of the cluster.
+    pub fn certs(mut self, folder: impl Into<PathBuf>) -> Self {
+        self.certificates.folder = Some(folder.into());
+        self
+    }
+
+    /// Uses no TLS: anyone who can connect can read and write everything, and act as a server. Only for tests on one
+    /// machine.
+    pub fn insecure(mut self) -> Self {
+        self.certificates.is_insecure = true;
+        self
+    }
+
+    /// Listens on this address of the machine, for example behind address translation. By default, the address follows
+    /// from the node's entry in the members.
+    pub fn listen_on(mut self, address: IpAddr) -> Self {
+        self.listen_on = Some(address);
+        self
+    }
+
+    /// Changes settings of the node, such as its limits and timeouts.
+    pub fn configure(mut self, change: impl FnOnce(&mut NodeConfig) + Send + 'static) -> Self {
+        self.changes.push(Box::new(change));
+        self
+    }
+
+    fn startup(&self) -> Result<Startup, OpenFailure> {
+        let invalid = |reason: &str| Err(OpenFailure::Setting(reason.to_owned()));
+        match (&self.certificates.folder, self.certificates.is_insecure) {
+            (None, false) => {
+                return invalid("call `certs` with the folder from `raftmap certs`, or `insecure` in a test");
+            }
+            (Some(_), true) => return invalid("both `certs` and `insecure` are set: remove one"),
+            _ => {}
+        }
+        let members = parse_list(&self.members)
+            .map_err(|reason| OpenFailure::Setting(format!("`members`: {reason}")))?;
+        if !members.iter().any(|member| member.node.0 == self.id) {
+            return invalid(&format!("`members` does not list server {0}: add it as {0}=HOST", self.id));
+        }
+        let (id, certificates) = (Some(NodeId(self.id)), self.certificates.clone());
+        let startup = Startup { members, id, cluster: None, certificates, has_flags: false };
+        startup.check().map(|()| startup)
+    }
+
+    /// The settings, without the address and the certificates.
+    fn config(&mut self) -> Result<NodeConfig, OpenFailure> {
+        let unset = SocketAddr::from(([0; 4], 0));
+        let mut config = NodeConfig::new(&self.data, unset, None);
+        self.changes.drain(..).for_each(|change| change(&mut config));
+        if config.data_dir != self.data || config.peer_listen != unset || config.tls.is_some() {
+            let reason = "`configure` cannot set `data_dir`, `peer_listen` or `tls`: use `data`, `listen_on` and `certs`";
+            return Err(OpenFailure::Setting(reason.to_owned()));
+        }
+        config.check().map_err(|error| OpenFailure::Setting(error.to_string()))?;
+        Ok(config)
+    }
+
+    async fn open(mut self) -> Result<Node, OpenFailure> {
+        let (startup, config) = (self.startup()?, self.config()?);
+        if startup.creates(&self.data) {
+            startup.create(&self.data).await?;
+        }
+        let identity = read_identity(&self.data)?;
+        startup.check_identity(&identity)?;
+        let listen = startup.listen_addresses(&identity, [None, None])?;
+        let [peer, client] = listen.map(|it| SocketAddr::new(self.listen_on.unwrap_or(it.ip()), it.port()));
+        let (tls, security, admission) = if self.certificates.is_insecure {
+            if !(peer.ip().is_loopback() && client.ip().is_loopback()) {
+                tracing::warn!(%peer, %client, "no TLS: anyone who can connect can read and write everything");
+            }
+            (None, Security::Plaintext, Admission::Everyone)
+        } else {
+            let (files, cluster) = self.certificates.of(&identity)?;
+            let port = ServerTls::for_client_port(&files, ClientAuth::Required).map_err(StartFailure::Tls)?;
+            (Some(files), Security::Tls(port), Admission::Certificates(cluster))
+        };
+        let unusable = |source| StartFailure::Listen { address: client, source };
+        let listener = TcpListener::bind(client).await.map_err(unusable)?;
+
+        let config = NodeConfig { peer_listen: peer, tls, ..config };
+        let port_config = ClientPortConfig { tracer: config.tracer.clone(), ..ClientPortConfig::default() };
+        let options = NodeOptions { members: startup.members.clone(), ..NodeOptions::default() };
+        let node = Node::start_with(config, options).await?;
+        let port = ClientPort::open(listener, security, admission, port_config, Arc::new(node.clone()));
+        let port = port.map_err(unusable)?;
+        Ok(node.kept_by(|node, stop| keep(node, port, startup, self.data, stop)))
+    }
+}
+
+impl fmt::Debug for Opening {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Opening").field("data", &self.data).field("id", &self.id).finish_non_exhaustive()
+    }
+}
+
+impl IntoFuture for Opening {
+    type Output = Result<Node, OpenFailure>;
+    type IntoFuture = BoxFuture<'static, Self::Output>;
+
+    fn into_future(self) -> Self::IntoFuture {
+        Box::pin(self.open())
+    }
+}
+
+/// Keeps the port open until the node stops. If the cluster has rejected the node, prepares its next start.
+async fn keep(node: Node, port: ClientPort, startup: Startup, data: PathBuf, stop: CancellationToken) {
+    let stopped = async {
+        tokio::select! {
+            _ = node.stopped() => {}
+            reason = startup.is_late(&node) => node.expel(reason),
+        }
+        node.stopped().await
+    };
+    let Some(stopped) = stop.run_until_cancelled(stopped).await else { return port.close().await };
+    drop(port);
+    if stopped.cause != StopCause::Failed {
+        node.shut_down(REJECTED_TIMEOUT).await;
+        if let Err(error) = startup.discard_if_rejected(&data, &stopped.error) {
+            tracing::error!("{error}");
+        }
+    }
+}
