@@ -3,6 +3,7 @@
 //! Text can be UTF-8 or UTF-16, with or without a byte-order mark. Lines can end in LF, CRLF or CR.
 
 use std::io::{self, BufRead, Write};
+use std::time::Duration;
 
 /// The UTF-8 byte-order mark, which does not belong to the text.
 const BYTE_ORDER_MARK: &[u8] = "\u{feff}".as_bytes();
@@ -57,6 +58,21 @@ pub fn decode(bytes: &[u8]) -> Result<String, TextError> {
 pub fn counted(count: u64, noun: &str) -> String {
     let end = if count == 1 { "" } else { "s" };
     format!("{count} {noun}{end}")
+}
+
+/// Parses a time to live, such as `500ms`, `90s` or `1h30m`.
+///
+/// # Errors
+/// With the reason. A number without a unit is one, since other stores mean seconds or milliseconds by it.
+pub fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
+    if text.split(|letter: char| !letter.is_alphabetic()).any(|unit| unit == "M") {
+        return Err("M can mean minutes or months: write m for minutes, or d for days");
+    }
+    match humantime::parse_duration(&text.to_lowercase()) {
+        Ok(ttl) if ttl.as_millis() == 0 => Err("it must be at least 1ms"),
+        Ok(ttl) => Ok(ttl),
+        Err(_) => Err("write a number with a unit, such as 500ms, 90s, 15m, 1h or 7d"),
+    }
 }
 
 /// Removes a byte-order mark.
@@ -168,6 +184,18 @@ mod tests {
         }
         assert_eq!(decode(b"").as_deref(), Ok(""));
         assert_eq!(decode("\u{feff}".as_bytes()).as_deref(), Ok(""));
+    }
+
+    #[test]
+    fn a_ttl_has_a_unit() {
+        for (text, ms) in [("500ms", 500), ("1h30m", 5_400_000), ("1.5H", 5_400_000), (" 2 min", 120_000)] {
+            assert_eq!(parse_ttl(text), Ok(Duration::from_millis(ms)), "{text}");
+        }
+        for (text, part) in
+            [("60", "with a unit"), ("-1s", "with a unit"), ("0s", "at least"), ("1M", "months")]
+        {
+            assert!(parse_ttl(text).unwrap_err().contains(part), "{text}");
+        }
     }
 
     #[test]

@@ -41,8 +41,23 @@ pub(super) async fn take(
     limit: SizeLimit,
     share: &Reservation,
 ) -> Result<Bytes, Failure> {
+    let too_large = |actual| {
+        InvalidRequest::TooLarge { field: "request", actual, limit: limit.stated_bytes as u64, unit: "bytes" }
+            .into()
+    };
+    take_within(body, framed, limit.encoded_bytes, too_large, share).await
+}
+
+/// Like [`take`], with a failure of the caller's choice for a message of more than `bytes_max`.
+pub(super) async fn take_within(
+    body: &mut Incoming,
+    framed: bool,
+    bytes_max: usize,
+    too_large: impl Fn(u64) -> Failure,
+    share: &Reservation,
+) -> Result<Bytes, Failure> {
     let mut received = Received::default();
-    match fill(&mut received, body, framed, limit, share).await {
+    match fill(&mut received, body, framed, bytes_max, too_large, share).await {
         Ok(()) => Ok(received.into_bytes()),
         Err(failure) => {
             share.shrink(received.len());
@@ -55,22 +70,25 @@ async fn fill(
     received: &mut Received,
     body: &mut Incoming,
     framed: bool,
-    limit: SizeLimit,
+    bytes_max: usize,
+    too_large: impl Fn(u64) -> Failure,
     share: &Reservation,
 ) -> Result<(), Failure> {
+    let check_size =
+        move |actual, allowed: usize| if actual <= allowed as u64 { Ok(()) } else { Err(too_large(actual)) };
     let prefix_bytes = if framed { PREFIX_BYTES } else { 0 };
-    let body_max = limit.encoded_bytes.saturating_add(prefix_bytes);
+    let body_max = bytes_max.saturating_add(prefix_bytes);
     if let Some(announced) = body.size_hint().exact() {
-        check_size(announced, body_max, limit)?;
+        check_size(announced, body_max)?;
     }
     while let Some(frame) = next_frame(body, share).await? {
         let frame = frame.map_err(|error| invalid(format!("the request is incomplete: {error}")))?;
         let Ok(data) = frame.into_data() else { continue };
         share.grow(data.len())?;
         received.add(data);
-        check_size(received.len() as u64, body_max, limit)?;
+        check_size(received.len() as u64, body_max)?;
         if let Some(claimed) = received.claimed().filter(|_| framed) {
-            check_size(claimed, limit.encoded_bytes, limit)?;
+            check_size(claimed, bytes_max)?;
         }
     }
     if framed { check_frame(received) } else { Ok(()) }
@@ -111,14 +129,6 @@ pub(super) async fn discard(body: &mut Incoming, request: &HeaderMap, deadline: 
 fn waits_for_response(request: &HeaderMap) -> bool {
     request.contains_key(header::EXPECT)
         || Protocol::detect(request).is_some_and(|protocol| protocol.is_streaming)
-}
-
-fn check_size(actual: u64, allowed: usize, limit: SizeLimit) -> Result<(), Failure> {
-    if actual <= allowed as u64 {
-        return Ok(());
-    }
-    let limit = limit.stated_bytes as u64;
-    Err(InvalidRequest::TooLarge { field: "request", actual, limit, unit: "bytes" }.into())
 }
 
 fn check_frame(received: &Received) -> Result<(), Failure> {

@@ -15,11 +15,11 @@ use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 
 use super::access::Caller;
+use super::admitted::Admitted;
 use super::arrival::Arrival;
 use super::authorize::{CallerRights, ProtectedNode};
 use super::budget::{Budget, Reservation};
 use super::config::ClientPortConfig;
-use super::gate::Admitted;
 use super::meters::{Kind, Meters};
 use super::sizes::Counted;
 use super::{convert, status};

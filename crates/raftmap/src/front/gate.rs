@@ -21,35 +21,19 @@ use hyper::body::Incoming;
 use tower_service::Service;
 
 use super::access::Caller;
+use super::admitted::Admitted;
 use super::budget::{Budget, Reservation};
+use super::calls::Calls;
 use super::client_text::excerpt;
-use super::config::ClientPortConfig;
 use super::encoded::{EncodedSizes, SizeLimit};
 use super::http_server::Handler;
-use super::meters::Meters;
+use super::plain_http::{self, KeyRequest};
 use super::response_body::{Content, GRPC_STATUS, ResponseBody};
 use super::stall::Stall;
 use super::unary::UnaryCall;
 use super::{body, console, encodings, status, timeouts};
-use crate::api::{Call, Code, Failure, FailureOutcome, by_deadline};
+use crate::api::{Call, Code, Failure, FailureOutcome, ReadAndWrite, by_deadline};
 use crate::users::Rights;
-
-/// What the gate knows about a request that it has admitted. It is an extension of the request.
-#[derive(Clone)]
-pub(super) struct Admitted {
-    pub(super) caller: Caller,
-    pub(super) rights: Arc<Rights>,
-    /// The time at which the caller stops waiting.
-    pub(super) deadline: Instant,
-    /// The memory that is reserved for the request and its response.
-    pub(super) share: Arc<Reservation>,
-}
-
-impl Admitted {
-    pub(super) fn of(ctx: &RequestContext) -> &Self {
-        ctx.extensions().get().expect("all requests pass the gate")
-    }
-}
 
 /// A request that has passed all checks.
 struct CheckedRequest {
@@ -69,10 +53,9 @@ const STANDARD_PREFIX: &str = "/grpc.";
 const STANDARD_BYTES_MAX: usize = 16 << 20;
 
 /// Handles the requests of all connections.
-pub(super) struct Gate<D> {
+pub(super) struct Gate<D, N> {
     service: ConnectRpcService<WithErrorDetails<D>>,
-    config: Arc<ClientPortConfig>,
-    meters: Arc<Meters>,
+    calls: Arc<Calls<N>>,
     budget: Arc<Budget>,
     /// Separate from `budget`: a server whose memory is full of requests to the map is busy, not failed, and still
     /// responds to health checks.
@@ -80,17 +63,11 @@ pub(super) struct Gate<D> {
     sizes: EncodedSizes,
 }
 
-impl<D: Dispatcher> Gate<D> {
-    pub(super) fn new(
-        calls: D,
-        sizes: EncodedSizes,
-        config: Arc<ClientPortConfig>,
-        meters: Arc<Meters>,
-        budget: Arc<Budget>,
-    ) -> Self {
-        let service = ConnectRpcService::new(WithErrorDetails(calls));
+impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
+    pub(super) fn new(services: D, calls: Arc<Calls<N>>, sizes: EncodedSizes, budget: Arc<Budget>) -> Self {
+        let service = ConnectRpcService::new(WithErrorDetails(services));
         let standard_budget = Budget::new(STANDARD_BYTES_MAX);
-        Self { service, config, meters, budget, standard_budget, sizes }
+        Self { service, calls, budget, standard_budget, sizes }
     }
 
     /// Handles one request.
@@ -101,10 +78,19 @@ impl<D: Dispatcher> Gate<D> {
         mut body: Incoming,
         stall: Arc<Stall>,
     ) -> Response<ResponseBody> {
-        let timeout = timeouts::take(&mut parts.headers).unwrap_or(self.config.request_timeout);
-        let deadline = Instant::now() + timeout.min(self.config.request_timeout_max);
-        let is_allowed = self.config.serves_browsers || console::is_from_local_program(&parts);
-        if is_allowed && let Some(page) = console::respond(&parts) {
+        let timeout = timeouts::take(&mut parts.headers).unwrap_or(self.calls.config.request_timeout);
+        let deadline = Instant::now() + timeout.min(self.calls.config.request_timeout_max);
+        if parts.uri.path().starts_with(plain_http::PREFIX) {
+            let share = self.budget.share(&stall);
+            // Boxed, so that the future of other requests is small.
+            let response = Box::pin(self.respond_plainly(caller, &parts, &mut body, deadline, &share)).await;
+            let content =
+                |content| if parts.method == Method::HEAD { Full::default() } else { Full::new(content) };
+            return response.map(|it| ResponseBody::new(ConnectRpcBody::Full(content(it)), share));
+        }
+        if self.serves(&parts)
+            && let Some(page) = console::respond(&parts)
+        {
             body::discard(&mut body, &parts.headers, deadline).await;
             return page.map(|body| ResponseBody::new(ConnectRpcBody::Full(body), self.budget.share(&stall)));
         }
@@ -113,11 +99,7 @@ impl<D: Dispatcher> Gate<D> {
         let share = if is_standard { &self.standard_budget } else { &self.budget }.share(&stall);
         let protocol = Protocol::detect(&parts.headers);
         let check = async {
-            if !is_allowed {
-                return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers"));
-            }
-            let call = || Call { request_id: String::new(), deadline, trace: None };
-            caller = caller.of_request(call_path(&parts.uri), &parts.headers, call).await?;
+            caller = self.identify(&caller, &parts, deadline).await?;
             self.check(&parts, protocol, &caller, &mut body, &share).await
         };
         let checked = {
@@ -153,19 +135,71 @@ impl<D: Dispatcher> Gate<D> {
         status_in_trailers(response).map(|content| ResponseBody::new(content, share))
     }
 
+    /// Handles a request of [`plain_http`].
+    async fn respond_plainly(
+        &self,
+        mut caller: Caller,
+        parts: &Parts,
+        body: &mut Incoming,
+        deadline: Instant,
+        share: &Arc<Reservation>,
+    ) -> Response<Bytes> {
+        let check = async {
+            caller = self.identify(&caller, parts, deadline).await?;
+            caller.rights()?;
+            let request = KeyRequest::of(parts)?;
+            check_encoding(parts)?;
+            let has_value = request.has_value();
+            let limit = if has_value { self.calls.node.limits().value_bytes_max } else { 0 };
+            let too_large = |actual| plain_http::too_large(has_value, actual, limit);
+            let value = body::take_within(body, false, limit, too_large, share).await?;
+            // The body may have taken a while to arrive, so the rights are checked again.
+            Ok((request, value, caller.rights()?))
+        };
+        let checked = {
+            let check = pin!(check);
+            by_deadline(deadline, FailureOutcome::NotApplied, check).await
+        };
+        let response = match checked {
+            Ok((request, value, rights)) => {
+                let admitted = Admitted { caller, rights, deadline, share: Arc::clone(share) };
+                request.run(value, &self.calls, &admitted, &parts.headers).await
+            }
+            Err(failure) => {
+                body::discard(body, &parts.headers, deadline).await;
+                self.calls.meters.refused(plain_http::call_path(&parts.method), &caller, &failure);
+                Err(failure)
+            }
+        };
+        response.unwrap_or_else(|failure| plain_http::refusal(&failure))
+    }
+
+    fn serves(&self, parts: &Parts) -> bool {
+        self.calls.config.serves_browsers || console::is_from_local_program(parts)
+    }
+
+    /// The caller of a request on the connection of `caller`.
+    async fn identify(&self, caller: &Caller, parts: &Parts, deadline: Instant) -> Result<Caller, Failure> {
+        if !self.serves(parts) {
+            return Err(Failure::not_applied(Code::Denied, "this port does not serve browsers"));
+        }
+        let call = || Call { request_id: String::new(), deadline, trace: None };
+        caller.of_request(call_path(&parts.uri), &parts.headers, call).await
+    }
+
     /// Passes a request to `connectrpc`.
     fn call_service(
         &self,
         request: Request<RequestBody>,
         limits: Limits,
-    ) -> impl Future<Output = Response<ConnectRpcBody>> + use<D> {
+    ) -> impl Future<Output = Response<ConnectRpcBody>> + use<D, N> {
         let headers = content_type(request.headers());
         let response = self.service.clone().with_limits(limits).call(request);
         response.map(move |Ok(response)| with_error_detail(response, &headers))
     }
 
     fn refuse(&self, parts: &Parts, caller: &Caller, failure: &Failure) -> Response<ConnectRpcBody> {
-        self.meters.refused(parts.uri.path(), caller, failure);
+        self.calls.meters.refused(parts.uri.path(), caller, failure);
         let mut response = status::error(failure).into_http_response(&parts.headers);
         encodings::add_accepted(&parts.headers, response.headers_mut());
         response
@@ -188,9 +222,7 @@ impl<D: Dispatcher> Gate<D> {
         };
         console::check_site(parts)?;
         let rights = caller.check(path, has_side_effects(&method))?;
-        if let Some(name) = encodings::compressed_by(&parts.headers) {
-            return unsupported(format!("compressed requests are not supported ({name})"));
-        }
+        check_encoding(parts)?;
         let framed = protocol.is_some_and(|protocol| protocol.is_streaming && !protocol.is_text_mode);
         if method.kind != MethodKind::BidiStreaming {
             let call_limit = method.limits.map(|limits| SizeLimit::exact(limits.max_message_size()));
@@ -208,7 +240,7 @@ impl<D: Dispatcher> Gate<D> {
     }
 }
 
-impl<D: Dispatcher> Handler for Gate<D> {
+impl<D: Dispatcher, N: ReadAndWrite> Handler for Gate<D, N> {
     type Body = ResponseBody;
     type Rejection = ConnectRpcBody;
 
@@ -232,6 +264,13 @@ impl<D: Dispatcher> Handler for Gate<D> {
     fn reject(&self, request: &HeaderMap, failure: &Failure) -> Response<ConnectRpcBody> {
         status_in_trailers(status::error(failure).into_http_response(request))
     }
+}
+
+fn check_encoding(parts: &Parts) -> Result<(), Failure> {
+    let refusal = |name| {
+        Failure::not_applied(Code::Unsupported, format!("compressed requests are not supported ({name})"))
+    };
+    encodings::compressed_by(&parts.headers).map(refusal).map_or(Ok(()), Err)
 }
 
 /// The path of the call: `SERVICE/METHOD`.

@@ -54,6 +54,10 @@ async fn commit<N: ReadAndWrite>(
         let reason = "needs at least one operation, and cannot have get, add or publish: use Txn";
         return Err(InvalidRequest::Number { field: "then", reason }.into());
     }
+    let (actual, limit) = ((conditions.len() + then.len()) as u64, OPERATIONS_MAX as u64);
+    if actual > limit {
+        return Err(InvalidRequest::TooLarge { field: "operations", actual, limit, unit: "items" }.into());
+    }
     let ordinary = calls.node.limits();
     let limits = RequestLimits { operations_max: OPERATIONS_MAX, ..ordinary.of_imports() };
     let txn =

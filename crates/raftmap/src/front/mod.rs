@@ -17,6 +17,7 @@
 //! | `access` | authenticates callers by certificate or token, and decides which calls they may make |
 //! | `authorize` | restricts a caller to the keys that it may read and write |
 //! | `gate` | reads a request's body within limits and deadline, and passes it to `unary` or `connectrpc` |
+//! | `plain_http` | translates `GET`, `PUT` and `DELETE` of a key to calls |
 //! | `unary` | runs calls with one request and one response |
 //! | `encoded`, `encodings` | limit the encoded size of requests, and refuse compressed ones |
 //! | `response_body` | holds the part of a response that is not sent yet |
@@ -39,6 +40,7 @@
 mod accept;
 mod access;
 mod admission;
+mod admitted;
 mod arrival;
 mod authorize;
 mod backup;
@@ -68,6 +70,7 @@ mod meters;
 mod other_protocols;
 mod own_api;
 mod pipeline;
+mod plain_http;
 mod response_body;
 mod scan;
 mod sending;

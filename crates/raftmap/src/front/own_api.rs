@@ -45,6 +45,6 @@ pub(super) fn gate<N: ReadAndWrite>(
     let console = v1::ConsoleServer::new(Overview::new(calls.clone(), node, history));
     let large_keys = v1::LargeKeysServer::new(calls.clone());
     let rare = Chain(large_keys, Chain(v1::ContentsServer::new(calls.clone()), standard));
-    let served = Chain(v1::MapServer::new(calls), Chain(cluster, Chain(console, rare)));
-    Gate::new(served, sizes, Arc::clone(config), Arc::clone(meters), Budget::new(config.held_bytes_max))
+    let served = Chain(v1::MapServer::new(calls.clone()), Chain(cluster, Chain(console, rare)));
+    Gate::new(served, calls.0, sizes, Budget::new(config.held_bytes_max))
 }

@@ -19,14 +19,14 @@ use super::directory::Directory;
 use super::http_server::{Entrance, Handler, HttpServer};
 use super::http_service::{HttpService, ServiceHandler};
 use super::meters::Meters;
-use super::own_api;
 use super::stall::Stall;
 use super::takeover::Duplex;
+use super::{own_api, plain_http};
 use crate::api::{Failure, ReadAndWrite};
 use crate::listen::OpenPort;
 
 /// How the paths of raftmap's calls start.
-const OWN_PREFIX: &str = "/raftmap.v1.";
+const OWN_PREFIXES: [&str; 2] = ["/raftmap.v1.", plain_http::PREFIX];
 
 /// The open listeners. Dropping it closes them.
 pub struct SharedPort(Vec<OpenPort>);
@@ -73,7 +73,8 @@ impl<A: Handler, B: Handler> Handler for ByPath<A, B> {
         stall: Arc<Stall>,
     ) -> impl Future<Output = Response<Self::Body>> + Send + 'static {
         // The other service refuses browsers.
-        if request.uri().path().starts_with(OWN_PREFIX) && !is_from_browser(request.headers()) {
+        let is_own = OWN_PREFIXES.iter().any(|prefix| request.uri().path().starts_with(prefix));
+        if is_own && !is_from_browser(request.headers()) {
             let response = Box::pin(Arc::clone(&self.own).handle(caller, request, stall));
             response.map(|response| response.map(Either::Left)).left_future()
         } else {

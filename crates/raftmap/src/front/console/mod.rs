@@ -135,6 +135,17 @@ pub(super) fn check_site(request: &Parts) -> Result<(), Failure> {
     Err(Failure::not_applied(Code::Denied, "requests from other websites are refused"))
 }
 
+/// Rejects requests of pages that [`check_site`] cannot judge: without TLS, browsers send only the header `origin`.
+///
+/// # Errors
+/// Fails if the request comes from such a page.
+pub(super) fn check_origin(request: &Parts) -> Result<(), Failure> {
+    if request.headers.contains_key(header::ORIGIN) && !request.headers.contains_key(&SEC_FETCH_SITE) {
+        return Err(Failure::not_applied(Code::Denied, "requests from other websites are refused"));
+    }
+    Ok(())
+}
+
 /// Whether a request names the site of a web page.
 pub fn is_from_browser(request: &HeaderMap) -> bool {
     request.contains_key(header::ORIGIN) || request.contains_key(&SEC_FETCH_SITE)
