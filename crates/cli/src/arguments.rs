@@ -5,6 +5,38 @@ use std::ffi::{OsStr, OsString};
 use clap::Command;
 use clap::error::ErrorKind;
 
+use crate::exit::Failure;
+
+/// Names that other stores have for commands, and what to type instead.
+const OTHER_NAMES: [(&[&str], &str); 6] = [
+    (&["set", "insert"], "put KEY VALUE"),
+    (&["ls", "list"], "scan [PREFIX]"),
+    (&["keys"], "scan --keys-only [PREFIX]"),
+    (&["delete", "remove", "rm"], "del KEY"),
+    (&["incr", "incrby"], "add KEY [AMOUNT]"),
+    (&["expire"], "extend KEY --ttl TIME"),
+];
+
+/// Fails with a hint if `name` is what another store calls a command. clap would suggest `get` for `set`.
+pub(crate) fn check_name(name: &OsStr) -> Result<(), Failure> {
+    match OTHER_NAMES.iter().find(|(names, _)| names.iter().any(|other| name.eq_ignore_ascii_case(other))) {
+        Some((_, own)) => {
+            Err(Failure::Usage(format!("there is no command `{}`: use `{own}`", name.display())))
+        }
+        None => Ok(()),
+    }
+}
+
+/// Makes `-1` a key or a value instead of an unknown option.
+pub(crate) fn with_negative_numbers(command: Command) -> Command {
+    let allow = |arg: clap::Arg| {
+        let mut names = arg.get_value_names().unwrap_or_default().iter();
+        let is_data = names.any(|name| matches!(name.as_str(), "KEY" | "VALUE" | "PREFIX"));
+        if is_data { arg.allow_negative_numbers(true) } else { arg }
+    };
+    command.mut_args(allow).mut_subcommands(with_negative_numbers)
+}
+
 /// Moves options from before a command's name to after it, where they are defined: `--insecure get key` becomes
 /// `get --insecure key`. `arguments` does not include the name of the program.
 pub(crate) fn options_last(

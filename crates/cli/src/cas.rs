@@ -3,19 +3,20 @@
 use std::ffi::OsString;
 
 use clap::Args;
-use raftmap_client::{Entry, Expected, Swap};
+use raftmap_client::{Entry, Expected, Operation};
 use serde_json::json;
 
 use super::encoding::Encoding;
 use super::exit::{self, Failure};
 use super::output;
-use super::put::ValueArgs;
+use super::put::{ValueArgs, naming_value_limit};
 use super::request::{Connection, Request};
+use super::ttl::TtlArgs;
 
 const EXAMPLES: &str = "\
 Examples:
   Create a key only if it does not exist:
-    raftmap cas leader me --absent
+    raftmap cas leader me --absent --ttl 30s
   Change a key only if it has not changed since it was read:
     raftmap get counter --json          # value 41, revision 17
     raftmap cas counter 42 --revision 17
@@ -41,6 +42,9 @@ pub(crate) struct Cas {
 
     #[command(flatten)]
     encoding: Encoding,
+
+    #[command(flatten)]
+    ttl: TtlArgs,
 
     /// Print the result as JSON
     #[arg(long)]
@@ -90,25 +94,29 @@ impl Request for Cas {
         let key = self.encoding.decode("KEY", &self.key)?;
         let value = self.value.read(self.encoding, to)?;
         let expected = self.expected.expected(self.encoding)?;
-        match to.client().await?.compare_and_swap(key, expected, value).await? {
-            Swap::Done { revision } => {
-                let printed = match self.json {
-                    true => output::json(&json!({ "swapped": true, "revision": revision })),
-                    false => output::line(&format!("revision {revision}")),
-                };
-                printed.map_err(Failure::after_a_write)
-            }
-            Swap::Refused { current } => {
-                if current.is_none() {
-                    to.note_if_named_map_is_empty().await?;
-                }
-                if self.json {
-                    let current = self.encoding.entry_or_null(current.as_ref());
-                    output::json(&json!({ "swapped": false, "current": current }))?;
-                }
-                Err(Failure::NotAsExpected(refusal(current.as_ref())))
-            }
+        let (client, bytes) = (to.client().await?, value.len());
+        let put = match self.ttl.get() {
+            Some(ttl) => Operation::put_with_ttl(key.clone(), value, ttl),
+            None => Operation::put(key.clone(), value),
+        };
+        let txn = client.txn().when(key.clone(), expected).then(put).otherwise(Operation::get(key));
+        let answer = naming_value_limit(client, bytes, txn.await).await?;
+        if answer.succeeded {
+            let printed = match self.json {
+                true => output::json(&json!({ "swapped": true, "revision": answer.revision })),
+                false => output::line(&format!("revision {}", answer.revision)),
+            };
+            return printed.map_err(Failure::after_a_write);
         }
+        let current = answer.results.into_iter().next().and_then(|result| result.entry);
+        if current.is_none() {
+            to.note_if_named_map_is_empty().await?;
+        }
+        if self.json {
+            let current = self.encoding.entry_or_null(current.as_ref());
+            output::json(&json!({ "swapped": false, "current": current }))?;
+        }
+        Err(Failure::NotAsExpected(refusal(current.as_ref())))
     }
 }
 

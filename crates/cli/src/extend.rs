@@ -1,7 +1,6 @@
 //! `raftmap extend`.
 
 use std::ffi::OsString;
-use std::time::Duration;
 
 use clap::Args;
 use raftmap_client::{Entry, Expected, Operation};
@@ -11,12 +10,13 @@ use super::encoding::Encoding;
 use super::exit::{self, Failure};
 use super::output;
 use super::request::{Connection, Request};
+use super::ttl::TtlArgs;
 
 const EXAMPLES: &str = "\
 Examples:
   Renew a lock for a minute, if it is still ours:
-    raftmap put lock me --ttl-ms 60000          # revision 17
-    raftmap extend lock --ttl-ms 60000 --revision 17
+    raftmap put lock me --ttl 1m          # revision 17
+    raftmap extend lock --ttl 1m --revision 17
   Keep a key for good:
     raftmap extend draft";
 
@@ -30,9 +30,8 @@ pub(crate) struct Extend {
     #[arg(value_name = "KEY")]
     key: OsString,
 
-    /// Time from now after which the key expires, in milliseconds [default: never]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
-    ttl_ms: Option<u64>,
+    #[command(flatten)]
+    ttl: TtlArgs,
 
     /// Only if the key was last set at this revision
     #[arg(long, value_name = "REVISION", value_parser = clap::value_parser!(u64).range(1..))]
@@ -52,8 +51,8 @@ impl Request for Extend {
     async fn send(self, to: &Connection) -> Result<(), Failure> {
         let key = self.encoding.decode("KEY", &self.key)?;
         let expected = self.revision.map_or(Expected::Present, Expected::Revision);
-        let extend = match self.ttl_ms {
-            Some(ttl_ms) => Operation::extend(key.clone(), Duration::from_millis(ttl_ms)),
+        let extend = match self.ttl.get() {
+            Some(ttl) => Operation::extend(key.clone(), ttl),
             None => Operation::persist(key.clone()),
         };
         let txn = to.client().await?.txn().when(key.clone(), expected).then(extend);

@@ -2,11 +2,13 @@
 //!
 //! | module | contents |
 //! |---|---|
+//! | `allocator` | the memory allocator |
 //! | `arguments` | the order of arguments, and errors about them |
 //! | `exit` | exit codes and error messages |
 //! | `connect` | options for the connection to a cluster |
 //! | `settings` | settings of a server from options, environment and file |
 //! | `encoding` | keys and values in arguments and output |
+//! | `ttl` | options for the expiry of a key |
 //! | `text` | text from files and pipes, with size limits |
 //! | `output` | standard output |
 //! | `explain`, `summary` | the state of servers, and what they store, in words |
@@ -28,6 +30,7 @@ macro_rules! note {
 }
 
 mod add;
+mod allocator;
 mod arguments;
 mod backup;
 mod backup_file;
@@ -75,6 +78,7 @@ mod summary;
 mod text;
 mod token;
 mod top;
+mod ttl;
 mod watch;
 
 use std::ffi::OsString;
@@ -155,11 +159,8 @@ enum Command {
     Man(completions::ManPages),
 }
 
-/// Memory is often freed on another thread than the one that allocated it. glibc's allocator takes a lock for that.
-#[global_allocator]
-static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
-
 fn main() -> ExitCode {
+    allocator::adapt_to_memory();
     // Must precede any use of TLS. It fails only if a provider is already installed, which is harmless.
     let _installed = rustls::crypto::aws_lc_rs::default_provider().install_default();
     // `raftmap lock` starts this program again, as a watchdog for the command that it runs.
@@ -177,7 +178,8 @@ fn definition() -> clap::Command {
     fn ignoring_case(command: clap::Command) -> clap::Command {
         command.mut_args(settings::ignoring_case).mut_subcommands(ignoring_case)
     }
-    ignoring_case(Arguments::command()).mut_subcommand("serve", settings::with_variables)
+    arguments::with_negative_numbers(ignoring_case(Arguments::command()))
+        .mut_subcommand("serve", settings::with_variables)
 }
 
 /// Parses the arguments of this process. Exits if they ask for help or are invalid.
@@ -189,6 +191,7 @@ fn arguments() -> Result<Arguments, Failure> {
     let mut given = std::env::args_os();
     let program = given.next();
     let given: Vec<OsString> = program.into_iter().chain(arguments::options_last(&command, given)).collect();
+    given.get(1).map_or(Ok(()), |name| arguments::check_name(name))?;
     if let Some(file) = settings::file_of(&command, &given) {
         let mut read = Ok(());
         command = command.mut_subcommand("serve", |serve| {

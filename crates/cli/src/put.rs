@@ -4,16 +4,19 @@ use std::ffi::OsString;
 use std::fs;
 use std::io::{self, Read};
 use std::path::PathBuf;
-use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use raftmap_client::{Cause, Client, Error};
+use raftmap_state::validate::InvalidRequest;
 use serde_json::{Map, json};
 
 use super::encoding::Encoding;
 use super::exit::{self, Failure};
+use super::import::features::Limits;
 use super::output;
 use super::request::{Connection, Request};
+use super::ttl::TtlArgs;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -22,7 +25,7 @@ Examples:
     raftmap put photo --file photo.jpg
     date | raftmap put now -
   A key that expires after a minute:
-    raftmap put lock me --ttl-ms 60000
+    raftmap put lock me --ttl 1m
   A binary key and value:
     raftmap put --hex 00ff01 cafe";
 
@@ -45,9 +48,8 @@ pub(crate) struct Put {
     #[command(flatten)]
     encoding: Encoding,
 
-    /// Time after which the key expires, in milliseconds [default: never]
-    #[arg(long, value_name = "MS", value_parser = clap::value_parser!(u64).range(1..))]
-    ttl_ms: Option<u64>,
+    #[command(flatten)]
+    ttl: TtlArgs,
 
     /// Print the revision and the previous entry as JSON
     #[arg(long)]
@@ -79,7 +81,7 @@ impl ValueArgs {
             read.map_err(|error| Failure::Failed(format!("cannot read {name}: {error}")))?;
             if bytes.len() as u64 > VALUE_BYTES_MAX {
                 return Err(Failure::Usage(format!(
-                    "{name}: too large: a value has at most {VALUE_BYTES_MAX} bytes"
+                    "{name}: the value has more than {VALUE_BYTES_MAX} bytes, which is above the limit (--value-bytes-max)"
                 )));
             }
             Ok(Bytes::from(bytes))
@@ -100,17 +102,39 @@ impl ValueArgs {
     }
 }
 
+/// A server refuses a very large request before it has seen the value of `bytes` in it. Raising the limit that it names
+/// would not help.
+pub(crate) async fn naming_value_limit<T>(
+    client: &Client,
+    bytes: usize,
+    result: Result<T, Error>,
+) -> Result<T, Error> {
+    if let Err(Error::NotApplied(cause)) = &result
+        && cause.field == "request"
+        && let Ok(Limits { value_bytes_max, .. }) = Limits::of(client).await
+        && bytes > value_bytes_max
+    {
+        let (actual, limit) = (bytes as u64, value_bytes_max as u64);
+        let too_large = InvalidRequest::TooLarge { field: "value", actual, limit, unit: "bytes" };
+        let (reason, field) = (raftmap::api::Failure::from(too_large).reason, "value".to_owned());
+        return Err(Error::NotApplied(Box::new(Cause { reason, field, limit, ..Cause::clone(cause) })));
+    }
+    result
+}
+
 impl Request for Put {
     const WRITES: bool = true;
 
     async fn send(self, to: &Connection) -> Result<(), Failure> {
         let key = self.encoding.decode("KEY", &self.key)?;
         let value = self.value.read(self.encoding, to)?;
-        let mut put = to.client().await?.put(key, value);
-        if let Some(ttl_ms) = self.ttl_ms {
-            put = put.ttl(Duration::from_millis(ttl_ms));
+        let (client, bytes) = (to.client().await?, value.len());
+        let mut put = client.put(key, value);
+        if let Some(ttl) = self.ttl.get() {
+            put = put.ttl(ttl);
         }
-        let written = if self.json { put.return_previous().await } else { put.await }?;
+        let written = if self.json { put.return_previous().await } else { put.await };
+        let written = naming_value_limit(client, bytes, written).await?;
         if !self.json {
             let text = format!("revision {}", written.revision);
             return output::line(&text).map_err(Failure::after_a_write);

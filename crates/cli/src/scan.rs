@@ -57,8 +57,12 @@ pub(crate) struct Scan {
 #[derive(Args)]
 pub(crate) struct RangeArgs {
     /// Only keys that start with this
-    #[arg(value_name = "PREFIX", conflicts_with_all = ["start", "end"])]
+    #[arg(value_name = "PREFIX", group = "any_prefix", conflicts_with_all = ["start", "end"])]
     prefix: Option<OsString>,
+
+    /// The same as PREFIX
+    #[arg(long = "prefix", value_name = "PREFIX", group = "any_prefix", conflicts_with_all = ["start", "end"])]
+    prefix_option: Option<OsString>,
 
     /// Start key, inclusive
     #[arg(long, value_name = "KEY")]
@@ -83,7 +87,7 @@ impl RangeArgs {
             argument.as_deref().map(|key| encoding.decode(what, key)).transpose()
         };
         Ok(Range {
-            prefix: key("PREFIX", &self.prefix)?,
+            prefix: key("PREFIX", &self.prefix)?.or(key("--prefix", &self.prefix_option)?),
             start: key("--start", &self.start)?.unwrap_or_default(),
             end: key("--end", &self.end)?.unwrap_or_default(),
         })

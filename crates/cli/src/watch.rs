@@ -47,7 +47,7 @@ pub(crate) struct Watch {
     range: RangeArgs,
 
     /// Watch only the key PREFIX itself, and not those that start with it
-    #[arg(long, requires = "prefix")]
+    #[arg(long, requires = "any_prefix")]
     exact: bool,
 
     /// Leave out the entries that are there already

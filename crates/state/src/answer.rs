@@ -234,7 +234,7 @@ pub enum Refusal {
     SessionIdTaken,
     /// Failure code TOO_LARGE, with the limit.
     #[error(
-        "the response would exceed the limit of {limit} bytes; nothing was applied. Use fewer keys, or a plain put or \
+        "the response would exceed the limit of {limit} bytes (--answer-bytes-max); nothing was applied. Use fewer keys, or a plain put or \
          delete, which returns no value"
     )]
     AnswerTooLarge {

@@ -47,7 +47,7 @@ pub struct Reader<E> {
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// Failure code TOO_LARGE.
-    #[error("the response would exceed the limit of {limit} bytes; request fewer keys")]
+    #[error("the response would exceed the limit of {limit} bytes (--answer-bytes-max); request fewer keys")]
     AnswerTooLarge {
         /// The maximum size of the response, counted as in [`crate::limits`].
         limit: u64,

@@ -1,6 +1,7 @@
 //! `raftmap export`.
 
 mod etcd;
+pub(crate) mod marks;
 mod progress;
 
 use std::path::{Path, PathBuf};
@@ -49,6 +50,9 @@ Examples:
 /// cannot contain binary data without --base64. If an entry has that, the export starts again with JSON lines, or exits with code 2 if
 /// --format is set.
 ///
+/// In CSV, a cell that a spreadsheet would run as a formula gets an apostrophe in front, and the column `marked` names it. `raftmap import`
+/// removes that again.
+///
 /// A Redis hash of up to 1 MiB without expiring fields is one entry. Other hashes, streams, and other collections above 128 elements or 8 KiB need JSON
 /// lines: their entry is followed by lines with `elements_base64` and no key.
 ///
@@ -71,7 +75,7 @@ pub(crate) struct Export {
         long,
         value_name = "ADDRESS",
         requires = "out",
-        conflicts_with_all = ["prefix", "start", "end", "format", "hex", "base64"],
+        conflicts_with_all = ["any_prefix", "start", "end", "format", "unmarked", "hex", "base64"],
         conflicts_with_all = CLUSTER_OPTIONS
     )]
     for_etcd: Option<String>,
@@ -87,6 +91,10 @@ pub(crate) struct Export {
     /// Format of the lines [default: jsonl on standard output and for .jsonl, .ndjson and .json files, csv for .csv files, else tsv]
     #[arg(long, value_name = "FORMAT")]
     format: Option<OutputFormat>,
+
+    /// In CSV, leave cells as they are even if a spreadsheet would run them as formulas
+    #[arg(long)]
+    unmarked: bool,
 
     #[command(flatten)]
     encoding: Encoding,
@@ -120,6 +128,8 @@ enum Unsupported {
     Entry(String),
     /// An expiry time, for which the table has no column yet.
     Expiry,
+    /// A cell like a formula, for whose mark the table has no column yet.
+    Formula,
 }
 
 /// Why an attempt ended.
@@ -148,12 +158,20 @@ impl Export {
             let message = "--hex and --base64 require --format jsonl or csv";
             return Err(Failure::Usage(message.to_owned()));
         }
+        if self.unmarked && format != OutputFormat::Csv {
+            return Err(Failure::Usage("--unmarked requires --format csv, or a .csv file".to_owned()));
+        }
         let range = self.range.range(self.encoding)?;
-        let mut lines = Lines { format, encoding: self.encoding, has_expiry: false };
+        let marks = if self.unmarked || format != OutputFormat::Csv { Marks::Never } else { Marks::NotYet };
+        let mut lines = Lines { format, encoding: self.encoding, has_expiry: false, marks };
         let began = Instant::now();
         let mut sink = Sink::create(self.out.as_deref(), self.force)?;
         let (written, maps) = self.connect.block_on(async {
             let client = self.connect.client().await?;
+            // The first line names the columns, and a pipe cannot start again.
+            if marks == Marks::NotYet && !sink.restart()? && has_formula(&client, &range, self.encoding).await? {
+                lines.marks = Marks::InColumn;
+            }
             let mut attempt = 1;
             loop {
                 match export_range(&client, &range, lines, &mut sink).await {
@@ -165,6 +183,10 @@ impl Export {
                     Err(Stop::Unsupported(Unsupported::Expiry)) => {
                         let message = "some keys have an expiry time: write to a file with --out, or use --format jsonl";
                         return Err(Failure::Usage(message.to_owned()));
+                    }
+                    Err(Stop::Unsupported(Unsupported::Formula)) if sink.restart()? => lines.marks = Marks::InColumn,
+                    Err(Stop::Unsupported(Unsupported::Formula)) => {
+                        return Err(sink.interrupted("export", attempt, "a text like a formula was stored meanwhile"));
                     }
                     Err(Stop::Unsupported(Unsupported::Entry(reason)))
                         if self.format.is_none() && sink.restart()? =>
@@ -183,6 +205,11 @@ impl Export {
                 }
             }
         })?;
+        if lines.marks == Marks::InColumn && lines.format == OutputFormat::Csv {
+            note!(
+                "raftmap: cells that a spreadsheet would run as formulas begin with '; --unmarked leaves them as they are"
+            );
+        }
         let is_file = sink.is_file();
         sink.finish()?;
         let map = self.connect.map()?;
@@ -278,6 +305,18 @@ async fn export_range(
     Ok(written)
 }
 
+/// Whether a table of this range has a cell that needs a mark.
+async fn has_formula(client: &Client, range: &Range, encoding: Encoding) -> Result<bool, Failure> {
+    let mut pages = range.scan(client).await.map_err(Failure::of_read)?;
+    while let Some(page) = pages.next_page().await.map_err(Failure::of_read)? {
+        let mut cells = page.entries.iter().flat_map(|entry| [&entry.key, &entry.value]);
+        if cells.any(|cell| str::from_utf8(&encoding.encode(cell)).is_ok_and(marks::is_formula)) {
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
 /// The format of the output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum OutputFormat {
@@ -307,6 +346,15 @@ struct Lines {
     encoding: Encoding,
     /// Whether a table has a column for expiry times.
     has_expiry: bool,
+    marks: Marks,
+}
+
+/// Whether a table has [`marks`].
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Marks {
+    Never,
+    NotYet,
+    InColumn,
 }
 
 impl Lines {
@@ -314,7 +362,9 @@ impl Lines {
     fn header(self) -> Option<String> {
         let name = |name| self.encoding.name(name);
         let expiry = if self.has_expiry { ",expires_at_ms" } else { "" };
-        (self.format == OutputFormat::Csv).then(|| format!("{},{}{expiry}\n", name("key"), name("value")))
+        let marks = if self.marks == Marks::InColumn { format!(",{}", marks::COLUMN) } else { String::new() };
+        (self.format == OutputFormat::Csv)
+            .then(|| format!("{},{}{expiry}{marks}\n", name("key"), name("value")))
     }
 
     /// Appends an entry's line to `line`. The first line of a file must not look like a byte-order mark or UTF-16.
@@ -344,19 +394,29 @@ impl Lines {
                 if entry.expires_at_ms.is_some() && !self.has_expiry {
                     return Err(Unsupported::Expiry);
                 }
-                for (index, cell) in [&entry.key, &entry.value].into_iter().enumerate() {
-                    if index > 0 {
+                let mut marked = Vec::new();
+                for (name, cell) in [("key", &entry.key), ("value", &entry.value)] {
+                    if name == "value" {
                         line.push(b',');
                     }
                     let cell = self.encoding.encode(cell);
-                    if std::str::from_utf8(&cell).is_err() {
-                        return Err(cannot("it is not text", "CSV without --base64"));
+                    let text = str::from_utf8(&cell)
+                        .map_err(|_| cannot("it is not text", "CSV without --base64"))?;
+                    match self.marks {
+                        Marks::NotYet if marks::is_formula(text) => return Err(Unsupported::Formula),
+                        Marks::InColumn if marks::is_formula(text) => {
+                            marked.push(name);
+                            write_cell(format!("{}{text}", marks::MARK).as_bytes(), line);
+                        }
+                        _ => write_cell(&cell, line),
                     }
-                    write_cell(&cell, line);
                 }
                 if self.has_expiry {
                     line.push(b',');
                     line.extend(entry.expires_at_ms.iter().flat_map(|at| at.to_string().into_bytes()));
+                }
+                if self.marks == Marks::InColumn {
+                    line.extend(format!(",{}", marked.join(" ")).bytes());
                 }
             }
             OutputFormat::Jsonl => {
@@ -422,7 +482,7 @@ mod tests {
 
     fn line(format: OutputFormat, entry: &Entry) -> Result<Vec<u8>, Unsupported> {
         let mut line = Vec::new();
-        let lines = Lines { format, encoding: Encoding::default(), has_expiry: true };
+        let lines = Lines { format, encoding: Encoding::default(), has_expiry: true, marks: Marks::NotYet };
         lines.write(entry, true, &mut line).map(|()| line)
     }
 

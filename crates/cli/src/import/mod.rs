@@ -24,6 +24,7 @@ pub(crate) mod progress;
 mod redis_copy;
 mod redis_values;
 mod running_redis;
+mod sizes;
 mod source;
 mod tabs;
 
@@ -48,6 +49,7 @@ use self::left_out::LeftOut;
 use self::lines::{Format, Line, LineError, Lines};
 use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
 use self::redis_copy::{Databases, RedisCopy};
+use self::sizes::Largest;
 use self::source::Source;
 use super::connect::{ConnectArgs, block_on_all_cores};
 use super::exit::{self, Failure};
@@ -77,7 +79,8 @@ Examples:
 
 /// Import the entries of a file
 ///
-/// If several lines have the same key, the last one wins. All lines are checked before anything is written.
+/// If several lines have the same key, the last one wins. The form of all lines, and the size of their keys and values, are checked
+/// before anything is written; permissions and the elements of Redis collections are not.
 ///
 /// An import that fails may have written some lines, unless the exit code is 1. Run it again to continue: afterwards the map has exactly the
 /// entries of the file, for all keys in it. FILE.progress records the progress, a hash of the file and the cluster. If the file or the
@@ -229,9 +232,10 @@ impl Import {
     fn import(&self, source: Source, total: &mut Counts) -> Result<(), Failure> {
         let (map, Source { mut file, format, database }) = (source.map(), source);
         let (mut content, mut needed) = (Hashed::new(&file), (0, 0));
-        let (mut timers, mut has_large_parts) = (Vec::new(), false);
+        let (mut timers, mut has_large_parts, mut largest) = (Vec::new(), false, Largest::default());
         let lines = Lines::new(&mut content, format).inspect(|line| {
             timers.extend(line.iter().filter(|line| is_timer(&line.key)).cloned());
+            line.iter().for_each(|line| largest.add(line));
             has_large_parts |= line.as_ref().is_ok_and(has_large_part);
             let level = line
                 .as_ref()
@@ -251,6 +255,9 @@ impl Import {
             // Asking can take seconds during an upgrade.
             let features =
                 if has_large_parts { Features::of(&client).await? } else { Features { level: LEVEL_FIRST } };
+            if largest.refusal(&client, features).await.is_some() {
+                self.check_last_lines(&client, features, &file, format, &last_lines).await?;
+            }
             let mut progress = self.progress(&ImportIdentity::new(content, format, &members), database)?;
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;
@@ -277,6 +284,22 @@ impl Import {
         total.done += counts.done;
         total.expired += counts.expired;
         Ok(())
+    }
+
+    /// Fails if a line is too large that no later one replaces.
+    async fn check_last_lines(
+        &self,
+        client: &Client,
+        features: Features,
+        mut file: &File,
+        format: Format,
+        last_lines: &LastLines,
+    ) -> Result<(), Failure> {
+        let (mut check, mut largest) = (last_lines.check(), Largest::default());
+        let lines = Lines::new(Hashed::new(file), format).filter(is_of_user);
+        lines.filter(|line| check.is_last(line)).flatten().for_each(|line| largest.add(&line));
+        file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
+        largest.refusal(client, features).await.map_or(Ok(()), Err)
     }
 
     fn path(&self) -> &Path {

@@ -65,7 +65,11 @@ pub(crate) struct Lock {
     #[arg(long, value_name = "MS")]
     wait_ms: Option<u64>,
 
-    /// After how long others can take the lock if this machine fails, in milliseconds
+    /// After how long others can take the lock if this machine fails, such as 30s or 5m [default: 15s]
+    #[arg(long, value_name = "TIME", value_parser = parse_ttl, conflicts_with = "ttl_ms")]
+    ttl: Option<Duration>,
+
+    /// The same, in milliseconds
     #[arg(long, value_name = "MS", default_value_t = 15_000, value_parser = clap::value_parser!(u64).range(1000..))]
     ttl_ms: u64,
 
@@ -99,7 +103,15 @@ struct Outcome {
     is_lost: bool,
 }
 
+fn parse_ttl(text: &str) -> Result<Duration, &'static str> {
+    Some(raftmap::text::parse_ttl(text)?).filter(|ttl| ttl.as_secs() > 0).ok_or("it must be at least 1s")
+}
+
 impl Lock {
+    fn ttl(&self) -> Duration {
+        self.ttl.unwrap_or(Duration::from_millis(self.ttl_ms))
+    }
+
     pub(crate) fn run(self) -> Result<(), Failure> {
         let outcome = signals::block().map_err(failed_to_start).and_then(|blocked| self.run_locked(blocked));
         let code = match &outcome {
@@ -149,7 +161,7 @@ impl Lock {
             Some(value) => self.encoding.decode("--value", value)?,
             None => default_lock_value().into(),
         };
-        let request = client.lock(key.clone()).ttl(Duration::from_millis(self.ttl_ms)).value(value);
+        let request = client.lock(key.clone()).ttl(self.ttl()).value(value);
         let lock = tokio::select! {
             biased;
             lock = self.take(request) => lock?,
@@ -200,7 +212,7 @@ impl Lock {
     async fn run_command(&self, lock: &HeldLock, signals: &mut Signals) -> Result<Outcome, Failure> {
         let failed =
             |error: io::Error| Failure::Failed(format!("cannot run {}: {error}", self.command[0].display()));
-        let ttl = Duration::from_millis(self.ttl_ms);
+        let ttl = self.ttl();
         let kill_in = || lock.expires().left().saturating_sub(ttl / KILL_MARGIN_FRACTION);
         // Start the guard first, so that the command runs unguarded as briefly as possible.
         let mut guard = Guard::start().map_err(failed_to_start)?;

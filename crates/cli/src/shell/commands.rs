@@ -8,7 +8,7 @@ use raftmap_client::Client;
 use tokio::runtime::Runtime;
 
 use crate::add::Add;
-use crate::arguments::{error_text, options_last};
+use crate::arguments::{check_name, error_text, options_last, with_negative_numbers};
 use crate::cas::Cas;
 use crate::connect::ConnectArgs;
 use crate::count::Count;
@@ -84,7 +84,7 @@ impl Commands {
 
     /// The definition of all shell commands.
     pub(super) fn definition() -> clap::Command {
-        Line::command()
+        with_negative_numbers(Line::command())
     }
 
     /// Runs a line until it completes or is interrupted.
@@ -142,6 +142,7 @@ fn parse(line: &[u8]) -> Result<Option<Command>, Failure> {
     if words.is_empty() {
         return Ok(None);
     }
+    check_name(&words[0])?;
     let mut definition = Commands::definition();
     let parsed = definition
         .clone()

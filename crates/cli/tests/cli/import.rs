@@ -115,8 +115,10 @@ fn a_rejected_line_is_reported_with_its_number() {
     let one = OneServer::start_with(&["--value-bytes-max", "10"]);
     let file = one.file("prices.tsv", "apple\t3\npear\t12345678901\nplum\t4\n");
     let error = run(one.command(["import"]).arg(&file)).failure(2);
-    assert!(error.contains("line 2: not applied") && error.contains("TOO_LARGE"), "{error}");
-    assert!(error.contains("run the import again"), "{error}");
+    assert!(
+        error.contains("line 2: the value has 11 bytes") && error.contains("Nothing was written"),
+        "{error}"
+    );
 }
 
 /// "Not applied" refers to the rejected line, not to those before it.

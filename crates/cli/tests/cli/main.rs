@@ -2,6 +2,7 @@
 #![expect(clippy::unwrap_used, reason = "a test")]
 
 mod advice;
+mod agreement;
 mod as_etcd;
 mod backup;
 mod clocks;

@@ -49,6 +49,31 @@ fn peak_mib(world: &mut World, id: NodeId) -> u64 {
     kib.unwrap().parse::<u64>().unwrap() >> 10
 }
 
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs root"]
+async fn only_a_server_with_little_memory_makes_its_allocator_return_memory_at_once() {
+    let mut world = World::create_with(1, |_| {}).await;
+    let (id, meminfo) = (world.ids()[0], world.path("meminfo"));
+    for (mib, is_frugal) in [(512, true), (1024, false)] {
+        std::fs::write(&meminfo, format!("MemTotal: {} kB\n", mib << 10)).unwrap();
+        let with_memory = |command: &mut std::process::Command| {
+            let mut wrapped = std::process::Command::new("unshare");
+            wrapped
+                .args(["--mount", "sh", "-c", r#"mount --bind "$0" /proc/meminfo && exec "$@""#])
+                .arg(&meminfo);
+            wrapped.arg(command.get_program()).args(command.get_args());
+            *command = wrapped;
+        };
+        world.spawn(id, with_memory).unwrap();
+        world.wait_ready(id).await.unwrap();
+        let status = std::fs::read_to_string(format!("/proc/{}/status", world.pid(id).unwrap())).unwrap();
+        let variables = std::fs::read_to_string(format!("/proc/{}/environ", world.pid(id).unwrap())).unwrap();
+        assert_eq!(variables.contains("MIMALLOC_PURGE_DELAY=0"), is_frugal);
+        assert!(!is_frugal || status.contains("THP_enabled:\t0"), "{status}");
+        world.stop(id).await.unwrap();
+    }
+}
+
 /// It receives entries faster than it applies them.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: large sizes"]

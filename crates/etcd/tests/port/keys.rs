@@ -90,7 +90,10 @@ async fn invalid_requests_change_nothing() {
         (vec![set("a"), set("")], "etcdserver: key is not provided"),
         (["a", "b", "c", "d", "e"].map(set).into(), "etcdserver: too many operations in txn request"),
         (vec![Request::RequestRange(prefix("k/")); 5], "etcdserver: too many operations in txn request"),
-        (vec![set("a"), set(&long)], "raftmap: key has 5000 bytes, but the limit is 4096"),
+        (
+            vec![set("a"), set(&long)],
+            "raftmap: the key has 5000 bytes, but the limit is 4096 (--key-bytes-max)",
+        ),
         (
             vec![set("a"), Request::RequestPut(PutRequest { lease: 7, ..put("b", "") })],
             "etcdserver: requested lease not found",

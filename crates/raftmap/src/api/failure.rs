@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raftmap_replica::Reason;
 use raftmap_state::Refusal;
-use raftmap_state::validate::InvalidRequest;
+use raftmap_state::validate::{InvalidRequest, VALUE_BYTES_CEILING};
 
 /// Delay before a client tries again to open a session if all sessions are in use.
 const SESSIONS_RETRY_AFTER: Duration = Duration::from_secs(1);
@@ -85,9 +85,30 @@ impl From<InvalidRequest> for Failure {
         Self {
             field: Some(invalid.field()),
             limit: invalid.limit(),
-            ..Self::not_applied(invalid.code(), invalid.to_string())
+            ..Self::not_applied(invalid.code(), reason_of(&invalid))
         }
     }
+}
+
+/// A limit that a setting controls has the same message in every call and field.
+fn reason_of(invalid: &InvalidRequest) -> String {
+    let &InvalidRequest::TooLarge { field, actual, limit, unit } = invalid else {
+        return invalid.to_string();
+    };
+    let (subject, setting) = match (field.rsplit('.').next().unwrap_or_default(), unit) {
+        // No setting goes beyond this.
+        _ if limit >= VALUE_BYTES_CEILING as u64 && unit == "bytes" => return invalid.to_string(),
+        (_, "keys and operations") => ("request", "--operations-max"),
+        ("request", _) => ("request", "--request-bytes-max; in place of etcd, --max-request-bytes"),
+        ("value", _) => ("value", "--value-bytes-max"),
+        ("key" | "keys" | "delete" | "get" | "to", "bytes") => ("key", "--key-bytes-max"),
+        // A bound can be one byte longer: right after the longest key.
+        ("start" | "end", _) => {
+            return reason_of(&InvalidRequest::TooLarge { field: "key", actual, limit: limit - 1, unit });
+        }
+        _ => return invalid.to_string(),
+    };
+    format!("the {subject} has {actual} {unit}, but the limit is {limit} ({setting})")
 }
 
 /// A refused entry changes no key, so this attempt was not applied. Earlier attempts with the same session tag may have

@@ -187,9 +187,9 @@ impl Draft {
     pub(crate) fn check_key(&self, key: &[u8]) -> Result<(), Refusal> {
         match (key.len(), self.map_limits.key_bytes_max) {
             (0, _) => Err(Refusal::new("ERR the key is empty")),
-            (bytes, limit) if bytes > limit => {
-                Err(Refusal(format!("ERR the key has {bytes} bytes, but the limit is {limit}").into()))
-            }
+            (bytes, limit) if bytes > limit => Err(Refusal(
+                format!("ERR the key has {bytes} bytes, but the limit is {limit} (--key-bytes-max)").into(),
+            )),
             _ => Ok(()),
         }
     }

@@ -7,6 +7,7 @@ use raftmap::text;
 use serde_json::{Map, Value};
 
 use super::error::{ForeignError, NOT_UTF8};
+use crate::export::marks;
 use crate::import::numbered_lines::NumberedLines;
 use crate::text::read_line;
 
@@ -120,7 +121,12 @@ impl Table {
             };
         }
         let mut object = Map::new();
-        for (name, field) in self.columns.iter().zip(row) {
+        let cells = || self.columns.iter().zip(row);
+        let marked = cells().find(|(name, _)| *name == marks::COLUMN).map_or("", |(_, marked)| marked);
+        if !marked.split_whitespace().all(|word| matches!(&*word.to_lowercase(), "key" | "value")) {
+            return invalid("the column marked must have key, value, both or nothing");
+        }
+        for (name, field) in cells().filter(|(name, _)| *name != marks::COLUMN) {
             if name.is_empty() {
                 if !field.trim().is_empty() {
                     return invalid("a field in a column without a name");
@@ -133,7 +139,7 @@ impl Table {
                 ("expires_at_ms", Err(_)) => {
                     return invalid("expires_at_ms must be a time in milliseconds since 1970");
                 }
-                _ => field.into(),
+                _ => marks::unmarked(name, field, marked).into(),
             };
             object.insert(name.clone(), value);
         }
@@ -188,7 +194,8 @@ fn header(number: u64, line: &[u8]) -> Result<(u8, Vec<String>), ForeignError> {
     let separator = *SEPARATORS.iter().find(|separator| line.contains(separator)).unwrap_or(&b',');
     let columns: Vec<String> =
         cells(line, separator)?.iter().map(|name| name.trim().to_lowercase()).collect();
-    if let Some(other) = columns.iter().find(|name| !name.is_empty() && !COLUMNS.contains(&name.as_str())) {
+    let is_known = |name: &str| name.is_empty() || name == marks::COLUMN || COLUMNS.contains(&name);
+    if let Some(other) = columns.iter().find(|name| !is_known(name)) {
         return Err(ForeignError::Header(number, format!("it has {other:?}")));
     }
     let is_repeated = |(index, name): &(usize, &String)| !name.is_empty() && columns[..*index].contains(name);

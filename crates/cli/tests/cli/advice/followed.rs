@@ -18,6 +18,7 @@ under_both_commands!(
     a_longer_log_spares_a_snapshot,
     a_backup_gets_more_time,
     an_import_gets_higher_limits,
+    a_request_gets_higher_limits,
     settings_that_limit_each_other_are_adjusted,
     a_port_in_use_is_changed,
 );
@@ -172,6 +173,16 @@ fn a_backup_gets_more_time(kind: Kind) {
     server.follow("--backup-minutes-max=120", include_str!("../../../../raftmap/src/front/backup.rs"));
     server.run("put key value").text();
     server.run("backup --out=backup").text();
+}
+
+fn a_request_gets_higher_limits(kind: Kind) {
+    let mut server = Server::start(kind, "--value-bytes-max=1 --operations-max=1 --answer-bytes-max=1000");
+    let put = format!("put key {}", "v".repeat(1000));
+    server.follow("--value-bytes-max=1000", &server.run(&put).failure(2));
+    server.run(&put).text();
+    server.follow("--operations-max=9", &server.run("cas key v --present").failure(2));
+    server.follow("--answer-bytes-max=9000", &server.run("cas key v --present").failure(2));
+    server.run("cas key v --present").text();
 }
 
 fn an_import_gets_higher_limits(kind: Kind) {

@@ -27,6 +27,7 @@ fn each_limit_is_raised() {
     };
     follow("--redis-write-keys-max=2", "MSET a 1 b 2");
     follow("--redis-write-bytes-max=200000", &format!("RPUSH l{}", format!(" {:01000}", 0).repeat(200)));
+    follow("--key-bytes-max=5000", &format!("SET {:05000} v", 0));
     follow("--redis-value-bytes-max=200000", "SETRANGE a 199999 x");
 }
 

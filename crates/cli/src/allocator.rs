@@ -1,0 +1,34 @@
+//! The memory allocator, and its settings for a server with little memory.
+
+use std::env;
+use std::os::unix::process::CommandExt;
+use std::path::Path;
+use std::process::Command;
+
+/// Memory is often freed on another thread than the one that allocated it. glibc's allocator takes a lock for that.
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
+/// Below this limit, memory matters more than speed.
+const AMPLE_BYTES: usize = 768 << 20;
+
+/// By default, the allocator uses huge pages, and keeps freed memory for a second. That is faster, but under load it holds
+/// about as much again as the server uses, and more the longer the load lasts.
+const FRUGAL: [(&str, &str); 2] = [("MIMALLOC_ALLOW_THP", "0"), ("MIMALLOC_PURGE_DELAY", "0")];
+
+/// If this is a server with little memory, replaces the process by one with the frugal settings that the user has not
+/// set otherwise. The allocator reads them before `main`, and changing them later would need unsafe code.
+///
+/// Call it before anything is read from a pipe.
+pub(crate) fn adapt_to_memory() {
+    let is_server = env::args_os().take(2).any(|word| Path::new(&word).ends_with("etcd") || word == "serve");
+    let missing: Vec<_> = FRUGAL.into_iter().filter(|(name, _)| env::var_os(name).is_none()).collect();
+    if !is_server || missing.is_empty() || raftmap::memory::limit_bytes() >= AMPLE_BYTES {
+        return;
+    }
+    let mut arguments = env::args_os();
+    if let (Ok(program), Some(name)) = (env::current_exe(), arguments.next()) {
+        // The server also works with the defaults.
+        let _failed = Command::new(program).arg0(name).args(arguments).envs(missing).exec();
+    }
+}
