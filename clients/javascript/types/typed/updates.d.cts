@@ -1,4 +1,4 @@
-export { pauseAfter };
+export { endsSeries };
 export { transact };
 export type CallOptions = import("../client.cjs").CallOptions;
 export type Entry = import("../data.cjs").Entry;
@@ -19,12 +19,11 @@ export type Source = {
  * @property {import("./key-turns.cjs").KeyTurns} turns
  */
 /**
- * How long to pause after a conflict. With 0, the call continues at once with the entries that its transaction returned.
+ * Whether a call pauses after this many conflicts. It makes 2 attempts in a row, then 3, then 4. An attempt that follows a conflict at
+ * once needs no read, so it beats new calls, and a longer series beats shorter ones.
  * @param {number} conflicts
- * @param {number} ageMs
- * @param {number} chance from 0 to 1
  */
-declare const pauseAfter: (conflicts: number, ageMs: number, chance: number) => number;
+declare function endsSeries(conflicts: number): boolean;
 /**
  * @template K, V, R
  * @param {Source} source
