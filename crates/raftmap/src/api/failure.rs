@@ -98,7 +98,7 @@ fn reason_of(invalid: &InvalidRequest) -> String {
     let (subject, setting) = match (field.rsplit('.').next().unwrap_or_default(), unit) {
         // No setting goes beyond this.
         _ if limit >= VALUE_BYTES_CEILING as u64 && unit == "bytes" => return invalid.to_string(),
-        (_, "keys and operations") => ("request", "--operations-max"),
+        (_, "keys and operations") => ("request", "--operations-max; in place of etcd, --max-txn-ops"),
         ("request", _) => ("request", "--request-bytes-max; in place of etcd, --max-request-bytes"),
         ("value", _) => ("value", "--value-bytes-max"),
         ("key" | "keys" | "delete" | "get" | "to", "bytes") => ("key", "--key-bytes-max"),

@@ -271,6 +271,10 @@ impl Startup {
         };
         let node = NodeId(member.id);
         if member.role == Role::Learner {
+            // A server knows a new member before it has applied the entry with its addresses.
+            if member.peer_address.is_empty() {
+                return Err(format!("waiting for the others to learn the addresses of server {node}"));
+            }
             let (peer_address, client_address) = (member.peer_address.clone(), member.client_address.clone());
             return match self.certificates.lacks_certificate_of(node) {
                 true => Err(format!(
@@ -370,5 +374,26 @@ fn to_founding_member(member: &MemberAddresses) -> ServerAddresses {
         node: NodeId(member.id),
         peer_address: member.peer_address.clone(),
         client_address: member.client_address.clone(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::local_cluster::LocalPlan;
+
+    #[tokio::test(flavor = "multi_thread")]
+    async fn a_new_member_waits_until_its_addresses_are_known() {
+        let folder = tempfile::tempdir().unwrap();
+        let own = LocalPlan::new("none", folder.path(), 1).unwrap().members.remove(0);
+        let members = format!("1={},{}", own.peer_address, own.client_address);
+        let node = Node::open(folder.path().join("data"), 1, members).insecure().await.unwrap();
+        let mut known = node.client().cluster_members().await.unwrap();
+        let certificates = Certificates { is_insecure: true, ..Certificates::default() };
+        let startup = Startup { members: Vec::new(), id: None, cluster: None, certificates, has_flags: true };
+        known.members[0].role = Role::Learner;
+        assert_eq!(startup.place_in(&known, NodeId(1)).unwrap().peer_address, own.peer_address);
+        known.members[0].peer_address.clear();
+        assert!(startup.place_in(&known, NodeId(1)).unwrap_err().starts_with("waiting"));
     }
 }

@@ -176,13 +176,19 @@ fn a_backup_gets_more_time(kind: Kind) {
 }
 
 fn a_request_gets_higher_limits(kind: Kind) {
-    let mut server = Server::start(kind, "--value-bytes-max=1 --operations-max=1 --answer-bytes-max=1000");
+    let mut server = Server::start(kind, "--value-bytes-max=1 --answer-bytes-max=1000");
     let put = format!("put key {}", "v".repeat(1000));
     server.follow("--value-bytes-max=1000", &server.run(&put).failure(2));
     server.run(&put).text();
-    server.follow("--operations-max=9", &server.run("cas key v --present").failure(2));
     server.follow("--answer-bytes-max=9000", &server.run("cas key v --present").failure(2));
     server.run("cas key v --present").text();
+    let delete: String = (0..10_001).map(|key| format!(" {key}")).collect();
+    let error = server.run(&format!("del{delete}")).failure(2);
+    match kind {
+        Kind::Serve => server.follow("--operations-max=10001", &error),
+        Kind::Etcd => server.follow("--max-txn-ops=10001", &error),
+    }
+    server.run(&format!("del{delete}")).text();
 }
 
 fn an_import_gets_higher_limits(kind: Kind) {
