@@ -1,7 +1,7 @@
 //! A to-do list as a small website. Each copy of the program is a server of the cluster that keeps the items.
 //!
 //! ```text
-//! export TODO_MEMBERS="1=127.0.0.1:7101,127.0.0.1:7100 2=127.0.0.1:7201,127.0.0.1:7200 3=127.0.0.1:7301,127.0.0.1:7300"
+//! export TODO_MEMBERS="1=127.0.0.11 2=127.0.0.12 3=127.0.0.13"
 //! TODO_ID=1 TODO_LISTEN=127.0.0.1:8081 cargo run --example todo   # and the same with 2 and 3, in other terminals
 //! ```
 //!
@@ -32,7 +32,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
     let node = Node::open(format!("todo-{id}"), id.parse()?, members);
     let node = match var("RAFTMAP_CERTS") {
         Ok(certs) => node.certs(certs).await?,
-        Err(_) => node.insecure().listen_on([127, 0, 0, 1].into()).await?,
+        Err(_) => node.insecure().await?,
     };
     tokio::select! {
         reason = node.failed() => Err(reason.into()),
