@@ -230,7 +230,7 @@ class FakeFlag:
 class FakeIo:
     """A network with these servers, by address. `SILENT` is an address that leads nowhere."""
 
-    has_event_loop = False
+    has_event_loop = can_block = False
 
     def __init__(self, servers: Mapping[str, FakeServer | str]) -> None:
         self.servers, self.time = dict(servers), 0.0

@@ -32,13 +32,13 @@ class Pair:
 @pytest.mark.parametrize("size", [126, 127, 255, 20_000])
 def test_long_headers_arrive(size: int) -> None:
     pair, headers = Pair(), [*HEADERS, ("authorization", "x" * size)]
-    pair.client.open(encode_headers(headers))
+    pair.client.request(encode_headers(headers), b"{}")
     assert pair.exchange()[0].headers == headers
 
 
 def test_a_response_can_have_padding_long_headers_and_trailers() -> None:
     pair = Pair()
-    stream = pair.client.open(encode_headers(HEADERS))
+    stream, _ = pair.client.request(encode_headers(HEADERS), b"{}")
     pair.exchange()
     pair.server.streams[stream].max_outbound_frame_size = 100
     pair.server.send_headers(stream, [(":status", "103")])
@@ -55,8 +55,7 @@ def test_a_request_stays_within_the_windows_of_the_server() -> None:
     pair = Pair()
     pair.server.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 10})
     pair.exchange()
-    stream = pair.client.open(encode_headers(HEADERS))
-    rest = pair.client.send(stream, memoryview(bytes(100_000)))
+    stream, rest = pair.client.request(encode_headers(HEADERS), bytes(100_000))
     assert [len(event.data) for event in pair.exchange(DataReceived)] == [10]
     for make_room, expected in [
         (lambda: pair.server.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 30}), 30),
@@ -70,9 +69,19 @@ def test_a_request_stays_within_the_windows_of_the_server() -> None:
     assert pair.exchange(DataReceived)[-1].stream_ended
 
 
+def test_small_requests_stay_within_the_windows_too() -> None:
+    pair, head = Pair(), encode_headers(HEADERS)
+    assert [len(pair.client.request(head, bytes(16_000))[1]) for _ in range(5)] == [0, 0, 0, 0, 80_000 - 65_535]
+    pair.exchange()
+    pair.server.increment_flow_control_window(100_000)
+    pair.server.update_settings({SettingCodes.INITIAL_WINDOW_SIZE: 10})
+    pair.exchange()
+    assert len(pair.client.request(head, bytes(11))[1]) == 1
+
+
 def test_the_server_says_which_requests_it_has_not_looked_at() -> None:
     pair = Pair()
-    streams = [pair.client.open(encode_headers(HEADERS)) for _ in range(3)]
+    streams = [pair.client.request(encode_headers(HEADERS), b"{}")[0] for _ in range(3)]
     pair.exchange()
     pair.server.reset_stream(streams[0], 7)
     pair.server.reset_stream(streams[1], 2)

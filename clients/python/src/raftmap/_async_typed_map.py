@@ -40,8 +40,9 @@ class AsyncTypedMap(Generic[K, V]):
     @overload
     async def get(self, key: K, /, default: V | T) -> V | T: ...
     async def get(self, key: K, /, default: Any = None) -> Any:
-        entry = await self._calls.get(key)
-        return self._coding.read(entry) if entry else default
+        stored = self._coding.key(key)
+        value = await self._calls.get(stored)
+        return default if value is None else self._coding.read_value(stored, value)
 
     async def contains(self, key: K) -> bool:
         return await self._calls.contains(key)

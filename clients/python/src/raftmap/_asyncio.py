@@ -11,6 +11,7 @@ from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from typing import Any, Generic, TypeVar
 
+from ._clock import uptime
 from ._io import RECEIVE_BYTES, TICK, Address, Io, LookupTimeout, Receiver
 from ._lookup import LOOKUPS, literal
 
@@ -300,3 +301,4 @@ class AsyncioIo(Io):
         await asyncio.sleep(seconds)
 
     now = staticmethod(time.monotonic)
+    uptime = staticmethod(uptime)

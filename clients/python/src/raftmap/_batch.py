@@ -10,7 +10,7 @@ import math
 from typing import Any
 
 from . import _messages
-from ._connection import Connection, Full
+from ._connection import Connection
 from ._exchange import Exchange
 from ._io import Io
 from ._messages import Envelopes
@@ -112,11 +112,10 @@ class Batch:
             % (part.tag, _messages.timeout_ms(part.until - now), part.field.encode(), part.body)
             for part in self._parts.values()
         )
-        timeout_ms = _messages.timeout_ms(max(part.until for part in self._parts.values()) - now)
+        until = max(part.until for part in self._parts.values())
         body = Envelopes.wrap(b'{"requests":[%s]}' % requests)
-        try:
-            self.exchange = self.connection.request("Map/Pipeline", _messages.STREAM, timeout_ms, body)
-        except Full:
+        self.exchange = self.connection.request("Map/Pipeline", _messages.STREAM, body, until)
+        if not self.exchange:
             return self._fail(Alone())
         self.exchange.on_news = self._notify
         return None

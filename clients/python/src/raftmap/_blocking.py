@@ -16,6 +16,7 @@ from contextlib import suppress
 from queue import Empty, SimpleQueue
 from typing import Any, TypeVar
 
+from ._clock import uptime
 from ._io import RECEIVE_BYTES, TICK, Address, Io, LookupTimeout, Receiver, seconds_left
 from ._lookup import LOOKUPS, literal
 
@@ -44,7 +45,7 @@ class BlockingChannel:
         self.outbox: deque[bytes] = deque()
         self._raw = raw
         self._sending, self._reading = threading.Lock(), threading.Lock()
-        self._is_readable, self._is_writable = _readiness(raw, to_write=False), _readiness(raw, to_write=True)
+        self._is_readable, self._is_writable = readiness(raw, to_write=False), readiness(raw, to_write=True)
         #: Wakes the thread.
         self._wanted = threading.Event()
         self._is_lost = False
@@ -62,7 +63,7 @@ class BlockingChannel:
         try:
             while not (is_over() or self._is_lost):
                 left = until - time.monotonic()
-                self._read(min(max(left, 0.0), TICK))
+                self._read(TICK if left > TICK else max(left, 0.0))
                 if left <= 0:
                     break
         finally:
@@ -99,7 +100,7 @@ class BlockingChannel:
 
     def _read(self, seconds: float) -> bool:
         """Passes on what arrives within this time, and returns whether anything did. The caller holds `_reading`."""
-        if not self._is_readable(seconds):
+        if not self._is_readable(seconds * 1000):
             if seconds:
                 self._receiver.tick()
             return False
@@ -140,13 +141,14 @@ class BlockingChannel:
             finally:
                 self._sending.release()
 
-    def _send(self, data: bytes) -> None:
-        rest = memoryview(data)
-        while rest:
+    def _send(self, data: bytes | memoryview) -> None:
+        while True:
             try:
-                rest = rest[self._raw.send(rest) :]
+                if (sent := self._raw.send(data)) == len(data):
+                    return
+                data = memoryview(data)[sent:]
             except BlockingIOError:
-                if not self._is_writable(SEND_PATIENCE):
+                if not self._is_writable(SEND_PATIENCE * 1000):
                     self.close()
                     raise TimeoutError from None
 
@@ -160,15 +162,15 @@ class BlockingChannel:
         self._raw.close()
 
 
-def _readiness(raw: socket.socket, *, to_write: bool) -> Callable[[float], object]:
-    """A function that waits for some seconds until the socket is ready, and returns whether it is."""
+def readiness(raw: socket.socket, *, to_write: bool) -> Callable[[float], object]:
+    """A function that waits for some milliseconds until the socket is ready, and returns whether it is."""
     # Windows lacks `poll`. Elsewhere, `select` fails in a program with many open files.
     if not hasattr(select, "poll"):
         lists: Any = ([], [raw], [raw]) if to_write else ([raw], [], [raw])
-        return lambda seconds: raw.fileno() < 0 or any(select.select(lists[0], lists[1], lists[2], seconds))
+        return lambda ms: raw.fileno() < 0 or any(select.select(lists[0], lists[1], lists[2], ms / 1000))
     poll = select.poll()
     poll.register(raw, select.POLLOUT if to_write else select.POLLIN)
-    return lambda seconds: poll.poll(seconds * 1000)
+    return poll.poll
 
 
 class BlockingGate:
@@ -189,21 +191,21 @@ class BlockingGate:
         self._places.put(None)
 
 
-class BlockingTurns:
-    def __init__(self, places: int) -> None:
-        self._gate = BlockingGate(places)
-        self._responded_at = -math.inf
+class BlockingTurns(BlockingGate):
+    _responded_at = -math.inf
 
     async def take(self, timeout: float) -> bool:
-        since = time.monotonic()
-        while not await self._gate.enter(since + timeout):
-            if self._responded_at <= since:
-                return False
-            since = self._responded_at
+        try:
+            self._places.get_nowait()
+        except Empty:
+            since = time.monotonic()
+            while not await self.enter(since + timeout):
+                if self._responded_at <= since:
+                    return False
+                since = self._responded_at
         return True
 
-    def end(self) -> None:
-        self._gate.leave()
+    end = BlockingGate.leave
 
     def responded(self) -> None:
         self._responded_at = time.monotonic()
@@ -221,6 +223,8 @@ class BlockingFlag:
 
 
 class BlockingIo(Io):
+    can_block = True
+
     def gate(self, places: int) -> BlockingGate:
         return BlockingGate(places)
 
@@ -253,3 +257,4 @@ class BlockingIo(Io):
         time.sleep(seconds)
 
     now = staticmethod(time.monotonic)
+    uptime = staticmethod(uptime)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from binascii import a2b_base64, b2a_base64
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from datetime import timedelta
@@ -9,6 +10,7 @@ from typing import Any, Generic, TypeVar
 
 from . import _messages as messages
 from ._arguments import check_flag, check_integer, check_seconds
+from ._messages import encode, extended
 from ._types import (
     Cleared,
     Committed,
@@ -34,7 +36,8 @@ class Call(Generic[T]):
     """A request that has one response."""
 
     method: str
-    request: Message
+    #: In JSON. Attempts add the map and the session.
+    request: bytes
     read: Callable[[Message], T]
     is_write: bool = False
     #: Whether the leader is not needed.
@@ -45,21 +48,26 @@ class Call(Generic[T]):
 
 #: What follows from a write of nothing: it has no revision.
 NOTHING: Message = {"revision": "0"}
-MEMBERS: Call[Members] = Call("Cluster/Members", {}, messages.members)
+MEMBERS: Call[Members] = Call("Cluster/Members", b"{}", messages.members)
 #: The ID of the session, and how many writes it can have in flight.
 OPEN_SESSION: Call[tuple[str, int]] = Call(
-    "Map/OpenSession", {}, lambda response: (response["sessionId"], response.get("maxInFlight", 1))
+    "Map/OpenSession", b"{}", lambda response: (response["sessionId"], response.get("maxInFlight", 1))
 )
-MAPS: Call[list[str]] = Call("Map/Maps", {}, lambda response: list(response.get("maps", [])))
+MAPS: Call[list[str]] = Call("Map/Maps", b"{}", lambda response: list(response.get("maps", [])))
 #: The methods that are for the whole cluster, and not for one map.
 OF_CLUSTER = {MEMBERS.method, OPEN_SESSION.method, MAPS.method}
 CLEAR: Call[Cleared] = Call(
-    "Map/DropMap", {}, lambda response: Cleared(_revision(response), response.get("dropped", False)), is_write=True
+    "Map/DropMap", b"{}", lambda response: Cleared(_revision(response), response.get("dropped", False)), is_write=True
 )
 #: The first entry of the map, without its value.
 FIRST_KEY: Call[Entry | None] = Call(
-    "Map/ScanPage", {"limit": 1, "keysOnly": True}, lambda response: messages.entry(response.get("entries", [None])[0])
+    "Map/ScanPage",
+    encode({"limit": 1, "keysOnly": True}),
+    lambda response: messages.entry(response.get("entries", [None])[0]),
 )
+#: The most frequent request bypasses the JSON encoder.
+_GET = b'{"keys":["%s"]}'
+_RETURN_PREVIOUS = b'"returnPrevious":true'
 
 
 def freshness(stale: bool, min_revision: int) -> Message:
@@ -74,7 +82,7 @@ def freshness(stale: bool, min_revision: int) -> Message:
 
 def get_many(keys: Iterable[Text], stale: bool, min_revision: int) -> Call[list[Entry | None]]:
     encoded = [messages.base64(to_bytes(key)) for key in _several(keys)]
-    request = {"keys": encoded, **freshness(stale, min_revision)}
+    request = encode({"keys": encoded, **freshness(stale, min_revision)})
     return Call(
         "Map/Get",
         request,
@@ -85,10 +93,15 @@ def get_many(keys: Iterable[Text], stale: bool, min_revision: int) -> Call[list[
 
 
 def get(key: Text, stale: bool, min_revision: int) -> Call[Entry | None]:
-    request: dict[str, Any] = {"keys": [messages.base64(to_bytes(key))]}
     if stale or min_revision:
-        request.update(freshness(stale, min_revision))
-    return Call("Map/Get", request, _only_entry, any_server=stale)
+        request = encode({"keys": [messages.base64(to_bytes(key))], **freshness(stale, min_revision)})
+        return Call("Map/Get", request, _only_entry, any_server=stale)
+    return Call("Map/Get", _GET % b2a_base64(to_bytes(key), newline=False), _only_entry)
+
+
+def get_value(key: bytes) -> Call[bytes | None]:
+    """A get without the rest of the entry."""
+    return Call("Map/Get", _GET % b2a_base64(key, newline=False), _only_value)
 
 
 def put_many(
@@ -98,7 +111,8 @@ def put_many(
     items = entries.items() if isinstance(entries, Mapping) else pairs(entries)
     ttl_ms = to_ttl_ms(ttl)
     encoded = [messages.put_entry(to_bytes(key), to_bytes(value), ttl_ms) for key, value in items]
-    return Call("Map/Put", {"entries": encoded}, _revision, is_write=True, response=None if encoded else NOTHING)
+    request = encode({"entries": encoded})
+    return Call("Map/Put", request, _revision, is_write=True, response=None if encoded else NOTHING)
 
 
 def pairs(entries: Iterable[T]) -> Iterator[T]:
@@ -110,7 +124,7 @@ def pairs(entries: Iterable[T]) -> Iterator[T]:
 
 
 def exchange(key: Text, value: Text, ttl: float | timedelta | None) -> Call[Written]:
-    request = {**put_many([(key, value)], ttl).request, "returnPrevious": True}
+    request = extended(put_many([(key, value)], ttl).request, _RETURN_PREVIOUS)
     return Call(
         "Map/Put",
         request,
@@ -123,7 +137,7 @@ def delete_many(keys: Iterable[Text]) -> Call[int]:
     encoded = [messages.base64(to_bytes(key)) for key in _several(keys)]
     return Call(
         "Map/Delete",
-        {"keys": encoded},
+        encode({"keys": encoded}),
         lambda response: int(response.get("deleted", 0)),
         is_write=True,
         response=None if encoded else {},
@@ -136,7 +150,7 @@ def delete(key: Text) -> Call[bool]:
 
 
 def pop(key: Text) -> Call[Entry | None]:
-    request = {**delete_many([key]).request, "returnPrevious": True}
+    request = extended(delete_many([key]).request, _RETURN_PREVIOUS)
     return Call("Map/Delete", request, lambda response: messages.entries(response["previous"], 1)[0], is_write=True)
 
 
@@ -164,8 +178,8 @@ def transact(
         "then": [messages.operation(operation) for operation in branches[True]],
         "otherwise": [messages.operation(operation) for operation in branches[False]],
     }
-    is_empty = not any(request.values())
-    return Call("Map/Txn", request, read, is_write=True, response={**NOTHING, "succeeded": True} if is_empty else None)
+    response = None if any(request.values()) else {**NOTHING, "succeeded": True}
+    return Call("Map/Txn", encode(request), read, is_write=True, response=response)
 
 
 def replace(
@@ -193,7 +207,8 @@ def replace(
         return Committed(succeeded, _revision(response), entries)
 
     otherwise = [{"get": messages.base64(key)} for key in found]
-    return Call("Map/Txn", {"conditions": conditions, "then": then, "otherwise": otherwise}, read, is_write=True)
+    request = encode({"conditions": conditions, "then": then, "otherwise": otherwise})
+    return Call("Map/Txn", request, read, is_write=True)
 
 
 def compare_and_swap(key: Text, revision: int, value: Text, ttl: float | timedelta | None) -> Call[int | None]:
@@ -263,6 +278,12 @@ def _end_of_prefix(prefix: bytes) -> bytes:
 def _only_entry(response: Message) -> Entry | None:
     (result,) = response["results"]
     return messages.entry(result.get("entry"))
+
+
+def _only_value(response: Message) -> bytes | None:
+    (result,) = response["results"]
+    entry = result.get("entry")
+    return None if entry is None else a2b_base64(entry.get("value", ""))
 
 
 def _several(keys: Iterable[Text]) -> Sequence[Text]:

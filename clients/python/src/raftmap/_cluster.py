@@ -72,9 +72,10 @@ class Cluster:
 
     def pick(self, now: float, *, any_server: bool = False) -> Server:
         """The leader, which answers fastest, or a server that forwards requests to it: the same one until it fails."""
+        leader = self._leader
+        if leader and leader.aside_until <= now and not any_server:
+            return leader
         with self._lock:
-            if self._leader and self._leader.aside_until <= now and not any_server:
-                return self._leader
             if self._current.aside_until > now:
                 servers = list(self._servers.values())
                 place = servers.index(self._current) + 1 if self._current in servers else 0

@@ -44,7 +44,7 @@ class Coding(Generic[K, V]):
         )
 
     def key(self, key: K) -> bytes:
-        if not isinstance(key, self._keys) or isinstance(key, bool):
+        if type(key) is not self._keys and (not isinstance(key, self._keys) or isinstance(key, bool)):
             raise TypeError(f"the keys of the map {self.name!r} are {self._keys.__name__}, not {type(key).__name__}")
         if isinstance(key, str):
             return key.encode()
@@ -77,14 +77,17 @@ class Coding(Generic[K, V]):
             raise DecodeError(message, map=self.name, key=stored) from None
         return key  # type: ignore[no-any-return]
 
-    def read(self, entry: Entry, *, is_removed: bool = False) -> V:
+    def read(self, entry: Entry) -> V:
+        return self.read_value(entry.key, entry.value)
+
+    def read_value(self, stored: bytes, value: bytes, is_removed: bool = False) -> V:
         try:
-            return self._codec.decode(entry.value)
+            return self._codec.decode(value)
         except Exception as error:
-            what = f"the key {self.describe(entry.key)} of the map {self.name!r}"
+            what = f"the key {self.describe(stored)} of the map {self.name!r}"
             what = f"removed {what}, but cannot read its value" if is_removed else f"cannot read {what}"
             raise DecodeError(
-                f"{what}: {error}", map=self.name, key=entry.key, value=entry.value, is_removed=is_removed
+                f"{what}: {error}", map=self.name, key=stored, value=value, is_removed=is_removed
             ) from error
 
     def read_item(self, entry: Entry) -> tuple[K, V]:

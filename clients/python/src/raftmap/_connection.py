@@ -11,6 +11,7 @@ from ._endpoints import Endpoint
 from ._exchange import Exchange, Interrupted
 from ._http2 import STREAM_WINDOW, Http2, ProtocolError, encode_headers
 from ._io import Channel, Io
+from ._messages import timeout_ms
 from ._tls import ALERT, ProtocolMismatch, Tls
 
 #: Seconds after which a connection without requests is closed. A server takes a limited number from one address.
@@ -19,10 +20,6 @@ IDLE_MAX = 10.0
 BRIEF_BYTES_MAX = 32 << 10
 #: The header, up to the length of its value.
 _TIMEOUT_HEADER = encode_headers([("connect-timeout-ms", "")])[:-1]
-
-
-class Full(Exception):
-    """The connection takes no further request now."""
 
 
 class Connection:
@@ -85,27 +82,29 @@ class Connection:
             if not self._tls.is_ready:
                 raise TimeoutError
 
-    def request(self, method: str, content: str, timeout_ms: int, body: bytes, *, is_brief: bool = False) -> Exchange:
-        """Sends a request. If its server has no room for all of it, the rest follows when it has.
+    def request(
+        self, method: str, content: str, body: bytes, until: float, wait: float = 0.0, is_brief: bool = False
+    ) -> Exchange | None:
+        """Sends a request, unless the connection takes no more. What its server has no room for follows when it has.
 
-        With `is_brief`, the caller waits for the whole response, and no other thread ends the request.
+        The response has to begin by `until`, which includes `wait` seconds in which the server waits. With `is_brief`,
+        the caller waits for the whole response, and no other thread ends the request.
         """
-        channel = self._channel
+        channel, now = self._channel, self._io.now()
         assert channel is not None
         if self._heads and not self._exchanges:
             # The server may have closed the idle connection. A write that is sent there has an unknown outcome.
             channel.catch_up()
-        exchange = Exchange(self._io, self, body)
-        timeout = b"%d" % timeout_ms
+        timeout = b"%d" % timeout_ms(until - now, wait)
         with self.lock:
             if not self.has_room:
-                raise Full
+                return None
+            head = self._heads.get(method) or self._encode_head(method, content)
+            stream, unsent = self._http.request(b"%s%c%s" % (head, len(timeout), timeout), body)
+            exchange = Exchange(self._io, self, stream, unsent, now, until)
             if is_brief and not self._exchanges and len(body) <= BRIEF_BYTES_MAX:
                 exchange.own_channel = channel
-            head = self._heads.get(method) or self._encode_head(method, content)
-            exchange.id = self._http.open(b"%s%s%c%s" % (head, _TIMEOUT_HEADER, len(timeout), timeout))
-            self._exchanges[exchange.id] = exchange
-            exchange.unsent = self._http.send(exchange.id, exchange.unsent)
+            self._exchanges[stream] = exchange
             self._write()
         if not exchange.own_channel:
             channel.read_in_background()
@@ -114,7 +113,7 @@ class Connection:
 
     def _encode_head(self, method: str, content: str) -> bytes:
         headers = [*self._target, (":path", f"/raftmap.v1.{method}"), ("content-type", content), *self._headers]
-        return self._heads.setdefault(method, encode_headers(headers))
+        return self._heads.setdefault(method, encode_headers(headers) + _TIMEOUT_HEADER)
 
     def consumed(self, exchange: Exchange, size: int) -> None:
         """So much of a response was read, and the server can send more of it."""
@@ -153,9 +152,9 @@ class Connection:
     def is_silent_since(self, time: float) -> bool:
         return self._received_at < time
 
-    def doubt(self, exchange: Exchange) -> None:
-        """A response did not come in time. If nothing else came, either, the connection takes no more requests."""
-        if self._received_at <= exchange.began:
+    def doubt(self, began: float) -> None:
+        """A request that began then got no response in time. If nothing else came, it takes no more requests."""
+        if self._received_at <= began:
             self.retire()
 
     def retire(self) -> None:
@@ -180,7 +179,7 @@ class Connection:
                 self._take(data)
             except (OSError, ProtocolError) as error:
                 self._fail(error)
-            has_output = self._write()
+            has_output = (self._http.output or self._tls) and self._write()
         if has_output:
             self._flush()
         if self._error:

@@ -5,21 +5,22 @@ Both clients share this code. How it waits is up to its `Io`.
 
 from __future__ import annotations
 
+import json
 import math
 import random
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Mapping
 from copy import copy
-from dataclasses import dataclass
 from typing import Any, TypeVar
 
 from . import _calls as calls
 from ._arguments import check_seconds
-from ._calls import Call, Message
+from ._calls import Call
 from ._cluster import Cluster, Server
 from ._errors import ClientClosed
 from ._exchange import Interrupted
 from ._io import Io
 from ._key_turns import KeyTurns
+from ._messages import encode, extended
 from ._network import Network
 from ._pages import Pages
 from ._poll import Poll
@@ -29,9 +30,6 @@ from ._settings import Settings
 from ._types import Committed
 
 T = TypeVar("T")
-
-#: Makes one attempt of a call at a server.
-Ask = Callable[[Server, "Run"], Awaitable[T]]
 
 #: How many calls run at once; others wait for their turn. The time of a call begins with it.
 CALLS_MAX = 64
@@ -47,15 +45,14 @@ SCAN_AHEAD_BYTES = 4 << 20
 MAPS_KEPT = 256
 
 
-@dataclass(slots=True)
-class Run:
+class Run(History):
     """A call that runs."""
 
-    timeout: float
-    deadline: float
-    history: History
     #: Until when its requests may wait at their server.
-    waits_until: float = -math.inf
+    waits_until = -math.inf
+
+    def __init__(self, timeout: float, since: float, is_write: bool) -> None:
+        self.timeout, self.deadline, self._is_write = timeout, since + timeout, is_write
 
 
 class Core:
@@ -69,8 +66,8 @@ class Core:
         self._sessions, self._waiting_sessions = Sessions(io.gate(1)), WaitingSessions(io)
         self._polls: set[Poll] = set()
         self.key_turns = KeyTurns(io)
-        #: Empty: the default one.
-        self._map = ""
+        #: The field that names the map, in JSON. Empty: the default map.
+        self._map = b""
         #: Each call to a named map needs one of these.
         self._maps: dict[str, Core] = {}
 
@@ -89,7 +86,7 @@ class Core:
             if len(self._maps) >= MAPS_KEPT:
                 self._maps.clear()
             other = self._maps[name] = copy(self)
-            other._map = name
+            other._map = b'"map":%s' % json.dumps(name).encode()
         return other
 
     def close(self) -> None:
@@ -105,21 +102,17 @@ class Core:
         """The result of a call, after as many attempts as it takes."""
         if call.response is not None:
             return call.read(call.response)
-        run = await self._begin(timeout, is_write=call.is_write)
+        run = await self._begin(timeout, call.is_write)
         try:
-            return await self._make(call, run)
+            return await (self._write(call, run, self._sessions) if call.is_write else self._read(call, run))
         finally:
             self._turns.end()
 
     async def call_at_once(self, call: Call[T], timeout: float | None = None) -> T:
         """The same for a call that cannot wait for a turn: a lock would be lost meanwhile."""
         check_seconds("timeout", timeout)
-        return await self._make(call, self._run(timeout, is_write=call.is_write))
-
-    def _make(self, call: Call[T], run: Run) -> Awaitable[T]:
-        if call.is_write:
-            return self._write(call, run, self._sessions)
-        return self._repeat(self._asking(call, call.request), run, any_server=call.any_server)
+        run = self._run(timeout, is_write=call.is_write)
+        return await (self._write(call, run, self._sessions) if call.is_write else self._read(call, run))
 
     async def transact(self, call: Call[Committed], wait: float, timeout: float | None) -> Committed:
         """The result of a transaction that waits until its conditions hold, but not longer than `wait` seconds."""
@@ -156,17 +149,6 @@ class Core:
             Interrupted: If the poll was ended, or the client closed.
             NotApplied: If no server has responded for `timeout` seconds.
         """
-        asking = self._asking(call, call.request, wait=wait, poll=poll)
-
-        async def ask(server: Server, run: Run) -> T:
-            try:
-                return await asking(server, run)
-            except Failed as failed:
-                if failed.code in NEXT_IN_WATCH:
-                    # It is of an older version. While a cluster is upgraded, others know the call.
-                    failed.next, failed.is_refusal = NEXT_IN_WATCH[failed.code], True
-                raise
-
         timeout = self._settings.timeout if timeout is None else timeout
         gives_up_at = self._io.now() + timeout
         # A response that is slow, but arrives, has no time limit.
@@ -177,11 +159,11 @@ class Core:
         try:
             while not poll.has_ended:
                 try:
-                    return await self._attempt(ask, run, any_server=True)
+                    return await self._attempt(call, call.request, run, wait=wait, poll=poll)
                 except Failed as failed:
                     await self._follow(failed, run)
                     if self._io.now() >= gives_up_at:
-                        raise run.history.error(gave_up_after=timeout) from None
+                        raise run.error(gave_up_after=timeout) from None
                     await self._io.sleep(SPREAD * random.random())
             raise Interrupted
         finally:
@@ -191,72 +173,46 @@ class Core:
         self, request: Mapping[str, Any], timeout: float | None, ahead_bytes: float = SCAN_AHEAD_BYTES
     ) -> Pages:
         """Starts a scan."""
-
-        async def ask(server: Server, run: Run) -> Pages:
-            addressed = self._addressed("Map/Scan", request)
-            try:
-                extra = self._extra_time(run)
-                return await Pages.open(self._network, server, addressed, run.deadline, ahead_bytes, extra=extra)
-            except Failed as failed:
-                failed.next = NEXT_IN_SCAN.get(failed.code, failed.next)
-                raise
-
+        body = extended(encode(request), self._map) if self._map else encode(request)
         run = await self._begin(timeout, is_write=False)
         try:
-            return await self._repeat(ask, run, any_server="consistency" in request)
+            while True:
+                try:
+                    return await self._attempt_scan(body, run, ahead_bytes, any_server="consistency" in request)
+                except Failed as failed:
+                    await self._follow(failed, run)
         finally:
             self._turns.end()
 
     def _run(self, timeout: float | None, *, is_write: bool, waits_until: float = -math.inf) -> Run:
-        timeout = self._settings.timeout if timeout is None else timeout
-        deadline = max(self._io.now(), waits_until) + timeout
-        return Run(timeout, deadline, History(is_write=is_write), waits_until)
+        run = Run(self._settings.timeout if timeout is None else timeout, max(self._io.now(), waits_until), is_write)
+        run.waits_until = waits_until
+        return run
 
-    async def _begin(self, timeout: float | None, *, is_write: bool) -> Run:
+    async def _begin(self, timeout: float | None, is_write: bool) -> Run:
         if timeout is None:
             timeout = self._settings.timeout
         else:
             check_seconds("timeout", timeout)
-        if not await self._turns.take(timeout):
-            run = self._run(timeout, is_write=is_write)
-            reason = f"{CALLS_MAX} other calls of this client are in progress, and no server responds to them"
-            run.history.record(Failed("", reason, maybe_applied=False))
-            raise run.history.error(gave_up_after=timeout)
-        return self._run(timeout, is_write=is_write)
-
-    def _addressed(self, method: str, request: Message) -> Message:
-        """A request with the name of its map, if it is for one."""
-        has_map = self._map and method not in calls.OF_CLUSTER
-        return {**request, "map": self._map} if has_map else request
-
-    def _asking(self, call: Call[T], request: Message, *, wait: float = 0.0, poll: Poll | None = None) -> Ask[T]:
-        request = self._addressed(call.method, request)
-
-        async def ask(server: Server, run: Run) -> T:
-            extra = 0.0 if wait else self._extra_time(run)
-            response = await self._network.request(
-                server, call.method, request, run.deadline, wait=wait, extra=extra, poll=poll
-            )
-            try:
-                return call.read(response)
-            except (AttributeError, LookupError, TypeError, ValueError):
-                reason = "the response does not match the request"
-                raise Failed(server.name, reason, maybe_applied=True, next=Next.END) from None
-
-        return ask
+        if await self._turns.take(timeout):
+            return Run(timeout, self._io.now(), is_write)
+        history = History(is_write)
+        reason = f"{CALLS_MAX} other calls of this client are in progress, and no server responds to them"
+        history.record(Failed("", reason, maybe_applied=False))
+        raise history.error(gave_up_after=timeout)
 
     def _extra_time(self, run: Run) -> float:
         """The seconds beyond `attempt_timeout` that the next attempt gets, if its server shows signs of life."""
         if self._cluster.has_one_member:
             # No other server can do better.
             return math.inf
-        return self._settings.attempt_timeout * (run.history.time_factor - 1)
+        return self._settings.attempt_timeout * (run.time_factor - 1)
 
-    async def _repeat(self, ask: Ask[T], run: Run, *, any_server: bool) -> T:
+    async def _read(self, call: Call[T], run: Run) -> T:
         """Attempts until a server responds, for what can be asked any number of times."""
         while True:
             try:
-                return await self._attempt(ask, run, any_server=any_server)
+                return await self._attempt(call, call.request, run)
             except Failed as failed:
                 await self._follow(failed, run)
 
@@ -276,11 +232,11 @@ class Core:
             try:
                 while True:
                     wait = self._wait(run)
-                    request = {**call.request, "session": session.tag(sequence)}
+                    request = extended(call.request, session.tag(sequence))
                     if wait:
-                        request["waitMs"] = math.ceil(wait * 1000)
+                        request = extended(request, b'"waitMs":%d' % math.ceil(wait * 1000))
                     try:
-                        return await self._attempt(self._asking(call, request, wait=wait), run)
+                        return await self._attempt(call, request, run, wait=wait)
                     except Failed as failed:
                         if failed.next is Next.NEW_SESSION:
                             sessions.forget(session)
@@ -292,7 +248,7 @@ class Core:
     def _wait(self, run: Run) -> float:
         """How long an attempt that begins now may wait at its server."""
         # If an earlier one was applied, a server tells its result only after the wait. Without a wait, it does at once.
-        return 0.0 if run.history.maybe_applied else max(0.0, run.waits_until - self._io.now())
+        return 0.0 if run.maybe_applied else max(0.0, run.waits_until - self._io.now())
 
     async def _open_session(self, sessions: Sessions, run: Run) -> Session:
         """The current session, which one call opens, while the others wait."""
@@ -303,8 +259,7 @@ class Core:
         try:
             if session := sessions.current:
                 return session
-            opening = self._asking(calls.OPEN_SESSION, calls.OPEN_SESSION.request)
-            session_id, room = await self._attempt(opening, run)
+            session_id, room = await self._attempt(calls.OPEN_SESSION, calls.OPEN_SESSION.request, run)
             sessions.current = session = Session(session_id, room)
             return session
         except Failed as failed:
@@ -313,46 +268,75 @@ class Core:
         finally:
             sessions.opening.leave()
 
-    def _attempt(self, ask: Ask[T], run: Run, *, any_server: bool = False) -> Awaitable[T]:
-        """One attempt, at the leader if it is known. Not `async`: each level of coroutines costs every call time."""
+    async def _attempt(
+        self,
+        call: Call[T],
+        request: bytes,
+        run: Run,
+        wait: float = 0.0,
+        poll: Poll | None = None,
+        may_refresh: bool = True,
+    ) -> T:
+        """One attempt, at the leader if it is known."""
         now = self._io.uptime()
-        if self._cluster.takes_refresh(now):
-            return self._attempt_after_refresh(ask, run, any_server)
-        return self._ask(self._cluster.pick(now, any_server=any_server), ask, run)
+        if may_refresh and self._cluster.takes_refresh(now):
+            await self._refresh(run)
+            now = self._io.uptime()
+        server = self._cluster.pick(now, any_server=call.any_server)
+        if self._map and call.method not in calls.OF_CLUSTER:
+            request = extended(request, self._map)
+        extra = 0.0 if wait else self._extra_time(run)
+        try:
+            response = await self._network.request(server, call.method, request, run.deadline, wait, extra, poll)
+        except Failed as failed:
+            if poll and failed.code in NEXT_IN_WATCH:
+                # It is of an older version. While a cluster is upgraded, others know the call.
+                failed.next, failed.is_refusal = NEXT_IN_WATCH[failed.code], True
+            self._blame(server, failed, run)
+            raise
+        try:
+            result = call.read(response)
+        except (AttributeError, LookupError, TypeError, ValueError):
+            reason = "the response does not match the request"
+            raise Failed(server.name, reason, maybe_applied=True, next=Next.END) from None
+        self._turns.responded()
+        return result
 
-    async def _attempt_after_refresh(self, ask: Ask[T], run: Run, any_server: bool) -> T:
-        await self._refresh(run)
-        return await self._ask(self._cluster.pick(self._io.uptime(), any_server=any_server), ask, run)
+    async def _attempt_scan(self, request: bytes, run: Run, ahead_bytes: float, *, any_server: bool) -> Pages:
+        if self._cluster.takes_refresh(self._io.uptime()):
+            await self._refresh(run)
+        server, extra = self._cluster.pick(self._io.uptime(), any_server=any_server), self._extra_time(run)
+        try:
+            pages = await Pages.open(self._network, server, request, run.deadline, ahead_bytes, extra=extra)
+        except Failed as failed:
+            failed.next = NEXT_IN_SCAN.get(failed.code, failed.next)
+            self._blame(server, failed, run)
+            raise
+        self._turns.responded()
+        return pages
 
     async def _refresh(self, run: Run) -> None:
         """Asks a server for the members and the leader."""
-        server = self._cluster.pick(self._io.uptime())
         try:
-            known = await self._ask(server, self._asking(calls.MEMBERS, calls.MEMBERS.request), run)
+            known = await self._attempt(calls.MEMBERS, calls.MEMBERS.request, run, may_refresh=False)
         except Failed as failed:
             failed.maybe_applied = False
             raise
         for gone in self._cluster.learn(known, self._io.uptime()):
             self._network.retire(gone)
 
-    async def _ask(self, server: Server, ask: Ask[T], run: Run) -> T:
-        try:
-            response = await ask(server, run)
-            self._turns.responded()
-            return response
-        except Failed as failed:
-            # That the time of the call is over says nothing about the server.
-            if self._io.now() < run.deadline:
-                self._cluster.failed(server, failed, self._io.uptime())
-            raise
+    def _blame(self, server: Server, failed: Failed, run: Run) -> None:
+        # That the time of the call is over says nothing about the server.
+        if self._io.now() < run.deadline:
+            self._cluster.failed(server, failed, self._io.uptime())
 
     async def _follow(self, failed: Failed, run: Run) -> Next:
         """After a failed attempt: waits, and returns how to continue, or ends the call."""
-        following = run.history.record(failed, self._cluster.names())
+        following = run.record(failed, self._cluster.names())
         if following is Next.END:
-            raise run.history.error() from None
-        pause = run.history.pause(failed, random.random())
+            raise run.error() from None
+        pause = run.pause(failed, random.random())
         if self._io.now() + pause >= run.deadline:
-            raise run.history.error(gave_up_after=run.timeout) from None
+            raise run.error(gave_up_after=run.timeout) from None
         await self._io.sleep(pause)
         return following

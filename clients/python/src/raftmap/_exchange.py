@@ -19,26 +19,31 @@ class Interrupted(Exception):
 class Exchange:
     """What has arrived of a response. The connection adds to it, and one thread or task takes it out."""
 
-    def __init__(self, io: Io, connection: Connection, body: bytes) -> None:
+    # Every call creates one, so the class holds the initial values.
+    status = 0
+    is_complete = False
+    error: BaseException | None = None
+    #: Whether the server says that it did nothing with the request.
+    is_rejected = False
+    #: How much was read of it since the server was told so.
+    credit = 0
+    #: Set if the caller may read the socket itself.
+    own_channel: Channel | None = None
+    #: Called whenever something has arrived, while the connection holds its lock.
+    on_news: Callable[[], None] | None = None
+    _news: Flag | None = None
+
+    def __init__(
+        self, io: Io, connection: Connection, stream: int, unsent: memoryview, began: float, until: float
+    ) -> None:
         self._io, self.connection = io, connection
-        #: What of the request the server has no room for yet.
-        self.unsent = memoryview(body)
-        self.began = io.now()
         #: The number of its stream (RFC 9113, section 5.1.1).
-        self.id = 0
-        self.status = 0
+        self.id = stream
+        #: What of the request the server has no room for yet.
+        self.unsent = unsent
+        #: When it was sent, and until when its response has to begin.
+        self.began, self.until = began, until
         self.parts: deque[bytes] = deque()
-        self.is_complete = False
-        self.error: BaseException | None = None
-        #: Whether the server says that it did nothing with the request.
-        self.is_rejected = False
-        #: How much was read of it since the server was told so.
-        self.credit = 0
-        #: Set if the caller may read the socket itself.
-        self.own_channel: Channel | None = None
-        #: Called whenever something has arrived, while the connection holds its lock.
-        self.on_news: Callable[[], None] | None = None
-        self._news: Flag | None = None
 
     @property
     def is_sent(self) -> bool:
@@ -55,11 +60,16 @@ class Exchange:
 
     async def head(self, until: float) -> int:
         """The HTTP status."""
-        await self._arrival(lambda: self.status, until)
+        if self.own_channel:
+            self.own_channel.read_until(lambda: self.status or self.error, until)
+        if not self.status:
+            await self._arrival(lambda: self.status, until)
         return self.status
 
     async def read(self, until: float) -> bytes:
         """The next part of the response's body; empty at its end."""
+        if self.own_channel:
+            self.own_channel.read_until(lambda: self.parts or self.is_complete or self.error, until)
         await self._arrival(lambda: self.parts or self.is_complete, until)
         return self.take() if self.parts else b""
 
@@ -70,10 +80,7 @@ class Exchange:
         return part
 
     async def _arrival(self, is_here: Callable[[], object], until: float) -> None:
-        if self.own_channel:
-            self.own_channel.read_until(lambda: is_here() or self.error, until)
-            if is_here():
-                return
+        """Waits for another thread or task to read."""
         while True:
             with self.connection.lock:
                 # What arrived before an error still counts.

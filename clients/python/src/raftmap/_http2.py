@@ -32,7 +32,8 @@ _REFUSED_STREAM, _CANCEL = 7, 8
 _NUMBER_MAX = 2**31 - 1
 _DEFAULT_WINDOW, _DEFAULT_FRAME_MAX = 65_535, 16_384
 #: `:status: 200` in the static table (RFC 7541, appendix A).
-_STATUS_OK = b"\x88"
+_STATUS_OK = 0x88
+_NOTHING = memoryview(b"")
 
 
 class ProtocolError(Exception):
@@ -81,7 +82,8 @@ class Http2:
         #: Whether all numbers of streams are used.
         self.is_exhausted = False
         self._next_stream = 1
-        self._output: list[bytes | memoryview] = [_PREFACE]
+        #: What is to be sent.
+        self.output: list[bytes | memoryview] = [_PREFACE]
         self._input = b""
         #: What the server has room for: in all, in a new stream, and in each stream that has more to send.
         self._room = self._room_at_first = _DEFAULT_WINDOW
@@ -101,16 +103,23 @@ class Http2:
         self._frame(_SETTINGS, 0, 0, b"".join(_SETTING.pack(*setting) for setting in settings.items()))
         self.grant(0, CONNECTION_WINDOW)
 
-    def open(self, headers: bytes) -> int:
-        """Begins a request, and returns its stream."""
-        stream, kind = self._next_stream, _HEADERS
-        self._next_stream += 2
-        self.is_exhausted = self._next_stream > _NUMBER_MAX
+    def request(self, headers: bytes, body: bytes) -> tuple[int, memoryview]:
+        """Sends a request. Returns its stream, and the part of its body that the server has no room for."""
+        stream, size = self._next_stream, len(body)
+        self._next_stream = stream + 2
+        self.is_exhausted = stream + 2 > _NUMBER_MAX
+        if len(headers) + size <= self._frame_max and 0 < size <= self._room and size <= self._room_at_first:
+            # Most requests fit into two frames.
+            self._room -= size
+            first = _HEAD.pack(len(headers) << 8 | _HEADERS, _END_HEADERS, stream)
+            self.output += (first, headers, _HEAD.pack(size << 8 | _DATA, _END_STREAM, stream), body)
+            return stream, _NOTHING
+        kind = _HEADERS
         while len(headers) > self._frame_max:
             self._frame(kind, 0, stream, headers[: self._frame_max])
             kind, headers = _CONTINUATION, headers[self._frame_max :]
         self._frame(kind, _END_HEADERS, stream, headers)
-        return stream
+        return stream, self.send(stream, memoryview(body))
 
     def send(self, stream: int, body: memoryview) -> memoryview:
         """Sends as much of a request's body as the server has room for, and returns the rest."""
@@ -138,30 +147,33 @@ class Http2:
 
     def take(self) -> bytes:
         """What is to be sent."""
-        output, self._output = self._output, []
+        output, self.output = self.output, []
         return b"".join(output)
 
     def receive(self, data: bytes, listener: Listener) -> None:
         data = self._input + data
         at, length = 0, len(data)
-        while at + _HEAD_BYTES <= length:
+        while (start := at + _HEAD_BYTES) <= length:
             first, flags, stream = _HEAD.unpack_from(data, at)
             size, kind, stream = first >> 8, first & 0xFF, stream & _NUMBER_MAX
             if size > FRAME_MAX or not (self._has_settings or kind == _SETTINGS):
                 raise ProtocolError(f"unexpected frame of type {kind} with {size} bytes")
-            if at + _HEAD_BYTES + size > length:
+            if start + size > length:
                 break
-            at += _HEAD_BYTES + size
-            payload = data[at - size : at]
+            at = start + size
             if kind == _DATA:
-                self._unacknowledged += size
-                listener.on_data(stream, self._without_padding(stream, payload) if flags & _PADDED else payload)
+                if size or flags & _PADDED:
+                    self._unacknowledged += size
+                    payload = data[start:at]
+                    listener.on_data(stream, self._without_padding(stream, payload) if flags & _PADDED else payload)
                 if flags & _END_STREAM:
                     listener.on_end(stream)
+            elif kind == _HEADERS and flags == _END_HEADERS and size and data[start] == _STATUS_OK:
+                listener.on_status(stream, 200)
             elif kind in (_HEADERS, _CONTINUATION):
-                self._take_headers(kind, flags, stream, payload, listener)
+                self._take_headers(kind, flags, stream, data[start:at], listener)
             else:
-                self._take_control(kind, flags, stream, payload, listener)
+                self._take_control(kind, flags, stream, data[start:at], listener)
         self._input = data[at:]
         if self._unacknowledged > CONNECTION_WINDOW // 2:
             self.grant(0, self._unacknowledged)
@@ -182,7 +194,7 @@ class Http2:
         else:
             self._block += payload
         if flags & _END_HEADERS:
-            status = 200 if self._block.startswith(_STATUS_OK) else _status(self._block)
+            status = 200 if self._block and self._block[0] == _STATUS_OK else _status(self._block)
             # Trailers have no status, and one below 200 is followed by another.
             if status >= 200:
                 listener.on_status(stream, status)
@@ -228,7 +240,7 @@ class Http2:
         self._frame(_SETTINGS, _ACK, 0, b"")
 
     def _frame(self, kind: int, flags: int, stream: int, payload: bytes | memoryview) -> None:
-        self._output += (_HEAD.pack(len(payload) << 8 | kind, flags, stream), payload)
+        self.output += (_HEAD.pack(len(payload) << 8 | kind, flags, stream), payload)
 
 
 def _unpad(payload: bytes) -> bytes:

@@ -11,8 +11,6 @@ from collections import deque
 from collections.abc import Callable
 from typing import Any, Protocol
 
-from ._clock import uptime
-
 #: How much is read from a socket at once. From 128 KiB on, each buffer would be mapped and unmapped.
 RECEIVE_BYTES = 64 << 10
 #: Seconds between two calls of `Receiver.tick`, at most.
@@ -107,6 +105,8 @@ class Io(Protocol):
 
     #: Whether the callers are tasks of an event loop, whose requests can share messages.
     has_event_loop: bool = False
+    #: Whether a caller can wait for a socket of its own.
+    can_block: bool = False
 
     def gate(self, places: int) -> Gate: ...
 
@@ -126,7 +126,6 @@ class Io(Protocol):
 
     def uptime(self) -> float:
         """The time that does not, in seconds."""
-        return uptime()
 
 
 def seconds_left(until: float) -> float:

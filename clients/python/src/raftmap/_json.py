@@ -34,6 +34,10 @@ class Mismatch(Exception):
         super().__init__(reason)
         self.reason, self.error, self.path = reason, error, ""
 
+    def within(self, place: int | str) -> Mismatch:
+        self.path = f"[{place!r}]{self.path}"
+        return self
+
     def explained(self) -> Exception:
         return self.error(f"value{self.path} {self.reason}")
 
@@ -219,15 +223,20 @@ def _at(place: int | str, convert: Convert, value: Any) -> Any:
     try:
         return convert(value)
     except Mismatch as mismatch:
-        mismatch.path = f"[{place!r}]{mismatch.path}"
-        raise
+        raise mismatch.within(place) from None
 
 
 def _list(item: Convert) -> Convert:
     def convert(value: Any) -> list[Any]:
         if not isinstance(value, list):
             raise _expected("list", value)
-        return [_at(place, item, each) for place, each in enumerate(value)]
+        converted: list[Any] = []
+        try:
+            for each in value:
+                converted.append(item(each))
+        except Mismatch as mismatch:
+            raise mismatch.within(len(converted)) from None
+        return converted
 
     return convert
 
@@ -244,7 +253,10 @@ def _fields(known: dict[str, Convert], required: set[str], other: Convert) -> Co
         for name, each in value.items():
             if not isinstance(name, str):
                 raise Mismatch(f"has the key {name!r}, but keys in JSON are str", ValueError)
-            converted[name] = _at(name, known.get(name, other), each)
+            try:
+                converted[name] = known.get(name, other)(each)
+            except Mismatch as mismatch:
+                raise mismatch.within(name) from None
         if not converted.keys() >= required:
             raise Mismatch(f"lacks the field {min(required - converted.keys())!r}", ValueError)
         return converted
@@ -271,6 +283,8 @@ def _dataclass(kind: Any, writers: dict[str, Convert], readers: dict[str, Conver
 
     def read(value: Any) -> Any:
         arguments = read_fields(value)
+        if not set_later:
+            return kind(**arguments)
         later = {name: arguments.pop(name) for name in set_later if name in arguments}
         instance = kind(**arguments)
         for name, each in later.items():

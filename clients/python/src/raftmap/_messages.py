@@ -55,6 +55,11 @@ def encode(message: Mapping[str, Any]) -> bytes:
     return _ENCODER.encode(message).encode()
 
 
+def extended(message: bytes, fields: bytes) -> bytes:
+    """An encoded message with further fields, which are encoded, too: `"name":value`."""
+    return b"{%s}" % fields if message == b"{}" else b"%s,%s}" % (message[:-1], fields)
+
+
 def decode(data: bytes) -> Any:
     # `json.loads` spends as long on guessing the encoding and skipping spaces as on a small response.
     return _DECODER.raw_decode(data.decode().lstrip())[0]
@@ -63,7 +68,8 @@ def decode(data: bytes) -> Any:
 def timeout_ms(seconds: float, wait: float = 0.0) -> int:
     """What a server is told of an attempt that has so many seconds left, of which it may wait for `wait`."""
     # A little less than the time that is left, so that the server's own error arrives in time.
-    return max(1, int(min((seconds - wait) * 900 + wait * 1000, TIMEOUT_MAX_MS)))
+    ms = (seconds - wait) * 900 + wait * 1000
+    return TIMEOUT_MAX_MS if ms > TIMEOUT_MAX_MS else 1 if ms < 1 else int(ms)
 
 
 def base64(data: bytes) -> str:

@@ -8,15 +8,16 @@ import re
 import socket
 import ssl
 import threading
-from collections.abc import Awaitable, Mapping
+from collections.abc import Awaitable
 from contextlib import suppress
 from typing import Any
 
 from . import _batch, _connection, _messages
 from ._batch import Alone, Batch, Part
 from ._cluster import Cluster, Server
-from ._connection import Connection, Full
+from ._connection import Connection
 from ._exchange import Exchange
+from ._http1 import Http1
 from ._http2 import ProtocolError
 from ._io import Io, LookupTimeout
 from ._poll import Poll
@@ -54,6 +55,7 @@ class Network:
         self._attempts: dict[Server, Attempt] = {}
         #: The latest one for each server.
         self._batches: dict[Server, Batch] = {}
+        self._http1: dict[Server, Http1] = {}
         self.is_closed = False
 
     def close(self) -> None:
@@ -67,55 +69,55 @@ class Network:
         for connections in self._connections.values():
             for connection in connections:
                 connection.abandon()
+        for http1 in self._http1.values():
+            http1.abandon()
 
     def retire(self, server: Server) -> None:
         """The server is of no more use."""
         self._batches.pop(server, None)
+        if http1 := self._http1.pop(server, None):
+            http1.close()
         for connection in self._connections.pop(server, []):
             connection.retire()
 
     def until(self, deadline: float, size: int = 0, wait: float = 0.0) -> float:
         """When an attempt ends that begins now, sends so many bytes, and may wait for so long at its server."""
-        return min(deadline, self._io.now() + self._settings.attempt_timeout + size * SECONDS_PER_BYTE + wait)
+        until = self._io.now() + self._settings.attempt_timeout + size * SECONDS_PER_BYTE + wait
+        return until if until < deadline else deadline
 
     async def request(
-        self,
-        server: Server,
-        method: str,
-        message: Mapping[str, Any],
-        deadline: float,
-        *,
-        wait: float = 0.0,
-        extra: float = 0.0,
-        poll: Poll | None = None,
+        self, server: Server, method: str, body: bytes, deadline: float, wait: float, extra: float, poll: Poll | None
     ) -> Any:
         """Sends a request that has one response, and returns that. The server may wait for `wait` seconds before it
         responds. It gets `extra` seconds more than usual, as long as it responds to pings."""
-        body = _messages.encode(message)
+        # HTTP/1.1 has no pings.
+        if method == "Map/Get" and not extra and (http1 := self._http1.get(server)):
+            began = self._io.now()
+            try:
+                if answer := http1.get(body, self.until(deadline, len(body)), deadline):
+                    return _content(server, *answer)
+            except TimeoutError:
+                for connection in self._connections.get(server, ()):
+                    connection.doubt(began)
+                raise Failed(server.name, "no response in time", maybe_applied=True) from None
         is_brief = not (wait or poll)
         if self._io.has_event_loop and is_brief and method in _batch.FIELDS and len(body) <= _batch.REQUEST_BYTES_MAX:
             try:
                 return await self._request_in_batch(server, method, body, deadline, extra)
             except Alone:
                 pass
-        exchange, until = await self.post(
-            server, method, _messages.UNARY, body, deadline, wait=wait, extra=extra, is_brief=is_brief
-        )
+        while not (exchange := self._send(server, method, _messages.UNARY, body, deadline, wait, extra, is_brief)):
+            await self._connect(server, deadline)
         try:
             if poll:
                 poll.begin(exchange)
-            status = await self.head(exchange, until, len(body), extra)
-            response = await self.read_all(exchange, deadline)
+            status = await self.head(exchange, len(body), extra)
+            response = b"".join(exchange.parts) if exchange.is_complete else await self.read_all(exchange, deadline)
             if poll:
                 poll.finish()
         except BaseException as error:
             raise self.lost(server, exchange, error) from None
-        if status == 200:
-            try:
-                return _messages.decode(response)
-            except ValueError:
-                pass
-        raise _messages.refused(server.name, response, status)
+        return _content(server, status, response)
 
     async def _request_in_batch(self, server: Server, method: str, body: bytes, deadline: float, extra: float) -> Any:
         """The same, in one message with the other requests of this turn of the event loop."""
@@ -128,7 +130,7 @@ class Network:
         part = batch.add(method, body, self.until(deadline, len(body), extra))
         try:
             try:
-                await self.head(part, part.until, len(body), extra)
+                await self.head(part, len(body), extra)
             except TimeoutError:
                 await self._await_late_response(part, deadline)
         except Alone:
@@ -140,7 +142,7 @@ class Network:
             if exchange is None:
                 raise Failed(server.name, "no response in time", maybe_applied=False) from None
             if isinstance(error, TimeoutError):
-                batch.connection.doubt(exchange)
+                batch.connection.doubt(exchange.began)
             raise _lost(server.name, exchange, error) from None
         finally:
             batch.remove(part)
@@ -162,13 +164,13 @@ class Network:
                 return
         raise part.error or TimeoutError
 
-    def head(self, exchange: Exchange | Part, until: float, size: int, extra: float) -> Awaitable[int]:
+    def head(self, exchange: Exchange | Part, size: int, extra: float) -> Awaitable[int]:
         """The status of the response to a request of `size` bytes. Even with `extra` time, a connection that is silent
         is given up within the usual time of an attempt."""
-        return self._head_with_pings(exchange, until, size) if extra else exchange.head(until)
+        return self._head_with_pings(exchange, size) if extra else exchange.head(exchange.until)
 
-    async def _head_with_pings(self, exchange: Exchange | Part, until: float, size: int) -> int:
-        connection, interval = exchange.connection, self._settings.attempt_timeout / 2
+    async def _head_with_pings(self, exchange: Exchange | Part, size: int) -> int:
+        connection, until, interval = exchange.connection, exchange.until, self._settings.attempt_timeout / 2
         # A ping would have to wait behind a large request.
         check_at, pinged_at = self._io.now() + interval + size * SECONDS_PER_BYTE, -math.inf
         while True:
@@ -185,35 +187,36 @@ class Network:
             connection.ping()
 
     async def post(
+        self, server: Server, method: str, content: str, body: bytes, deadline: float, *, extra: float
+    ) -> Exchange:
+        """Sends a request whose response is a stream."""
+        while not (exchange := self._send(server, method, content, body, deadline, 0.0, extra, is_brief=False)):
+            await self._connect(server, deadline)
+        return exchange
+
+    def _send(
         self,
         server: Server,
         method: str,
         content: str,
         body: bytes,
         deadline: float,
-        *,
-        wait: float = 0.0,
-        extra: float = 0.0,
-        is_brief: bool = False,
-    ) -> tuple[Exchange, float]:
-        """Sends a request. Returns with it until when its response has to begin."""
-        while True:
-            connection = await self._connect(server, deadline)
-            until = self.until(deadline, len(body), wait + extra)
-            timeout_ms = _messages.timeout_ms(until - self._io.now(), wait)
-            try:
-                exchange = connection.request(method, content, timeout_ms, body, is_brief=is_brief)
-            except Full:
-                continue
-            if self.is_closed:
-                # A call that was there before ends as it can.
-                connection.retire()
-            return exchange, until
+        wait: float,
+        extra: float,
+        is_brief: bool,
+    ) -> Exchange | None:
+        """Sends a request, if a connection has room for it."""
+        until = self.until(deadline, len(body), wait + extra)
+        for connection in self._connections.get(server, ()):
+            if exchange := connection.request(method, content, body, until, wait, is_brief):
+                if self.is_closed:
+                    # A call that was there before ends as it can.
+                    connection.retire()
+                return exchange
+        return None
 
     async def read_all(self, exchange: Exchange, deadline: float) -> bytes:
         """The rest of a response. A slow one is not repeated, as long as more of it arrives."""
-        if exchange.is_complete:
-            return b"".join(exchange.parts)
         parts = []
         while part := await exchange.read(self.until(deadline)):
             parts.append(part)
@@ -221,9 +224,6 @@ class Network:
 
     async def _connect(self, server: Server, deadline: float) -> Connection:
         """A connection with room for a request: one that is there, or a new one."""
-        for connection in self._connections.get(server, ()):
-            if connection.has_room:
-                return connection
         while True:
             with self._lock:
                 connections = [each for each in self._connections.get(server, []) if not each.is_over]
@@ -246,17 +246,20 @@ class Network:
         is_usual = server.is_given or server.is_proven
         end = self._io.now() + (CONNECT_TIMEOUT if is_usual else UNPROVEN_CONNECT_TIMEOUT)
         try:
-            tls, headers = self._settings.tls, self._settings.headers
+            tls, headers = self._settings.tls("h2") if self._settings.tls else None, self._settings.headers
             connection = await _connection.connect(self._io, server.endpoint, tls, headers, min(deadline, end))
         except OSError as error:
             # If only the time of this call was over, others can still have some.
             if deadline >= end or not isinstance(error, TimeoutError):
                 attempt.error = error
+                self._doubt_http1(server)
             raise _not_connected(server.name, error) from None
         else:
             self._cluster.connected(server)
             with self._lock:
                 self._connections.setdefault(server, []).append(connection)
+                if self._io.can_block and server not in self._http1:
+                    self._http1[server] = Http1(self._settings, server.endpoint)
             return connection
         finally:
             with self._lock:
@@ -267,11 +270,26 @@ class Network:
         """What to raise after an error during a request, whose response is not needed any more."""
         connection = exchange.connection
         if isinstance(error, TimeoutError):
-            connection.doubt(exchange)
+            connection.doubt(exchange.began)
+            self._doubt_http1(server)
         connection.end(exchange)
         if not isinstance(error, (OSError, ProtocolError)):
             return error
         return _lost(server.name, exchange, error)
+
+    def _doubt_http1(self, server: Server) -> None:
+        """If the path to the server is broken, a get need not find that out again."""
+        if http1 := self._http1.get(server):
+            http1.close()
+
+
+def _content(server: Server, status: int, response: bytes) -> Any:
+    if status == 200:
+        try:
+            return _messages.decode(response)
+        except ValueError:
+            pass
+    raise _messages.refused(server.name, response, status)
 
 
 def _not_connected(server: str, error: OSError) -> Failed:

@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Mapping
-from typing import Any
 
 from . import _messages
 from ._cluster import Server
@@ -32,18 +30,18 @@ class Pages:
         cls,
         network: Network,
         server: Server,
-        request: Mapping[str, Any],
+        request: bytes,
         deadline: float,
         ahead_bytes: float,
         *,
         extra: float,
     ) -> Pages:
         """Starts a scan, and reads so much of it. The server gets `extra` seconds more than usual to begin."""
-        body = Envelopes.wrap(_messages.encode(request))
-        exchange, until = await network.post(server, "Map/Scan", _messages.STREAM, body, deadline, extra=extra)
+        body = Envelopes.wrap(request)
+        exchange = await network.post(server, "Map/Scan", _messages.STREAM, body, deadline, extra=extra)
         pages = cls(network, server, exchange)
         try:
-            status = await network.head(exchange, until, len(body), extra)
+            status = await network.head(exchange, len(body), extra)
             if status != 200:
                 response = await network.read_all(exchange, deadline)
                 raise _messages.refused(server.name, response, status)

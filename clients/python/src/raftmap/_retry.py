@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from enum import Enum
+from types import MappingProxyType
 
 from ._errors import NotApplied, OutcomeUnknown, RaftmapError
 
@@ -11,6 +12,7 @@ from ._errors import NotApplied, OutcomeUnknown, RaftmapError
 PAUSE_FIRST, PAUSE_MAX = 0.01, 0.5
 #: Seconds that a server can ask to wait at most.
 RETRY_AFTER_MAX = 5.0
+TIME_FACTOR_MAX = 1 << 16
 
 
 class Next(Enum):
@@ -73,39 +75,35 @@ class Failed(Exception):
 class History:
     """The attempts of one call."""
 
-    def __init__(self, *, is_write: bool) -> None:
+    # Most calls never fail, so all histories share these until they change.
+    #: Whether any attempt may have been applied.
+    maybe_applied = False
+    #: How many times the usual time the next attempt gets. A server that is merely slow starts over with each attempt,
+    #: and would never finish within the same time.
+    time_factor = 1
+    _attempts = 0
+    _last: Failed | None = None
+    _silent: Mapping[str, str] = MappingProxyType({})
+    _refusing: frozenset[str] = frozenset()
+
+    def __init__(self, is_write: bool) -> None:
         self._is_write = is_write
-        self._attempts = self._too_slow = 0
-        self._maybe_applied = False
-        self._last: Failed | None = None
-        self._silent: dict[str, str] = {}
-        self._refusing: set[str] = set()
-
-    @property
-    def maybe_applied(self) -> bool:
-        """Whether any of them may have been applied."""
-        return self._maybe_applied
-
-    @property
-    def time_factor(self) -> int:
-        """How many times the usual time the next attempt gets. A server that is merely slow starts over with each
-        attempt, and would never finish within the same time."""
-        return 1 << min(self._too_slow, 16)
 
     def record(self, failed: Failed, servers: Collection[str] = ()) -> Next:
         """Takes in a failed attempt. `servers` are all that could be asked."""
         self._attempts += 1
-        self._too_slow += failed.code == "DEADLINE"
-        self._maybe_applied |= failed.maybe_applied and self._is_write
+        if failed.code == "DEADLINE":
+            self.time_factor = min(2 * self.time_factor, TIME_FACTOR_MAX)
+        self.maybe_applied |= failed.maybe_applied and self._is_write
         if not failed.code:
-            self._silent[failed.server] = failed.reason
+            self._silent = {**self._silent, failed.server: failed.reason}
         if failed.is_refusal:
-            self._refusing.add(failed.server)
+            self._refusing |= {failed.server}
         following = failed.next
         if following is Next.ELSEWHERE and servers and self._refusing.issuperset(servers):
             following = Next.END
         # In a new session, it would be a second write.
-        if following is Next.NEW_SESSION and self._maybe_applied:
+        if following is Next.NEW_SESSION and self.maybe_applied:
             following = Next.END
         # A server's own reason says more than a timeout, and a timeout more than a lost connection.
         if self._last is None or following is Next.END or _weight(failed) >= _weight(self._last):
@@ -129,7 +127,7 @@ class History:
             server = ""
         if gave_up_after is not None:
             reason += f"; gave up after {gave_up_after:g} s"
-        return (OutcomeUnknown if self._maybe_applied else NotApplied)(
+        return (OutcomeUnknown if self.maybe_applied else NotApplied)(
             reason,
             code=last.code,
             field=last.field,

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import threading
 from collections.abc import Iterator
 from contextlib import contextmanager
@@ -14,7 +15,7 @@ class Session:
     limit is not how many run at once, but how far they are apart."""
 
     def __init__(self, session_id: str, room: int) -> None:
-        self._id, self._room = session_id, max(1, room)
+        self._id, self._room = json.dumps(session_id).encode(), max(1, room)
         self._next = 1
         self._unfinished: set[int] = set()
         self._lock = threading.Lock()
@@ -32,11 +33,11 @@ class Session:
             self._unfinished.add(sequence)
             return sequence
 
-    def tag(self, sequence: int) -> dict[str, str]:
-        """What an attempt carries. Between two attempts, only the acknowledgement changes."""
+    def tag(self, sequence: int) -> bytes:
+        """The field that an attempt carries, in JSON. Between two attempts, only the acknowledgement changes."""
         with self._lock:
             lowest = self._lowest()
-        return {"sessionId": self._id, "sequence": str(sequence), "acknowledgedBelow": str(lowest)}
+        return b'"session":{"sessionId":%s,"sequence":"%d","acknowledgedBelow":"%d"}' % (self._id, sequence, lowest)
 
     def end(self, sequence: int) -> None:
         """The result, whatever it was, is not needed any more."""

@@ -40,7 +40,8 @@ class Tls:
         if not self.is_ready:
             self.shake_hands()
         parts: list[bytes] = []
-        while self.is_ready:
+        # To read until that fails would cost each response an exception.
+        while self.is_ready and (self._incoming.pending or self._tls.pending()):
             try:
                 part = self._tls.read(RECEIVE_BYTES)
             except (ssl.SSLWantReadError, ssl.SSLZeroReturnError):

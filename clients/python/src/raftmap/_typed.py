@@ -12,7 +12,7 @@ from ._calls import Call, Message
 from ._coding import Coding, K, V
 from ._core import Core
 from ._pages import Pages
-from ._types import Entry, absent, extend, get, put
+from ._types import absent, extend, get, put
 from ._updates import Update, check_function, check_not_nested, check_result
 
 T = TypeVar("T")
@@ -29,12 +29,12 @@ class TypedCalls(Generic[K, V]):
         """`core` returns the current one of the map, or raises `ClientClosed`."""
         self._core, self._coding = core, coding
 
-    def get(self, key: K) -> Coroutine[Any, Any, Entry | None]:
-        """The caller decodes the entry, which saves the most frequent call a coroutine."""
-        return self._core().call(calls.get(self._coding.key(key), False, 0), None)
+    def get(self, stored: bytes) -> Coroutine[Any, Any, bytes | None]:
+        """The caller decodes the value, which saves the most frequent call a coroutine."""
+        return self._core().call(calls.get_value(stored), None)
 
     async def contains(self, key: K) -> bool:
-        return await self.get(key) is not None
+        return await self.get(self._coding.key(key)) is not None
 
     async def put(self, key: K, value: V, ttl: float | timedelta | None) -> None:
         stored = self._coding.key(key)
@@ -47,7 +47,7 @@ class TypedCalls(Generic[K, V]):
     async def pop(self, key: K, default: T) -> V | T:
         stored = self._coding.key(key)
         if entry := await self._write([stored], calls.pop(stored)):
-            return self._coding.read(entry, is_removed=True)
+            return self._coding.read_value(stored, entry.value, is_removed=True)
         if default is MISSING:
             raise KeyError(key)
         return default
@@ -58,7 +58,7 @@ class TypedCalls(Generic[K, V]):
     async def setdefault(self, key: K, default: V) -> V:
         stored, value = self._coding.key(key), self._coding.value(key, default)
         # A read is cheaper than a transaction, and usually the key exists.
-        entry = await self.get(key)
+        entry = await self._core().call(calls.get(stored, False, 0), None)
         if not entry:
             done = await self._write([stored], calls.transact([absent(stored)], [put(stored, value)], [get(stored)]))
             entry = None if done.succeeded else done.entries[0]

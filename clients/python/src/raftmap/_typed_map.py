@@ -34,9 +34,11 @@ class TypedMap(MutableMapping[K, V]):
         self._calls = TypedCalls(client._open_core, coding)
 
     def __getitem__(self, key: K) -> V:
-        if entry := run(self._calls.get(key)):
-            return self._coding.read(entry)
-        raise KeyError(key)
+        stored = self._coding.key(key)
+        value = run(self._calls.get(stored))
+        if value is None:
+            raise KeyError(key)
+        return self._coding.read_value(stored, value)
 
     def __setitem__(self, key: K, value: V) -> None:
         run(self._calls.put(key, value, None))
@@ -74,8 +76,9 @@ class TypedMap(MutableMapping[K, V]):
     @overload
     def get(self, key: K, /, default: V | T) -> V | T: ...
     def get(self, key: K, /, default: Any = None) -> Any:
-        entry = run(self._calls.get(key))
-        return self._coding.read(entry) if entry else default
+        stored = self._coding.key(key)
+        value = run(self._calls.get(stored))
+        return default if value is None else self._coding.read_value(stored, value)
 
     def put(self, key: K, value: V, *, ttl: float | timedelta | None = None) -> None:
         """Sets a key. It expires after `ttl` (seconds); without it, it does not expire."""

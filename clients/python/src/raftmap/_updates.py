@@ -98,7 +98,7 @@ class Update(Generic[K, V]):
                 key = self._coding.read_key(first.key)
                 check_not_nested(self._core(), self._coding, [first.key])
                 if entry := await self._call(calls.pop(first.key)):
-                    return key, self._coding.read(entry, is_removed=True)
+                    return key, self._coding.read_value(entry.key, entry.value, is_removed=True)
                 if self._io.now() >= began + self._timeout:
                     raise NotApplied(f"others kept removing the first key of the map {self._coding.name!r}")
             raise KeyError(f"the map {self._coding.name!r} is empty")

@@ -13,6 +13,7 @@ from ._clock import uptime
 from ._core import Core
 from ._errors import ClientClosed
 from ._exchange import Interrupted
+from ._messages import encode
 from ._poll import Poll
 from ._resume import Resume
 from ._types import Changes
@@ -78,10 +79,9 @@ class Watching:
                 core = self._core()
             except ClientClosed:
                 break
+            call = Call("Map/WatchPage", encode(request), self._resume.take, any_server=True)
             try:
-                changes = await core.poll(
-                    Call("Map/WatchPage", request, self._resume.take), self._poll, WAIT, self._timeout
-                )
+                changes = await core.poll(call, self._poll, WAIT, self._timeout)
             except Interrupted:
                 break
             if changes:
