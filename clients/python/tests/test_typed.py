@@ -342,3 +342,14 @@ def test_a_wrong_argument_raises_before_anything_is_sent(kind: Any, misuse: Any)
 def test_a_map_needs_a_name_and_a_key_type(arguments: Any) -> None:
     with Client("127.0.0.1:1") as client, pytest.raises(TypeError, match="must be"):
         client.typed(*arguments)
+
+
+def test_an_update_replaces_a_value_that_can_be_read_but_not_written(client: Any) -> None:
+    """JSON can escape half of a surrogate pair, which UTF-8 lacks. A codec may also read forms that it never writes."""
+    names = client.typed("", str, str)
+    client.put_many({"a": '"\\ud83c"', "b": '"\\ud83c"', "c": '"\\ud83c"'})
+    assert names.update("a", lambda name: name.encode(errors="replace").decode()) == "?"
+    names.transact(["b"], lambda values: values.clear())
+    assert (names.get("a"), names.get("b")) == ("?", None)
+    with pytest.raises(ValueError, match="cannot write the key 'c'"):
+        names.update("c", lambda name: name + "!")

@@ -138,7 +138,7 @@ class Update(Generic[K, V]):
         """Runs the function. Returns its result, and the new value of each key that it changed; `None`: deleted."""
         coding = self._coding
         values = {named[stored]: coding.read(entry) for stored, entry in found.items() if entry}
-        before = {coding.key(key): coding.value(key, value) for key, value in values.items()}
+        before = {coding.key(key): self._encoded_again(key, value) for key, value in values.items()}
         outer = _functions.keys
         _functions.keys = outer | {(self._turns, coding.name, stored) for stored in named}
         self._turn.running_since = self._io.now()
@@ -150,6 +150,13 @@ class Update(Generic[K, V]):
         if unnamed := after.keys() - named.keys():
             raise ValueError(f"the function set the key {coding.describe(min(unnamed))}: add it to the list of keys")
         return result, {stored: after.get(stored) for stored in named if after.get(stored) != before.get(stored)}
+
+    def _encoded_again(self, key: K, value: V) -> object:
+        """A value that was read, as this client writes it. If it cannot, the function can still replace it."""
+        try:
+            return self._coding.value(key, value)
+        except (TypeError, ValueError):
+            return object()
 
     async def _commit(self, found: dict[bytes, Entry | None], changes: dict[bytes, bytes | None]) -> Committed:
         try:
