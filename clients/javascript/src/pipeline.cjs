@@ -45,6 +45,7 @@ class Pipe {
   #isSent = false;
   /** Includes the calls that have stopped waiting. */
   #unanswered = 0;
+  #hasResponses = false;
   isClosed = false;
 
   /** @param {Stream} stream @param {() => void} onFree called when it can take another message, or is closed */
@@ -127,6 +128,7 @@ class Pipe {
     const tag = Number(tagged.tag);
     const call = this.#calls.get(tag);
     this.#unanswered -= 1;
+    this.#hasResponses = true;
     if (!call) return;
     const { failure, [call.field]: response } = tagged;
     if (!failure && !response) throw new Error(`the response to ${call.field} is of another kind`);
@@ -136,9 +138,12 @@ class Pipe {
 
   /** The server ended the stream. @param {any} error */
   #end(error) {
-    const code = failureIn(error)?.code;
+    const { code, isNotApplied } = failureIn(error) ?? {};
     // It could not decode the message. If each call is sent alone, only the one that caused this fails.
-    if (code === "INVALID" || code === "TOO_LARGE") this.close();
+    const isUndecodable = code === "INVALID" || code === "TOO_LARGE";
+    // It refused the stream and ran nothing, so no write may end with an unknown outcome because of it.
+    const isRefused = isNotApplied && !this.#hasResponses;
+    if (isUndecodable || isRefused) this.close();
     else this.#fail(new Error(error?.message ?? "the response ended too early"));
   }
 

@@ -78,6 +78,23 @@ test("a lost stream fails the calls that it sent, and returns the others", async
   assert.equal(await unsent, undefined);
 });
 
+test("a stream that the server refuses returns its calls, unless it has already run some", async () => {
+  // A `Failure` with the outcome NOT_APPLIED and the code OVERLOADED.
+  const details = [{ type: "raftmap.v1.Failure", value: Buffer.of(0x10, 1, 0x20, 3).toString("base64") }];
+  const end = envelope(JSON.stringify({ error: { message: "too many streams", details } })).fill(2, 0, 1);
+  const { streams, call } = start();
+  const [first, second] = [call(), call()];
+  await nextTurn();
+  const refused = call();
+  await nextTurn();
+  streams[1].emit("data", end);
+  assert.equal(await refused, undefined);
+  streams[0].answer(1);
+  streams[0].emit("data", end);
+  assert.ok((await first).response);
+  await assert.rejects(second, /too many streams/);
+});
+
 test("the time of a call starts again while a large response arrives", async () => {
   const { streams, call } = start();
   let restarts = 0;
