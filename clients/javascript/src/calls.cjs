@@ -64,7 +64,8 @@ class Calls {
 
   /** @param {Message} message */
   #addressed(message) {
-    return this.#map ? { ...message, map: this.#map } : message;
+    // With the property after the spread, V8 takes twice as long to build and encode the message.
+    return this.#map ? { map: this.#map, ...message } : message;
   }
 
   /**

@@ -5,7 +5,7 @@
 const process = require("node:process");
 const { checkArguments, isRecord, kindOf, requireOptions, warn } = require("./arguments.cjs");
 const { Calls } = require("./calls.cjs");
-const { CALL_OPTIONS, READ_OPTIONS, check, entryIn, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, check, entryIn, freshness, hasRevision, keyMessage, put, putMessage, rangeMessage } = require("./data.cjs");
 const { readEndpoints } = require("./endpoints.cjs");
 const { readVariables } = require("./environment.cjs");
 const { withJson } = require("./json.cjs");
@@ -128,12 +128,6 @@ const { Watching } = require("./watching.cjs");
 const PUT_OPTIONS = ["ttlMs", ...CALL_OPTIONS, "returnPrevious"];
 const CLIENT_OPTIONS = ["ca", "certificate", "key", "token", "timeoutMs", "attemptTimeoutMs", "discover", "map"];
 
-/** @param {ReadOptions} options */
-const freshness = ({ stale = false, minRevision }) => ({
-  consistency: stale ? "STALE" : undefined,
-  minRevision: minRevision === undefined ? undefined : `${BigInt(minRevision)}`,
-});
-
 /**
  * A client of one cluster.
  *
@@ -218,8 +212,9 @@ class Client {
   typed(name, options = {}) {
     if (typeof name !== "string") throw new TypeError(`typed(name, options) needs the name of a map, not ${kindOf(name)}; that of the default map is ""`);
     requireOptions("typed(name, options)", arguments, 1, ["keys", "parse", "codec"]);
-    const client = new Client(/** @type {any} */ (this.#calls.inMap(name)), this.#defaults);
-    return new TypedMap({ client, name, timeoutMs: this.#defaults.timeoutMs, turns: this.#calls.keyTurns }, new Coding(name, options));
+    const calls = this.#calls.inMap(name);
+    const client = new Client(/** @type {any} */ (calls), this.#defaults);
+    return new TypedMap({ client, calls, name, timeoutMs: this.#defaults.timeoutMs, turns: this.#calls.keyTurns }, new Coding(name, options));
   }
 
   /**

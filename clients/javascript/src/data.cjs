@@ -63,6 +63,12 @@ function check(options, names) {
 const CALL_OPTIONS = ["timeoutMs", "attemptTimeoutMs", "signal"];
 const READ_OPTIONS = [...CALL_OPTIONS, "stale", "minRevision"];
 
+/** @param {import("./client.cjs").ReadOptions} options */
+const freshness = ({ stale = false, minRevision }) => ({
+  consistency: stale ? "STALE" : undefined,
+  minRevision: minRevision === undefined ? undefined : `${BigInt(minRevision)}`,
+});
+
 /** @typedef {{ key: string, value?: string, revision: string, expiresAtMs?: string }} EntryMessage */
 
 /** A key with its value. */
@@ -260,6 +266,7 @@ exports.Entry = Entry;
 exports.entryIn = entryIn;
 exports.exists = exists;
 exports.extend = extend;
+exports.freshness = freshness;
 exports.get = get;
 exports.hasRevision = hasRevision;
 exports.hasValue = hasValue;

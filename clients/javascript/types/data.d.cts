@@ -8,6 +8,7 @@ export { Entry };
 export { entryIn };
 export { exists };
 export { extend };
+export { freshness };
 export { get };
 export { hasRevision };
 export { hasValue };
@@ -57,6 +58,11 @@ declare function check(options: object, names: string[]): void;
 /** What all calls take. */
 declare const CALL_OPTIONS: string[];
 declare const READ_OPTIONS: string[];
+/** @param {import("./client.cjs").ReadOptions} options */
+declare const freshness: ({ stale, minRevision }: import("./client.cjs").ReadOptions) => {
+    consistency: string | undefined;
+    minRevision: string | undefined;
+};
 export type EntryMessage = {
     key: string;
     value?: string;

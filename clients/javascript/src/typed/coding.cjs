@@ -114,14 +114,14 @@ class Coding {
     }
   }
 
-  /** @param {K} key @param {Entry} entry @returns {V} */
+  /** @param {K} key @param {{ value: Bytes }} entry @returns {V} */
   decodeValue(key, entry) {
     try {
       const value = synchronous(this.#codec.decode(entry.value), "decode");
       if (value === undefined) throw new TypeError("decode must return the value");
       return this.#checked(value);
     } catch (cause) {
-      const facts = { map: this.#map, storedKey: entry.key, storedValue: entry.value, cause };
+      const facts = { map: this.#map, storedKey: toBytes(this.encodeKey(key), "a key"), storedValue: entry.value, cause };
       throw new DecodeError(`cannot decode the value of ${this.describe([key])}: ${reasonOf(cause)}`, facts);
     }
   }

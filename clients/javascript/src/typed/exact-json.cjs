@@ -52,10 +52,11 @@ const exactJson = {
   },
 
   decode(stored) {
-    if (!isUtf8(stored)) throw new Error("it is not UTF-8");
     const text = stored.toString();
+    // Invalid bytes become this character.
+    if (text.includes("\ufffd") && !isUtf8(stored)) throw new Error("it is not UTF-8");
     const value = JSON.parse(text);
-    if (!MAYBE_LARGE.test(text)) return value;
+    if (typeof value === "string" || !MAYBE_LARGE.test(text)) return value;
     for (const [token] of text.matchAll(TOKENS)) {
       if (isUnsafeInteger(token) || Math.abs(Number(token)) === Infinity) throw new RangeError(`${token.slice(0, 40)} is too large for a number: use a codec`);
     }

@@ -3,7 +3,7 @@
 "use strict";
 
 const { kindOf, requireOptions } = require("../arguments.cjs");
-const { CALL_OPTIONS, READ_OPTIONS, extend, positive, present } = require("../data.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, extend, freshness, keyMessage, positive, present } = require("../data.cjs");
 const { Scan } = require("../scan.cjs");
 const { refuseNested } = require("./draft.cjs");
 const { TypedMirror } = require("./mirror.cjs");
@@ -52,8 +52,11 @@ class TypedMap {
    */
   async get(key, options) {
     requireOptions("get(key, options)", arguments, 1, READ_OPTIONS);
-    const entry = await this.#client.get(this.#coding.encodeKey(key), options);
-    return entry && this.#coding.decodeValue(key, entry);
+    // The most frequent call skips the client, which would check the options again and decode the whole entry.
+    const stored = this.#coding.encodeKey(key);
+    const request = { keys: [keyMessage(stored)], ...(options && freshness(options)) };
+    const { entry } = (await this.#source.calls.read("Map/Get", request, options ?? {})).results[0];
+    return entry ? this.#coding.decodeValue(key, { value: Buffer.from(entry.value ?? "", "base64") }) : undefined;
   }
 
   /** Returns whether a key exists, with any value. @param {K} key @param {ReadOptions} [options] */

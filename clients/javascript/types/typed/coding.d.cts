@@ -64,8 +64,10 @@ declare class Coding<K, V> {
     encodeRange(range: KeyRange<K>): import("../data.cjs").Range;
     /** @param {K} key @param {V} value @returns {Bytes} */
     encodeValue(key: K, value: V): Bytes;
-    /** @param {K} key @param {Entry} entry @returns {V} */
-    decodeValue(key: K, entry: Entry): V;
+    /** @param {K} key @param {{ value: Bytes }} entry @returns {V} */
+    decodeValue(key: K, entry: {
+        value: Bytes;
+    }): V;
     /** @param {Entry} entry @returns {[K, V]} */
     decodeEntry(entry: Entry): [K, V];
 }

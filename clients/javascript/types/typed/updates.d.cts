@@ -4,6 +4,12 @@ export type CallOptions = import("../client.cjs").CallOptions;
 export type Entry = import("../data.cjs").Entry;
 export type Source = {
     client: import("../client.cjs").Client;
+    /**
+     * Those of the client, whose type needs Node's.
+     */
+    calls: {
+        read(method: string, message: {}, options: CallOptions): Promise<any>;
+    };
     name: string;
     timeoutMs: number;
     turns: import("./key-turns.cjs").KeyTurns;
@@ -14,6 +20,7 @@ export type Source = {
  * The map behind a typed map, and what the typed maps of one client share.
  * @typedef {object} Source
  * @property {import("../client.cjs").Client} client
+ * @property {{ read(method: string, message: {}, options: CallOptions): Promise<any> }} calls Those of the client, whose type needs Node's.
  * @property {string} name
  * @property {number} timeoutMs
  * @property {import("./key-turns.cjs").KeyTurns} turns
