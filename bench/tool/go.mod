@@ -1,0 +1,3 @@
+module raftmap/bench-tool
+
+go 1.26.0
