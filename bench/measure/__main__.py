@@ -8,11 +8,11 @@ import sys
 import time
 from argparse import ArgumentParser, Namespace
 from collections.abc import Callable
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
-from . import keys, kubernetes, large, libraries, pictures, redis, tables
+from . import distance, keys, kubernetes, large, libraries, pictures, redis, sorted_set, tables
 from .commands import ROOT, TOOLS, Failure, run
 from .hosts import Host
 from .results import Results
@@ -27,52 +27,91 @@ class Measurement:
     measure: Callable[[Store, Scale], Figures]
     stores: tuple[str, ...]
     once: bool = False
+    #: Added to each round trip between servers.
+    delay_ms: float = 0
+
+    @property
+    def group(self) -> str:
+        return self.name.partition("/")[0]
 
 
 #: One login serves all commands, so that it delays no measurement.
 SSH = "ssh -o BatchMode=yes -o ControlMaster=auto -o ControlPath=~/.ssh/raftmap-%C -o ControlPersist=60"
+PLAIN_BUILD = "cargo build --release --locked --package raftmap-cli"
 KEY_STORES = ("raftmap", "etcd-port", "etcd")
+WAITING_STORES = ("proxied-redis-port", "waiting-redis")
 MEASUREMENTS = (
     Measurement("calls", keys.calls, ("raftmap", "etcd")),
+    Measurement("plain", keys.stream, ("plain", "etcd", "raftmap")),
     *(Measurement(f"sizes/{size}", partial(keys.size, size), KEY_STORES) for size in keys.SIZES),
     Measurement("latency", keys.latency, KEY_STORES),
     Measurement("libraries", libraries.gets, ("raftmap", "redis")),
     Measurement("kubernetes", kubernetes.kubernetes, ("etcd-port", "etcd")),
     Measurement("commands", redis.commands, ("redis-port", "redis")),
-    Measurement("queues", redis.queues, ("redis-port", "redis")),
+    Measurement("queues", redis.queues, ("redis-port", "redis", *WAITING_STORES)),
+    Measurement("distance", distance.jobs, WAITING_STORES, delay_ms=distance.ZONES_MS),
+    Measurement("round-trips", distance.round_trips, ("redis-port",), delay_ms=distance.CONTINENTS_MS),
+    Measurement("sorted-set", sorted_set.history, ("redis-port", "redis")),
     Measurement("large", large.large, ("raftmap", "etcd", "redis"), once=True),
 )
 
 
 def arguments() -> Namespace:
-    names = list(dict.fromkeys(measurement.name.partition("/")[0] for measurement in MEASUREMENTS))
+    names = list(dict.fromkeys(measurement.group for measurement in MEASUREMENTS))
     parser = ArgumentParser(
         prog="bench/all",
-        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about an hour after "
-        "the build. The servers need 20 GB of disk, 12 GiB of memory, and ports 21801 to 23803. They run without TLS "
-        "or passwords: use --hosts only in a private network.",
+        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in over an hour after "
+        "the build. The servers need 20 GB of disk, 16 GiB of memory, and ports 21801 to 23805. They run without TLS "
+        "or passwords: use --hosts only in a private network. To lock their files in memory, `large` needs root or "
+        "`ulimit -l unlimited`.",
     )
     option = parser.add_argument
     option("--program", type=Path, metavar="FILE", help="measure this raftmap instead of building one")
+    option(
+        "--plain",
+        nargs="?",
+        const=True,
+        type=Path,
+        metavar="FILE",
+        help="also measure the own stream with a plain `cargo build --release`, or with FILE as that build",
+    )
     option("--hosts", metavar="A,B,C", help="run the servers on three Linux machines like this one, each [USER@]HOST")
     option("--ssh", metavar="COMMAND", help="how to reach them (default: ssh, without prompts)")
     option("--folder", metavar="DIR", help="the servers' files go to DIR/raftmap-bench (default: --out, or /var/tmp)")
     option("--only", nargs="+", choices=names, metavar="NAME", help=f"some of: {', '.join(names)}")
+    option("--stores", nargs="+", choices=STORES, metavar="NAME", help=f"some of: {', '.join(STORES)}")
+    option("--rounds", type=int, choices=range(1, 10), metavar="COUNT", help=f"from 1 to 9 (default: {FULL.rounds})")
     option("--quick", action="store_true", help="one round of tiny runs, to see that everything works")
     option("--resume", action="store_true", help="continue an interrupted run, with its program and the same options")
     option("--out", type=Path, metavar="DIR", default=ROOT / "target/bench", help="for figures, tables and pictures")
-    option("--publish", action="store_true", help="also write the tables and pictures into the manual")
+    option("--publish", action="store_true", help="also write the tables and pictures into the manual; implies --plain")
     options = parser.parse_args()
     if options.hosts is not None and len(options.hosts.split(",")) != 3:
         parser.error("--hosts needs three machines, separated by commas")
     if options.ssh and not options.hosts:
         parser.error("--ssh needs --hosts")
-    if options.publish and (options.quick or options.only):
-        parser.error("--publish needs all measurements: leave out --quick and --only")
-    if options.program and not options.program.is_file():
-        parser.error(f"--program: there is no file {options.program}")
+    if options.publish and (options.quick or options.only or options.stores or options.rounds):
+        parser.error("--publish needs all measurements: leave out --quick, --only, --stores and --rounds")
+    for name, file in (("--program", options.program), ("--plain", options.plain)):
+        if isinstance(file, Path) and not file.is_file():
+            parser.error(f"{name}: there is no file {file}")
+    options.plain = options.plain or options.publish
+    for measurement in MEASUREMENTS:
+        if measurement.group in (options.only or ()) and (reason := obstacle(measurement, options)):
+            parser.error(f"--only {measurement.group}: {reason}")
+    if not steps(options, FULL):
+        parser.error("--stores: none of them is part of these measurements")
     options.out = options.out.resolve()
     return options
+
+
+def obstacle(measurement: Measurement, options: Namespace) -> str | None:
+    """Why it cannot run with these options."""
+    if measurement.delay_ms and options.hosts:
+        return "it adds a known delay between servers on one machine, so it does not run with --hosts"
+    if "plain" in measurement.stores and not options.plain:
+        return "it needs --plain"
+    return None
 
 
 def choose_hosts(options: Namespace) -> list[Host]:
@@ -82,25 +121,25 @@ def choose_hosts(options: Namespace) -> list[Host]:
     return [Host.remote(login.strip(), ssh, folder) for login in options.hosts.split(",")]
 
 
-def build(options: Namespace, raftmap: Path) -> str:
-    """Puts the program at `raftmap`, and says what it is."""
-    if options.program:
-        if options.program.resolve() != raftmap:
-            shutil.copy(options.program, raftmap)
-        return f"{run(raftmap, '--version').strip()}, given as {options.program.name}"
+def build(given: Path | None, raftmap: Path, command: str) -> str:
+    """Puts the given program at `raftmap`, or else the one that the command builds, and says what it is."""
+    if given:
+        if given.resolve() != raftmap:
+            shutil.copy(given, raftmap)
+        return f"{run(raftmap, '--version').strip()}, given as {given.name}"
     commit = run("git", "-C", ROOT, "describe", "--always", "--dirty", "--exclude=*").strip()
-    if subprocess.run(["env", "-u", "CARGO_TARGET_DIR", ROOT / "deploy/build"]).returncode != 0:
+    if subprocess.run(["env", "-u", "CARGO_TARGET_DIR", *command.split()], cwd=ROOT).returncode != 0:
         raise Failure("the build failed")
     shutil.copy(ROOT / "target/release/raftmap", raftmap)
     rust = run("rustc", "--version").split()[1]
-    return f"{run(raftmap, '--version').strip()} at commit {commit}, by `deploy/build` with Rust {rust}"
+    return f"{run(raftmap, '--version').strip()} at commit {commit}, by `{command}` with Rust {rust}"
 
 
 def version(program: str) -> str:
     return str(re.findall(r"\d+\.\d+\.\d+", run(TOOLS / "bin" / program, "--version"))[0])
 
 
-def prepare(options: Namespace, hosts: list[Host], raftmap: Path, file: Path) -> Results:
+def prepare(options: Namespace, hosts: list[Host], raftmap: Path, plain: Path, file: Path) -> Results:
     here = Host.local(str(options.out)).describe()
     # Before the build, so that a host that cannot be reached costs no time.
     servers = " or ".join(dict.fromkeys(host.describe() for host in hosts))
@@ -108,50 +147,67 @@ def prepare(options: Namespace, hosts: list[Host], raftmap: Path, file: Path) ->
         "machines": f"three for the servers, with {servers}; clients on {here}" if options.hosts else servers,
         "hosts": " ".join(f"{host.address}:{host.folder}" for host in hosts),
         "scale": "quick" if options.quick else "full",
+        "rounds": str(options.rounds or "default"),
+        "builds": "two" if options.plain else "one",
+        "delays": "skipped" if options.hosts else "added",
         "faults": str((QUICK if options.quick else FULL).faults),
         "etcd": f"etcd {version('etcd')}",
         "redis": f"Redis {version('redis-server')}",
     }
+    given_plain = options.plain if isinstance(options.plain, Path) else None
     if not options.resume:
         if file.exists():
             file.replace(file.with_name("figures-before.json"))
-        return Results(setup | {"build": build(options, raftmap)})
+        # The given program first: it may be the file that the other build replaces.
+        builds = [("plain", given_plain, plain, PLAIN_BUILD)] if options.plain else []
+        builds.append(("build", options.program, raftmap, "deploy/build"))
+        for name, given, program, command in sorted(builds, key=lambda each: each[1] is None):
+            setup[name] = build(given, program, command)
+        return Results(setup)
     if not file.exists():
         raise Failure(f"there is no run to resume in {options.out}")
     results = Results.load(file)
-    if changed := [f"{name} was {results.setup[name]}" for name in setup if results.setup[name] != setup[name]]:
+    if changed := [f"{name} was {results.setup.get(name)}" for name in setup if results.setup.get(name) != setup[name]]:
         raise Failure(f"cannot resume with another setup: {'; '.join(changed)}")
-    if options.program and len({hashlib.sha256(path.read_bytes()).digest() for path in (options.program, raftmap)}) > 1:
-        raise Failure(f"cannot resume with another program than {raftmap}")
+    for given, program in ((options.program, raftmap), (given_plain, plain)):
+        if given and len({hashlib.sha256(path.read_bytes()).digest() for path in (given, program)}) > 1:
+            raise Failure(f"cannot resume with another program than {program}")
     return results
 
 
-def steps(only: list[str] | None, scale: Scale) -> list[tuple[Measurement, str, int]]:
+def steps(options: Namespace, scale: Scale) -> list[tuple[Measurement, str, int]]:
     """The stores take turns, and each round reverses their order."""
     return [
         (measurement, store, number)
         for number in range(1, scale.rounds + 1)
         for measurement in MEASUREMENTS
-        if (not only or measurement.name.partition("/")[0] in only) and (number == scale.rounds or not measurement.once)
+        if (not options.only or measurement.group in options.only) and not obstacle(measurement, options)
+        if number == scale.rounds or not measurement.once
         for store in (measurement.stores if number % 2 else reversed(measurement.stores))
+        if not options.stores or store in options.stores
     ]
 
 
 def main() -> None:
     options = arguments()
     hosts, scale = choose_hosts(options), QUICK if options.quick else FULL
-    raftmap, file = options.out / "raftmap", options.out / "figures.json"
-    results = prepare(options, hosts, raftmap, file)
+    scale = replace(scale, rounds=options.rounds or scale.rounds)
+    raftmap, plain, file = (options.out / name for name in ("raftmap", "raftmap-plain", "figures.json"))
+    results = prepare(options, hosts, raftmap, plain, file)
     results.save(file)
     for host in set(hosts):
-        host.install(raftmap)
+        host.install([raftmap, plain] if options.plain else [raftmap])
+    for measurement in MEASUREMENTS:
+        if not options.only and (reason := obstacle(measurement, options)):
+            print(f"skipping {measurement.name}: {reason}", file=sys.stderr)
 
-    began, plan = time.monotonic(), steps(options.only, scale)
+    began, plan = time.monotonic(), steps(options, scale)
     for done, (measurement, name, number) in enumerate(plan):
         if (step := f"{name} {measurement.name} {number}") not in results.steps:
             progress = f"{done + 1}/{len(plan)}, {(time.monotonic() - began) / 60:.0f} min"
             print(f"[{progress}] round {number}: {measurement.name} on {name}", file=sys.stderr)
-            with STORES[name](hosts, raftmap).running() as store:
+            program = plain if name == "plain" else raftmap
+            with STORES[name](hosts, program, measurement.delay_ms).running() as store:
                 results.steps[step] = measurement.measure(store, scale)
             results.save(file)
     for host in set(hosts):

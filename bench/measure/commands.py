@@ -8,6 +8,8 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parents[2]
 TOOLS = ROOT / "target/bench/tools"
+#: The program of bench/tool.
+TOOL = TOOLS / "bin/bench-tool"
 Word = str | int | Path
 
 

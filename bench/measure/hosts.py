@@ -6,7 +6,7 @@ import subprocess
 from dataclasses import dataclass
 from pathlib import Path
 
-from .commands import TOOLS, Failure, Word, run
+from .commands import TOOL, TOOLS, Failure, Word, run
 
 DESCRIBE = """
 model=$(sed -n 's/^model name.*: //p' /proc/cpuinfo | head -n 1)
@@ -47,9 +47,10 @@ class Host:
     def describe(self) -> str:
         return self.run(DESCRIBE).strip()
 
-    def install(self, raftmap: Path) -> None:
-        """Copies the three servers' programs, and the libraries that came with Redis."""
-        files = {"bin/raftmap": raftmap} | {name: TOOLS / name for name in ("bin/etcd", "bin/redis-server")}
+    def install(self, builds: list[Path]) -> None:
+        """Copies the servers' programs, and the libraries that came with Redis."""
+        programs = [*builds, TOOLS / "bin/etcd", TOOLS / "bin/redis-server", TOOL]
+        files = {f"bin/{program.name}": program for program in programs}
         for word in run("ldd", TOOLS / "bin/redis-server").split():
             if word.startswith(str(TOOLS)):
                 files[f"lib/{Path(word).name}"] = Path(word)
@@ -83,6 +84,10 @@ class Server:
         if self.shell.returncode is None:
             self.shell.communicate()
 
+    def last_words(self) -> str:
+        """The end of its log if it has exited, and otherwise nothing."""
+        return self.host.run(f"[ -e /proc/{self.pid}/exe ] || {{ echo; tail -n 5 {self.log}; }}")
+
     def pause(self) -> None:
         self.host.run(f"kill -STOP {self.pid}")
 
@@ -91,6 +96,7 @@ class Server:
         return int(self.host.run(f"grep RssAnon /proc/{self.pid}/status").split()[1]) / 1024
 
     def cpu_seconds(self) -> float:
-        stat, hertz = self.host.run(f"cat /proc/{self.pid}/stat; getconf CLK_TCK").splitlines()
-        # User and system time follow the name, which may contain spaces.
-        return sum(map(int, stat.rpartition(")")[2].split()[11:13])) / int(hertz)
+        return float(self.host.run(f"bin/bench-tool cpu {self.pid}"))
+
+    def disk_read_bytes(self) -> int:
+        return int(self.host.run(f"grep ^read_bytes /proc/{self.pid}/io").split()[1])

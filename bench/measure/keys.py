@@ -75,6 +75,18 @@ def calls(store: Store, scale: Scale) -> Figures:
     return figures
 
 
+def stream(store: Store, scale: Scale) -> Figures:
+    """The headline rows of `calls`, to compare two builds."""
+    store.bench(*clients(store, 256), *scale.first())
+    return {
+        f"stream-{call}-{count}": store.bench("--mix", call, *clients(store, count), *scale.next())[f"{call}s"][
+            "per_second"
+        ]
+        for call in ("put", "get")
+        for count in (64, 256)
+    }
+
+
 def size(value_bytes: int, store: Store, scale: Scale) -> Figures:
     options = [*clients(store, 256), "--value-bytes", value_bytes, "--keys", 10_000 // scale.divisor]
     figures = {f"put-{value_bytes}-bytes": store.bench(*options, *scale.first())["puts"]["per_second"]}

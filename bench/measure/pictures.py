@@ -35,6 +35,8 @@ def chart(file: Path, x: str, y: str) -> Iterator[Axes]:
 def line(axes: Axes, results: Results, store: str, names: dict[int, str], style: str = "o-") -> None:
     """Only the points that every round has."""
     rounds = max(len(results.values(store, name)) for name in names.values())
+    if not rounds:
+        return
     points = {
         x: results.median(store, name) or 0 for x, name in names.items() if len(results.values(store, name)) == rounds
     }

@@ -1,10 +1,11 @@
 """Redis commands, busy keys and job queues."""
 
+import csv
 from collections.abc import Callable
 
 from .commands import ROOT, TOOLS, Word, run
 from .scale import Figures, Scale
-from .stores import Store
+from .stores import Raftmap, Store
 
 JOBS = ROOT / "tests/clients/redis/tests/jobs"
 OWN_KEY = ("eval", "redis.call('incr', KEYS[2]) return redis.call('incr', KEYS[1])", 2, "all", "user:__rand_int__")
@@ -12,9 +13,13 @@ UNDECLARED_KEY = ("eval", "return redis.call('incr', 'undeclared')", 0)
 ZADD = ("zadd", "ranking", "__rand_int__", "member:__rand_int__")
 
 
+def warm_up(store: Store, scale: Scale) -> None:
+    store.bench("--pipeline", 16, "--warm-up-seconds", scale.warm_up, "--seconds", 1)
+
+
 def commands(store: Store, scale: Scale) -> Figures:
     """A write waits until the replica has synced it, too."""
-    store.bench("--pipeline", 16, "--warm-up-seconds", scale.warm_up, "--seconds", 1)
+    warm_up(store, scale)
     figures: Figures = {}
     for call in ("put", "get"):
         for pipeline, value_bytes in ((1, 128), (16, 128), (1, 4096)):
@@ -27,13 +32,15 @@ def program(*words: Word) -> float:
     return float(run(*words, timeout=300).split()[-1])
 
 
-def benchmark(address: str, count: int, *words: Word) -> float:
+def benchmark(address: str, count: int, *words: Word) -> Figures:
+    """The columns of redis-benchmark's report."""
     host, port = address.split(":")
     report = run(TOOLS / "bin/redis-benchmark", "-h", host, "-p", port, "--csv", "-r", 1_000_000, "-n", count, *words)
-    return float(report.splitlines()[-1].split('","')[1])
+    names, values = csv.reader(report.splitlines()[-2:])
+    return dict(zip(names[1:], map(float, values[1:]), strict=True))
 
 
-#: Each load takes an address and a number of jobs, and returns its rate. No client waits for the replica of Redis.
+#: Each load takes an address and a number of jobs, and returns its rate. No client asks Redis to wait for a replica.
 LOADS: dict[str, Callable[[str, int], float]] = {
     "bullmq": lambda at, jobs: program("node", JOBS / "bullmq.js", at, jobs, 1, 32),
     "bullmq-16": lambda at, jobs: program("node", JOBS / "bullmq.js", at, jobs, 16, 1),
@@ -42,18 +49,18 @@ LOADS: dict[str, Callable[[str, int], float]] = {
     ),
     "asynq": lambda at, jobs: program(TOOLS / "bin/asynq", at, jobs),
     "transaction": lambda at, jobs: program("node", JOBS / "transactions.js", at, 3 * jobs),
-    "own-key": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *OWN_KEY),
-    "follower": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *OWN_KEY),
-    "undeclared-key": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *UNDECLARED_KEY),
-    "zadd": lambda at, jobs: benchmark(at, 30 * jobs, "-c", 4, "-P", 100, *ZADD),
+    "own-key": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *OWN_KEY)["rps"],
+    "follower": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *OWN_KEY)["rps"],
+    "undeclared-key": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *UNDECLARED_KEY)["rps"],
+    "zadd": lambda at, jobs: benchmark(at, 30 * jobs, "-c", 4, "-P", 100, *ZADD)["rps"],
 }
 
 
 def queues(store: Store, scale: Scale) -> Figures:
-    store.bench("--pipeline", 16, "--warm-up-seconds", scale.warm_up, "--seconds", 1)
+    warm_up(store, scale)
     figures: Figures = {}
     for name, load in LOADS.items():
-        # The replica of Redis takes no writes.
-        server = (store.leader() + 1) % 3 if name == "follower" and store.size == 3 else store.leader()
+        # The replicas of Redis take no writes.
+        server = (store.leader() + 1) % 3 if name == "follower" and isinstance(store, Raftmap) else store.leader()
         figures[name] = load(store.address(server), 10_000 // scale.divisor)
     return figures

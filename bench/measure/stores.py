@@ -14,18 +14,26 @@ from .commands import TOOLS, Failure, Word, run
 from .hosts import Host, Server
 
 START_SECONDS = 120
+#: The last digits of the ports of bench/tool.
+RELAY, PROXY = 4, 5
 
 
 class Store(ABC):
-    """Server `n` runs on host `n`. Its ports are 21801 and 21802 plus 1,000 times `n`, so hosts can be one machine."""
+    """Server `n` runs on host `n`. Its ports are 21801 to 21805 plus 1,000 times `n`, so hosts can be one machine."""
 
     size = 3
     #: The API, as `raftmap bench --store` names it.
     api: str
+    #: The command of bench/tool through which clients connect, if any.
+    proxy: str | None = None
+    #: The last digit of the port to which the other servers connect.
+    peer_digit = 2
 
-    def __init__(self, hosts: list[Host], raftmap: Path) -> None:
-        self.hosts, self.raftmap = hosts[: self.size], raftmap
+    def __init__(self, hosts: list[Host], raftmap: Path, delay_ms: float = 0) -> None:
+        """`delay_ms` is added to each round trip between servers."""
+        self.hosts, self.raftmap, self.delay_ms = hosts[: self.size], raftmap, delay_ms
         self.servers: dict[int, Server] = {}
+        self.forwarders: list[Server] = []
 
     @abstractmethod
     def command(self, n: int) -> list[Word]:
@@ -41,9 +49,17 @@ class Store(ABC):
     def port(self, n: int, last_digit: int) -> str:
         return f"{self.hosts[n].address}:{21800 + 1000 * n + last_digit}"
 
+    def listen_address(self, n: int) -> str:
+        """Where the server listens for clients."""
+        return self.port(n, 1)
+
     def address(self, n: int) -> str:
         """Where clients connect."""
-        return self.port(n, 1)
+        return self.port(n, PROXY) if self.proxy else self.listen_address(n)
+
+    def peer_address(self, n: int) -> str:
+        """Where the other servers connect."""
+        return self.port(n, RELAY if self.delay_ms else self.peer_digit)
 
     def endpoints(self) -> str:
         if self.api == "redis":
@@ -60,6 +76,21 @@ class Store(ABC):
     def etcdctl(self, *words: Word) -> str:
         return run(TOOLS / "bin/etcdctl", "--endpoints", self.endpoints(), "--command-timeout", "300s", *words)
 
+    def redis_cli(self, *words: Word) -> str:
+        return run(TOOLS / "bin/redis-cli", "-u", f"redis://{self.address(self.leader())}", *words)
+
+    def start_forwarders(self, n: int) -> None:
+        def start(*words: Word) -> None:
+            self.forwarders.append(Server(self.hosts[n], f"data/{n}.log", ["bin/bench-tool", *words]))
+
+        if self.proxy:
+            start(self.proxy, self.address(n), self.listen_address(n))
+        if self.delay_ms:
+            start("relay", self.peer_address(n), self.port(n, self.peer_digit), f"{self.delay_ms}ms")
+
+    def check_ready(self) -> None:
+        self.bench("--fill", "--keys", 1)
+
     def start(self) -> None:
         """Starts the servers that do not run, and waits until a write succeeds."""
         for n, host in enumerate(self.hosts):
@@ -68,7 +99,7 @@ class Store(ABC):
         began = time.monotonic()
         while True:
             try:
-                self.bench("--fill", "--keys", 1)
+                self.check_ready()
                 return
             except Failure as failure:
                 if (waited := time.monotonic() - began) > START_SECONDS:
@@ -78,8 +109,11 @@ class Store(ABC):
 
     def check_servers(self) -> None:
         for n, server in self.servers.items():
-            if log := server.host.run(f"[ -e /proc/{server.pid}/exe ] || {{ echo; tail -n 5 {server.log}; }}"):
+            if log := server.last_words():
                 raise Failure(f"server {n} on {server.host.address} has exited:{log}")
+        for forwarder in self.forwarders:
+            if log := forwarder.last_words():
+                raise Failure(f"a proxy or relay on {forwarder.host.address} has exited:{log}")
 
     def kill(self, *numbers: int) -> None:
         for n in numbers or list(self.servers):
@@ -91,12 +125,16 @@ class Store(ABC):
         for n in range(self.size):
             self.create(n)
         try:
+            for n in range(self.size):
+                self.start_forwarders(n)
             self.start()
             yield self
             # Fewer servers would be faster.
             self.check_servers()
         finally:
             self.kill()
+            while self.forwarders:
+                self.forwarders.pop().kill()
         for host in self.hosts:
             # Otherwise the next store would wait for this one's unwritten pages.
             host.run("rm -rf data && sync --file-system .")
@@ -113,20 +151,27 @@ class Store(ABC):
         """Of all servers."""
         return sum(server.cpu_seconds() for server in self.servers.values())
 
+    def disk_read_bytes(self) -> int:
+        """Of all servers."""
+        return sum(server.disk_read_bytes() for server in self.servers.values())
+
 
 class Raftmap(Store):
     api = "raftmap"
 
     def create(self, n: int) -> None:
         super().create(n)
-        members = [f"--member={m + 1}={self.port(m, 2)},{self.port(m, 1)}" for m in range(self.size)]
-        self.hosts[n].run(f"bin/raftmap init --cluster bench --data data/{n} --id {n + 1} {shlex.join(members)}")
+        members = [f"--member={m + 1}={self.peer_address(m)},{self.port(m, 1)}" for m in range(self.size)]
+        init = f"init --cluster bench --data data/{n} --id {n + 1} {shlex.join(members)}"
+        self.hosts[n].run(f"bin/{self.raftmap.name} {init}")
 
     def command(self, n: int) -> list[Word]:
-        other = [] if self.api == "raftmap" else [f"--{self.api}-listen", self.address(n)]
-        return ["bin/raftmap", "serve", "--data", f"data/{n}", "--insecure", *other]
+        other = [] if self.api == "raftmap" else [f"--{self.api}-listen", self.listen_address(n)]
+        if self.delay_ms:
+            other += ["--peer-listen", self.port(n, self.peer_digit)]
+        return [f"bin/{self.raftmap.name}", "serve", "--data", f"data/{n}", "--insecure", *other]
 
-    def address(self, n: int) -> str:
+    def listen_address(self, n: int) -> str:
         return self.port(n, 1 if self.api == "raftmap" else 3)
 
     def leader(self) -> int:
@@ -143,6 +188,12 @@ class EtcdPort(Raftmap):
 
 class RedisPort(Raftmap):
     api = "redis"
+
+
+class ProxiedRedisPort(RedisPort):
+    """Pays for the same extra hop as `WaitingRedis`."""
+
+    proxy = "proxy"
 
 
 class Etcd(Store):
@@ -173,23 +224,39 @@ class Redis(Store):
 
     size = 2
     api = "redis"
+    peer_digit = 1
 
     def command(self, n: int) -> list[Word]:
-        address, port = self.address(n).split(":")
+        address, port = self.listen_address(n).split(":")
         return [
             *("bin/redis-server", "--bind", address, "--port", port, "--protected-mode", "no", "--dir", f"data/{n}"),
             *("--appendonly", "yes", "--appendfsync", "always", "--save", "", "--repl-diskless-sync-delay", 0),
-            *(["--replicaof", *self.address(0).split(":")] if n > 0 else []),
+            *(["--replicaof", *self.peer_address(0).split(":")] if n > 0 else []),
         ]
 
     def leader(self) -> int:
         return 0
 
 
+class WaitingRedis(Redis):
+    """A primary and two replicas, behind a proxy that replies only when one replica has the write."""
+
+    size = 3
+    proxy = "wait"
+
+    def check_ready(self) -> None:
+        super().check_ready()
+        if self.redis_cli("info", "replication").count("state=online") < 2:
+            raise Failure("a replica is not online")
+
+
 STORES: dict[str, type[Store]] = {
     "raftmap": Raftmap,
+    "plain": Raftmap,
     "etcd-port": EtcdPort,
     "redis-port": RedisPort,
+    "proxied-redis-port": ProxiedRedisPort,
     "etcd": Etcd,
     "redis": Redis,
+    "waiting-redis": WaitingRedis,
 }

@@ -1,7 +1,7 @@
 """The tables of the manual, in Markdown."""
 
 import re
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 from statistics import median
 
@@ -31,6 +31,12 @@ OWN = (
     Row("lock", "owners of a lock that 64 clients want"),
     Row("watchers", "a put reaches the last of 10,000 watchers", " ms"),
 )
+PLAIN = (
+    Row("stream-put-64", "puts, 64 clients"),
+    Row("stream-put-256", "puts, 256 clients"),
+    Row("stream-get-64", "gets, 64 clients"),
+    Row("stream-get-256", "gets, 256 clients"),
+)
 LIBRARIES = (
     Row("python-64", "Python, asyncio: gets, 64 callers; redis-py"),
     Row("python-1", "Python, blocking: gets, one caller; redis-py"),
@@ -59,6 +65,8 @@ REDIS = (
     Row("get-1-of-128", "`GET`"),
     Row("get-16-of-128", "`GET`, 16 at a time"),
     Row("get-1-of-4096", "`GET` of 4 KiB"),
+)
+QUEUES = (
     Row("own-key", "busy key: script on it and on another key"),
     Row("follower", "the same at a follower; Redis: at its primary"),
     Row("undeclared-key", "script that does not declare it"),
@@ -69,10 +77,25 @@ REDIS = (
     Row("sidekiq", "Sidekiq, 10 threads"),
     Row("asynq", "asynq, 32 at once"),
 )
+DISTANCE = (
+    Row("distant-own-key", "busy key: script on it and on another key"),
+    Row("distant-bullmq", "jobs: BullMQ, a worker for 32 at once"),
+    Row("distant-sidekiq", "Sidekiq, 10 threads"),
+    Row("distant-asynq", "asynq, 32 at once"),
+)
+ROUND_TRIPS = (
+    Row("lpush-round-trips", "`LPUSH` on one list, 8 clients", ""),
+    Row("get-round-trips", "`GET`, 64 clients", ""),
+)
+SORTED_SET = (
+    Row("change", "script with `ZADD` and `ZREMRANGEBYRANK`", " µs"),
+    Row("rank", "`ZREVRANK`", " µs"),
+)
 LARGE = (
     Row("large-fill", "writing all keys, in batches", " s"),
     Row("large-disk", "disk space then", " MiB"),
     Row("large-gets", "gets"),
+    Row("large-disk-reads", "read from disk per get", " B"),
     Row("large-puts", "puts"),
     Row("large-p99", "their 99th percentile", " ms"),
     Row("large-memory", "memory then", " MiB"),
@@ -113,24 +136,79 @@ def factor_of_medians(results: Results, ours: str, peer: str, row: Row) -> float
 
 
 def table(head: list[str], rows: list[list[str]]) -> str:
+    """Leaves out the rows that were not measured."""
+    rows = [row for row in rows if any(row[1:])]
     lines = [f"| {' | '.join(cells)} |" for cells in (head, *rows)]
     return "\n".join([lines[0], "|---" * len(head) + "|", *lines[1:]]) if rows else ""
 
 
-def comparison(results: Results, ours: str, peer: str, rows: tuple[Row, ...]) -> str:
-    lines = []
-    for row in rows:
-        if each := factors(results, ours, peer, row):
-            overall = factor_of_medians(results, ours, peer, row)
-            factor = f"{number(overall, 2)} ({number(min(each), 2)}\u2013{number(max(each), 2)})"
-            lines.append([row.label, cell(results, ours, row), cell(results, peer, row), factor])
-    return table(["", "raftmap", results.setup[peer], "Factor"], lines)
+def title(results: Results, store: str) -> str:
+    titles = {
+        "plain": "raftmap, plain build",
+        "proxied-redis-port": "raftmap with proxy",
+        "waiting-redis": "Redis that waits",
+        "etcd": results.setup["etcd"],
+        "redis": results.setup["redis"],
+    }
+    return titles.get(store, "raftmap")
+
+
+def factor(results: Results, ours: str, peer: str, row: Row) -> str:
+    if not (each := factors(results, ours, peer, row)):
+        return ""
+    overall = factor_of_medians(results, ours, peer, row)
+    return f"{number(overall, 2)} ({number(min(each), 2)}\u2013{number(max(each), 2)})"
+
+
+def comparison(results: Results, rows: tuple[Row, ...], *pairs: tuple[str, str]) -> str:
+    """Three columns for each pair of raftmap's store and its peer."""
+    head, lines = [""], [[row.label] for row in rows]
+    for ours, peer in pairs:
+        head += [title(results, ours), title(results, peer), "Factor"]
+        for row, line in zip(rows, lines, strict=True):
+            line += [cell(results, ours, row), cell(results, peer, row), factor(results, ours, peer, row)]
+    return table(head, lines)
+
+
+def plain(results: Results) -> str:
+    text = comparison(results, PLAIN, ("plain", "etcd"), ("raftmap", "etcd"))
+    return text and f"{text}\n\nPlain build: {results.setup['plain']}."
+
+
+def with_delay(results: Results, text: str, name: str) -> str:
+    """Adds the measured delay to a table."""
+    if results.setup["delays"] == "skipped":
+        return "Not measured: a delay is added only between servers on one machine."
+    delays = [figures[name] for figures in results.steps.values() if name in figures]
+    return (
+        text
+        and f"{text}\n\nA round trip between servers takes {number(median(delays), 3)} ms, measured on an idle relay."
+    )
+
+
+def round_trips(results: Results) -> str:
+    medians = [(row, results.median("redis-port", row.name)) for row in ROUND_TRIPS]
+    return table(["", "Median time, in round trips"], [[row.label, f"{trips:.2f}"] for row, trips in medians if trips])
+
+
+def sorted_set(results: Results) -> str:
+    head, lines = [""], [[row.label] for row in SORTED_SET]
+    for store in ("redis-port", "redis"):
+        head += [f"{title(results, store)}: at first", "After a million changes", "Ratio"]
+        for row, line in zip(SORTED_SET, lines, strict=True):
+            both = [replace(row, name=f"{row.name}-{when}") for when in ("first", "later")]
+            first, later = (results.median(store, each.name) for each in both)
+            line += [
+                *(cell(results, store, each) for each in both),
+                number(later / first, 2) if first and later else "",
+            ]
+    return table(head, lines)
 
 
 def large(results: Results) -> str:
     stores = ("raftmap", "etcd", "redis")
     rows = [[row.label, *(cell(results, store, row) for store in stores)] for row in LARGE]
-    return table(["", "raftmap", results.setup["etcd"], results.setup["redis"]], [row for row in rows if row[1]])
+    return table(["", "raftmap", results.setup["etcd"], results.setup["redis"]], rows)
 
 
 def headlines(results: Results) -> str:
@@ -148,12 +226,18 @@ def sections(results: Results) -> dict[str, str]:
     setup += f"\n- **Faults of the leader:** {results.setup['faults']} of each kind in a round."
     if results.setup["scale"] == "quick":
         setup += "\n- **Quick run:** short, and with fewer keys, watches and jobs than the rows say. Do not compare it."
+    waiting = ("proxied-redis-port", "waiting-redis")
     return {
         "setup": setup,
-        "own": comparison(results, "raftmap", "etcd", OWN),
-        "libraries": comparison(results, "raftmap", "redis", LIBRARIES),
-        "etcd": comparison(results, "etcd-port", "etcd", ETCD),
-        "redis": comparison(results, "redis-port", "redis", REDIS),
+        "own": comparison(results, OWN, ("raftmap", "etcd")),
+        "plain": plain(results),
+        "libraries": comparison(results, LIBRARIES, ("raftmap", "redis")),
+        "etcd": comparison(results, ETCD, ("etcd-port", "etcd")),
+        "redis": comparison(results, REDIS, ("redis-port", "redis")),
+        "queues": comparison(results, QUEUES, waiting, ("redis-port", "redis")),
+        "distance": with_delay(results, comparison(results, DISTANCE, waiting), "zones-ms"),
+        "round-trips": with_delay(results, round_trips(results), "continents-ms"),
+        "sorted-set": sorted_set(results),
         "large": large(results),
     }
 
