@@ -3,6 +3,7 @@
 "use strict";
 
 const { Failed } = require("./attempts.cjs");
+const { freshness } = require("./data.cjs");
 const { NotApplied, OutcomeUnknown } = require("./errors.cjs");
 const { Scope } = require("./runner.cjs");
 
@@ -18,6 +19,8 @@ class Calls {
   #owner;
   #scope = new Scope();
   #isAtOnce = false;
+  /** The JSON of a get up to its key. @type {string | undefined} */
+  #getPrefix;
 
   /**
    * @param {import("./runner.cjs").Runner} runner
@@ -97,6 +100,19 @@ class Calls {
   read(method, message, options) {
     const addressed = this.#addressed(message);
     return this.#run(options, { isWrite: false, bytes: 0 }, (call) => this.#runner.ask(call, method, addressed));
+  }
+
+  /**
+   * Reads one key. The usual request is built as text, because `JSON.stringify` would take a seventh of the time of the call.
+   * @param {string} key in base64
+   * @param {import("./client.cjs").ReadOptions} options
+   */
+  get(key, options) {
+    const fresh = freshness(options);
+    if (fresh.consistency || fresh.minRevision) return this.read("Map/Get", { keys: [key], ...fresh }, options);
+    this.#getPrefix ??= JSON.stringify(this.#addressed({ keys: [] })).slice(0, -"]}".length);
+    const message = { text: `${this.#getPrefix}"${key}"]}` };
+    return this.#run(options, { isWrite: false, bytes: 0 }, (call) => this.#runner.ask(call, "Map/Get", message));
   }
 
   /**

@@ -233,7 +233,7 @@ class Client {
   async get(key, options = {}) {
     checkArguments("client.get", arguments);
     check(options, READ_OPTIONS);
-    const { results } = await this.#calls.read("Map/Get", { keys: [keyMessage(key)], ...freshness(options) }, options);
+    const { results } = await this.#calls.get(keyMessage(key), options);
     return entryIn(results[0]);
   }
 

@@ -51,7 +51,8 @@ function positive(name, number) {
  * @param {string[]} names
  */
 function check(options, names) {
-  for (const [name, value] of Object.entries(options)) {
+  for (const name of Object.keys(options)) {
+    const value = /** @type {any} */ (options)[name];
     if (name === "0") throw new TypeError(`a string or a list is in the place of an object with ${names.join(", ")}`);
     if (!names.includes(name)) throw new TypeError(`there is no option ${name} here, only ${names.join(", ")}`);
     if (value === undefined || (name === "waitMs" && value === 0)) continue;

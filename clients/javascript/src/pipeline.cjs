@@ -38,9 +38,9 @@ class Pipe {
   #stream;
   #onFree;
   #envelopes = new Envelopes();
-  /** By tag. @type {Map<number, Waiting>} */
-  #calls = new Map();
-  #lastTag = 0;
+  /** The call with tag 1 comes first. One that has stopped waiting leaves a gap. @type {(Waiting | undefined)[]} */
+  #calls = [];
+  #waitingCount = 0;
   #length = 0;
   #isSent = false;
   /** Includes the calls that have stopped waiting. */
@@ -71,16 +71,17 @@ class Pipe {
    */
   add(field, request, serverMs, limit) {
     if (this.#length === 0) setImmediate(() => this.#send());
-    const tag = ++this.#lastTag;
+    const tag = this.#calls.length + 1;
     const text = `{"tag":${tag},"timeoutMs":${serverMs},"${field}":${request}}`;
     this.#length += text.length;
     return new Promise((resolve, reject) => {
       const call = { field, text, limit, resolve, reject };
-      this.#calls.set(tag, call);
+      this.#calls.push(call);
+      this.#waitingCount += 1;
       limit.onStop((why) => {
         // After its response, the tag can belong to a call of the next message.
-        if (this.#calls.get(tag) !== call) return;
-        this.#calls.delete(tag);
+        if (this.#calls[tag - 1] !== call) return;
+        this.#remove(tag);
         reject(why);
         if (this.#isSent) this.#endIfDone();
       });
@@ -91,15 +92,25 @@ class Pipe {
   close() {
     if (this.isClosed) return;
     this.isClosed = true;
-    for (const { resolve } of this.#calls.values()) resolve(undefined);
-    this.#calls.clear();
+    for (const { resolve } of this.#waiting) resolve(undefined);
+    this.#calls = [];
     this.#stream.close(NGHTTP2_CANCEL);
     this.#onFree();
   }
 
+  get #waiting() {
+    return this.#calls.filter((call) => call !== undefined);
+  }
+
+  /** @param {number} tag */
+  #remove(tag) {
+    this.#calls[tag - 1] = undefined;
+    this.#waitingCount -= 1;
+  }
+
   #send() {
     if (this.isClosed) return;
-    const requests = Array.from(this.#calls.values(), ({ text }) => text);
+    const requests = this.#waiting.map(({ text }) => text);
     this.#isSent = true;
     this.#unanswered = requests.length;
     if (requests.length > 0) this.#stream.write(envelope(`{"requests":[${requests.join(",")}]}`));
@@ -119,20 +130,20 @@ class Pipe {
       this.#fail(new Error("the response is not from a raftmap server", { cause }));
     }
     // A large response is not requested again while more of it arrives.
-    if (!this.#envelopes.isEmpty) for (const { limit } of this.#calls.values()) limit.restart();
+    if (!this.#envelopes.isEmpty) for (const { limit } of this.#waiting) limit.restart();
     if (this.#isSent) this.#endIfDone();
   }
 
   /** @param {any} tagged a `TaggedResponse` */
   #answer(tagged) {
     const tag = Number(tagged.tag);
-    const call = this.#calls.get(tag);
+    const call = this.#calls[tag - 1];
     this.#unanswered -= 1;
     this.#hasResponses = true;
     if (!call) return;
     const { failure, [call.field]: response } = tagged;
     if (!failure && !response) throw new Error(`the response to ${call.field} is of another kind`);
-    this.#calls.delete(tag);
+    this.#remove(tag);
     call.resolve({ response, failure });
   }
 
@@ -150,18 +161,18 @@ class Pipe {
   /** @param {unknown} error */
   #fail(error) {
     if (this.#isSent) {
-      for (const { reject } of this.#calls.values()) reject(error);
-      this.#calls.clear();
+      for (const { reject } of this.#waiting) reject(error);
+      this.#calls = [];
     }
     this.close();
   }
 
   #endIfDone() {
-    if (this.isClosed || this.#calls.size > 0) return;
+    if (this.isClosed || this.#waitingCount > 0) return;
     if (this.#unanswered > 0) return this.close();
     this.#isSent = false;
     this.#length = 0;
-    this.#lastTag = 0;
+    this.#calls = [];
     this.#onFree();
   }
 }

@@ -6,6 +6,7 @@ const { setTimeout: sleep } = require("node:timers/promises");
 const { performance } = require("node:perf_hooks");
 const { Attempts, Failed } = require("./attempts.cjs");
 const { NotApplied } = require("./errors.cjs");
+const { List } = require("./list.cjs");
 const { Network } = require("./network.cjs");
 const { Sessions } = require("./sessions.cjs");
 const { Turns } = require("./turns.cjs");
@@ -17,8 +18,8 @@ const CLOSED = new Failed("the client is closed", { next: "end" });
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
 /**
- * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer.
- * @typedef {{ consistency?: string, waitMs?: number, [field: string]: unknown }} Message
+ * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
+ * @typedef {{ consistency?: string, waitMs?: number, text?: string, [field: string]: unknown }} Message
  */
 /** @typedef {{ attempts: Attempts, limit: Limit }} Call */
 /**
@@ -28,25 +29,33 @@ const CLOSED = new Failed("the client is closed", { next: "end" });
 
 /** The calls that end together: those of one client. */
 class Scope {
-  /** @type {Set<Limit>} */
-  #limits = new Set();
+  /** @type {List<Limit>} */
+  #limits = new List();
   isClosed = false;
 
   /** @param {Limit} limit */
   add(limit) {
-    this.#limits.add(limit);
     if (this.isClosed) limit.stop(CLOSED);
+    return this.#limits.add(limit);
   }
 
-  /** @param {Limit} limit */
-  delete(limit) {
-    this.#limits.delete(limit);
+  /** @param {import("./list.cjs").Item<Limit>} item */
+  delete(item) {
+    this.#limits.delete(item);
   }
 
   close() {
     this.isClosed = true;
-    for (const limit of this.#limits) limit.stop(CLOSED);
+    for (const limit of this.#limits.values()) limit.stop(CLOSED);
   }
+}
+
+/** Records a failed attempt, and returns the pause before the next one. Throws if the call ends. @param {unknown} error @param {Attempts} attempts */
+function pauseAfter(error, attempts) {
+  if (!(error instanceof Failed)) throw error;
+  const pauseMs = attempts.record(error, performance.now(), Math.random());
+  if (pauseMs === undefined) throw attempts.error();
+  return pauseMs;
 }
 
 class Runner {
@@ -103,12 +112,24 @@ class Runner {
       if (share > 0 && !this.#turns.takeAtOnce(share)) await this.#waitForTurn(scope, signal, share, timeoutMs);
       const attempts = new Attempts({ now: performance.now(), isWrite, timeoutMs: timeoutMs + waitMs, attemptTimeoutMs });
       const limit = new Limit(attempts.timeoutMs, "stop");
-      let ignoreSignal;
+      let leave;
       try {
-        ignoreSignal = this.#enter(scope, signal, limit);
-        return await this.#repeat({ attempts, limit }, attempt);
+        leave = this.#enter(scope, signal, limit);
+        for (;;) {
+          try {
+            limit.check();
+            const answer = await attempt({ attempts, limit });
+            this.#turns.answered();
+            return answer;
+          } catch (error) {
+            const pauseMs = pauseAfter(error, attempts);
+            // If that ends the call, the next attempt says so.
+            if (pauseMs > 0) await limit.wait(sleep(pauseMs, undefined, { ref: false })).catch(() => {});
+          }
+        }
       } finally {
-        this.#leave(scope, limit, ignoreSignal);
+        limit.end();
+        leave?.();
         this.#turns.end(share);
       }
     } finally {
@@ -124,60 +145,33 @@ class Runner {
    */
   async #waitForTurn(scope, signal, share, timeoutMs) {
     const limit = new Limit(Infinity, "stop");
-    const ignoreSignal = this.#enter(scope, signal, limit);
+    const leave = this.#enter(scope, signal, limit);
     try {
       await this.#turns.take(share, timeoutMs, limit);
     } catch (error) {
       const { message, facts } = /** @type {Failed} */ (error);
       throw new NotApplied({ ...facts, reason: message, attempts: 0, isFinal: facts.next === "end" });
     } finally {
-      this.#leave(scope, limit, ignoreSignal);
+      leave();
     }
   }
 
   /**
-   * Lets the signal and `close` stop a limit, until `#leave`.
+   * Lets the signal and `close` stop a limit, and returns what takes that back.
    * @param {Scope} scope
    * @param {AbortSignal | undefined} signal
    * @param {Limit} limit
    */
   #enter(scope, signal, limit) {
     const ignoreSignal = signal && stopOnAbort(limit, signal);
-    this.#scope.add(limit);
-    scope.add(limit);
+    const inAll = this.#scope.add(limit);
+    const inScope = scope.add(limit);
     limit.hold();
-    return ignoreSignal;
-  }
-
-  /** @param {Scope} scope @param {Limit} limit @param {(() => void) | undefined} ignoreSignal */
-  #leave(scope, limit, ignoreSignal) {
-    limit.end();
-    ignoreSignal?.();
-    this.#scope.delete(limit);
-    scope.delete(limit);
-  }
-
-  /**
-   * @template T
-   * @param {Call} call
-   * @param {(call: Call) => Promise<T>} attempt
-   */
-  async #repeat(call, attempt) {
-    const { attempts, limit } = call;
-    for (;;) {
-      try {
-        limit.check();
-        const answer = await attempt(call);
-        this.#turns.answered();
-        return answer;
-      } catch (error) {
-        if (!(error instanceof Failed)) throw error;
-        const pauseMs = attempts.record(error, performance.now(), Math.random());
-        if (pauseMs === undefined) throw attempts.error();
-        // If that ends the call, the next attempt says so.
-        if (pauseMs > 0) await limit.wait(sleep(pauseMs, undefined, { ref: false })).catch(() => {});
-      }
-    }
+    return () => {
+      ignoreSignal?.();
+      this.#scope.delete(inAll);
+      scope.delete(inScope);
+    };
   }
 
   /** One attempt at one server. @param {Call} call @param {string} method @param {Message} message */
@@ -189,19 +183,18 @@ class Runner {
   }
 
   /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
-  async askAt(connection, { attempts, limit }, method, message) {
-    const text = JSON.stringify(message);
-    const { waitMs = 0 } = message;
+  askAt(connection, { attempts, limit }, method, message) {
+    const { text = JSON.stringify(message), waitMs = 0 } = message;
     const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs, this.network.hasOneMember);
-    try {
-      if (waitMs > 0) return await connection.callWaiting(method, text, timeoutMs, limit);
-      // A retry is sent alone, since other calls in its message may have caused the failure.
-      if (attempts.isFirst) return await connection.callTogether(method, text, timeoutMs, limit);
-      return await connection.call(method, text, timeoutMs, limit);
-    } catch (error) {
+    // A retry is sent alone, since other calls in its message may have caused the failure.
+    let response;
+    if (waitMs > 0) response = connection.callWaiting(method, text, timeoutMs, limit);
+    else if (attempts.isFirst) response = connection.callTogether(method, text, timeoutMs, limit);
+    else response = connection.call(method, text, timeoutMs, limit);
+    return response.catch((error) => {
       this.network.learn(connection, error);
       throw error;
-    }
+    });
   }
 
   /** @param {Call} call @param {Message} message */

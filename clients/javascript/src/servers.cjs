@@ -68,8 +68,8 @@ class Servers {
 
   /** @param {string} address */
   #link(address) {
-    const link = this.#links.get(address) ?? new Link();
-    this.#links.set(address, link);
+    let link = this.#links.get(address);
+    if (!link) this.#links.set(address, (link = new Link()));
     return link;
   }
 

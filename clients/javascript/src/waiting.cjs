@@ -5,6 +5,10 @@
 const { performance } = require("node:perf_hooks");
 const { clearTimeout, setImmediate, setTimeout } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
+const { List } = require("./list.cjs");
+
+// Most limits end sooner than this, and never need a timer of their own.
+const YOUNG_MS = 50;
 
 /**
  * A time limit for what is waited for. It can also be stopped earlier.
@@ -12,13 +16,23 @@ const { Failed } = require("./attempts.cjs");
  * It does not use `AbortSignal` inside, in which listeners are looked for one by one: thousands of calls can wait at the same time.
  */
 class Limit {
+  /** The limits that wait for their timer. @type {List<Limit>} */
+  static #young = new List();
+  /** Starts their timers. @type {NodeJS.Timeout | undefined} */
+  static #aging;
+  /** How many of them keep the process running. */
+  static #youngHeld = 0;
+
+  /** @type {import("./list.cjs").Item<Limit> | undefined} */
+  #inYoung;
+  #isHeld = false;
   /** @type {NodeJS.Timeout | undefined} */
   #timer;
   #timeoutMs;
-  #deadline;
+  #since = performance.now();
   #next;
-  /** One or two, as a rule: a set would cost more. @type {((why: Failed) => void)[]} */
-  #listeners = [];
+  /** @type {List<(why: Failed) => void>} */
+  #listeners = new List();
   /** Why it is over. @type {Failed | undefined} */
   #why;
   #leave;
@@ -30,46 +44,43 @@ class Limit {
    */
   constructor(timeoutMs, next, outer) {
     this.#timeoutMs = timeoutMs;
-    this.#deadline = performance.now() + timeoutMs;
     this.#next = next;
-    // If this process was busy, responses have arrived that it has not read yet. It does so before the immediate.
-    // A timer can be almost a millisecond early.
-    if (timeoutMs < Infinity) this.#timer = setTimeout(() => setImmediate(() => this.#timeOut()), timeoutMs + 1).unref();
+    if (timeoutMs <= YOUNG_MS) this.#startTimer(timeoutMs);
+    else if (timeoutMs < Infinity) this.#joinYoung();
     this.#leave = outer?.onStop((why) => this.stop(why));
   }
 
   /** Keeps the process running until `end`. Nothing else in this package does. */
   hold() {
+    if (this.#inYoung && !this.#isHeld && Limit.#youngHeld++ === 0) Limit.#aging?.ref();
+    this.#isHeld = true;
     this.#timer?.ref();
     return this;
   }
 
   /** Starts the time again. That of an outer limit keeps running. */
   restart() {
-    this.#deadline = performance.now() + this.#timeoutMs;
-    this.#timer?.refresh();
+    this.#since = performance.now();
+    if (this.#timer) this.#startTimer(this.#timeoutMs);
   }
 
   /** @param {Failed} why */
   stop(why) {
     this.#why ??= why;
-    for (const listener of [...this.#listeners]) listener(this.#why);
+    for (const listener of this.#listeners.values()) listener(this.#why);
   }
 
   /** Throws if the limit is over. */
   check() {
-    if (performance.now() >= this.#deadline) this.#timeOut();
+    if (performance.now() >= this.#since + this.#timeoutMs) this.#timeOut();
     if (this.#why) throw this.#why;
   }
 
   /** Calls the listener when the limit is over, and returns what takes it back. @param {(why: Failed) => void} listener */
   onStop(listener) {
     if (this.#why) listener(this.#why);
-    this.#listeners.push(listener);
-    return () => {
-      const at = this.#listeners.indexOf(listener);
-      if (at >= 0) this.#listeners.splice(at, 1);
-    };
+    const item = this.#listeners.add(listener);
+    return () => this.#listeners.delete(item);
   }
 
   /**
@@ -95,8 +106,44 @@ class Limit {
   }
 
   end() {
+    this.#leaveYoung();
     clearTimeout(this.#timer);
+    this.#timer = undefined;
     this.#leave?.();
+  }
+
+  #joinYoung() {
+    this.#inYoung = Limit.#young.add(this);
+    Limit.#aging ??= setTimeout(Limit.#age, YOUNG_MS).unref();
+  }
+
+  /**
+   * Timers count whole milliseconds. So an attempt that has the rest of its call's time ends just before the call, and its server is
+   * avoided. Timers that start late must keep this order.
+   */
+  static #age() {
+    Limit.#aging = undefined;
+    const due = (/** @type {Limit} */ limit) => limit.#since + Math.floor(limit.#timeoutMs);
+    for (const limit of Limit.#young.values().sort((a, b) => due(a) - due(b))) {
+      limit.#startTimer(Math.ceil(due(limit) - performance.now()));
+    }
+  }
+
+  #leaveYoung() {
+    if (!this.#inYoung) return;
+    Limit.#young.delete(this.#inYoung);
+    this.#inYoung = undefined;
+    if (this.#isHeld && --Limit.#youngHeld === 0) Limit.#aging?.unref();
+  }
+
+  /** @param {number} ms */
+  #startTimer(ms) {
+    this.#leaveYoung();
+    clearTimeout(this.#timer);
+    // If this process was busy, responses have arrived that it has not read yet. It does so before the immediate.
+    // A timer can be almost a millisecond early.
+    this.#timer = setTimeout(() => setImmediate(() => this.#timeOut()), Math.max(ms, 0) + 1);
+    if (!this.#isHeld) this.#timer.unref();
   }
 
   #timeOut() {
@@ -104,7 +151,7 @@ class Limit {
   }
 }
 
-/** The limits that each signal of a caller stops. One listener for all of them: Node.js warns of many. @type {WeakMap<AbortSignal, Set<Limit>>} */
+/** The limits that each signal of a caller stops. One listener for all of them: Node.js warns of many. @type {WeakMap<AbortSignal, List<Limit>>} */
 const limitsBySignal = new WeakMap();
 
 /**
@@ -115,13 +162,13 @@ const limitsBySignal = new WeakMap();
 function stopOnAbort(limit, signal) {
   const stop = (/** @type {Limit} */ one) => one.stop(new Failed("the call was aborted", { next: "stop", cause: signal.reason }));
   if (signal.aborted) stop(limit);
-  const limits = limitsBySignal.get(signal) ?? new Set();
+  const limits = limitsBySignal.get(signal) ?? new List();
   if (!limitsBySignal.has(signal)) {
     limitsBySignal.set(signal, limits);
-    signal.addEventListener("abort", () => limits.forEach(stop), { once: true });
+    signal.addEventListener("abort", () => limits.values().forEach(stop), { once: true });
   }
-  limits.add(limit);
-  return () => limits.delete(limit);
+  const item = limits.add(limit);
+  return () => limits.delete(item);
 }
 
 /** Something that changes from time to time. */

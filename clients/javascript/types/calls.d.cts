@@ -29,6 +29,12 @@ declare class Calls {
      */
     read(method: string, message: Message, options: CallOptions): Promise<any>;
     /**
+     * Reads one key. The usual request is built as text, because `JSON.stringify` would take a seventh of the time of the call.
+     * @param {string} key in base64
+     * @param {import("./client.cjs").ReadOptions} options
+     */
+    get(key: string, options: import("./client.cjs").ReadOptions): Promise<any>;
+    /**
      * Writes in a session, so that the servers apply the write once, however often it is sent.
      * @param {string} method
      * @param {Message} request

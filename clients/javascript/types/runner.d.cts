@@ -10,6 +10,7 @@ export type Connection = import("./connection.cjs").Connection;
 export type Message = {
     consistency?: string;
     waitMs?: number;
+    text?: string;
     [field: string]: unknown;
 };
 export type Call = {
@@ -25,8 +26,8 @@ export type Kind = {
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
 /**
- * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer.
- * @typedef {{ consistency?: string, waitMs?: number, [field: string]: unknown }} Message
+ * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
+ * @typedef {{ consistency?: string, waitMs?: number, text?: string, [field: string]: unknown }} Message
  */
 /** @typedef {{ attempts: Attempts, limit: Limit }} Call */
 /**
@@ -38,9 +39,9 @@ declare class Scope {
     #private;
     isClosed: boolean;
     /** @param {Limit} limit */
-    add(limit: Limit): void;
-    /** @param {Limit} limit */
-    delete(limit: Limit): void;
+    add(limit: Limit): import("./list.cjs").Item<Limit>;
+    /** @param {import("./list.cjs").Item<Limit>} item */
+    delete(item: import("./list.cjs").Item<Limit>): void;
     close(): void;
 }
 declare class Runner {

@@ -40,7 +40,7 @@ declare class Limit {
  * @param {Limit} limit
  * @param {AbortSignal} signal
  */
-declare function stopOnAbort(limit: Limit, signal: AbortSignal): () => boolean;
+declare function stopOnAbort(limit: Limit, signal: AbortSignal): () => void;
 /** Something that changes from time to time. */
 declare class Changes {
     #private;

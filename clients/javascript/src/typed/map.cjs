@@ -3,7 +3,7 @@
 "use strict";
 
 const { kindOf, requireOptions } = require("../arguments.cjs");
-const { CALL_OPTIONS, READ_OPTIONS, extend, freshness, keyMessage, positive, present } = require("../data.cjs");
+const { CALL_OPTIONS, READ_OPTIONS, extend, keyMessage, positive, present } = require("../data.cjs");
 const { Scan } = require("../scan.cjs");
 const { refuseNested } = require("./draft.cjs");
 const { TypedMirror } = require("./mirror.cjs");
@@ -50,12 +50,10 @@ class TypedMap {
    * @param {ReadOptions} [options]
    * @returns {Promise<V | undefined>}
    */
-  async get(key, options) {
+  async get(key, options = {}) {
     requireOptions("get(key, options)", arguments, 1, READ_OPTIONS);
     // The most frequent call skips the client, which would check the options again and decode the whole entry.
-    const stored = this.#coding.encodeKey(key);
-    const request = { keys: [keyMessage(stored)], ...(options && freshness(options)) };
-    const { entry } = (await this.#source.calls.read("Map/Get", request, options ?? {})).results[0];
+    const { entry } = (await this.#source.calls.get(keyMessage(this.#coding.encodeKey(key)), options)).results[0];
     return entry ? this.#coding.decodeValue(key, { value: Buffer.from(entry.value ?? "", "base64") }) : undefined;
   }
 

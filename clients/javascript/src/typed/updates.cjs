@@ -18,7 +18,7 @@ const PAUSE_SHARE = 0.1;
  * The map behind a typed map, and what the typed maps of one client share.
  * @typedef {object} Source
  * @property {import("../client.cjs").Client} client
- * @property {{ read(method: string, message: {}, options: CallOptions): Promise<any> }} calls Those of the client, whose type needs Node's.
+ * @property {{ get(key: string, options: CallOptions): Promise<any> }} calls Those of the client, whose type needs Node's.
  * @property {string} name
  * @property {number} timeoutMs
  * @property {import("./key-turns.cjs").KeyTurns} turns

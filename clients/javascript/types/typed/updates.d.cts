@@ -8,7 +8,7 @@ export type Source = {
      * Those of the client, whose type needs Node's.
      */
     calls: {
-        read(method: string, message: {}, options: CallOptions): Promise<any>;
+        get(key: string, options: CallOptions): Promise<any>;
     };
     name: string;
     timeoutMs: number;
@@ -20,7 +20,7 @@ export type Source = {
  * The map behind a typed map, and what the typed maps of one client share.
  * @typedef {object} Source
  * @property {import("../client.cjs").Client} client
- * @property {{ read(method: string, message: {}, options: CallOptions): Promise<any> }} calls Those of the client, whose type needs Node's.
+ * @property {{ get(key: string, options: CallOptions): Promise<any> }} calls Those of the client, whose type needs Node's.
  * @property {string} name
  * @property {number} timeoutMs
  * @property {import("./key-turns.cjs").KeyTurns} turns
