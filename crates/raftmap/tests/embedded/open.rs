@@ -1,8 +1,9 @@
 //! `Node::open`: the first start, later ones, and a lost directory.
 
 use std::fs;
+use std::net::{SocketAddr, TcpStream};
 use std::path::Path;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures::future::{join_all, try_join_all};
 use raftmap::api::{Call, MembersChange};
@@ -76,6 +77,16 @@ async fn a_node_stops_when_its_last_handle_is_dropped() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_node_listens_on_the_chosen_address_instead_of_its_listed_one() {
+    let (folder, (members, addresses)) = (folder(), members(1));
+    let listed: SocketAddr = addresses[0].parse().unwrap();
+    let chosen = SocketAddr::from(([127, 0, 0, 2], listed.port()));
+    let opening = Node::open(folder.path().join("data"), 1, members).insecure();
+    let _node = opening.listen_on(chosen.ip()).await.unwrap();
+    assert_eq!([chosen, listed].map(|address| TcpStream::connect(address).is_ok()), [true, false]);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_node_with_a_lost_directory_stops_and_then_joins_as_a_new_member() {
     let (folder, (members, _)) = (folder(), members(3));
     let open = |id| open(folder.path(), id, &members);
@@ -95,11 +106,13 @@ async fn a_node_with_a_lost_directory_stops_and_then_joins_as_a_new_member() {
     let (peer_address, client_address) = (third.peer_address, third.client_address);
     let successor =
         MemberAddress { node_id: NodeId(4), peer_address, client_address, replaces: Some(NodeId(3)) };
-    let call =
-        Call { request_id: String::new(), deadline: std::time::Instant::now() + TEST_TIMEOUT, trace: None };
-    let (joined, added) =
-        tokio::join!(open(3), others[0].change_members(MembersChange::Add(successor), call));
-    added.unwrap();
+    let add = async |node: &Node| {
+        let call = Call { request_id: String::new(), deadline: Instant::now() + TEST_TIMEOUT, trace: None };
+        node.change_members(MembersChange::Add(successor.clone()), call).await.ok()
+    };
+    // Only the leader changes the members.
+    let added = until("the new member", async || add(&others[0]).await.or(add(&others[1]).await));
+    let (joined, ()) = tokio::join!(open(3), added);
     assert_eq!((joined.identity().node(), count(joined.client()).await), (NodeId(4), 3));
     shut_down([joined]).await;
     assert_eq!(open(3).await.identity().node(), NodeId(4));
