@@ -125,7 +125,14 @@ async fn run<T, E: From<MapError>>(
             return Ok(result);
         }
         let sent = Instant::now();
-        let answer = commit(client, keys, &entries, writes).await.map_err(MapError::from)?;
+        let answer = match commit(client, keys, &entries, &writes, true).await {
+            // The first release knows no conditions on the expiry, but cannot change one without a new revision either.
+            Err(error) if !error.maybe_applied() && error.cause().field == "conditions.expected" => {
+                commit(client, keys, &entries, &writes, false).await
+            }
+            answer => answer,
+        };
+        let answer = answer.map_err(MapError::from)?;
         turn.record_progress(Instant::now());
         if answer.succeeded {
             return Ok(result);
@@ -148,13 +155,19 @@ async fn run<T, E: From<MapError>>(
 }
 
 /// The transaction that applies `writes` if `keys` still have these entries, and otherwise returns the current ones.
-fn commit<'a>(client: &'a Client, keys: &[Bytes], entries: &[Option<Entry>], writes: Writes) -> Txn<'a> {
+fn commit<'a>(
+    client: &'a Client,
+    keys: &[Bytes],
+    entries: &[Option<Entry>],
+    writes: &Writes,
+    checks_expiry: bool,
+) -> Txn<'a> {
     let mut txn = client.txn();
     for (key, entry) in keys.iter().zip(entries) {
         let expected = entry.as_ref().map_or(Expected::Absent, |entry| Expected::Revision(entry.revision));
         txn = txn.when(key.clone(), expected).otherwise(Operation::get(key.clone()));
     }
-    for (place, value) in writes {
+    for (place, value) in writes.iter().cloned() {
         let key = &keys[place];
         let Some(value) = value else {
             txn = txn.then(Operation::delete(key.clone()));
@@ -163,7 +176,9 @@ fn commit<'a>(client: &'a Client, keys: &[Bytes], entries: &[Option<Entry>], wri
         txn = txn.then(Operation::put(key.clone(), value));
         if let Some(Entry { expires_at_ms, .. }) = entries[place] {
             // A new expiry time leaves the revision as it is.
-            txn = txn.when(key.clone(), Expected::ExpiresAt(expires_at_ms));
+            if checks_expiry {
+                txn = txn.when(key.clone(), Expected::ExpiresAt(expires_at_ms));
+            }
             if let Some(time_ms) = expires_at_ms {
                 txn = txn.then(Operation::expire_at(key.clone(), time_ms));
             }
