@@ -35,6 +35,8 @@ pub(crate) struct Core {
     apply_now_to: LogIndex,
     /// See [`crate::Input::Watched`].
     pub(crate) is_watched: bool,
+    /// See [`crate::Raft::overlap_reads`].
+    pub(crate) overlaps_reads: bool,
     /// Whether the state machine is applying entries, or entries are being read from disk for it.
     apply: ApplyStage,
     snapshots: Snapshots,
@@ -108,6 +110,7 @@ impl Core {
             proposals: VecDeque::new(),
             uncommitted_bytes: 0,
             is_watched: false,
+            overlaps_reads: false,
             outbox: Outbox::default(),
         }
     }

@@ -1,5 +1,7 @@
 //! A follower appends what its leader sends, votes, and starts an election if it hears from no leader (section 5.2).
 
+use std::collections::VecDeque;
+
 use crate::candidate::{Candidate, PreCandidate};
 use crate::core::Core;
 use crate::entry::Entry;
@@ -10,6 +12,7 @@ use crate::message::{
 };
 use crate::outbox::{Free, Promise};
 use crate::raft::Role;
+use crate::reads;
 
 #[derive(Debug)]
 pub(crate) struct Follower {
@@ -41,11 +44,16 @@ enum Load {
     ApplyDue,
 }
 
-/// Reads that wait for an index from the leader. Only one request is in flight; later reads share the next one.
+/// Reads that wait for an index from the leader. Only a request that is sent after a read has arrived can serve it.
 #[derive(Debug, Default)]
 struct Reads {
     waiting: Vec<Ctx>,
-    in_flight: Option<ReadIndexRequest>,
+    /// The oldest request is first.
+    in_flight: VecDeque<ReadIndexRequest>,
+    /// The number of reads in them.
+    in_flight_reads: usize,
+    /// Ticks since the last request was sent: it or its reply may be lost (scenario 44).
+    elapsed: u32,
     next_id: u64,
 }
 
@@ -53,8 +61,6 @@ struct Reads {
 struct ReadIndexRequest {
     id: u64,
     ctxs: Vec<Ctx>,
-    /// Ticks since the request was sent: it or its reply may be lost (scenario 44).
-    elapsed: u32,
 }
 
 impl Follower {
@@ -325,48 +331,53 @@ impl Follower {
 
 impl Reads {
     fn count(&self) -> usize {
-        self.waiting.len() + self.in_flight.as_ref().map_or(0, |in_flight| in_flight.ctxs.len())
+        self.waiting.len() + self.in_flight_reads
     }
 
     fn flush(&mut self, core: &mut Core, leader: Option<NodeId>) {
         if let Some(leader) = leader
-            && self.in_flight.is_none()
             && !self.waiting.is_empty()
+            && reads::has_room(self.in_flight.len(), core.overlaps_reads)
         {
             let (id, ctxs) = (self.next_id, std::mem::take(&mut self.waiting));
             self.next_id += 1;
-            self.in_flight = Some(ReadIndexRequest { id, ctxs, elapsed: 0 });
+            self.elapsed = 0;
+            self.in_flight_reads += ctxs.len();
+            self.in_flight.push_back(ReadIndexRequest { id, ctxs });
             core.send(leader, Free::ReadIndex(ReadIndex { id }));
         }
     }
 
+    /// Repeats only the last request, whose reply serves all.
     fn tick(&mut self, core: &mut Core, leader: Option<NodeId>) {
-        if let (Some(leader), Some(in_flight)) = (leader, &mut self.in_flight) {
-            in_flight.elapsed += 1;
-            if in_flight.elapsed >= core.config.heartbeat_ticks {
-                in_flight.elapsed = 0;
-                core.send(leader, Free::ReadIndex(ReadIndex { id: in_flight.id }));
+        if let (Some(leader), Some(last)) = (leader, self.in_flight.back()) {
+            self.elapsed += 1;
+            if self.elapsed >= core.config.heartbeat_ticks {
+                self.elapsed = 0;
+                core.send(leader, Free::ReadIndex(ReadIndex { id: last.id }));
             }
         }
     }
 
     fn quiet_ticks(&self, core: &Core) -> u32 {
         let repeat = core.config.heartbeat_ticks;
-        self.in_flight.as_ref().map_or(u32::MAX, |in_flight| repeat.saturating_sub(in_flight.elapsed + 1))
+        if self.in_flight.is_empty() { u32::MAX } else { repeat.saturating_sub(self.elapsed + 1) }
     }
 
+    /// A reply also serves the requests that were sent before its own.
     fn answered(&mut self, core: &mut Core, reply: ReadIndexReply) {
-        if let Some(in_flight) = self.in_flight.take_if(|in_flight| in_flight.id == reply.id) {
+        if let Some(answered) = self.in_flight.iter().position(|request| request.id == reply.id) {
             core.apply_without_delay(reply.index);
-            for ctx in in_flight.ctxs {
+            for ctx in self.in_flight.drain(..=answered).flat_map(|request| request.ctxs) {
+                self.in_flight_reads -= 1;
                 core.outbox.act(Action::ReadReady { ctx, index: reply.index });
             }
         }
     }
 
     fn fail(&mut self, core: &mut Core, leader: Option<NodeId>) {
-        let in_flight = self.in_flight.take().map(|in_flight| in_flight.ctxs).unwrap_or_default();
-        for ctx in in_flight.into_iter().chain(std::mem::take(&mut self.waiting)) {
+        self.in_flight_reads = 0;
+        for ctx in self.in_flight.drain(..).flat_map(|request| request.ctxs).chain(self.waiting.drain(..)) {
             core.fail_read(ctx, FailReason::NotLeader { leader });
         }
     }

@@ -473,10 +473,10 @@ impl Leader {
         self.flush_transfer(core);
     }
 
-    /// Begins a round for the waiting reads, unless one is in progress or the leader does not know the latest commit
+    /// Begins a round for the waiting reads, unless too many are in progress or the leader does not know the latest commit
     /// index yet (scenario 41).
     fn flush_reads(&mut self, core: &mut Core) {
-        if core.commit() >= self.noop_index && self.reads.wants_round() {
+        if core.commit() >= self.noop_index && self.reads.wants_round(core.overlaps_reads) {
             self.begin_read_round(core);
             self.reads.begin(self.round, core.commit());
             self.confirm_rounds(core);

@@ -1,5 +1,7 @@
 //! Linearizable reads at a leader (dissertation, section 6.4). Waiting reads share one round of heartbeats.
 
+use std::collections::VecDeque;
+
 use crate::ids::{Ctx, LogIndex, NodeId};
 
 /// Where a read comes from.
@@ -11,11 +13,23 @@ pub(crate) enum Reader {
     At { node: NodeId, id: u64 },
 }
 
-/// Pending reads. Reads that arrive during a round wait for the next one.
+/// How many rounds a leader, and how many requests a follower, may have in flight if they
+/// [overlap](crate::Raft::overlap_reads).
+const OVERLAPPING_MAX: usize = 128;
+
+/// Whether another round or request may begin.
+pub(crate) fn has_room(in_flight: usize, overlaps: bool) -> bool {
+    in_flight < if overlaps { OVERLAPPING_MAX } else { 1 }
+}
+
+/// Pending reads. Only a round that begins after a read has arrived can confirm it.
 #[derive(Debug, Default)]
 pub(crate) struct Reads {
     waiting: Vec<Reader>,
-    confirming: Option<Confirming>,
+    /// The oldest round is first.
+    confirming: VecDeque<Confirming>,
+    /// The number of reads in them.
+    confirming_readers: usize,
 }
 
 #[derive(Debug)]
@@ -31,8 +45,7 @@ struct Confirming {
 impl Reads {
     /// Adds a read, unless `max` reads are pending. A repeated request of a follower is not added twice.
     pub(crate) fn add(&mut self, reader: Reader, max: usize) -> bool {
-        let confirming = self.confirming.as_ref().map_or(0, |confirming| confirming.readers.len());
-        if self.waiting.len() + confirming >= max {
+        if self.waiting.len() + self.confirming_readers >= max {
             return false;
         }
         if matches!(reader, Reader::Here(_)) || !self.waiting.contains(&reader) {
@@ -41,16 +54,17 @@ impl Reads {
         true
     }
 
-    /// Whether reads wait for a round and none is in progress.
-    pub(crate) fn wants_round(&self) -> bool {
-        self.confirming.is_none() && !self.waiting.is_empty()
+    /// Whether reads wait for a round and one may begin.
+    pub(crate) fn wants_round(&self, overlaps: bool) -> bool {
+        !self.waiting.is_empty() && has_room(self.confirming.len(), overlaps)
     }
 
     /// Assigns all waiting reads to `round`, which begins now. `index` is the commit index.
     pub(crate) fn begin(&mut self, round: u64, index: LogIndex) {
-        assert!(self.confirming.is_none(), "one round of reads at a time");
+        assert!(self.confirming.back().is_none_or(|last| last.round < round), "reads need a new round");
         let readers = std::mem::take(&mut self.waiting);
-        self.confirming = Some(Confirming { round, index, readers, age: 0 });
+        self.confirming_readers += readers.len();
+        self.confirming.push_back(Confirming { round, index, readers, age: 0 });
     }
 
     /// Whether a read of this follower waits for the next round.
@@ -59,21 +73,21 @@ impl Reads {
     }
 
     pub(crate) fn is_confirming(&self) -> bool {
-        self.confirming.is_some()
+        !self.confirming.is_empty()
     }
 
-    /// Counts a tick. Returns `true` if the round has taken too long, but only once per round.
+    /// Counts a tick. Returns `true` if a round has taken too long, but only once per round.
     pub(crate) fn tick(&mut self) -> bool {
-        self.confirming.as_mut().is_some_and(|confirming| {
-            confirming.age = confirming.age.saturating_add(1);
-            confirming.age == 2
-        })
+        self.confirming.iter_mut().for_each(|confirming| confirming.age = confirming.age.saturating_add(1));
+        self.confirming.iter().any(|confirming| confirming.age == 2)
     }
 
-    /// Ends a confirmed round, and returns its reads with the index to read at.
-    pub(crate) fn confirmed(&mut self, round: u64) -> impl Iterator<Item = (Reader, LogIndex)> + use<> {
-        let done = self.confirming.take_if(|confirming| confirming.round <= round);
-        done.into_iter()
+    /// Ends the rounds up to a confirmed one, and returns their reads with the index to read at.
+    pub(crate) fn confirmed(&mut self, round: u64) -> impl Iterator<Item = (Reader, LogIndex)> {
+        let count = self.confirming.partition_point(|confirming| confirming.round <= round);
+        self.confirming_readers -= self.confirming.range(..count).map(|it| it.readers.len()).sum::<usize>();
+        self.confirming
+            .drain(..count)
             .flat_map(|confirmed| confirmed.readers.into_iter().map(move |reader| (reader, confirmed.index)))
     }
 

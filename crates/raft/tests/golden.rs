@@ -169,6 +169,8 @@ scripts! {
     node_in_a_later_term_does_not_block_the_group,
     old_entries_are_read_from_disk,
     outdated_snapshot_is_discarded,
+    overlapping_read_index_reply_serves_earlier_requests,
+    overlapping_reads_need_their_own_rounds,
     overloaded_leader_refuses,
     own_vote_counts_when_it_is_durable,
     pre_vote_brings_nodes_into_one_term,

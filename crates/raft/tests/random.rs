@@ -217,6 +217,7 @@ impl History {
         if self.chance(10) {
             let is_watched = self.rng.bool();
             self.cluster.step(id, Input::Watched(is_watched));
+            self.cluster.overlap_reads(id, self.rng.bool());
         }
         if self.chance(self.rates.request) {
             self.request();

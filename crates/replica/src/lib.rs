@@ -45,6 +45,7 @@
 //! | `requests.rs` | what is known about a request when it ends |
 //! | `batches.rs` | when the next batch is proposed |
 //! | `pacing.rs` | how fast writes are proposed while servers lag in applying them |
+//! | `read_rounds.rs` | when the rounds that confirm reads overlap |
 //! | `round_trips.rs` | how distant each follower is |
 //! | `fitness.rs` | when a leader gives way to a server with a better disk |
 //! | `gathering.rs` | how long requests wait for others to share a batch |
@@ -82,6 +83,7 @@ mod outbox;
 mod pacing;
 mod peer;
 mod peers;
+mod read_rounds;
 mod recent;
 mod recovery;
 mod released;

@@ -39,6 +39,7 @@ use crate::outbox::Outbox;
 use crate::pacing::Pacing;
 use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
 use crate::peers::{Delivery, Peers, RefusalKind};
+use crate::read_rounds::ReadRounds;
 use crate::recovery::Recovery;
 use crate::requests::{Queue, Requests};
 use crate::retention::Retention;
@@ -86,6 +87,7 @@ pub struct Replica {
     round_trips: RoundTrips,
     fitness: Fitness,
     gave_way: Option<GaveWay>,
+    read_rounds: ReadRounds,
     gathering_reads: Gathering,
     gathering_writes: Gathering,
     compaction: Compaction,
@@ -144,6 +146,7 @@ impl Replica {
             round_trips: RoundTrips::default(),
             fitness: Fitness::default(),
             gave_way: None,
+            read_rounds: ReadRounds::default(),
             gathering_reads: Gathering::new(config.concurrent_requests_min),
             gathering_writes: Gathering::new(config.concurrent_requests_min),
             compaction: Compaction::new(config.compaction, log_size)
@@ -261,7 +264,8 @@ impl Replica {
     /// requests wait for others to share a batch, or for their conditions.
     pub fn wake_at_ms(&self) -> Option<u64> {
         let (reads, writes) = (self.gathering_reads.until_ms(), self.gathering_writes.until_ms());
-        [reads, writes, self.batches.until_ms(), self.waits.next_end_ms()].into_iter().flatten().min()
+        let (round, batch) = (self.read_rounds.until_ms(), self.batches.until_ms());
+        [reads, writes, round, batch, self.waits.next_end_ms()].into_iter().flatten().min()
     }
 
     /// The number of pending requests, without the transactions that wait for their conditions.
@@ -609,7 +613,10 @@ impl Replica {
                 self.outbox.effect(Effect::Install { state, position });
             }
             Action::Discard { state } => self.outbox.effect(Effect::Discard(state)),
-            Action::ReadReady { ctx, index } => self.requests.confirmed(ctx, index, self.view.applied),
+            Action::ReadReady { ctx, index } => {
+                self.read_rounds.confirmed(ctx, now.monotonic_ms);
+                self.requests.confirmed(ctx, index, self.view.applied);
+            }
             Action::Failed { ctx, reason, outcome } => self.raft_failed(ctx, reason, outcome),
             Action::Event(event) => self.raft_event(event),
         }
@@ -645,6 +652,7 @@ impl Replica {
         self.batches.clear();
         self.pacing = Pacing::new(&self.config);
         self.round_trips = RoundTrips::default();
+        self.read_rounds = ReadRounds::default();
         self.fitness.forget_term();
     }
 

@@ -8,7 +8,7 @@ use raftmap_raft::NodeId;
 use crate::recent::RecentMin;
 
 /// A shorter round trip counts as none: the clock counts whole milliseconds, and busy servers take one to reply.
-const DISTANT_MS: u64 = 2;
+pub(crate) const DISTANT_MS: u64 = 2;
 /// A follower that does not reply for this long is not near, whatever its last round trip.
 const SILENT_MS: u64 = 1_000;
 

@@ -80,6 +80,13 @@ impl Cluster {
         }
     }
 
+    pub(crate) fn overlap_reads(&mut self, id: NodeId, overlaps: bool) {
+        if let Some(raft) = &mut self.node(id).raft {
+            raft.overlap_reads(overlaps);
+            self.settle(id);
+        }
+    }
+
     /// Passes several inputs to a node before it acts.
     pub(crate) fn step_together(&mut self, id: NodeId, inputs: Vec<Input>) {
         if let Some(raft) = &mut self.node(id).raft {

@@ -74,6 +74,8 @@ pub(crate) enum Command {
     },
     /// Tells a node whether it has watchers.
     Watched(u64, bool),
+    /// Lets the reads of a node begin while earlier ones are in flight.
+    OverlapReads(u64),
     /// Starts a read.
     Read(u64),
     /// Delivers the messages that are in flight now: all of them, or those to or from a node.

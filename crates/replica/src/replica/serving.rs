@@ -175,17 +175,16 @@ impl Replica {
     /// a leader, they stay in the queue.
     pub(super) fn process_queue(&mut self, now: Now) {
         self.advance_waits(now);
+        self.read_rounds.end_wait();
+        self.raft.overlap_reads(self.is_quorum_distant());
         if self.raft.is_leader() {
-            if self.may_confirm_reads(now) {
-                self.gathering_reads.end();
-                self.submit_reads();
-            }
+            self.submit_reads(now);
             return self.propose_batch(now);
         }
         self.gathering_reads.end();
         self.gathering_writes.end();
         if let Some(leader) = self.cluster().reachable_leader() {
-            self.submit_reads();
+            self.submit_reads(now);
             // The format of forwarded commands depends on the feature level.
             if !self.is_below_founding_level() {
                 self.forward_all(now, leader);
@@ -193,20 +192,34 @@ impl Replica {
         }
     }
 
+    /// A follower sends no heartbeats, so it judges by its reads.
+    fn is_quorum_distant(&self) -> bool {
+        if self.raft.is_leader() { self.batches.is_distant() } else { self.read_rounds.are_slow() }
+    }
+
     /// Whether to confirm the queued reads now, or to wait for more that can share a round of heartbeats. A single
-    /// server needs no round. With a distant quorum, reads gather during the previous round.
+    /// server needs no round. At a follower of a near leader, reads gather during the previous request.
     fn may_confirm_reads(&mut self, now: Now) -> bool {
         let (waiting, in_flight) = (self.queue.reads(), self.requests.confirming());
+        if waiting > 0 && self.is_quorum_distant() {
+            self.gathering_reads.end();
+            return self.read_rounds.take_turn(now.monotonic_ms);
+        }
         waiting == 0
+            || !self.raft.is_leader()
             || self.raft.membership().is_quorum(|id| id == self.raft.id())
-            || self.batches.is_distant()
             || self.gathering_reads.is_over(waiting, in_flight, now.monotonic_ms)
     }
 
-    fn submit_reads(&mut self) {
+    fn submit_reads(&mut self, now: Now) {
+        if !self.may_confirm_reads(now) {
+            return;
+        }
+        self.gathering_reads.end();
         while let Some((ctx, min_revision)) = self.queue.pop_read() {
             if self.requests.get(ctx).is_some() {
                 self.requests.set_stage(ctx, Stage::Confirming { min_revision });
+                self.read_rounds.submitted(ctx, now.monotonic_ms);
                 self.raft.step(Input::Read { ctx });
             }
         }
@@ -335,6 +348,7 @@ impl Replica {
 
     /// Handles the failure of a proposal or read in consensus.
     pub(super) fn raft_failed(&mut self, ctx: Ctx, reason: FailReason, outcome: Outcome) {
+        self.read_rounds.failed(ctx);
         if matches!(reason, FailReason::NotLeader { .. } | FailReason::LeadershipLost)
             && let Some(min_revision) = self.requests.unconfirmed(ctx)
         {

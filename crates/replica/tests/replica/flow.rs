@@ -99,6 +99,26 @@ fn a_write_takes_one_round_trip_between_distant_servers() {
 }
 
 #[test]
+fn reads_take_one_round_trip_at_a_distant_leader_and_two_at_a_follower() {
+    // The second distance is long enough for reads to wait for their turn.
+    for (delay_ms, round_trips) in [(10, 1), (10, 2), (50, 1), (50, 2)] {
+        let mut timed = Timed::new(delay_ms);
+        let server = if round_trips == 1 { timed.leader } else { timed.leader % 3 + 1 };
+        let limit_ms = 2 * delay_ms * round_trips * 6 / 5;
+        let mut pending = VecDeque::new();
+        for ms in 0..1_000 {
+            pending.push_back((ms, timed.cluster.read(server, "k")));
+            timed.pass_one_ms();
+            // A follower learns the distance from its first read.
+            if let Some((sent_ms, ctx)) = pending.pop_front_if(|(sent_ms, _)| *sent_ms + limit_ms <= ms) {
+                assert!(sent_ms < limit_ms || timed.cluster.ended.contains_key(&ctx), "{delay_ms} ms, {ms}");
+            }
+        }
+        assert!(timed.cluster.ended.values().all(|it| !matches!(it, Completion::Failed(_))));
+    }
+}
+
+#[test]
 fn slow_commits_of_near_followers_do_not_make_batches_smaller() {
     let mut timed = Timed::new(0);
     let leader = timed.leader;
