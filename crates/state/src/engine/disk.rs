@@ -370,7 +370,11 @@ impl DiskSnapshot {
         stored.map(|row| self.values.resolve(key, row, wanted)).transpose()
     }
 
-    fn stored_range(&self, start: &[u8], end: &[u8]) -> Merged {
+    fn stored_range(
+        &self,
+        start: &[u8],
+        end: &[u8],
+    ) -> impl DoubleEndedIterator<Item = Result<Row, EngineError>> + Send + use<> {
         let of_part = |part| {
             let recent =
                 self.recent.ranges(part, start, end).map(|rows| -> Source { Box::new(rows.map(Ok)) });
@@ -378,7 +382,10 @@ impl DiskSnapshot {
                 self.tables.range(part, start, end).map(|row| row.map(|(key, value)| (key, Some(value))));
             recent.chain([Box::new(rows) as Source])
         };
-        Merged::new(layout::parts_of(start, end).flat_map(of_part))
+        let layers = self.recent.has_removals().then(|| self.recent.clone());
+        let is_removed = move |(key, _): &Row| layers.as_ref().is_some_and(|layers| layers.has_removed(key));
+        let rows = Merged::new(layout::parts_of(start, end).flat_map(of_part));
+        rows.filter(move |row| !row.as_ref().is_ok_and(&is_removed))
     }
 }
 
@@ -441,6 +448,26 @@ impl Snapshot for DiskSnapshot {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn tables_get_tombstones_only_for_rows_that_they_may_have() {
+        let folder = tempfile::tempdir().unwrap();
+        let engine = DiskEngine::open(folder.path(), DiskOptions::default()).unwrap();
+        let commit = |numbers: std::ops::Range<u32>, value: Option<&'static str>| {
+            let key = |number: u32| Bytes::from([&[2][..], &number.to_be_bytes()].concat());
+            engine.commit(numbers.map(|number| (key(number), value.map(Bytes::from))).collect()).unwrap();
+        };
+        let rows = || engine.snapshot().range(&[2], &[3]).count();
+        commit(0..10, Some("stored"));
+        engine.persist().unwrap();
+        let before = engine.disk_bytes();
+        commit(5..10_000, Some("in memory"));
+        commit(2..10_000, None);
+        assert_eq!(rows(), 2);
+        engine.persist().unwrap();
+        assert_eq!(rows(), 2);
+        assert!(engine.disk_bytes() < before + 10_000, "{} bytes", engine.disk_bytes());
+    }
 
     #[test]
     fn layers_grow_with_the_tables_within_bounds() {

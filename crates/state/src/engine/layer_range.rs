@@ -16,7 +16,8 @@ const ROWS_FIRST: usize = 8;
 /// The limit for one fetch, during which the layer is locked.
 const ROWS_MAX: usize = 256;
 
-/// The changed rows of a range, sorted by key. `None` as value: the row was removed.
+/// The changed rows of a range, sorted by key. `None` as value: the row was removed. Most removed rows are missing; see
+/// [`View::has_removed`].
 pub(super) struct LayerRange {
     layer: Arc<Layer>,
     part: Part,

@@ -3,8 +3,11 @@
 //!
 //! Commits go to the newest *layer*. When it is large enough, it is sealed: nothing more is written to it. It is
 //! dropped when its rows are in tables and no view uses it.
+//!
+//! A busy collection removes far more rows than it has. So ranges do not visit removed rows: a reader asks the layers
+//! whether they [have removed](View::has_removed) a row that it has found elsewhere.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::hash::BuildHasher;
 use std::ops::Bound;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, RwLock, RwLockReadGuard, Weak};
@@ -73,8 +76,12 @@ pub(super) struct Layer {
 struct Rows {
     /// Rows are never removed, so each keeps its index. Short keys are stored inline.
     by_key: IndexMap<ByteView, Versions, RandomState>,
-    /// The indexes, sorted by key. Updating an existing row does not need this map.
+    /// The indexes of the rows that have a value for any view, sorted by key. Updating a row does not need this map.
     in_order: BTreeMap<ByteView, usize>,
+    /// The indexes of removed rows that were still in `in_order` for an open view.
+    lingering: VecDeque<usize>,
+    /// Whether a row of `by_key` has ever been removed.
+    has_removals: bool,
     /// Instead of the two maps, in the layer of a very large batch.
     sorted: SortedBatch,
     bytes: usize,
@@ -88,6 +95,16 @@ struct Rows {
 struct Versions {
     now: Version,
     before: Vec<Version>,
+    /// Whether the layer's first change of the row has set it. If not, the row most likely exists further down.
+    began_with_value: bool,
+}
+
+/// A row of a sealed layer.
+pub(super) enum LayerRow<'a> {
+    Set(&'a [u8]),
+    Removed,
+    /// It was set and removed in this layer. Perhaps it has never existed before.
+    Transient,
 }
 
 /// The value that a commit set; `None`: it removed the row.
@@ -130,6 +147,7 @@ impl Recent {
                 layer.put(key, index, since, value.as_deref(), &state.open);
             }
         }
+        layer.drop_lingering(2 * batch.len(), &state.open);
         let bytes = layer.bytes + layer.history.memory_bytes();
         drop(layer);
         state.committed = since;
@@ -245,17 +263,30 @@ impl Layer {
     /// Calls `each` with the current version of all rows, in order, and then with the history.
     pub(super) fn try_for_each<E>(
         &self,
-        mut each: impl FnMut(&[u8], Option<&[u8]>) -> Result<(), E>,
+        mut each: impl FnMut(&[u8], LayerRow<'_>) -> Result<(), E>,
     ) -> Result<(), E> {
         let rows = self.read();
-        let mut in_order = rows.in_order.iter().map(|(key, index)| (key, &rows.by_key[*index]));
-        in_order.try_for_each(|(key, versions)| each(key, versions.now.value.as_deref()))?;
+        let mut removed: Vec<_> = rows.by_key.iter().filter(|(_, row)| row.now.value.is_none()).collect();
+        removed.sort_unstable_by_key(|(key, _)| *key);
+        let mut removed = removed.into_iter().peekable();
+        for (key, index) in &rows.in_order {
+            while let Some((key, versions)) = removed.next_if(|(removed, _)| *removed < key) {
+                each(key, versions.latest())?;
+            }
+            if let set @ LayerRow::Set(_) = rows.by_key[*index].latest() {
+                each(key, set)?;
+            }
+        }
+        removed.try_for_each(|(key, versions)| each(key, versions.latest()))?;
         let mut sorted = rows.sorted.range((Bound::Unbounded, Bound::Unbounded));
-        sorted.try_for_each(|(key, value)| each(key, value.as_deref()))?;
-        rows.history.all().iter().try_for_each(|row| each(row.key(), Some(row.value())))
+        sorted.try_for_each(|(key, value)| {
+            each(key, value.as_deref().map_or(LayerRow::Removed, LayerRow::Set))
+        })?;
+        rows.history.all().iter().try_for_each(|row| each(row.key(), LayerRow::Set(row.value())))
     }
 
-    /// Copies up to `max` rows in this range, as they were at commit `at`, from the front or from the back.
+    /// Copies up to `max` rows in this range, as they were at commit `at`, from the front or from the back. Removed rows
+    /// may be missing.
     pub(super) fn some_rows(
         &self,
         part: Part,
@@ -314,16 +345,22 @@ impl Rows {
     ) {
         self.bytes += value.map_or(0, <[u8]>::len);
         self.removed += usize::from(value.is_none());
-        let Some(versions) = index.map(|index| &mut self.by_key[index]) else {
+        self.has_removals |= value.is_none();
+        let Some(index) = index else {
             self.bytes += key.len() + ROW_OVERHEAD_BYTES;
             let key = ByteView::from(key);
             let now = Version { since, value: value.map(Bytes::copy_from_slice) };
-            let (index, _) = self.by_key.insert_full(key.clone(), Versions { now, before: Vec::new() });
-            self.in_order.insert(key, index);
+            let versions = Versions { now, before: Vec::new(), began_with_value: value.is_some() };
+            let (index, _) = self.by_key.insert_full(key.clone(), versions);
+            if value.is_some() {
+                self.in_order.insert(key, index);
+            }
             return;
         };
+        let versions = &mut self.by_key[index];
         let now = &mut versions.now;
-        self.removed -= usize::from(now.value.is_none());
+        let was_removed = now.value.is_none();
+        self.removed -= usize::from(was_removed);
         let mut until = since;
         let mut is_needed = |version: &Version| {
             // Usually there are no open views. Then this does not even read the version.
@@ -344,6 +381,36 @@ impl Rows {
             let old = now.value.take();
             *now = Version { since, value: value.map(|value| copy_into(old, value)) };
         }
+        match (was_removed, value) {
+            (true, Some(_)) => _ = self.in_order.insert(self.key_at(index), index),
+            (false, None) => self.unlist(index, open),
+            _ => {}
+        }
+    }
+
+    fn key_at(&self, index: usize) -> ByteView {
+        self.by_key.get_index(index).expect("rows keep their indexes").0.clone()
+    }
+
+    /// Takes a row out of the order if it is removed, or notes that an open view still sees it.
+    fn unlist(&mut self, index: usize, open: &BTreeMap<Sequence, usize>) {
+        let Versions { now, before, .. } = &self.by_key[index];
+        if now.value.is_some() {
+            return;
+        }
+        if before.last().is_some_and(|oldest| open.range(oldest.since..now.since).next().is_some()) {
+            self.lingering.push_back(index);
+        } else {
+            self.in_order.remove(&self.key_at(index));
+        }
+    }
+
+    /// Looks at up to `count` lingering rows again, in turn.
+    fn drop_lingering(&mut self, count: usize, open: &BTreeMap<Sequence, usize>) {
+        for _ in 0..count.min(self.lingering.len()) {
+            let Some(index) = self.lingering.pop_front() else { break };
+            self.unlist(index, open);
+        }
     }
 }
 
@@ -360,6 +427,14 @@ fn copy_into(old: Option<Bytes>, value: &[u8]) -> Bytes {
 }
 
 impl Versions {
+    fn latest(&self) -> LayerRow<'_> {
+        match &self.now.value {
+            Some(value) => LayerRow::Set(value),
+            None if self.began_with_value => LayerRow::Transient,
+            None => LayerRow::Removed,
+        }
+    }
+
     /// The version that was current at this commit, if any.
     fn at(&self, at: Sequence) -> Option<&Version> {
         std::iter::once(&self.now).chain(&self.before).find(|version| version.since <= at)
@@ -385,6 +460,23 @@ impl View {
                 None => rows.sorted.get(key),
             }
         })
+    }
+
+    /// Whether the layers have removed a row. Their ranges need not show that.
+    pub(super) fn has_removed(&self, key: &[u8]) -> bool {
+        let is_removed = |layer: &Arc<Layer>| {
+            let rows = layer.read();
+            match rows.by_key.get(key) {
+                Some(versions) => Some(versions.at(self.open_view.at)?.value.is_none()),
+                None => Some(rows.sorted.get(key)?.is_none()),
+            }
+        };
+        self.layers.iter().find_map(is_removed) == Some(true)
+    }
+
+    /// If not, [`Self::has_removed`] tells nothing that the ranges do not show.
+    pub(super) fn has_removals(&self) -> bool {
+        self.layers.iter().any(|layer| layer.read().has_removals)
     }
 
     pub(super) fn at(&self) -> Sequence {
@@ -464,6 +556,42 @@ mod tests {
         assert_eq!(view(&recent).get(b"b"), None);
         recent.commit(&[set("a", "5")]);
         assert_eq!(recent.removed(), 0);
+    }
+
+    #[test]
+    fn ranges_visit_a_removed_row_only_while_a_view_sees_it() {
+        let recent = Arc::new(Recent::default());
+        let listed = || recent.state().newest.read().in_order.len();
+        let remove = |key| (Bytes::from(key), None);
+        recent.commit(&[set("a", "1"), set("b", "1"), remove("stored")]);
+        let early = view(&recent);
+        recent.commit(&[remove("a"), set("c", "1")]);
+        recent.commit(&[remove("c")]);
+        assert_eq!(listed(), 2, "the view sees `a`, but has never seen `c`");
+        assert_eq!(
+            early.ranges(Part::Rows, b"a", b"z").flatten().collect::<Vec<_>>(),
+            [set("a", "1"), set("b", "1")]
+        );
+        assert_eq!([&early, &view(&recent)].map(|view| view.has_removed(b"a")), [false, true]);
+        drop(early);
+        recent.commit(&[set("b", "2")]);
+        assert_eq!(listed(), 1);
+        recent.commit(&[set("c", "2")]);
+        assert_eq!(listed(), 2);
+
+        let mut flushed = Vec::new();
+        let newest = Arc::clone(&recent.state().newest);
+        let add = |key: &[u8], row: LayerRow<'_>| {
+            let kind = match row {
+                LayerRow::Set(_) => "set",
+                LayerRow::Removed => "removed",
+                LayerRow::Transient => "transient",
+            };
+            flushed.push(format!("{} {kind}", key.escape_ascii()));
+            Ok::<(), ()>(())
+        };
+        newest.try_for_each(add).unwrap();
+        assert_eq!(flushed, ["a transient", "b set", "c set", "stored removed"]);
     }
 
     #[test]

@@ -37,7 +37,7 @@ use super::flush::{Flush, TableWriter};
 use super::flusher::{Freed, Store};
 use super::history_tables::HistoryTables;
 use super::options::DiskOptions;
-use super::recent::{Layer, Recent};
+use super::recent::{Layer, LayerRow, Recent};
 use super::table_sets::{TableSet, TableSets, locked};
 use super::upkeep::{Extent, Merge, Needs, Room, TABLE_BYTES, TableStats};
 use super::value_store::{MARKER_KEY, Marker, ValueStore};
@@ -352,8 +352,14 @@ impl Tables {
 impl Store for Arc<Tables> {
     /// Adds the rows of a layer as tables, in one atomic step.
     fn add(&self, layer: &Layer) -> Result<(), EngineError> {
-        let mut flush = self.flush();
-        layer.try_for_each(|key, value| flush.add(&self.values, key, value))?;
+        let (mut flush, stored) = (self.flush(), self.view());
+        layer.try_for_each(|key, row| match row {
+            LayerRow::Set(value) => flush.add(&self.values, key, Some(value)),
+            // A tombstone would hide nothing, and every scan would visit it until the tables are merged.
+            LayerRow::Transient if matches!(stored.get(key), Ok(None)) => Ok(()),
+            LayerRow::Transient | LayerRow::Removed => flush.add(&self.values, key, None),
+        })?;
+        drop(stored);
         self.finish(flush)?;
         *locked(&self.needs) = self.stats().needs();
         Ok(())
