@@ -4,7 +4,7 @@
 use bytes::{BufMut, Bytes};
 
 use super::large::{Hidden, Large};
-use super::ranks::{self, LAST_POSITION};
+use super::ranks::LAST_POSITION;
 use super::rows::{REMOVED_MAX, after, one_step};
 use crate::codec::{put_bytes, put_len, take_bytes, take_count, take_each};
 use crate::source::Pairs;
@@ -84,7 +84,7 @@ impl Large {
 
     /// Removes the rows of some hidden members.
     pub(super) fn sweep_hidden(&mut self) {
-        let of_range = |Hidden { start, end, .. }: &Hidden| ranks::links(&self.rows, (start, end), false);
+        let of_range = |Hidden { start, end, .. }: &Hidden| self.ranks.links(&self.rows, (start, end), false);
         let step = one_step(self.hidden.iter().flat_map(of_range));
         self.remove_members(&step);
         let Some((last, _)) = step.last() else { return self.hidden.clear() };
@@ -120,19 +120,19 @@ impl Large {
         self.ranks.position_at(&self.rows, rank + before.iter().map(|hidden| hidden.len).sum::<usize>())
     }
 
-    /// Like [`ranks::links`], without hidden members.
+    /// Like [`Ranks::links`](super::Ranks::links), without hidden members.
     pub(super) fn links<'a>(&'a self, (start, end): (&[u8], &[u8]), reverse: bool) -> Pairs<'a> {
         let later = &self.hidden[self.hidden.partition_point(|hidden| hidden.end <= start)..];
         let within = &later[..later.partition_point(|hidden| hidden.start < end)];
         if within.is_empty() {
-            return ranks::links(&self.rows, (start, end), reverse);
+            return self.ranks.links(&self.rows, (start, end), reverse);
         }
         let (start, end) = (Bytes::copy_from_slice(start), Bytes::copy_from_slice(end));
         Box::new((0..=within.len()).flat_map(move |nth| {
             let (before, later) = within.split_at(if reverse { within.len() - nth } else { nth });
             let from = before.last().map_or(&start, |hidden| &hidden.end);
             let to = later.first().map_or(&end, |hidden| &hidden.start);
-            ranks::links(&self.rows, (from, to), reverse)
+            self.ranks.links(&self.rows, (from, to), reverse)
         }))
     }
 }

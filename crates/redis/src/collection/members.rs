@@ -45,7 +45,7 @@ fn end_of(stem: &[u8]) -> Bytes {
     }
 }
 
-/// The digest of the member with this position and [link](ranks::links).
+/// The digest of the member with this position and [link](super::Ranks::links).
 pub(super) fn digest_at(position: &Bytes, mut link: &[u8]) -> u128 {
     link.try_get_u128().unwrap_or_else(|_| digest_of(&position[score_at(position).len()..]))
 }
@@ -73,7 +73,7 @@ impl Large {
             return Place::Short(position(score, member));
         }
         let stem = position(score, &member[..SHORT_BYTES_MAX]);
-        let first = ranks::links(&self.rows, (&after(&stem), &end_of(&stem)), false).next();
+        let first = self.ranks.links(&self.rows, (&after(&stem), &end_of(&stem)), false).next();
         match first {
             None if self.may_add_long => Place::Long { stem, lower: None, upper: None },
             Some((first, link)) if !link.is_empty() && first.len() < SORTED_MEMBER_BYTES_MAX => {
@@ -165,6 +165,7 @@ impl Large {
         if let Some(index) = self.hidden_at(position) {
             self.split_hidden(index, position);
         }
+        self.ranks.prepare_addition(&self.rows, self.len);
         self.ranks.insert(&mut self.rows, position, link, ranks::height(digest));
     }
 
@@ -187,7 +188,7 @@ impl Large {
         let mut width = SPREAD_MIN;
         let (before, later, low, step) = loop {
             let side = |range: (&[u8], &[u8]), reverse| {
-                let mut all = ranks::links(&self.rows, range, reverse).fuse();
+                let mut all = self.ranks.links(&self.rows, range, reverse).fuse();
                 let window: Vec<_> = all.by_ref().take(width).collect();
                 (window, all.next().map(|(outside, _)| Label::at(&outside).number))
             };

@@ -5,7 +5,8 @@
 //! its position up to the next row of its level. So a rank takes a few short reads, and a change updates one or two rows
 //! of each level. Each higher level also has a row with the empty position, which counts the members before its first one.
 //!
-//! Those reads are most of the cost of a change. So the higher levels of a busy set stay in memory between drafts.
+//! Those reads are most of the cost of a change. So the higher levels of a busy set stay in memory between drafts, and
+//! so does level 0 unless the set is large.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
@@ -26,6 +27,9 @@ const FIRST_PREFIX: u8 = 1;
 const MEMBERS_PER_CHANGE: usize = 1024;
 /// For a larger set, that would stall its clients.
 const LOADED_LEN_MAX: usize = 4 << 20;
+/// Likewise for level 0.
+const MEMBERS_PER_CHANGE_OF_LEVEL_0: usize = 32;
+const LOADED_MEMBERS_MAX: usize = 1 << 14;
 /// The memory for a loaded row, besides its position.
 const ROW_BYTES: usize = 96;
 
@@ -38,6 +42,9 @@ pub(crate) struct Ranks {
     /// The counts of the levels from 1 on, by position.
     loaded: Option<[BTreeMap<Bytes, Count>; TOP as usize]>,
     bytes: usize,
+    /// The links of level 0, by position. The rows have them too.
+    members: Option<BTreeMap<Bytes, Bytes>>,
+    members_bytes: usize,
     /// How many changes had to read them from rows.
     slow_changes: usize,
     /// The loaded counts that differ from their rows.
@@ -58,19 +65,11 @@ fn row_name(level: u8, position: &[u8]) -> Bytes {
     [&[FIRST_PREFIX + level], position].concat().into()
 }
 
-/// The positions of the members from `start` (inclusive) to `end` (exclusive). Each has a *link*: the digest of a long
-/// member, and nothing for others.
-pub(super) fn links<'a>(rows: &'a Rows, (start, end): (&[u8], &[u8]), reverse: bool) -> Pairs<'a> {
-    let rows = rows.range(&row_name(0, start), &row_name(0, end), reverse);
-    Box::new(rows.map(|(name, link)| (name.slice(1..), link)))
-}
-
 pub(super) fn link_at(rows: &Rows, position: &[u8]) -> Bytes {
     rows.get(&row_name(0, position)).unwrap_or_default()
 }
 
 fn decode_count(value: Bytes) -> usize {
-    // Rows of level 0 have a link instead, whose size is different.
     value[..].try_into().map_or(1, |count| usize::try_from(u64::from_le_bytes(count)).unwrap_or(usize::MAX))
 }
 
@@ -81,7 +80,24 @@ fn write_count(rows: &mut Rows, level: u8, position: &[u8], count: usize) {
 impl Ranks {
     /// The memory that it takes.
     pub(crate) fn bytes(&self) -> usize {
-        size_of::<Self>() + self.bytes
+        size_of::<Self>() + self.bytes + self.members_bytes
+    }
+
+    /// The positions of the members from `start` (inclusive) to `end` (exclusive). Each has a *link*: the digest of a long
+    /// member, and nothing for others.
+    pub(super) fn links<'a>(
+        &'a self,
+        rows: &'a Rows,
+        (start, end): (&[u8], &[u8]),
+        reverse: bool,
+    ) -> Pairs<'a> {
+        let Some(members) = self.members.as_ref().filter(|_| start < end) else {
+            let rows = rows.range(&row_name(0, start), &row_name(0, end), reverse);
+            return Box::new(rows.map(|(name, link)| (name.slice(1..), link)));
+        };
+        let links = members.range::<[u8], _>((Included(start), Excluded(end)));
+        let links = links.map(|(position, link)| (position.clone(), link.clone()));
+        if reverse { Box::new(links.rev()) } else { Box::new(links) }
     }
 
     /// The positions of a level from `start` (inclusive) to `end` (exclusive), with their counts.
@@ -92,7 +108,10 @@ impl Ranks {
         (start, end): (&[u8], &[u8]),
         reverse: bool,
     ) -> Box<dyn Iterator<Item = (Bytes, usize)> + 'a> {
-        let Some(loaded) = self.loaded.as_ref().filter(|_| level > 0 && start < end) else {
+        if level == 0 {
+            return Box::new(self.links(rows, (start, end), reverse).map(|(position, _)| (position, 1)));
+        }
+        let Some(loaded) = self.loaded.as_ref().filter(|_| start < end) else {
             let rows = rows.range(&row_name(level, start), &row_name(level, end), reverse);
             return Box::new(rows.map(|(name, count)| (name.slice(1..), decode_count(count))));
         };
@@ -104,10 +123,37 @@ impl Ranks {
     /// Call this before each change of a set with `len` members. It loads the levels once that pays.
     pub(super) fn prepare(&mut self, rows: &Rows, len: usize) {
         self.slow_changes += 1;
-        if self.loaded.is_some() || len > LOADED_LEN_MAX || self.slow_changes <= 2 + len / MEMBERS_PER_CHANGE
+        if self.loaded.is_none() && len <= LOADED_LEN_MAX && self.slow_changes > 2 + len / MEMBERS_PER_CHANGE
         {
-            return;
+            self.load_counts(rows);
         }
+    }
+
+    /// Call this too before a member is added. It loads level 0 once that pays, which it never does for removals alone.
+    pub(super) fn prepare_addition(&mut self, rows: &Rows, len: usize) {
+        let is_busy = self.loaded.is_some() && self.slow_changes > 8 + len / MEMBERS_PER_CHANGE_OF_LEVEL_0;
+        if is_busy && self.members.is_none() {
+            self.slow_changes = 0;
+            // Unlike `len`, this includes hidden members.
+            let stored: usize =
+                self.level(rows, TOP, (&[], LAST_POSITION), false).map(|(_, count)| count).sum();
+            if stored <= LOADED_MEMBERS_MAX {
+                self.load_members(rows);
+            }
+        }
+    }
+
+    fn load_members(&mut self, rows: &Rows) {
+        // Copies, since slices would keep whole blocks in memory.
+        let copy = |(position, link): (Bytes, Bytes)| {
+            (Bytes::copy_from_slice(&position), Bytes::copy_from_slice(&link))
+        };
+        let members: BTreeMap<_, _> = self.links(rows, (&[], LAST_POSITION), false).map(copy).collect();
+        self.members_bytes = members.keys().map(|position| ROW_BYTES + position.len()).sum();
+        self.members = Some(members);
+    }
+
+    fn load_counts(&mut self, rows: &Rows) {
         let mut bytes = 0;
         let loaded = [1, 2, 3].map(|level| {
             let counts = self.level(rows, level, (&[], LAST_POSITION), false).map(|(position, members)| {
@@ -161,6 +207,13 @@ impl Ranks {
     }
 
     pub(super) fn insert(&mut self, rows: &mut Rows, position: &[u8], link: Bytes, height: u8) {
+        if let Some(members) = &mut self.members {
+            members.insert(Bytes::copy_from_slice(position), link.clone());
+            self.members_bytes += ROW_BYTES + position.len();
+            if members.len() > 2 * LOADED_MEMBERS_MAX {
+                (self.members, self.members_bytes) = (None, 0);
+            }
+        }
         rows.set(row_name(0, position), link);
         for at in 1..=height {
             // The new row splits the count of the previous one.
@@ -173,6 +226,9 @@ impl Ranks {
     }
 
     pub(super) fn remove(&mut self, rows: &mut Rows, position: &[u8], height: u8) {
+        if self.members.as_mut().is_some_and(|members| members.remove(position).is_some()) {
+            self.members_bytes -= ROW_BYTES + position.len();
+        }
         rows.remove(row_name(0, position));
         for at in 1..=height {
             let count = match &mut self.loaded {
