@@ -20,6 +20,11 @@ pub fn scaled(full: usize) -> usize {
     scaled_to(limit_bytes(), full)
 }
 
+/// The memory beyond what caches and pools need for their full size.
+pub fn spare_bytes() -> usize {
+    limit_bytes().saturating_sub(AMPLE_BYTES)
+}
+
 fn scaled_to(limit_bytes: usize, full: usize) -> usize {
     /// In steps, so that a machine of 2 GiB has the full size, although its kernel keeps a part.
     const STEP_BYTES: usize = 256 << 20;

@@ -89,7 +89,7 @@ pub use element_view::{ElementView, Elements, ElementsId, KeyHead, UnreadValue};
 pub use engine::{
     Damage, DamagedValue, DiskEngine, DiskIngest, DiskSnapshot, Engine, FileCheck, FreshDiskEngine, Ingest,
     Loss, MemoryEngine, MemoryIngest, MemorySnapshot, Repair, Row, RowChange, RowCopy, Snapshot, Usage,
-    awaiting_repairs, shadow,
+    awaiting_repairs, shadow, without_waiting,
 };
 pub use engine::{DiskOptions, EngineError};
 pub use error::StateError;

@@ -3,8 +3,8 @@
 use raftmap::front::{OWN_CONNECTIONS, share_open_files};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
-/// The files and sockets that a server needs besides its client connections: up to 900 tables of the state machine (the
-/// engine's cache), the log, the connections to other servers, and the listening ports.
+/// The files and sockets that a server needs besides its client connections: up to 288 tables and 768 value files of
+/// the state machine, the log, the connections to other servers, and the listening ports.
 const RESERVED_FILES: u64 = 1280;
 
 /// The maximum number of client connections for each of `ports` ports. This is the requested number, unless the limit

@@ -48,6 +48,10 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "COUNT", default_value_t = 65_536)]
     pub(super) requests_max: usize,
 
+    /// Memory for the cache of the tables, in MiB (1 to 1048576); they hold all keys, and the values below 1 KiB [default: an eighth of the memory above 2 GiB, at least 64; less below 2 GiB]
+    #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
+    pub(super) cache_mib: Option<u64>,
+
     /// Memory for the latest changes, in MiB (1 to 1048576), with which interrupted watches continue; the map etcd takes a quarter more [default: 64, or less below 2 GiB of memory]
     #[arg(long, value_name = "MIB", value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(super) watch_mib: Option<u64>,

@@ -121,6 +121,8 @@ impl ServerSettings {
         config.limits.operations_max = limits.operations_max;
         config.requests_max = limits.requests_max;
         config.cores = limits.cores();
+        let cache_bytes = config.engine.cache_bytes.max(raftmap::memory::spare_bytes() as u64 / 8);
+        config.engine.cache_bytes = limits.cache_mib.map_or(cache_bytes, |mib| mib << 20);
         if let Some(mib) = limits.watch_mib {
             config.watch_bytes = usize::try_from(mib << 20).unwrap_or(usize::MAX);
         }
@@ -189,11 +191,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_defaults_are_those_of_an_embedded_server() {
+    fn the_defaults_are_those_of_an_embedded_server_which_leaves_spare_memory_to_its_program() {
         let matches = ServerSettings::augment_args(clap::Command::new("serve")).get_matches_from(["serve"]);
         let settings = ServerSettings::from_arg_matches(&matches).unwrap();
         let served = (settings.node_config(), settings.node_options());
-        let embedded = (NodeConfig::new("", served.0.peer_listen, None), NodeOptions::default());
+        let mut embedded = (NodeConfig::new("", served.0.peer_listen, None), NodeOptions::default());
+        let spare_bytes = raftmap::memory::spare_bytes() as u64;
+        embedded.0.engine.cache_bytes = embedded.0.engine.cache_bytes.max(spare_bytes / 8);
         assert_eq!(format!("{served:?}"), format!("{embedded:?}"));
     }
 }

@@ -28,6 +28,7 @@ mod attacks;
 mod backups;
 mod catching_up;
 mod clocks;
+mod cold_values;
 mod crashes;
 mod damaged_values;
 #[path = "../../../raftmap/tests/front/dial.rs"]

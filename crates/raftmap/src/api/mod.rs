@@ -197,6 +197,14 @@ pub(crate) fn check_ordinary(map: &MapName) -> Result<(), InvalidRequest> {
     if map.is_versioned() { Err(InvalidRequest::Number { field: "map", reason }) } else { Ok(()) }
 }
 
+impl Checked<GetValueInput> {
+    /// The same get, after this server has found its state recent enough for it.
+    pub(crate) fn confirmed(mut self) -> Self {
+        self.input.options.consistency = Consistency::Stale;
+        self
+    }
+}
+
 impl Checked<WriteInput> {
     pub(crate) fn write(
         map: MapName,

@@ -34,8 +34,8 @@ use futures::{Stream, StreamExt};
 use raftmap_proto::v1;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
-use raftmap_state::Answer;
 use raftmap_state::validate::InvalidRequest;
+use raftmap_state::{Answer, without_waiting};
 use tokio::sync::mpsc;
 use tokio::time::sleep;
 
@@ -148,13 +148,11 @@ impl<N: ReadAndWrite> StreamTask<N> {
         let mut error = None;
         while (open && !self.stopping) || !reads.is_empty() || self.writes_in_flight > 0 {
             tokio::select! {
-                Some(waited) = reads.next() => match waited {
-                    Waited::Finished(finished) => self.finish_get(finished),
-                    Waited::Readable(view, group) => self.read(&view, group),
-                    Waited::Separate(Group { rights, gets }) => reads.extend(gets.into_iter().map(|get| {
+                Some(waited) = reads.next() => if let Some(Group { rights, gets }) = self.after_wait(waited) {
+                    reads.extend(gets.into_iter().map(|get| {
                         let group = Group { rights: rights.clone(), gets: vec![get] };
                         wait(Arc::clone(&self.calls), self.caller.clone(), group)
-                    })),
+                    }));
                 },
                 Some(written) = waits.next() => {
                     self.writes_in_flight -= 1;
@@ -316,16 +314,36 @@ impl<N: ReadAndWrite> StreamTask<N> {
         self.calls.node.submit_writes(writes.collect());
     }
 
-    /// Reads the values for gets that waited together. Each response is counted before the next value is read.
-    fn read(&mut self, view: &MapsView, Group { rights, gets }: Group) {
+    /// Returns the gets that have to wait one by one.
+    fn after_wait(&mut self, waited: Waited) -> Option<Group> {
+        match waited {
+            Waited::Finished(finished) => {
+                self.finish_get(finished);
+                None
+            }
+            Waited::Readable(view, group) => Some(self.read(&view, group)),
+            Waited::Separate(group) => Some(group),
+        }
+    }
+
+    /// Reads the values for gets that waited together. Each response is counted before the next value is read. Returns
+    /// the gets whose values have to come from the disk.
+    fn read(&mut self, view: &MapsView, Group { rights, gets }: Group) -> Group {
+        let mut missed = Vec::new();
         for (running, get) in gets {
-            let RunningRequest { tag, kind, bytes, request_id, arrival, returned: _ } = running;
-            let answer = rights.as_ref().map_err(Clone::clone).and_then(|rights| {
+            let read = || {
+                let rights = rights.as_ref().map_err(Clone::clone)?;
                 self.calls.get_from_view(CallerRights { caller: &self.caller, rights }, view, &get)
-            });
+            };
+            let Some(answer) = without_waiting(read) else {
+                missed.push((running, get.confirmed()));
+                continue;
+            };
+            let RunningRequest { tag, kind, bytes, request_id, arrival, returned: _ } = running;
             self.calls.observe(kind, &self.caller, &request_id, &arrival, answer.as_ref().err());
             self.finish_get(FinishedRequest { tag, kind, bytes, result: answer.map(Response::Get) });
         }
+        Group { rights, gets: missed }
     }
 
     fn finish_get(&mut self, finished: FinishedRequest) {

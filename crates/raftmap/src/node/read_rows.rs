@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Instant;
 
+use raftmap_state::without_waiting;
 use tokio::sync::oneshot;
 
 use super::Node;
@@ -27,10 +28,41 @@ impl Node {
         if keys <= INLINE_KEYS_MAX && !reads.are_disk_bound() {
             return Ok(reads.timed(read));
         }
-        let (reply, rows) = oneshot::channel();
         let timing = Arc::clone(reads);
-        let _queued = reads.read_on_other_thread(move || {
-            let _caller_gone = reply.send(timing.timed(read));
+        self.read_elsewhere(deadline, move || timing.timed(read)).await
+    }
+
+    /// Like [`Self::read_rows`], for a read that can be repeated. If a value is not in memory, only this read moves to
+    /// another thread.
+    ///
+    /// # Errors
+    /// Fails if the deadline passes, or the node stops.
+    #[doc(hidden)]
+    pub async fn read_keys<T: Send + 'static>(
+        &self,
+        keys: usize,
+        deadline: Instant,
+        read: impl Fn() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let reads = &self.shared.reads;
+        let is_inline = keys <= INLINE_KEYS_MAX && !reads.are_disk_bound();
+        if is_inline && let Some(rows) = reads.timed(|| without_waiting(&read)) {
+            return Ok(rows);
+        }
+        // Only attempts without waits for values are timed. They show when the tables are in memory again.
+        let timing = (keys <= INLINE_KEYS_MAX && !is_inline).then(|| Arc::clone(reads));
+        let read = move || timing.and_then(|it| it.timed(|| without_waiting(&read))).unwrap_or_else(&read);
+        self.read_elsewhere(deadline, read).await
+    }
+
+    async fn read_elsewhere<T: Send + 'static>(
+        &self,
+        deadline: Instant,
+        read: impl FnOnce() -> T + Send + 'static,
+    ) -> Result<T, Failure> {
+        let (reply, rows) = oneshot::channel();
+        let _queued = self.shared.reads.read_on_other_thread(move || {
+            let _caller_gone = reply.send(read());
         });
         let stopped = |_| self.stopped_failure(FailureOutcome::NotApplied);
         // Boxed, so that the future of a read that needs no timer is small.

@@ -87,7 +87,7 @@ impl ReadAndWrite for Node {
         let keys = get.keys.len();
         let (state, answer_bytes_max) = (self.shared.state.get(), self.shared.limits.answer_bytes_max);
         let read = move || state.reader.open_view()?.get_in(&map, &get, answer_bytes_max);
-        self.finish_read(self.read_rows(keys, deadline, read).await?)
+        self.finish_read(self.read_keys(keys, deadline, read).await?)
     }
 
     async fn open_maps_view(&self, options: ReadOptions, call: Call) -> Result<Option<MapsView>, Failure> {
@@ -347,9 +347,10 @@ impl Node {
         tokio::task::spawn_blocking(read).await.map_err(|_| self.stopped_failure(FailureOutcome::NotApplied))
     }
 
-    /// Stops the node, because its engine cannot be read. A damaged value fails only the request that needs it.
+    /// Stops the node, because its engine cannot be read. A damaged value fails only the request that needs it, and
+    /// a miss only an attempt.
     pub(super) fn state_failed(&self, error: StateError) -> Failure {
-        if error.is_bad_value() {
+        if error.is_bad_value() || matches!(&error, StateError::Engine(error) if error.is_miss()) {
             return Failure::not_applied(Code::NodeUnfit, raftmap_client::with_causes(&error));
         }
         let failure = Failure::not_applied(Code::NodeUnfit, error.to_string());

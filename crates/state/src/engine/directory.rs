@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use lsm_tree::config::{FilterPolicy, PinningPolicy};
+use lsm_tree::config::{FilterPolicy, HashRatioPolicy, PinningPolicy};
 use lsm_tree::{AbstractTree, AnyTree, Cache, Config, DescriptorTable, SequenceNumberCounter};
 
 use super::error::EngineError;
@@ -124,6 +124,8 @@ fn for_rows(config: Config, path: &Path) -> Config {
     let config = config.filter_block_partitioning_policy(PinningPolicy::all(true));
     // Dividers are written to the first levels, where a partitioned index would store one more copy of each.
     let config = config.index_block_partitioning_policy(PinningPolicy::new([false, false, true]));
+    // A hash table in each block spares a get the binary search, for about a byte per row.
+    let config = config.data_block_hash_ratio_policy(HashRatioPolicy::all(1.33));
     config.with_compaction_filter_factory(Some(Arc::new(MergeWriteBehind(path.to_owned()))))
 }
 

@@ -45,6 +45,16 @@ impl EngineError {
         self.source.is::<BadValue>()
     }
 
+    pub(super) fn miss() -> Self {
+        Self::new("read a value", Miss)
+    }
+
+    /// Whether a read [must not wait](super::without_waiting) for the disk, and would have had to. Nothing is wrong.
+    #[doc(hidden)]
+    pub fn is_miss(&self) -> bool {
+        self.source.is::<Miss>()
+    }
+
     /// The error of a read that has found this damage in a record.
     pub(super) fn of_record(self, address: Address) -> Self {
         Self::new("read a value", BadValue { address, key: None, cause: self.source.to_string() })
@@ -84,6 +94,10 @@ fn is_table_damage(error: &lsm_tree::Error) -> bool {
         },
     }
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("it is not in memory")]
+struct Miss;
 
 #[derive(Debug, thiserror::Error)]
 struct BadValue {

@@ -46,7 +46,7 @@ pub use self::memory::{Damage, MemoryEngine, MemoryIngest, MemorySnapshot};
 pub use self::options::DiskOptions;
 pub(crate) use self::read_ahead::ReadAhead;
 pub use self::repair::{DamagedValue, Loss, Repair, RowCopy};
-pub use self::values::awaiting_repairs;
+pub use self::values::{awaiting_repairs, without_waiting};
 use crate::address::Address;
 
 /// A row that a batch sets (`Some`) or removes (`None`).

@@ -9,6 +9,7 @@ use bytes::Bytes;
 use super::damaged::DamagedRecords;
 use super::file::ValueFile;
 use super::folder::Folder;
+use super::misses;
 use super::name::Name;
 use super::record::{self, HEADER_BYTES, record_bytes};
 use crate::address::Address;
@@ -66,6 +67,14 @@ impl FileSet {
 
     /// Reads a value.
     pub(in crate::engine) fn read(&self, address: Address) -> Result<Bytes, EngineError> {
+        if !misses::may_wait() {
+            // An error occurs again in the read that waits.
+            let cached = self.read_file(address, false).ok().flatten().map(record::into_value);
+            return cached.ok_or_else(|| {
+                misses::note_miss();
+                EngineError::miss()
+            });
+        }
         let record = match self.read_record(address) {
             Err(error) if error.is_bad_value() && self.damaged.has_substitutes() => {
                 Ok(self.substitute(address))

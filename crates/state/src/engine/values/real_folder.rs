@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::fs::{self, File};
 use std::io::{self, IoSliceMut, Read as _};
 use std::num::NonZeroU64;
+use std::ops::RangeInclusive;
 use std::os::unix::fs::FileExt as _;
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -11,12 +12,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use foldhash::fast::RandomState;
 use rustix::fs::{Advice, fadvise};
 use rustix::io::{Errno, ReadWriteFlags, preadv2};
+use rustix::process::{Resource, getrlimit};
 
 use super::folder::Folder;
 use super::name::Name;
 
-/// How many files stay open for reads.
-const OPEN_FILES_MAX: usize = 32;
+/// How many files stay open for reads: this fraction of the process's limit, within a range. Opening one takes longer
+/// than reading a value from the page cache.
+const OPEN_FILES_FRACTION: u64 = 16;
+const OPEN_FILES: RangeInclusive<u64> = 32..=384;
 /// Writing to the disk starts in units of this size, so that no page is written twice.
 const WRITE_BEHIND_BYTES: u64 = 256 << 10;
 
@@ -58,8 +62,9 @@ impl RealFolder {
         }
         drop(open);
         let file = Arc::new(File::open(self.path(name))?);
+        let share = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / OPEN_FILES_FRACTION;
         let mut open = self.open_files();
-        if open.complete.len() >= OPEN_FILES_MAX {
+        if open.complete.len() as u64 >= share.clamp(*OPEN_FILES.start(), *OPEN_FILES.end()) {
             // Any one will do: opening a file costs less than reading a value from the disk.
             open.complete.extract_if(|_, _| true).next();
         }
@@ -127,7 +132,9 @@ impl Folder for RealFolder {
                 let _begun = fadvise(&file, offset, NonZeroU64::new(buffer.len() as u64), Advice::WillNeed);
                 Ok(false)
             }
-            // Some file systems do not support the flag. The read that follows reports other errors.
+            // Some file systems do not support the flag.
+            Err(Errno::OPNOTSUPP) => file.read_exact_at(buffer, offset).map(|()| true),
+            // The read that follows reports it.
             Err(_) => Ok(false),
         }
     }
