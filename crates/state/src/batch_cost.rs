@@ -11,7 +11,7 @@ use crate::format::versioned::key as versioned_key;
 use crate::format::{Block, MapRow, table};
 use crate::map_name::MapId;
 use crate::maps::Maps;
-use crate::request::{Operation, PutEntry, WriteRequest};
+use crate::request::{Expected, Operation, PutEntry, WriteRequest};
 use crate::sessions::Sessions;
 use crate::time_offset::TimeOffset;
 use crate::versioned::{self, Compare, Keys, Operand, Request, Version};
@@ -20,6 +20,8 @@ use crate::versioned::{self, Compare, Keys, Operand, Request, Version};
 const BYTES_MAX: usize = 256 << 10;
 /// The overhead of an operation, in addition to its key and values.
 const OPERATION_BYTES: usize = 64;
+/// Elements are mostly small rows, whose overhead is several times their size.
+const ELEMENTS_FACTOR: usize = 4;
 
 /// The predicted cost of a batch so far. It tracks log time and deadlines, since entries also remove expired rows.
 pub(crate) struct BatchCost<'a, E: Engine> {
@@ -83,11 +85,17 @@ impl<E: Engine> BatchCost<'_, E> {
         let (Blocks::Inline(blocks), Some(map)) = (&commit.blocks, self.maps.id(&commit.map)) else {
             return false;
         };
-        blocks.iter().all(|block| match Block::decode(block.clone()) {
-            Ok(Block::Conditions(all)) => all.iter().all(|condition| self.add_read(map, &condition.key)),
-            Ok(Block::Operations(all)) => all.iter().all(|operation| self.add_operation(map, operation)),
-            Ok(Block::Write(_)) | Err(_) => false,
-        })
+        let mut checked_keys = commit.predecessors.iter().flat_map(|predecessor| &predecessor.keys);
+        checked_keys.all(|key| self.add_row(map, key))
+            && blocks.iter().all(|block| match Block::decode(block.clone()) {
+                Ok(Block::Conditions(all)) => all.iter().all(|condition| match condition.expected {
+                    // This one may read the fields of a hash.
+                    Expected::Value(_) => self.add_read(map, &condition.key),
+                    _ => self.add_row(map, &condition.key),
+                }),
+                Ok(Block::Operations(all)) => all.iter().all(|operation| self.add_operation(map, operation)),
+                Ok(Block::Write(_)) | Err(_) => false,
+            })
     }
 
     fn add_operation(&mut self, map: MapId, operation: &Operation) -> bool {
@@ -96,7 +104,13 @@ impl<E: Engine> BatchCost<'_, E> {
             Operation::Publish(message) => return self.add_bytes(message.key.len() + message.value.len()),
             Operation::Extend(entry) => self.expires_after(entry.ttl_ms),
             Operation::ExpireAt(entry) => self.expires_at(self.offset.deadline(entry.time_ms).get()),
-            Operation::Elements(_) | Operation::Rename(_) => return false,
+            // A key without elements would need an ID for them, whose counter may be on disk.
+            Operation::Elements(entry) => {
+                return self.add_row(map, &entry.key)
+                    && self.has_elements(map, &entry.key)
+                    && self.add_bytes(operation.content_bytes() * ELEMENTS_FACTOR);
+            }
+            Operation::Rename(_) => return false,
             Operation::Delete(_) | Operation::Get(_) | Operation::Add(_) => {}
         }
         self.add_read(map, operation.key())
@@ -158,16 +172,22 @@ impl<E: Engine> BatchCost<'_, E> {
         self.earliest_ms = self.earliest_ms.min(deadline_ms);
     }
 
+    /// For a key that may lose its elements. That starts to remove them, and they may be on disk.
     fn add_read(&mut self, map: MapId, key: &Bytes) -> bool {
+        self.add_row(map, key) && !self.has_elements(map, key)
+    }
+
+    fn add_row(&mut self, map: MapId, key: &Bytes) -> bool {
         let snapshot = self.snapshot.get_or_insert_with(|| self.engine.snapshot());
-        let row_key = table::map_key(map, key);
-        let Some(bytes) = snapshot.bytes_in_memory(&row_key) else { return false };
-        // An entry that drops elements starts to remove them, and they may be on disk.
-        let has_elements = |row| MapRow::decode(row).is_ok_and(|row| row.elements.is_some());
-        if self.maps.any_elements && snapshot.get(&row_key).is_ok_and(|row| row.is_some_and(has_elements)) {
-            return false;
-        }
+        let Some(bytes) = snapshot.bytes_in_memory(&table::map_key(map, key)) else { return false };
         self.add_bytes(key.len() + bytes.max(self.largest_bytes))
+    }
+
+    /// The row must have been [added](Self::add_row).
+    fn has_elements(&self, map: MapId, key: &Bytes) -> bool {
+        let row = || self.snapshot.as_ref()?.get(&table::map_key(map, key)).ok()?;
+        self.maps.any_elements
+            && row().is_some_and(|row| MapRow::decode(row).is_ok_and(|row| row.elements.is_some()))
     }
 
     /// Adds to the total. Returns whether it is within the limit.

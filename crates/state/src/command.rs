@@ -16,7 +16,9 @@
 use bytes::Bytes;
 use raftmap_raft::NodeId;
 
-use crate::level::{LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_RECORDS};
+use crate::level::{
+    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_PREDECESSORS, LEVEL_OF_RECORDS,
+};
 use crate::map_name::MapName;
 use crate::request::{Operation, SessionId, SessionTag, WriteRequest};
 use crate::time_offset::TimeOffset;
@@ -204,14 +206,41 @@ pub struct Commit {
     /// With a limit as in [`Write::answer_bytes_max`], operations have results. Only those of gets and additions have
     /// values, and hashes are not joined. Needs [`crate::LEVEL_OF_HEADS`].
     pub answer_bytes_max: Option<u32>,
+    /// Further conditions. A commit with them has no `answer_bytes_max`, and needs [`crate::LEVEL_OF_PREDECESSORS`].
+    pub predecessors: Vec<Predecessor>,
     /// What to apply.
     pub blocks: Blocks,
+}
+
+/// Names a write before it has a revision.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteId {
+    /// See [`SessionTag::session_id`].
+    pub session_id: SessionId,
+    /// See [`SessionTag::sequence`].
+    pub sequence: u64,
+}
+
+/// The condition that an earlier transaction has succeeded, and was the last to set some keys. Its session must still
+/// keep its result.
+///
+/// A predicted revision would not do: another leader may put another entry at that index.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Predecessor {
+    /// The transaction.
+    pub write: WriteId,
+    /// The keys that must have its revision.
+    pub keys: Vec<Bytes>,
 }
 
 impl Commit {
     /// The feature level that the cluster needs for this write; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
-        if self.answer_bytes_max.is_some() { LEVEL_OF_HEADS } else { LEVEL_OF_LARGE_WRITES }
+        match self.answer_bytes_max {
+            _ if !self.predecessors.is_empty() => LEVEL_OF_PREDECESSORS,
+            Some(_) => LEVEL_OF_HEADS,
+            None => LEVEL_OF_LARGE_WRITES,
+        }
     }
 }
 

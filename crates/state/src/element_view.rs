@@ -5,10 +5,13 @@ use std::sync::Arc;
 use bytes::Bytes;
 use raftmap_raft::{GroupId, LogIndex};
 
+use crate::answer::{Answer, Refusal};
+use crate::command::WriteId;
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::format::{Applied, Head, MapRow, table};
 use crate::gaps::{Gaps, RegisteredScan};
+use crate::kept::small_result;
 use crate::lookup::{live_head, live_row, map_id, row_of};
 use crate::map_name::{MapId, MapName};
 use crate::record::Record;
@@ -25,6 +28,18 @@ pub struct ElementView<E: Engine> {
 /// Identifies the elements of a key within a view.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ElementsId(MapId);
+
+impl ElementsId {
+    /// An ID for elements that the caller keeps itself. No view takes or returns it.
+    pub fn unstored(nth: u32) -> Self {
+        Self(MapId(nth.into()))
+    }
+
+    /// The number of an [unstored](Self::unstored) ID.
+    pub fn as_unstored(self) -> Option<u32> {
+        self.0.0.try_into().ok()
+    }
+}
 
 /// A key, as far as it is known without reading a value file.
 #[derive(Clone, Debug)]
@@ -75,6 +90,15 @@ impl<E: Engine> ElementView<E> {
     /// The cluster's feature level; see [`crate::LEVEL`].
     pub fn level(&self) -> u8 {
         self.applied.level
+    }
+
+    /// The result of a transaction without results of operations, if this view includes it. Its sequence must not have
+    /// been acknowledged.
+    ///
+    /// # Errors
+    /// If the engine fails; the node must stop.
+    pub fn result_of(&self, write: WriteId) -> Result<Option<Result<Answer, Refusal>>, StateError> {
+        small_result(&self.snapshot, write)
     }
 
     /// Finds a map, for [`Self::get`].

@@ -12,7 +12,8 @@ use std::ops::Range;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::answer::{Answer, Refusal};
-use crate::engine::Engine;
+use crate::command::WriteId;
+use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::format::{DecodeError, Decoder, decode_result, put_bytes, table};
 use crate::overlay::Overlay;
@@ -24,7 +25,8 @@ pub(crate) const GROUP: u64 = 32;
 /// The longest encoded result in a shared row, in bytes. A constant of the format.
 const SMALL_BYTES_MAX: usize = 128;
 
-/// The name of a large result's row in errors.
+/// The names of the two kinds of rows in errors.
+const SHARED: &str = "row of answers";
 const LARGE: &str = "row of a large answer";
 
 /// The size of a request's hash. It counts towards the session's limit together with the encoded result.
@@ -130,17 +132,14 @@ impl KeptAnswers {
         row: Bytes,
         acknowledged_below: u64,
     ) -> Result<(), DecodeError> {
-        const WHAT: &str = "row of answers";
         self.groups.entry(first).or_default();
         let mut decoder = Decoder::new(row);
         while !decoder.is_empty() {
-            let offset = decoder.u8(WHAT)?;
-            if u64::from(offset) >= GROUP || !first.is_multiple_of(GROUP) {
-                return Err(DecodeError::Number { what: WHAT });
+            let (offset, request_hash, result) = decode_part(&mut decoder)?;
+            if offset >= GROUP || !first.is_multiple_of(GROUP) {
+                return Err(DecodeError::Number { what: SHARED });
             }
-            let sequence = first + u64::from(offset);
-            let request_hash = decoder.u128_le(WHAT)?;
-            let result = decoder.bytes(WHAT)?;
+            let sequence = first + offset;
             if sequence >= acknowledged_below {
                 let bytes = (HASH_BYTES + result.len()) as u64;
                 self.groups.entry(first).or_default().add(sequence, request_hash, &result);
@@ -291,6 +290,29 @@ impl KeptAnswers {
         }
         rows
     }
+}
+
+/// The result of a write as a snapshot has it, if it is small.
+pub(crate) fn small_result(
+    snapshot: &impl Snapshot,
+    WriteId { session_id, sequence }: WriteId,
+) -> Result<Option<Result<Answer, Refusal>>, StateError> {
+    let Some(row) = snapshot.get(&table::answers_key(session_id, sequence - sequence % GROUP))? else {
+        return Ok(None);
+    };
+    let mut decoder = Decoder::new(row);
+    while !decoder.is_empty() {
+        let (offset, _, result) = decode_part(&mut decoder)?;
+        if offset == sequence % GROUP {
+            return Ok(Some(decode_result(result)?));
+        }
+    }
+    Ok(None)
+}
+
+/// The next result of a shared row: its place in the group, the hash of its request, and its encoding.
+fn decode_part(decoder: &mut Decoder) -> Result<(u64, u128, Bytes), DecodeError> {
+    Ok((decoder.u8(SHARED)?.into(), decoder.u128_le(SHARED)?, decoder.bytes(SHARED)?))
 }
 
 /// Checks that a shared row is valid and that all its results can be decoded.

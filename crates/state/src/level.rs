@@ -23,6 +23,7 @@
 //! | 14 | nothing in the log; peer messages for subscriptions, disk space and changes of members |
 //! | 15 | writes that are staged in parts; transactions without results; large values on the Redis port |
 //! | 16 | tables have the start of each row that is in a value file; transactions whose results omit values; copies of single rows; full purges; outages |
+//! | 17 | transactions that depend on earlier writes whose results are not known yet |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -92,5 +93,9 @@ pub const LEVEL_OF_ROW_COPIES: u8 = 16;
 #[doc(hidden)]
 pub const LEVEL_OF_OUTAGES: u8 = 16;
 
+/// The lowest level at which a commit can have [predecessors](crate::Predecessor).
+#[doc(hidden)]
+pub const LEVEL_OF_PREDECESSORS: u8 = 17;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 16;
+pub const LEVEL: u8 = 17;

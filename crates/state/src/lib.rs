@@ -78,7 +78,7 @@ pub use answer::{
 pub use applied_state::AppliedState;
 pub use code::Code;
 #[doc(hidden)]
-pub use command::{Blocks, Commit, NewSession, Part, SessionLimits, StageId, Write};
+pub use command::{Blocks, Commit, NewSession, Part, Predecessor, SessionLimits, StageId, Write, WriteId};
 pub use command::{Member, MemberAddress};
 pub use digest::{ContentDigest, Digest};
 #[expect(deprecated, reason = "programs use these names")]
@@ -107,8 +107,8 @@ pub use level::{
 };
 #[doc(hidden)]
 pub use level::{
-    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_OUTAGES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_ROW_COPIES,
-    LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES,
+    LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_OUTAGES, LEVEL_OF_PEER_VARIANTS, LEVEL_OF_PREDECESSORS,
+    LEVEL_OF_ROW_COPIES, LEVEL_OF_VALUE_FILES, LEVEL_OF_WHOLE_LEASES,
 };
 #[doc(hidden)]
 pub use machine::{MILESTONE_ENTRIES, Persistence, StateMachine};

@@ -89,7 +89,10 @@ impl Body {
             Self::Write(write) => write.request.size_bytes(),
             Self::Part(part) => ITEM_BYTES + part.bytes.len(),
             Self::Commit(commit) => match &commit.blocks {
-                Blocks::Inline(blocks) => ITEM_BYTES + keys_bytes(blocks),
+                Blocks::Inline(blocks) => {
+                    let of_predecessors = commit.predecessors.iter().map(|it| keys_bytes(&it.keys));
+                    ITEM_BYTES + keys_bytes(blocks) + of_predecessors.sum::<usize>()
+                }
                 Blocks::Staged { .. } => ITEM_BYTES,
             },
             _ => ITEM_BYTES,

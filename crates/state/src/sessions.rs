@@ -22,7 +22,7 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use crate::answer::{Answer, Refusal, SessionOpened};
-use crate::command::NewSession;
+use crate::command::{NewSession, WriteId};
 use crate::engine::{Engine, Snapshot};
 use crate::error::StateError;
 use crate::expiry_time::ExpiryTime;
@@ -237,6 +237,16 @@ impl Sessions {
                 || tag.sequence < session.row.acknowledged_below
                 || session.kept.request_hash(tag.sequence).is_some()
         })
+    }
+
+    /// The result of a write, if its session keeps one.
+    pub(crate) fn result_of<E: Engine>(
+        &self,
+        overlay: &Overlay<'_, E>,
+        WriteId { session_id, sequence }: WriteId,
+    ) -> Result<Option<Result<Answer, Refusal>>, StateError> {
+        let session = self.open.get(&session_id).filter(|it| it.kept.request_hash(sequence).is_some());
+        session.map(|session| session.kept.result(overlay, session_id, sequence)).transpose()
     }
 
     /// Whether the write with this tag was applied, and its result is in a separate row.

@@ -27,7 +27,7 @@ const KEEP_MS: u64 = 30_000;
 /// The additional time for the entry that applies all parts. A timeout would leave its outcome unknown.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(60);
 
-fn call(timeout: Duration) -> Call {
+pub(super) fn call(timeout: Duration) -> Call {
     Call { request_id: String::new(), deadline: Instant::now() + timeout, trace: None }
 }
 
@@ -74,7 +74,7 @@ impl Node {
         answer_bytes_max: Option<u32>,
         step_timeout: Duration,
     ) -> Result<TxnAnswer, Failure> {
-        let is_large = txn.is_large() || txn.bytes() > self.part_bytes_max();
+        let is_large = !self.fits_one_entry(&txn);
         let (mut commit, mut timeout) =
             (Commit { answer_bytes_max, ..txn.into_commit(map.clone())? }, step_timeout);
         if is_large {
@@ -120,6 +120,12 @@ impl Node {
             )),
             result => result,
         }
+    }
+
+    /// Whether a transaction needs no stage.
+    #[doc(hidden)]
+    pub fn fits_one_entry(&self, txn: &PackedTxn) -> bool {
+        !txn.is_large() && txn.bytes() <= self.part_bytes_max()
     }
 
     /// Whether a write must be staged, and can be.

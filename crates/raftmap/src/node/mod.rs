@@ -12,6 +12,7 @@ mod interests;
 mod large_keys;
 mod large_writes;
 mod messages;
+mod named_commits;
 mod opened;
 mod own_writes;
 mod read_rows;
@@ -47,6 +48,8 @@ use crate::api::Failure;
 use crate::peers::Peers;
 use crate::runtime::{AddressBook, Failstop, Inbox, Meters, Runtimes, StateSlot};
 
+#[doc(hidden)]
+pub use self::named_commits::CommitName;
 use self::reads::Reads;
 use self::tallies::{Backups, KeyCounter};
 use self::versioned::Versioned;

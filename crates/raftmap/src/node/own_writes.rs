@@ -18,7 +18,7 @@ pub(super) enum Retries {
     AlsoIfBusy,
 }
 
-fn tag_of(sequence: &Sequence) -> SessionTag {
+pub(super) fn tag_of(sequence: &Sequence) -> SessionTag {
     let tag = sequence.tag();
     SessionTag {
         session_id: SessionId(tag.session_id),
@@ -57,14 +57,30 @@ impl Node {
 
     pub(super) async fn write_in_own_session(
         &self,
-        attempt: impl Fn(SessionTag) -> RequestKind + Send,
+        attempt: impl Fn(SessionTag) -> RequestKind + Send + Sync,
         retries: Retries,
         call: Call,
     ) -> Result<Answer, Failure> {
-        let mut sequence = self.next_sequence(&call).await?;
+        loop {
+            let sequence = self.next_sequence(&call).await?;
+            match self.write_with(&sequence, &attempt, retries, &call).await {
+                Err(Failure { code: Code::SessionUnknown, outcome: FailureOutcome::NotApplied, .. }) => {}
+                result => return result,
+            }
+        }
+    }
+
+    /// Repeats a write with the same sequence, as long as that can help.
+    pub(super) async fn write_with(
+        &self,
+        sequence: &Sequence,
+        attempt: impl Fn(SessionTag) -> RequestKind + Send,
+        retries: Retries,
+        call: &Call,
+    ) -> Result<Answer, Failure> {
         let mut outcome = FailureOutcome::NotApplied;
         loop {
-            let failure = match self.write_entry(attempt(tag_of(&sequence)), call.clone()).await {
+            let failure = match self.write_entry(attempt(tag_of(sequence)), call.clone()).await {
                 Ok(answer) => return Ok(answer),
                 // Earlier attempts have met the same refusal, or the session would have had their result.
                 Err(failure) if failure.is_outdated() => return Err(failure),
@@ -74,11 +90,9 @@ impl Node {
                 outcome = FailureOutcome::Unknown;
             }
             if failure.code == Code::SessionUnknown {
-                self.shared.session.forget(&sequence);
+                self.shared.session.forget(sequence);
             }
-            if failure.code == Code::SessionUnknown && outcome == FailureOutcome::NotApplied {
-                sequence = self.next_sequence(&call).await?;
-            } else if !self.may_retry(&failure, retries, &call).await {
+            if !self.may_retry(&failure, retries, call).await {
                 return Err(Failure { outcome, ..failure });
             }
         }

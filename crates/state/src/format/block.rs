@@ -4,9 +4,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::operation::{decode_expected, decode_operation, put_expected, put_operation};
 use super::{DecodeError, Decoder, FLAG_0, FLAG_1, FLAG_2, put_bytes, put_list, put_varint};
-use crate::command::{Blocks, Commit, Part, StageId};
+use crate::command::{Blocks, Commit, Part, Predecessor, StageId, WriteId};
 use crate::map_name::MapName;
-use crate::request::{Condition, Operation, SessionTag};
+use crate::request::{Condition, Operation, SessionId, SessionTag};
 
 const CONDITIONS: u8 = 1;
 const OPERATIONS: u8 = 2;
@@ -139,6 +139,26 @@ pub(super) fn put_commit(out: &mut BytesMut, commit: &Commit) {
             out.put_u128_le(*request_hash);
         }
     }
+    if !commit.predecessors.is_empty() {
+        put_list(out, &commit.predecessors, |out, Predecessor { write, keys }| {
+            put_varint(out, write.session_id.0);
+            put_varint(out, write.sequence);
+            put_list(out, keys, |out, key| put_bytes(out, key));
+        });
+    }
+}
+
+pub(super) fn decode_predecessors(decoder: &mut Decoder) -> Result<Vec<Predecessor>, DecodeError> {
+    let predecessors = decoder.list("predecessors", |decoder| {
+        let session_id = SessionId(decoder.varint("session id")?);
+        let write = WriteId { session_id, sequence: decoder.varint("sequence")? };
+        Ok(Predecessor { write, keys: decoder.list("keys", |decoder| decoder.bytes("key"))? })
+    })?;
+    if predecessors.is_empty() {
+        Err(DecodeError::Malformed { what: "predecessors" })
+    } else {
+        Ok(predecessors)
+    }
 }
 
 pub(super) fn decode_commit(
@@ -162,6 +182,7 @@ pub(super) fn decode_commit(
         grows: flags & GROWS != 0,
         is_renewal: flags & IS_RENEWAL != 0,
         answer_bytes_max,
+        predecessors: Vec::new(),
         blocks,
     })
 }

@@ -6,7 +6,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use raftmap_raft::{LogIndex, NodeId};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
-use super::block::{decode_commit, decode_part, put_commit, put_part};
+use super::block::{decode_commit, decode_part, decode_predecessors, put_commit, put_part};
 use super::operation::{
     decode_condition, decode_entry, decode_operation, put_condition, put_entry, put_operation,
 };
@@ -17,8 +17,8 @@ use super::{
 use crate::command::{Body, Command, Member, MemberAddress, NewSession, SessionLimits, Write};
 use crate::level::{
     LEVEL_FIRST, LEVEL_OF_ELEMENTS, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_MAPS, LEVEL_OF_OUTAGES,
-    LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS, LEVEL_OF_TIME_OFFSETS,
-    LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
+    LEVEL_OF_PREDECESSORS, LEVEL_OF_RANDOM_SESSIONS, LEVEL_OF_RECORDS, LEVEL_OF_RENEWALS, LEVEL_OF_SCANS,
+    LEVEL_OF_TIME_OFFSETS, LEVEL_OF_TRACES, LEVEL_OF_VERSIONS,
 };
 use crate::map_name::MapName;
 use crate::request::{
@@ -63,6 +63,7 @@ const PART: u8 = 16;
 const COMMIT: u8 = 17;
 const COMMIT_WITH_RESULTS: u8 = 18;
 const OUTAGE: u8 = 19;
+const COMMIT_WITH_PREDECESSORS: u8 = 20;
 
 /// A command together with the encoding of its request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -157,6 +158,7 @@ impl Command {
             Body::Part(part) => put_part(&mut out, part),
             Body::Commit(commit) => {
                 if let Some(limit) = commit.answer_bytes_max {
+                    assert!(commit.predecessors.is_empty(), "a commit with predecessors has no results");
                     put_varint(&mut out, limit.into());
                 }
                 put_tag(&mut out, commit.session);
@@ -209,7 +211,7 @@ impl Command {
         let write = matches!(kind, PUT | DELETE | TXN | TXN_OF_RENEWALS | AWAITED_TXN | DROP_MAP | VERSIONED);
         let of_kind = match kind {
             _ if write => TAGGED | IN_MAP | WITH_ELEMENTS | OF_RECORDS | GUARDED,
-            COMMIT | COMMIT_WITH_RESULTS => TAGGED | GUARDED,
+            COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS => TAGGED | GUARDED,
             _ => 0,
         };
         let flags = decoder.flags("command flags", STAMPED | TRACED | of_kind)?;
@@ -219,12 +221,16 @@ impl Command {
         let (body, request) = if write {
             let (write, request) = decode_write(&mut decoder, kind, flags, guard)?;
             (Body::Write(write), request)
-        } else if matches!(kind, COMMIT | COMMIT_WITH_RESULTS) {
+        } else if matches!(kind, COMMIT | COMMIT_WITH_RESULTS | COMMIT_WITH_PREDECESSORS) {
             let limit =
                 (kind == COMMIT_WITH_RESULTS).then(|| decoder.varint_u32("answer limit")).transpose()?;
             let session = if flags & TAGGED == 0 { None } else { Some(decode_tag(&mut decoder)?) };
             let request = RequestBytes { kind, bytes: decoder.rest(), guard };
-            (Body::Commit(Box::new(decode_commit(&mut decoder, session, limit)?)), request)
+            let mut commit = Box::new(decode_commit(&mut decoder, session, limit)?);
+            if kind == COMMIT_WITH_PREDECESSORS {
+                commit.predecessors = decode_predecessors(&mut decoder)?;
+            }
+            (Body::Commit(commit), request)
         } else {
             (decode_other(&mut decoder, kind)?, RequestBytes { kind, bytes: Bytes::new(), guard: None })
         };
@@ -270,6 +276,7 @@ impl Command {
             [VERSION, PART | COMMIT, ..] => LEVEL_OF_LARGE_WRITES,
             [VERSION, COMMIT_WITH_RESULTS, ..] => LEVEL_OF_HEADS,
             [VERSION, OUTAGE, ..] => LEVEL_OF_OUTAGES,
+            [VERSION, COMMIT_WITH_PREDECESSORS, ..] => LEVEL_OF_PREDECESSORS,
             _ => u8::MAX,
         }
     }
@@ -384,6 +391,7 @@ impl Body {
             Self::Outage => OUTAGE,
             Self::SetTimeOffset(_) => SET_TIME_OFFSET,
             Self::Part(_) => PART,
+            Self::Commit(commit) if !commit.predecessors.is_empty() => COMMIT_WITH_PREDECESSORS,
             Self::Commit(commit) if commit.answer_bytes_max.is_some() => COMMIT_WITH_RESULTS,
             Self::Commit(_) => COMMIT,
         }

@@ -1,12 +1,13 @@
 //! Turns writes into blocks, and blocks into commands.
 
 use bytes::Bytes;
+use raftmap_raft::LogIndex;
 use xxhash_rust::xxh3::xxh3_128;
 
-use crate::command::{Blocks, Body, Command, Commit, Part, StageId, Write};
+use crate::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId, Write, WriteId};
 use crate::format::{Block, OpenBlock};
 use crate::map_name::MapName;
-use crate::request::{Condition, Operation, Txn};
+use crate::request::{Condition, Expected, Operation, Txn};
 use crate::validate::{InvalidRequest, check_possible_condition, check_possible_operation};
 
 /// The limits of a block, unless it has only one item. A server reads the keys of a block in one step.
@@ -23,6 +24,7 @@ const INLINE_ITEMS_MAX: usize = 10_000;
 pub struct PackedTxn {
     conditions: BlockList,
     operations: BlockList,
+    predecessors: Vec<Predecessor>,
     grows: bool,
     is_allowed_on_full_disk: bool,
     is_renewal: bool,
@@ -63,6 +65,19 @@ impl PackedTxn {
         self.conditions.block_for(condition.key.len()).add_condition(condition);
     }
 
+    /// Adds the condition that an earlier transaction has succeeded. The result cannot be [unpacked](Self::unpack).
+    pub fn after(&mut self, predecessor: Predecessor) {
+        self.predecessors.push(predecessor);
+    }
+
+    /// Replaces a predecessor that has succeeded by ordinary conditions, so that its session may forget it.
+    pub fn resolve(&mut self, write: WriteId, revision: LogIndex) {
+        let resolved: Vec<_> = self.predecessors.extract_if(.., |it| it.write == write).collect();
+        for key in resolved.into_iter().flat_map(|predecessor| predecessor.keys) {
+            self.when(&Condition { key, expected: Expected::Revision(revision) });
+        }
+    }
+
     /// Adds an operation.
     pub fn then(&mut self, operation: &Operation) {
         if let Err(invalid) = check_possible_operation(operation) {
@@ -91,7 +106,9 @@ impl PackedTxn {
 
     /// The size of its encoding.
     pub fn bytes(&self) -> usize {
-        [&self.conditions, &self.operations].iter().map(|list| list.full_bytes + list.open.bytes.len()).sum()
+        let lists = [&self.conditions, &self.operations].map(|list| list.full_bytes + list.open.bytes.len());
+        let keys = self.predecessors.iter().flat_map(|predecessor| &predecessor.keys);
+        lists.into_iter().chain(keys.map(|key| key.len() + 2)).sum()
     }
 
     /// Whether it would delay other writes as one log entry.
@@ -101,6 +118,7 @@ impl PackedTxn {
 
     /// The same as an ordinary transaction, for clusters below [`crate::LEVEL_OF_LARGE_WRITES`].
     pub fn unpack(&self) -> Txn {
+        assert!(self.predecessors.is_empty(), "an ordinary transaction has no predecessors");
         let mut txn = Txn::default();
         for block in self.clone().into_blocks() {
             match Block::decode(block) {
@@ -126,13 +144,16 @@ impl PackedTxn {
         self.invalid.take().map_or(Ok(()), Err)?;
         // The names of records and of the versioned map could not be decoded.
         let map = if map.is_default() { map } else { MapName::new(map.as_str())? };
-        let (grows, is_renewal) = (self.grows && !self.is_allowed_on_full_disk, self.is_renewal);
+        let grows = self.grows && !self.is_allowed_on_full_disk;
+        // A renewal could overtake its predecessors.
+        let is_renewal = self.is_renewal && self.predecessors.is_empty();
         Ok(Commit {
             map,
             session: None,
             grows,
             is_renewal,
             answer_bytes_max: None,
+            predecessors: std::mem::take(&mut self.predecessors),
             blocks: Blocks::Inline(self.into_blocks()),
         })
     }
@@ -150,6 +171,7 @@ impl From<Write> for Commit {
             grows,
             is_renewal: false,
             answer_bytes_max: None,
+            predecessors: Vec::new(),
             blocks: Blocks::Inline(vec![block]),
         }
     }

@@ -4,14 +4,14 @@ use bytes::Bytes;
 use raftmap_raft::LogIndex;
 
 use super::{StateMachine, Step};
-use crate::answer::{Answer, Refusal};
-use crate::command::{Blocks, Body, Command, Commit, Part, StageId};
+use crate::answer::{Answer, Refusal, TxnAnswer};
+use crate::command::{Blocks, Body, Command, Commit, Part, Predecessor, StageId};
 use crate::engine::Engine;
 use crate::error::StateError;
 use crate::format::{Block, RequestBytes, StageRow};
 use crate::large::Stages;
 use crate::overlay::Overlay;
-use crate::request::{Operation, SessionTag};
+use crate::request::{Condition, Expected, Operation, SessionTag};
 use crate::validate::{check_possible, check_possible_condition, check_possible_operation};
 
 /// The first block of operations suggests how many rows a commit changes, up to this limit.
@@ -103,7 +103,7 @@ impl<E: Engine> StateMachine<E> {
     fn apply_blocks(
         &mut self,
         step: &mut Step<'_, '_, E>,
-        Commit { map, blocks, answer_bytes_max, .. }: Commit,
+        Commit { map, blocks, answer_bytes_max, predecessors, .. }: Commit,
         tag: Option<(SessionTag, u128)>,
     ) -> Result<Result<Answer, Refusal>, StateError> {
         let index = step.index;
@@ -124,11 +124,19 @@ impl<E: Engine> StateMachine<E> {
             };
             return self.apply_admitted(step, write, tag);
         }
+        let Some(conditions) = self.conditions_of(step.overlay, predecessors)? else {
+            let failed = TxnAnswer { revision: index, succeeded: false, results: Vec::new() };
+            return self.change_map(step, map, tag, |_, _| Ok(Ok(Answer::Txn(failed))));
+        };
+        let mut of_predecessors = (!conditions.is_empty()).then_some(Block::Conditions(conditions));
         let (mut has_elements, mut has_reserved) = (false, false);
         let changes_before = step.overlay.entry_changes();
         let result = self.change_map(step, map, tag, |map, lookahead| {
             let id = map.id;
             map.write_blocks(answer_bytes_max, |overlay| {
+                if let Some(conditions) = of_predecessors.take() {
+                    return Ok(Some((conditions, None)));
+                }
                 let changes = overlay.entry_changes() - changes_before;
                 if changes > 0 && !std::mem::replace(&mut has_reserved, true) {
                     overlay.reserve(changes.saturating_mul(remaining.parts()).min(RESERVED_ROWS_MAX));
@@ -143,6 +151,26 @@ impl<E: Engine> StateMachine<E> {
         });
         self.maps.any_elements |= has_elements;
         result
+    }
+
+    /// The conditions that keys have the revisions of the predecessors. `None`: one of those has not succeeded.
+    fn conditions_of(
+        &self,
+        overlay: &Overlay<'_, E>,
+        predecessors: Vec<Predecessor>,
+    ) -> Result<Option<Vec<Condition>>, StateError> {
+        let mut conditions = Vec::new();
+        for Predecessor { write, keys } in predecessors {
+            let Some(Ok(Answer::Txn(TxnAnswer { revision, succeeded: true, .. }))) =
+                self.sessions.result_of(overlay, write)?
+            else {
+                return Ok(None);
+            };
+            conditions.extend(
+                keys.into_iter().map(|key| Condition { key, expected: Expected::Revision(revision) }),
+            );
+        }
+        Ok(Some(conditions))
     }
 
     /// The session keeps this refusal. Otherwise, delayed copies of the parts and the commit could still apply the write.

@@ -7,8 +7,8 @@ use proptest::prelude::*;
 use raftmap_state::live::Body;
 use raftmap_state::{
     AddEntry, Answer, Commit, Condition, DiskEngine, DiskOptions, ElementChanges, ElementsEntry, Engine,
-    Expected, ExtendEntry, Fed, Feed, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, PublishEntry,
-    Refusal, RenameEntry, SessionLimits, Snapshot, StageId, Staging, Watch, Watcher,
+    Expected, ExtendEntry, Fed, Feed, LEVEL, MapName, MemoryEngine, Operation, PackedTxn, Part, Predecessor,
+    PublishEntry, Refusal, RenameEntry, SessionLimits, Snapshot, StageId, Staging, Watch, Watcher, WriteId,
 };
 
 use crate::common::{
@@ -40,6 +40,39 @@ fn stage<E: Engine>(server: &mut Server<E>, parts: &[Part]) {
     for part in parts.iter().rev() {
         server.run(&timeless(Body::Part(part.clone().into()))).unwrap();
     }
+}
+
+#[test]
+fn a_commit_needs_its_predecessor_to_have_succeeded_and_to_be_the_last_on_its_keys() {
+    let mut server = server_on(MemoryEngine::new());
+    let session_id = server.open_session(SessionLimits::default());
+    let mut commit = |sequence, key: &str, after: Option<(u64, &[&str])>| {
+        let predecessors = after.into_iter().map(|(sequence, keys)| Predecessor {
+            write: WriteId { session_id, sequence },
+            keys: keys.iter().map(|key| bytes(key)).collect(),
+        });
+        let commit = Commit {
+            session: Some(tag(session_id, sequence)),
+            predecessors: predecessors.collect(),
+            ..pack(&[], &[Operation::Put(entry(key, "value"))])
+        };
+        server.run(&timeless(Body::Commit(commit.into()))).unwrap().into_txn().succeeded
+    };
+    assert!(!commit(2, "a", Some((1, &[]))), "it has overtaken its predecessor");
+    assert!(commit(1, "a", None));
+    assert!(!commit(2, "a", Some((1, &[]))), "a copy has the same result");
+    assert!(!commit(3, "a", Some((2, &[]))), "its predecessor has failed");
+    assert!(commit(4, "b", Some((1, &["a"]))));
+    assert!(!commit(5, "c", Some((4, &["a", "b"]))), "another write was the last on `a`");
+    assert!(commit(6, "a", None));
+    assert!(!commit(7, "c", Some((1, &["a"]))));
+    assert_eq!(server.keys(), ["a", "b"]);
+
+    let view = server.machine.reader().open_element_view().unwrap();
+    let succeeded = |sequence| {
+        Some(view.result_of(WriteId { session_id, sequence }).unwrap()?.unwrap().into_txn().succeeded)
+    };
+    assert_eq!([6, 7, 8].map(succeeded), [Some(true), Some(false), None]);
 }
 
 fn key() -> impl Strategy<Value = &'static str> {

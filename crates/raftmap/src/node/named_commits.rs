@@ -1,0 +1,57 @@
+//! Commits that have a name before they are sent, so that later ones can have them as
+//! [predecessors](raftmap_state::Predecessor).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use raftmap_client::Sequence;
+use raftmap_raft::LogIndex;
+use raftmap_replica::RequestKind;
+use raftmap_state::{Commit, MapName, PackedTxn, SessionTag, WriteId};
+
+use super::Node;
+use super::large_writes::call;
+use super::own_writes::{Retries, tag_of};
+use crate::api::Failure;
+
+/// The name of one commit. The servers keep its result as long as a clone exists. Hold it only briefly: the node's
+/// other writes cannot get far ahead of it.
+#[doc(hidden)]
+#[derive(Clone)]
+pub struct CommitName(Arc<Sequence>);
+
+impl CommitName {
+    /// The name in the log.
+    pub fn id(&self) -> WriteId {
+        let SessionTag { session_id, sequence, .. } = tag_of(&self.0);
+        WriteId { session_id, sequence }
+    }
+}
+
+impl Node {
+    /// A name for [`Self::commit_as`], unless the node's session is full or not open yet. This does not wait, because the
+    /// caller's own names may be what keeps the session full.
+    #[doc(hidden)]
+    pub fn name_commit(&self) -> Option<CommitName> {
+        self.shared.session.try_sequence().map(|sequence| CommitName(Arc::new(sequence)))
+    }
+
+    /// Like [`Self::commit`], for a transaction that [fits one entry](Self::fits_one_entry).
+    ///
+    /// # Errors
+    /// Fails as a put does, and also if the session of the name has expired.
+    #[doc(hidden)]
+    pub async fn commit_as(
+        &self,
+        name: &CommitName,
+        map: &MapName,
+        txn: PackedTxn,
+        timeout: Duration,
+    ) -> Result<Option<LogIndex>, Failure> {
+        let commit = txn.into_commit(map.clone())?;
+        let attempt =
+            |tag| RequestKind::Commit(Box::new(Commit { session: Some(tag), ..commit.clone() }), None);
+        let txn = self.write_with(&name.0, attempt, Retries::AlsoIfBusy, &call(timeout)).await?.into_txn();
+        Ok(txn.succeeded.then_some(txn.revision))
+    }
+}
