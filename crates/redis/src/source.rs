@@ -4,7 +4,10 @@ use std::ops::Deref;
 use std::sync::{Mutex, OnceLock, PoisonError};
 
 use bytes::Bytes;
-use raftmap::state::{ElementView, ElementsId, Engine, KeyHead, MapId, MapName, StateError, UnreadValue};
+use raftmap::state::{
+    Answer, ElementView, ElementsId, Engine, KeyHead, MapId, MapName, StateError, UnreadValue, WriteId,
+};
+use raftmap_raft::LogIndex;
 
 use crate::refusal::{NOT_AN_INTEGER, Refusal};
 use crate::request::integer;
@@ -33,6 +36,9 @@ pub(crate) type Pairs<'a> = Box<dyn Iterator<Item = (Bytes, Bytes)> + 'a>;
 pub(crate) trait Source: Send + Sync {
     /// The feature level of the cluster.
     fn level(&self) -> u8;
+
+    /// The revision of a draft's transaction, if it has succeeded and this state includes it.
+    fn revision_of(&self, write: WriteId) -> Option<LogIndex>;
 
     fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead>;
 
@@ -72,6 +78,11 @@ impl<V> ViewSource<V> {
 impl<E: Engine, V: Deref<Target = ElementView<E>> + Send + Sync> Source for ViewSource<V> {
     fn level(&self) -> u8 {
         self.view.level()
+    }
+
+    fn revision_of(&self, write: WriteId) -> Option<LogIndex> {
+        let Ok(Answer::Txn(txn)) = self.ok(self.view.result_of(write))?? else { return None };
+        txn.succeeded.then_some(txn.revision)
     }
 
     fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {

@@ -50,6 +50,7 @@ mod ports;
 mod redis;
 mod redis_access;
 mod redis_databases;
+mod redis_distance;
 mod redis_hashes;
 mod redis_members;
 mod redis_pipelines;

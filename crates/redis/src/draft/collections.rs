@@ -134,7 +134,7 @@ impl Draft {
         change: impl FnOnce(&mut Structure) -> Result<T, Refusal>,
     ) -> Result<T, Refusal> {
         self.structure(key, |found| found == kind)?;
-        let index = self.read_index(key, Read::ValueAndExpiry);
+        let index = self.read_index(key, Read::Value);
         let (result, is_changed) = if let Some(structure) = self.slots[index].structure() {
             (change(structure), structure.take_is_changed())
         } else {

@@ -3,14 +3,17 @@
 //!
 //! A draft can have a million keys. Of those that it has only read, it keeps the revisions, and the latest values.
 
+mod changes;
 mod channels;
 mod collections;
 mod kept_ranks;
+mod revision;
 mod size;
 mod slot;
 mod tally;
 mod tending;
 mod transaction;
+mod uncommitted;
 
 use std::sync::Arc;
 
@@ -20,11 +23,14 @@ use indexmap::IndexMap;
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{KeyHead, Operation, PublishEntry};
 
+pub(crate) use self::changes::Changes;
 pub(crate) use self::kept_ranks::{DraftRanks, KeptRanks};
 use self::slot::{Content, Current, Read, Slot};
 pub(crate) use self::slot::{Expires, KeyState};
 pub(crate) use self::tally::{Effect, Invalid};
 use self::tally::{Loaded, Running, Tally};
+pub(crate) use self::uncommitted::Uncommitted;
+use self::uncommitted::{Stacked, place_of};
 use crate::collection::Type;
 use crate::limits::{Limits, Size};
 use crate::pubsub::Counts;
@@ -58,6 +64,10 @@ pub(crate) struct Draft {
     keeps_hashes_whole: bool,
     /// Where the ranks of busy sorted sets are kept between drafts.
     kept_ranks: Option<Arc<KeptRanks>>,
+    /// The uncommitted drafts whose changes `source` shows, oldest first.
+    predecessors: Vec<Arc<Uncommitted>>,
+    /// Set if other drafts are to follow this one before it is committed, and can.
+    changes: Option<Changes>,
     /// The keys whose changes may end the wait of a blocked command; `None` if there is no such command.
     changed_keys: Option<Vec<Bytes>>,
     is_retry: bool,
@@ -90,6 +100,8 @@ impl Draft {
             overdue: None,
             keeps_hashes_whole: false,
             kept_ranks: None,
+            predecessors: Vec::new(),
+            changes: None,
             changed_keys: None,
             is_retry: false,
         }
@@ -118,6 +130,19 @@ impl Draft {
     /// Reads through what `wrap` makes of its source.
     pub(crate) fn with_source(self, wrap: impl FnOnce(Arc<dyn Source>) -> Arc<dyn Source>) -> Self {
         Self { source: wrap(self.source), ..self }
+    }
+
+    /// Lets a new draft follow those whose transactions were sent, oldest first, and lets others follow it.
+    pub(crate) fn after(mut self, mut drafts: Vec<Arc<Uncommitted>>) -> Self {
+        let is_applied = |draft: &&Arc<Uncommitted>| {
+            let revision = self.source.revision_of(draft.write);
+            revision.inspect(|revision| draft.changes.revision.set_committed(*revision)).is_some()
+        };
+        drafts.drain(..drafts.iter().take_while(is_applied).count());
+        if !drafts.is_empty() {
+            self.source = Arc::new(Stacked::new(self.source, self.database, drafts.clone()));
+        }
+        Self { predecessors: drafts, changes: Some(Changes::new()), ..self }
     }
 
     pub(crate) fn database(&self) -> usize {
@@ -163,6 +188,7 @@ impl Draft {
             keeps_hashes_whole: self.keeps_hashes_whole,
             kept_ranks: self.kept_ranks.clone(),
             subscribers: self.subscribers.clone(),
+            predecessors: self.predecessors.clone(),
             size_max: self.size_max,
             ..empty
         }
@@ -410,6 +436,11 @@ impl Draft {
     /// Returns whether a key is still in this state. The draft then depends on that.
     pub(crate) fn is_unchanged(&mut self, key: &Bytes, state: KeyState) -> bool {
         let slot = self.read(key, Read::ValueAndExpiry);
-        !slot.is_changed && slot.before == state
+        let (is_changed, before) = (slot.is_changed, slot.before);
+        // Another server may have shown the client the revision that a provisional one stands for.
+        if place_of(&self.predecessors, before.revision).is_some() {
+            self.changes = None;
+        }
+        !is_changed && before == state
     }
 }

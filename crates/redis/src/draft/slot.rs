@@ -223,6 +223,13 @@ impl Slot {
                 Encoded::Rows { value: value.clone(), changes: changes.clone(), is_new: false }
             }
         });
+        // These forms set the expiry anew. Unless a command has chosen it, it is the one that was read.
+        if matches!(encoded, Some(Encoded::Value(_) | Encoded::Rows { is_new: true, .. }))
+            && !sets_expiry
+            && !self.is_replaced
+        {
+            self.read = Read::ValueAndExpiry;
+        }
         match encoded {
             None => {}
             Some(Encoded::Value(value)) => {

@@ -1,12 +1,16 @@
 //! Turns a draft into its transaction.
 
 use bytes::Bytes;
-use raftmap::state::{Operation, PackedTxn};
+use raftmap::state::{Expected, Operation, PackedTxn, Predecessor};
+use raftmap_raft::LogIndex;
 
 use super::Draft;
+use super::changes::{Changes, UNKNOWN_EXPIRY};
 use super::kept_ranks::DraftRanks;
+use super::revision::Revision;
 use super::tally::Effect;
 use super::tending::move_timer;
+use super::uncommitted::place_of;
 use crate::collection::Structure;
 
 impl Draft {
@@ -17,33 +21,71 @@ impl Draft {
         txn.has_operations().then_some(txn)
     }
 
-    /// The resulting transaction, unless it would change nothing, and the ranks to keep after it. The contents of keys
-    /// are freed as it grows, so no command can run afterwards.
+    /// The resulting transaction, and the ranks to keep after it. There is none if it would change nothing, and the
+    /// draft has no predecessors. The contents of keys are freed as it grows, so no command can run afterwards.
     pub(crate) fn pack(&mut self) -> (Option<PackedTxn>, DraftRanks) {
         let (mut txn, mut timers, mut ranks) = (PackedTxn::default(), Vec::new(), Vec::new());
+        let (predecessors, changes) = (&self.predecessors, &mut self.changes);
+        let revision = |number| match place_of(predecessors, number) {
+            Some(nth) => predecessors[nth].changes.revision.clone(),
+            None => Revision::from(number),
+        };
+        let mut add = |operation: Operation, read| {
+            txn.then(&operation);
+            changes.take_if(|changes| !changes.add(&operation, || revision(read)));
+        };
         for (key, slot) in &mut self.slots {
             slot.flush(key, &mut self.operations);
-            self.operations.drain(..).for_each(|operation| txn.then(&operation));
+            self.operations.drain(..).for_each(|operation| add(operation, slot.before.revision));
             move_timer(key, slot, &mut timers);
             let unchanged = (!slot.is_changed).then_some(slot.before.revision);
             if let Some(Structure::Collection(set)) = slot.structure()
                 && let Some(of_set) = set.ranks()
             {
-                ranks.push(((self.database, Bytes::copy_from_slice(key)), unchanged, std::mem::take(of_set)));
+                let key = (self.database, Bytes::copy_from_slice(key));
+                ranks.push((key, unchanged.map(revision), std::mem::take(of_set)));
             }
             slot.now = None;
         }
         let messages = self.messages.drain(..).map(Operation::Publish);
-        timers.into_iter().chain(messages).for_each(|operation| txn.then(&operation));
-        if !txn.has_operations() {
+        timers.into_iter().chain(messages).for_each(|operation| add(operation, LogIndex(0)));
+        if !txn.has_operations() && self.predecessors.is_empty() {
             return (None, DraftRanks(ranks));
         }
-        self.slots.iter().flat_map(|(key, slot)| slot.conditions(key)).for_each(|it| txn.when(&it));
+        self.add_conditions(&mut txn);
         // The map cannot tell that a rewritten collection has become smaller.
         if self.tally.effect < Effect::Adds {
             txn.allow_on_full_disk();
         }
         (Some(txn), DraftRanks(ranks))
+    }
+
+    fn add_conditions(&mut self, txn: &mut PackedTxn) {
+        let mut keys = vec![Vec::new(); self.predecessors.len()];
+        for condition in self.slots.iter().flat_map(|(key, slot)| slot.conditions(key)) {
+            if let Expected::Revision(revision) = condition.expected
+                && let Some(nth) = place_of(&self.predecessors, revision)
+            {
+                keys[nth].push(condition.key);
+                continue;
+            }
+            if condition.expected == Expected::ExpiresAt(Some(UNKNOWN_EXPIRY)) {
+                self.changes = None;
+            }
+            txn.when(&condition);
+        }
+        for (nth, (draft, keys)) in self.predecessors.iter().zip(keys).enumerate() {
+            // The last one only succeeds after all others. That keeps the drafts of a lane in order.
+            if !keys.is_empty() || nth + 1 == self.predecessors.len() {
+                txn.after(Predecessor { write: draft.write, keys });
+            }
+        }
+    }
+
+    /// After [`Self::pack`]: what the drafts that follow this one need. `None`: they must wait for its commit, and so
+    /// must this one for that of its predecessors.
+    pub(crate) fn take_changes(&mut self) -> Option<Changes> {
+        self.changes.take()
     }
 
     #[cfg(test)]

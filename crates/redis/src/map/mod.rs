@@ -2,6 +2,7 @@
 //! failover, and never applied twice.
 
 mod error;
+mod gets;
 mod write;
 
 use std::sync::Arc;

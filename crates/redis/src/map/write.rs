@@ -9,8 +9,10 @@ use foldhash::fast::RandomState;
 use indexmap::IndexMap;
 use raftmap::ReadAndWrite;
 use raftmap::api::{self, Failure, FailureOutcome};
+use raftmap::node::CommitName;
 use raftmap::state::{
-    Expected, LEVEL_FIRST, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, Operation, PackedTxn, Txn, WriteRequest,
+    Expected, LEVEL_FIRST, LEVEL_OF_HEADS, LEVEL_OF_LARGE_WRITES, LEVEL_OF_PREDECESSORS, Operation,
+    PackedTxn, Txn, WriteRequest,
 };
 use raftmap_client::{self as client, Code};
 use raftmap_raft::LogIndex;
@@ -109,6 +111,31 @@ impl Map {
             });
         }
         let revision = self.node.commit(&self.name, txn, self.timeout).await.map_err(MapError::of_write)?;
+        Ok(revision.inspect(|revision| self.record_write(revision.0)))
+    }
+
+    /// Whether all servers take the transactions of drafts that follow uncommitted ones.
+    pub(crate) fn takes_predecessors(&self) -> bool {
+        self.node.feature_level() >= LEVEL_OF_PREDECESSORS
+    }
+
+    /// Whether [`Self::commit_as`] takes a transaction.
+    pub(crate) fn fits_one_entry(&self, txn: &PackedTxn) -> bool {
+        self.node.fits_one_entry(txn)
+    }
+
+    pub(crate) fn name_commit(&self) -> Option<CommitName> {
+        self.node.name_commit()
+    }
+
+    /// Like [`Self::commit`], under a name by which later transactions can depend on this one.
+    pub(crate) async fn commit_as(
+        &self,
+        name: &CommitName,
+        txn: PackedTxn,
+    ) -> Result<Option<LogIndex>, MapError> {
+        let revision =
+            self.node.commit_as(name, &self.name, txn, self.timeout).await.map_err(MapError::of_write)?;
         Ok(revision.inspect(|revision| self.record_write(revision.0)))
     }
 

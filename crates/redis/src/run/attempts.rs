@@ -20,6 +20,7 @@ use super::progress::Progress;
 use super::reservations::{Earlier, Reservation};
 use super::serving::Serving;
 use crate::collection::Type;
+use crate::draft::{Draft, Uncommitted};
 use crate::limits::Size;
 use crate::map::{Committed, Map, MapError, Snapshot};
 use crate::refusal::{KEYS_ARE_BUSY, KEYS_KEEP_CHANGING, Refusal};
@@ -75,6 +76,9 @@ pub(super) struct Run<'a> {
     refused_rows: Option<Refusal>,
 }
 
+/// What has become of units on a draft.
+pub(super) type Drafted = Result<Result<Executed, Stopped>, MapError>;
+
 enum Attempt {
     Ended(Progress),
     /// Another one is needed, in the way that the run has noted.
@@ -116,17 +120,33 @@ impl<'a> Run<'a> {
         Self { size, reservation, may_be_direct: false, ..self }
     }
 
-    pub(super) async fn finish(mut self) -> Progress {
+    pub(super) fn finish(self) -> impl Future<Output = Progress> {
+        self.finish_after(None)
+    }
+
+    /// Runs the units once, after uncommitted drafts of their lane. Commits nothing.
+    pub(super) async fn draft_after(
+        &self,
+        snapshot: Snapshot,
+        predecessors: Vec<Arc<Uncommitted>>,
+    ) -> Drafted {
+        self.execute(snapshot, false, Some(predecessors)).await
+    }
+
+    /// Like [`Self::finish`]. `first` is the draft of the first attempt, which must have no predecessors.
+    pub(super) async fn finish_after(mut self, mut first: Option<Box<Drafted>>) -> Progress {
         let (all, deadline) = (self.units, Instant::now() + self.map.timeout);
         let attempts_min = if self.size == Size::Small { 2 } else { LARGE_ATTEMPTS_MIN };
         loop {
             let writes = self.units.iter().any(|unit| unit.writes());
             let is_direct =
                 writes && self.may_be_direct && self.units.iter().all(|unit| self.is_direct(unit));
-            let attempt = match self.contended_delete() {
+            let is_direct = is_direct && first.is_none();
+            let attempt = match (first.take(), self.contended_delete()) {
+                (Some(drafted), _) => Box::pin(self.conclude(*drafted)).await,
                 _ if is_direct => self.attempt_direct().await,
-                Some(keys) => Box::pin(self.attempt_delete(keys)).await,
-                None => self.attempt_draft(writes).await,
+                (_, Some(keys)) => Box::pin(self.attempt_delete(keys)).await,
+                (_, None) => self.attempt_draft(writes).await,
             };
             match attempt {
                 Ok(Attempt::Ended(progress)) => return progress,
@@ -222,17 +242,22 @@ impl<'a> Run<'a> {
             sleep(LEVEL_PAUSE).await;
             return Ok(Attempt::Again);
         }
-        let executed = self.execute(&snapshot, is_fresh).await?;
-        snapshot.check()?;
-        drop(snapshot);
-        match executed {
+        if !writes && let Some(replies) = self.map.get_all(&snapshot, self.units).await? {
+            return Ok(Attempt::replied(replies.into_iter().map(Some)));
+        }
+        let drafted = self.execute(snapshot, is_fresh, None).await;
+        self.conclude(drafted).await
+    }
+
+    async fn conclude(&mut self, drafted: Drafted) -> Result<Attempt, MapError> {
+        match drafted? {
             Ok(executed) => self.commit(executed).await,
             Err(stopped) => self.after_stop(stopped),
         }
     }
 
     async fn commit(&mut self, executed: Executed) -> Result<Attempt, MapError> {
-        let Executed { achieved, serving, database, keys, overdue, txn, messages, to_verify, ranks } =
+        let Executed { achieved, serving, database, keys, overdue, txn, messages, to_verify, ranks, .. } =
             executed;
         let serving = serving.filter(|serving| !serving.is_empty());
         if let Achieved::Replies(replies) = &achieved {
@@ -249,7 +274,7 @@ impl<'a> Run<'a> {
         messages.iter().try_for_each(|messages| map.check_limits(messages)).map_err(MapError::Invalid)?;
         let committed = match txn {
             Some(txn) => match map.check_limits(&txn) {
-                Ok(()) => map.commit(txn).await,
+                Ok(()) => self.shared.runner.timed(map.commit(txn)).await,
                 Err(refusal) if self.units.len() == 1 && serving.is_none() => {
                     return self.after_refusal(&txn.unpack(), refusal);
                 }
@@ -262,7 +287,7 @@ impl<'a> Run<'a> {
             None => Ok(map.are_unchanged(to_verify).await?.then_some(LogIndex(0))),
         };
         match committed {
-            Ok(Some(revision)) => self.shared.runner.kept_ranks.keep(ranks, revision),
+            Ok(Some(revision)) => self.shared.runner.kept_ranks.keep(ranks, &revision.into()),
             Ok(None) => return Ok(self.after_conflict(has_changes.then_some(keys))),
             Err(error) => return self.after_error(serving, error),
         }
@@ -283,7 +308,7 @@ impl<'a> Run<'a> {
     }
 
     /// Tells the lane which keys were used, if the units could not name all. Returns whether to give way to another batch.
-    fn yields(&self, keys: &[Key], has_served: bool) -> bool {
+    pub(super) fn yields(&self, keys: &[Key], has_served: bool) -> bool {
         let Some(lane) =
             self.lane.filter(|_| has_served || !self.units.iter().all(|unit| unit.names_all_keys()))
         else {
@@ -366,13 +391,14 @@ impl<'a> Run<'a> {
 
     async fn execute(
         &self,
-        snapshot: &Snapshot,
+        snapshot: Snapshot,
         is_fresh: bool,
-    ) -> Result<Result<Executed, Stopped>, MapError> {
+        predecessors: Option<Vec<Arc<Uncommitted>>>,
+    ) -> Drafted {
         let (runner, waiters) = (&self.shared.runner, &self.shared.runner.of(self.map.database).waiters);
         let draft = self
             .map
-            .draft(snapshot)
+            .draft(&snapshot)
             .with_subscribers(&self.shared.broker.counts)
             .with_size_max(self.size)
             .with_whole_hashes(self.refused_rows.is_some());
@@ -383,14 +409,19 @@ impl<'a> Run<'a> {
         };
         let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
         let serving = serves.then(|| Serving::new(waiters.clone()));
-        let (units, execution) =
-            (self.units.to_vec(), Execution { serving, earlier: self.earlier(), is_fresh });
+        let execution = Execution { serving, earlier: self.earlier(), is_fresh, predecessors };
+        let executed = self.run_on_thread(execution, draft).await?;
+        snapshot.check().map(|()| executed)
+    }
+
+    async fn run_on_thread(&self, execution: Execution, draft: Draft) -> Drafted {
+        let units = self.units.to_vec();
         if self.size == Size::Small && !units.iter().any(|unit| unit.has_scripts()) {
             let rows = units.iter().map(|unit| unit.rows()).sum();
             return self.map.read_rows(rows, move || execution.run(&units, draft, None)).await;
         }
         // Scripts and large units may take long, so they do not use the threads of reads.
-        let _permit = runner.script_threads.acquire().await.expect("it is never closed");
+        let _permit = self.shared.runner.script_threads.acquire().await.expect("it is never closed");
         let (sender, executed) = oneshot::channel();
         let (shared, runtime) = (Arc::clone(self.shared), Handle::current());
         let run = move || execution.run(&units, draft, Some(Interpreter::new(shared, runtime)));

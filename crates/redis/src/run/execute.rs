@@ -9,7 +9,7 @@ use raftmap::state::PackedTxn;
 use super::reservations::{Earlier, Reserved};
 use super::serving::Serving;
 use crate::command;
-use crate::draft::{Draft, DraftRanks, Invalid, KeyState};
+use crate::draft::{Changes, Draft, DraftRanks, Invalid, KeyState, Uncommitted};
 use crate::limits::Size;
 use crate::map::MapError;
 use crate::refusal::Refusal;
@@ -52,6 +52,19 @@ pub(super) struct Executed {
     /// What was read from a stale snapshot, if no transaction checks it.
     pub(super) to_verify: Vec<(Bytes, KeyState)>,
     pub(super) ranks: DraftRanks,
+    /// See [`Draft::take_changes`].
+    pub(super) changes: Option<Changes>,
+}
+
+impl Executed {
+    /// Whether one transaction in this database, or a check of what was read, is all that is left to do.
+    pub(super) fn may_overlap(&self, database: usize) -> bool {
+        matches!(self.achieved, Achieved::Replies(_))
+            && self.database == database
+            && self.overdue.is_none()
+            && self.messages.is_none()
+            && self.changes.is_some()
+    }
 }
 
 /// A unit has stopped as a whole. The draft has some of its changes, so it is discarded.
@@ -75,6 +88,8 @@ pub(super) struct Execution {
     pub(super) earlier: Earlier,
     /// Whether the snapshot has all acknowledged writes.
     pub(super) is_fresh: bool,
+    /// Set if the draft may overlap with others: those before it; see [`Draft::after`].
+    pub(super) predecessors: Option<Vec<Arc<Uncommitted>>>,
 }
 
 /// The reserved keys that a draft has used. It may read them.
@@ -112,6 +127,9 @@ impl Execution {
     ) -> Result<Executed, Stopped> {
         let (began, database, mut overlap) = (Instant::now(), draft.database(), Overlap::default());
         let (mut replies, mut reply_bytes) = (Vec::with_capacity(units.len()), 0);
+        if let Some(predecessors) = self.predecessors.take() {
+            draft = draft.after(predecessors);
+        }
         if self.serving.is_some() {
             draft.note_changes();
         }
@@ -203,7 +221,8 @@ impl Execution {
         let messages = if database == 0 { None } else { draft.take_messages() };
         let (txn, ranks) = draft.pack();
         let to_verify = if txn.is_none() && !self.is_fresh { draft.read_states() } else { Vec::new() };
-        Executed { achieved, serving: self.serving, database, keys, overdue, txn, messages, to_verify, ranks }
+        let (serving, changes) = (self.serving, draft.take_changes());
+        Executed { achieved, serving, database, keys, overdue, txn, messages, to_verify, ranks, changes }
     }
 }
 

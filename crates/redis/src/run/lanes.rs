@@ -7,8 +7,9 @@
 //! Lanes only prevent conflicts. The conditions of transactions keep results right without them.
 
 use std::collections::VecDeque;
+use std::task::{Poll, Waker};
 
-use foldhash::{HashMap, HashMapExt};
+use foldhash::{HashMap, HashMapExt, HashSet};
 
 use crate::unit::Key;
 
@@ -39,6 +40,8 @@ struct Lane<J> {
     claimed: Vec<Key>,
     /// After a merge there are several. The one that finishes last goes on.
     workers: Vec<Worker>,
+    /// Of a worker that waits for [more jobs](Lanes::poll_more).
+    waker: Option<Waker>,
 }
 
 impl<J> Lanes<J> {
@@ -63,7 +66,9 @@ impl<J> Lanes<J> {
     fn push(&mut self, lane: Worker, keys: Vec<Key>, job: J) {
         self.arrivals += 1;
         let arrival = self.arrivals;
-        self.lane(lane).queue.push_back(Queued { arrival, keys, job });
+        let lane = self.lane(lane);
+        lane.queue.push_back(Queued { arrival, keys, job });
+        lane.waker.take().into_iter().for_each(Waker::wake);
     }
 
     /// Queues a job. If that opens a lane, the caller must start the returned worker.
@@ -73,7 +78,13 @@ impl<J> Lanes<J> {
             let new = Worker(self.arrivals);
             self.lanes.insert(
                 new,
-                Lane { queue: VecDeque::new(), keys: Vec::new(), claimed: Vec::new(), workers: vec![new] },
+                Lane {
+                    queue: VecDeque::new(),
+                    keys: Vec::new(),
+                    claimed: Vec::new(),
+                    workers: vec![new],
+                    waker: None,
+                },
             );
             self.by_worker.insert(new, new);
             new
@@ -101,7 +112,7 @@ impl<J> Lanes<J> {
     fn merge(&mut self, one: Worker, other: Worker) -> Worker {
         let (kept, ended) =
             if self.lane(one).keys.len() < self.lane(other).keys.len() { (other, one) } else { (one, other) };
-        let Lane { queue, keys, claimed, workers } = self.lanes.remove(&ended).expect("both lanes exist");
+        let Lane { queue, keys, claimed, workers, .. } = self.lanes.remove(&ended).expect("both lanes exist");
         self.by_key.extend(keys.iter().map(|key| (*key, kept)));
         self.by_worker.extend(workers.iter().map(|worker| (*worker, kept)));
         let lane = self.lane(kept);
@@ -127,7 +138,7 @@ impl<J> Lanes<J> {
         &mut self,
         worker: Worker,
         unfinished: Vec<Queued<J>>,
-        mut fit: impl FnMut(&J) -> bool,
+        fit: impl FnMut(&J) -> bool,
     ) -> Vec<Queued<J>> {
         let id = self.by_worker[&worker];
         let lane = self.lanes.get_mut(&id).expect("workers have lanes");
@@ -145,12 +156,60 @@ impl<J> Lanes<J> {
         }
         let needed = lane.queue.iter().flat_map(|queued| &queued.keys).copied().chain(lane.claimed.drain(..));
         lane.keys.extend(needed.filter(|key| self.by_key.insert(*key, id).is_none()));
-        let count = lane.queue.iter().take_while(|queued| fit(&queued.job)).count();
-        lane.queue.drain(..count.max(1)).collect()
+        lane.take(fit)
+    }
+
+    /// The next batch of a worker whose earlier ones have not ended. After a merge it gets none, so that it finishes.
+    pub(super) fn poll_more(
+        &mut self,
+        worker: Worker,
+        waker: &Waker,
+        fit: impl FnMut(&J) -> bool,
+    ) -> Poll<Vec<Queued<J>>> {
+        let lane = self.lane(self.by_worker[&worker]);
+        if lane.workers.len() > 1 || lane.queue.is_empty() {
+            lane.waker = Some(waker.clone());
+            return Poll::Pending;
+        }
+        Poll::Ready(lane.take(fit))
+    }
+
+    /// Returns jobs that have not run to their places.
+    pub(super) fn put_back(&mut self, worker: Worker, jobs: Vec<Queued<J>>) {
+        self.lane(self.by_worker[&worker]).enqueue(jobs);
+    }
+
+    /// Releases the keys of batches that have ended, while the worker goes on. The others have the `running` jobs, and
+    /// have `claimed` some keys.
+    pub(super) fn release<'a>(
+        &mut self,
+        worker: Worker,
+        running: impl Iterator<Item = &'a Queued<J>>,
+        claimed: impl Iterator<Item = Key>,
+    ) where
+        J: 'a,
+    {
+        let lane = self.lanes.get_mut(&self.by_worker[&worker]).expect("workers have lanes");
+        if lane.workers.len() > 1 {
+            return;
+        }
+        let mut needed: HashSet<Key> =
+            running.flat_map(|queued| &queued.keys).copied().chain(claimed).collect();
+        lane.claimed.retain(|key| needed.contains(key));
+        lane.claimed.sort_unstable();
+        lane.claimed.dedup();
+        needed.extend(lane.queue.iter().flat_map(|queued| &queued.keys));
+        lane.keys.extract_if(.., |key| !needed.contains(key)).for_each(|key| _ = self.by_key.remove(&key));
     }
 }
 
 impl<J> Lane<J> {
+    /// The first job, and further ones while they `fit`.
+    fn take(&mut self, mut fit: impl FnMut(&J) -> bool) -> Vec<Queued<J>> {
+        let count = self.queue.iter().take_while(|queued| fit(&queued.job)).count();
+        self.queue.drain(..count.max(1)).collect()
+    }
+
     fn enqueue(&mut self, jobs: impl IntoIterator<Item = Queued<J>>) {
         let len = self.queue.len();
         self.queue.extend(jobs);

@@ -2,21 +2,28 @@
 //!
 //! | module | task |
 //! |---|---|
-//! | `lanes`, `runner` | which units run together |
+//! | `lanes`, `batch`, `runner` | which units run together |
+//! | `overlap`, `chain`, `commit_time` | lets the next batch run before the last one is committed |
 //! | `large`, `reservations` | units that run alone, and whose keys others wait for |
 //! | `attempts`, `progress` | runs them, until their transaction is committed |
 //! | `execute` | runs them on a draft |
 //! | `waiters`, `serving`, `blocked`, `watched` | commands that wait for items |
 
 mod attempts;
+mod batch;
 mod blocked;
+mod chain;
+mod commit_time;
 mod execute;
 mod lanes;
 mod large;
+mod overlap;
 mod progress;
 mod reservations;
 mod runner;
 mod serving;
+#[cfg(test)]
+mod simulation;
 mod waiters;
 mod watched;
 
@@ -27,22 +34,17 @@ use std::time::Instant;
 use futures::FutureExt;
 use tokio::sync::oneshot;
 
-use self::attempts::{InLane, Run};
+use self::attempts::Run;
+use self::batch::{Jobs, within_size};
 pub(crate) use self::blocked::wait_here;
-use self::lanes::{Queued, Worker};
+use self::lanes::Worker;
 use self::progress::Progress;
 use self::runner::Job;
 pub(crate) use self::runner::Runner;
 use crate::limits::Size;
 use crate::map::{Map, MapError};
-use crate::refusal::KEYS_ARE_BUSY;
 use crate::shared::Shared;
 use crate::unit::{Unit, UnitResult};
-
-/// No further unit joins a request whose arguments have this size.
-const REQUEST_BYTES_MAX: usize = 1 << 20;
-/// No further job joins a batch that has this many units.
-const BATCH_UNITS_MAX: usize = 2048;
 
 /// Where units come from.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -97,7 +99,17 @@ async fn run_once(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>], may_forw
         let mut lanes = shared.runner.of(database).lanes();
         let job = || {
             let ((results, receiver), deadline) = (oneshot::channel(), Instant::now() + map.timeout);
-            (Job { units: units.to_vec(), results, deadline, may_forward, has_yielded: false }, receiver)
+            (
+                Job {
+                    units: units.to_vec(),
+                    results,
+                    deadline,
+                    may_forward,
+                    has_yielded: false,
+                    failed_overlaps: 0,
+                },
+                receiver,
+            )
         };
         if units.iter().all(|unit| unit.is_direct()) {
             // They never conflict themselves, but would make a lane that uses their keys starve.
@@ -126,85 +138,31 @@ pub(crate) async fn run_one(shared: &Arc<Shared>, map: &Map, unit: &Arc<Unit>, o
     run(shared, map, std::slice::from_ref(unit), origin).await.swap_remove(0)
 }
 
-/// The first units, up to the size of a request.
-fn within_size(units: &[Arc<Unit>]) -> &[Arc<Unit>] {
-    let mut bytes = 0;
-    let fitting = units.iter().take_while(|unit| {
-        let own = unit.bytes() + unit.watched.len();
-        bytes += own;
-        // Each key has at least a byte, so only long units need a closer look.
-        bytes <= REQUEST_BYTES_MAX && (Size::of(own, 0) == Size::Small || unit.size() == Size::Small)
-    });
-    &units[..fitting.count().max(1)]
-}
-
 /// Runs the batches of a lane, until it is empty or another worker takes over.
 async fn work(shared: Arc<Shared>, database: usize, worker: Worker) {
-    let mut unfinished = Vec::new();
+    let (map, mut unfinished, mut may_overlap) = (shared.databases.get(database), Vec::new(), true);
     loop {
-        let mut units = 0;
-        let fits = |job: &Job| {
-            units += job.units.len();
-            units <= BATCH_UNITS_MAX
-        };
-        let batch = shared.runner.of(database).lanes().next(worker, unfinished, fits);
-        if batch.is_empty() {
+        let rest = std::mem::take(&mut unfinished);
+        let jobs = shared.runner.of(database).lanes().next(worker, rest, batch::fitting());
+        if jobs.is_empty() {
             return;
         }
-        // A panic ends only the jobs of this batch.
-        let run = run_batch(&shared, shared.databases.get(database), worker, batch);
-        unfinished = AssertUnwindSafe(run).catch_unwind().await.unwrap_or_default();
+        if may_overlap && shared.runner.long_commit_time().is_some() && map.takes_predecessors() {
+            // Boxed, so that the task is small between near servers.
+            let run = Box::pin(overlap::run(&shared, map, worker, jobs));
+            may_overlap = AssertUnwindSafe(run).catch_unwind().await.unwrap_or(false);
+        } else {
+            // A panic ends only the jobs of this batch.
+            let run = run_batch(&shared, map, worker, jobs);
+            unfinished = AssertUnwindSafe(run).catch_unwind().await.unwrap_or_default();
+            may_overlap = true;
+        }
     }
 }
 
-/// Returns the jobs that have not run.
-async fn run_batch(
-    shared: &Arc<Shared>,
-    map: &Map,
-    worker: Worker,
-    mut batch: Vec<Queued<Job>>,
-) -> Vec<Queued<Job>> {
-    let now = Instant::now();
-    for Queued { job, .. } in
-        batch.extract_if(.., |Queued { job, .. }| job.deadline <= now || job.results.is_closed())
-    {
-        drop(job.results.send(Progress::Done(vec![Err(MapError::Refused(KEYS_ARE_BUSY)); job.units.len()])));
-    }
-    if shared.relay.forwards_all() {
-        let forwarded = batch.extract_if(.., |queued| queued.job.may_forward);
-        forwarded.for_each(|queued| drop(queued.job.results.send(Progress::BusyElsewhere)));
-    }
-    let jobs = || batch.iter().map(|queued| &queued.job);
-    let units: Vec<_> = jobs().flat_map(|job| &job.units).cloned().collect();
-    if units.is_empty() {
-        return batch;
-    }
-    let lane = InLane {
-        worker,
-        may_yield: !jobs().any(|job| job.has_yielded),
-        may_forward: jobs().any(|job| job.may_forward),
-    };
-    // The clients may have disconnected.
-    match Run::new(shared, map, within_size(&units), Some(lane)).finish().await {
-        Progress::Done(results) => {
-            let (mut results, mut batch) = (results.into_iter(), batch.into_iter());
-            while results.len() > 0
-                && let Some(Queued { job, .. }) = batch.next()
-            {
-                drop(job.results.send(Progress::Done(results.by_ref().take(job.units.len()).collect())));
-            }
-            return batch.collect();
-        }
-        of_first @ (Progress::Waits(_) | Progress::Outgrown(..)) => {
-            drop(batch.remove(0).job.results.send(of_first))
-        }
-        Progress::Yielded => batch.iter_mut().for_each(|queued| queued.job.has_yielded = true),
-        Progress::BusyElsewhere => {
-            for Queued { job, .. } in batch.extract_if(.., |queued| queued.job.may_forward) {
-                shared.relay.note_busy(job.units.iter().flat_map(|unit| unit.lane_keys(map.database)));
-                drop(job.results.send(Progress::BusyElsewhere));
-            }
-        }
-    }
-    batch
+/// Runs a batch until it is committed. Returns the jobs that have not run.
+async fn run_batch(shared: &Arc<Shared>, map: &Map, worker: Worker, mut jobs: Jobs) -> Jobs {
+    let Some((units, lane)) = batch::prepare(&mut jobs, shared, worker) else { return jobs };
+    let progress = Run::new(shared, map, within_size(&units), Some(lane)).finish().await;
+    batch::conclude(jobs, progress, shared, map.database)
 }

@@ -11,7 +11,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
 use foldhash::HashSet;
-use raftmap::state::{ElementsId, KeyHead, UnreadValue};
+use raftmap::state::{ElementsId, KeyHead, UnreadValue, WriteId};
+use raftmap_raft::LogIndex;
 use tokio::sync::watch;
 
 use crate::source::{Pairs, Source};
@@ -135,6 +136,10 @@ struct Reserving(Arc<dyn Source>, Arc<Reserved>);
 impl Source for Reserving {
     fn level(&self) -> u8 {
         self.0.level()
+    }
+
+    fn revision_of(&self, write: WriteId) -> Option<LogIndex> {
+        self.0.revision_of(write)
     }
 
     fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {

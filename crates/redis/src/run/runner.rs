@@ -1,10 +1,11 @@
 //! What runs compete for: lanes, reservations, waiters, memory, and the threads of scripts.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use tokio::sync::{Semaphore, oneshot};
 
+use super::commit_time::CommitTime;
 use super::lanes::Lanes;
 use super::progress::Progress;
 use super::reservations::Reservations;
@@ -27,6 +28,7 @@ pub(crate) struct Runner {
     pub(super) reservations: Arc<Reservations>,
     pub(super) medium_units: Semaphore,
     pub(super) large_units: Semaphore,
+    commit_time: Mutex<CommitTime>,
 }
 
 pub(super) struct OfDatabase {
@@ -43,6 +45,8 @@ pub(super) struct Job {
     pub(super) may_forward: bool,
     /// Whether its batch was given up once, in favor of another one. That is not repeated, so that it cannot starve.
     pub(super) has_yielded: bool,
+    /// How often it has run in vain in a chain. After the first time, it runs again despite its deadline.
+    pub(super) failed_overlaps: u32,
 }
 
 impl Runner {
@@ -59,11 +63,25 @@ impl Runner {
             reservations: Arc::default(),
             medium_units: Semaphore::new(MEDIUM_UNITS_MAX),
             large_units: Semaphore::new(1),
+            commit_time: Mutex::default(),
         }
     }
 
     pub(super) fn of(&self, database: usize) -> &OfDatabase {
         &self.databases[database]
+    }
+
+    /// See [`CommitTime::if_long`].
+    pub(super) fn long_commit_time(&self) -> Option<Duration> {
+        self.commit_time.lock().unwrap_or_else(PoisonError::into_inner).if_long()
+    }
+
+    /// Records how long the commit of a draft takes, unless it fails with an error.
+    pub(super) async fn timed<T, E>(&self, commit: impl Future<Output = Result<T, E>>) -> Result<T, E> {
+        let began = Instant::now();
+        let committed = commit.await?;
+        self.commit_time.lock().unwrap_or_else(PoisonError::into_inner).record(began, Instant::now());
+        Ok(committed)
     }
 }
 

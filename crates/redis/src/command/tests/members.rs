@@ -20,6 +20,10 @@ impl Source for Weighing {
         self.0.level()
     }
 
+    fn revision_of(&self, write: WriteId) -> Option<LogIndex> {
+        self.0.revision_of(write)
+    }
+
     fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {
         self.0.head(database, key)
     }

@@ -16,9 +16,9 @@ use raftmap::state::live::{Body, Command};
 use raftmap::state::validate::RequestLimits;
 use raftmap::state::{
     ElementsId, KeyHead, LEVEL, LEVEL_OF_ELEMENTS, MapName, MemoryEngine, Operation, PutEntry, StateMachine,
-    Txn, UnreadValue, Write, WriteRequest,
+    Txn, UnreadValue, Write, WriteId, WriteRequest,
 };
-use raftmap_raft::{Entry, GroupId, Payload, Term};
+use raftmap_raft::{Entry, GroupId, LogIndex, Payload, Term};
 
 use super::find;
 use crate::collection::{Kind, encode_collection};
@@ -452,6 +452,10 @@ struct Counting(Arc<dyn Source>, AtomicUsize);
 impl Source for Counting {
     fn level(&self) -> u8 {
         LEVEL
+    }
+
+    fn revision_of(&self, write: WriteId) -> Option<LogIndex> {
+        self.0.revision_of(write)
     }
 
     fn head(&self, database: usize, key: &Bytes) -> Option<KeyHead> {

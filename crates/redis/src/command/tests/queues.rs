@@ -142,7 +142,7 @@ fn a_command_that_changes_nothing_leaves_the_kept_ranks_right() {
         run_on(&mut draft, line);
         let (txn, ranks) = draft.pack();
         assert!(txn.is_none_or(|txn| database.commit(txn.unpack())));
-        kept.keep(ranks, database.0.applied().index);
+        kept.keep(ranks, &database.0.applied().index.into());
     }
     database.check("ZCARD z -> 5051 \n ZRANK z last -> 5050");
 }

@@ -1,0 +1,243 @@
+//! Runs the batches of a lane without waiting for the commits of earlier ones, as their [`Chain`] decides. So a command
+//! on a busy key takes one round trip.
+//!
+//! A draft with predecessors may have read what never becomes true. It is therefore either committed, or run again
+//! after them; even its errors do not count.
+
+use std::future::{pending, poll_fn};
+use std::panic::AssertUnwindSafe;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Instant;
+
+use futures::future::BoxFuture;
+use futures::stream::FuturesOrdered;
+use futures::{FutureExt, StreamExt};
+use raftmap::node::CommitName;
+use tokio::time::sleep_until;
+
+use super::attempts::Run;
+use super::batch::{self, Jobs, within_size};
+use super::chain::{Chain, Flight};
+use super::execute::{Achieved, Executed, Replies};
+use super::lanes::Worker;
+use super::progress::Progress;
+use super::serving::Serving;
+use crate::draft::Uncommitted;
+use crate::map::{Map, MapError};
+use crate::shared::Shared;
+use crate::unit::{Key, Unit};
+
+/// The lane releases keys after so many batches, since that looks at all keys in flight.
+const BATCHES_PER_RELEASE: usize = 8;
+
+/// Whether a batch has succeeded.
+type Outcome = Result<bool, MapError>;
+
+struct Held {
+    jobs: Jobs,
+    replies: Vec<Replies>,
+    serving: Option<Serving>,
+    /// The keys that the units have used without naming them.
+    claimed: Vec<Key>,
+    name: Option<CommitName>,
+    /// The servers must keep the results of the predecessors until this batch is applied.
+    _predecessors: Vec<CommitName>,
+}
+
+enum Start {
+    /// With the name for its transaction, if it has one.
+    Ready(Box<Executed>, Option<CommitName>),
+    /// It had no predecessors, and needed more than one transaction.
+    Ended(Progress),
+    /// It must run after the others are committed.
+    Deferred,
+}
+
+struct Overlapping<'a> {
+    shared: &'a Arc<Shared>,
+    map: &'a Map,
+    worker: Worker,
+    chain: Chain<Held>,
+    /// One for each flight.
+    outcomes: FuturesOrdered<BoxFuture<'a, Outcome>>,
+}
+
+/// Runs a batch and those that follow, until none is in flight. Jobs that have not run are back in the lane. Returns
+/// whether the next batch may overlap with others, too.
+pub(super) async fn run(shared: &Arc<Shared>, map: &Map, worker: Worker, first: Jobs) -> bool {
+    let mut lane = Overlapping { shared, map, worker, chain: Chain::new(), outcomes: FuturesOrdered::new() };
+    let (mut next, mut batches) = (Some(first), 0_usize);
+    while let Some(batch) = next {
+        lane.start(batch).await;
+        batches += 1;
+        if batches.is_multiple_of(BATCHES_PER_RELEASE) {
+            lane.release_keys();
+        }
+        next = lane.next_batch().await;
+    }
+    !lane.chain.is_broken()
+}
+
+/// `names` are those of the `predecessors`.
+async fn draft(
+    run: Run<'_>,
+    map: &Map,
+    predecessors: Vec<Arc<Uncommitted>>,
+    names: Vec<CommitName>,
+) -> Start {
+    let snapshot = map.snapshot(false).await;
+    // The snapshot had to keep their results. A slow script must not hold up the session.
+    drop(names);
+    let mut drafted = async { run.draft_after(snapshot?, predecessors.clone()).await }.await;
+    if let Ok(Ok(Executed { txn: Some(txn), .. })) = &mut drafted {
+        for draft in &predecessors {
+            draft.changes.revision.committed().inspect(|revision| txn.resolve(draft.write, *revision));
+        }
+    }
+    let name = map.name_commit();
+    let may_overlap = |executed: &Executed| {
+        executed.may_overlap(map.database)
+            && executed.txn.as_ref().is_none_or(|txn| name.is_some() && map.fits_one_entry(txn))
+            && !run.yields(&executed.keys, executed.serving.as_ref().is_some_and(|it| !it.is_empty()))
+    };
+    match drafted {
+        Ok(Ok(executed)) if may_overlap(&executed) => Start::Ready(executed.into(), name),
+        _ if !predecessors.is_empty() => Start::Deferred,
+        drafted => {
+            drop(name);
+            Start::Ended(run.finish_after(Some(drafted.into())).await)
+        }
+    }
+}
+
+impl<'a> Overlapping<'a> {
+    fn put_back(&self, jobs: Jobs) {
+        if !jobs.is_empty() {
+            self.shared.runner.of(self.map.database).lanes().put_back(self.worker, jobs);
+        }
+    }
+
+    /// Returns jobs whose draft is discarded.
+    fn run_again(&self, mut jobs: Jobs) {
+        jobs.iter_mut().for_each(|queued| queued.job.failed_overlaps += 1);
+        self.put_back(jobs);
+    }
+
+    fn names(&self) -> Vec<CommitName> {
+        self.chain.held().filter_map(|held| held.name.clone()).collect()
+    }
+
+    fn release_keys(&self) {
+        let running = self.chain.held().flat_map(|held| &held.jobs);
+        let claimed = self.chain.held().flat_map(|held| &held.claimed).copied();
+        self.shared.runner.of(self.map.database).lanes().release(self.worker, running, claimed);
+    }
+
+    async fn start(&mut self, mut jobs: Jobs) {
+        let Some((units, lane)) = batch::prepare(&mut jobs, self.shared, self.worker) else { return };
+        let run = Run::new(self.shared, self.map, within_size(&units), Some(lane));
+        // A panic ends only the jobs of this batch.
+        let mut drafting =
+            pin!(AssertUnwindSafe(draft(run, self.map, self.chain.drafts(), self.names())).catch_unwind());
+        let start = loop {
+            tokio::select! {
+                biased;
+                Some(outcome) = self.outcomes.next() => self.land(outcome),
+                start = &mut drafting => break start,
+            }
+        };
+        match start {
+            Ok(Start::Ready(executed, name)) if !self.chain.is_broken() => {
+                self.send(jobs, &units, *executed, name);
+            }
+            Ok(Start::Ready(..) | Start::Deferred) => {
+                self.chain.close();
+                self.run_again(jobs);
+            }
+            Ok(Start::Ended(progress)) => {
+                self.put_back(batch::conclude(jobs, progress, self.shared, self.map.database));
+            }
+            Err(_panic) => {}
+        }
+    }
+
+    fn send(&mut self, mut jobs: Jobs, units: &[Arc<Unit>], executed: Executed, name: Option<CommitName>) {
+        let Executed { achieved: Achieved::Replies(replies), changes: Some(changes), .. } = executed else {
+            unreachable!("the draft may overlap")
+        };
+        let (units, map, runner) = (&units[..replies.len()], self.map, &self.shared.runner);
+        self.put_back(batch::split_off(&mut jobs, units.len()));
+        let serving = executed.serving.filter(|serving| !serving.is_empty());
+        let names_all_keys = serving.is_none() && units.iter().all(|unit| unit.names_all_keys());
+        let (has_changes, bytes) =
+            executed.txn.as_ref().map_or((false, 0), |txn| (txn.has_operations(), txn.bytes()));
+        // If waiters have found nothing because the snapshot is stale, the change that it lacks wakes them again.
+        let is_checked = has_changes || serving.is_some() || !units.iter().all(|unit| unit.only_wakes());
+        let revision = changes.revision.clone();
+        runner.kept_ranks.keep(executed.ranks, &revision);
+        self.outcomes.push_back(match executed.txn.zip(name.clone()) {
+            _ if !is_checked => async { Ok(true) }.boxed(),
+            None => map.are_unchanged(executed.to_verify).boxed(),
+            Some((txn, name)) => Box::pin(async move {
+                let committed = runner.timed(map.commit_as(&name, txn)).await;
+                let committed = committed.or_else(|error| if has_changes { Err(error) } else { Ok(None) })?;
+                Ok(committed.inspect(|committed| revision.set_committed(*committed)).is_some())
+            }),
+        });
+        let name = name.filter(|_| has_changes);
+        let draft = name.as_ref().map(|name| Arc::new(Uncommitted { write: name.id(), changes }));
+        let claimed = if names_all_keys { Vec::new() } else { executed.keys };
+        let held = Held { jobs, replies, serving, claimed, name, _predecessors: self.names() };
+        self.chain.push(Flight {
+            draft,
+            is_checked,
+            units: units.len(),
+            bytes,
+            started: Instant::now(),
+            held,
+        });
+    }
+
+    fn land(&mut self, outcome: Outcome) {
+        let (Held { jobs, replies, serving, .. }, is_valid) = self.chain.land(matches!(outcome, Ok(true)));
+        let error = match outcome {
+            _ if is_valid => None,
+            Err(unknown @ MapError::Unknown(_)) => Some(unknown),
+            Err(refused @ MapError::Refused(_)) if jobs[0].job.deadline <= Instant::now() => Some(refused),
+            // Nothing was applied. If the error lasts, the next attempt reports it.
+            _ => return self.run_again(jobs),
+        };
+        // After a refusal, the waiters go on waiting.
+        if let Some(serving) = serving.filter(|_| !matches!(error, Some(MapError::Refused(_)))) {
+            serving.finish(error.as_ref());
+        }
+        let results = replies.into_iter().map(|replies| error.clone().map_or(Ok(replies), Err)).collect();
+        self.put_back(batch::conclude(jobs, Progress::Done(results), self.shared, self.map.database));
+    }
+
+    /// Lands flights until there is a batch to follow them. `None`: all have landed.
+    async fn next_batch(&mut self) -> Option<Jobs> {
+        let (runner, database, worker) = (&self.shared.runner, self.map.database, self.worker);
+        while !self.chain.is_empty() {
+            let opens_at = runner.long_commit_time().and_then(|time| self.chain.opens_at(time));
+            let more = async move {
+                match opens_at {
+                    None => pending().await,
+                    Some(at) if at > Instant::now() => sleep_until(at.into()).await,
+                    Some(_) => {}
+                }
+                poll_fn(|context| {
+                    runner.of(database).lanes().poll_more(worker, context.waker(), batch::fitting())
+                })
+                .await
+            };
+            tokio::select! {
+                biased;
+                Some(outcome) = self.outcomes.next() => self.land(outcome),
+                batch = more => return Some(batch),
+            }
+        }
+        None
+    }
+}
