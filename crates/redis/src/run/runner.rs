@@ -45,7 +45,7 @@ pub(super) struct Job {
     pub(super) may_forward: bool,
     /// Whether its batch was given up once, in favor of another one. That is not repeated, so that it cannot starve.
     pub(super) has_yielded: bool,
-    /// How often it has run in vain in a chain. After the first time, it runs again despite its deadline.
+    /// How often a chain has discarded its draft. After the first time, it runs again despite its deadline.
     pub(super) failed_overlaps: u32,
 }
 
