@@ -207,9 +207,13 @@ impl Clock {
         self.peer_times.clear();
     }
 
-    /// Records the log time of another server during an election, in case this server wins it.
+    /// Records the log time of another server during an election, in case this server wins it. A message that has
+    /// waited, for example during a pause of this process, does not set it back.
     pub(crate) fn record_peer_time(&mut self, peer: NodeId, log_time_ms: u64, applied: LogIndex, now: Now) {
-        self.peer_times.insert(peer, PeerTime { reading: Reading::new(log_time_ms, now), applied });
+        let earlier = self.peer_times.get(&peer).filter(|earlier| earlier.applied == applied);
+        if earlier.is_none_or(|earlier| earlier.reading.slewed_at(now) <= log_time_ms) {
+            self.peer_times.insert(peer, PeerTime { reading: Reading::new(log_time_ms, now), applied });
+        }
     }
 
     /// The same at a leader that has not chosen its log time. Entries that `peer` applies from now on came without a
@@ -582,6 +586,16 @@ mod tests {
         clock.update_from_leader(Term(4), 2_000, now);
         assert!(clock.inherit(TERM, Term(2), |_| false, now));
         assert_eq!(clock.log_time_of_ms(TERM, now), Some(10_000 - ROUNDING_MS));
+    }
+
+    #[test]
+    fn a_late_message_of_a_follower_does_not_set_its_time_back() {
+        let (mut clock, time_at) = (Clock::new(5_000), |monotonic_ms| at(0, monotonic_ms));
+        clock.record_follower_time(NodeId(2), 100_000, LogIndex(4), time_at(0));
+        // This process was paused, and then receives the waiting message.
+        clock.record_follower_time(NodeId(2), 100_100, LogIndex(5), time_at(14_000));
+        assert!(clock.inherit(TERM, Term(4), |_| true, time_at(14_000)));
+        assert_eq!(clock.log_time_of_ms(TERM, time_at(14_000)), Some(114_000 - 14 - ROUNDING_MS));
     }
 
     #[test]
