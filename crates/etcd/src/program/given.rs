@@ -141,7 +141,9 @@ impl Given {
 
     pub(super) fn number(&self, name: &str, default: u32, range: RangeInclusive<u32>) -> Result<u32, String> {
         self.parse(name, &default.to_string(), |text| {
-            let number = text.parse().ok().filter(|number| range.contains(number));
+            let number = values::number(text)
+                .and_then(|number| u32::try_from(number).ok())
+                .filter(|number| range.contains(number));
             number.ok_or_else(|| format!("use a number from {} to {}", range.start(), range.end()))
         })
     }
@@ -155,8 +157,9 @@ impl Given {
         range: RangeInclusive<u32>,
         warnings: &mut Vec<String>,
     ) -> Result<u32, String> {
-        let set: u64 = self
-            .parse(name, &default.to_string(), |text| text.parse().map_err(|_| "use a number".to_owned()))?;
+        let set: u64 = self.parse(name, &default.to_string(), |text| {
+            values::number(text).ok_or_else(|| "use a number".to_owned())
+        })?;
         let nearest = match u32::try_from(set).unwrap_or(u32::MAX) {
             0 if !range.contains(&0) => default,
             set => set.clamp(*range.start(), *range.end()),

@@ -29,9 +29,23 @@ pub(super) fn duration(text: &str) -> Result<Duration, String> {
     (seconds <= SECONDS_MAX).then(|| Duration::from_secs_f64(seconds)).ok_or_else(wrong)
 }
 
+/// A whole number, as Go's flags take it: with `0x`, `0o`, `0b` or `0` for another base, and with underscores.
+pub(super) fn number(text: &str) -> Option<u64> {
+    let digits = text.replace('_', "").to_ascii_lowercase();
+    let with_prefix = |(prefix, base): (&str, u32)| Some((digits.strip_prefix(prefix)?, base));
+    let prefixed = [("0x", 16), ("0o", 8), ("0b", 2), ("0", 8)].into_iter().find_map(with_prefix);
+    prefixed.and_then(|(digits, base)| u64::from_str_radix(digits, base).ok()).or_else(|| digits.parse().ok())
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn numbers_have_the_bases_of_go() {
+        let numbers = ["0", "256", "0x100", "0400", "0o400", "0b1_0000_0000", "0x", "-1"].map(number);
+        assert_eq!(numbers, [Some(0), Some(256), Some(256), Some(256), Some(256), Some(256), None, None]);
+    }
 
     #[test]
     fn durations_are_read_as_go_does() {
