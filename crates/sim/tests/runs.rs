@@ -47,6 +47,8 @@ fn many_seeds_keep_all_guarantees() {
         "compacted watches",
         "writes refused after a change of users",
         "entries during a bulk deletion",
+        "large writes",
+        "large writes that lacked a part",
         "histories that began at feature level 9",
     ] {
         assert!(versioned.contains(case), "no run has {case}");

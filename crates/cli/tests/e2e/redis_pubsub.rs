@@ -230,14 +230,16 @@ async fn a_subscriber_is_disconnected_if_its_server_installs_a_snapshot() {
     });
 }
 
+/// The CPU time that a server has used.
+pub(crate) fn cpu_seconds(client: &mut Connection) -> f64 {
+    let info: redis::InfoDict = ask(client, "INFO cpu");
+    ["used_cpu_sys", "used_cpu_user"].iter().map(|name| info.get::<f64>(name).unwrap()).sum()
+}
+
 /// The server's CPU time for rounds of subscribing, publishing, unsubscribing, disconnecting and waiting, in seconds.
 fn cost(server: &str, results: &mut Connection) -> f64 {
-    let seconds = |client: &mut Connection| {
-        let info: redis::InfoDict = ask(client, "INFO cpu");
-        ["used_cpu_sys", "used_cpu_user"].iter().map(|name| info.get::<f64>(name).unwrap()).sum::<f64>()
-    };
     let mut client = connect(server, 0);
-    let before = seconds(&mut client);
+    let before = cpu_seconds(&mut client);
     for nth in 0..25 {
         change(results, &format!("SUBSCRIBE result-{nth}"));
         let _passing = subscriber(server, &format!("PSUBSCRIBE result-{nth}-*"));
@@ -247,7 +249,7 @@ fn cost(server: &str, results: &mut Connection) -> f64 {
         assert_eq!(reply(&mut worker), format!("[jobs-{nth} a]"));
         change(results, &format!("UNSUBSCRIBE result-{nth}"));
     }
-    seconds(&mut client) - before
+    cpu_seconds(&mut client) - before
 }
 
 #[tokio::test(flavor = "multi_thread")]

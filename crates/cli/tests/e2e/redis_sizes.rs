@@ -10,6 +10,7 @@ use redis::{Connection, Value};
 use crate::redis::ARGUMENTS;
 use crate::redis_databases::{ask, connect};
 use crate::redis_pipelines::{send, text, with_addresses};
+use crate::redis_pubsub::cpu_seconds;
 use crate::support::{TEST_TIMEOUT, World, until};
 
 /// Like BullMQ's `drain`: it deletes each job, and five keys that most jobs do not have.
@@ -129,6 +130,41 @@ async fn a_script_or_transaction_that_meets_a_limit_changes_nothing() {
             eval(&mut client, "return redis.call('rpush', 'active', redis.call('lpop', 'wait'):rep(2))"),
             "1"
         );
+    })
+    .await;
+}
+
+/// Lua keeps all strings in a hash table. Its own hash function looks at only 32 bytes of each.
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs time: large sizes"]
+async fn a_script_reads_similar_jobs_as_fast_as_random_ones() {
+    const JOBS: usize = 20_000;
+    let world = one_server(&[]).await;
+    with_addresses(&world, |servers| {
+        let mut client = connect(&servers[0], 0);
+        let mut cost = |key: &str, job: fn(usize) -> String| {
+            for first in (0..JOBS).step_by(1000) {
+                redis::cmd("RPUSH")
+                    .arg(key)
+                    .arg(Vec::from_iter((first..first + 1000).map(job)))
+                    .exec(&mut client)
+                    .unwrap();
+            }
+            let mut read = || {
+                let before = cpu_seconds(&mut client);
+                assert_eq!(
+                    eval(&mut client, &format!("return #redis.call('lrange', '{key}', 0, -1)")),
+                    JOBS.to_string()
+                );
+                cpu_seconds(&mut client) - before
+            };
+            // The first read can include work for the writes.
+            read().min(read())
+        };
+        let random = cost("random", |_| std::iter::repeat_with(fastrand::alphanumeric).take(1024).collect());
+        let similar =
+            cost("similar", |user| format!(r#"{{"user":{},"text":"{}"}}"#, 100_000 + user, "t".repeat(1000)));
+        assert!(similar < 4.0 * random + 0.3, "{similar} s for similar jobs, {random} s for random ones");
     })
     .await;
 }
