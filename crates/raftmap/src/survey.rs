@@ -363,6 +363,14 @@ mod tests {
     }
 
     #[test]
+    fn the_lag_of_a_member_that_has_never_responded_to_the_leader_is_unknown() {
+        let mut by_leader = answer(1, State::LEADER, 3);
+        by_leader.members[1].last_log_index = 5;
+        let view = combine(&[by_leader], Vec::new());
+        assert_eq!([view.members[1].lag(), view.members[2].lag()], [Some(12), None]);
+    }
+
+    #[test]
     fn a_member_that_does_not_respond_is_listed_with_the_reason() {
         let answers = [answer(1, State::FOLLOWER, 2), answer(3, State::FOLLOWER, 2)];
         let silent = vec![("h2:1".to_owned(), "refused".to_owned()), ("old:1".to_owned(), "gone".to_owned())];
