@@ -152,6 +152,11 @@ fn backup_failed(error: Error) -> Failure {
     let cause = error.cause();
     let message = format!("cannot back up: {cause}");
     match cause.code {
+        Some(Code::DENIED) if cause.reason.contains("does not request client certificates") => {
+            Failure::Failed(format!(
+                "{message}\nLet the servers write backups with --backup-dir. Servers with TLS also accept the token of an admin from --users."
+            ))
+        }
         Some(Code::DENIED) => {
             Failure::Failed(format!("{message}\nUse an operator certificate, with --as or RAFTMAP_AS."))
         }

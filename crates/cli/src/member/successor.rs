@@ -5,7 +5,7 @@ use std::time::Duration;
 use raftmap::startup::{parse_addresses, parse_member};
 use raftmap::tls::certs::{Authority, LIFETIME};
 use raftmap::tls::identity::Role as Holder;
-use raftmap_client::cluster::{Member, Role};
+use raftmap_client::cluster::{Member, Members, Role};
 use raftmap_client::{Client, Code};
 use raftmap_log::ServerAddresses;
 use raftmap_raft::NodeId;
@@ -43,8 +43,13 @@ pub(super) async fn add(
     let highest =
         known.members.iter().map(|it| it.id).chain(known.initial_members.iter().map(|it| it.id)).max();
     let Some(old) = find(&known, lost) else {
-        if highest >= Some(lost.0) {
-            return Ok(None);
+        // For a server that is no member, this changes nothing. It succeeds only if the server has been one.
+        if highest >= Some(lost.0) && leader_lacks(&client, &known, lost).await? {
+            match client.remove_member(lost.0).await {
+                Ok(_) => return Ok(None),
+                Err(error) if error.cause().code == Some(Code::INVALID) => {}
+                Err(error) => return Err(error.into()),
+            }
         }
         return Err(Failure::Failed(format!("server {lost} is not a member: see `raftmap member list`")));
     };
@@ -73,6 +78,13 @@ pub(super) async fn add(
     }
     certify(connect, &client, &successor).await.map_err(Failure::after_a_write)?;
     Ok(Some(successor))
+}
+
+/// Whether the leader confirms that a server is no member. Another server's list may be outdated.
+async fn leader_lacks(client: &Client, known: &Members, id: NodeId) -> Result<bool, Failure> {
+    let status = client.cluster_status().await?;
+    let is_leader = known.members.iter().any(|it| it.is_leader && it.id == status.responded_by);
+    Ok(is_leader && status.members.iter().all(|it| it.id != id.0))
 }
 
 async fn responds(connect: &ConnectArgs, member: &Member) -> Result<bool, Failure> {
