@@ -11,6 +11,7 @@ use raftmap_raft::NodeId;
 use rustix::process::{Pid, Signal, kill_process};
 
 use crate::etcd_client::EtcdClient;
+use crate::rescue::shell;
 use crate::support::{OneServer, TEST_TIMEOUT, raftmap, redis_set, run, wait_exit, wait_until, write};
 
 /// A command that runs until it is stopped, and its output.
@@ -126,6 +127,24 @@ fn a_development_server_serves_etcd_clients() {
     assert!(error.contains("set another --etcd-port"), "{error}");
     dev.interrupt();
     assert!(TcpStream::connect(&etcd).is_err());
+}
+
+#[test]
+#[ignore = "needs etcdctl and redis-cli"]
+fn the_commands_that_dev_and_demo_print_work() {
+    let mut command = raftmap();
+    command.args(["dev", "--port", "0", "--etcd-port", "0", "--redis-port", "0"]);
+    let mut dev = Running::start(command);
+    dev.wait_for("From other terminals");
+    let lines: Vec<_> = (0..5).map(|_| dev.wait_for("  ")).collect();
+    let run_line = |line: &str| run(&mut shell(Path::new("."), line)).text();
+    let said = run_line(&format!("set -e; {}", lines.join("; ")));
+    assert!(said.ends_with("hello\nOK\nblue"), "{said}");
+
+    // The demo shows its command only on a terminal.
+    let of_demo = include_str!("../../src/demo/ports.rs").split('"').find(|it| it.starts_with("etcdctl "));
+    assert_eq!(run_line(&of_demo.unwrap().replace("{}", lines[3].split(' ').nth(2).unwrap())), "OK\n");
+    dev.interrupt();
 }
 
 #[test]

@@ -36,3 +36,8 @@ pub(super) fn fnv_1a(bytes: &[u8]) -> u64 {
         .iter()
         .fold(0xcbf2_9ce4_8422_2325, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x100_0000_01b3))
 }
+
+/// Whether a file that begins like this is a database of bbolt, as a snapshot of etcd is.
+pub(crate) fn is_database(head: &[u8]) -> bool {
+    head.get(HEADER_BYTES..).is_some_and(|meta| meta.starts_with(&MAGIC.to_le_bytes()))
+}

@@ -7,6 +7,7 @@ pub(crate) mod contents;
 mod snapshot;
 pub(crate) mod wal;
 
+pub(crate) use self::bolt_format::is_database;
 pub use self::snapshot::{Entries, Snapshot, Users};
 
 /// Reads any bytes as a database.

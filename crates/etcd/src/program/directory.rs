@@ -21,8 +21,8 @@ use raftmap::stopped::Survivor;
 use raftmap_log::{IDENTITY_FILE, Identity, Log, LogOptions, RealDisk, UNFINISHED_FILE, fence};
 
 use super::convert::{self, BY_SNAPSHOT};
-use super::force;
 use super::settings::Settings;
+use super::{force, misplaced};
 
 /// Where raftmap's data directory is in that of `raftmap etcd`.
 pub const DATA_DIRECTORY: &str = "member/raftmap";
@@ -191,13 +191,9 @@ impl Directory {
         check().unwrap_or(false)
     }
 
-    /// A folder beside `member` with the data of a server, as after a copy into the wrong place.
-    pub(super) fn data_beside(&self) -> Option<PathBuf> {
-        let has_data = |folder: &Path| {
-            MISPLACED.iter().flat_map(|(names, _)| *names).any(|name| folder.join(name).exists())
-        };
-        let mut beside = fs::read_dir(self.path.parent()?).ok()?.flatten().map(|entry| entry.path());
-        beside.find(|folder| *folder != self.path && (has_data(folder) || has_data(&folder.join("member"))))
+    /// A file beside `member` that has data, as after a copy into the wrong place, and what to do about it.
+    pub(super) fn data_beside(&self) -> Option<(PathBuf, &'static str)> {
+        misplaced::find(self.path.parent()?, &self.path, is_segment)
     }
 
     /// The name of a file, or of a folder with content, that may be data.
@@ -320,9 +316,13 @@ fn segments_in(folder: &Path) -> io::Result<Vec<PathBuf>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Vec::new(),
         entries => entries?.map(|entry| Ok(entry?.path())).collect::<io::Result<_>>()?,
     };
-    segments.retain(|path| path.extension().is_some_and(|it| it == "wal") && !is_guard(path));
+    segments.retain(|path| is_segment(path));
     segments.sort();
     Ok(segments)
+}
+
+fn is_segment(path: &Path) -> bool {
+    path.extension().is_some_and(|it| it == "wal") && !is_guard(path)
 }
 
 /// etcd takes the text for a torn write, and cuts it off before it gives up. None of its own segments is empty.

@@ -18,6 +18,7 @@ mod given;
 mod join;
 mod lenient;
 mod listen;
+mod misplaced;
 mod origin;
 mod server;
 mod settings;

@@ -213,11 +213,8 @@ async fn prepare(settings: &Settings, security: &peers::Security) -> Result<Arc<
     };
     if !tokio::task::spawn_blocking(prepare_existing).await.map_err(|error| error.to_string())?? {
         let (initial, name) = (settings.initial.as_ref().map_err(String::clone)?, &settings.own.name);
-        if let Some(folder) = directory.data_beside().filter(|_| !initial.exists) {
-            return Err(format!(
-                "{} has the data of a member, but not where it belongs: correct --data-dir, or move it away to start without data",
-                folder.display()
-            ));
+        if let Some((file, remedy)) = directory.data_beside().filter(|_| !initial.exists) {
+            return Err(format!("{} is {remedy}, or move it away to start without data", file.display()));
         }
         if settings.forces_new_cluster {
             tracing::warn!("--force-new-cluster has found no data in {}", settings.data_dir.display());

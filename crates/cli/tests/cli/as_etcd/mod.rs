@@ -6,5 +6,6 @@ mod http;
 mod member;
 mod members;
 mod rescues;
+mod runbooks;
 mod trust;
 mod users;

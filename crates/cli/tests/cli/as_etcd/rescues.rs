@@ -8,7 +8,7 @@ use serde_json::{Value, json};
 use super::member::{Member, READY, base64, cluster, start_all};
 use super::users::enable_users;
 use crate::etcd_client::EtcdClient;
-use crate::rescue::shell;
+use crate::rescue::{advice, shell};
 use crate::support::{run, wait_until, write};
 
 fn all_keys(at: &Member) -> Value {
@@ -34,8 +34,8 @@ fn a_forced_cluster_has_all_keys_grows_again_and_rejects_the_old_members() {
     let mut members = cluster(folder.path(), "http");
     let keys = lose_majority(&mut members);
     let [survivor, old, new] = &mut members;
-    let advice = run(&mut shell(folder.path(), "raftmap recover m0.etcd")).text();
-    assert!(advice.contains("once with --force-new-cluster"), "{advice}");
+    let said = run(&mut shell(folder.path(), "raftmap recover m0.etcd")).text();
+    assert!(said.contains("once with --force-new-cluster"), "{said}");
     let usual = survivor.flags.clone();
     survivor.flags += " --force-new-cluster";
     survivor.spawn();
@@ -76,13 +76,16 @@ fn the_restore_that_recover_prints_has_the_keys_and_no_other_is_taken_for_an_emp
     let restore = said.lines().find_map(|line| line.strip_prefix("next: ")).unwrap();
     sh(&restore.replace(" --as-etcd", "").replace("m0.etcd-restored", "other-kind"));
     sh("mkdir -p unknown/member/snap; touch unknown/member/snap/0001.snap");
-    sh("mkdir deeper; cp -a m1.etcd deeper");
+    sh(
+        "mkdir -p deeper/still only-log; cp -a m1.etcd deeper/still; echo log > only-log/$(printf %016x-%016x 1 1).wal",
+    );
     let usual = survivor.flags.clone();
     for (directory, expected) in [
         ("other-kind", "--as-etcd"),
         ("m1.etcd/member", "contains it"),
         ("unknown", "`snap`"),
         ("deeper", "not where it belongs"),
+        ("only-log", "not where it belongs"),
     ] {
         survivor.flags = format!("{usual} --data-dir {directory}");
         let error = run(&mut survivor.command()).failure(1);
@@ -98,6 +101,34 @@ fn the_restore_that_recover_prints_has_the_keys_and_no_other_is_taken_for_an_emp
     survivor.flags = format!("{usual} {}", said.trim_end().rsplit_once("usual flags, and ").unwrap().1);
     survivor.start();
     assert_eq!(all_keys(survivor), keys);
+}
+
+#[test]
+fn each_kind_of_cluster_names_the_command_that_starts_it() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut member = Member::new(folder.path(), "one", "http");
+    let own = format!("--id 1 --member 1={},{}", member.peer, member.client);
+    let as_etcd = format!(
+        "--listen-client-urls {} --listen-peer-urls {} --data-dir",
+        member.client_url(),
+        member.peer_url()
+    );
+    let sh = |line: &str| run(&mut shell(folder.path(), line));
+    let mut start = |line: String, ready: &str| {
+        member.spawn_as(shell(folder.path(), &format!("exec {line}")));
+        member.wait_for_log(ready);
+        member.stop();
+    };
+    sh(&format!("mkdir -p own/member; raftmap init --cluster shop --data own/member/raftmap {own}")).text();
+    let serve = advice(&sh(&format!("raftmap etcd {as_etcd} own")).failure(1), "raftmap serve");
+    start(format!("{serve} --insecure --data own/member/raftmap"), "ready: accepting");
+
+    start(format!("raftmap etcd {as_etcd} other"), READY);
+    let etcd = advice(
+        &sh("raftmap serve --insecure --client-listen 127.0.0.1:0 --data other/member/raftmap").failure(1),
+        "raftmap etcd",
+    );
+    start(format!("{etcd} {as_etcd} other"), READY);
 }
 
 /// A chart's script: it looks for data, starts in the background, and follows the log. After a fatal line, it empties

@@ -6,27 +6,37 @@ use std::path::Path;
 
 use crate::advice::files_below;
 
-/// The message describes the command, and does not recommend it.
+/// The text does not recommend a command.
 const NAMED: &str = "";
 
 const CLIENTS: &str = "clients_are_told_commands_that_work";
 const OPERATORS: &str = "operators_are_told_commands_that_change_the_members_as_they_meant";
 const BY_INIT: &str = "the_messages_lead_from_nothing_to_two_servers_by_init";
 const SURVIVOR: &str = "the_printed_steps_rescue_the_last_survivor_although_they_are_killed";
-const LOST_VOLUME: &str = "a_start_script_replaces_a_member_that_has_lost_its_volume";
+const UNSUPPORTED: &str = "messages_about_snapshots_and_unsupported_calls_name_commands_that_work";
+const FROM_BACKUP: &str = "a_backup_brings_back_deleted_keys_and_a_lost_cluster";
+const OTHER_KIND: &str = "each_kind_of_cluster_names_the_command_that_starts_it";
+const DEV: &str = "the_commands_that_dev_and_demo_print_work";
+const FROM_SOURCE: &str = "the_commands_for_bad_disks_and_those_in_the_console_work";
 const BY_SNAPSHOT: &str = "from_etcd_and_back_with_a_kill_at_each_step";
-const EMPTIED: &str = "an_import_can_be_repeated_until_the_map_is_used_and_after_it_is_emptied";
+const EMPTIED: &str = "the_printed_commands_empty_and_compact_the_map_of_an_etcd_port";
 const TOKEN: &str = "a_token_goes_to_its_holder_and_its_hash_to_the_server";
 const COLLECTIONS: &str = "no_command_leaves_a_header_without_its_elements";
 
 /// The file below `crates`, the first two words of the command, and the test.
 const MESSAGES: &[(&str, &str, &str)] = &[
     ("cli/src/backup_file.rs", "etcdutl snapshot", BY_SNAPSHOT),
+    ("cli/src/cas.rs", "raftmap cas", NAMED),
     ("cli/src/cas.rs", "raftmap get", CLIENTS),
     ("cli/src/completions.rs", "raftmap --help", CLIENTS),
     ("cli/src/demo/folder.rs", "raftmap demo", NAMED),
+    ("cli/src/demo/live.rs", "raftmap demo", NAMED),
+    ("cli/src/demo/ports.rs", "etcdctl --endpoints", DEV),
+    ("cli/src/dev.rs", "raftmap get", DEV),
+    ("cli/src/dev.rs", "raftmap put", DEV),
+    ("cli/src/etcd/source.rs", "raftmap needs", NAMED),
     ("cli/src/export/mod.rs", "raftmap backup", CLIENTS),
-    ("cli/src/import/detect.rs", "etcdctl get", "files_of_other_programs_are_recognized"),
+    ("cli/src/import/detect.rs", "etcdctl get", UNSUPPORTED),
     ("cli/src/import/detect.rs", "raftmap restore", CLIENTS),
     ("cli/src/import/detect.rs", "raftmap revert", CLIENTS),
     ("cli/src/import/etcd/mod.rs", "etcdctl del", EMPTIED),
@@ -36,7 +46,7 @@ const MESSAGES: &[(&str, &str, &str)] = &[
         "a_take_over_leaves_etcd_read_only_until_its_alarm_is_disarmed",
     ),
     ("cli/src/import/etcd/target.rs", "etcdctl del", EMPTIED),
-    ("cli/src/import/foreign/mod.rs", "etcdctl get", "files_of_other_programs_are_recognized"),
+    ("cli/src/import/foreign/mod.rs", "etcdctl get", UNSUPPORTED),
     ("cli/src/import/lines.rs", "raftmap export", COLLECTIONS),
     ("cli/src/import/lines.rs", "raftmap scan", NAMED),
     ("cli/src/init.rs", "raftmap member", BY_INIT),
@@ -48,7 +58,12 @@ const MESSAGES: &[(&str, &str, &str)] = &[
         "raftmap certs",
         "the_certificate_of_a_successor_is_created_where_the_key_of_the_ca_is",
     ),
-    ("cli/src/member/successor.rs", "raftmap member", OPERATORS),
+    (
+        "cli/src/member/successor.rs",
+        "raftmap member",
+        "a_replacement_at_another_address_first_removes_the_earlier_successor",
+    ),
+    ("cli/src/put.rs", "raftmap put", NAMED),
     ("cli/src/recover.rs", "raftmap recover", SURVIVOR),
     ("cli/src/recover.rs", "raftmap restore", SURVIVOR),
     ("cli/src/restore.rs", "raftmap certs", SURVIVOR),
@@ -68,14 +83,10 @@ const MESSAGES: &[(&str, &str, &str)] = &[
     ("cli/src/top.rs", "raftmap status", CLIENTS),
     ("cli/src/top.rs", "raftmap top", NAMED),
     ("etcd/src/auth/calls.rs", "raftmap serve", TOKEN),
-    ("etcd/src/cluster/changes.rs", "raftmap member", OPERATORS),
-    ("etcd/src/cluster/maintenance.rs", "raftmap status", CLIENTS),
-    (
-        "etcd/src/cluster/snapshot.rs",
-        "raftmap backup",
-        "a_backup_of_raftmap_restores_a_member_with_its_users",
-    ),
-    ("etcd/src/method.rs", "raftmap status", CLIENTS),
+    ("etcd/src/cluster/changes.rs", "raftmap member", NAMED),
+    ("etcd/src/cluster/maintenance.rs", "raftmap status", UNSUPPORTED),
+    ("etcd/src/cluster/snapshot.rs", "raftmap backup", FROM_BACKUP),
+    ("etcd/src/method.rs", "raftmap status", UNSUPPORTED),
     ("etcd/src/program/convert.rs", "etcdctl snapshot", BY_SNAPSHOT),
     ("etcd/src/program/convert.rs", "etcdutl snapshot", BY_SNAPSHOT),
     (
@@ -84,16 +95,33 @@ const MESSAGES: &[(&str, &str, &str)] = &[
         "the_restore_that_recover_prints_has_the_keys_and_no_other_is_taken_for_an_empty_directory",
     ),
     ("etcd/src/program/directory.rs", "raftmap serve", NAMED),
-    ("etcd/src/program/join.rs", "etcdctl member", LOST_VOLUME),
+    (
+        "etcd/src/program/join.rs",
+        "etcdctl member",
+        "the_printed_commands_replace_a_member_that_has_lost_its_disk",
+    ),
+    ("etcd/src/program/misplaced.rs", "etcdutl snapshot", BY_SNAPSHOT),
+    ("etcd/src/program/misplaced.rs", "raftmap restore", FROM_BACKUP),
     ("log/src/error.rs", "raftmap serve", BY_INIT),
     ("log/src/identity.rs", "raftmap init", NAMED),
+    ("raftmap/src/access/tls/certs.rs", "raftmap authority", NAMED),
     ("raftmap/src/access/tls/identity.rs", "raftmap certs", NAMED),
     ("raftmap/src/access/users/mod.rs", "raftmap token", TOKEN),
     ("raftmap/src/access/users/token.rs", "raftmap token", TOKEN),
     ("raftmap/src/api/mod.rs", "raftmap serve", "commands_read_what_etcd_clients_wrote_but_do_not_change_it"),
     ("raftmap/src/backup/stopped/recover.rs", "raftmap recover", NAMED),
-    ("raftmap/src/node/versioned/space.rs", "etcdctl compact", "a_history_that_must_be_kept_is_named"),
-    ("raftmap/src/runtime/failstop.rs", "raftmap check", "check_reads_a_directory_without_changing_it"),
+    ("raftmap/src/front/console/page/cluster.js", "raftmap member", FROM_SOURCE),
+    (
+        "raftmap/src/front/console/page/sign-in.js",
+        "raftmap console",
+        "the_console_uses_the_certificate_of_the_command_line",
+    ),
+    ("raftmap/src/front/sessions.rs", "raftmap session", NAMED),
+    ("raftmap/src/node/addresses.rs", "raftmap member", OPERATORS),
+    ("raftmap/src/node/opened.rs", "raftmap etcd", OTHER_KIND),
+    ("raftmap/src/node/opened.rs", "raftmap serve", OTHER_KIND),
+    ("raftmap/src/node/versioned/space.rs", "etcdctl compact", EMPTIED),
+    ("raftmap/src/runtime/failstop.rs", "raftmap check", FROM_SOURCE),
     (
         "raftmap/src/runtime/failstop.rs",
         "raftmap member",
@@ -108,7 +136,7 @@ const MESSAGES: &[(&str, &str, &str)] = &[
     ("raftmap/src/startup/open.rs", "raftmap certs", NAMED),
     ("redis/src/connection/handshake.rs", "raftmap token", TOKEN),
     ("redis/src/server.rs", "raftmap serve", NAMED),
-    ("replica/src/failure.rs", "raftmap status", CLIENTS),
+    ("replica/src/failure.rs", "raftmap status", FROM_SOURCE),
     (
         "replica/src/health.rs",
         "raftmap recover",
@@ -125,11 +153,16 @@ fn commands_in(source: &str) -> Vec<String> {
     let (before, examples) = code.split_once("EXAMPLES: &str").unwrap_or((code, ""));
     let lines = before.lines().chain(examples.split_once("\";\n").map_or("", |(_, after)| after).lines());
     let mut commands = Vec::new();
-    for line in lines.filter(|line| !line.trim_start().starts_with("//")) {
-        for start in ["`raftmap ", ": raftmap ", "`etcdctl ", "`etcdutl "] {
+    for line in lines.filter(|line| !["//", "* "].iter().any(|it| line.trim_start().starts_with(it))) {
+        for start in
+            ["`raftmap ", ": raftmap ", "\"raftmap ", "\\n  raftmap ", "`etcdctl ", "\"etcdctl ", "`etcdutl "]
+        {
             for rest in line.split(start).skip(1) {
-                let word = rest.split([' ', '`']).next().unwrap();
-                commands.push(format!("{}{word}", start.trim_start_matches(['`', ':', ' '])));
+                let word = rest.split([' ', '`', '"', '\'', '\\']).next().unwrap();
+                commands.push(format!(
+                    "{}{word}",
+                    start.trim_start_matches("\\n").trim_start_matches(['`', ':', ' ', '"'])
+                ));
             }
         }
     }
@@ -143,7 +176,7 @@ fn each_message_that_names_a_command_is_listed_with_its_test() {
     for name in ["cli", "client", "etcd", "log", "raft", "raftmap", "redis", "replica", "state"] {
         for path in files_below(&crates.join(name).join("src")) {
             let file = path.strip_prefix(crates).unwrap().to_str().unwrap();
-            if file.ends_with(".rs") && !file.contains("/tests") {
+            if (file.ends_with(".rs") || file.ends_with(".js")) && !file.contains("/tests") {
                 let commands = commands_in(&fs::read_to_string(&path).unwrap());
                 found.extend(commands.into_iter().map(|command| format!("{file}: {command}")));
             }

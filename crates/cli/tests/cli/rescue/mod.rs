@@ -7,4 +7,4 @@ mod revert;
 mod shop;
 mod starts;
 
-pub(crate) use self::shop::shell;
+pub(crate) use self::shop::{advice, killed_at, shell};

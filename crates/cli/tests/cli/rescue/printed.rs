@@ -2,8 +2,8 @@
 
 use std::fs;
 
-use super::shop::{Shop, advice, new_addresses};
-use crate::support::wait_until;
+use super::shop::{Shop, advice, new_addresses, shell};
+use crate::support::{run, wait_until};
 
 #[test]
 fn clients_are_told_commands_that_work() {
@@ -44,6 +44,59 @@ fn operators_are_told_commands_that_change_the_members_as_they_meant() {
     follow(&format!("raftmap member add 2={}", second.join(",")), "");
     let list = follow("raftmap member replace 9", "");
     assert!(list.contains("learner") && list.contains(&second[0]) && !list.contains(&first[0]), "{list}");
+
+    // The address is that of a learner.
+    let taken = format!("raftmap member add 3={} --no-wait", second.join(","));
+    follow(&taken, "");
+    shop.run(&taken).text();
+}
+
+#[test]
+fn a_replacement_at_another_address_first_removes_the_earlier_successor() {
+    let mut shop = Shop::start(3);
+    shop.kill(3);
+    shop.run("raftmap member replace 3 --no-wait").text();
+    let elsewhere = format!("raftmap member replace 3 {} --no-wait", new_addresses().join(","));
+    shop.run(&advice(&shop.run(&elsewhere).failure(1), "raftmap member")).text();
+    shop.run(&elsewhere).text();
+}
+
+/// These faults take a full or a failing disk, and have their own tests. The console has no shell.
+#[test]
+fn the_commands_for_bad_disks_and_those_in_the_console_work() {
+    let mut shop = Shop::start(1);
+    let status = advice(include_str!("../../../../replica/src/failure.rs"), "raftmap status");
+    assert!(shop.run(&status).text().contains("leader"));
+    let add = advice(include_str!("../../../../raftmap/src/front/console/page/cluster.js"), "raftmap member");
+    shop.run(&format!("{add} 2={} --no-wait", new_addresses().join(","))).text();
+    shop.kill(1);
+    let check = advice(include_str!("../../../../raftmap/src/runtime/failstop.rs"), "raftmap check");
+    shop.run(&format!("{check} data-1")).text();
+}
+
+#[test]
+fn a_server_without_certificates_names_the_way_to_a_backup() {
+    let mut shop = Shop::start(1);
+    shop.lose_disk(1);
+    let [peer, client] = shop.machines[&1].clone();
+    let serve = format!(
+        "env -u RAFTMAP_CERTS raftmap serve --insecure --data data-1 --id 1 --members 1={peer},{client}"
+    );
+    let plain = |shop: &Shop, line: &str| {
+        let mut command = shell(&shop.path(""), line);
+        run(command.envs([
+            ("RAFTMAP_ENDPOINTS", &*client),
+            ("RAFTMAP_INSECURE", "true"),
+            ("RAFTMAP_TIMEOUT_MS", "60000"),
+        ]))
+    };
+    shop.spawn(1, &serve);
+    shop.logged(1, "ready: accepting");
+    let refusal = plain(&shop, "raftmap backup --out saved").failure(1);
+    assert!(refusal.contains("--backup-dir") && !refusal.contains("--as"), "{refusal}");
+    shop.kill(1);
+    shop.spawn(1, &format!("{serve} --backup-dir backups"));
+    wait_until("there is a backup", || plain(&shop, "raftmap check backups/*.backup").code == Some(0));
 }
 
 #[test]

@@ -29,9 +29,14 @@ pub(crate) fn shell(folder: &Path, line: &str) -> Command {
 
 /// The last command in backquotes that begins with `start`.
 #[track_caller]
-pub(super) fn advice(text: &str, start: &str) -> String {
+pub(crate) fn advice(text: &str, start: &str) -> String {
     let quoted = text.rsplit('`').find(|part| part.starts_with(start));
     quoted.unwrap_or_else(|| panic!("no `{start}` in: {text}")).to_owned()
+}
+
+/// A line that kills a command as soon as a condition holds.
+pub(crate) fn killed_at(line: &str, condition: &str) -> String {
+    format!("{line} & until {condition} || ! kill -0 $!; do :; done; kill -9 $!; wait")
 }
 
 pub(super) fn new_addresses() -> [String; 2] {

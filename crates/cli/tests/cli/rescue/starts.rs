@@ -1,8 +1,13 @@
 //! `raftmap serve --members`, and the rescues of servers.
 
 use std::fs;
+use std::time::Duration;
 
-use super::shop::{Shop, advice, new_addresses};
+use raftmap::tls::certs::Authority;
+use raftmap::tls::identity::Role;
+use raftmap_raft::NodeId;
+
+use super::shop::{Shop, advice, killed_at, new_addresses};
 use crate::support::wait_until;
 
 const FILL: &str = r"seq 2000 | sed 's/.*/order-&\tpaid/' | raftmap import - > /dev/null; raftmap export";
@@ -18,9 +23,10 @@ fn the_printed_command_replaces_a_lost_disk_and_the_command_of_the_server_stays(
     let replace = advice(&shop.logged(3, "member replace"), "raftmap member");
     assert!(!shop.path("data-3").exists(), "the disk may only be unmounted");
 
-    // As if the command were killed while it waits, before the server has its certificate.
+    // The command is killed while it waits, before the server has its certificate.
     shop.kill(3);
-    let said = shop.run(&format!("{replace} --no-wait")).err;
+    shop.run(&killed_at(&format!("{replace} 2> said"), "grep -qs Copy said"));
+    let said = fs::read_to_string(shop.path("said")).unwrap();
     assert!(said.contains("Copy node-5.pem and node-5.key"), "{said}");
     shop.serve(3);
     assert_eq!(shop.run(&replace).text(), "server 5 is a voter and replaces server 3\n");
@@ -173,13 +179,13 @@ fn the_printed_steps_rescue_the_last_survivor_although_they_are_killed() {
     let after =
         |text: &str, label: &str| text.lines().find_map(|line| line.strip_prefix(label)).unwrap().to_owned();
     let save = after(&shop.run("raftmap recover data-3").text(), "To save its data: ") + " --yes";
-    // Each is killed once its first file exists.
-    let killed = |line: &str, file: &str| {
-        format!("{line} & until [ -e {file} ] || ! kill -0 $!; do :; done; kill -9 $!; wait")
-    };
-    shop.run(&killed(&save, "recovered.backup.partial"));
-    let restore = after(&shop.run(&format!("{save} --force")).text(), "next: ");
-    shop.run(&killed(&restore, "data-3-restored/init-unfinished"));
+    shop.run(&killed_at(&save, "[ -e recovered.backup.partial ]"));
+    // A late kill leaves the whole file, which is replaced only on request.
+    let repeated = shop.run(&save);
+    let is_late = repeated.err.contains("--force replaces it");
+    let repeated = if is_late { shop.run(&format!("{save} --force")) } else { repeated };
+    let restore = after(&repeated.text(), "next: ");
+    shop.run(&killed_at(&restore, "[ -e data-3-restored/init-unfinished ]"));
     // A run that was too fast for the kill has nothing to repeat.
     let said =
         shop.run(&format!("[ ! -e data-3-restored/identity ] || rm -r data-3-restored; {restore}")).text();
@@ -187,4 +193,46 @@ fn the_printed_steps_rescue_the_last_survivor_although_they_are_killed() {
     shop.spawn(3, &after(&said, "then: "));
     shop.logged(3, "ready: accepting");
     assert_eq!(shop.run("raftmap export --certs certs-restored-*").text(), keys);
+}
+
+#[test]
+fn a_new_cluster_gets_all_keys_from_a_backup_although_the_revert_is_killed() {
+    let mut shop = Shop::start(1);
+    let keys = shop.run(&FILL.replace("2000", "20000")).text();
+    shop.run("raftmap put other map --map carts && raftmap backup --out saved").text();
+    shop.lose_disk(1);
+    shop.serve(1);
+    shop.wait_for_voters(1);
+    let revert = "raftmap revert saved --all-maps --yes";
+    shop.run(&killed_at(revert, "raftmap get order-1"));
+    shop.run(revert).text();
+    assert!(shop.run("raftmap export").text() == keys, "the keys differ");
+    assert_eq!(shop.run("raftmap get other --map carts").text(), "map");
+}
+
+#[test]
+fn expired_certificates_are_replaced_although_the_first_attempt_stops_halfway() {
+    let mut shop = Shop::start(3);
+    let keys = shop.run(FILL).text();
+    let authority = Authority::open(&shop.path("certs"), "shop".parse().unwrap()).unwrap();
+    let (mut servers, brief) = (String::new(), shop.path("brief"));
+    fs::create_dir(&brief).unwrap();
+    for (id, addresses) in &shop.machines {
+        let hosts = addresses.each_ref().map(|address| address.split(':').next().unwrap().to_owned());
+        authority.issue_to(&brief, &Role::Node(NodeId(*id)), &hosts, Duration::from_secs(10)).unwrap();
+        servers += &format!(" --server {id}={}", hosts.join(","));
+    }
+    shop.run("mv brief/* certs").text();
+    wait_until("the certificates have expired", || {
+        shop.run("RAFTMAP_TIMEOUT_MS=1000 raftmap count").err.contains("expired")
+    });
+
+    // A new CA, whose files reach only one server before that is killed.
+    shop.run(&format!("raftmap certs --cluster shop --out fresh --operator admin{servers}")).text();
+    shop.run("cp fresh/ca.pem fresh/node-1.* certs").text();
+    shop.kill(1);
+    shop.run("mv fresh/* certs").text();
+    shop.serve(1);
+    wait_until("all keys can be read", || shop.run("raftmap export").out == keys.as_bytes());
+    shop.wait_for_voters(3);
 }
