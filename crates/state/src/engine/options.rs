@@ -3,7 +3,7 @@
 /// The settings of a [`DiskEngine`](super::DiskEngine).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct DiskOptions {
-    /// The size of the cache for blocks read from disk, in bytes.
+    /// The size of the cache for blocks and whole tables read from disk, in bytes.
     pub cache_bytes: u64,
     /// Has no effect.
     #[deprecated(note = "the server sets how much stays free: NodeConfig::space_reserve_bytes")]

@@ -38,6 +38,7 @@ use super::flusher::{Freed, Store};
 use super::history_tables::HistoryTables;
 use super::options::DiskOptions;
 use super::recent::{Layer, LayerRow, Recent};
+use super::table_cache::{self, TableCache};
 use super::table_sets::{TableSet, TableSets, locked};
 use super::upkeep::{Extent, Merge, Needs, Room, TABLE_BYTES, TableStats};
 use super::value_store::{MARKER_KEY, Marker, ValueStore};
@@ -68,6 +69,8 @@ pub(super) struct Tables {
     /// The first sequence number that no table has yet.
     visible: SequenceNumberCounter,
     sets: TableSets,
+    /// After `sets`, so that its thread finds nothing to load when both are dropped.
+    cache: TableCache,
     /// The directory of the tree.
     path: PathBuf,
     /// Rows that are not in tables yet.
@@ -98,8 +101,9 @@ impl Tables {
         options: DiskOptions,
         recent: Arc<Recent>,
     ) -> Result<Arc<Self>, EngineError> {
+        let loaded_bytes = table_cache::share_of(options.cache_bytes);
         let Opened { tree, history, is_history_new, value_folders, visible, path, lock } =
-            directory::open(directory, options.cache_bytes)?;
+            directory::open(directory, options.cache_bytes - loaded_bytes)?;
         let marker =
             tree.get(MARKER_KEY, visible.get()).map_err(|error| EngineError::new("open tables", error))?;
         let marker = Marker::decode(marker.map(Bytes::from_owner))?;
@@ -109,8 +113,10 @@ impl Tables {
             return Err(EngineError::new("open the tables of history", lsm_tree::Error::Unrecoverable));
         }
         history.drop_after(&marker.last_history_key)?;
+        let cache = TableCache::start(loaded_bytes)?;
         let tables = Self {
-            sets: TableSets::new(TableSet::latest(&tree, &history.tree)),
+            sets: TableSets::new(TableSet::latest(&tree, &history.tree, &cache, None)),
+            cache,
             tree,
             history,
             values: ValueStore::open(value_folders, marker, VALUE_FILE_BYTES)?,
@@ -152,7 +158,8 @@ impl Tables {
     }
 
     fn show_latest(&self) {
-        self.sets.update(|| TableSet::latest(&self.tree, &self.history.tree));
+        self.sets
+            .update(|earlier| TableSet::latest(&self.tree, &self.history.tree, &self.cache, Some(earlier)));
     }
 
     /// The size of the replaced tables that views keep on disk. This does not block.
@@ -429,9 +436,7 @@ impl TablesView {
         if self.is_empty() || key.len() > KEY_BYTES_MAX {
             return Ok(None);
         }
-        let tree = self.set.of(if layout::is_history(key) { Part::History } else { Part::Rows });
-        let item = (tree.get)(key).map_err(|error| EngineError::new("read a key", error))?;
-        Ok(item.map(|item| Bytes::from_owner(item.value)))
+        self.set.of(if layout::is_history(key) { Part::History } else { Part::Rows }).get(key)
     }
 
     /// The rows from `start` (inclusive) to `end` (exclusive). `start` must be less than `end`.
@@ -446,11 +451,9 @@ impl TablesView {
             if start.len() > KEY_BYTES_MAX { Excluded(&start[..KEY_BYTES_MAX]) } else { Included(start) };
         let end = if end.len() > KEY_BYTES_MAX { Included(&end[..KEY_BYTES_MAX]) } else { Excluded(end) };
         let set = Arc::clone(&self.set);
-        (set.of(part).range)((start, end)).map(move |item| {
-            // The rows may outlive the view, and must not have the last handles of its tables.
+        // The rows may outlive the view, and must not have the last handles of its tables.
+        set.of(part).range((start, end)).inspect(move |_| {
             let _held = &set;
-            let item = item.map_err(|error| EngineError::new("read a range", error))?;
-            Ok((Bytes::copy_from_slice(&item.key.user_key), Bytes::from_owner(item.value)))
         })
     }
 }
@@ -496,7 +499,82 @@ fn divider(table: &Extent, number: u32) -> Vec<u8> {
 
 #[cfg(test)]
 mod tests {
+    use std::collections::BTreeMap;
+    use std::time::{Duration, Instant};
+
     use super::*;
+
+    /// Adds runs with random rows and removals. Returns the rows that remain.
+    fn add_runs(tables: &Tables, runs: u8, rng: &mut fastrand::Rng) -> BTreeMap<Bytes, Bytes> {
+        let mut rows = BTreeMap::new();
+        for run in 0..runs {
+            let mut ingestion = tables.ingest();
+            for key in (0..=u8::MAX).map(|byte| Bytes::from(vec![2, byte])) {
+                match rng.u8(..3) {
+                    0 => ingestion.add(&key, None).map(|()| rows.remove(&key)).unwrap(),
+                    1 => ingestion
+                        .add(&key, Some(&[run]))
+                        .map(|()| rows.insert(key, vec![run].into()))
+                        .unwrap(),
+                    _ => None,
+                };
+            }
+            ingestion.finish().unwrap();
+            tables.show_latest();
+        }
+        rows
+    }
+
+    /// Compares random reads with `rows`, until a condition holds.
+    fn read_until(tables: &Arc<Tables>, rows: &BTreeMap<Bytes, Bytes>, mut is_done: impl FnMut() -> bool) {
+        let (mut rng, deadline) = (fastrand::Rng::with_seed(1), Instant::now() + Duration::from_secs(60));
+        while !is_done() {
+            assert!(Instant::now() < deadline);
+            let first = rng.u8(..u8::MAX);
+            let [start, end] = [first, rng.u8(first + 1..)].map(|byte| Bytes::from(vec![2, byte]));
+            let (view, expected) = (tables.view(), rows.range(start.clone()..end.clone()));
+            let expected = expected.map(|(key, value)| (key.clone(), value.clone()));
+            assert_eq!(view.get(&start).unwrap().as_ref(), rows.get(&start));
+            assert!(view.range(Part::Rows, &start, &end).map(Result::unwrap).eq(expected.clone()));
+            assert!(view.range(Part::Rows, &start, &end).rev().map(Result::unwrap).eq(expected.rev()));
+        }
+    }
+
+    #[test]
+    fn tables_that_are_read_often_are_loaded_until_they_are_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let tables = Tables::open(directory.path(), DiskOptions::default(), Arc::default()).unwrap();
+        let all_bytes = tables.cache.free_bytes();
+        let rows = add_runs(&tables, 3, &mut fastrand::Rng::with_seed(1));
+        assert_eq!(tables.cache.free_bytes(), all_bytes, "nothing was read");
+        read_until(&tables, &rows, || tables.sets.current().of(Part::Rows).loaded_tables() == 3);
+        let mut reads = 0..1000;
+        read_until(&tables, &rows, || reads.next().is_none());
+        tables.show_latest();
+        assert_eq!(tables.sets.current().of(Part::Rows).loaded_tables(), 3, "later sets share them");
+
+        assert!(tables.cache.free_bytes() < all_bytes && tables.merge(Merge::All).unwrap());
+        // The loading thread may still hold the last one.
+        let deadline = Instant::now() + Duration::from_secs(60);
+        while tables.cache.free_bytes() < all_bytes {
+            assert!(Instant::now() < deadline, "replaced tables keep their memory");
+            std::thread::yield_now();
+        }
+    }
+
+    #[test]
+    fn no_more_tables_are_loaded_than_fit() {
+        let directory = tempfile::tempdir().unwrap();
+        // An eighth of this holds some of the tables.
+        let options = DiskOptions { cache_bytes: 8 * 11_000, ..DiskOptions::default() };
+        let tables = Tables::open(directory.path(), options, Arc::default()).unwrap();
+        let rows = add_runs(&tables, 4, &mut fastrand::Rng::with_seed(2));
+        let loaded = || tables.sets.current().of(Part::Rows).loaded_tables();
+        read_until(&tables, &rows, || loaded() > 0);
+        let mut reads = 0..1000;
+        read_until(&tables, &rows, || reads.next().is_none());
+        assert!(loaded() < 4 && tables.cache.free_bytes() < 11_000);
+    }
 
     #[test]
     fn reads_take_keys_that_are_too_long_to_be_stored() {
@@ -518,7 +596,9 @@ mod tests {
     #[test]
     fn a_view_keeps_its_own_tables_and_no_later_ones() {
         let directory = tempfile::tempdir().unwrap();
-        let tables = Tables::open(directory.path(), DiskOptions::default(), Arc::default()).unwrap();
+        // A table that is being loaded would stay a moment longer.
+        let options = DiskOptions { cache_bytes: 0, ..DiskOptions::default() };
+        let tables = Tables::open(directory.path(), options, Arc::default()).unwrap();
         let write = |value: Option<&[u8]>| {
             let mut flush = tables.flush();
             flush.add(&tables.values, b"key", value).unwrap();
