@@ -10,7 +10,7 @@ use raftmap::users::Rights;
 use tokio::task::JoinSet;
 
 use crate::limits::Limits;
-use crate::map::{Map, MapError};
+use crate::map::{FreshViews, Map, MapError};
 use crate::refusal::Refusal;
 use crate::source::DATABASES;
 
@@ -20,8 +20,9 @@ pub(crate) struct Databases(Arc<[Map]>);
 
 impl Databases {
     pub(crate) fn new(node: &Node, limits: Limits, timeout: Duration) -> Self {
-        let last_write = Arc::new(AtomicU64::new(0));
-        let map = |database| Map::new(node, database, limits, Arc::clone(&last_write), timeout);
+        let (last_write, views) = (Arc::new(AtomicU64::new(0)), Arc::new(FreshViews::new(node, timeout)));
+        let map =
+            |database| Map::new(node, database, limits, Arc::clone(&last_write), Arc::clone(&views), timeout);
         Self((0..DATABASES).map(map).collect())
     }
 

@@ -13,7 +13,9 @@ use crate::runtime::StateHandle;
 
 /// All maps of a node at one revision. It checks no rights. Reads can wait for the disk: see [`Node::read_rows`]. Drop
 /// it soon, because it keeps deleted data on disk.
-pub struct StateView {
+pub struct StateView(Arc<OpenState>);
+
+struct OpenState {
     view: ElementView<DiskEngine>,
     /// Keeps the files as long as the view, even if a snapshot replaces the state.
     _state: Arc<StateHandle>,
@@ -24,14 +26,22 @@ impl Deref for StateView {
     type Target = ElementView<DiskEngine>;
 
     fn deref(&self) -> &Self::Target {
-        &self.view
+        &self.0.view
     }
 }
 
 impl StateView {
     /// Stops the node after a failed read, unless only a value is damaged. Returns the failure for the client.
     pub fn fail(&self, error: StateError) -> Failure {
-        self.node.state_failed(error)
+        self.0.node.state_failed(error)
+    }
+
+    /// The same view for another read, which must have begun before this view was requested.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn share(&self) -> Self {
+        self.0.node.shared.meters.count_read();
+        Self(Arc::clone(&self.0))
     }
 }
 
@@ -86,6 +96,6 @@ impl Node {
         let state = self.shared.state.get();
         let view = state.reader.open_element_view().map_err(|error| self.state_failed(error))?;
         self.shared.meters.count_read();
-        Ok(StateView { view, _state: state, node: self.clone() })
+        Ok(StateView(Arc::new(OpenState { view, _state: state, node: self.clone() })))
     }
 }

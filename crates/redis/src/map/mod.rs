@@ -2,6 +2,7 @@
 //! failover, and never applied twice.
 
 mod error;
+mod fresh_views;
 mod gets;
 mod write;
 
@@ -19,6 +20,7 @@ use raftmap_client::{Client, Code};
 use raftmap_raft::LogIndex;
 
 pub(crate) use self::error::MapError;
+pub(crate) use self::fresh_views::FreshViews;
 pub(crate) use self::write::Committed;
 use crate::collection::Type;
 use crate::command::Command;
@@ -41,6 +43,7 @@ pub(crate) struct Map {
     /// The revision of the latest write of this server, which its stale reads include. All databases share it, because
     /// revisions are cluster-wide.
     last_write: Arc<AtomicU64>,
+    fresh_views: Arc<FreshViews>,
     /// The time limit for a request to the map.
     pub(crate) timeout: Duration,
 }
@@ -70,6 +73,7 @@ impl Map {
         database: usize,
         limits: Limits,
         last_write: Arc<AtomicU64>,
+        fresh_views: Arc<FreshViews>,
         timeout: Duration,
     ) -> Self {
         let name = MapName::new(&map_of_database(database)).expect("the names of databases are valid");
@@ -80,6 +84,7 @@ impl Map {
             node: node.clone(),
             limits,
             last_write,
+            fresh_views,
             timeout,
         }
     }
@@ -107,15 +112,15 @@ impl Map {
 
     /// Opens a snapshot. A fresh one has all acknowledged writes; any other one has at least those of this server.
     pub(crate) async fn snapshot(&self, is_fresh: bool) -> Result<Snapshot, MapError> {
-        let options = match is_fresh {
-            true => ReadOptions::default(),
-            false => ReadOptions {
-                consistency: Consistency::Stale,
-                min_revision: LogIndex(self.last_write.load(Ordering::Relaxed)),
-            },
+        let view = if is_fresh {
+            self.fresh_views.open().await?
+        } else {
+            let min_revision = LogIndex(self.last_write.load(Ordering::Relaxed));
+            let call =
+                Call { request_id: String::new(), deadline: Instant::now() + self.timeout, trace: None };
+            self.node.open_state(ReadOptions { consistency: Consistency::Stale, min_revision }, call).await?
         };
-        let call = Call { request_id: String::new(), deadline: Instant::now() + self.timeout, trace: None };
-        Ok(Snapshot(Arc::new(ViewSource::new(self.node.open_state(options, call).await?))))
+        Ok(Snapshot(Arc::new(ViewSource::new(view))))
     }
 
     /// Starts a draft on a snapshot.

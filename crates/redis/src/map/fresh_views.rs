@@ -1,0 +1,58 @@
+//! Lets the reads of one turn of the event loop share their confirmation and their view of the state.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use raftmap::api::{Call, Failure, ReadOptions};
+use raftmap::node::{Node, StateView};
+use tokio::sync::oneshot;
+
+use super::MapError;
+use crate::refusal::Refusal;
+
+type Reader = oneshot::Sender<Result<StateView, Failure>>;
+
+pub(crate) struct FreshViews {
+    node: Node,
+    timeout: Duration,
+    /// Those whose confirmation has not begun. A read must not join one that has: it could miss a write.
+    waiting: Mutex<Vec<Reader>>,
+}
+
+impl FreshViews {
+    pub(crate) fn new(node: &Node, timeout: Duration) -> Self {
+        Self { node: node.clone(), timeout, waiting: Mutex::default() }
+    }
+
+    fn waiting(&self) -> MutexGuard<'_, Vec<Reader>> {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A view with all writes that were acknowledged before this call.
+    pub(super) async fn open(self: &Arc<Self>) -> Result<StateView, MapError> {
+        let (reader, view) = oneshot::channel();
+        let is_first = {
+            let mut waiting = self.waiting();
+            waiting.push(reader);
+            waiting.len() == 1
+        };
+        if is_first {
+            // A task, so that the others get their view even if this client leaves.
+            tokio::spawn(Arc::clone(self).open_for_all());
+        }
+        Ok(view.await.map_err(|_| MapError::Refused(Refusal::new("LOADING this server has stopped")))??)
+    }
+
+    async fn open_for_all(self: Arc<Self>) {
+        tokio::task::yield_now().await;
+        let mut readers = std::mem::take(&mut *self.waiting());
+        let call = Call { request_id: String::new(), deadline: Instant::now() + self.timeout, trace: None };
+        let view = self.node.open_state(ReadOptions::default(), call).await;
+        // The clients may have disconnected.
+        let last = readers.pop();
+        for reader in readers {
+            drop(reader.send(view.as_ref().map(StateView::share).map_err(Clone::clone)));
+        }
+        drop(last.map(|reader| reader.send(view)));
+    }
+}
