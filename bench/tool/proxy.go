@@ -18,7 +18,7 @@ type command struct {
 
 var waitForReplica = command{"WAIT", []byte("*3\r\n$4\r\nWAIT\r\n$1\r\n1\r\n$1\r\n0\r\n")}
 
-// session is one client of the proxy. It has one batch at the server, and meanwhile collects the next.
+// session is one client of the proxy. If it waits, it has one batch at the server, and meanwhile collects the next.
 // WAIT blocks its connection, so a WAIT for each command would cost a round trip for each.
 type session struct {
 	client, server net.Conn
@@ -45,6 +45,11 @@ func proxy(waits bool) func(client, server net.Conn) {
 }
 
 func (s *session) serve(arrived <-chan []command) {
+	if !s.waits {
+		// Nothing blocks the connection, so the server gets each command when it would without a proxy.
+		s.passThrough(<-arrived, arrived)
+		return
+	}
 	for batch := range arrived {
 		for range len(arrived) {
 			batch = append(batch, <-arrived...)
@@ -106,7 +111,7 @@ func (s *session) placeOfWait(batch []command) int {
 	place := -1
 	for n, c := range batch {
 		s.inTransaction = c.name == "MULTI" || s.inTransaction && c.name != "EXEC" && c.name != "DISCARD"
-		if s.waits && !s.inTransaction {
+		if !s.inTransaction {
 			place = n + 1
 		}
 	}

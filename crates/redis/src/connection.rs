@@ -5,11 +5,13 @@ mod client;
 mod commands;
 mod deliveries;
 mod dispatch;
+mod habit;
 mod handshake;
 mod measured;
 mod output;
 mod pipeline;
 mod queued;
+mod split_pipelines;
 mod subscribed;
 mod subscriptions;
 mod transactions;
@@ -20,14 +22,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Bytes, BytesMut};
-use futures::FutureExt;
 use futures::future::Either;
+use futures::stream::FuturesUnordered;
+use futures::{FutureExt, StreamExt};
 use raftmap::front::{AcceptedConnection, Io};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::sync::watch;
 use tokio::time::timeout;
 use tracing::info;
 
 use self::deliveries::Deliveries;
+use self::habit::Habit;
 use self::queued::{Queued, Watched};
 use self::subscribed::Subscribed;
 use crate::clients::Listed;
@@ -81,6 +86,7 @@ pub(crate) struct Connection<'a> {
     deliveries: Deliveries,
     is_closing: bool,
     requests: Requests,
+    habit: Habit,
     /// Whether the client has sent something since there was last no request to handle.
     has_input: bool,
     out: BytesMut,
@@ -98,6 +104,17 @@ enum ConnectionEnd {
 impl From<io::Error> for ConnectionEnd {
     fn from(error: io::Error) -> Self {
         Self::Broken(error)
+    }
+}
+
+/// Waits until a server that has been able to serve requests no longer is.
+fn becomes_cut_off(mut cut_off: watch::Receiver<bool>) -> impl Future<Output = ()> {
+    let is_cut_off = *cut_off.borrow();
+    async move {
+        if is_cut_off {
+            drop(cut_off.wait_for(|cut_off| !cut_off).await);
+        }
+        drop(cut_off.wait_for(|cut_off| *cut_off).await);
     }
 }
 
@@ -134,6 +151,7 @@ impl<'a> Connection<'a> {
             deliveries: Deliveries::default(),
             is_closing: false,
             requests: Requests::new(shared.limits),
+            habit: Habit::default(),
             has_input: false,
             out: BytesMut::new(),
             deferred: None,
@@ -157,9 +175,18 @@ impl<'a> Connection<'a> {
     }
 
     async fn handle_requests(&mut self, io: &mut Io) -> Result<(), ConnectionEnd> {
-        let (mut cut_off, mut was_served) = (self.shared.cluster.cut_off(), false);
+        // These wait for the whole connection, and are polled only when they were woken. Otherwise each request would
+        // lock the lists of waiters, which all connections share.
+        let (killed, stop) = (self.listed.entry.killed.clone(), &self.shared.stop);
+        let mut closed = FuturesUnordered::from_iter([stop.run_until_cancelled(killed.cancelled())]);
+        let mut cut_off = FuturesUnordered::from_iter([becomes_cut_off(self.shared.cluster.cut_off())]);
         while !self.is_closing {
-            let (batch, error) = self.next_batch();
+            let mut batch = Vec::new();
+            let mut error = self.add_requests(&mut batch);
+            if error.is_none() && self.expects_more(&batch) {
+                // Boxed, so that the future of other requests is small.
+                error = Box::pin(self.complete_batch(&mut batch, io)).await?;
+            }
             self.has_input = !batch.is_empty() || error.is_some();
             if !self.has_input {
                 if self.deferred.is_some() {
@@ -175,7 +202,6 @@ impl<'a> Connection<'a> {
                     break;
                 }
                 self.requests.buffer().reserve(READ_BYTES);
-                was_served |= !*cut_off.borrow();
                 // Between commands, a client may be idle for as long as it likes.
                 let is_within_command = self.requests.bytes() > 0 || self.queued.is_some();
                 let read = match is_within_command {
@@ -193,27 +219,25 @@ impl<'a> Connection<'a> {
                         return Ok(());
                     }
                     // Sentinels close the connections to a former primary too, so that clients look for the next one.
-                    () = async { drop(cut_off.wait_for(|cut_off| *cut_off).await) }, if was_served => {
+                    _ = cut_off.next() => {
                         info!(address = %self.address, "closing a Redis connection: this server cannot serve requests");
                         return Ok(());
                     }
-                    () = self.listed.entry.killed.cancelled() => return Ok(()),
                     () = self.messages.filled(), if !self.topics.is_empty() => {
                         if !self.send_messages(io).await? {
                             return Ok(());
                         }
                     }
-                    () = self.shared.stop.cancelled() => return Ok(()),
+                    _ = closed.next() => return Ok(()),
                 }
                 continue;
             }
             tokio::select! {
                 handled = self.handle_batch(batch, io) => handled?,
                 // Without this, a request that began before the server was cut off would wait for its timeout.
-                () = async { drop(cut_off.wait_for(|cut_off| *cut_off).await) }, if was_served => {
-                    return Err(ConnectionEnd::Unknown);
-                }
+                _ = cut_off.next() => return Err(ConnectionEnd::Unknown),
             }
+            self.observe_pipeline(io)?;
             if let Some(RequestError::Refused(refusal)) = error {
                 Reply::Error(self.refuse(refusal).0).put(&mut self.out, self.version);
             } else if let Some(RequestError::Protocol(error)) = error {
@@ -267,18 +291,18 @@ impl<'a> Connection<'a> {
         self.requests.bytes() + queued + self.topics.bytes() + self.watched.bytes()
     }
 
-    /// The requests that have arrived, and the error after them, if any.
-    fn next_batch(&mut self) -> (Vec<Request>, Option<RequestError>) {
-        let (is_unauthenticated, mut batch) = (self.accepted.rights().is_err(), Vec::new());
+    /// Adds the requests that have arrived. Returns the error after them, if any.
+    fn add_requests(&mut self, batch: &mut Vec<Request>) -> Option<RequestError> {
+        let is_unauthenticated = self.accepted.rights().is_err();
         // The first request may authenticate the client, which changes the limits for the next one.
         let batch_max = if is_unauthenticated { 1 } else { BATCH_REQUESTS_MAX };
         while batch.len() < batch_max {
             match self.requests.next(is_unauthenticated) {
                 Ok(Some(request)) => batch.push(request),
                 Ok(None) => break,
-                Err(error) => return (batch, Some(error)),
+                Err(error) => return Some(error),
             }
         }
-        (batch, None)
+        None
     }
 }
