@@ -1,6 +1,6 @@
 //! Learns after which command a client [sends more](super::split_pipelines) without waiting for the reply.
 
-/// So many observations in a row make a habit. One wait in vain ends it, so few batches can be delayed for nothing.
+/// So many observations in a row make a habit. One timeout ends it, so few batches are delayed needlessly.
 const OBSERVATIONS_MIN: u8 = 8;
 
 /// That command, and how often in a row it was followed.
