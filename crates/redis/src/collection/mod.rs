@@ -30,7 +30,7 @@ pub use self::kind::{Kind, needs_large_writes, needs_queues};
 use self::kind::{Layout, parse_header};
 use self::large::{Large, digest_of};
 pub(crate) use self::list::List;
-pub(crate) use self::ranks::{LAST_POSITION, Ranks};
+pub(crate) use self::ranks::{LAST_POSITION, Ranks, SharedRanks};
 pub(crate) use self::rows::Encoded;
 use self::rows::{Rows, Stored};
 use self::score::position;

@@ -6,10 +6,11 @@
 //! of each level. Each higher level also has a row with the empty position, which counts the members before its first one.
 //!
 //! Those reads are most of the cost of a change. So the higher levels of a busy set stay in memory between drafts, and
-//! so does level 0 unless the set is large.
+//! so does level 0 unless the set is large. Drafts that only read borrow them.
 
 use std::collections::BTreeMap;
 use std::ops::Bound::{Excluded, Included, Unbounded};
+use std::sync::{Arc, PoisonError, RwLock};
 
 use bytes::Bytes;
 
@@ -49,6 +50,26 @@ pub(crate) struct Ranks {
     slow_changes: usize,
     /// The loaded counts that differ from their rows.
     unwritten: Vec<(u8, Bytes)>,
+    /// Other ranks of the same revision. They are given up with the first change.
+    borrowed: Option<SharedRanks>,
+}
+
+/// Ranks that any number of drafts read, until one takes them to change them. Then the others read rows again.
+#[derive(Clone)]
+pub(crate) struct SharedRanks(Arc<RwLock<Ranks>>);
+
+impl SharedRanks {
+    pub(crate) fn new(ranks: Ranks) -> Self {
+        Self(Arc::new(RwLock::new(Ranks { borrowed: None, ..ranks })))
+    }
+
+    pub(crate) fn lend(&self) -> Ranks {
+        Ranks { borrowed: Some(self.clone()), ..Ranks::default() }
+    }
+
+    pub(crate) fn take(self) -> Ranks {
+        std::mem::take(&mut self.0.write().unwrap_or_else(PoisonError::into_inner))
+    }
 }
 
 struct Count {
@@ -122,6 +143,7 @@ impl Ranks {
 
     /// Call this before each change of a set with `len` members. It loads the levels once that pays.
     pub(super) fn prepare(&mut self, rows: &Rows, len: usize) {
+        self.borrowed = None;
         self.slow_changes += 1;
         if self.loaded.is_none() && len <= LOADED_LEN_MAX && self.slow_changes > 2 + len / MEMBERS_PER_CHANGE
         {
@@ -244,30 +266,43 @@ impl Ranks {
         (height + 1..=TOP).for_each(|at| self.add(rows, at, position, -1));
     }
 
+    /// Passes on the ranks that have a level in memory, if any have. No row is read under the lock, so whoever takes the
+    /// borrowed ones waits for microseconds.
+    fn with_level<T>(&self, level: u8, read: impl FnOnce(&Self) -> T) -> T {
+        let borrowed = self.borrowed.as_ref().map(|it| it.0.read().unwrap_or_else(PoisonError::into_inner));
+        let borrowed =
+            borrowed.filter(|it| if level == 0 { it.members.is_some() } else { it.loaded.is_some() });
+        read(borrowed.as_deref().unwrap_or(self))
+    }
+
     /// The number of members before `position`.
     pub(super) fn rank(&self, rows: &Rows, position: &[u8]) -> usize {
         let (mut start, mut rank) = (Bytes::new(), 0);
-        for at in (1..=TOP).rev() {
-            // The last row before the position can also count members after it, so the level below splits it.
-            let mut last_count = 0;
-            for (next, count) in self.level(rows, at, (&start.clone(), position), false) {
-                (start, rank, last_count) = (next, rank + last_count, count);
+        self.with_level(TOP, |ranks| {
+            for at in (1..=TOP).rev() {
+                // The last row before the position can also count members after it, so the level below splits it.
+                let mut last_count = 0;
+                for (next, count) in ranks.level(rows, at, (&start.clone(), position), false) {
+                    (start, rank, last_count) = (next, rank + last_count, count);
+                }
             }
-        }
-        rank + self.level(rows, 0, (&start, position), false).count()
+        });
+        rank + self.with_level(0, |ranks| ranks.level(rows, 0, (&start, position), false).count())
     }
 
     /// The position of the member with this rank, which must exist.
     pub(super) fn position_at(&self, rows: &Rows, mut rank: usize) -> Bytes {
         let mut start = Bytes::new();
         for at in (0..=TOP).rev() {
-            for (next, count) in self.level(rows, at, (&start.clone(), LAST_POSITION), false) {
-                start = next;
-                if rank < count {
-                    break;
+            self.with_level(at, |ranks| {
+                for (next, count) in ranks.level(rows, at, (&start.clone(), LAST_POSITION), false) {
+                    start = next;
+                    if rank < count {
+                        break;
+                    }
+                    rank -= count;
                 }
-                rank -= count;
-            }
+            });
         }
         start
     }

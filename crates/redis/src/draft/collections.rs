@@ -5,8 +5,8 @@ use std::sync::LazyLock;
 use bytes::Bytes;
 use raftmap::state::{LEVEL_OF_ELEMENTS, LEVEL_OF_QUEUES, Operation, RenameEntry};
 
-use super::Draft;
 use super::slot::{Content, Current, Expires, Read, STRUCTURE_BYTES};
+use super::{Draft, KeptRanks};
 use crate::collection::{Collection, Forms, Kind, List, SORTED_MEMBER_BYTES_MAX, Stream, Structure, Type};
 use crate::refusal::{NO_LONG_MEMBERS, NO_QUEUES, NO_SETS, Refusal, WRONG_TYPE};
 
@@ -65,7 +65,8 @@ impl Draft {
             (&mut structure, &self.kept_ranks, slot.is_replaced)
             && let Some(ranks) = set.ranks()
         {
-            *ranks = kept.take(self.database, key, slot.before.revision);
+            let get = if self.takes_ranks { KeptRanks::take } else { KeptRanks::lend };
+            *ranks = get(kept, self.database, key, slot.before.revision);
         }
         let (bytes, expires) = (STRUCTURE_BYTES + value.len(), *expires);
         self.count_got(bytes)?;

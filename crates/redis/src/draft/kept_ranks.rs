@@ -8,20 +8,27 @@ use raftmap::memory;
 use raftmap_raft::LogIndex;
 
 use super::revision::Revision;
-use crate::collection::Ranks;
+use crate::collection::{Ranks, SharedRanks};
 
 const BYTES_MAX: usize = 64 << 20;
 const SETS_MAX: usize = 16_384;
 
-/// A draft takes ranks out, and returns them under the revision of its changes. If those are never committed, no key
-/// gets that revision. So ranks are never wrong.
+/// A draft of a lane takes ranks out, and returns them under the revision of its changes. If those are never committed,
+/// no key gets that revision. So ranks are never wrong. Other drafts only borrow them.
 #[derive(Default)]
 pub(crate) struct KeptRanks(Mutex<Kept>);
 
 #[derive(Default)]
 struct Kept {
-    /// By database and key, each with the revision for which it holds.
-    sets: IndexMap<(usize, Bytes), (Revision, Ranks)>,
+    /// By database and key.
+    sets: IndexMap<(usize, Bytes), Set>,
+    bytes: usize,
+}
+
+struct Set {
+    /// The revision for which the ranks hold.
+    revision: Revision,
+    ranks: SharedRanks,
     bytes: usize,
 }
 
@@ -31,26 +38,32 @@ pub(crate) struct DraftRanks(pub(super) Vec<((usize, Bytes), Option<Revision>, R
 impl KeptRanks {
     pub(super) fn take(&self, database: usize, key: &Bytes, revision: LogIndex) -> Ranks {
         let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        let Some((of, ranks)) = kept.sets.swap_remove(&(database, key.clone())) else {
-            return Ranks::default();
-        };
-        kept.bytes -= key.len() + ranks.bytes();
+        let Some(set) = kept.sets.swap_remove(&(database, key.clone())) else { return Ranks::default() };
+        kept.bytes -= set.bytes;
         drop(kept);
-        if of.is(revision) { ranks } else { Ranks::default() }
+        if set.revision.is(revision) { set.ranks.take() } else { Ranks::default() }
+    }
+
+    pub(super) fn lend(&self, database: usize, key: &Bytes, revision: LogIndex) -> Ranks {
+        let kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let set = kept.sets.get(&(database, key.clone())).filter(|set| set.revision.is(revision));
+        set.map(|set| set.ranks.lend()).unwrap_or_default()
     }
 
     /// Keeps the ranks of a draft whose changes have this revision.
     pub(crate) fn keep(&self, DraftRanks(all): DraftRanks, changed: &Revision) {
         for (key, unchanged, ranks) in all {
+            let (revision, bytes) =
+                (unchanged.unwrap_or_else(|| changed.clone()), key.1.len() + ranks.bytes());
+            let set = Set { revision, ranks: SharedRanks::new(ranks), bytes };
             let mut kept = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-            let key_bytes = key.1.len();
-            kept.bytes += key_bytes + ranks.bytes();
-            let replaced = kept.sets.insert(key, (unchanged.unwrap_or_else(|| changed.clone()), ranks));
-            kept.bytes -= replaced.map_or(0, |(_, ranks)| key_bytes + ranks.bytes());
+            kept.bytes += bytes;
+            let replaced = kept.sets.insert(key, set);
+            kept.bytes -= replaced.map_or(0, |set| set.bytes);
             while kept.bytes > memory::scaled(BYTES_MAX) || kept.sets.len() > SETS_MAX {
                 let index = fastrand::usize(..kept.sets.len());
                 let evicted = kept.sets.swap_remove_index(index);
-                kept.bytes -= evicted.map_or(0, |((_, key), (_, ranks))| key.len() + ranks.bytes());
+                kept.bytes -= evicted.map_or(0, |(_, set)| set.bytes);
             }
         }
     }

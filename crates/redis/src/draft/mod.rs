@@ -64,6 +64,8 @@ pub(crate) struct Draft {
     keeps_hashes_whole: bool,
     /// Where the ranks of busy sorted sets are kept between drafts.
     kept_ranks: Option<Arc<KeptRanks>>,
+    /// Whether it takes them out. Otherwise it borrows them.
+    takes_ranks: bool,
     /// The uncommitted drafts whose changes `source` shows, oldest first.
     predecessors: Vec<Arc<Uncommitted>>,
     /// Set if other drafts are to follow this one before it is committed, and can.
@@ -100,6 +102,7 @@ impl Draft {
             overdue: None,
             keeps_hashes_whole: false,
             kept_ranks: None,
+            takes_ranks: false,
             predecessors: Vec::new(),
             changes: None,
             changed_keys: None,
@@ -116,6 +119,10 @@ impl Draft {
     }
 
     pub(crate) fn with_kept_ranks(self, kept_ranks: &Arc<KeptRanks>) -> Self {
+        Self { takes_ranks: true, ..self.with_borrowed_ranks(kept_ranks) }
+    }
+
+    pub(crate) fn with_borrowed_ranks(self, kept_ranks: &Arc<KeptRanks>) -> Self {
         Self { kept_ranks: Some(Arc::clone(kept_ranks)), ..self }
     }
 
@@ -187,6 +194,7 @@ impl Draft {
         Self {
             keeps_hashes_whole: self.keeps_hashes_whole,
             kept_ranks: self.kept_ranks.clone(),
+            takes_ranks: self.takes_ranks,
             subscribers: self.subscribers.clone(),
             predecessors: self.predecessors.clone(),
             size_max: self.size_max,

@@ -39,7 +39,9 @@ impl Draft {
             self.operations.drain(..).for_each(|operation| add(operation, slot.before.revision));
             move_timer(key, slot, &mut timers);
             let unchanged = (!slot.is_changed).then_some(slot.before.revision);
-            if let Some(Structure::Collection(set)) = slot.structure()
+            // What a reader has would replace the ranks that it has borrowed.
+            if (self.takes_ranks || slot.is_changed)
+                && let Some(Structure::Collection(set)) = slot.structure()
                 && let Some(of_set) = set.ranks()
             {
                 let key = (self.database, Bytes::copy_from_slice(key));

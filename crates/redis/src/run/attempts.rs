@@ -405,7 +405,7 @@ impl<'a> Run<'a> {
         let draft = match (self.lane, self.reservation) {
             (Some(_), _) => draft.with_kept_ranks(&runner.kept_ranks),
             (None, Some(reservation)) => draft.with_source(|source| reservation.extend_by(source)),
-            (None, None) => draft,
+            (None, None) => draft.with_borrowed_ranks(&runner.kept_ranks),
         };
         let serves = self.lane.is_some() && self.may_serve && !waiters.lock().is_empty();
         let serving = serves.then(|| Serving::new(waiters.clone()));

@@ -1,6 +1,7 @@
 //! Runs commands on a real state machine in memory, without a cluster.
 
 mod bits;
+mod kept_ranks;
 mod members;
 mod models;
 mod queues;

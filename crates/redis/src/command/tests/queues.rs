@@ -3,7 +3,6 @@
 use raftmap::state::LEVEL_OF_QUEUES;
 
 use super::*;
-use crate::draft::KeptRanks;
 use crate::timers::key_timer;
 
 impl Database {
@@ -37,7 +36,7 @@ impl Database {
         steps
     }
 
-    fn with_long_keys() -> Self {
+    pub(super) fn with_long_keys() -> Self {
         let mut database = Self::new();
         database.run(&format!("RPUSH l {}", words(10_000, |nth| nth.to_string())));
         database.run(&format!("ZADD z {}", words(10_000, |nth| format!("{nth} {nth}"))));
@@ -131,20 +130,6 @@ fn lists_and_streams_are_created_only_when_all_servers_know_them() {
     database.run(&format!("ZADD z {}", words(3000, |nth| format!("{nth} {nth}"))));
     database.check("ZREMRANGEBYRANK z 0 2000 -> 2001");
     assert_eq!(database.timer_ms("z"), None);
-}
-
-#[test]
-fn a_command_that_changes_nothing_leaves_the_kept_ranks_right() {
-    let (mut database, kept) = (Database::with_long_keys(), Arc::new(KeptRanks::default()));
-    let busy = format!("ZADD z {}", words(50, |nth| format!("20000 m{nth}")));
-    for line in [&busy, "ZREMRANGEBYSCORE z 0 4999", "ZADD z XX 5 500", "ZADD z 30000 last"] {
-        let mut draft = database.draft().with_kept_ranks(&kept);
-        run_on(&mut draft, line);
-        let (txn, ranks) = draft.pack();
-        assert!(txn.is_none_or(|txn| database.commit(txn.unpack())));
-        kept.keep(ranks, &database.0.applied().index.into());
-    }
-    database.check("ZCARD z -> 5051 \n ZRANK z last -> 5050");
 }
 
 #[test]
