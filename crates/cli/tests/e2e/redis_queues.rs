@@ -207,6 +207,33 @@ async fn with_receipts_an_item_returns_if_the_transaction_after_its_pop_is_inter
     with_addresses(&world, move |_| wait_for(&address, "LRANGE due 0 -1", "[b]")).await;
 }
 
+/// Sidekiq 6.4 enqueues a due job with several commands, and drops it unless all are answered.
+#[tokio::test(flavor = "multi_thread")]
+async fn with_receipts_an_item_returns_if_the_pipeline_after_its_script_is_interrupted() {
+    let world = World::start_with(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
+    let address = Redis::address_of(&world, world.leader().await.unwrap()).unwrap();
+    block_in_place(|| send(&mut connect(&address, 0), "ZADD due 1 a 2 b"));
+    let pop = "EVAL \"local job = redis.call('zrange', 'due', 0, 0)[1] redis.call('zrem', 'due', job) return job\" 0";
+    let mut resetting = TcpStream::connect(&address).await.unwrap();
+    for (request, expected) in [
+        (pop, "$1\r\na\r\n"),
+        ("SADD queues q", ":1\r\n"),
+        ("LPUSH q a", ":1\r\n"),
+        (pop, "$1\r\nb\r\n"),
+        ("PING", "+PONG\r\n"),
+        ("INCR moved", ":1\r\n"),
+    ] {
+        resetting.write_all(format!("{request}\r\n").as_bytes()).await.unwrap();
+        let mut reply = vec![0; expected.len()];
+        resetting.read_exact(&mut reply).await.unwrap();
+        assert_eq!(reply, expected.as_bytes());
+    }
+    resetting.write_all(b"SADD queues q\r\n").await.unwrap();
+    resetting.peek(&mut [0]).await.unwrap();
+    drop(resetting);
+    with_addresses(&world, move |_| wait_for(&address, "ZRANGE due 0 -1", "[b]")).await;
+}
+
 /// Celery drops a job that it cannot note as unacknowledged, and closes its connections.
 #[tokio::test(flavor = "multi_thread")]
 #[ignore = "needs time: a real timeout"]

@@ -10,7 +10,7 @@ use tokio::io::AsyncReadExt;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
-use super::deliveries::sleep_until;
+use super::deliveries::{Popper, sleep_until};
 use super::{Connection, ConnectionEnd, READ_BYTES};
 use crate::clients::Blocked;
 use crate::command::{Wait, Wanted, resolve_ids};
@@ -104,7 +104,7 @@ impl Connection<'_> {
             };
         }
         self.is_closing |= reason == Some(Leave::Closing);
-        self.deliveries.add(map.database, undo, io);
+        self.deliveries.add(map.database, undo, Popper::Command, io);
         Ok(Ok(replies.swap_remove(0)))
     }
 

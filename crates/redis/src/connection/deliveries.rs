@@ -27,14 +27,33 @@ const ACKNOWLEDGED_AFTER: Duration = Duration::from_secs(6);
 /// A client that has closed its connection before a reply arrives resets it within this time.
 const RESET_WITHIN: Duration = Duration::from_millis(500);
 
+/// What has popped an item.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Popper {
+    Command,
+    /// Its client may pass the item on with any number of commands, and drop it if one of them fails, as Sidekiq's
+    /// scheduler does. So their answers do not end the receipt.
+    Script,
+}
+
+/// The receipt of a reply that is written.
+struct Sent {
+    database: usize,
+    receipt: Bytes,
+    popped_by: Popper,
+    /// The time by which the reply must have arrived.
+    due: Instant,
+}
+
 #[derive(Default)]
 pub(super) struct Deliveries {
     /// With their databases.
-    unsent: Vec<(usize, Undo)>,
-    /// The receipts of replies that are written, each with the time by which that must have arrived.
-    sent: VecDeque<(usize, Bytes, Instant)>,
+    unsent: Vec<(usize, Undo, Popper)>,
+    sent: VecDeque<Sent>,
     /// How many of them came before the client's latest request.
     arrived: usize,
+    /// Whether the client has asked for further work since the last batch: by a script, or by a blocking command.
+    has_asked_again: bool,
     /// Whether the connection has failed.
     pub(super) is_broken: bool,
     /// The term of the last reply with a receipt.
@@ -66,34 +85,38 @@ impl Deliveries {
     }
 
     /// Call this before the reply is added to the output.
-    pub(super) fn add(&mut self, database: usize, undo: Option<Undo>, io: &Io) {
+    pub(super) fn add(&mut self, database: usize, undo: Option<Undo>, popped_by: Popper, io: &Io) {
         #[cfg(target_os = "linux")]
         if matches!(undo, Some(Undo::Receipt(_))) && !self.has_timeout {
             self.has_timeout = socket(io).set_tcp_user_timeout(Some(ACKNOWLEDGE_TIMEOUT)).is_ok();
         }
-        self.unsent.extend(undo.map(|undo| (database, undo)));
+        self.unsent.extend(undo.map(|undo| (database, undo, popped_by)));
     }
 
     /// Call this when all output is written.
     pub(super) fn written(&mut self, shared: &Shared) {
-        for (database, undo) in self.unsent.drain(..) {
+        for (database, undo, popped_by) in self.unsent.drain(..) {
             if let Undo::Receipt(receipt) = undo {
                 self.term = shared.cluster.term();
-                self.sent.push_back((database, receipt, Instant::now() + ACKNOWLEDGED_AFTER));
+                self.sent.push_back(Sent {
+                    database,
+                    receipt,
+                    popped_by,
+                    due: Instant::now() + ACKNOWLEDGED_AFTER,
+                });
             }
         }
     }
 
     /// Waits until a written reply must have arrived. Then call [`Self::settle_first`].
     pub(super) fn acknowledged(&self) -> impl Future<Output = ()> + use<> {
-        sleep_until(self.sent.front().map(|(.., time)| *time))
+        sleep_until(self.sent.front().map(|sent| sent.due))
     }
 
     pub(super) fn settle_first(&mut self, shared: &Shared) {
         self.arrived = self.arrived.saturating_sub(1);
-        if let Some(((database, receipt, _), receipts)) = self.sent.pop_front().zip(shared.receipts.as_ref())
-        {
-            receipts.settle(database, receipt);
+        if let Some((sent, receipts)) = self.sent.pop_front().zip(shared.receipts.as_ref()) {
+            receipts.settle(sent.database, sent.receipt);
         }
     }
 
@@ -102,9 +125,18 @@ impl Deliveries {
         self.arrived = self.sent.len();
     }
 
-    /// Call this when its requests are answered or blocked, outside of a transaction.
+    /// Call this when a script has run, or a command is about to block.
+    pub(super) fn note_asking_again(&mut self) {
+        self.has_asked_again = true;
+    }
+
+    /// Call this when the client's requests are answered or blocked, outside of a transaction.
     pub(super) fn settle_arrived(&mut self, shared: &Shared) {
-        (0..self.arrived).for_each(|_| self.settle_first(shared));
+        let has_asked_again = std::mem::take(&mut self.has_asked_again);
+        let is_done = |sent: &Sent| has_asked_again || sent.popped_by == Popper::Command;
+        while self.arrived > 0 && self.sent.front().is_some_and(is_done) {
+            self.settle_first(shared);
+        }
     }
 
     /// Closes the connection, and puts back what may not have arrived.
@@ -115,13 +147,13 @@ impl Deliveries {
             sleep(RESET_WITHIN).await;
             let has_same_leader = shared.cluster.is_ready() && shared.cluster.term() == self.term;
             if has_same_leader && matches!(socket(&io).take_error(), Ok(None)) {
-                self.note_arrival();
-                self.settle_arrived(shared);
+                (0..self.sent.len()).for_each(|_| self.settle_first(shared));
             }
         }
         drop(io);
-        let sent = self.sent.into_iter().map(|(database, receipt, _)| (database, Undo::Receipt(receipt)));
-        for (database, undo) in sent.chain(self.unsent).rev() {
+        let sent = self.sent.into_iter().map(|sent| (sent.database, Undo::Receipt(sent.receipt)));
+        let unsent = self.unsent.into_iter().map(|(database, undo, _)| (database, undo));
+        for (database, undo) in sent.chain(unsent).rev() {
             undo.run(shared, shared.databases.get(database)).await;
         }
     }

@@ -102,7 +102,7 @@ impl<'a> Connection<'a> {
                         needs_receipt: self.shared.receipts.is_some(),
                         ..Unit::of(Task::Script(Arc::new(call)))
                     };
-                    Planned::Unit(Some(self.map), unit, ReplyKind::Single)
+                    Planned::Unit(Some(self.map), unit, ReplyKind::Script)
                 })
             }
             Run::Connection(of) => self.run_connection_command(of, words, rights).await?.map(Planned::Reply),

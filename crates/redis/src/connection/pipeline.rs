@@ -8,6 +8,7 @@ use raftmap::front::Io;
 use raftmap::users::Rights;
 use tracing::info;
 
+use super::deliveries::Popper;
 use super::measured::Measured;
 use super::queued::KeylessCommands;
 use super::{Connection, ConnectionEnd};
@@ -31,8 +32,9 @@ pub(super) enum Planned<'a> {
 
 /// How the replies to the tasks of a unit become the reply to its request.
 pub(super) enum ReplyKind {
-    /// It has one task.
+    /// It has one command.
     Single,
+    Script,
     /// The reply is the number of subscribers to this channel. A leader that ran the unit would not know them yet.
     Publish(Bytes),
     /// `EXEC`, with the commands of its transaction that do not use keys.
@@ -83,6 +85,7 @@ impl<'a> Connection<'a> {
                 Ok(Planned::Blocking(unit, wait)) => {
                     self.flush(&mut pending, &mut measured, io).await?;
                     self.send(io).await?;
+                    self.deliveries.note_asking_again();
                     self.deliveries.settle_arrived(self.shared);
                     // Boxed, so that the future of other requests is small.
                     let reply = Box::pin(self.block(unit, wait, io)).await?;
@@ -131,12 +134,8 @@ impl<'a> Connection<'a> {
                     if let Some(result) = results.next() {
                         break match result {
                             Ok(mut replies) => {
-                                if matches!(finish, ReplyKind::Single)
-                                    && let Some(replies) =
-                                        replies.as_mut().filter(|replies| replies.len() > 1)
-                                    && let Some(Reply::Bulk(receipt)) = replies.pop()
-                                {
-                                    self.deliveries.add(map.database, Some(Undo::Receipt(receipt)), io);
+                                if let Some(replies) = &mut replies {
+                                    self.follow_receipt(map.database, &finish, replies, io);
                                 }
                                 self.finish(finish, replies).await
                             }
@@ -170,6 +169,23 @@ impl<'a> Connection<'a> {
         Ok(())
     }
 
+    /// Takes the name of a receipt from the end of a unit's replies, if it has popped something.
+    fn follow_receipt(&mut self, database: usize, kind: &ReplyKind, replies: &mut Vec<Reply>, io: &Io) {
+        let popper = match kind {
+            ReplyKind::Single => Popper::Command,
+            ReplyKind::Script => {
+                self.deliveries.note_asking_again();
+                Popper::Script
+            }
+            ReplyKind::Publish(_) | ReplyKind::Transaction(..) => return,
+        };
+        if replies.len() > 1
+            && let Some(Reply::Bulk(receipt)) = replies.pop()
+        {
+            self.deliveries.add(database, Some(Undo::Receipt(receipt)), popper, io);
+        }
+    }
+
     async fn finish(&mut self, finish: ReplyKind, replies: Option<Vec<Reply>>) -> Result<Reply, MapError> {
         let Some(mut replies) = replies else { return Ok(Reply::NullArray) };
         Ok(match (finish, replies.last()) {
@@ -179,7 +195,9 @@ impl<'a> Connection<'a> {
             (ReplyKind::Publish(channel), Some(Reply::Integer(_))) => {
                 Reply::count(self.shared.broker.counts.receivers(&TopicKind::Channel.named(channel)))
             }
-            (ReplyKind::Single | ReplyKind::Publish(_), _) => replies.pop().unwrap_or(Reply::Null),
+            (ReplyKind::Single | ReplyKind::Script | ReplyKind::Publish(_), _) => {
+                replies.pop().unwrap_or(Reply::Null)
+            }
         })
     }
 }
