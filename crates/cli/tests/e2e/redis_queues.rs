@@ -94,6 +94,21 @@ async fn each_kind_of_waiter_is_woken_by_any_server_or_times_out() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_waiter_behind_another_one_gets_its_timeout_or_its_error() {
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        let (mut first, mut client) = (block(&servers[0], "BLPOP jobs 0"), connect(&servers[0], 0));
+        assert_eq!(send(&mut client, "BLPOP jobs 0.01, SET jobs text"), ["nil", "OK"]);
+        for line in ["BLPOP jobs 0.001", "BLPOP jobs 0"] {
+            assert!(send(&mut client, line)[0].contains("WRONGTYPE"), "{line}");
+        }
+        send(&mut client, "DEL jobs, RPUSH jobs a");
+        assert_eq!(reply(&mut first), "[jobs a]");
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn a_client_that_is_gone_takes_no_item() {
     let world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {

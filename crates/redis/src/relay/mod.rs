@@ -6,6 +6,7 @@
 //!
 //! | module | task |
 //! |---|---|
+//! | `busy` | which keys are forwarded |
 //! | `following`, `link` | the follower's end |
 //! | `accepted` | the leader's end |
 //! | `messages`, `units`, `results` | their encodings |
@@ -13,37 +14,37 @@
 //! | `mesh` | further links between all servers, for their subscribers and clients |
 
 mod accepted;
+mod busy;
 mod following;
 mod link;
 mod mesh;
 mod messages;
 mod results;
+#[cfg(test)]
+pub(crate) mod simulated;
 mod transport;
 mod units;
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
-use foldhash::HashMap;
 use tokio::sync::watch;
 
 pub(crate) use self::accepted::accept;
+pub(crate) use self::busy::BusyKeys;
 pub(crate) use self::following::follow_leader;
-use self::link::Link;
+pub(crate) use self::link::Link;
 pub(crate) use self::mesh::{Answers, Mesh, link_servers};
 use self::messages::ToFollower;
 pub(crate) use self::messages::fuzz;
 use self::transport::Outbox;
 use crate::unit::Key;
 
-/// How long a key counts as busy after its last use.
-const BUSY_FOR: Duration = Duration::from_secs(1);
-
 #[derive(Default)]
 pub(crate) struct Relay {
     link: watch::Sender<Option<Arc<Link>>>,
-    busy: Mutex<Busy>,
+    busy: Mutex<BusyKeys>,
     has_busy: AtomicBool,
     followers: Mutex<Vec<Outbox>>,
     /// How many [`Gathering`]s exist.
@@ -57,13 +58,6 @@ impl Drop for Gathering<'_> {
     fn drop(&mut self) {
         self.0.count_gatherings(|count| count - 1);
     }
-}
-
-#[derive(Default)]
-struct Busy {
-    until: HashMap<Key, Instant>,
-    /// When keys that are no longer busy are removed next.
-    sweep_at: Option<Instant>,
 }
 
 impl Relay {
@@ -83,33 +77,28 @@ impl Relay {
     }
 
     /// The link to the leader, if writes of these keys are to run there.
-    pub(crate) fn link_for(&self, mut keys: impl Iterator<Item = Key>) -> Option<Arc<Link>> {
+    pub(crate) fn link_for(&self, keys: impl Iterator<Item = Key>) -> Option<Arc<Link>> {
         if self.forwards_all() {
             return self.link();
         }
         if !self.has_busy.load(Ordering::Relaxed) {
             return None;
         }
-        let (mut busy, now) = (self.busy.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
-        if busy.sweep_at.is_none_or(|sweep_at| sweep_at <= now) {
-            busy.until.retain(|_, until| *until > now);
-            busy.sweep_at = Some(now + BUSY_FOR);
-            self.has_busy.store(!busy.until.is_empty(), Ordering::Relaxed);
-        }
-        let key = keys.find(|key| busy.until.contains_key(key))?;
-        busy.until.insert(key, now + BUSY_FOR);
-        self.link()
+        self.with_busy(|busy, now| busy.renew(keys, now)).then(|| self.link())?
     }
 
     pub(crate) fn note_busy(&self, keys: impl Iterator<Item = Key>) {
-        let (mut busy, now) = (self.busy.lock().unwrap_or_else(PoisonError::into_inner), Instant::now());
-        if busy.sweep_at.is_some_and(|sweep_at| sweep_at + BUSY_FOR <= now) {
-            // No client has written for a while, so that nothing was removed.
-            *busy = Busy::default();
+        self.with_busy(|busy, now| busy.add(keys, now));
+    }
+
+    fn with_busy<T>(&self, change: impl FnOnce(&mut BusyKeys, Instant) -> T) -> T {
+        let mut busy = self.busy.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut busy, Instant::now());
+        // All writes read the flag, so it is only written when it changes.
+        if self.has_busy.load(Ordering::Relaxed) == busy.is_empty() {
+            self.has_busy.store(!busy.is_empty(), Ordering::Relaxed);
         }
-        busy.sweep_at.get_or_insert(now + BUSY_FOR);
-        busy.until.extend(keys.map(|key| (key, now + BUSY_FOR)));
-        self.has_busy.store(!busy.until.is_empty(), Ordering::Relaxed);
+        result
     }
 
     /// Asks the followers to forward all writes of these keys. Their direct commands never conflict themselves, but can

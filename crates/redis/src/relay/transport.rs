@@ -30,10 +30,15 @@ fn count(queued_bytes: &watch::Sender<usize>, change: impl FnOnce(usize) -> usiz
 }
 
 impl Outbox {
+    /// Also returns the other end of its queue.
+    pub(super) fn with_queue() -> (Self, mpsc::UnboundedReceiver<Vec<u8>>) {
+        let (messages, queue) = mpsc::unbounded_channel();
+        (Self { messages, queued_bytes: watch::Sender::new(0) }, queue)
+    }
+
     /// Also returns the future that sends the messages, until the link fails.
     pub(super) fn new(mut writer: LinkWriter) -> (Self, impl Future<Output = ()>) {
-        let (sender, mut messages) = mpsc::unbounded_channel::<Vec<u8>>();
-        let outbox = Self { messages: sender, queued_bytes: watch::Sender::new(0) };
+        let (outbox, mut messages) = Self::with_queue();
         let queued_bytes = outbox.queued_bytes.clone();
         let write = async move {
             while let Some(first) = messages.recv().await {

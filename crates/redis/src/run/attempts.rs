@@ -257,6 +257,7 @@ impl<'a> Run<'a> {
     }
 
     async fn commit(&mut self, executed: Executed) -> Result<Attempt, MapError> {
+        let needs_check = executed.needs_check(self.units);
         let Executed { achieved, serving, database, keys, overdue, txn, messages, to_verify, ranks, .. } =
             executed;
         let serving = serving.filter(|serving| !serving.is_empty());
@@ -280,10 +281,7 @@ impl<'a> Run<'a> {
                 }
                 Err(refusal) => Err(MapError::Invalid(refusal)),
             },
-            // If waiters have found nothing because the snapshot is stale, the change that it lacks wakes them again.
-            None if serving.is_none() && self.units.iter().all(|unit| unit.only_wakes()) => {
-                Ok(Some(LogIndex(0)))
-            }
+            None if !needs_check => Ok(Some(LogIndex(0))),
             None => Ok(map.are_unchanged(to_verify).await?.then_some(LogIndex(0))),
         };
         match committed {

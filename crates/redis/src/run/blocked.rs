@@ -5,18 +5,21 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use tokio_util::sync::CancellationToken;
 
 use super::serving::{SharedWaiters, Waiter};
 use super::{Origin, run_one};
-use crate::command::Wait;
+use crate::command::{Wait, Wanted};
 use crate::map::Map;
 use crate::shared::Shared;
 use crate::unit::{Task, Unit, UnitResult, WaiterId};
 
 /// The pause before waiters are woken again, if that has failed.
 const RETRY_PAUSE: Duration = Duration::from_millis(100);
+/// A waiter behind others makes its first attempt after this time, or half of its own. The attempt needs a round trip,
+/// which the workers of a busy queue mostly save.
+const FIRST_DELAY: Duration = Duration::from_millis(250);
 
 async fn follow(shared: Arc<Shared>, database: usize, key: Bytes) {
     let (map, keys) = (shared.databases.get(database), [key]);
@@ -35,17 +38,56 @@ async fn wake(shared: &Arc<Shared>, map: &Map, keys: &[Bytes]) {
     }
 }
 
-/// Withdraws a waiter on drop.
-struct Registered(SharedWaiters, WaiterId);
+/// The place of a command among the waiters. It is withdrawn on drop.
+pub(super) struct Place {
+    waiters: SharedWaiters,
+    pub(super) id: WaiterId,
+    /// Signals that it must look at its keys again.
+    pub(super) missed: Arc<Notify>,
+    /// Its first attempt.
+    pub(super) first: Arc<Unit>,
+    /// Whether others wait before it at all its keys. A draft that serves them goes on to it, so its own attempt is only
+    /// needed for a null reply or an error.
+    pub(super) is_behind_others: bool,
+}
 
-impl Drop for Registered {
+/// The result of a waiter, if a draft serves it.
+pub(super) struct Served(oneshot::Receiver<UnitResult>);
+
+impl Place {
+    pub(super) fn take(waiters: &SharedWaiters, unit: &Arc<Unit>, wait: &Wait) -> (Self, Served) {
+        let (missed, (result, served)) = (Arc::new(Notify::new()), oneshot::channel());
+        let waiter = Waiter { unit: Arc::clone(unit), result, missed: Arc::clone(&missed) };
+        let (is_behind_others, id) = {
+            let mut waiters = waiters.lock();
+            let takes_element = matches!(wait.wanted, Wanted::Element(_));
+            let is_behind = takes_element && waiters.has_unclaimed_at_all(&wait.keys, &wait.wanted);
+            (is_behind, waiters.add(wait.keys.clone(), &wait.wanted, waiter))
+        };
+        let first = Arc::new(Unit::of(Task::Wake { keys: unit.keys().cloned().collect(), new: Some(id) }));
+        (Self { waiters: waiters.clone(), id, missed, first, is_behind_others }, Served(served))
+    }
+}
+
+impl Drop for Place {
     fn drop(&mut self) {
-        self.0.lock().withdraw(self.1);
+        self.waiters.lock().withdraw(self.id);
+    }
+}
+
+impl Served {
+    /// `waiting` owns the [`Place`]. Its result only counts if no draft has taken something for the waiter.
+    pub(super) async fn or(mut self, waiting: impl Future<Output = UnitResult>) -> UnitResult {
+        tokio::select! {
+            biased;
+            result = &mut self.0 => result.unwrap_or(Ok(None)),
+            unserved = waiting => self.0.await.unwrap_or(unserved),
+        }
     }
 }
 
 /// Queues a command that takes an element, or entries of a group, at once, and runs it as soon as it finds some. After
-/// `leave`, the result is `None`, unless it has taken something. Calls `found_nothing` after its first attempt.
+/// `leave`, the result is `None`, unless it has taken something. Calls `found_nothing` when it begins to wait.
 pub(crate) fn wait_here<F: FnOnce()>(
     shared: &Arc<Shared>,
     database: usize,
@@ -54,30 +96,27 @@ pub(crate) fn wait_here<F: FnOnce()>(
     leave: CancellationToken,
     found_nothing: F,
 ) -> impl Future<Output = UnitResult> + use<F> {
-    let (waiters, missed, (result, mut served)) =
-        (&shared.runner.of(database).waiters, Arc::new(Notify::new()), oneshot::channel());
-    let waiter = Waiter { unit: Arc::clone(unit), result, missed: Arc::clone(&missed) };
-    let id = waiters.lock().add(wait.keys.clone(), &wait.wanted, waiter);
-    let (registered, shared, keys) = (Registered(waiters.clone(), id), Arc::clone(shared), wait.keys.clone());
-    let first = Arc::new(Unit::of(Task::Wake { keys: unit.keys().cloned().collect(), new: Some(id) }));
-    let waiting = async move {
-        let (_registered, map, watched) =
-            (registered, shared.databases.get(database), &shared.runner.of(database).watched);
-        // However short its time is, it takes what is there.
-        run_one(&shared, map, &first, Origin::Server).await?;
-        found_nothing();
+    let (place, served) = Place::take(&shared.runner.of(database).waiters, unit, wait);
+    let (shared, keys) = (Arc::clone(shared), wait.keys.clone());
+    let delay = wait.timeout.map_or(FIRST_DELAY, |time| FIRST_DELAY.min(time / 2));
+    served.or(async move {
+        let (place, map, watched) =
+            (place, shared.databases.get(database), &shared.runner.of(database).watched);
         let start = |key| tokio::spawn(follow(Arc::clone(&shared), database, key));
+        // However short its time is, it takes what is there.
+        let first = || run_one(&shared, map, &place.first, Origin::Server);
+        if !place.is_behind_others {
+            first().await?;
+        }
+        found_nothing();
         let _watched: Vec<_> = keys.iter().map(|key| watched.watch(key, start)).collect();
-        while leave.run_until_cancelled(missed.notified()).await.is_some() {
+        if place.is_behind_others {
+            let _due = timeout(delay, leave.run_until_cancelled(place.missed.notified())).await;
+            first().await?;
+        }
+        while leave.run_until_cancelled(place.missed.notified()).await.is_some() {
             leave.run_until_cancelled(wake(&shared, map, &keys)).await;
         }
         Ok(None)
-    };
-    async move {
-        tokio::select! {
-            biased;
-            result = &mut served => result.unwrap_or(Ok(None)),
-            unserved = waiting => served.await.unwrap_or(unserved),
-        }
-    }
+    })
 }

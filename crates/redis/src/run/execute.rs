@@ -65,6 +65,15 @@ impl Executed {
             && self.messages.is_none()
             && self.changes.is_some()
     }
+
+    /// Whether the results of these units must wait for a transaction or a read that checks what the draft has seen. If
+    /// waiters have found nothing because the snapshot is stale, the change that it lacks wakes them again.
+    pub(super) fn needs_check(&self, units: &[Arc<Unit>]) -> bool {
+        let Achieved::Replies(replies) = &self.achieved else { return true };
+        self.txn.as_ref().is_some_and(PackedTxn::has_operations)
+            || self.serving.as_ref().is_some_and(|serving| !serving.is_empty())
+            || !units[..replies.len()].iter().all(|unit| unit.only_wakes())
+    }
 }
 
 /// A unit has stopped as a whole. The draft has some of its changes, so it is discarded.

@@ -163,6 +163,7 @@ impl<'a> Overlapping<'a> {
     }
 
     fn send(&mut self, mut jobs: Jobs, units: &[Arc<Unit>], executed: Executed, name: Option<CommitName>) {
+        let is_checked = executed.needs_check(units);
         let Executed { achieved: Achieved::Replies(replies), changes: Some(changes), .. } = executed else {
             unreachable!("the draft may overlap")
         };
@@ -172,8 +173,6 @@ impl<'a> Overlapping<'a> {
         let names_all_keys = serving.is_none() && units.iter().all(|unit| unit.names_all_keys());
         let (has_changes, bytes) =
             executed.txn.as_ref().map_or((false, 0), |txn| (txn.has_operations(), txn.bytes()));
-        // If waiters have found nothing because the snapshot is stale, the change that it lacks wakes them again.
-        let is_checked = has_changes || serving.is_some() || !units.iter().all(|unit| unit.only_wakes());
         let revision = changes.revision.clone();
         runner.kept_ranks.keep(executed.ranks, &revision);
         self.outcomes.push_back(match executed.txn.zip(name.clone()) {

@@ -63,6 +63,11 @@ impl Serving {
         self.served.len() >= SERVED_MAX || self.bytes >= BYTES_MAX
     }
 
+    #[cfg(test)]
+    pub(super) fn served(&self) -> &[(WaiterId, Vec<Reply>)] {
+        &self.served
+    }
+
     /// Runs the command of a claimed waiter. Returns whether that has a result.
     fn run(&mut self, draft: &mut Draft, id: WaiterId, unit: &Unit) -> bool {
         let mut replies = Vec::new();
