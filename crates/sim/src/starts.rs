@@ -31,6 +31,8 @@ impl World {
             server.installed.get_or_insert(base.index);
         }
         let Some(running) = &server.running else { return Ok(()) };
+        // It may have opened a snapshot whose installation was interrupted.
+        server.applied_max = server.applied_max.max(running.worker.view().applied);
         let ReplicaStatus { raft: status, formation_wait, .. } = running.replica.status();
         let hard_state =
             raftmap_raft::HardState { term: status.term, vote: status.vote, damaged: status.damaged };
