@@ -17,7 +17,7 @@ from .commands import ROOT, TOOLS, Failure, run
 from .hosts import Host
 from .results import Results
 from .scale import FULL, QUICK, Figures, Scale
-from .stores import STORES, Store
+from .stores import ETCDS, STORES, Store
 
 
 @dataclass(frozen=True)
@@ -38,21 +38,21 @@ class Measurement:
 #: One login serves all commands, so that it delays no measurement.
 SSH = "ssh -o BatchMode=yes -o ControlMaster=auto -o ControlPath=~/.ssh/raftmap-%C -o ControlPersist=60"
 PLAIN_BUILD = "cargo build --release --locked --package raftmap-cli"
-KEY_STORES = ("raftmap", "etcd-port", "etcd")
+KEY_STORES = ("raftmap", "etcd-port", *ETCDS)
 WAITING_STORES = ("proxied-redis-port", "waiting-redis")
 MEASUREMENTS = (
-    Measurement("calls", keys.calls, ("raftmap", "etcd")),
-    Measurement("plain", keys.stream, ("plain", "etcd", "raftmap")),
+    Measurement("calls", keys.calls, ("raftmap", *ETCDS)),
+    Measurement("plain", keys.stream, ("plain", *ETCDS, "raftmap")),
     *(Measurement(f"sizes/{size}", partial(keys.size, size), KEY_STORES) for size in keys.SIZES),
     Measurement("latency", keys.latency, KEY_STORES),
     Measurement("libraries", libraries.gets, ("raftmap", "redis")),
-    Measurement("kubernetes", kubernetes.kubernetes, ("etcd-port", "etcd")),
+    Measurement("kubernetes", kubernetes.kubernetes, ("etcd-port", *ETCDS)),
     Measurement("commands", redis.commands, ("redis-port", "redis")),
     Measurement("queues", redis.queues, ("redis-port", "redis", *WAITING_STORES)),
     Measurement("distance", distance.jobs, WAITING_STORES, delay_ms=distance.ZONES_MS),
     Measurement("round-trips", distance.round_trips, ("redis-port",), delay_ms=distance.CONTINENTS_MS),
     Measurement("sorted-set", sorted_set.history, ("redis-port", "redis")),
-    Measurement("large", large.large, ("raftmap", "etcd", "redis"), once=True),
+    Measurement("large", large.large, ("raftmap", *ETCDS, "redis"), once=True),
 )
 
 
@@ -151,7 +151,7 @@ def prepare(options: Namespace, hosts: list[Host], raftmap: Path, plain: Path, f
         "builds": "two" if options.plain else "one",
         "delays": "skipped" if options.hosts else "added",
         "faults": str((QUICK if options.quick else FULL).faults),
-        "etcd": f"etcd {version('etcd')}",
+        **{name: f"etcd {version(name)}" for name in ETCDS},
         "redis": f"Redis {version('redis-server')}",
     }
     given_plain = options.plain if isinstance(options.plain, Path) else None

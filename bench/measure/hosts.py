@@ -49,7 +49,7 @@ class Host:
 
     def install(self, builds: list[Path]) -> None:
         """Copies the servers' programs, and the libraries that came with Redis."""
-        programs = [*builds, TOOLS / "bin/etcd", TOOLS / "bin/redis-server", TOOL]
+        programs = [*builds, *(TOOLS / "bin" / name for name in ("etcd", "etcd-3.5", "redis-server")), TOOL]
         files = {f"bin/{program.name}": program for program in programs}
         for word in run("ldd", TOOLS / "bin/redis-server").split():
             if word.startswith(str(TOOLS)):

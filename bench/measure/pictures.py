@@ -12,7 +12,7 @@ from matplotlib.ticker import LogLocator, NullFormatter, StrMethodFormatter
 from .keys import RATES, SIZES
 from .results import Results
 
-COLORS = {"raftmap": "#0072b2", "etcd-port": "#009e73", "etcd": "#d55e00"}
+COLORS = {"raftmap": "#0072b2", "etcd-port": "#009e73", "etcd": "#d55e00", "etcd-3.5": "#e69f00"}
 
 
 @contextmanager
@@ -40,7 +40,7 @@ def line(axes: Axes, results: Results, store: str, names: dict[int, str], style:
     points = {
         x: results.median(store, name) or 0 for x, name in names.items() if len(results.values(store, name)) == rounds
     }
-    labels = {"raftmap": "raftmap, own API", "etcd-port": "raftmap, etcd port", "etcd": results.setup["etcd"]}
+    labels = {"raftmap": "raftmap, own API", "etcd-port": "raftmap, etcd port"} | results.setup
     label = labels[store] if style == "o-" else None
     axes.plot(list(points), list(points.values()), style, color=COLORS[store], label=label, markersize=4)
 

@@ -9,6 +9,8 @@ SCRIPT = "redis.call('zadd', KEYS[1], ARGV[1], ARGV[2]) return redis.call('zremr
 #: With 1,000 names for 500 places, half of the changes move a member, however old the set is. With ever new names,
 #: nearly all late changes would only remove what they have added.
 CHANGE = ("-r", 1000, "eval", SCRIPT, 1, "best", "__rand_int__.__rand_int__", "player:__rand_int__")
+#: The cost for a single member would depend on chance: its rank counts the rows after the last one of a higher level.
+RANK = ("-r", 1000, "zrevrank", "best", "player:__rand_int__")
 
 
 def cost_us(store: Store, count: int, *command: Word) -> float:
@@ -22,8 +24,7 @@ def cost_us(store: Store, count: int, *command: Word) -> float:
 def costs(store: Store, when: str) -> Figures:
     # Few, so that the first figure is that of a young set.
     change = cost_us(store, 2000, *CHANGE)
-    middle = store.redis_cli("zrange", "best", 250, 250).strip()
-    return {f"change-{when}": change, f"rank-{when}": cost_us(store, 2000, "zrevrank", "best", middle)}
+    return {f"change-{when}": change, f"rank-{when}": cost_us(store, 10_000, *RANK)}
 
 
 def history(store: Store, scale: Scale) -> Figures:

@@ -198,12 +198,13 @@ class ProxiedRedisPort(RedisPort):
 
 class Etcd(Store):
     api = "etcd"
+    program = "bin/etcd"
 
     def command(self, n: int) -> list[Word]:
         members = ",".join(f"n{m}=http://{self.port(m, 2)}" for m in range(self.size))
         client, peer = f"http://{self.address(n)}", f"http://{self.port(n, 2)}"
         return [
-            *("bin/etcd", "--name", f"n{n}", "--data-dir", f"data/{n}", "--initial-cluster", members),
+            *(self.program, "--name", f"n{n}", "--data-dir", f"data/{n}", "--initial-cluster", members),
             *("--listen-client-urls", client, "--advertise-client-urls", client),
             *("--listen-peer-urls", peer, "--initial-advertise-peer-urls", peer),
             # The timeout of raftmap. The default of etcd would double its pause after a failure.
@@ -217,6 +218,10 @@ class Etcd(Store):
             if member["Status"].get("leader") == member["Status"]["header"]["member_id"]:
                 return n
         raise Failure("no server leads")
+
+
+class EarlierEtcd(Etcd):
+    program = "bin/etcd-3.5"
 
 
 class Redis(Store):
@@ -250,6 +255,8 @@ class WaitingRedis(Redis):
             raise Failure("a replica is not online")
 
 
+#: The tables compare with the version that is ahead in each row.
+ETCDS = ("etcd", "etcd-3.5")
 STORES: dict[str, type[Store]] = {
     "raftmap": Raftmap,
     "plain": Raftmap,
@@ -257,6 +264,7 @@ STORES: dict[str, type[Store]] = {
     "redis-port": RedisPort,
     "proxied-redis-port": ProxiedRedisPort,
     "etcd": Etcd,
+    "etcd-3.5": EarlierEtcd,
     "redis": Redis,
     "waiting-redis": WaitingRedis,
 }

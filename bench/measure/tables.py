@@ -7,6 +7,7 @@ from statistics import median
 
 from .commands import Failure
 from .results import Results
+from .stores import ETCDS
 
 
 @dataclass(frozen=True)
@@ -147,7 +148,7 @@ def title(results: Results, store: str) -> str:
         "plain": "raftmap, plain build",
         "proxied-redis-port": "raftmap with proxy",
         "waiting-redis": "Redis that waits",
-        "etcd": results.setup["etcd"],
+        "etcd": "The better etcd",
         "redis": results.setup["redis"],
     }
     return titles.get(store, "raftmap")
@@ -160,13 +161,24 @@ def factor(results: Results, ours: str, peer: str, row: Row) -> str:
     return f"{number(overall, 2)} ({number(min(each), 2)}\u2013{number(max(each), 2)})"
 
 
+def best_version(results: Results, peer: str, row: Row) -> str:
+    """The store of a peer that is ahead in this row."""
+    measured = [store for store in ETCDS if peer == "etcd" and results.values(store, row.name)]
+    best = max if row.unit == "/s" else min
+    return best(measured, key=lambda store: median(results.values(store, row.name)), default=peer)
+
+
 def comparison(results: Results, rows: tuple[Row, ...], *pairs: tuple[str, str]) -> str:
     """Three columns for each pair of raftmap's store and its peer."""
     head, lines = [""], [[row.label] for row in rows]
     for ours, peer in pairs:
         head += [title(results, ours), title(results, peer), "Factor"]
         for row, line in zip(rows, lines, strict=True):
-            line += [cell(results, ours, row), cell(results, peer, row), factor(results, ours, peer, row)]
+            best = best_version(results, peer, row)
+            theirs = cell(results, best, row)
+            if theirs and best in ETCDS:
+                theirs += f" ({results.setup[best].removeprefix('etcd ').rpartition('.')[0]})"
+            line += [cell(results, ours, row), theirs, factor(results, ours, best, row)]
     return table(head, lines)
 
 
@@ -206,15 +218,16 @@ def sorted_set(results: Results) -> str:
 
 
 def large(results: Results) -> str:
-    stores = ("raftmap", "etcd", "redis")
+    stores = ("raftmap", *ETCDS, "redis")
     rows = [[row.label, *(cell(results, store, row) for store in stores)] for row in LARGE]
-    return table(["", "raftmap", results.setup["etcd"], results.setup["redis"]], rows)
+    return table(["", "raftmap", *(results.setup[peer] for peer in stores[1:])], rows)
 
 
 def headlines(results: Results) -> str:
     rows = [
-        [row.label, cell(results, ours, row), f"{results.setup[peer]}: {cell(results, peer, row)}"]
+        [row.label, cell(results, ours, row), f"{results.setup[best]}: {cell(results, best, row)}"]
         for row, ours, peer in HEADLINES
+        for best in [best_version(results, peer, row)]
         if results.values(ours, row.name)
     ]
     return table(["", "raftmap", "Peer"], rows) + f"\n\nBuild: {results.setup['build']}."
@@ -223,6 +236,8 @@ def headlines(results: Results) -> str:
 def sections(results: Results) -> dict[str, str]:
     """By the name of their place in a page."""
     setup = f"- **Machine:** {results.setup['machines']}.\n- **Build:** {results.setup['build']}."
+    etcds = " and ".join(results.setup[name] for name in ETCDS)
+    setup += f"\n- **Peers:** {etcds}, both built from source; a cell names the better one. {results.setup['redis']}."
     setup += f"\n- **Faults of the leader:** {results.setup['faults']} of each kind in a round."
     if results.setup["scale"] == "quick":
         setup += "\n- **Quick run:** short, and with fewer keys, watches and jobs than the rows say. Do not compare it."
