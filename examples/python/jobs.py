@@ -1,4 +1,4 @@
-"""A queue of jobs, which gets faster with more consumers.
+"""A queue of jobs, whose consumers rarely compete for a job.
 
 Jobs are keys with a common prefix, in order of their numbers. See README.md for how to run it.
 """

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import runpy
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from servers import PATIENCE, Servers
@@ -15,8 +16,15 @@ PROGRAM = Path(__file__).parents[3] / "examples/python/jobs.py"
 
 
 @pytest.mark.skipif(not PROGRAM.exists(), reason="the example is in the repository alone")
-def test_more_consumers_are_faster(servers: Servers) -> None:
+def test_consumers_get_each_job_once_and_rarely_compete(servers: Servers) -> None:
+    jobs = 300
     measure = runpy.run_path(str(PROGRAM))["measure"]
-    with Client(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client:
-        one, many = measure(client, 1, 150), measure(client, 16, 300)
-        assert many > one, f"{one:.0f} jobs a second with 1 consumer, {many:.0f} with 16"
+    with (
+        Client(servers.endpoints, certs=servers.certs, timeout=PATIENCE) as client,
+        patch.object(client, "transact", wraps=client.transact) as transact,
+    ):
+        # It fails unless each job is received once.
+        measure(client, 16, jobs)
+    # A push makes two transactions. Consumers that all want the first job need about eight claims for each.
+    claims = len(transact.call_args_list) - 2 * jobs
+    assert jobs <= claims < 3 * jobs
