@@ -99,7 +99,9 @@ fn each_command_that_reads_a_backup_takes_pipes_gzip_and_zstd() {
         ["check FILE", "revert FILE fruit", "restore FILE --cluster new --data new --id 1 --member 1=host"];
     for command in commands {
         let with = |file: &str| {
-            shop.run(&format!("rm -rf new; cat packed.gz | raftmap {}", command.replace("FILE", file)))
+            // A pipe that nobody reads could end its writer with SIGPIPE.
+            let pipe = if file == "-" { "cat packed.gz |" } else { "" };
+            shop.run(&format!("rm -rf new; {pipe} raftmap {}", command.replace("FILE", file)))
         };
         for file in ["packed.gz", "packed.zst", "-", "<(cat plain)", "<(cat packed.zst)"] {
             assert!(with(file).text().contains("1 key"), "{command} {file}");
