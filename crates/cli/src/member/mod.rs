@@ -71,7 +71,7 @@ pub(crate) struct List {
 
 #[derive(Args)]
 struct Add {
-    /// New server: its ID, and the HOST:PORT of its peer port and of its client port
+    /// New server: its ID, and the HOST:PORT of its peer port and of its client port. ID=HOST means the ports 7001 and 7000
     #[arg(value_name = "ID=PEER_ADDRESS,CLIENT_ADDRESS", value_parser = parse_member)]
     member: ServerAddresses,
 

@@ -8,8 +8,8 @@ use raftmap_raft::NodeId;
 
 #[derive(Args)]
 pub(super) struct MemberArgs {
-    /// The servers of the cluster, each as ID=HOST for the ports 7001 and 7000, or as ID=PEER_ADDRESS,CLIENT_ADDRESS. With them, the server
-    /// creates its data directory if there is none, and publishes its addresses if they have changed
+    /// The servers of the cluster, each as ID=HOST or as ID=PEER_ADDRESS,CLIENT_ADDRESS. ID=HOST means the ports 7001 and 7000.
+    /// With this list, the server creates its data directory if there is none, and publishes its addresses if they have changed
     #[arg(long, visible_alias = "member", value_name = "ID=HOST,...", value_parser = |text: &str| parse_list(text).map(List))]
     members: Vec<List>,
 

@@ -36,8 +36,8 @@ Examples:
 
 /// Run a server in place of etcd
 ///
-/// It has etcd's flags, ETCD_* variables, configuration file and certificates, and the settings of `raftmap serve` for
-/// which etcd has no flag. The program does the same if it is started under the name etcd.
+/// It takes etcd's flags, ETCD_* variables, configuration file and certificates. Where etcd has no flag, it takes the
+/// setting of `raftmap serve`. A copy or link of this program with the name etcd runs this command.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct AsEtcd {
