@@ -1,8 +1,6 @@
 //! Chooses the ID of a server that replaces another one, and creates its certificate.
 
-use std::time::Duration;
-
-use raftmap::startup::{parse_addresses, parse_member};
+use raftmap::startup::{ask_unless_stopped, parse_addresses, parse_member};
 use raftmap::tls::certs::{Authority, LIFETIME};
 use raftmap::tls::identity::Role as Holder;
 use raftmap_client::cluster::{Member, Members, Role};
@@ -88,9 +86,12 @@ async fn leader_lacks(client: &Client, known: &Members, id: NodeId) -> Result<bo
 }
 
 async fn responds(connect: &ConnectArgs, member: &Member) -> Result<bool, Failure> {
-    let builder = Client::builder([&member.client_address], connect.security()?).discover(false);
-    let Ok(client) = builder.timeout(Duration::from_secs(1)).connect().await else { return Ok(false) };
-    Ok(client.cluster_status().await.is_ok_and(|status| status.responded_by == member.id))
+    let addresses = std::slice::from_ref(&member.client_address);
+    let builder = &Client::builder(addresses, connect.security()?).discover(false);
+    let ask = |timeout| async move {
+        builder.clone().timeout(timeout).connect().await.map_err(drop)?.cluster_status().await.map_err(drop)
+    };
+    Ok(ask_unless_stopped(addresses, ask).await.is_ok_and(|status| status.responded_by == member.id))
 }
 
 async fn certify(connect: &ConnectArgs, client: &Client, server: &ServerAddresses) -> Result<(), Failure> {

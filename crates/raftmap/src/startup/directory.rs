@@ -15,12 +15,11 @@ use raftmap_client::{Client, Security};
 use raftmap_log::{IDENTITY_FILE, Identity, OpenError, RestoredFrom, ServerAddresses, UNFINISHED_FILE};
 use raftmap_raft::{LogIndex, LogPosition, NodeId, Term};
 
-use super::{Certificates, OpenFailure, listen_address};
+use super::{Certificates, OpenFailure, ask_unless_stopped, listen_address};
 use crate::access::tls::identity::{ClusterName, cluster_id};
 use crate::data_dir::{self, Unfinished, discard_if_unused};
 use crate::node::{Node, NodeError, StartFailure};
 
-const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 const ASK_EVERY: Duration = Duration::from_secs(1);
 const LOG_EVERY: Duration = Duration::from_secs(30);
 
@@ -200,9 +199,13 @@ impl Startup {
         credentials: &Security,
     ) -> Result<Members, String> {
         let others = self.members.iter().filter(|it| it.node != own).map(|it| it.client_address.clone());
-        let builder = Client::builder(others, credentials.clone()).timeout(ASK_TIMEOUT);
-        let client = builder.connect().await.map_err(|error| error.to_string())?;
-        let known = client.cluster_members().await.map_err(|error| error.cause().to_string())?;
+        let others: Vec<_> = others.collect();
+        let builder = &Client::builder(&others, credentials.clone());
+        let ask = |timeout| async move {
+            let client = builder.clone().timeout(timeout).connect().await.map_err(|it| it.to_string())?;
+            client.cluster_members().await.map_err(|error| error.cause().to_string())
+        };
+        let known = ask_unless_stopped(&others, ask).await?;
         // Before its first election, a cluster is still forming.
         let is_running = known.term > 0 && known.cluster_id[..] == cluster.to_be_bytes();
         is_running.then_some(known).ok_or_else(|| "they are no running cluster with this name".to_owned())

@@ -5,6 +5,7 @@
 //! | `members` | parses the list |
 //! | `certificates` | finds this server's certificate |
 //! | `directory` | creates the data directory, as an initial member or a new one |
+//! | `probe` | tells a slow server from a stopped one |
 //! | `listen` | derives the addresses to listen on |
 //! | `open` | does all of this for a program that embeds a node |
 
@@ -13,6 +14,7 @@ mod directory;
 mod listen;
 mod members;
 mod open;
+mod probe;
 
 use std::io;
 use std::path::Path;
@@ -25,6 +27,7 @@ pub use self::directory::{Startup, init_joining, own_entry, read_identity};
 pub use self::listen::{available, listen_address};
 pub use self::members::{check_address, parse_addresses, parse_id, parse_list, parse_member};
 pub use self::open::Opening;
+pub use self::probe::ask_unless_stopped;
 
 /// Why [`Node::open`](crate::Node::open) has failed.
 #[derive(Debug, thiserror::Error)]

@@ -108,6 +108,12 @@ impl Shop {
         self.exit_code(machine);
     }
 
+    /// Stops the process of a server for a few seconds, which begin before this returns.
+    pub(super) fn stall(&self, machine: u64) {
+        let pid = self.running[&machine].id();
+        self.run(&format!("kill -STOP {pid}; (sleep 4; kill -CONT {pid}) &> /dev/null &")).text();
+    }
+
     pub(super) fn exit_code(&mut self, machine: u64) -> Option<i32> {
         let code = wait_exit(self.running.get_mut(&machine).unwrap()).code();
         self.running.remove(&machine);

@@ -60,6 +60,19 @@ fn a_later_member_that_starts_alone_on_an_empty_disk_learns_of_its_cluster() {
 }
 
 #[test]
+fn a_slow_server_is_not_taken_for_a_stopped_one() {
+    let mut shop = Shop::start(3);
+    shop.stall(2);
+    assert!(shop.run("raftmap member replace 2 --no-wait").failure(1).contains("server 2 is running"));
+
+    shop.lose_disk(3);
+    [1, 2].into_iter().for_each(|machine| shop.stall(machine));
+    shop.serve(3);
+    let log = shop.logged(3, "member replace");
+    assert!(!log.contains("initial member") && !shop.path("data-3").exists(), "{log}");
+}
+
+#[test]
 fn the_address_of_a_member_that_is_down_is_not_taken_over() {
     let mut shop = Shop::start(3);
     [2, 3].into_iter().for_each(|machine| shop.kill(machine));
@@ -171,8 +184,9 @@ fn the_printed_steps_rescue_the_last_survivor_although_they_are_killed() {
     let mut shop = Shop::start(3);
     let keys = shop.run(FILL).text();
     wait_until("the survivor has all keys", || {
-        shop.run(&format!("raftmap count --stale --endpoints {}", shop.machines[&3][1])).text() == "2000\n"
-            && shop.run("raftmap status --json").json()["members"][2]["lag"] == 0
+        let count = shop.run(&format!("raftmap count --stale --endpoints {}", shop.machines[&3][1])).text();
+        let status = shop.run("raftmap status --json");
+        count == "2000\n" && status.code == Some(0) && status.json()["members"][2]["lag"] == 0
     });
     [1, 2].into_iter().for_each(|machine| shop.lose_disk(machine));
     shop.kill(3);
