@@ -207,13 +207,13 @@ async fn a_large_write_changes_all_keys_or_none_if_its_leader_is_killed() {
     let mut world = World::start_with(&ARGUMENTS).await;
     for (entries, database) in [(2, 1), (9, 2)] {
         let leader = world.agree(&world.ids()).await;
-        let address = with_addresses(&world, |servers| servers[0].clone()).await;
-        let committed = async || world.metric(leader, "raftmap_commit_index").await;
-        let before = committed().await.unwrap();
-        let write = tokio::task::spawn_blocking(move || {
-            let pairs = Vec::from_iter((0..KEYS).map(|nth| (nth, "v".repeat(200))));
-            redis::cmd("MSET").arg(pairs).exec(&mut connect(&address, database)).is_ok()
-        });
+        let mut mset = redis::cmd("MSET");
+        mset.arg(Vec::from_iter((0..KEYS).map(|nth| (nth, "v".repeat(200)))));
+        let mut client = with_addresses(&world, move |servers| connect(&servers[0], database)).await;
+        // The metric of this index can be a second old.
+        let committed = async || Some(world.status(leader).await?.commit_index);
+        let before = until("the commit index", &committed).await;
+        let write = tokio::task::spawn_blocking(move || mset.exec(&mut client).is_ok());
         until("the entries", async || (committed().await? >= before + entries).then_some(())).await;
         world.kill(leader).unwrap();
         let is_acknowledged = write.await.unwrap();
