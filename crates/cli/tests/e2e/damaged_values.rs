@@ -82,6 +82,7 @@ async fn three_servers_repair_each_other_when_a_scan_or_a_read_finds_the_damage(
 #[tokio::test(flavor = "multi_thread")]
 async fn writes_that_need_damaged_values_lose_nothing() {
     let world = three_damaged(&["--scan-every", "0"]).await;
+    world.leader().await.unwrap();
     let client = world.client().await.unwrap();
     for number in [1, 2] {
         // The leader may be the one that cannot tell the outcome.

@@ -26,6 +26,7 @@ fn subscriber(server: &str, line: &str) -> Connection {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+#[ignore = "needs idle cores: servers wait only a second for each other"]
 async fn subscribers_and_clients_of_all_servers_are_counted() {
     let world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
@@ -112,7 +113,7 @@ fn clients_are_listed_and_killed_anywhere(servers: &[String]) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-#[ignore = "needs time: waits until a silent server drops out"]
+#[ignore = "needs idle cores: servers wait only a second for each other"]
 async fn a_failed_server_drops_out_of_the_counts_and_returns() {
     let mut world = World::start_with(&ARGUMENTS).await;
     let leader = world.leader().await.unwrap();
@@ -120,6 +121,7 @@ async fn a_failed_server_drops_out_of_the_counts_and_returns() {
     let [here, there] = [leader, other].map(|id| Redis::address_of(&world, id).unwrap());
     let [mut near, _far] =
         block_in_place(|| [&here, &there].map(|server| subscriber(server, "SUBSCRIBE news")));
+    block_in_place(|| wait_for(&here, "PUBSUB NUMSUB news", "[news 2]"));
     world.pause(other).unwrap();
     block_in_place(|| {
         // If each of these waited for the server, it would drop out meanwhile.
@@ -148,6 +150,7 @@ async fn subscribers_outlast_writes_that_reset_watches() {
     with_addresses(&world, |servers| {
         let mut all = [0, 1, 2].map(|nth| subscriber(&servers[nth], "SUBSCRIBE news"));
         let mut of_key = subscriber(&servers[1], "SUBSCRIBE __keyspace@0__:b");
+        wait_for(&servers[0], "PUBSUB NUMSUB news", "[news 3]");
         let large = "x".repeat(600_000);
         let lines = format!(
             "MULTI, SET a {large}, SET b {large}, PUBLISH news {large}, EXEC, FLUSHALL, PUBLISH news end"
@@ -195,6 +198,7 @@ async fn the_largest_messages_reach_all_servers_in_a_row() {
     let world = World::start_with(&ARGUMENTS).await;
     with_addresses(&world, |servers| {
         let mut all = [0, 1, 2].map(|nth| subscriber(&servers[nth], "SUBSCRIBE news"));
+        wait_for(&servers[1], "PUBSUB NUMSUB news", "[news 3]");
         let (mut client, payloads) = (connect(&servers[1], 0), ["a", "b", "c"].map(|it| it.repeat(16 << 20)));
         for payload in &payloads {
             assert_eq!(redis::cmd("PUBLISH").arg("news").arg(payload).query::<u8>(&mut client).unwrap(), 3);

@@ -43,11 +43,10 @@ fn a_server_keeps_its_last_backups_and_no_others_are_deleted() {
         checked.code == Some(0) && checked.json()["keys"] == 1
     });
     assert!(foreign.exists() && metric(&one, "raftmap_backup_timestamp_seconds").unwrap() > 1.7e9);
-    let status = one.run("status").text();
-    assert!(
-        status.contains("cluster local: 1 key, ") && status.contains("MiB on disk, last backup "),
-        "{status}"
-    );
+    wait_until("the status has counted the key", || {
+        let status = one.run("status").text();
+        status.contains("cluster local: 1 key, ") && status.contains("MiB on disk, last backup ")
+    });
 }
 
 #[test]
