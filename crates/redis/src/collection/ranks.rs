@@ -266,8 +266,8 @@ impl Ranks {
         (height + 1..=TOP).for_each(|at| self.add(rows, at, position, -1));
     }
 
-    /// Passes on the ranks that have a level in memory, if any have. No row is read under the lock, so whoever takes the
-    /// borrowed ones waits for microseconds.
+    /// Passes on the ranks that have a level in memory, if any have. No row is read under the lock, so a draft that takes
+    /// the borrowed ones waits for microseconds.
     fn with_level<T>(&self, level: u8, read: impl FnOnce(&Self) -> T) -> T {
         let borrowed = self.borrowed.as_ref().map(|it| it.0.read().unwrap_or_else(PoisonError::into_inner));
         let borrowed =
