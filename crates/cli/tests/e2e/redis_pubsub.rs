@@ -222,7 +222,8 @@ async fn a_subscriber_is_disconnected_if_its_server_installs_a_snapshot() {
         block_in_place(|| (connect(&here, 0), subscriber(&there, "SUBSCRIBE news")));
     let (mark, line) = (world.log_mark(other), format!("SET a {}", "x".repeat(1_000_000)));
     world.pause(other).unwrap();
-    block_in_place(|| (0..20).for_each(|_| drop(send(&mut client, &line))));
+    // The leader sends 16 MiB without an answer, which the server reads when it resumes. Its log must move far beyond.
+    block_in_place(|| (0..40).for_each(|_| drop(send(&mut client, &line))));
     world.resume(other).unwrap();
     world.wait_for_log(other, mark, "installing a snapshot").await;
     block_in_place(|| {
