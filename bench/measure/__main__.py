@@ -38,21 +38,22 @@ class Measurement:
 #: One login serves all commands, so that it delays no measurement.
 SSH = "ssh -o BatchMode=yes -o ControlMaster=auto -o ControlPath=~/.ssh/raftmap-%C -o ControlPersist=60"
 PLAIN_BUILD = "cargo build --release --locked --package raftmap-cli"
-KEY_STORES = ("raftmap", "etcd-port", *ETCDS)
+KEY_PORTS = ("raftmap", "etcd-port")
 WAITING_STORES = ("proxied-redis-port", "waiting-redis")
+#: Both versions of etcd are compared in the rates of puts and gets. The long measurements run only the later one.
 MEASUREMENTS = (
     Measurement("calls", keys.calls, ("raftmap", *ETCDS)),
-    Measurement("plain", keys.stream, ("plain", *ETCDS, "raftmap")),
-    *(Measurement(f"sizes/{size}", partial(keys.size, size), KEY_STORES) for size in keys.SIZES),
-    Measurement("latency", keys.latency, KEY_STORES),
+    Measurement("plain", keys.stream, ("plain",)),
+    *(Measurement(f"sizes/{size}", partial(keys.size, size), (*KEY_PORTS, *ETCDS)) for size in keys.SIZES),
+    Measurement("latency", keys.latency, (*KEY_PORTS, "etcd")),
     Measurement("libraries", libraries.gets, ("raftmap", "redis")),
-    Measurement("kubernetes", kubernetes.kubernetes, ("etcd-port", *ETCDS)),
+    Measurement("kubernetes", kubernetes.kubernetes, ("etcd-port", "etcd")),
     Measurement("commands", redis.commands, ("redis-port", "redis")),
     Measurement("queues", redis.queues, ("redis-port", "redis", *WAITING_STORES)),
     Measurement("distance", distance.jobs, WAITING_STORES, delay_ms=distance.ZONES_MS),
     Measurement("round-trips", distance.round_trips, ("redis-port",), delay_ms=distance.CONTINENTS_MS),
     Measurement("sorted-set", sorted_set.history, ("redis-port", "redis")),
-    Measurement("large", large.large, ("raftmap", *ETCDS, "redis"), once=True),
+    Measurement("large", large.large, ("raftmap", "etcd", "redis"), once=True),
 )
 
 
@@ -60,7 +61,7 @@ def arguments() -> Namespace:
     names = list(dict.fromkeys(measurement.group for measurement in MEASUREMENTS))
     parser = ArgumentParser(
         prog="bench/all",
-        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about two hours after "
+        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about 90 minutes after "
         "the build. The servers need 20 GB of disk, 16 GiB of memory, and ports 21801 to 23805. They run without TLS "
         "or passwords: use --hosts only in a private network. To lock their files in memory, `large` needs root or "
         "`ulimit -l unlimited`.",
@@ -73,7 +74,7 @@ def arguments() -> Namespace:
         const=True,
         type=Path,
         metavar="FILE",
-        help="also measure the own stream with a plain `cargo build --release`, or with FILE as that build",
+        help="also measure the first rows of `calls` with a plain `cargo build --release`, or with FILE as that build",
     )
     option("--hosts", metavar="A,B,C", help="run the servers on three Linux machines like this one, each [USER@]HOST")
     option("--ssh", metavar="COMMAND", help="how to reach them (default: ssh, without prompts)")

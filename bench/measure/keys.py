@@ -76,12 +76,10 @@ def calls(store: Store, scale: Scale) -> Figures:
 
 
 def stream(store: Store, scale: Scale) -> Figures:
-    """The headline rows of `calls`, to compare two builds."""
+    """The first rows of `calls` alone, for another build."""
     store.bench(*clients(store, 256), *scale.first())
     return {
-        f"stream-{call}-{count}": store.bench("--mix", call, *clients(store, count), *scale.next())[f"{call}s"][
-            "per_second"
-        ]
+        f"{call}-{count}": store.bench("--mix", call, *clients(store, count), *scale.next())[f"{call}s"]["per_second"]
         for call in ("put", "get")
         for count in (64, 256)
     }

@@ -48,11 +48,11 @@ LOADS: dict[str, Callable[[str, int], float]] = {
         "env", f"JOBS={jobs}", f"REDIS_URL=redis://{at}", "sidekiq", "-c", 10, "-r", JOBS / "sidekiq.rb"
     ),
     "asynq": lambda at, jobs: program(TOOLS / "bin/asynq", at, jobs),
-    "transaction": lambda at, jobs: program("node", JOBS / "transactions.js", at, 3 * jobs),
-    "own-key": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *OWN_KEY)["rps"],
-    "follower": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *OWN_KEY)["rps"],
-    "undeclared-key": lambda at, jobs: benchmark(at, 5 * jobs, "-c", 64, *UNDECLARED_KEY)["rps"],
-    "zadd": lambda at, jobs: benchmark(at, 30 * jobs, "-c", 4, "-P", 100, *ZADD)["rps"],
+    "transaction": lambda at, jobs: program("node", JOBS / "transactions.js", at, 6 * jobs),
+    "own-key": lambda at, jobs: benchmark(at, 10 * jobs, "-c", 64, *OWN_KEY)["rps"],
+    "follower": lambda at, jobs: benchmark(at, 10 * jobs, "-c", 64, *OWN_KEY)["rps"],
+    "undeclared-key": lambda at, jobs: benchmark(at, 10 * jobs, "-c", 64, *UNDECLARED_KEY)["rps"],
+    "zadd": lambda at, jobs: benchmark(at, 60 * jobs, "-c", 4, "-P", 100, *ZADD)["rps"],
 }
 
 
@@ -62,5 +62,5 @@ def queues(store: Store, scale: Scale) -> Figures:
     for name, load in LOADS.items():
         # The replicas of Redis take no writes.
         server = (store.leader() + 1) % 3 if name == "follower" and isinstance(store, Raftmap) else store.leader()
-        figures[name] = load(store.address(server), 10_000 // scale.divisor)
+        figures[name] = load(store.address(server), 5000 // scale.divisor)
     return figures

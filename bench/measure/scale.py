@@ -27,5 +27,5 @@ class Scale:
         return ["--warm-up-seconds", min(self.warm_up, 1), "--seconds", self.seconds]
 
 
-FULL = Scale(rounds=3, seconds=4, warm_up=5, divisor=1, faults=5)
+FULL = Scale(rounds=3, seconds=4, warm_up=5, divisor=1, faults=3)
 QUICK = Scale(rounds=1, seconds=1, warm_up=0, divisor=50, faults=1)

@@ -33,10 +33,10 @@ OWN = (
     Row("watchers", "a put reaches the last of 10,000 watchers", " ms"),
 )
 PLAIN = (
-    Row("stream-put-64", "puts, 64 clients"),
-    Row("stream-put-256", "puts, 256 clients"),
-    Row("stream-get-64", "gets, 64 clients"),
-    Row("stream-get-256", "gets, 256 clients"),
+    Row("put-64", "puts, 64 clients"),
+    Row("put-256", "puts, 256 clients"),
+    Row("get-64", "gets, 64 clients"),
+    Row("get-256", "gets, 256 clients"),
 )
 LIBRARIES = (
     Row("python-64", "Python, asyncio: gets, 64 callers; redis-py"),
@@ -149,7 +149,7 @@ def title(results: Results, store: str) -> str:
         "plain": "raftmap, plain build",
         "proxied-redis-port": "raftmap with proxy",
         "waiting-redis": "Redis that waits",
-        "etcd": "The better etcd",
+        "etcd": "etcd (version)",
         "redis": results.setup["redis"],
     }
     return titles.get(store, "raftmap")
@@ -184,8 +184,10 @@ def comparison(results: Results, rows: tuple[Row, ...], *pairs: tuple[str, str])
 
 
 def plain(results: Results) -> str:
-    text = comparison(results, PLAIN, ("plain", "etcd"), ("raftmap", "etcd"))
-    return text and f"{text}\n\nPlain build: {results.setup['plain']}."
+    """etcd's cells are those of `calls`."""
+    if not results.values("plain", PLAIN[0].name):
+        return ""
+    return f"{comparison(results, PLAIN, ('plain', 'etcd'))}\n\nPlain build: {results.setup['plain']}."
 
 
 def with_delay(results: Results, text: str, name: str) -> str:
@@ -219,7 +221,7 @@ def sorted_set(results: Results) -> str:
 
 
 def large(results: Results) -> str:
-    stores = ("raftmap", *ETCDS, "redis")
+    stores = ("raftmap", "etcd", "redis")
     rows = [[row.label, *(cell(results, store, row) for store in stores)] for row in LARGE]
     return table(["", "raftmap", *(results.setup[peer] for peer in stores[1:])], rows)
 
@@ -238,7 +240,7 @@ def sections(results: Results) -> dict[str, str]:
     """By the name of their place in a page."""
     setup = f"- **Machine:** {results.setup['machines']}.\n- **Build:** {results.setup['build']}."
     etcds = " and ".join(results.setup[name] for name in ETCDS)
-    setup += f"\n- **Peers:** {etcds}, both built from source; a cell names the better one. {results.setup['redis']}."
+    setup += f"\n- **Peers:** {etcds}, both built from source, and {results.setup['redis']}."
     setup += f"\n- **Faults of the leader:** {results.setup['faults']} of each kind in a round."
     if results.setup["scale"] == "quick":
         setup += "\n- **Quick run:** short, and with fewer keys, watches and jobs than the rows say. Do not compare it."
