@@ -60,9 +60,9 @@ async fn a_server_that_missed_writes_is_not_elected_by_one_that_has_them() {
     for round in 0..2 {
         let leader = world.agree(&world.ids()).await;
         let [up_to_date, behind] = world.others(&[leader]).try_into().unwrap();
+        let mark = world.log_mark(behind);
         network.isolate(behind);
         let client = world.client_among(&[leader, up_to_date]).await;
-        let mark = world.log_mark(behind);
         must_put(&client, &format!("missed/{round}"), "acknowledged").await;
         world.wait_for_log(behind, mark, "starting a pre-vote").await;
         world.kill(leader).unwrap();

@@ -149,13 +149,13 @@ async fn a_disk_accepts_writes_after_half_of_the_keys_are_deleted() {
 async fn a_leader_with_a_full_disk_gives_way_and_says_so() {
     let mut world = World::create_for_failover(3, |_| {}).await;
     let ids = world.ids();
-    // The others hardly ever begin an election.
+    // The first server must lead first. In a new cluster, each of the others waits one more heartbeat interval.
+    let steady = ["--election-timeout-ms", "20000"];
     for id in &ids[1..] {
-        world.spawn(*id, |command| _ = command.args(["--election-timeout-ms", "20000"])).unwrap();
+        world.spawn(*id, |command| _ = command.args(steady).args(["--heartbeat-ms", "5000"])).unwrap();
     }
-    world
-        .start_changed(&ids[..1], |_, command| _ = command.args(["--space-reserve-mib", "1000000000"]))
-        .await;
+    let full = ["--space-reserve-mib", "1000000000"];
+    world.start_changed(&ids[..1], |_, command| _ = command.args(steady).args(full)).await;
     world.wait_for_log(ids[0], 0, "gives up leadership: its disk is nearly full").await;
     world.status_when(ids[0], "a follower", |status| status.problem.starts_with("gave way to server")).await;
     world.client_among(&ids[..1]).await.put("key", "value").await.unwrap();

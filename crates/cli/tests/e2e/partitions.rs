@@ -12,7 +12,7 @@ use tokio::time::sleep;
 
 use crate::support::load::{must_get, must_put};
 use crate::support::world::STEADY_LEADER;
-use crate::support::{Load, TEST_TIMEOUT, World, soon};
+use crate::support::{Load, TEST_TIMEOUT, World, soon, until};
 
 /// The timeout of a request to a server that may never respond.
 const SHORT: Duration = Duration::from_secs(1);
@@ -108,11 +108,15 @@ async fn uncommitted_entries_are_replaced_when_their_leader_returns() {
     let (mut world, network) = World::start_with_network().await;
     let client = world.client().await.unwrap();
     for round in 0..3 {
-        let old = world.leader().await.unwrap();
+        let (old, at_old, before) = until("a client of a server that still leads", async || {
+            let old = world.leader().await.unwrap();
+            let at_old = world.warm_client_among(&[old]).await;
+            world.agree(&world.ids()).await;
+            let status = world.status_when(old, "reachable", |_| true).await;
+            (status.state == State::LEADER).then_some((old, at_old, status.last_log_index))
+        })
+        .await;
         let others = world.others(&[old]);
-        let at_old = world.warm_client_among(&[old]).await;
-        world.agree(&world.ids()).await;
-        let before = world.status_when(old, "reachable", |_| true).await.last_log_index;
         network.isolate(old);
         let uncommitted = format!("lonely/{round}");
         let write = async {

@@ -254,15 +254,17 @@ async fn with_receipts_an_item_returns_if_the_pipeline_after_its_script_is_inter
 #[ignore = "needs time: a real timeout"]
 async fn with_receipts_an_item_returns_if_its_client_closes_after_a_failover() {
     let mut world = World::start_for_failover(&[&ARGUMENTS[..], &["--redis-receipts"]].concat()).await;
-    let leader = world.leader().await.unwrap();
-    let others = world.others(&[leader]);
-    let other = Redis::address_of(&world, others[0]).unwrap();
-    let mut client = Redis::connect(&world, others[0]).await.unwrap();
+    let follower = world.others(&[world.leader().await.unwrap()])[0];
+    let mut client = Redis::connect(&world, follower).await.unwrap();
     assert_eq!(client.ask("RPUSH jobs dropped").await.unwrap(), ":1");
     assert_eq!(client.ask("BLPOP jobs 0").await.unwrap(), "*2");
     for expected in ["$4", "jobs", "$7", "dropped"] {
         assert_eq!(client.line().await.unwrap(), expected);
     }
+    // The leader may have changed before the pop.
+    let leader = world.leader().await.unwrap();
+    let others = world.others(&[leader]);
+    let other = Redis::address_of(&world, others[0]).unwrap();
     world.kill(leader).unwrap();
     world.agree(&others).await;
     client.close().await;

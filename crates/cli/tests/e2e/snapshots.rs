@@ -26,6 +26,15 @@ async fn write(client: &Client, name: &str, mib: u64) {
     }
 }
 
+/// Writes until a server has compacted its log, which it does in the background and only after new writes.
+async fn write_until_compacted(world: &World, client: &Client, id: NodeId, mark: usize) {
+    until("the log to be compacted", async || {
+        write(client, "filler", 1).await;
+        world.log_since(id, mark).contains("log compacted").then_some(())
+    })
+    .await;
+}
+
 /// The names in a data directory that start with this prefix.
 fn names(world: &World, id: NodeId, prefix: &str) -> Vec<String> {
     let entries = fs::read_dir(world.data_dir(id)).unwrap();
@@ -143,7 +152,7 @@ async fn a_state_machine_that_lost_what_it_had_on_disk_is_replaced_by_a_snapshot
     world.agree(&world.ids()).await;
     let mark = world.log_mark(damaged);
     write(&client, "more", 6).await;
-    world.wait_for_log(damaged, mark, "log compacted").await;
+    write_until_compacted(&world, &client, damaged, mark).await;
     world.stop(damaged).await.unwrap();
     // On a busy machine, it may have received a snapshot meanwhile, which has its own folder.
     let state = world.data_dir(damaged).join(&names(&world, damaged, "state-")[0]);
@@ -168,6 +177,7 @@ async fn a_server_without_its_state_machine_is_damaged_until_it_has_recovered() 
     write(&client, "more", 6).await;
     let leader = world.agree(&world.ids()).await;
     let damaged = world.others(&[leader])[0];
+    write_until_compacted(&world, &client, damaged, 0).await;
     world.stop(damaged).await.unwrap();
     fs::remove_dir_all(world.data_dir(damaged).join("state-0")).unwrap();
     let mark = world.log_mark(damaged);

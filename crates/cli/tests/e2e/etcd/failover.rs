@@ -92,6 +92,9 @@ async fn a_lease_outlasts_a_frozen_leader_by_its_whole_time_to_live() {
         (left.ok()?.view().ttl < TTL - 2).then_some(())
     })
     .await;
+    // The leader may have changed meanwhile.
+    let leader = world.leader().await.unwrap();
+    let etcd = Etcd::connect(&world, world.others(&[leader])[0]).await;
     etcd.put("other", "").await;
     let frozen_at = Instant::now();
     world.pause(leader).unwrap();
