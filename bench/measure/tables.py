@@ -187,7 +187,10 @@ def plain(results: Results) -> str:
     """etcd's cells are those of `calls`."""
     if not results.values("plain", PLAIN[0].name):
         return ""
-    return f"{comparison(results, PLAIN, ('plain', 'etcd'))}\n\nPlain build: {results.setup['plain']}."
+    text = f"{comparison(results, PLAIN, ('plain', 'etcd'))}\n\nPlain build: {results.setup['plain']}."
+    if not any(results.values(store, PLAIN[0].name) for store in ETCDS):
+        return f"{text} etcd was not measured: `--only calls plain --plain` fills its cells."
+    return text
 
 
 def with_delay(results: Results, text: str, name: str) -> str:
