@@ -7,6 +7,7 @@ mod deliveries;
 mod dispatch;
 mod habit;
 mod handshake;
+mod lone_get;
 mod measured;
 mod output;
 mod pipeline;
@@ -232,10 +233,23 @@ impl<'a> Connection<'a> {
                 }
                 continue;
             }
-            tokio::select! {
-                handled = self.handle_batch(batch, io) => handled?,
-                // Without this, a request that began before the server was cut off would wait for its timeout.
-                _ = cut_off.next() => return Err(ConnectionEnd::Unknown),
+            // Without `cut_off`, a request that began before the server was cut off would wait for its timeout.
+            let is_handled = match self.lone_get(&batch) {
+                Some(request) => tokio::select! {
+                    biased;
+                    handled = self.handle_get(request, io) => handled?,
+                    _ = cut_off.next() => return Err(ConnectionEnd::Unknown),
+                },
+                None => false,
+            };
+            if is_handled {
+                // It is no longer counted as the client's memory, and sending may take long.
+                drop(batch);
+            } else {
+                tokio::select! {
+                    handled = self.handle_batch(batch, io) => handled?,
+                    _ = cut_off.next() => return Err(ConnectionEnd::Unknown),
+                }
             }
             self.observe_pipeline(io)?;
             if let Some(RequestError::Refused(refusal)) = error {

@@ -1,4 +1,4 @@
-//! Busy keys between distant servers, where the batches of a lane overlap.
+//! Round trips of Redis commands between distant servers, where the batches of a lane overlap.
 
 use std::collections::BTreeSet;
 use std::io::{Read, Write};
@@ -87,6 +87,24 @@ async fn a_pipeline_that_is_written_command_by_command_becomes_one_batch() {
             together = if at_first == 2 { together + 1 } else { 0 };
         }
     });
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_get_takes_one_round_trip_whatever_it_finds() {
+    const DELAY: Duration = Duration::from_millis(100);
+    let (world, _network, leader) = distant_servers(DELAY).await;
+    let (address, large) = (Redis::address_of(&world, leader).unwrap(), "x".repeat(300 << 10));
+    let mut client = block_in_place(|| connect(&address, 3));
+    block_in_place(|| send(&mut client, &format!("SET small v, SET large {large}, RPUSH list v")));
+    for (key, expected) in [("small", "v"), ("missing", "nil"), ("large", &large), ("list", "WRONGTYPE")] {
+        until(&format!("a GET of `{key}` in less than two round trips"), async || {
+            let began = Instant::now();
+            let replies = block_in_place(|| send(&mut client, &format!("GET {key}")));
+            assert!(replies == [expected], "{key}: {:.20}", replies[0]);
+            (began.elapsed() < 4 * DELAY).then_some(())
+        })
+        .await;
+    }
 }
 
 struct SetOnDrop(Arc<AtomicBool>);

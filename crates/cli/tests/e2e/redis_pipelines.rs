@@ -53,6 +53,44 @@ pub(crate) fn send(client: &mut Connection, lines: &str) -> Vec<String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_get_is_answered_and_counted_the_same_alone_and_in_a_pipeline() {
+    let world = World::start_with(&ARGUMENTS).await;
+    with_addresses(&world, |servers| {
+        let (mut client, mut other) = (connect(&servers[1], 2), connect(&servers[1], 0));
+        send(&mut other, "SET elsewhere v");
+        send(&mut client, "SET string v, HSET hash f v, SET expired v PXAT 1");
+        let too_long = "k".repeat(1 << 20);
+        let cases = [
+            ("GET string", "v"),
+            ("get string", "v"),
+            ("GET elsewhere", "nil"),
+            ("GET expired", "nil"),
+            ("GET hash", "WRONGTYPE"),
+            (&format!("GET {too_long}"), "ERR"),
+            ("GET string string", "ERR"),
+        ];
+        for (line, expected) in cases {
+            assert_eq!(send(&mut client, &format!("{line}, {line}")), [expected; 2], "{line:.20}");
+            assert_eq!(send(&mut client, line), [expected], "{line:.20}");
+        }
+        let stats: String = ask(&mut other, "INFO commandstats");
+        let of_get = stats.lines().find(|line| line.starts_with("cmdstat_get:")).unwrap();
+        assert!(of_get.contains(":calls=18,") && of_get.contains("failed_calls=6"), "{of_get}");
+
+        for (line, expected) in [
+            ("MULTI", "OK"),
+            ("GET string", "QUEUED"),
+            ("EXEC", "[v]"),
+            ("SELECT 16", "ERR"),
+            ("GET string", "ERR"),
+        ] {
+            assert_eq!(send(&mut client, line), [expected], "{line}");
+        }
+    })
+    .await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn the_commands_of_a_pipeline_share_log_entries() {
     const COUNT: usize = 500;
     let world = World::start_with(&ARGUMENTS).await;

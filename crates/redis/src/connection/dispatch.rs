@@ -110,7 +110,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Checks that the port and the state of the connection allow the command of a request.
-    fn check_mode(
+    pub(super) fn check_mode(
         &mut self,
         request: &Request,
         found: Result<&'static Command, Refusal>,
@@ -141,7 +141,7 @@ impl<'a> Connection<'a> {
     }
 
     /// Checks that the user may run a command, and that this server can. Returns the user's rights.
-    async fn admit(&mut self, command: &Command, words: &[Bytes]) -> Result<Arc<Rights>, Refusal> {
+    pub(super) async fn admit(&mut self, command: &Command, words: &[Bytes]) -> Result<Arc<Rights>, Refusal> {
         let rights = self.accepted.rights().map_err(|failure| self.unauthenticated(&failure))?;
         let map = self.map_for_keys();
         map.check_rights(&rights, command, words).map_err(|refusal| match map.database {

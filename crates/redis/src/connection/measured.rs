@@ -51,16 +51,17 @@ impl Measured {
         *self = Self::begin(accepted);
     }
 
-    fn count(&mut self, accepted: &AcceptedConnection, stats: &Stats) {
+    /// Counts the requests so far.
+    pub(super) fn count(&mut self, accepted: &AcceptedConnection, stats: &Stats) {
         let (requests, errors) = (std::mem::take(&mut self.requests), std::mem::take(&mut self.errors));
         if requests == 0 {
             return;
         }
         let errors: Vec<&str> = errors.iter().map(String::as_str).collect();
-        stats.count(self.name, requests, self.since.elapsed(), &errors);
+        // The time of a step counts once, for its first command.
+        let since = std::mem::replace(&mut self.since, Instant::now());
+        stats.count(self.name, requests, self.since - since, &errors);
         let codes: Vec<Code> = errors.iter().map(|error| metric_of(error)).collect();
         accepted.answered(&self.running, self.name, requests, &codes);
-        // The time of a step counts once, for its first command.
-        self.since = Instant::now();
     }
 }

@@ -93,6 +93,9 @@ impl Connection<'_> {
         if let Some(announced) = self.announced.take() {
             announced.wait().await;
         }
+        if self.deferred.is_none() && self.out.len() <= READ_BYTES && self.write_at_once(io)? {
+            return Ok(());
+        }
         let (is_late, mut out) = (self.deferred.is_some(), self.deferred.take().unwrap_or_default());
         out.unsplit(self.out.split());
         let ((mut reader, mut writer), out_bytes) =
@@ -112,6 +115,17 @@ impl Connection<'_> {
             self.out = BytesMut::new();
         }
         Ok(())
+    }
+
+    /// Writes what the socket accepts without a wait, and so without splitting it. Returns whether that was all.
+    fn write_at_once(&mut self, io: &mut Io) -> io::Result<bool> {
+        let written = io.write(&self.out).now_or_never().transpose()?.unwrap_or(0);
+        if written < self.out.len() {
+            self.out.advance(written);
+            return Ok(false);
+        }
+        self.out.clear();
+        Ok(io.flush().now_or_never().transpose()?.is_some())
     }
 
     fn defer(&mut self, out: BytesMut) -> io::Result<()> {

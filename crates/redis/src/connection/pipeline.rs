@@ -151,22 +151,33 @@ impl<'a> Connection<'a> {
                     window = 2 * results.len();
                 },
             };
-            let reply = match reply {
-                Ok(reply) => reply,
-                Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),
-                Err(MapError::Unknown(error)) => {
-                    measured.add_unknown(name, &self.accepted, &self.shared.stats);
-                    info!(address = %self.address, %error, "closing a Redis connection: the outcome of a write is unknown");
-                    self.send(io).await?;
-                    return Err(ConnectionEnd::Unknown);
-                }
-            };
-            measured.add(name, &reply, &self.accepted, &self.shared.stats);
-            self.add_reply(reply, io).await?;
+            self.answer(name, reply, measured, io).await?;
         }
         measured.restart(&self.accepted, &self.shared.stats);
         unit::free(all);
         Ok(())
+    }
+
+    /// Measures the outcome of the command `name`, and adds it to the output.
+    pub(super) async fn answer(
+        &mut self,
+        name: &'static str,
+        outcome: Result<Reply, MapError>,
+        measured: &mut Measured,
+        io: &mut Io,
+    ) -> Result<(), ConnectionEnd> {
+        let reply = match outcome {
+            Ok(reply) => reply,
+            Err(MapError::Refused(refusal) | MapError::Invalid(refusal)) => Reply::Error(refusal.0),
+            Err(MapError::Unknown(error)) => {
+                measured.add_unknown(name, &self.accepted, &self.shared.stats);
+                info!(address = %self.address, %error, "closing a Redis connection: the outcome of a write is unknown");
+                self.send(io).await?;
+                return Err(ConnectionEnd::Unknown);
+            }
+        };
+        measured.add(name, &reply, &self.accepted, &self.shared.stats);
+        Ok(self.add_reply(reply, io).await?)
     }
 
     /// Takes the name of a receipt from the end of a unit's replies, if it has popped something.

@@ -67,6 +67,28 @@ impl Gets<'_> {
 }
 
 impl Map {
+    /// Runs `read`, which gets `keys` keys, on a thread where it blocks no other clients.
+    async fn read_strings<T: Send + 'static>(
+        &self,
+        snapshot: &Snapshot,
+        keys: usize,
+        read: impl Fn(&mut Gets) -> Option<T> + Send + 'static,
+    ) -> Result<Option<T>, MapError> {
+        let (snapshot, name) = (snapshot.clone(), self.name.clone());
+        let (key_bytes_max, now_ms) = (self.node.limits().key_bytes_max, self.node.cluster_clock().now_ms());
+        let read = move || {
+            let view = &snapshot.0.view;
+            read(&mut Gets { view, map: view.map(&name).ok()?, key_bytes_max, now_ms, bytes: 0 })
+        };
+        Ok(self.node.read_keys(keys, Instant::now() + self.timeout, read).await?)
+    }
+
+    /// The reply to `GET`, unless it needs a draft.
+    pub(crate) async fn get(&self, snapshot: &Snapshot, key: Bytes) -> Result<Option<Reply>, MapError> {
+        self.read_strings(snapshot, 1, move |gets| Some(gets.get(&key)?.map_or(Reply::Null, Reply::Bulk)))
+            .await
+    }
+
     /// The replies to each unit, unless they need a draft.
     pub(crate) async fn get_all(
         &self,
@@ -74,13 +96,7 @@ impl Map {
         units: &[Arc<Unit>],
     ) -> Result<Option<Vec<Vec<Reply>>>, MapError> {
         let Some(keys) = keys_of(units) else { return Ok(None) };
-        let (snapshot, name, units) = (snapshot.clone(), self.name.clone(), units.to_vec());
-        let (key_bytes_max, now_ms) = (self.node.limits().key_bytes_max, self.node.cluster_clock().now_ms());
-        let read = move || {
-            let view = &snapshot.0.view;
-            let mut gets = Gets { view, map: view.map(&name).ok()?, key_bytes_max, now_ms, bytes: 0 };
-            units.iter().map(|unit| gets.run(unit)).collect()
-        };
-        Ok(self.node.read_keys(keys, Instant::now() + self.timeout, read).await?)
+        let units = units.to_vec();
+        self.read_strings(snapshot, keys, move |gets| units.iter().map(|unit| gets.run(unit)).collect()).await
     }
 }

@@ -67,6 +67,8 @@ pub(super) struct Run<'a> {
     lane: Option<InLane>,
     size: Size,
     reservation: Option<&'a Reservation>,
+    /// A fresh snapshot for the first attempt, if the caller has one.
+    snapshot: Option<Snapshot>,
     may_be_direct: bool,
     /// False once a transaction was refused that had served waiters, too.
     may_serve: bool,
@@ -107,6 +109,7 @@ impl<'a> Run<'a> {
             lane,
             size: Size::Small,
             reservation: None,
+            snapshot: None,
             may_be_direct: true,
             may_serve: true,
             conflicts: 0,
@@ -118,6 +121,10 @@ impl<'a> Run<'a> {
     /// For one unit that is not small.
     pub(super) fn with_size(self, size: Size, reservation: Option<&'a Reservation>) -> Self {
         Self { size, reservation, may_be_direct: false, ..self }
+    }
+
+    pub(super) fn with_snapshot(self, snapshot: Snapshot) -> Self {
+        Self { snapshot: Some(snapshot), ..self }
     }
 
     pub(super) fn finish(self) -> impl Future<Output = Progress> {
@@ -236,7 +243,10 @@ impl<'a> Run<'a> {
     async fn attempt_draft(&mut self, writes: bool) -> Result<Attempt, MapError> {
         // The first read of a small write may be stale, because the conditions of its transaction reveal that.
         let is_fresh = !writes || self.conflicts > 0 || self.size > Size::Small;
-        let snapshot = self.map.snapshot(is_fresh).await?;
+        let snapshot = match self.snapshot.take() {
+            Some(snapshot) => snapshot,
+            None => self.map.snapshot(is_fresh).await?,
+        };
         // A new cluster would refuse sets for a moment.
         if writes && snapshot.is_at_first_level() && self.shared.cluster.is_starting() {
             sleep(LEVEL_PAUSE).await;

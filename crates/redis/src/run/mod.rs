@@ -42,7 +42,7 @@ use self::progress::Progress;
 use self::runner::Job;
 pub(crate) use self::runner::Runner;
 use crate::limits::Size;
-use crate::map::{Map, MapError};
+use crate::map::{Map, MapError, Snapshot};
 use crate::shared::Shared;
 use crate::unit::{Unit, UnitResult};
 
@@ -136,6 +136,24 @@ async fn run_once(shared: &Arc<Shared>, map: &Map, units: &[Arc<Unit>], may_forw
 
 pub(crate) async fn run_one(shared: &Arc<Shared>, map: &Map, unit: &Arc<Unit>, origin: Origin) -> UnitResult {
     run(shared, map, std::slice::from_ref(unit), origin).await.swap_remove(0)
+}
+
+/// Like [`run_one`], for a unit that only reads. It begins on a fresh `snapshot`, which saves the round trip for another.
+pub(crate) async fn read_on(
+    snapshot: Snapshot,
+    shared: &Arc<Shared>,
+    map: &Map,
+    unit: &Arc<Unit>,
+) -> UnitResult {
+    match Run::new(shared, map, std::slice::from_ref(unit), None).with_snapshot(snapshot).finish().await {
+        Progress::Done(mut results) => results.swap_remove(0),
+        Progress::Outgrown(size, reservation) => {
+            large::run(shared, map, unit, (size, reservation), false).await.swap_remove(0)
+        }
+        Progress::Waits(_) | Progress::Yielded | Progress::BusyElsewhere => {
+            run_one(shared, map, unit, Origin::Client).await
+        }
+    }
 }
 
 /// Runs the batches of a lane, until it is empty or another worker takes over.
