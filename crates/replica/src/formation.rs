@@ -10,8 +10,8 @@
 //! - **A leader accepts it** and sends it the log, as to a server with a damaged disk. This is how servers join
 //!   later.
 //!
-//! A server that has stored this list never accepts another one. So no second cluster can form while one member of
-//! the first still has its data, no matter which disks are lost or when.
+//! A server that has stored this list never accepts another one. So no second cluster can form while one initial
+//! member of the first still has its data, no matter which disks are lost or when.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -1,7 +1,7 @@
 //! Servers that lose their disks, and start with an empty one and the same ID.
 //!
-//! The simulator checks that no second cluster forms as long as one server knows that the first one has formed, and
-//! that a server without its data exits as soon as another server tells it so.
+//! The simulator checks that no second cluster forms as long as one initial member knows that the first one has formed,
+//! and that a server without its data exits as soon as another server tells it so.
 
 use std::collections::BTreeSet;
 
@@ -20,9 +20,8 @@ use crate::world::World;
 impl World {
     pub(crate) fn wipe(&mut self, target: Target, down: Time) {
         let id = self.resolve(target);
-        let another_has_joined = self.joined.iter().any(|joined| *joined != id);
         // In a cluster of one server, no other server knows.
-        let may_be_lost = self.plan.voters > 1 && (self.joined.is_empty() || another_has_joined);
+        let may_be_lost = self.plan.voters > 1 && (self.joined.is_empty() || self.cluster_outlives(id));
         if !may_be_lost || self.servers[&id].retired || self.budget.is_wiped(id) || !self.budget.may_stop(id)
         {
             return;
@@ -37,6 +36,14 @@ impl World {
         let (plan, mut rng) = (self.plan.clone(), self.rng.fork());
         self.server(id).wipe(&plan, &mut rng);
         self.schedule(down, SimEvent::Start(id));
+    }
+
+    /// Whether the cluster is still known if `id` loses its disk. An added server is not enough: if all initial members
+    /// start empty and do not hear from it, nothing tells this from their first start.
+    fn cluster_outlives(&self, id: NodeId) -> bool {
+        let prevents_formation = |other| self.joined.contains(&other) || self.servers[&other].retired;
+        self.joined.iter().any(|joined| *joined != id)
+            && (1..=self.plan.voters).map(NodeId).filter(|other| *other != id).any(prevents_formation)
     }
 
     /// Handles a disk that has recorded that the cluster has formed, or that the server has joined it.

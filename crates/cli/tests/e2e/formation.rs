@@ -6,6 +6,7 @@ use raftmap_client::Client;
 use raftmap_raft::NodeId;
 use tokio::process::Command;
 
+use crate::members::{add, operator};
 use crate::support::load::must_put;
 use crate::support::{World, until};
 
@@ -64,6 +65,35 @@ async fn servers_with_wiped_disks_never_form_a_majority() {
         expect_exit(&mut world, id, mark).await;
     }
     assert_not_missing(&client, "k").await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_added_server_keeps_its_data_if_the_initial_members_form_a_second_cluster() {
+    let mut world = World::start_for_failover(&[]).await;
+    let (initial, operator) = (world.ids(), operator(&world).await);
+    // With a list that has the added server, they would wait for it.
+    let first_list = world.plan().founding_members();
+    let added = add(&mut world, &operator, None).await;
+    must_put(&world.client().await.unwrap(), "k", "v").await;
+    world.agree(&world.ids()).await;
+    world.stop(added).await.unwrap();
+    world.kill_all().unwrap();
+    let marks: Vec<_> = initial.iter().map(|id| (*id, world.log_mark(*id))).collect();
+    for id in &initial {
+        let data = world.data_dir(*id);
+        std::fs::remove_dir_all(&data).unwrap();
+        raftmap::node::init(&data, &world.plan().cluster, *id, first_list.clone()).unwrap();
+    }
+    world.start_changed(&initial, |_, _| {}).await;
+    must_put(&world.warm_client_among(&initial).await, "k", "of the empty cluster").await;
+
+    world.start(added).await.unwrap();
+    for (id, mark) in marks {
+        world.wait_for_log(id, mark, "there are two clusters").await;
+    }
+    let client = world.client_among(&[added]).await;
+    let kept = until("a stale read", async || client.get("k").stale().timeout(SHORT).await.ok()).await;
+    assert_eq!(kept.unwrap().value, "v");
 }
 
 #[tokio::test(flavor = "multi_thread")]

@@ -7,7 +7,7 @@ use raftmap_raft::NodeId;
 use crate::support::{Load, TEST_TIMEOUT, World, until};
 
 /// An operator's client, with a timeout that is long enough for busy machines.
-async fn operator(world: &World) -> Client {
+pub(crate) async fn operator(world: &World) -> Client {
     let builder = Client::builder(world.endpoints(), world.tls("operator").unwrap());
     builder.timeout(TEST_TIMEOUT).connect().await.unwrap()
 }
@@ -23,7 +23,7 @@ async fn until_voters(operator: &Client, what: &str, condition: impl Fn(&[u64]) 
 }
 
 /// Adds a server, and waits until it votes.
-async fn add(world: &mut World, operator: &Client, replaces: Option<NodeId>) -> NodeId {
+pub(crate) async fn add(world: &mut World, operator: &Client, replaces: Option<NodeId>) -> NodeId {
     let id = world.join().unwrap();
     world.start(id).await.unwrap();
     operator.add_member(world.addresses(id).unwrap(), replaces.map(|replaced| replaced.0)).await.unwrap();
