@@ -26,7 +26,6 @@ class Measurement:
     name: str
     measure: Callable[[Store, Scale], Figures]
     stores: tuple[str, ...]
-    once: bool = False
     #: Added to each round trip between servers.
     delay_ms: float = 0
 
@@ -53,7 +52,7 @@ MEASUREMENTS = (
     Measurement("distance", distance.jobs, WAITING_STORES, delay_ms=distance.ZONES_MS),
     Measurement("round-trips", distance.round_trips, ("redis-port",), delay_ms=distance.CONTINENTS_MS),
     Measurement("sorted-set", sorted_set.history, ("redis-port", "redis")),
-    Measurement("large", large.large, ("raftmap", "etcd", "redis"), once=True),
+    Measurement("large", large.large, ("raftmap", "etcd", "redis")),
 )
 
 
@@ -61,9 +60,9 @@ def arguments() -> Namespace:
     names = list(dict.fromkeys(measurement.group for measurement in MEASUREMENTS))
     parser = ArgumentParser(
         prog="bench/all",
-        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about 80 minutes after "
-        "the build. The servers need 20 GB of disk, 16 GiB of memory, and ports 21801 to 23805. They run without TLS "
-        "or passwords: use --hosts only in a private network. To lock their files in memory, `large` needs root or "
+        description="Builds raftmap as for a release, and measures it beside etcd and Redis, in about 100 minutes "
+        "after the build. The servers need 20 GB of disk, 16 GiB of memory, and ports 21801 to 23805. They run without "
+        "TLS or passwords: use --hosts only in a private network. To lock their files in memory, `large` needs root or "
         "`ulimit -l unlimited`.",
     )
     option = parser.add_argument
@@ -183,7 +182,6 @@ def steps(options: Namespace, scale: Scale) -> list[tuple[Measurement, str, int]
         for number in range(1, scale.rounds + 1)
         for measurement in MEASUREMENTS
         if (not options.only or measurement.group in options.only) and not obstacle(measurement, options)
-        if number == scale.rounds or not measurement.once
         for store in (measurement.stores if number % 2 else reversed(measurement.stores))
         if not options.stores or store in options.stores
     ]

@@ -5,6 +5,7 @@ import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor, wait
 from contextlib import contextmanager
+from dataclasses import replace
 
 from .commands import Word, timed
 from .hosts import Server
@@ -51,7 +52,8 @@ def fill_and_get(store: Store, scale: Scale, options: list[Word]) -> Figures:
 def large(store: Store, scale: Scale) -> Figures:
     options: list[Word] = [*clients(store, 256), "--keys", 2_000_000 // scale.divisor, "--value-bytes", 1024]
     with files_locked(store):
-        figures = fill_and_get(store, scale, options)
+        # After the fill, raftmap needs up to ten seconds to end its merges and to load its tables into the cache.
+        figures = fill_and_get(store, replace(scale, warm_up=4 * scale.warm_up), options)
     figures["large-disk"] = store.disk_mib()
     # Long enough for the merges of raftmap, and the rewrites of Redis.
     puts = store.bench(*options, "--warm-up-seconds", 0, "--seconds", 10 * scale.seconds)["puts"]

@@ -122,9 +122,19 @@ def number(value: float, digits: int) -> str:
     return f"{rounded:,.0f}" if rounded >= 10 ** (digits - 1) else f"{rounded:#.{digits}g}"
 
 
+def figure(value: float) -> str:
+    return number(value, 3 if value >= 100 else 2)
+
+
 def cell(results: Results, store: str, row: Row) -> str:
     value = results.median(store, row.name)
-    return "" if value is None else number(value, 3 if value >= 100 else 2) + row.unit
+    return "" if value is None else figure(value) + row.unit
+
+
+def cell_with_range(results: Results, store: str, row: Row) -> str:
+    """For a table without factors, whose brackets would show how much the rounds differ."""
+    ends = [figure(value) for value in sorted(results.values(store, row.name))]
+    return cell(results, store, row) + (f" ({ends[0]}\u2013{ends[-1]})" if len(set(ends)) > 1 else "")
 
 
 def factors(results: Results, ours: str, peer: str, row: Row) -> list[float]:
@@ -225,7 +235,7 @@ def sorted_set(results: Results) -> str:
 
 def large(results: Results) -> str:
     stores = ("raftmap", "etcd", "redis")
-    rows = [[row.label, *(cell(results, store, row) for store in stores)] for row in LARGE]
+    rows = [[row.label, *(cell_with_range(results, store, row) for store in stores)] for row in LARGE]
     return table(["", "raftmap", *(results.setup[peer] for peer in stores[1:])], rows)
 
 
