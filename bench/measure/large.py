@@ -52,7 +52,7 @@ def fill_and_get(store: Store, scale: Scale, options: list[Word]) -> Figures:
 def large(store: Store, scale: Scale) -> Figures:
     options: list[Word] = [*clients(store, 256), "--keys", 2_000_000 // scale.divisor, "--value-bytes", 1024]
     with files_locked(store):
-        # After the fill, raftmap needs up to ten seconds to end its merges and to load its tables into the cache.
+        # After the fill, raftmap needs about ten seconds to end its merges and to load its tables into the cache.
         figures = fill_and_get(store, replace(scale, warm_up=4 * scale.warm_up), options)
     figures["large-disk"] = store.disk_mib()
     # Long enough for the merges of raftmap, and the rewrites of Redis.

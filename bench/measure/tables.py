@@ -132,7 +132,7 @@ def cell(results: Results, store: str, row: Row) -> str:
 
 
 def cell_with_range(results: Results, store: str, row: Row) -> str:
-    """For a table without factors, whose brackets would show how much the rounds differ."""
+    """Shows how much the rounds differ, in a table that has no factors to show it."""
     ends = [figure(value) for value in sorted(results.values(store, row.name))]
     return cell(results, store, row) + (f" ({ends[0]}\u2013{ends[-1]})" if len(set(ends)) > 1 else "")
 
