@@ -24,6 +24,7 @@
 //! | 15 | writes that are staged in parts; transactions without results; large values on the Redis port |
 //! | 16 | tables have the start of each row that is in a value file; transactions whose results omit values; copies of single rows; full purges; outages |
 //! | 17 | transactions that depend on earlier writes whose results are not known yet |
+//! | 18 | a random identity of the cluster |
 
 /// The level of a cluster whose level was never raised.
 pub const LEVEL_FIRST: u8 = 1;
@@ -97,5 +98,9 @@ pub const LEVEL_OF_OUTAGES: u8 = 16;
 #[doc(hidden)]
 pub const LEVEL_OF_PREDECESSORS: u8 = 17;
 
+/// The lowest level at which a cluster has a random identity.
+#[doc(hidden)]
+pub const LEVEL_OF_IDENTITY: u8 = 18;
+
 /// The highest level that this program understands.
-pub const LEVEL: u8 = 17;
+pub const LEVEL: u8 = 18;
