@@ -1,4 +1,4 @@
-use raftmap_state::{LEVEL, Member, SessionLimits};
+use raftmap_state::{ClusterIdentity, LEVEL, Member, SessionLimits};
 
 use crate::compaction::CompactionConfig;
 use crate::formation::JoinState;
@@ -9,6 +9,8 @@ pub struct ReplicaConfig {
     pub raft: raftmap_raft::Config,
     /// This server's identity from its data directory.
     pub member: Member,
+    /// The identity that this server proposes if it leads a cluster without one. It is drawn at each start.
+    pub proposed_identity: Option<ClusterIdentity>,
     /// Whether this server belongs to a cluster yet.
     pub join_state: JoinState,
     /// The entry of the last [`crate::Effect::RecordApplied`] before the start, if known.
@@ -62,6 +64,7 @@ impl ReplicaConfig {
         Self {
             raft,
             member,
+            proposed_identity: None,
             join_state: JoinState::Joined(None),
             applied_before: None,
             level: LEVEL,

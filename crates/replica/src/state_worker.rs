@@ -17,6 +17,7 @@ pub struct StateWorker<E: Engine> {
     removed: Vec<NodeId>,
     member_addresses: Vec<MemberAddress>,
     waiting_learners: Vec<NodeId>,
+    has_identity: bool,
     introduced: LogIndex,
     scan: Option<ContentDigest>,
 }
@@ -27,7 +28,17 @@ impl<E: Engine> StateWorker<E> {
         let (members, removed) = (reader.members()?, reader.removed()?);
         let (introduced, member_addresses) = reader.member_addresses()?;
         let waiting_learners = waiting_learners(&reader.records());
-        Ok(Self { machine, members, removed, member_addresses, waiting_learners, introduced, scan: None })
+        let has_identity = reader.records().cluster_identity().is_some();
+        Ok(Self {
+            machine,
+            members,
+            removed,
+            member_addresses,
+            waiting_learners,
+            has_identity,
+            introduced,
+            scan: None,
+        })
     }
 
     pub fn machine(&self) -> &StateMachine<E> {
@@ -55,6 +66,7 @@ impl<E: Engine> StateWorker<E> {
             time_offset: self.machine.time_offset(),
             next_deadline_ms: self.machine.next_deadline_ms(),
             level: self.machine.level(),
+            has_identity: self.has_identity,
             digest: self.machine.running_digest().0,
             milestone: self
                 .machine
@@ -104,6 +116,7 @@ impl<E: Engine> StateWorker<E> {
             let reader = self.machine.reader();
             self.members = reader.members()?;
             self.removed = reader.removed()?;
+            self.has_identity = reader.records().cluster_identity().is_some();
             self.waiting_learners = waiting_learners(&reader.records());
             (self.introduced, self.member_addresses) = reader.member_addresses()?;
         }

@@ -20,6 +20,8 @@ pub struct StateView {
     pub next_deadline_ms: Option<u64>,
     /// The cluster's feature level; see [`raftmap_state::LEVEL`].
     pub level: u8,
+    /// Whether the cluster has its [identity](raftmap_state::ClusterIdentity).
+    pub has_identity: bool,
     /// The running digest at `applied`.
     pub digest: u128,
     /// The running digest at the last milestone; see [`raftmap_state::StateMachine::milestone`].

@@ -384,6 +384,10 @@ fn replica_config(environment: &Environment, identity: &Identity, level: u8, see
     ReplicaConfig {
         level,
         session_limits,
+        proposed_identity: Some(raftmap_state::ClusterIdentity {
+            id: seed.into(),
+            name: "simulated".to_owned(),
+        }),
         // Shorter than the usual time between two uses of a shared session, and sometimes longer.
         session_in_use_ms: (environment.session_idle_ms / 20).min(1_000),
         batches_max: environment.batches,

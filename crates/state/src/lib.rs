@@ -117,7 +117,7 @@ pub use map_name::{MAP_NAME_CHARS_MAX, MapId, MapName};
 pub use reader::{MapView, ReadError, Reader};
 pub use record::Record;
 #[doc(hidden)]
-pub use records::{Records, RecordsChange};
+pub use records::{ClusterIdentity, Records, RecordsChange};
 #[doc(hidden)]
 pub use released::{Body, Command, DecodedCommand};
 pub use request::{

@@ -1,9 +1,10 @@
 //! Records: small replicated facts about the cluster itself, such as the names of members and the users of etcd's
 //! clients. They belong to no map, and each server has all of them in memory.
 //!
-//! Their values mean nothing to the state machine, but two kinds of keys do:
+//! Their values mean nothing to the state machine, but three kinds of keys do:
 //!
 //! - The keys of a [member](Records::member_key) are deleted with it, and are not restored from a backup.
+//! - The [`ClusterIdentity`] is not restored either, so that each restored cluster gets a new one.
 //! - [`Records::USERS`] changes with every change of users. A *guarded* write names the version of it under which its
 //!   rights were checked, and is refused if there is a later one. So a server that lags cannot allow a revoked write.
 
@@ -19,6 +20,7 @@ use crate::format::{decode_record, table};
 use crate::request::{Condition, Expected, Operation, PutEntry, Txn};
 
 const MEMBER_PREFIX: &[u8] = b"member/";
+const IDENTITY_KEY: &[u8] = b"cluster";
 
 /// The value of a record, and the log entry that set it.
 pub(crate) type Record = (LogIndex, Bytes);
@@ -44,6 +46,17 @@ impl Records {
     pub(crate) fn member_of(key: &[u8]) -> Option<(NodeId, &[u8])> {
         let (id, field) = key.strip_prefix(MEMBER_PREFIX)?.split_first_chunk()?;
         Some((NodeId(u64::from_be_bytes(*id)), field))
+    }
+
+    /// Whether a new cluster that is made from this one's state gets the record.
+    pub(crate) fn is_inherited(key: &[u8]) -> bool {
+        key != IDENTITY_KEY && Self::member_of(key).is_none()
+    }
+
+    /// The identity of the cluster. It has none below [`LEVEL_OF_IDENTITY`](crate::LEVEL_OF_IDENTITY).
+    #[doc(hidden)]
+    pub fn cluster_identity(&self) -> Option<ClusterIdentity> {
+        ClusterIdentity::decode(self.get(IDENTITY_KEY)?)
     }
 
     pub(crate) fn load(snapshot: &impl Snapshot) -> Result<Self, StateError> {
@@ -119,6 +132,38 @@ impl RecordsChange {
     /// Whether it sets and deletes nothing.
     pub fn is_empty(&self) -> bool {
         self.0.then.is_empty()
+    }
+}
+
+/// What distinguishes a cluster from all others, even from those with the same name, addresses and data.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ClusterIdentity {
+    /// A random number.
+    pub id: u128,
+    /// The name that `raftmap status` shows.
+    pub name: String,
+}
+
+impl ClusterIdentity {
+    /// The change that gives a cluster this identity, unless it has one.
+    pub fn assignment(&self) -> RecordsChange {
+        let mut change = RecordsChange::default();
+        change.if_unchanged(&Records::default(), IDENTITY_KEY);
+        change.set(IDENTITY_KEY, [&self.id.to_le_bytes(), self.name.as_bytes()].concat());
+        change
+    }
+
+    /// The identity in a row of a snapshot, if this is its row.
+    pub fn of_row(key: &[u8], value: &[u8]) -> Option<Self> {
+        if key.get(1..) != Some(IDENTITY_KEY) || key != table::record_key(IDENTITY_KEY) {
+            return None;
+        }
+        Self::decode(&decode_record(Bytes::copy_from_slice(value)).ok()?.1)
+    }
+
+    fn decode(record: &[u8]) -> Option<Self> {
+        let (id, name) = record.split_first_chunk()?;
+        Some(Self { id: u128::from_le_bytes(*id), name: String::from_utf8_lossy(name).into_owned() })
     }
 }
 

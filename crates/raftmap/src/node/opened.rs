@@ -10,9 +10,10 @@ use raftmap_replica::{
     FoundState, JoinState, LogSize, Replica, ReplicaConfig, StartError, StateWorker, is_alone, member_of,
     restore,
 };
-use raftmap_state::{DiskEngine, StateError, StateMachine};
+use raftmap_state::{ClusterIdentity, DiskEngine, StateError, StateMachine};
 
 use super::{NodeConfig, NodeOptions, StartFailure};
+use crate::access::tls::config::Credentials;
 use crate::random::random_u64;
 use crate::runtime::{StateDirs, StateHandle, StateSlot};
 
@@ -101,9 +102,16 @@ impl Opened {
     }
 }
 
+pub(super) fn cluster_name(config: &NodeConfig, identity: &Identity) -> String {
+    let certified = config.tls.as_ref().and_then(|files| Credentials::load(files).ok()?.identity().ok());
+    certified.map_or_else(|| format!("{:x}", identity.cluster() >> 64), |own| own.cluster.to_string())
+}
+
 fn replica_config(config: &NodeConfig, identity: &Identity) -> Result<ReplicaConfig, StartFailure> {
-    let seed = random_u64()
-        .map_err(|error| StartFailure::Setting(format!("cannot read random numbers: {error}")))?;
+    let random = || {
+        random_u64().map_err(|error| StartFailure::Setting(format!("cannot read random numbers: {error}")))
+    };
+    let (seed, id) = (random()?, u128::from(random()?) << 64 | u128::from(random()?));
     let (election_ticks, heartbeat_ticks) =
         (config.ticks(config.election_timeout), config.ticks(config.heartbeat));
     let defaults = raftmap_raft::Config::new(identity.node(), seed);
@@ -116,6 +124,7 @@ fn replica_config(config: &NodeConfig, identity: &Identity) -> Result<ReplicaCon
         ..defaults
     };
     Ok(ReplicaConfig {
+        proposed_identity: Some(ClusterIdentity { id, name: cluster_name(config, identity) }),
         requests_max: config.requests_max,
         clock_skew_max_ms: u64::try_from(config.clock_skew_max.as_millis()).unwrap_or(u64::MAX),
         compaction: config.compaction_of(identity.node()),

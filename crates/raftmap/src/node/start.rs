@@ -13,7 +13,7 @@ use tokio::sync::{Semaphore, watch};
 use tokio::task;
 
 use super::large_writes::{COMMAND_HEAD_BYTES, PARTS_IN_FLIGHT_MAX};
-use super::opened::Opened;
+use super::opened::{Opened, cluster_name};
 use super::reads::Reads;
 use super::requests::BLOCKING_MAX;
 use super::versioned::{Feed, Versioned};
@@ -153,11 +153,6 @@ fn security(config: &NodeConfig, identity: &Identity) -> Result<Security, StartF
         return Err(StartFailure::OtherCluster { certified: certified.to_string() });
     }
     Ok(Security::tls_of_files(files, identity.node())?)
-}
-
-fn cluster_name(config: &NodeConfig, identity: &Identity) -> String {
-    let certified = config.tls.as_ref().and_then(|files| Credentials::load(files).ok()?.identity().ok());
-    certified.map_or_else(|| format!("{:x}", identity.cluster() >> 64), |own| own.cluster.to_string())
 }
 
 fn peers_config(

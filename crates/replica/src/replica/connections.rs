@@ -110,9 +110,12 @@ impl Replica {
         self.send_formation();
     }
 
-    /// Whether a new cluster is still below the feature level that all initial members support.
+    /// Whether a new cluster is still below the feature level that all initial members support, or lacks the identity
+    /// that comes with it.
     pub(crate) fn is_below_founding_level(&self) -> bool {
         self.view.level < self.founding_level()
+            || (self.missing_identity().is_some()
+                && self.founding_level() >= raftmap_state::LEVEL_OF_IDENTITY)
     }
 
     pub(super) fn founding_level(&self) -> u8 {

@@ -2,7 +2,10 @@
 
 use raftmap_raft::{ChangeRefusal, Ctx, Input, NodeId};
 use raftmap_state::live::Body;
-use raftmap_state::{Answer, LEVEL_OF_RECORDS, LEVEL_OF_TIME_OFFSETS, MemberAddress};
+use raftmap_state::{
+    Answer, ClusterIdentity, LEVEL_OF_IDENTITY, LEVEL_OF_RECORDS, LEVEL_OF_TIME_OFFSETS, MapName,
+    MemberAddress, Write, WriteRequest,
+};
 
 use super::Replica;
 use crate::event::Now;
@@ -110,12 +113,19 @@ impl Replica {
         self.peers.level_to_raise(membership, &self.view, term, self.founding_level())
     }
 
+    /// The identity to propose, if the cluster's level calls for one and it has none.
+    pub(super) fn missing_identity(&self) -> Option<&ClusterIdentity> {
+        let is_missing = !self.view.has_identity && self.view.level >= LEVEL_OF_IDENTITY;
+        self.config.proposed_identity.as_ref().filter(|_| is_missing)
+    }
+
     /// Whether the feature level is about to rise. A new leader assumes so until it has applied the entries of
     /// earlier ones. Writes wait meanwhile: those that need the new level would be refused, and sessions would get
-    /// other IDs.
+    /// other IDs. They also wait for the identity, so that no client has written to a cluster that it cannot recognize.
     pub(super) fn is_raising_level(&self) -> bool {
-        let may_rise = self.view.level < self.peers.own_level() && !self.limits.is_shutting_down();
-        may_rise && (self.view.applied_term != self.raft.term() || self.next_level().is_some())
+        let may_rise = self.view.level < self.peers.own_level()
+            && (self.view.applied_term != self.raft.term() || self.next_level().is_some());
+        (may_rise || self.missing_identity().is_some()) && !self.limits.is_shutting_down()
     }
 
     /// Starts the next task of a leader, unless one is pending.
@@ -138,9 +148,9 @@ impl Replica {
         }
     }
 
-    /// In order of priority: compare the rows of all servers, raise the feature level, record a member at its first
-    /// connection, promote a learner that has caught up, correct cluster time, and advance log time if a key expires
-    /// and no other entry does so.
+    /// In order of priority: compare the rows of all servers, raise the feature level, give the cluster its identity,
+    /// record a member at its first connection, promote a learner that has caught up, correct cluster time, and advance
+    /// log time if a key expires and no other entry does so.
     fn choose_task(&mut self, now: Now) -> Option<LeaderTask> {
         let log_time_ms = self.clock.log_time_ms(now)?;
         // Allowed even if the states differ, since a scan may settle which one is right.
@@ -151,6 +161,18 @@ impl Replica {
         // This comes before the remaining tasks, since requests wait for it.
         if let Some(level) = self.next_level() {
             return Some(LeaderTask::Propose(Body::RaiseLevel(level)));
+        }
+        if let Some(identity) = self.missing_identity() {
+            // An earlier leader's identity may be in the log.
+            return (self.view.applied_term == self.raft.term()).then(|| {
+                let (map, request) = (MapName::records(), WriteRequest::Txn(identity.assignment().0));
+                LeaderTask::Propose(Body::Write(Write {
+                    map,
+                    request,
+                    session: None,
+                    answer_bytes_max: u32::MAX,
+                }))
+            });
         }
         let membership = self.raft.membership();
         if let Some(member) = self.peers.unrecorded(membership, &self.view) {

@@ -26,7 +26,7 @@ impl Ingest for Discarded {
     }
 }
 
-/// Turns a snapshot into the initial state of a new cluster. Omits everything about the old cluster's members: their
+/// Turns a snapshot into the initial state of a new cluster. Omits the old cluster's identity, and its members'
 /// identities, addresses and used IDs. The new log starts after a higher index than the old cluster's last one.
 /// The revision of the versioned map jumps, too, and its history counts as compacted, so that its watchers start anew.
 /// Everything else stays: the revisions of keys, sessions and log time.
@@ -73,7 +73,7 @@ impl<I: Ingest> Ingest for OfNewCluster<I> {
                 Table::Members | Table::Membership | Table::Removed | Table::MemberAddresses | Table::Scanned,
             ) => return Ok(()),
             Ok(Table::Versioned(VersionedTable::Deleted | VersionedTable::History)) => return Ok(()),
-            Ok(Table::Records) if Records::member_of(&key[1..]).is_some() => return Ok(()),
+            Ok(Table::Records) if !Records::is_inherited(&key[1..]) => return Ok(()),
             Ok(Table::Applied) => {
                 let applied = Applied::decode(value.clone());
                 applied.map_or(value, |applied| self.begin(applied).encode())
