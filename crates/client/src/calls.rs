@@ -2,6 +2,7 @@
 //!
 //! A new call needs an implementation here, and a method of [`LocalService`] with a default.
 
+use std::sync::Arc;
 use std::time::Instant as StdInstant;
 
 use raftmap_proto::v1::tagged_request::Request;
@@ -16,7 +17,7 @@ use tokio::time::Instant;
 
 use crate::local_service::{LocalAnswer, LocalMessages, LocalService, unsupported};
 use crate::message_stream::MessageStream;
-use crate::network::Link;
+use crate::network::{Home, Link};
 use crate::retry::Failed;
 
 /// A request with one response.
@@ -196,23 +197,23 @@ impl Call for SummaryRequest {
 }
 
 impl Call for MembersRequest {
-    type Response = MembersResponse;
+    /// With the cluster that the members belong to, if that is certain.
+    type Response = (MembersResponse, Option<Arc<Home>>);
 
     const FAILURE_IS_HARMLESS: bool = true;
 
-    async fn over_network(&self, link: &Link, until: Instant) -> Result<MembersResponse, Failed> {
-        link.call(until, async |calls, options| {
-            Ok(calls.cluster.members_with_options(self.clone(), options).await?.into_owned())
-        })
-        .await
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<Self::Response, Failed> {
+        let (members, is_own) = link.members(until).await?;
+        Ok((members, is_own.then(|| Arc::clone(link.home()))))
     }
 
     fn in_process<'a>(
         &self,
         service: &'a dyn LocalService,
         deadline: StdInstant,
-    ) -> LocalAnswer<'a, MembersResponse> {
-        service.members(self.clone(), deadline)
+    ) -> LocalAnswer<'a, Self::Response> {
+        let members = service.members(self.clone(), deadline);
+        Box::pin(async { Ok((members.await?, None)) })
     }
 }
 

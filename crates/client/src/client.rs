@@ -18,7 +18,7 @@ use crate::error::Error;
 use crate::local::Local;
 use crate::local_service::LocalService;
 use crate::messages::Messages;
-use crate::network::{READS_MAX, Target, request_bytes};
+use crate::network::{Home, READS_MAX, Target, request_bytes};
 use crate::retry::{Failed, History, Next};
 use crate::servers::{Server, Servers};
 use crate::session::{Sequence, SessionSlot, WaitingSessions};
@@ -33,6 +33,8 @@ pub struct Client {
     inner: Arc<Inner>,
     /// The name of the map; empty for the default one.
     map: Arc<str>,
+    /// See [`Self::pinned`].
+    pin: Option<Arc<Home>>,
 }
 
 /// What the clients of all maps share.
@@ -59,7 +61,7 @@ impl Client {
             (SessionSlot::default(), WaitingSessions::default(), WriteLimit::default());
         let (contended, turns) = (Contended::default(), Turns::default());
         let inner = Inner { servers, timeouts, sessions, waiting, contended, turns, write_limit };
-        Self { inner: Arc::new(inner), map: Arc::default() }
+        Self { inner: Arc::new(inner), map: Arc::default(), pin: None }
     }
 
     /// Returns a client for the map `name` of the same cluster. It is cheap to create, since it shares the connections,
@@ -75,7 +77,28 @@ impl Client {
     /// ```
     #[must_use]
     pub fn map(&self, name: impl AsRef<str>) -> Self {
-        Self { inner: Arc::clone(&self.inner), map: name.as_ref().into() }
+        Self { inner: Arc::clone(&self.inner), map: name.as_ref().into(), pin: self.pin.clone() }
+    }
+
+    /// Returns a client for calls that depend on each other. They fail if a new or restored cluster replaces the
+    /// current one.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn pinned(&self) -> Self {
+        Self { pin: self.pin.clone().or_else(|| self.servers().home()), ..self.clone() }
+    }
+
+    /// Whether this client is pinned to a cluster that was replaced.
+    pub(crate) fn is_stranded(&self) -> bool {
+        self.pin.as_deref().is_some_and(Home::is_left)
+    }
+
+    /// Waits until [`Self::is_stranded`].
+    pub(crate) async fn stranded(&self) {
+        match &self.pin {
+            Some(home) => home.left().await,
+            None => std::future::pending().await,
+        }
     }
 
     /// The name of this client's map, for requests.
@@ -102,7 +125,7 @@ impl Client {
 
     /// The attempts of a call that starts now.
     pub(crate) fn attempts(&self, timeout: Option<Duration>) -> Attempts<'_> {
-        Attempts::new(self.servers(), self.timeouts(timeout))
+        Attempts::new(self, self.timeouts(timeout))
     }
 
     /// Makes a call that is safe to repeat, and retries it until a server responds.
@@ -174,7 +197,12 @@ impl Client {
         // A session belongs to the cluster, not to one map.
         let request = OpenSessionRequest::default();
         loop {
-            let sequence = sessions.sequence(|| attempts.call(&request, Target::Leader, 0));
+            let sequence = sessions.sequence(|| async {
+                // Other calls wait for this session, so the pin of this one does not count.
+                let server = self.servers().pick(Target::Leader, attempts.deadline).await;
+                let opened = server.call(&request, attempts.attempt_deadline(0)).await;
+                opened.inspect_err(|failed| attempts.record_failure(&server, failed))
+            });
             match tokio::time::timeout_at(attempts.deadline, sequence).await {
                 Ok(Ok(sequence)) => return Ok(sequence),
                 Ok(Err(failed)) => attempts.retry(&failed).await?,
@@ -226,7 +254,7 @@ impl Client {
         request: &mut Request,
         timeouts: Timeouts,
     ) -> Result<Response, Error> {
-        let mut attempts = Attempts::new(self.servers(), timeouts);
+        let mut attempts = Attempts::new(self, timeouts);
         let bytes = request_bytes(request);
         // The write waits for a permit before it takes a sequence number, so that it does not delay later writes.
         let _permit = match WriteLimit::applies_to(bytes) {
@@ -284,20 +312,25 @@ fn set_session(request: &mut Request, tag: SessionTag) {
 
 /// The attempts of one call. Each sends the request to one server.
 pub(crate) struct Attempts<'a> {
-    servers: &'a Servers,
+    client: &'a Client,
     timeouts: Timeouts,
     pub(crate) deadline: Instant,
     history: History,
 }
 
 impl<'a> Attempts<'a> {
-    pub(crate) fn new(servers: &'a Servers, timeouts: Timeouts) -> Self {
-        Self { servers, timeouts, deadline: Instant::now() + timeouts.call, history: History::default() }
+    fn new(client: &'a Client, timeouts: Timeouts) -> Self {
+        Self { client, timeouts, deadline: Instant::now() + timeouts.call, history: History::default() }
     }
 
     /// The deadline of an attempt that starts now and sends `bytes` bytes.
     fn attempt_deadline(&self, bytes: usize) -> Instant {
         self.deadline.min(Instant::now() + self.timeouts.attempt + sending_time(bytes))
+    }
+
+    /// Call it after the server is chosen: if the client has not moved by then, the server is of the pinned cluster.
+    fn check_pin(&self) -> Result<(), Failed> {
+        if self.client.is_stranded() { Err(Failed::cluster_replaced()) } else { Ok(()) }
     }
 
     /// Makes one attempt: sends `request`, which has about `bytes` bytes, to a server and waits for the response.
@@ -307,7 +340,8 @@ impl<'a> Attempts<'a> {
         target: Target,
         bytes: usize,
     ) -> Result<C::Response, Failed> {
-        let server = self.servers.pick(target, self.deadline).await;
+        let server = self.client.servers().pick(target, self.deadline).await;
+        self.check_pin()?;
         let response = server.call(request, self.attempt_deadline(bytes)).await;
         response.inspect_err(|failed| self.record_failure(&server, failed))
     }
@@ -319,7 +353,8 @@ impl<'a> Attempts<'a> {
         target: Target,
         message_timeout: Duration,
     ) -> Result<Messages<C::Message>, Failed> {
-        let server = self.servers.pick(target, self.deadline).await;
+        let server = self.client.servers().pick(target, self.deadline).await;
+        self.check_pin()?;
         let opened = Messages::open(server.clone(), request, self.attempt_deadline(0), message_timeout).await;
         opened.inspect_err(|failed| self.record_failure(&server, failed))
     }
@@ -328,7 +363,7 @@ impl<'a> Attempts<'a> {
     /// timed out, that says nothing about the server.
     fn record_failure(&self, server: &Server, failed: &Failed) {
         if Instant::now() < self.deadline {
-            self.servers.record_failure(server, failed);
+            self.client.servers().record_failure(server, failed);
         }
     }
 

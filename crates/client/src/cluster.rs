@@ -19,6 +19,7 @@ pub use self::role::Role;
 pub use self::status::{MemberState, MemberStatus, Status};
 use crate::client::Client;
 use crate::error::Error;
+use crate::network::ClusterMark;
 
 impl Client {
     /// Returns the members and their addresses, as one server sees them: the leader if possible.
@@ -36,6 +37,22 @@ impl Client {
     /// [`Error::NotApplied`] if no server responded in time.
     pub async fn cluster_status(&self) -> Result<Status, Error> {
         self.call(v1::StatusRequest::default()).await.map(Status::of)
+    }
+
+    /// Asks for the random identity of the cluster. `None`: it has none yet, or the server is in this process.
+    ///
+    /// # Errors
+    /// [`Error::NotApplied`] if no server responded in time.
+    #[doc(hidden)]
+    pub async fn cluster_identity(&self) -> Result<Option<u128>, Error> {
+        self.request_members().await?;
+        Ok(self.cluster_mark().identity.known())
+    }
+
+    /// What the client knows of its cluster's identity.
+    #[doc(hidden)]
+    pub fn cluster_mark(&self) -> ClusterMark {
+        self.servers().home().map(|home| home.mark()).unwrap_or_default()
     }
 
     /// Calls `Contents/Summary`.
@@ -107,8 +124,10 @@ impl Client {
     }
 
     async fn request_members(&self) -> Result<v1::MembersResponse, Error> {
-        let members = self.call(v1::MembersRequest::default()).await?;
-        self.servers().adopt(&members);
+        let (members, home) = self.call(v1::MembersRequest::default()).await?;
+        if let Some(home) = home {
+            self.servers().adopt(&home, &members);
+        }
         Ok(members)
     }
 }

@@ -124,13 +124,14 @@ impl LockRequest<'_> {
         let mut wait_at_server = if client.contended().has(&name) { left() } else { Duration::ZERO };
         loop {
             let sent = Moment::now();
+            let pinned = client.pinned();
             let take = Operation::put_with_ttl(key.clone(), value.clone(), ttl);
             let mut attempt = Attempt { client, key: &key, unique_value: unique_value.clone() };
             let taken =
-                client.txn().when(key.clone(), Expected::Absent).then(take).wait(wait_at_server).await;
+                pinned.txn().when(key.clone(), Expected::Absent).then(take).wait(wait_at_server).await;
             match taken {
                 Ok(answer) if answer.succeeded => {
-                    let held = Held { client: client.clone(), key: key.clone(), token: answer.revision, ttl };
+                    let held = Held { client: pinned, key: key.clone(), token: answer.revision, ttl };
                     // The lease began when the server applied the request, which may have been right after it was sent.
                     // If that is long ago, renew it.
                     let is_fresh = sent.elapsed() < ttl / RENEWALS;
@@ -146,6 +147,11 @@ impl LockRequest<'_> {
                 Ok(_) => {
                     attempt.unique_value = None;
                     client.contended().add(&name);
+                }
+                // Whatever the old cluster did with the request, this program has no lock in the new one.
+                Err(_) if pinned.is_stranded() && !client.is_stranded() => {
+                    (attempt.unique_value, wait_at_server) = (None, Duration::ZERO);
+                    continue;
                 }
                 Err(error) => {
                     if !error.maybe_applied() {
@@ -210,6 +216,7 @@ fn not_free(key: &Bytes, wait: Duration) -> Error {
 /// The identity and lease time of an acquired lock, which the lock shares with its renewal task.
 #[derive(Clone)]
 struct Held {
+    /// Pinned: a restored cluster may have the key with this token, although the lock has had other holders since.
     client: Client,
     key: Bytes,
     token: u64,
@@ -219,7 +226,7 @@ struct Held {
 impl Held {
     /// A transaction that is applied only while the lock is held.
     fn txn(&self) -> Txn<'_> {
-        self.client.txn().when(self.key.clone(), Expected::Revision(self.token))
+        self.client.txn().when(self.key.clone(), Expected::Revision(self.token)).unmet_if_stranded()
     }
 
     /// The time until which the lock counts as held after a renewal that was sent at `renewed`. A third of the lease
@@ -302,6 +309,7 @@ impl Lock {
                 // The sender is dropped with its runtime. Then the lock is not renewed any more.
                 changed = lease.changed() => if changed.is_err() { return },
                 () = until.wait() => {}
+                () = self.held.client.stranded() => {}
             }
         }
     }
@@ -310,7 +318,7 @@ impl Lock {
     /// other tasks could not run or the machine was suspended.
     pub fn is_lost(&self) -> bool {
         let lease = self.lease.borrow();
-        lease.is_lost || self.held.until(lease.renewed) <= Moment::now()
+        lease.is_lost || self.held.client.is_stranded() || self.held.until(lease.renewed) <= Moment::now()
     }
 
     /// The time at which the lease ends unless it is renewed. If the lock was lost, others may take it earlier.

@@ -64,6 +64,17 @@ impl Failed {
         Self::locally(server, false, reason.into())
     }
 
+    /// The request was not sent, because the server does not belong to the client's cluster.
+    pub(crate) fn other_cluster(server: &str) -> Self {
+        Self::not_sent(server, "this address leads to another cluster")
+    }
+
+    /// The request was not sent, because it is only valid in a cluster that the client has left.
+    pub(crate) fn cluster_replaced() -> Self {
+        let reason = "the cluster was replaced by a new or restored one meanwhile: start again";
+        Self { next: Next::End, ..Self::not_sent("", reason) }
+    }
+
     /// The connection failed because one side rejected the other's certificate.
     pub(crate) fn certificate_rejected(server: &str, reason: impl Into<String>) -> Self {
         let reason: String = reason.into();

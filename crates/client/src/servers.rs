@@ -9,7 +9,7 @@ use tokio::time::Instant;
 use crate::calls::{Call, StreamingCall};
 use crate::local::Local;
 use crate::message_stream::MessageStream;
-use crate::network::{Cluster, Link, Refresher, Target};
+use crate::network::{Cluster, Home, Link, Refresher, Target};
 use crate::retry::Failed;
 
 pub(crate) enum Servers {
@@ -54,9 +54,17 @@ impl Servers {
     }
 
     /// Updates the known members from a server's response.
-    pub(crate) fn adopt(&self, members: &MembersResponse) {
+    pub(crate) fn adopt(&self, home: &Home, members: &MembersResponse) {
         if let Self::Remote { cluster, .. } = self {
-            cluster.adopt(members);
+            cluster.adopt_from(home, members);
+        }
+    }
+
+    /// The cluster that the client uses now. That of a server in this process never changes.
+    pub(crate) fn home(&self) -> Option<Arc<Home>> {
+        match self {
+            Self::Remote { cluster, .. } => Some(cluster.home()),
+            Self::Local(_) => None,
         }
     }
 
@@ -83,6 +91,14 @@ impl Server {
         match self {
             Self::Remote(link) => link.server(),
             Self::Local(_) => "",
+        }
+    }
+
+    /// See [`Servers::home`].
+    pub(crate) fn home(&self) -> Option<Arc<Home>> {
+        match self {
+            Self::Remote(link) => Some(Arc::clone(link.home())),
+            Self::Local(_) => None,
         }
     }
 

@@ -4,17 +4,19 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use raftmap_proto::v1::{MembersRequest, MembersResponse};
+use raftmap_proto::v1::MembersResponse;
 use tokio::sync::{Notify, Semaphore};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::Instant;
 
-use super::connection::SLOW_CONNECT_TIMEOUT;
+use super::affinity::{Sighting, Verdict};
+use super::cluster_mark::ClusterMark;
+use super::connection::{Greeting, SLOW_CONNECT_TIMEOUT};
 use super::endpoint::Endpoint;
+use super::home::Home;
 use super::link::Link;
 use super::runtime::TaskRuntime;
 use super::security::Secured;
-use crate::calls::Call;
 use crate::retry::{Failed, Next};
 
 /// How many scans a client can have open at once over the network. The unread data of each can fill one stream's
@@ -73,6 +75,7 @@ pub(crate) struct Cluster {
 }
 
 struct Servers {
+    home: Arc<Home>,
     /// The client addresses of the members, by ID. They are merged from several responses, because a server may not
     /// know all of them.
     addresses: BTreeMap<u64, String>,
@@ -96,24 +99,7 @@ struct Servers {
 impl Cluster {
     pub(crate) fn new(config: Config) -> Self {
         let (refresh_requested, runtime) = (Arc::new(Notify::new()), Arc::new(TaskRuntime::current()));
-        let mut links: Vec<Arc<Link>> = Vec::new();
-        for seed in &config.seeds {
-            if links.iter().all(|link| link.server() != seed.as_str()) {
-                let (seed, secured) = (seed.clone(), config.secured.clone());
-                links.push(Link::start(seed, secured, Arc::clone(&refresh_requested), &runtime));
-            }
-        }
-        let servers = Servers {
-            addresses: BTreeMap::new(),
-            membership_index: 0,
-            preferred: links.len(),
-            next_index: fastrand::usize(..links.len()),
-            links,
-            leader: None,
-            leader_of_term: None,
-            term: 0,
-            last_used: Instant::now(),
-        };
+        let servers = Servers::new(&config, ClusterMark::default(), &refresh_requested, &runtime);
         Self {
             config,
             servers: Mutex::new(servers),
@@ -126,6 +112,10 @@ impl Cluster {
 
     fn servers(&self) -> MutexGuard<'_, Servers> {
         self.servers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(crate) fn home(&self) -> Arc<Home> {
+        Arc::clone(&self.servers().home)
     }
 
     /// Chooses a server. One that failed recently is only chosen if all did.
@@ -186,6 +176,9 @@ impl Cluster {
             return;
         }
         let mut servers = self.servers();
+        if link.home().is_left() {
+            return;
+        }
         if servers.leader.as_ref().is_some_and(|leader| Arc::ptr_eq(leader, link)) {
             servers.leader = None;
         }
@@ -211,17 +204,15 @@ impl Cluster {
         if !self.config.discover {
             return None;
         }
-        Some(Link::start(
-            endpoint,
-            self.config.secured.clone(),
-            Arc::clone(&self.refresh_requested),
-            &self.runtime,
-        ))
+        Some(Link::start(endpoint, self.config.secured.clone(), Arc::clone(&servers.home), &self.runtime))
     }
 
-    /// Updates the members and the leader from a response, unless it is older than what is known.
-    pub(crate) fn adopt(&self, response: &MembersResponse) {
+    /// Updates the members and the leader from a response of `home`, unless it is older than what is known.
+    pub(crate) fn adopt_from(&self, home: &Home, response: &MembersResponse) {
         let mut servers = self.servers();
+        if home.is_left() {
+            return;
+        }
         let newer = response.membership_index >= servers.membership_index;
         if self.config.discover && newer && !response.members.is_empty() {
             self.adopt_members(&mut servers, response);
@@ -277,16 +268,13 @@ impl Cluster {
     }
 
     /// Requests the members from all servers, and adopts each response as it arrives.
-    fn request_members(self: &Arc<Self>) -> JoinSet<Result<(), Failed>> {
+    fn request_members(self: &Arc<Self>) -> JoinSet<Result<Sighting, Failed>> {
         let links = self.servers().links.clone();
         links
             .into_iter()
             .map(|link| {
                 let cluster = Arc::clone(self);
-                async move {
-                    cluster.adopt(&cluster.members_of(&link).await?);
-                    Ok(())
-                }
+                async move { Ok(cluster.greet(&link).await?.seen) }
             })
             .collect()
     }
@@ -297,7 +285,7 @@ impl Cluster {
         let mut failures = Vec::new();
         while let Some(response) = requests.join_next().await {
             match response {
-                Ok(Ok(())) => {
+                Ok(Ok(_)) => {
                     requests.detach_all();
                     return Ok(());
                 }
@@ -329,13 +317,33 @@ impl Cluster {
     async fn refresh_from_all(self: &Arc<Self>) -> Duration {
         // Failures are ignored: calls to the same server report them to their callers. Servers that do not respond
         // do not delay the others.
-        let mut requests = self.request_members();
-        let all = async { while requests.join_next().await.is_some() {} };
-        let _timed_out = tokio::time::timeout(REFRESH_WAIT_MAX, all).await;
-        requests.detach_all();
+        let round = tokio::spawn(Arc::clone(self).ask_all());
+        let _timed_out = tokio::time::timeout(REFRESH_WAIT_MAX, round).await;
+        if !self.home().mark().is_certain() {
+            // Learned addresses are of no use until the identity is known.
+            return REFRESH_PAUSE;
+        }
         let are_all_open = self.servers().links.iter().all(|link| link.is_open());
         let interval = if are_all_open { REFRESH_INTERVAL } else { RETRY_INTERVAL };
         interval.min(self.config.idle_timeout)
+    }
+
+    /// Requests the members from all servers. Starts anew if another cluster has replaced the client's.
+    async fn ask_all(self: Arc<Self>) {
+        let (home, mut requests, mut round) = (self.home(), self.request_members(), Vec::new());
+        while let Some(response) = requests.join_next().await {
+            round.extend(response.ok().and_then(Result::ok));
+        }
+        let Some(successor) = home.affinity().successor(&round) else { return };
+        let mut servers = self.servers();
+        if !home.is_left() {
+            tracing::warn!(
+                "the endpoints lead to a new or restored cluster: watches start again, and locks are lost"
+            );
+            home.leave();
+            *servers = Servers::new(&self.config, successor, &self.refresh_requested, &self.runtime);
+            self.refresh_requested.notify_one();
+        }
     }
 
     fn is_idle(&self) -> bool {
@@ -348,8 +356,7 @@ impl Cluster {
         let mut links = self.servers().links.clone();
         links.sort_by_key(|link| !link.is_open());
         for link in &links {
-            if let Ok(response) = self.members_of(link).await {
-                self.adopt(&response);
+            if self.greet(link).await.is_ok_and(|greeting| greeting.verdict == Verdict::Own) {
                 break;
             }
         }
@@ -363,8 +370,13 @@ impl Cluster {
         IDLE_REFRESH_INTERVAL
     }
 
-    async fn members_of(&self, link: &Link) -> Result<MembersResponse, Failed> {
-        MembersRequest::default().over_network(link, Instant::now() + REFRESH_TIMEOUT).await
+    /// Requests the members, and adopts them if the server belongs to the client's cluster.
+    async fn greet(&self, link: &Link) -> Result<Greeting, Failed> {
+        let greeting = link.greet(Instant::now() + REFRESH_TIMEOUT).await?;
+        if greeting.verdict == Verdict::Own {
+            self.adopt_from(link.home(), &greeting.members);
+        }
+        Ok(greeting)
     }
 }
 
@@ -392,6 +404,36 @@ impl Drop for Refresher {
 }
 
 impl Servers {
+    /// Knows only the seeds.
+    fn new(
+        config: &Config,
+        mark: ClusterMark,
+        refresh_requested: &Arc<Notify>,
+        runtime: &Arc<TaskRuntime>,
+    ) -> Self {
+        let given = config.seeds.iter().map(|seed| seed.as_str().to_owned()).collect();
+        let home = Home::new(given, mark, Arc::clone(refresh_requested));
+        let mut links: Vec<Arc<Link>> = Vec::new();
+        for seed in &config.seeds {
+            if links.iter().all(|link| link.server() != seed.as_str()) {
+                let (seed, secured) = (seed.clone(), config.secured.clone());
+                links.push(Link::start(seed, secured, Arc::clone(&home), runtime));
+            }
+        }
+        Self {
+            home,
+            addresses: BTreeMap::new(),
+            membership_index: 0,
+            preferred: links.len(),
+            next_index: fastrand::usize(..links.len()),
+            links,
+            leader: None,
+            leader_of_term: None,
+            term: 0,
+            last_used: Instant::now(),
+        }
+    }
+
     /// The next server in turn that has not failed recently, preferably a member.
     fn next(&mut self) -> Arc<Link> {
         self.next_index = self.next_index.wrapping_add(1);
@@ -412,6 +454,12 @@ mod tests {
     use raftmap_proto::v1::{Failure, Member};
 
     use super::*;
+
+    impl Cluster {
+        fn adopt(&self, response: &MembersResponse) {
+            self.adopt_from(&self.home(), response);
+        }
+    }
 
     fn cluster(seeds: &[&str], discover: bool) -> Cluster {
         let seeds = seeds.iter().map(|seed| Endpoint::parse(seed).unwrap()).collect();

@@ -1,21 +1,39 @@
 //! The connection to one server.
 
 use std::ops::Deref;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock, Weak};
 use std::time::Duration;
 
+use connectrpc::ConnectError;
+use connectrpc::client::CallOptions;
+use raftmap_proto::v1::{MembersRequest, MembersResponse};
 use tokio::sync::{Mutex, Notify, OwnedSemaphorePermit, watch};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 
+use super::affinity::{Sighting, Verdict};
+use super::cluster_mark::{ClusterMark, ReportedIdentity};
 use super::dial::{Channel, DialError, dial};
 use super::endpoint::Endpoint;
+use super::home::Home;
 use super::runtime::TaskRuntime;
 use super::security::Secured;
-use crate::retry::Failed;
+use super::status::failed_call;
+use crate::retry::{Failed, Next};
 
 /// How long connecting usually takes at most. Servers that take longer are used after the others.
 pub(super) const SLOW_CONNECT_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// How long a server may take to say which cluster it belongs to.
+const VERIFY_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A server's response to `Members`.
+pub(super) struct Greeting {
+    pub(super) members: MembersResponse,
+    pub(super) seen: Sighting,
+    pub(super) verdict: Verdict,
+}
 
 /// The connection to one server. It is opened when a call needs it, and again after it was lost.
 pub(super) struct Connection {
@@ -31,8 +49,11 @@ pub(super) struct Connection {
     superseded: watch::Sender<bool>,
     /// Ends the shared stream, because the client is idle.
     released: Notify,
-    /// Triggers a refresh of the members.
-    refresh_requested: Arc<Notify>,
+    pub(super) home: Arc<Home>,
+    /// Held during the check of a new connection. Has the last failure, which all callers that waited for it get.
+    verifying: Mutex<Option<(Instant, Failed)>>,
+    /// Whether the address led to another cluster at the last check.
+    is_foreign: AtomicBool,
 }
 
 #[derive(Default)]
@@ -77,7 +98,7 @@ impl Connection {
     pub(super) fn new(
         endpoint: Endpoint,
         secured: Option<Arc<Secured>>,
-        refresh_requested: Arc<Notify>,
+        home: Arc<Home>,
         runtime: Arc<TaskRuntime>,
     ) -> Self {
         let superseded = watch::Sender::new(false);
@@ -92,7 +113,9 @@ impl Connection {
             reachability,
             superseded,
             released,
-            refresh_requested,
+            home,
+            verifying: Mutex::default(),
+            is_foreign: AtomicBool::new(false),
         }
     }
 
@@ -103,7 +126,9 @@ impl Connection {
     /// Returns whether the server is connected.
     pub(super) fn is_open(&self) -> bool {
         let reachability = self.reachability.read().unwrap_or_else(PoisonError::into_inner);
-        reachability.channel.upgrade().is_some_and(|channel| !channel.transport.is_closed())
+        reachability.channel.upgrade().is_some_and(|channel| {
+            channel.is_verified.load(Ordering::Acquire) && !channel.transport.is_closed()
+        })
     }
 
     /// Returns whether connecting has taken longer than usual.
@@ -112,11 +137,79 @@ impl Connection {
         reachability.connecting_since.is_some_and(|since| since.elapsed() >= SLOW_CONNECT_TIMEOUT)
     }
 
+    pub(super) fn is_foreign(&self) -> bool {
+        self.is_foreign.load(Ordering::Relaxed)
+    }
+
     fn update_reachability(&self, change: impl FnOnce(&mut Reachability)) {
         change(&mut self.reachability.write().unwrap_or_else(PoisonError::into_inner));
     }
 
+    /// Returns a connection to a server of the client's cluster.
     pub(super) async fn channel(&self) -> Result<Arc<Channel>, Failed> {
+        let channel = self.unverified_channel().await?;
+        if !channel.is_verified.load(Ordering::Acquire) {
+            // Boxed, so that the future of each call stays small.
+            Box::pin(self.verify(&channel)).await?;
+        }
+        Ok(channel)
+    }
+
+    async fn verify(&self, channel: &Channel) -> Result<(), Failed> {
+        let began = Instant::now();
+        let mut last_failure = self.verifying.lock().await;
+        if channel.is_verified.load(Ordering::Acquire) {
+            return Ok(());
+        }
+        if let Some((_, failed)) = last_failure.as_ref().filter(|(at, _)| *at >= began) {
+            return Err(failed.clone());
+        }
+        let failed = match self.greet(channel, CallOptions::default().with_timeout(VERIFY_TIMEOUT)).await {
+            Ok(Greeting { verdict: Verdict::Foreign, .. }) => Failed::other_cluster(self.server()),
+            Ok(_) => return Ok(()),
+            Err(error) => failed_call(self.server(), &error).without_effect(),
+        };
+        // Anything can be at a learned address, so its refusal does not end a call.
+        let is_final = failed.next == Next::End && self.home.affinity().is_given(self.server());
+        let failed = if is_final { failed } else { failed.retry_elsewhere() };
+        *last_failure = Some((Instant::now(), failed.clone()));
+        Err(failed)
+    }
+
+    /// Asks for the members, and so finds out whether `channel` leads to the client's cluster.
+    pub(super) async fn greet(
+        &self,
+        channel: &Channel,
+        options: CallOptions,
+    ) -> Result<Greeting, ConnectError> {
+        let response = channel.cluster.members_with_options(MembersRequest::default(), options).await?;
+        let (identity, members) = (ReportedIdentity::of(response.headers()), response.into_owned());
+        let addresses =
+            members.members.iter().filter_map(|member| Endpoint::parse(&member.client_address).ok());
+        let seen = Sighting {
+            server: self.server().to_owned(),
+            mark: ClusterMark { identity, name: members.cluster_id.clone() },
+            has_leader: members.members.iter().any(|member| member.leader),
+            members: addresses.map(|address| address.as_str().to_owned()).collect(),
+        };
+        let verdict = self.home.judge(&seen);
+        let is_foreign = verdict == Verdict::Foreign;
+        channel.is_verified.store(!is_foreign, Ordering::Release);
+        let was_foreign = self.is_foreign.swap(is_foreign, Ordering::Relaxed);
+        if is_foreign {
+            if !was_foreign && self.home.affinity().is_given(self.server()) {
+                tracing::warn!("the endpoint {} leads to another cluster than this client's", self.server());
+            }
+            // The next connection to this address may lead to the right server.
+            self.discard(channel).await;
+        } else {
+            self.update_reachability(|reachability| reachability.connecting_since = None);
+        }
+        Ok(Greeting { members, seen, verdict })
+    }
+
+    /// Returns a connection for [`Self::greet`].
+    pub(super) async fn unverified_channel(&self) -> Result<Arc<Channel>, Failed> {
         let began = Instant::now();
         let mut state = self.state.lock().await;
         if let Some(channel) = &state.channel
@@ -136,9 +229,7 @@ impl Connection {
         match self.dial().await {
             Ok(channel) => {
                 let channel = Arc::new(channel);
-                self.update_reachability(|reachability| {
-                    *reachability = Reachability { channel: Arc::downgrade(&channel), connecting_since: None }
-                });
+                self.update_reachability(|reachability| reachability.channel = Arc::downgrade(&channel));
                 state.channel = Some(Arc::clone(&channel));
                 Ok(channel)
             }
@@ -164,6 +255,7 @@ impl Connection {
             }
         }
         let channel = Arc::new(self.dial().await.map_err(|error| self.not_connected(&error))?);
+        Box::pin(self.verify(&channel)).await?;
         extra.push(Arc::downgrade(&channel));
         Ok(LongCalls::on(channel).expect("a new connection has free permits"))
     }
@@ -171,8 +263,12 @@ impl Connection {
     /// Connects on the client's runtime. Stops if the caller stops waiting.
     async fn dial(&self) -> Result<Channel, DialError> {
         let (endpoint, secured) = (self.endpoint.clone(), self.secured.clone());
+        let cluster = Arc::clone(&self.home.header);
         let mut dialing = JoinSet::new();
-        dialing.spawn_on(async move { dial(&endpoint, secured.as_deref()).await }, &self.runtime.handle());
+        dialing.spawn_on(
+            async move { dial(&endpoint, secured.as_deref(), cluster).await },
+            &self.runtime.handle(),
+        );
         match dialing.join_next().await {
             Some(Ok(dialed)) => dialed,
             _ => Err(DialError::Closing),
@@ -187,9 +283,9 @@ impl Connection {
     }
 
     /// Stops using a broken connection. The next call opens another one.
-    pub(super) async fn discard(&self, broken: &Arc<Channel>) {
+    pub(super) async fn discard(&self, broken: &Channel) {
         let mut state = self.state.lock().await;
-        if state.channel.as_ref().is_some_and(|channel| Arc::ptr_eq(channel, broken)) {
+        if state.channel.as_ref().is_some_and(|channel| std::ptr::eq(&**channel, broken)) {
             state.channel = None;
             self.update_reachability(|reachability| reachability.channel = Weak::new());
         }
@@ -218,12 +314,12 @@ impl Connection {
 
     /// Triggers a refresh because the server does not respond to pending requests: another one may be the leader.
     pub(super) fn report_silence(&self) {
-        self.refresh_requested.notify_one();
+        self.home.refresh_requested.notify_one();
     }
 
     /// Triggers a refresh because the server reported a membership change.
     pub(super) fn members_changed(&self) {
-        self.refresh_requested.notify_one();
+        self.home.refresh_requested.notify_one();
     }
 
     /// Sets whether another server has replaced this one as the leader.

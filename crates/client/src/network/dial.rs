@@ -1,14 +1,15 @@
 //! Opens connections: TCP, TLS 1.3, HTTP/2, and the generated clients on top.
 
 use std::io;
-use std::sync::Arc;
 use std::sync::atomic::AtomicBool;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
 use connectrpc::Protocol;
 use connectrpc::client::{BoxFuture, ClientBody, ClientConfig, ClientTransport};
 use hyper::body::Incoming;
 use hyper::client::conn::http2::{self, SendRequest};
+use hyper::header::{HeaderName, HeaderValue};
 use hyper::rt::{Read, Write};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
@@ -17,6 +18,7 @@ use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_rustls::TlsConnector;
 
+use super::cluster_mark::CLUSTER_HEADER;
 use super::endpoint::Endpoint;
 use super::security::Secured;
 use super::tcp::connect_to_any;
@@ -46,6 +48,8 @@ const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 #[derive(Clone)]
 pub(crate) struct Transport {
     requests: SendRequest<ClientBody>,
+    /// The cluster that requests are meant for. Behind a proxy, one connection can lead to several.
+    cluster: Arc<OnceLock<HeaderValue>>,
     /// When the last clone is dropped, the connection closes.
     _alive: Arc<oneshot::Sender<()>>,
 }
@@ -56,8 +60,11 @@ impl ClientTransport for Transport {
 
     fn send(
         &self,
-        request: Request<ClientBody>,
+        mut request: Request<ClientBody>,
     ) -> BoxFuture<'static, Result<Response<Self::ResponseBody>, Self::Error>> {
+        if let Some(cluster) = self.cluster.get() {
+            request.headers_mut().insert(HeaderName::from_static(CLUSTER_HEADER), cluster.clone());
+        }
         Box::pin(self.requests.clone().send_request(request))
     }
 }
@@ -78,6 +85,8 @@ pub(crate) struct Channel {
     pub(super) long_permits: Arc<Semaphore>,
     /// Whether any call on this connection has succeeded.
     pub(super) has_succeeded: AtomicBool,
+    /// Whether the server has passed the check of its cluster. Until then, it is only asked for the members.
+    pub(super) is_verified: AtomicBool,
     pub(crate) map: MapClient<Transport>,
     pub(crate) large_keys: LargeKeysClient<Transport>,
     pub(crate) cluster: ClusterClient<Transport>,
@@ -103,8 +112,12 @@ pub(super) enum DialError {
 }
 
 /// Connects to `endpoint`, and creates the clients.
-pub(super) async fn dial(endpoint: &Endpoint, secured: Option<&Secured>) -> Result<Channel, DialError> {
-    let transport = transport(endpoint, secured).await?;
+pub(super) async fn dial(
+    endpoint: &Endpoint,
+    secured: Option<&Secured>,
+    cluster: Arc<OnceLock<HeaderValue>>,
+) -> Result<Channel, DialError> {
+    let transport = Transport { cluster, ..transport(endpoint, secured).await? };
     let headers = secured.map(|secured| secured.headers.clone()).unwrap_or_default();
     let config = ClientConfig::new(endpoint.uri(secured.is_some()))
         .with_protocol(Protocol::Grpc)
@@ -113,6 +126,7 @@ pub(super) async fn dial(endpoint: &Endpoint, secured: Option<&Secured>) -> Resu
     Ok(Channel {
         long_permits: Arc::new(Semaphore::new(LONG_CALLS_MAX)),
         has_succeeded: AtomicBool::new(false),
+        is_verified: AtomicBool::new(false),
         map: MapClient::new(transport.clone(), config.clone()),
         large_keys: LargeKeysClient::new(transport.clone(), config.clone()),
         contents: ContentsClient::new(transport.clone(), config.clone()),
@@ -171,7 +185,7 @@ async fn handshake<T: Read + Write + Unpin + Send + 'static>(io: T) -> Result<Tr
             _ = released => drop(tokio::time::timeout(CLOSE_TIMEOUT, connection).await),
         }
     });
-    Ok(Transport { requests, _alive: Arc::new(alive) })
+    Ok(Transport { requests, cluster: Arc::default(), _alive: Arc::new(alive) })
 }
 
 fn handshake_failed(error: io::Error) -> DialError {

@@ -20,14 +20,16 @@ use raftmap_proto::v1::failure::Code;
 use raftmap_proto::v1::tagged_request::Request;
 use raftmap_proto::v1::tagged_response::Response;
 use raftmap_proto::v1::{
-    PipelineRequest, PipelineResponse, PipelineResponseView, TaggedResponse, TxnRequest,
+    MembersResponse, PipelineRequest, PipelineResponse, PipelineResponseView, TaggedResponse, TxnRequest,
 };
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
-use super::connection::{Connection, LongCalls};
+use super::affinity::Verdict;
+use super::connection::{Connection, Greeting, LongCalls};
 use super::dial::Channel;
 use super::endpoint::Endpoint;
+use super::home::Home;
 use super::pending::PendingCalls;
 use super::runtime::TaskRuntime;
 use super::security::Secured;
@@ -69,17 +71,15 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    /// Creates a link to `endpoint`, whose tasks run on `runtime`. It connects when the first call is made. It triggers
-    /// a refresh of the members through `refresh_requested`.
+    /// Creates a link to `endpoint`, whose tasks run on `runtime`. It connects when the first call is made.
     pub(super) fn start(
         endpoint: Endpoint,
         secured: Option<Arc<Secured>>,
-        refresh_requested: Arc<Notify>,
+        home: Arc<Home>,
         runtime: &Arc<TaskRuntime>,
     ) -> Arc<Self> {
         let runtime = Arc::clone(runtime);
-        let connection =
-            Arc::new(Connection::new(endpoint, secured, refresh_requested, Arc::clone(&runtime)));
+        let connection = Arc::new(Connection::new(endpoint, secured, home, Arc::clone(&runtime)));
         let calls = Arc::new(PendingCalls::new(connection.server()));
         let link = Self { connection, calls, runtime, deprioritized_until: Mutex::new(None) };
         link.start_sending();
@@ -100,16 +100,42 @@ impl Link {
         self.connection.server()
     }
 
+    /// The only cluster that this link sends requests to.
+    pub(crate) fn home(&self) -> &Arc<Home> {
+        &self.connection.home
+    }
+
+    /// Asks for the members, whichever cluster the server belongs to.
+    pub(super) async fn greet(&self, until: Instant) -> Result<Greeting, Failed> {
+        let connect = self.connection.unverified_channel();
+        self.call_on(connect, until, Duration::ZERO, async |channel, options| {
+            self.connection.greet(channel, options).await
+        })
+        .await
+    }
+
+    /// Asks for the members of the client's cluster. Also returns whether the server is sure to belong to it.
+    pub(crate) async fn members(&self, until: Instant) -> Result<(MembersResponse, bool), Failed> {
+        match self.call(until, async |channel, options| self.connection.greet(channel, options).await).await?
+        {
+            Greeting { verdict: Verdict::Foreign, .. } => Err(Failed::other_cluster(self.server())),
+            Greeting { members, verdict, .. } => Ok((members, verdict == Verdict::Own)),
+        }
+    }
+
     /// Prefers other servers for a while, because this one failed.
     pub(super) fn deprioritize(&self) {
         *self.deprioritized_until.lock().unwrap_or_else(PoisonError::into_inner) =
             Some(Instant::now() + DEPRIORITIZED_FOR);
     }
 
-    /// Returns whether other servers are preferred, because this one failed recently or is slow to connect.
+    /// Returns whether other servers are preferred, because this one failed recently, is slow to connect, or belongs to
+    /// another cluster.
     pub(super) fn is_deprioritized(&self) -> bool {
         let until = *self.deprioritized_until.lock().unwrap_or_else(PoisonError::into_inner);
-        until.is_some_and(|until| Instant::now() < until) || self.connection.is_slow_to_connect()
+        until.is_some_and(|until| Instant::now() < until)
+            || self.connection.is_slow_to_connect()
+            || self.connection.is_foreign()
     }
 
     /// Returns whether the server is connected.
@@ -334,6 +360,8 @@ struct Stream<'a> {
     woken_callers: AtomicUsize,
     /// Whether a complete group was just woken. Its calls are sent without waiting for others.
     has_woken_group: AtomicBool,
+    /// Whether the stream was opened with the cluster's identity, so that its server checks it.
+    names_cluster: bool,
 }
 
 impl<'a> Stream<'a> {
@@ -347,6 +375,7 @@ impl<'a> Stream<'a> {
             sent: Notify::new(),
             woken_callers: AtomicUsize::new(0),
             has_woken_group: AtomicBool::new(false),
+            names_cluster: connection.home.header.get().is_some(),
         }
     }
 
@@ -437,6 +466,9 @@ impl<'a> Stream<'a> {
                 if tokio::time::timeout(STALL_TIMEOUT, self.delivered.notified()).await.is_err() {
                     return Failed::lost(self.server, "the server stopped responding");
                 }
+            }
+            if !self.names_cluster && self.connection.is_foreign() {
+                return Failed::lost(self.server, "the address leads to another cluster now");
             }
             let message = self.calls.next_message();
             if message.requests.is_empty() {
@@ -563,7 +595,8 @@ mod tests {
         let responses = calls.next_message().requests.into_iter().map(response).collect();
 
         let endpoint = Endpoint::parse("a:1").unwrap();
-        let connection = Connection::new(endpoint, None, Arc::default(), Arc::new(TaskRuntime::current()));
+        let home = Home::new([].into(), crate::ClusterMark::default(), Arc::default());
+        let connection = Connection::new(endpoint, None, home, Arc::new(TaskRuntime::current()));
         let stream = Stream::new(&connection, &calls);
         let mut delivery = Box::pin(stream.deliver(PipelineResponse { responses, membership_index: 0 }));
         assert!(futures::poll!(&mut delivery).is_pending());

@@ -3,6 +3,7 @@
 //! | module | what it does |
 //! |---|---|
 //! | `cluster` | the known servers, and which of them to use |
+//! | `cluster_mark`, `affinity`, `home` | which cluster a server belongs to, and which one the client stays with |
 //! | `link` | one server: how each call is sent to it, and the stream that most calls share |
 //! | `pending` | the calls of that stream, until their callers have the responses |
 //! | `size` | the size of a request, for the limits of messages and of writes in flight |
@@ -13,10 +14,13 @@
 //! | `status` | what to do after a call that ended with an error status |
 //! | `security`, `endpoint` | the client's settings: certificates and tokens, addresses |
 
+mod affinity;
 mod cluster;
+mod cluster_mark;
 mod connection;
 mod dial;
 mod endpoint;
+mod home;
 mod http;
 mod link;
 mod pending;
@@ -28,7 +32,9 @@ mod tcp;
 
 pub use cluster::SCANS_MAX;
 pub(crate) use cluster::{Cluster, Config, READS_MAX, Refresher, Target};
+pub use cluster_mark::{CLUSTER_HEADER, ClusterMark, ReportedIdentity};
 pub(crate) use endpoint::Endpoint;
+pub(crate) use home::Home;
 pub use http::HttpConnection;
 pub(crate) use link::Link;
 pub use security::{Identity, Security, Tls};

@@ -8,6 +8,7 @@ use raftmap_proto::v1::Failure;
 use raftmap_proto::v1::failure::Code;
 use rustls::AlertDescription;
 
+use super::cluster_mark::CLUSTER_HEADER;
 use crate::error::with_causes;
 use crate::retry::{Failed, Next};
 
@@ -55,6 +56,8 @@ pub(super) fn failed_stream(server: &str, began: bool, error: &ConnectError) -> 
     let failed = failed_call(server, error);
     match failed.cause.code {
         Some(Code::UNAUTHENTICATED | Code::DENIED) if !began => failed,
+        // The check of the cluster comes before the first request is read.
+        _ if failed.cause.field == CLUSTER_HEADER => failed,
         // The server has no room for the connection, and has read nothing from it.
         Some(Code::OVERLOADED) if !failed.maybe_applied => failed.retry_elsewhere(),
         _ => Failed { maybe_applied: true, next: Next::Elsewhere, ..failed },

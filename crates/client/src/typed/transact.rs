@@ -114,6 +114,8 @@ async fn run<T, E: From<MapError>>(
     let turn =
         turn.ok_or_else(|| timed_out(keys, timeout, "earlier calls of this client have made no progress"))?;
     let (started, mut conflicts, mut round_trip, mut known) = (Instant::now(), 0, timeout, None);
+    // In another cluster, the same revision of a key can have another value.
+    let mut pinned = client.pinned();
     loop {
         let entries = match known.take() {
             Some(entries) => entries,
@@ -125,10 +127,14 @@ async fn run<T, E: From<MapError>>(
             return Ok(result);
         }
         let sent = Instant::now();
-        let answer = match commit(client, keys, &entries, &writes, true).await {
+        let answer = match commit(&pinned, keys, &entries, &writes, true).await {
             // The first release knows no conditions on the expiry, but cannot change one without a new revision either.
             Err(error) if !error.maybe_applied() && error.cause().field == "conditions.expected" => {
-                commit(client, keys, &entries, &writes, false).await
+                commit(&pinned, keys, &entries, &writes, false).await
+            }
+            Err(error) if !error.maybe_applied() && pinned.is_stranded() => {
+                pinned = client.pinned();
+                continue;
             }
             answer => answer,
         };

@@ -187,6 +187,7 @@ async fn follow(
     sender: &mpsc::Sender<Result<Changes, Error>>,
     mut interruption: Interruption,
 ) -> Error {
+    let mut home = first.server().home();
     let (mut opened, mut timeout_factor) = (Some(first), 1);
     loop {
         let (server, failed) = match opened.take() {
@@ -200,6 +201,10 @@ async fn follow(
             None => {
                 let until = Instant::now() + client.timeouts(None).attempt * timeout_factor;
                 let server = client.servers().pick(Target::Any, until).await;
+                if home.as_ref().is_some_and(|home| home.is_left()) {
+                    resume.start_over();
+                    home = server.home();
+                }
                 match Messages::open(server.clone(), resume.request(), until, SILENCE_TIMEOUT).await {
                     Ok(messages) => {
                         (opened, timeout_factor) = (Some(messages), 1);

@@ -454,6 +454,12 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         LEVEL
     }
 
+    /// The cluster's random identity, if this server has applied it.
+    #[doc(hidden)]
+    fn cluster_identity(&self) -> Option<u128> {
+        None
+    }
+
     /// Confirms that this server's state is up to date, as each linearizable read does.
     fn confirm_read(&self, _call: Call) -> impl Future<Output = Result<(), Failure>> + Send {
         async { Ok(()) }

@@ -18,6 +18,7 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, Method, Request, Response, StatusCode, Uri};
 use http_body_util::{BodyExt, Full, combinators::UnsyncBoxBody};
 use hyper::body::Incoming;
+use raftmap_client::CLUSTER_HEADER;
 use tower_service::Service;
 
 use super::access::Caller;
@@ -25,6 +26,7 @@ use super::admitted::Admitted;
 use super::budget::{Budget, Reservation};
 use super::calls::Calls;
 use super::client_text::excerpt;
+use super::cluster_check::{ClusterCheck, MEMBERS};
 use super::encoded::{EncodedSizes, SizeLimit};
 use super::http_server::Handler;
 use super::plain_http::{self, KeyRequest};
@@ -56,6 +58,7 @@ const STANDARD_BYTES_MAX: usize = 16 << 20;
 pub(super) struct Gate<D, N> {
     service: ConnectRpcService<WithErrorDetails<D>>,
     calls: Arc<Calls<N>>,
+    cluster: ClusterCheck<N>,
     budget: Arc<Budget>,
     /// Separate from `budget`: a server whose memory is full of requests to the map is busy, not failed, and still
     /// responds to health checks.
@@ -64,10 +67,16 @@ pub(super) struct Gate<D, N> {
 }
 
 impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
-    pub(super) fn new(services: D, calls: Arc<Calls<N>>, sizes: EncodedSizes, budget: Arc<Budget>) -> Self {
+    pub(super) fn new(
+        services: D,
+        calls: Arc<Calls<N>>,
+        cluster: ClusterCheck<N>,
+        sizes: EncodedSizes,
+        budget: Arc<Budget>,
+    ) -> Self {
         let service = ConnectRpcService::new(WithErrorDetails(services));
         let standard_budget = Budget::new(STANDARD_BYTES_MAX);
-        Self { service, calls, budget, standard_budget, sizes }
+        Self { service, calls, cluster, budget, standard_budget, sizes }
     }
 
     /// Handles one request.
@@ -114,24 +123,30 @@ impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
                 return status_in_trailers(refusal).map(|body| ResponseBody::new(body, share));
             }
         };
+        let identity =
+            if call_path(&parts.uri) == MEMBERS { self.cluster.report(deadline).await } else { None };
         parts.extensions.insert(Admitted { caller, rights, deadline, share: Arc::clone(&share) });
         let limits = self.sizes.of_call(call_path(&parts.uri), protocol).of_streams();
         let unary = message.as_ref().zip(protocol).filter(|_| method.kind == MethodKind::Unary);
-        let response = match unary.and_then(|(message, protocol)| UnaryCall::of(&parts, protocol, message)) {
-            Some(call) => {
-                drop(message);
-                let ctx = RequestContext::new(parts.headers).with_extensions(parts.extensions);
-                let (calls, limits) = (self.service.dispatcher(), method.limits.unwrap_or(limits));
-                call.start(calls, call_path(&parts.uri), ctx, limits).await
-            }
-            None => {
-                let body: RequestBody = match message {
-                    Some(message) => Full::new(message).map_err(|never| match never {}).boxed_unsync(),
-                    None => body.boxed_unsync(),
-                };
-                self.call_service(Request::from_parts(parts, body), limits).await.map(Content::from)
-            }
-        };
+        let mut response =
+            match unary.and_then(|(message, protocol)| UnaryCall::of(&parts, protocol, message)) {
+                Some(call) => {
+                    drop(message);
+                    let ctx = RequestContext::new(parts.headers).with_extensions(parts.extensions);
+                    let (calls, limits) = (self.service.dispatcher(), method.limits.unwrap_or(limits));
+                    call.start(calls, call_path(&parts.uri), ctx, limits).await
+                }
+                None => {
+                    let body: RequestBody = match message {
+                        Some(message) => Full::new(message).map_err(|never| match never {}).boxed_unsync(),
+                        None => body.boxed_unsync(),
+                    };
+                    self.call_service(Request::from_parts(parts, body), limits).await.map(Content::from)
+                }
+            };
+        if let Some(identity) = identity {
+            response.headers_mut().insert(CLUSTER_HEADER, identity);
+        }
         status_in_trailers(response).map(|content| ResponseBody::new(content, share))
     }
 
@@ -147,6 +162,7 @@ impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
         let check = async {
             caller = self.identify(&caller, parts, deadline).await?;
             caller.rights()?;
+            self.cluster.check(call_path(&parts.uri), &parts.headers)?;
             let request = KeyRequest::of(parts)?;
             check_encoding(parts)?;
             let has_value = request.has_value();
@@ -222,6 +238,7 @@ impl<D: Dispatcher, N: ReadAndWrite> Gate<D, N> {
         };
         console::check_site(parts)?;
         let rights = caller.check(path, has_side_effects(&method))?;
+        self.cluster.check(path, &parts.headers)?;
         check_encoding(parts)?;
         let framed = protocol.is_some_and(|protocol| protocol.is_streaming && !protocol.is_text_mode);
         if method.kind != MethodKind::BidiStreaming {

@@ -48,6 +48,7 @@ mod body;
 mod budget;
 mod calls;
 mod client_text;
+mod cluster_check;
 mod config;
 mod connection;
 mod connection_limit;

@@ -10,6 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::authorize::ProtectedNode;
 use super::budget::Budget;
 use super::calls::Calls;
+use super::cluster_check::ClusterCheck;
 use super::config::ClientPortConfig;
 use super::console::{History, Overview};
 use super::encoded::EncodedSizes;
@@ -29,6 +30,7 @@ pub(super) fn gate<N: ReadAndWrite>(
 ) -> impl Handler + use<N> {
     let sizes = EncodedSizes::new(node.limits());
     let standard = standard::services(node.as_ref(), config, stop);
+    let cluster_check = ClusterCheck::new(Arc::clone(&node));
     let history = History::start(Arc::clone(&node), stop.clone());
     let calls = Service(Arc::new(Calls {
         node: ProtectedNode::new(Arc::clone(&node)),
@@ -46,5 +48,5 @@ pub(super) fn gate<N: ReadAndWrite>(
     let large_keys = v1::LargeKeysServer::new(calls.clone());
     let rare = Chain(large_keys, Chain(v1::ContentsServer::new(calls.clone()), standard));
     let served = Chain(v1::MapServer::new(calls.clone()), Chain(cluster, Chain(console, rare)));
-    Gate::new(served, calls.0, sizes, Budget::new(config.held_bytes_max))
+    Gate::new(served, calls.0, cluster_check, sizes, Budget::new(config.held_bytes_max))
 }

@@ -221,6 +221,10 @@ impl ReadAndWrite for Node {
         Ok(self.describe_status(&self.replica_status().await?))
     }
 
+    fn cluster_identity(&self) -> Option<u128> {
+        self.records().cluster_identity().map(|identity| identity.id)
+    }
+
     async fn confirm_read(&self, call: Call) -> Result<(), Failure> {
         self.await_readable(ReadOptions::default(), call).await
     }

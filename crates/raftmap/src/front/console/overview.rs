@@ -13,7 +13,7 @@ use connectrpc::{RequestContext, ServiceRequest, ServiceResult};
 use futures::future::join_all;
 use http::uri::PathAndQuery;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
-use raftmap_client::HttpConnection;
+use raftmap_client::{CLUSTER_HEADER, HttpConnection, ReportedIdentity};
 use raftmap_proto::v1;
 use tokio::time::timeout;
 
@@ -116,10 +116,11 @@ impl<N: ReadAndWrite> Others<N> {
         let connection = self.connection(address).await?;
         // With `alone`, the other server reports only its own status and asks no further servers.
         let request = v1::OverviewRequest { history_ms, alone: true, ..Default::default() };
+        let cluster = self.node.cluster_identity();
         let mut authorization = authorization;
-        let mut response = post(&connection, OVERVIEW, &request, None).await?;
+        let mut response = post(&connection, cluster, OVERVIEW, &request, None).await?;
         if response.status() == StatusCode::UNAUTHORIZED && authorization.is_some() {
-            response = post(&connection, OVERVIEW, &request, authorization).await?;
+            response = post(&connection, cluster, OVERVIEW, &request, authorization).await?;
         } else {
             authorization = None;
         }
@@ -131,7 +132,8 @@ impl<N: ReadAndWrite> Others<N> {
         }
         // The server may run an older version.
         let request = v1::StatusRequest::default();
-        let response = post(&connection, "/raftmap.v1.Cluster/Status", &request, authorization).await?;
+        let response =
+            post(&connection, cluster, "/raftmap.v1.Cluster/Status", &request, authorization).await?;
         if response.status() != StatusCode::OK {
             return None;
         }
@@ -160,6 +162,7 @@ impl<N: ReadAndWrite> Others<N> {
 
 async fn post(
     connection: &HttpConnection,
+    cluster: Option<u128>,
     path: &'static str,
     request: &impl Message,
     authorization: Option<&HeaderValue>,
@@ -169,6 +172,9 @@ async fn post(
     headers.insert(HeaderName::from_static("connect-protocol-version"), HeaderValue::from_static("1"));
     if let Some(authorization) = authorization {
         headers.insert(header::AUTHORIZATION, authorization.clone());
+    }
+    if let Some(cluster) = cluster.and_then(|id| ReportedIdentity::Known(id).to_header()) {
+        headers.insert(CLUSTER_HEADER, cluster);
     }
     let body = request.encode_to_vec().into();
     connection.post(PathAndQuery::from_static(path), headers, body).await.ok()

@@ -32,6 +32,8 @@ export async function nextChange({ map, prefix, revision, signal }) {
       if (!(failure instanceof Failure)) throw failure;
       // The server has an older version, the name of the map is invalid, or the user cannot read the whole range.
       if (['UNSUPPORTED', 'INVALID', 'TOO_LARGE', 'DENIED', 'UNAUTHENTICATED', 'STOPPED'].includes(failure.code)) return null;
+      // Another cluster may respond next, in which the revision means nothing.
+      after = '0';
       await new Promise((done) => setTimeout(done, PAUSE_MS));
     }
   }

@@ -1,0 +1,69 @@
+//! How a server says which cluster it belongs to (`docs/api.md`, "Cluster identity").
+
+use bytes::Bytes;
+use hyper::HeaderMap;
+use hyper::header::HeaderValue;
+
+/// In a request: the cluster that it is meant for. In the response to `Members`: the server's cluster.
+pub const CLUSTER_HEADER: &str = "raftmap-cluster";
+
+/// The random identity of a cluster, as a server reports it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReportedIdentity {
+    /// The cluster has this one.
+    Known(u128),
+    /// The cluster's feature level is too low for one.
+    Absent,
+    /// The server cannot tell yet.
+    #[default]
+    Unknown,
+}
+
+impl ReportedIdentity {
+    pub(super) fn of(response: &HeaderMap) -> Self {
+        let Some(header) = response.get(CLUSTER_HEADER) else { return Self::Absent };
+        let id = header.to_str().ok().and_then(|text| u128::from_str_radix(text, 16).ok());
+        id.map_or(Self::Unknown, Self::Known)
+    }
+
+    /// The value of [`CLUSTER_HEADER`].
+    pub fn to_header(self) -> Option<HeaderValue> {
+        match self {
+            Self::Known(id) => HeaderValue::try_from(format!("{id:032x}")).ok(),
+            Self::Absent => None,
+            Self::Unknown => Some(HeaderValue::from_static("unknown")),
+        }
+    }
+
+    /// The identity, if there is one.
+    pub fn known(self) -> Option<u128> {
+        if let Self::Known(id) = self { Some(id) } else { None }
+    }
+}
+
+/// All that a cluster can be recognized by.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ClusterMark {
+    /// Its random identity.
+    pub identity: ReportedIdentity,
+    /// The hash of its name, for clusters without an identity. Empty if the server does not report it.
+    pub(super) name: Bytes,
+}
+
+impl ClusterMark {
+    pub(super) fn has_other_name(&self, other: &Self) -> bool {
+        !self.name.is_empty() && !other.name.is_empty() && self.name != other.name
+    }
+
+    /// Whether the server knows which cluster it belongs to.
+    pub fn is_certain(&self) -> bool {
+        self.identity != ReportedIdentity::Unknown
+    }
+
+    /// Whether these are certainly two clusters, if both marks are current.
+    pub fn contradicts(&self, other: &Self) -> bool {
+        self.is_certain()
+            && other.is_certain()
+            && (self.identity != other.identity || self.has_other_name(other))
+    }
+}
