@@ -99,6 +99,7 @@ mod messages;
 mod network;
 mod read;
 mod retry;
+mod revert;
 mod scan;
 mod servers;
 mod session;
@@ -129,7 +130,7 @@ pub use lock::{Lock, LockRequest};
 pub use lookup::{look_up, look_up_within};
 pub use maps::Cleared;
 #[doc(hidden)]
-pub use network::{CLUSTER_HEADER, ClusterMark, HttpConnection, ReportedIdentity, connect_to_any};
+pub use network::{CLUSTER_HEADER, ClusterMark, HttpConnection, ReportedIdentity, connect_to_any, set_login};
 pub use network::{Identity, SCANS_MAX, Security, Tls};
 pub use raftmap_proto::v1::failure::Code;
 /// Messages of the protocol, for [`Client::members`] and [`Client::status`]. Use the types of [`cluster`] instead.

@@ -13,13 +13,14 @@ use hyper::header::{HeaderName, HeaderValue};
 use hyper::rt::{Read, Write};
 use hyper::{Request, Response};
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
-use raftmap_proto::v1::{ClusterClient, ContentsClient, LargeKeysClient, MapClient};
+use raftmap_proto::v1::{ClusterClient, ContentsClient, LargeKeysClient, MapClient, RevertClient};
 use tokio::io::BufReader;
 use tokio::sync::{Semaphore, oneshot};
 use tokio_rustls::TlsConnector;
 
 use super::cluster_mark::CLUSTER_HEADER;
 use super::endpoint::Endpoint;
+use super::login::with_login;
 use super::security::Secured;
 use super::tcp::connect_to_any;
 use crate::error::with_causes;
@@ -65,7 +66,7 @@ impl ClientTransport for Transport {
         if let Some(cluster) = self.cluster.get() {
             request.headers_mut().insert(HeaderName::from_static(CLUSTER_HEADER), cluster.clone());
         }
-        Box::pin(self.requests.clone().send_request(request))
+        Box::pin(self.requests.clone().send_request(with_login(request)))
     }
 }
 
@@ -91,6 +92,7 @@ pub(crate) struct Channel {
     pub(crate) large_keys: LargeKeysClient<Transport>,
     pub(crate) cluster: ClusterClient<Transport>,
     pub(crate) contents: ContentsClient<Transport>,
+    pub(crate) revert: RevertClient<Transport>,
     pub(super) transport: Transport,
 }
 
@@ -130,6 +132,7 @@ pub(super) async fn dial(
         map: MapClient::new(transport.clone(), config.clone()),
         large_keys: LargeKeysClient::new(transport.clone(), config.clone()),
         contents: ContentsClient::new(transport.clone(), config.clone()),
+        revert: RevertClient::new(transport.clone(), config.clone()),
         cluster: ClusterClient::new(transport.clone(), config),
         transport,
     })

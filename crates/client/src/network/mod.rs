@@ -11,6 +11,7 @@
 //! | `dial`, `tcp` | TCP, TLS 1.3, HTTP/2 |
 //! | `runtime` | where the client's tasks run |
 //! | `http` | HTTP requests that a program builds itself |
+//! | `login` | the token that the program `raftmap` has got for a password |
 //! | `status` | what to do after a call that ended with an error status |
 //! | `security`, `endpoint` | the client's settings: certificates and tokens, addresses |
 
@@ -23,6 +24,7 @@ mod endpoint;
 mod home;
 mod http;
 mod link;
+mod login;
 mod pending;
 mod runtime;
 mod security;
@@ -37,6 +39,7 @@ pub(crate) use endpoint::Endpoint;
 pub(crate) use home::Home;
 pub use http::HttpConnection;
 pub(crate) use link::Link;
+pub use login::set_login;
 pub use security::{Identity, Security, Tls};
 pub(crate) use size::request_bytes;
 pub use tcp::connect_to_any;

@@ -398,6 +398,22 @@ pub trait ReadAndWrite: Send + Sync + 'static {
         async { Err(Failure::not_applied(Code::Unsupported, "this server has no versioned map")) }
     }
 
+    /// `Revert/SwapEtcd`.
+    #[doc(hidden)]
+    fn swap_etcd(
+        &self,
+        _request: v1::SwapEtcdRequest,
+        _call: Call,
+    ) -> impl Future<Output = Result<bool, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no versioned map")) }
+    }
+
+    /// `Revert/Time`.
+    #[doc(hidden)]
+    fn cluster_time_ms(&self, _call: Call) -> impl Future<Output = Result<u64, Failure>> + Send {
+        async { Err(Failure::not_applied(Code::Unsupported, "this server has no cluster time")) }
+    }
+
     /// A snapshot keeps the rows in memory that were not on disk when it was opened. If all of them keep too much, this
     /// returns the time before which the excess was opened. Those scans should end before another one starts.
     #[doc(hidden)]

@@ -220,6 +220,15 @@ impl<N: ReadAndWrite> AuthorizedNode<'_, N> {
         self.node.change_etcd(request, call).await
     }
 
+    pub(super) async fn swap_etcd(&self, request: v1::SwapEtcdRequest, call: Call) -> Result<bool, Failure> {
+        self.caller_rights.rights.in_etcd().check_drop()?;
+        self.node.swap_etcd(request, call).await
+    }
+
+    pub(super) async fn cluster_time_ms(&self, call: Call) -> Result<u64, Failure> {
+        self.node.cluster_time_ms(call).await
+    }
+
     pub(super) async fn summary(&self) -> Result<v1::SummaryResponse, Failure> {
         let summary = self.node.summary().await?;
         self.caller_rights.caller.rights().map(|_| summary)

@@ -43,6 +43,8 @@ pub(super) enum Kind {
     Preview,
     Summary,
     ChangeEtcd,
+    Time,
+    SwapEtcd,
 }
 
 impl Kind {
@@ -61,6 +63,7 @@ impl Kind {
             | Self::EtcdRead
             | Self::Preview
             | Self::Summary
+            | Self::Time
             | Self::Overview => true,
             Self::Put
             | Self::Delete
@@ -74,11 +77,12 @@ impl Kind {
             | Self::ImportEtcd
             | Self::Commit
             | Self::ChangeEtcd
+            | Self::SwapEtcd
             | Self::Redis => false,
         }
     }
 
-    const ALL: [Self; 26] = [
+    const ALL: [Self; 28] = [
         Self::Get,
         Self::Put,
         Self::Delete,
@@ -105,6 +109,8 @@ impl Kind {
         Self::Preview,
         Self::Summary,
         Self::ChangeEtcd,
+        Self::Time,
+        Self::SwapEtcd,
     ];
 
     pub(super) fn name(self) -> &'static str {
@@ -135,6 +141,8 @@ impl Kind {
             Self::Preview => "Preview",
             Self::Summary => "Summary",
             Self::ChangeEtcd => "ChangeEtcd",
+            Self::Time => "Time",
+            Self::SwapEtcd => "SwapEtcd",
         }
     }
 }

@@ -122,6 +122,18 @@ impl Counted for v1::ChangeEtcdResponse {
     }
 }
 
+impl Counted for v1::TimeResponse {
+    fn counted_bytes(&self) -> usize {
+        ITEM_BYTES + self.request_id.len()
+    }
+}
+
+impl Counted for v1::SwapEtcdResponse {
+    fn counted_bytes(&self) -> usize {
+        ITEM_BYTES + self.request_id.len()
+    }
+}
+
 impl Counted for v1::ImportEtcdResponse {
     fn counted_bytes(&self) -> usize {
         ITEM_BYTES + self.request_id.len()

@@ -162,6 +162,16 @@ impl ReadAndWrite for Node {
         self.change_versioned(request, call).await
     }
 
+    async fn swap_etcd(&self, request: v1::SwapEtcdRequest, call: Call) -> Result<bool, Failure> {
+        self.swap_versioned(request, call).await
+    }
+
+    async fn cluster_time_ms(&self, call: Call) -> Result<u64, Failure> {
+        // A server that has not heard from a leader only knows its own clock.
+        self.await_readable(ReadOptions::default(), call).await?;
+        Ok(self.cluster_clock().now_ms())
+    }
+
     async fn submit_commit(&self, txn: Checked<WriteInput>) -> Result<Option<LogIndex>, Failure> {
         self.commit_checked(txn).await
     }

@@ -12,12 +12,13 @@ use raftmap_proto::v1::failure::Code;
 
 use crate::support::{Certificates, Clients, Connection, TestServer, code, failure, put, soon};
 
-const SERVICES: [&str; 8] = [
+const SERVICES: [&str; 9] = [
     "raftmap.v1.Map",
     "raftmap.v1.LargeKeys",
     "raftmap.v1.Cluster",
     "raftmap.v1.Console",
     "raftmap.v1.Contents",
+    "raftmap.v1.Revert",
     "grpc.health.v1.Health",
     "grpc.reflection.v1.ServerReflection",
     "grpc.reflection.v1alpha.ServerReflection",

@@ -1,11 +1,13 @@
-//! Carries out `Contents/ChangeEtcd`.
+//! Carries out `Contents/ChangeEtcd` and `Revert/SwapEtcd`.
 
 use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use raftmap_proto::v1;
 use raftmap_state::validate::InvalidRequest;
-use raftmap_state::versioned::{Keys, Operation, Put, Rejection, Request, Txn};
+use raftmap_state::versioned::{
+    Compare, Keys, Operand, Operation, Outcome, Put, Rejection, Relation, Request, Txn,
+};
 
 use crate::api::{Call, Code, Failure, ReadOptions};
 use crate::node::Node;
@@ -16,14 +18,7 @@ impl Node {
         v1::ChangeEtcdRequest { changes, leases, keys, .. }: v1::ChangeEtcdRequest,
         call: Call,
     ) -> Result<v1::ChangeEtcdResponse, Failure> {
-        let (actual, limit) =
-            ((changes.len() + leases.len() + keys.len()) as u64, self.shared.limits.operations_max as u64);
-        if actual > limit {
-            return Err(InvalidRequest::TooLarge { field: "changes", actual, limit, unit: "items" }.into());
-        }
-        if changes.iter().map(|change| &change.key).collect::<BTreeSet<_>>().len() < changes.len() {
-            return Err(InvalidRequest::Number { field: "changes", reason: "has a key twice" }.into());
-        }
+        self.check_changes(&changes, leases.len() + keys.len())?;
         let leases = changes.iter().map(|change| change.lease).chain(leases);
         let leases: BTreeSet<i64> = leases.filter(|lease| *lease != 0).collect();
         let key_leases = self.leases_of(keys, call.clone()).await?;
@@ -47,6 +42,41 @@ impl Node {
                 Err(rejection) => return Err(Failure::not_applied(Code::Invalid, rejection.to_string())),
             }
         }
+    }
+
+    pub(in crate::node) async fn swap_versioned(
+        &self,
+        v1::SwapEtcdRequest { changes, mod_revisions, .. }: v1::SwapEtcdRequest,
+        call: Call,
+    ) -> Result<bool, Failure> {
+        self.check_changes(&changes, 0)?;
+        if mod_revisions.len() != changes.len() {
+            let reason = "needs one revision for each change";
+            return Err(InvalidRequest::Number { field: "mod_revisions", reason }.into());
+        }
+        let compares = changes.iter().zip(mod_revisions).map(|(change, revision)| Compare {
+            keys: Keys::One(change.key.clone()),
+            relation: Relation::Equal,
+            operand: Operand::ModRevision(revision),
+        });
+        let compares = compares.collect();
+        let txn = Txn { compares, then: changes.into_iter().map(operation).collect(), ..Txn::default() };
+        match self.write_versioned(Request::Txn(txn), call).await?.result {
+            Ok(outcome) => Ok(matches!(outcome, Outcome::Txn(txn) if txn.branches == [true])),
+            Err(Rejection::LeaseNotFound) => Ok(false),
+            Err(rejection) => Err(Failure::not_applied(Code::Invalid, rejection.to_string())),
+        }
+    }
+
+    fn check_changes(&self, changes: &[v1::EtcdChange], lookups: usize) -> Result<(), InvalidRequest> {
+        let (actual, limit) = ((changes.len() + lookups) as u64, self.shared.limits.operations_max as u64);
+        if actual > limit {
+            return Err(InvalidRequest::TooLarge { field: "changes", actual, limit, unit: "items" });
+        }
+        if changes.iter().map(|change| &change.key).collect::<BTreeSet<_>>().len() < changes.len() {
+            return Err(InvalidRequest::Number { field: "changes", reason: "has a key twice" });
+        }
+        Ok(())
     }
 
     async fn leases_of(&self, keys: Vec<Bytes>, call: Call) -> Result<Vec<i64>, Failure> {

@@ -1,0 +1,70 @@
+//! The calls of the service `Revert`.
+
+use std::time::Instant as StdInstant;
+
+use bytes::Bytes;
+use raftmap_proto::v1::{EtcdChange, SwapEtcdRequest, TimeRequest};
+use tokio::time::Instant;
+
+use crate::calls::Call;
+use crate::client::Client;
+use crate::error::Error;
+use crate::local_service::{LocalAnswer, LocalService, unsupported};
+use crate::network::Link;
+use crate::retry::Failed;
+
+impl Client {
+    /// Calls `Revert/Time`.
+    ///
+    /// # Errors
+    /// [`Error::NotApplied`] if no server responded in time, or if its version is too old.
+    #[doc(hidden)]
+    pub async fn cluster_time_ms(&self) -> Result<u64, Error> {
+        self.call(TimeRequest::default()).await
+    }
+
+    /// Calls `Revert/SwapEtcd`. It has no session, so a retry of a swap that has succeeded returns `false`.
+    ///
+    /// # Errors
+    /// Like any write: [`Error::NotApplied`] or [`Error::OutcomeUnknown`].
+    #[doc(hidden)]
+    pub async fn swap_etcd(&self, request: SwapEtcdRequest) -> Result<bool, Error> {
+        let bytes = |change: &EtcdChange| change.key.len() + change.value.as_ref().map_or(0, Bytes::len);
+        let bytes = request.changes.iter().map(bytes).sum();
+        self.call_with_size(request, bytes).await
+    }
+}
+
+impl Call for TimeRequest {
+    type Response = u64;
+
+    const FAILURE_IS_HARMLESS: bool = true;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<u64, Failed> {
+        link.call(until, async |calls, options| {
+            Ok(calls.revert.time_with_options(self.clone(), options).await?.into_owned().cluster_time_ms)
+        })
+        .await
+    }
+
+    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, u64> {
+        unsupported("a revert needs the client port")
+    }
+}
+
+impl Call for SwapEtcdRequest {
+    type Response = bool;
+
+    const FAILURE_IS_HARMLESS: bool = false;
+
+    async fn over_network(&self, link: &Link, until: Instant) -> Result<bool, Failed> {
+        link.call(until, async |calls, options| {
+            Ok(calls.revert.swap_etcd_with_options(self.clone(), options).await?.into_owned().succeeded)
+        })
+        .await
+    }
+
+    fn in_process<'a>(&self, _: &'a dyn LocalService, _: StdInstant) -> LocalAnswer<'a, bool> {
+        unsupported("a revert needs the client port")
+    }
+}
