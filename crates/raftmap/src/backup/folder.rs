@@ -2,19 +2,24 @@
 //!
 //! A server only ever deletes files with its own incarnation in their names. So servers can share a folder, and an
 //! empty cluster that has taken the place of a lost one cannot rotate the lost one's backups away.
+//!
+//! Backups are ordered by their revisions, because the clock may have been set back. If the disks were rolled back,
+//! revisions repeat, so the names of later backups also count these rollbacks.
 
 use std::fs::{self, DirBuilder, File};
-use std::io::{self, ErrorKind};
+use std::io::{self, ErrorKind, Read};
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::SystemTime;
 
 use bytes::Bytes;
 use raftmap_log::Identity;
+use raftmap_raft::LogIndex;
 use raftmap_state::Discarded;
 use rustix::fs::{Advice, fadvise, statvfs};
 use time::OffsetDateTime;
 
+use super::header::{BackupHeader, FIXED_BYTES};
 use super::reader::{BackupReader, BackupSummary, read_from};
 use crate::out_file::OutFile;
 
@@ -22,6 +27,22 @@ use crate::out_file::OutFile;
 const STEP_BYTES: usize = 8 << 20;
 
 const PARTIAL: &str = ".partial";
+
+/// The place of a backup among those of its server.
+#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
+struct Place {
+    rollbacks: u64,
+    revision: u64,
+}
+
+impl Place {
+    /// Parses a name without its suffix.
+    fn of(stem: &str) -> Option<Self> {
+        let (start, revision) = stem.rsplit_once("-revision-")?;
+        let rollbacks = start.rsplit_once("-rollback-").map_or(Ok(0), |(_, count)| count.parse());
+        Some(Self { rollbacks: rollbacks.ok()?, revision: revision.parse().ok()? })
+    }
+}
 
 #[derive(Clone)]
 pub(crate) struct BackupFolder {
@@ -35,23 +56,43 @@ impl BackupFolder {
         Self { path, suffix: format!("-server-{}-{:016x}.backup", identity.node(), identity.incarnation()) }
     }
 
-    /// The files whose names end like this, with the latest revision last. The clock may have been set back.
-    fn list(&self, suffix: &str) -> io::Result<Vec<PathBuf>> {
+    /// The files whose names end like this, in the order in which they were written.
+    fn list(&self, suffix: &str) -> io::Result<Vec<(Place, PathBuf)>> {
         let mut found = Vec::new();
         for entry in fs::read_dir(&self.path)? {
             let name = entry?.file_name();
-            let stem = name.to_str().and_then(|name| name.strip_suffix(suffix));
-            let revision = stem.and_then(|stem| stem.rsplit_once("-revision-")?.1.parse::<u64>().ok());
-            found.extend(revision.map(|revision| (revision, self.path.join(&name))));
+            let place = name.to_str().and_then(|name| Place::of(name.strip_suffix(suffix)?));
+            found.extend(place.map(|place| (place, self.path.join(&name))));
         }
         found.sort();
-        Ok(found.into_iter().map(|(_, path)| path).collect())
+        Ok(found)
+    }
+
+    /// The backup with the latest revision among those of all servers with this cluster ID.
+    pub(crate) fn furthest_of(&self, cluster: u128) -> Option<(LogIndex, PathBuf)> {
+        let paths = fs::read_dir(&self.path).ok()?.flatten().map(|entry| entry.path());
+        let backups =
+            paths.filter(|path| path.extension().is_some_and(|it| it == "backup") && path.is_file());
+        backups
+            .filter_map(|path| {
+                Some((header_of(&path).filter(|it| it.cluster == cluster)?.position.index, path))
+            })
+            .max()
     }
 
     /// When the last backup was written.
     pub(crate) fn last_time(&self) -> Option<SystemTime> {
-        let times = self.list(&self.suffix).ok()?.into_iter().flat_map(|path| fs::metadata(path)?.modified());
+        let times =
+            self.list(&self.suffix).ok()?.into_iter().flat_map(|(_, path)| fs::metadata(path)?.modified());
         times.filter(|time| time.elapsed().is_ok()).max()
+    }
+
+    /// Creates the folder, if its parent exists.
+    pub(crate) fn create(&self) -> io::Result<()> {
+        match DirBuilder::new().mode(0o700).create(&self.path) {
+            Err(error) if error.kind() != ErrorKind::AlreadyExists => Err(error),
+            _ => Ok(()),
+        }
     }
 
     /// Writes a backup, and names it once it has been read back. Gives up before the folder has less than
@@ -61,11 +102,10 @@ impl BackupFolder {
         mut parts: impl Iterator<Item = io::Result<Bytes>>,
         free_bytes_min: u64,
     ) -> io::Result<(PathBuf, BackupSummary)> {
-        match DirBuilder::new().mode(0o700).create(&self.path) {
-            Err(error) if error.kind() != ErrorKind::AlreadyExists => return Err(error),
-            _ => {}
-        }
-        self.list(&(self.suffix.clone() + PARTIAL))?.iter().try_for_each(fs::remove_file)?;
+        self.create()?;
+        self.list(&(self.suffix.clone() + PARTIAL))?
+            .iter()
+            .try_for_each(|(_, path)| fs::remove_file(path))?;
         let header = parts.next().transpose()?.unwrap_or_default();
         let name = self.name_for(&header)?;
         let path = self.path.join(&name);
@@ -92,9 +132,14 @@ impl BackupFolder {
         reader.feed(header).map_err(io::Error::other)?;
         let revision =
             reader.header().ok_or_else(|| io::Error::other("the backup has no header"))?.position.index;
+        let (last, _) = self.list(&self.suffix)?.pop().unwrap_or_default();
+        let rollback = match last.rollbacks.saturating_add(u64::from(revision.0 < last.revision)) {
+            0 => String::new(),
+            count => format!("-rollback-{count}"),
+        };
         let now = OffsetDateTime::now_utc();
         let (date, (hour, minute, second)) = (now.date(), now.to_hms());
-        Ok(format!("{date}T{hour:02}{minute:02}{second:02}Z-revision-{revision}{}", self.suffix))
+        Ok(format!("{date}T{hour:02}{minute:02}{second:02}Z{rollback}-revision-{revision}{}", self.suffix))
     }
 
     fn check_space(&self, needed_bytes: u64) -> io::Result<()> {
@@ -107,11 +152,20 @@ impl BackupFolder {
         Err(io::Error::new(ErrorKind::StorageFull, reason))
     }
 
-    /// Deletes all but `kept` backups. The newest stays even if others have later revisions, as after a rollback of the disk.
+    /// Deletes all but `kept` backups. The newest stays even if another has its revision and a later time.
     pub(crate) fn prune(&self, newest: &Path, kept: usize) -> io::Result<()> {
-        let others = self.list(&self.suffix)?.into_iter().rev().filter(|path| path != newest);
+        let others =
+            self.list(&self.suffix)?.into_iter().rev().map(|(_, path)| path).filter(|path| path != newest);
         others.skip(kept.saturating_sub(1)).try_for_each(fs::remove_file)
     }
+}
+
+fn header_of(path: &Path) -> Option<BackupHeader> {
+    let (mut file, mut bytes) = (File::open(path).ok()?, vec![0; FIXED_BYTES]);
+    file.read_exact(&mut bytes).ok()?;
+    bytes.resize(BackupHeader::bytes_of(&bytes).ok()?, 0);
+    file.read_exact(&mut bytes[FIXED_BYTES..]).ok()?;
+    BackupHeader::decode(&bytes).ok()
 }
 
 /// Reads a synced file from the disk, rather than from the system's cache.

@@ -8,16 +8,19 @@ use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use futures::StreamExt;
 use metrics::{counter, gauge};
+use raftmap_raft::LogIndex;
 use tokio::sync::{mpsc, oneshot};
 
 use super::Node;
 use super::tallies::Backups;
-use crate::api::Call;
+use crate::api::{Call, ReadOptions};
 use crate::backup::BackupFolder;
 
 /// A failed backup is repeated after this time, if the interval is longer.
 const RETRY_AFTER: Duration = Duration::from_secs(600);
 const START_TIMEOUT: Duration = Duration::from_secs(60);
+/// How often an empty cluster is checked for its first key.
+const FIRST_KEY_PAUSE: Duration = Duration::from_millis(250);
 
 /// Where and how often a server writes backups.
 #[derive(Clone, Debug)]
@@ -42,10 +45,24 @@ impl Node {
         );
         failures.increment(0);
         self.report_backups(Backups { every: schedule.every, last: None, failure: None });
-        let found = folder.clone();
-        let last = on_own_thread(move || Ok(found.last_time())).await.ok().flatten();
+        let (found, cluster) = (folder.clone(), self.identity().cluster());
+        let found =
+            on_own_thread(move || found.create().map(|()| (found.last_time(), found.furthest_of(cluster))))
+                .await;
+        let (is_usable, (last, furthest)) = (found.is_ok(), found.unwrap_or_default());
         let mut backups = Backups { every: schedule.every, last, failure: None };
+        self.report_backups(backups.clone());
+        let follows_a_loss = self.lacks_writes_of(furthest).await;
         let mut pause = backups.age().map_or(Duration::ZERO, |age| schedule.every.saturating_sub(age));
+        // If the folder is unusable, the first attempt reports that at once.
+        if last.is_none() && is_usable {
+            self.await_first_key().await;
+            // That key may be a client's heartbeat, or the start of a revert. The good backup must stay the last one.
+            if follows_a_loss {
+                tracing::info!("the first backup waits for one interval, so that the cluster can be filled");
+                pause = schedule.every;
+            }
+        }
         loop {
             self.report_backups(backups.clone());
             tokio::time::sleep(pause).await;
@@ -62,6 +79,41 @@ impl Node {
         }
     }
 
+    /// Whether this backup is ahead of the cluster, as after a loss or a rollback of all disks. Logs that.
+    async fn lacks_writes_of(&self, backup: Option<(LogIndex, PathBuf)>) -> bool {
+        let Some((revision, file)) = backup else { return false };
+        let is_current =
+            self.await_readable(ReadOptions::default(), self.call_when_ready().await).await.is_ok();
+        let lacks =
+            is_current && self.replica_status().await.is_ok_and(|status| status.raft.applied < revision);
+        if lacks {
+            tracing::warn!(
+                file = %file.display(),
+                "a backup has later revisions than the cluster: if disks were lost or rolled back, it has the missing writes (docs/recover.md)"
+            );
+        }
+        lacks
+    }
+
+    async fn await_first_key(&self) {
+        let mut is_logged = false;
+        loop {
+            match self.read_maps(ReadOptions::default(), self.call_when_ready().await).await {
+                Ok(maps) if !maps.is_empty() => return,
+                Ok(_) if !is_logged => {
+                    tracing::info!("the cluster is empty: backups begin after its first key");
+                    is_logged = true;
+                }
+                _ => tokio::time::sleep(FIRST_KEY_PAUSE).await,
+            }
+        }
+    }
+
+    async fn call_when_ready(&self) -> Call {
+        drop(self.shared.ready.clone().wait_for(|is_ready| *is_ready).await);
+        Call { request_id: String::new(), deadline: Instant::now() + START_TIMEOUT, trace: None }
+    }
+
     fn report_backups(&self, backups: Backups) {
         let since_epoch = backups.last.and_then(|last| last.duration_since(UNIX_EPOCH).ok());
         gauge!("raftmap_backup_timestamp_seconds").set(since_epoch.unwrap_or_default().as_secs() as f64);
@@ -69,8 +121,7 @@ impl Node {
     }
 
     async fn back_up(&self, folder: BackupFolder, schedule: &BackupSchedule) -> io::Result<()> {
-        drop(self.shared.ready.clone().wait_for(|is_ready| *is_ready).await);
-        let call = Call { request_id: String::new(), deadline: Instant::now() + START_TIMEOUT, trace: None };
+        let call = self.call_when_ready().await;
         let mut backup = self.begin_backup(call).await.map_err(|failure| io::Error::other(failure.reason))?;
         // The folder may be on the disk of the data. It must then leave room for writes until somebody notices.
         let space = self.replica_status().await.ok().and_then(|status| status.space);

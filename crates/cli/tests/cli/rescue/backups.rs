@@ -34,6 +34,7 @@ fn a_server_keeps_its_last_backups_and_no_others_are_deleted() {
     );
     let path = folder.path().to_str().unwrap();
     let one = OneServer::start_with(&["--backup-dir", path, "--backup-every", "1", "--backups-kept", "2"]);
+    one.run("put key first").text();
     wait_until("there is a backup", || files(folder.path()).len() > 1);
     let first = files(folder.path())[1].clone();
     one.run("put key value").text();
@@ -50,25 +51,53 @@ fn a_server_keeps_its_last_backups_and_no_others_are_deleted() {
 }
 
 #[test]
-fn the_newest_backup_stays_although_older_ones_have_later_revisions() {
-    let folder = tempfile::tempdir().unwrap();
-    let path = folder.path().to_str().unwrap();
-    let one = OneServer::start_with(&["--backup-dir", path, "--backup-every", "1", "--backups-kept", "1"]);
-    let mut name = String::new();
-    wait_until("there is a backup", || {
-        name = files(folder.path()).pop().unwrap_or_default().display().to_string();
-        name.ends_with(".backup")
-    });
-    let of_server = name.rsplit_once("-server-").unwrap().1;
-    let later = write(folder.path(), &format!("2000-01-01T000000Z-revision-999999-server-{of_server}"), "");
-    one.run("put key value").text();
-    wait_until("a new backup takes its place", || !later.exists() && !files(folder.path()).is_empty());
+fn after_a_rollback_of_the_disk_the_oldest_backups_are_still_deleted_first() {
+    let mut shop = Shop::start(1);
+    let serve = "raftmap serve --data data-1 --backup-dir backups --backup-every 1 --backups-kept 3";
+    shop.run("raftmap put key value").text();
+    shop.kill(1);
+    shop.run("cp -a data-1 earlier").text();
+    shop.serve(1);
+    shop.run("yes 'put key later' | head -n 100 > lines; raftmap shell < lines").text();
+    shop.kill(1);
+    shop.spawn(1, serve);
+    shop.logged(1, "backup written");
+    shop.kill(1);
+    let abandoned = files(&shop.path("backups")).pop().unwrap();
+    shop.run("rm -r data-1 && mv earlier data-1").text();
+    shop.spawn(1, serve);
+    shop.logged(1, "a backup has later revisions than the cluster");
+    wait_until("the abandoned backup is deleted", || !abandoned.exists());
+    shop.kill(1);
+    assert!(files(&shop.path("backups")).len() >= 3);
+}
+
+#[test]
+fn after_all_disks_are_lost_the_last_backup_is_still_the_good_one() {
+    let mut shop = Shop::start(1);
+    let addresses = shop.machines[&1].join(",");
+    let serve = format!("raftmap serve --data data-1 --members 1={addresses} --backup-dir backups");
+    shop.run("seq -f 'put %g paid' 50 | raftmap shell").text();
+    shop.kill(1);
+    shop.spawn(1, &serve);
+    shop.logged(1, "backup written");
+    shop.lose_disk(1);
+    let good = files(&shop.path("backups"));
+    shop.spawn(1, &serve);
+    assert!(shop.logged(1, "backups begin after its first key").contains("a backup has later revisions"));
+    assert!(shop.run("raftmap status").text().contains("no backup yet"));
+    shop.run("raftmap put heartbeat 1").text();
+    shop.logged(1, "the first backup waits");
+    let shown = shop.run("raftmap revert backups/* --all-maps --yes").text();
+    assert!(shown.ends_with("reverted 50 keys\n"), "{shown}");
+    assert_eq!(files(&shop.path("backups")), good);
 }
 
 #[test]
 fn a_backup_leaves_room_on_its_disk_and_its_failure_deletes_nothing() {
     let mut shop = Shop::start(1);
     let serve = "raftmap serve --data data-1 --backup-dir backups --backup-every 1 --backups-kept 1";
+    shop.run("raftmap put key value").text();
     shop.kill(1);
     shop.spawn(1, serve);
     shop.logged(1, "backup written");

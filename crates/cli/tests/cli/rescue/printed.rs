@@ -96,6 +96,7 @@ fn a_server_without_certificates_names_the_way_to_a_backup() {
     assert!(refusal.contains("--backup-dir") && !refusal.contains("--as"), "{refusal}");
     shop.kill(1);
     shop.spawn(1, &format!("{serve} --backup-dir backups"));
+    plain(&shop, "raftmap put key value").text();
     wait_until("there is a backup", || plain(&shop, "raftmap check backups/*.backup").code == Some(0));
 }
 
