@@ -1,30 +1,21 @@
 //! Reads a backup from a file or a pipe, which may be compressed.
 
 use std::fs::File;
-use std::io::{self, Cursor, ErrorKind, Read, Seek};
+use std::io::{self, ErrorKind, Read, Seek};
 use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 
-use flate2::read::MultiGzDecoder;
 use indicatif::ProgressBar;
-use raftmap::backup::{BackupError, BackupSummary, read_from};
+use raftmap::backup::{BackupError, BackupSummary, is_backup, read_from};
 use raftmap::state::{Ingest, SnapshotInstall};
 
 use crate::backup::progress_bar;
 use crate::exit::Failure;
+use crate::packing::{self, Unpacked};
 
-/// Enough for each signature.
-const HEAD_BYTES: u64 = 32;
-
-/// Files that may contain a backup, or be meant as one: their signatures with their offsets, and what to do.
-const OTHER_KINDS: [(usize, &[u8], &str); 6] = [
-    (0, b"\xfd7zXZ\0", "it is compressed with xz: pass the output of `xzcat` as -"),
-    (0, b"BZh", "it is compressed with bzip2: pass the output of `bzcat` as -"),
-    (0, b"age-encryption.org", "it is encrypted: pass the output of `age --decrypt` as -"),
-    (0, b"-----BEGIN ", "it is encrypted: pass the decrypted backup as -"),
-    (0, b"Salted__", "it is encrypted: pass the output of `openssl enc -d` as -"),
-    (16, b"\xed\xda\x0c\xed", "it is a snapshot of etcd: restore it with `etcdutl snapshot restore`"),
-];
+/// Files that may be meant as a backup: their signatures with their offsets, and what to do.
+const OTHER_KINDS: [(usize, &[u8], &str); 1] =
+    [(16, b"\xed\xda\x0c\xed", "a snapshot of etcd: restore it with `etcdutl snapshot restore`")];
 
 pub(crate) struct BackupFile {
     pub(crate) path: PathBuf,
@@ -72,21 +63,12 @@ impl BackupFile {
         if self.bytes.is_some() {
             file.rewind()?;
         }
-        let (head, whole) = with_head(bar.wrap_read(file))?;
-        let (head, whole) = match head[..] {
-            [0x1f, 0x8b, ..] => with_head(MultiGzDecoder::new(whole))?,
-            // The second is a frame that decoders skip. pzstd begins with one.
-            [0x28, 0xb5, 0x2f, 0xfd, ..] | [0x50..=0x5f, 0x2a, 0x4d, 0x18, ..] => {
-                with_head(zstd::Decoder::new(whole)?)?
+        let Unpacked { head, content, .. } = Unpacked::of(bar.wrap_read(file))?;
+        match packing::unreadable(&head).or_else(|| packing::by_signature(&OTHER_KINDS, &head)) {
+            Some(what) if !is_backup(&head) => {
+                Err(io::Error::new(ErrorKind::Unsupported, format!("it is {what}")))
             }
-            _ => (head, whole),
-        };
-        let is_such = |(at, signature, _): &&(usize, &[u8], _)| {
-            head.get(*at..).is_some_and(|it| it.starts_with(signature))
-        };
-        match OTHER_KINDS.iter().find(is_such) {
-            Some((_, _, advice)) => Err(io::Error::new(ErrorKind::Unsupported, *advice)),
-            None => Ok(whole),
+            _ => Ok(content),
         }
     }
 
@@ -107,17 +89,16 @@ impl BackupFile {
             // Errors without a number are not from the system.
             BackupError::Io(error) if error.raw_os_error().is_none() => match error.kind() {
                 ErrorKind::Unsupported => Failure::Usage(format!("{path}: {error}")),
+                _ if packing::lacks_memory(error) => Failure::Failed(format!(
+                    "{path}: there is not enough memory for the window of `zstd --long`: decompress it on another machine"
+                )),
                 _ => Failure::Damaged(format!("{path}: it cannot be decompressed: {error}")),
             },
+            BackupError::NotABackup => Failure::Damaged(format!(
+                "{path}: {error}; if it is compressed or encrypted, pass its content as -"
+            )),
             error if error.is_invalid_file() => Failure::Damaged(format!("{path}: {error}")),
             error => Failure::Failed(format!("{path}: {error}")),
         }
     }
-}
-
-/// Returns the first bytes, and a reader of all.
-fn with_head(mut reader: impl Read + 'static) -> io::Result<(Vec<u8>, Box<dyn Read>)> {
-    let mut head = Vec::new();
-    reader.by_ref().take(HEAD_BYTES).read_to_end(&mut head)?;
-    Ok((head.clone(), Box::new(Cursor::new(head).chain(reader))))
 }

@@ -62,6 +62,7 @@ mod map;
 mod map_notes;
 mod member;
 mod output;
+mod packing;
 mod processes;
 mod put;
 mod recover;

@@ -10,25 +10,20 @@ use super::foreign::csv::{COLUMNS, Table};
 use super::foreign::{dotenv, json};
 use super::input_format::InputFormat;
 use super::lines::{self, Format};
+use crate::packing;
 
 /// Binary files, by their first bytes at an offset.
-const BINARY: [(usize, &[u8], &str); 10] = [
+const BINARY: [(usize, &[u8], &str); 6] = [
     (0, b"PK\x03\x04", "a ZIP file or an Excel workbook: save the sheet as CSV (UTF-8)"),
     (0, b"\xd0\xcf\x11\xe0", "an Excel workbook: save the sheet as CSV (UTF-8)"),
     (0, b"SQLite format 3\0", "an SQLite database: export a table with the columns key and value as CSV"),
     (16, b"\xed\xda\x0c\xed", "a snapshot of etcd: import the output of `etcdctl get --prefix '' -w json`"),
     (257, b"ustar", "a tar archive: unpack it first (from Consul, import the output of `consul kv export`)"),
     (0, b"%PDF-", "a PDF file"),
-    (0, b"\x28\xb5\x2f\xfd", "compressed with zstd: decompress it first"),
-    (0, b"\xfd7zXZ\0", "compressed with xz: decompress it first"),
-    (0, b"BZh91AY&SY", "compressed with bzip2: decompress it first"),
-    (0, b"7z\xbc\xaf\x27\x1c", "a 7-Zip archive: unpack it first"),
 ];
 
 /// If a file cannot be imported, returns its type and what to do instead.
 pub(super) fn unusable(head: &[u8]) -> Option<&'static str> {
-    let is_at =
-        |(at, magic, _): &&(usize, &[u8], _)| head.get(*at..).is_some_and(|rest| rest.starts_with(magic));
     // A command of the Redis protocol: an array of strings, with their lengths.
     let is_command = || {
         let length = head.strip_prefix(b"*").unwrap_or_default();
@@ -42,7 +37,7 @@ pub(super) fn unusable(head: &[u8]) -> Option<&'static str> {
         () if is_command() => {
             Some("an append-only file of Redis: import the dump that BGSAVE writes, or use --from-redis")
         }
-        () => BINARY.iter().find(is_at).map(|(_, _, what)| *what),
+        () => packing::by_signature(&BINARY, head).or_else(|| packing::unreadable(head)),
     }
 }
 

@@ -5,11 +5,10 @@
 //! file, so that an interrupted import can continue.
 
 use std::fs::File;
-use std::io::{self, BufReader, BufWriter, Cursor, Read, Seek, Write};
+use std::io::{self, BufReader, BufWriter, Read, Seek, Write};
 use std::path::Path;
 use std::time::{SystemTime, UNIX_EPOCH};
 
-use flate2::read::MultiGzDecoder;
 use raftmap::text::{self, Utf16};
 use raftmap_redis::dump::is_dump;
 use raftmap_redis::map_of_database;
@@ -27,11 +26,10 @@ use super::redis_copy::{Databases, RedisCopy};
 use super::running_redis::{self, ReadError};
 use super::tabs;
 use crate::exit::Failure;
+use crate::packing::Unpacked;
 
 /// How much of a file is read to detect its format.
 const HEAD_BYTES: usize = 64 << 10;
-
-const GZIP: &[u8] = b"\x1f\x8b";
 
 /// Lines to import.
 pub(super) struct Source {
@@ -176,21 +174,13 @@ fn written_at_ms(path: &Path) -> u64 {
 /// Opens a file, or standard input for `-`. Compressed files and pipes are copied to a temporary file.
 fn open_uncompressed(path: &Path) -> io::Result<File> {
     let is_stdin = path.as_os_str() == "-";
-    let mut input: Box<dyn Read> = match is_stdin {
-        true => Box::new(io::stdin().lock()),
-        false => Box::new(File::open(path)?),
-    };
-    let head = head_of(&mut input)?;
-    let is_compressed = head.starts_with(GZIP);
-    if !is_compressed && !is_stdin && std::fs::metadata(path)?.is_file() {
+    let Unpacked { mut content, was_compressed, .. } =
+        if is_stdin { Unpacked::of(io::stdin().lock()) } else { Unpacked::of(File::open(path)?) }?;
+    if !was_compressed && !is_stdin && std::fs::metadata(path)?.is_file() {
         return File::open(path);
     }
-    input = Box::new(Cursor::new(head).chain(input));
-    if is_compressed {
-        input = Box::new(MultiGzDecoder::new(input));
-    }
     let mut copy = temporary()?;
-    io::copy(&mut input, &mut copy)?;
+    io::copy(&mut content, &mut copy)?;
     copy.rewind()?;
     Ok(copy)
 }

@@ -191,6 +191,8 @@ pub fn read_from<I: Ingest>(
                 read(len as u64);
             }
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
+            // The backup's own digest decides, whatever a decompressor finds after its end, such as padding.
+            Err(_) if reader.is_complete() => return reader.finish(),
             Err(error) => return Err(error.into()),
         }
     }

@@ -123,6 +123,9 @@ fn each_command_that_reads_a_backup_takes_pipes_gzip_and_zstd() {
     // In two frames, as parallel compressors write it.
     let frames = plain.chunks(plain.len() / 2).flat_map(|half| zstd::encode_all(half, 3).unwrap());
     fs::write(shop.path("packed.zst"), frames.collect::<Vec<_>>()).unwrap();
+    fs::write(shop.path("long.zst"), with_long_window(&plain)).unwrap();
+    // As a tape or `dd conv=sync` leaves them.
+    shop.run("for it in gz zst; do cat packed.$it <(head -c 512 /dev/zero) > padded.$it; done").text();
     let commands =
         ["check FILE", "revert FILE fruit", "restore FILE --cluster new --data new --id 1 --member 1=host"];
     for command in commands {
@@ -131,7 +134,15 @@ fn each_command_that_reads_a_backup_takes_pipes_gzip_and_zstd() {
             let pipe = if file == "-" { "cat packed.gz |" } else { "" };
             shop.run(&format!("rm -rf new; {pipe} raftmap {}", command.replace("FILE", file)))
         };
-        for file in ["packed.gz", "packed.zst", "-", "<(cat plain)", "<(cat packed.zst)"] {
+        for file in [
+            "padded.gz",
+            "padded.zst",
+            "long.zst",
+            "<(gzip < packed.zst)",
+            "-",
+            "<(cat plain)",
+            "<(cat packed.zst)",
+        ] {
             assert!(with(file).text().contains("1 key"), "{command} {file}");
         }
         for cut in ["<(head -c -20 plain)", "<(head -c -20 packed.gz)", "<(head -c -20 packed.zst)"] {
@@ -139,5 +150,15 @@ fn each_command_that_reads_a_backup_takes_pipes_gzip_and_zstd() {
             assert!(!shop.path("new").exists());
         }
         assert!(with(r"<(printf 'age-encryption.org/v1\n')").failure(2).contains("age --decrypt"));
+        assert!(with("<(tar cz plain)").failure(2).contains("unpack it first"));
     }
+    fs::write(shop.path("lines.zst"), with_long_window(b"tea\t12\n")).unwrap();
+    assert!(shop.run("raftmap import lines.zst && raftmap get tea").text().ends_with("12"));
+}
+
+/// What `zstd --long=31` writes for a pipe.
+fn with_long_window(content: &[u8]) -> Vec<u8> {
+    let mut encoder = zstd::Encoder::new(Vec::new(), 1).unwrap();
+    encoder.window_log(31).and_then(|()| encoder.write_all(content)).unwrap();
+    encoder.finish().unwrap()
 }
