@@ -15,10 +15,11 @@ use clap::parser::ValueSource;
 use clap::{Arg, ArgMatches, Args, Command};
 use raftmap::survey;
 use raftmap::users::{Token, TokenError};
-use raftmap_client::{Client, Identity, Security, Tls, certificate_names};
+use raftmap_client::{Client, DEFAULT_ATTEMPT_TIMEOUT, Identity, Security, Tls, certificate_names};
 use tokio::runtime::Builder;
 use tokio::sync::oneshot;
 
+use super::etcd::login;
 use super::exit::Failure;
 use super::explain::explain;
 use super::text;
@@ -38,6 +39,9 @@ pub(crate) struct ConnectArgs {
     // The endpoints after parsing, which accepts several list formats.
     #[arg(skip)]
     servers: OnceLock<Vec<String>>,
+
+    #[arg(skip)]
+    ignores_etcd_user: bool,
 
     /// Folder with the certificates from `raftmap certs`
     #[arg(long, env = "RAFTMAP_CERTS", value_name = "DIR")]
@@ -99,13 +103,18 @@ impl ConnectArgs {
     /// Connects to a map of the cluster.
     pub(crate) async fn client(&self) -> Result<Client, Failure> {
         let map = self.map()?;
-        Ok(self.connected().await?.map(map))
+        Ok(self.connected(DEFAULT_ATTEMPT_TIMEOUT).await?.map(map))
+    }
+
+    /// For a command in which `ETCDCTL_USER` is the user of another cluster.
+    pub(crate) fn without_etcd_user(&self) -> Self {
+        Self { ignores_etcd_user: true, ..self.clone() }
     }
 
     /// Connects to the cluster, for a cluster-wide command.
     pub(crate) async fn cluster_client(&self) -> Result<Client, Failure> {
         self.refuse_map()?;
-        self.connected().await
+        self.connected(DEFAULT_ATTEMPT_TIMEOUT).await
     }
 
     /// Rejects `--map`, for a cluster-wide command.
@@ -116,9 +125,9 @@ impl ConnectArgs {
         }
     }
 
-    async fn connected(&self) -> Result<Client, Failure> {
+    async fn connected(&self, attempt_timeout: Duration) -> Result<Client, Failure> {
         let builder = Client::builder(self.endpoints()?.to_vec(), self.security()?);
-        Ok(builder.timeout(self.timeout()).connect_or_explain().await?)
+        Ok(builder.timeout(self.timeout()).attempt_timeout(attempt_timeout).connect_or_explain().await?)
     }
 
     /// Runs a command's requests. If no server responded, the failure includes the status of each server.
@@ -164,16 +173,28 @@ impl ConnectArgs {
         Ok(servers)
     }
 
-    /// The credentials and the CA.
+    /// The credentials and the CA. Without a token, this also logs in as `ETCDCTL_USER`, if the cluster has passwords.
     pub(crate) fn security(&self) -> Result<Security, Failure> {
         let token = self.token()?;
-        if self.insecure {
-            if token.is_some() {
+        let security = match (self.insecure, &token) {
+            (false, _) => Security::Tls(self.tls(token.clone())?),
+            (true, None) => Security::Insecure,
+            // At an http:// URL, etcd's clients send their tokens unencrypted, too.
+            (true, Some(token)) if is_of_etcd(token) => {
+                login::use_token(token).map(|()| Security::Insecure)?
+            }
+            (true, Some(_)) => {
                 let message = "--insecure cannot be used with a token, which would be sent unencrypted";
                 return Err(Failure::Usage(message.to_owned()));
             }
-            return Ok(Security::Insecure);
+        };
+        if token.is_none() && !self.ignores_etcd_user {
+            login::keep_logged_in(self.endpoints()?, &security, self.timeout())?;
         }
+        Ok(security)
+    }
+
+    fn tls(&self, token: Option<String>) -> Result<Tls, Failure> {
         let in_folder = |name: &str| self.certs.as_ref().map(|folder| folder.join(name));
         let ca = self.ca.clone().or_else(|| in_folder("ca.pem"));
         if token.is_some() && self.name.is_some() {
@@ -197,7 +218,7 @@ impl ConnectArgs {
             }
             _ => None,
         };
-        Ok(Security::Tls(Tls { ca: self.read(&ca)?, identity, token }))
+        Ok(Tls { ca: self.read(&ca)?, identity, token })
     }
 
     /// The token, if there is one. No option contains it directly, because command lines are visible to all users of
@@ -213,8 +234,7 @@ impl ConnectArgs {
         };
         // The text may be the whole output of `raftmap token`, in which instructions follow the token.
         let first = text::listed(&text).next().unwrap_or_default();
-        // A cluster in place of etcd issues its own tokens, which have four parts.
-        if !first.contains('~') && first.trim().split('.').count() == 4 {
+        if is_of_etcd(first) {
             return Ok(Some(first.trim().to_owned()));
         }
         let token: Token = first.parse().map_err(|error: TokenError| {
@@ -240,6 +260,11 @@ impl ConnectArgs {
             Failure::Failed(format!("cannot read {}: {error}{hint}", path.display()))
         })
     }
+}
+
+/// A cluster in place of etcd issues its own tokens, which have four parts.
+fn is_of_etcd(token: &str) -> bool {
+    !token.contains('~') && token.split('.').count() == 4
 }
 
 /// The IDs of all options in [`ConnectArgs`].

@@ -50,8 +50,7 @@ impl Access {
             Failure::Usage(format!("{flag} needs one HOST:PORT, or an http:// or https:// URL: {reason}"))
         })?;
         let tls = (address.uri.scheme_str() == Some("https")).then(tls_config).transpose()?;
-        let user = variable(USER).map(|user| User::parse(&user, variable(PASSWORD))).transpose()?;
-        Ok(Self { address, tls, user })
+        Ok(Self { address, tls, user: User::from_environment()? })
     }
 }
 
@@ -79,6 +78,10 @@ impl Address {
 }
 
 impl User {
+    pub(super) fn from_environment() -> Result<Option<Self>, Failure> {
+        variable(USER).map(|user| Self::parse(&user, variable(PASSWORD))).transpose()
+    }
+
     /// As in `etcdctl`, a name can only contain a colon if the password is given separately.
     fn parse(user: &str, password: Option<String>) -> Result<Self, Failure> {
         match (password, user.split_once(':')) {

@@ -2,4 +2,5 @@
 
 pub(crate) mod access;
 pub(crate) mod connection;
+pub(crate) mod login;
 pub(crate) mod source;

@@ -46,6 +46,7 @@ pub(super) fn run(
         Failure::Usage("--from-etcd always imports into the map etcd: remove --map".to_owned())
     })?;
     let access = Access::from_environment("--from-etcd", address)?;
+    let connect = &connect.without_etcd_user();
     let unreadable =
         |error| Failure::Failed(format!("{}\nNothing was written.", source::explain(&access, &error)));
     let began = Instant::now();

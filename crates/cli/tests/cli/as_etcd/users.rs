@@ -8,6 +8,7 @@ use rustix::process::Signal;
 use serde_json::{Value, json};
 
 use super::member::{Member, base64, cluster, start_all};
+use crate::rescue::shell;
 use crate::support::{TEST_TIMEOUT, raftmap, run};
 
 const DENIED: &str = "etcdserver: permission denied";
@@ -144,4 +145,31 @@ fn the_same_users_hold_for_leases_and_for_the_own_api() {
     let endpoint = member.client.to_string();
     let error = run(raftmap().args(["get", "a", "--insecure", "--endpoints", &endpoint])).failure(1);
     assert!(error.contains("authentication is enabled"), "{error}");
+}
+
+#[test]
+fn commands_log_in_with_the_password_of_etcdctl() {
+    let folder = tempfile::tempdir().unwrap();
+    let mut member = Member::new(folder.path(), "a", "http");
+    member.flags = "--bcrypt-cost 4".to_owned();
+    member.start();
+    member.put("orders/1", "paid");
+    let with = |variables: &str, line: &str| {
+        let options = format!("--insecure --endpoints {} --timeout-ms 60000", member.client);
+        run(&mut shell(folder.path(), &format!("{variables} raftmap {line} {options}")))
+    };
+    let (root, revert) = ("ETCDCTL_USER=root:root", "revert saved --map etcd --all --yes");
+    with(root, "status").text();
+    enable_users(&member);
+    for line in ["backup --out saved", "status", "member list", "export --map etcd"] {
+        assert!(with("", line).failure(1).contains("set ETCDCTL_USER"), "{line}");
+        with(root, line).text();
+    }
+    let token = log_in(&member, "root", "root");
+    for variables in [root, "ETCDCTL_USER=root ETCDCTL_PASSWORD=root", &format!("RAFTMAP_TOKEN={token}")] {
+        member.call_as(&token, "kv/deleterange", &key("orders/1")).unwrap();
+        assert!(with(variables, revert).text().ends_with("reverted 1 key\n"));
+    }
+    assert!(with("ETCDCTL_USER=root:guess", revert).failure(1).contains("no user root with this password"));
+    assert!(with("ETCDCTL_USER=till:till", revert).failure(1).contains("DENIED"));
 }
