@@ -106,6 +106,12 @@ impl ConnectArgs {
         Ok(self.connected(DEFAULT_ATTEMPT_TIMEOUT).await?.map(map))
     }
 
+    /// Like [`Self::client`], for many large writes. On a slow link, an early retry would only send them again.
+    pub(crate) async fn bulk_client(&self) -> Result<Client, Failure> {
+        let map = self.map()?;
+        Ok(self.connected(DEFAULT_ATTEMPT_TIMEOUT.max(self.timeout() / 2)).await?.map(map))
+    }
+
     /// For a command in which `ETCDCTL_USER` is the user of another cluster.
     pub(crate) fn without_etcd_user(&self) -> Self {
         Self { ignores_etcd_user: true, ..self.clone() }

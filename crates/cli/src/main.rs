@@ -38,6 +38,7 @@ mod bench;
 mod cas;
 mod certs;
 mod check;
+mod cluster_time;
 mod completions;
 mod config;
 mod confirm;

@@ -1,6 +1,6 @@
 //! Groups lines into requests, and sends them to the cluster.
 
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::try_join_all;
@@ -9,46 +9,16 @@ use raftmap_state::internal::needs_elements;
 
 use super::collection::{Collection, CollectionError, is_large};
 use super::features::Features;
+use super::in_flight::slow_link_hint;
 use super::lines::{Line, LineError};
 use super::progress::{Witness, Written};
+use crate::cluster_time::ClusterTime;
 use crate::exit::Failure;
 
 /// The maximum number of lines in a request.
 pub(crate) const BATCH_LINES_MAX: usize = 64;
 /// The maximum size of the keys and values in a request. A single line may be larger.
 pub(crate) const BATCH_BYTES_MAX: usize = 64 << 10;
-
-/// The maximum size of the keys and values of all requests in flight. A single request may be larger. Other clients'
-/// writes have to wait for these.
-const IN_FLIGHT_BYTES_MAX: usize = 4 << 20;
-
-/// The requests in flight.
-pub(crate) struct InFlight {
-    requests_max: usize,
-    requests: usize,
-    bytes: usize,
-}
-
-impl InFlight {
-    pub(crate) fn new(requests_max: usize) -> Self {
-        Self { requests_max, requests: 0, bytes: 0 }
-    }
-
-    /// Whether another request may be sent.
-    pub(crate) fn has_room(&self) -> bool {
-        self.requests < self.requests_max && self.bytes < IN_FLIGHT_BYTES_MAX
-    }
-
-    pub(crate) fn begin(&mut self, bytes: usize) {
-        self.requests += 1;
-        self.bytes += bytes;
-    }
-
-    pub(crate) fn end(&mut self, bytes: usize) {
-        self.requests -= 1;
-        self.bytes -= bytes;
-    }
-}
 
 /// The size of the keys and values.
 pub(super) fn bytes_of(batch: &[Line]) -> usize {
@@ -100,7 +70,7 @@ impl<I: Iterator<Item = Result<Line, LineError>>> Iterator for Batches<I> {
 /// With the line that caused the failure, and what to do.
 pub(super) async fn write_batch(
     client: &Client,
-    features: Features,
+    (features, time): (Features, ClusterTime),
     request: u64,
     batch: Vec<Line>,
 ) -> Result<Written, Failure> {
@@ -111,7 +81,7 @@ pub(super) async fn write_batch(
     // A request has one expiry time for all its keys, so each expiring line needs its own request. So does each line
     // with elements or a large value.
     let writes = others.len() + usize::from(!permanent.is_empty());
-    let each = try_join_all(others.iter().map(|line| put_alone(client, features, line)));
+    let each = try_join_all(others.iter().map(|line| put_alone(client, features, time, line)));
     let written = tokio::try_join!(put_permanent(client, &permanent), each);
     let (witness, was_written) =
         written.map_err(|failure| if writes > 1 { failure.after_a_write() } else { failure })?;
@@ -144,8 +114,13 @@ async fn put_permanent(client: &Client, lines: &[Line]) -> Result<Option<Witness
 }
 
 /// Writes a line that expires, has elements or is large. Returns `false` if it has already expired.
-async fn put_alone(client: &Client, features: Features, line: &Line) -> Result<bool, Failure> {
-    let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+async fn put_alone(
+    client: &Client,
+    features: Features,
+    time: ClusterTime,
+    line: &Line,
+) -> Result<bool, Failure> {
+    let now = Duration::from_millis(time.now_ms());
     let until = Duration::from_millis(line.expires_at_ms.unwrap_or(u64::MAX));
     let Some(ttl) = until.checked_sub(now).filter(|ttl| ttl.as_millis() > 0) else { return Ok(false) };
     let (key, value, ttl) = (line.key.clone(), line.value.clone(), line.expires_at_ms.map(|_| ttl));
@@ -190,7 +165,7 @@ async fn put_with_elements(
             Some(ttl) => Operation::extend(key, ttl),
             None => Operation::persist(key),
         };
-        collection.finish(line.value.clone(), expiry).await
+        collection.finish(line.value.clone(), expiry, None).await.map(drop)
     };
     put.await.map_err(|error| match error {
         CollectionError::Cluster(error) => failure(&error, line),
@@ -199,7 +174,7 @@ async fn put_with_elements(
 }
 
 fn failure(error: &Error, line: &Line) -> Failure {
-    let message = format!("line {}: {error}", line.number);
+    let message = format!("line {}: {error}{}", line.number, slow_link_hint(error));
     match Failure::from(error.clone()) {
         Failure::Usage(_) => Failure::Usage(format!(
             "{message}\nOther lines may have been written. Correct this one and run the import again."
@@ -237,20 +212,6 @@ mod tests {
 
         let large = "v".repeat(BATCH_BYTES_MAX);
         assert_eq!(batches(&format!("a\tv\nb\t{large}\nc\tv\n")), [[1], [2], [3]]);
-    }
-
-    #[test]
-    fn requests_in_flight_are_limited_by_number_and_size() {
-        let requests_allowed = |bytes: usize| {
-            let mut in_flight = InFlight::new(64);
-            while in_flight.has_room() {
-                in_flight.begin(bytes);
-            }
-            in_flight.end(bytes);
-            assert!(in_flight.has_room());
-            in_flight.requests + 1
-        };
-        assert_eq!([100, BATCH_BYTES_MAX, 1_000_000, 64 << 20].map(requests_allowed), [64, 64, 5, 1]);
     }
 
     #[test]

@@ -57,7 +57,13 @@ impl<'a> Collection<'a> {
     }
 
     /// Gives the collection its header and its key. `expiry` sets or removes the expiry time of that key.
-    pub(crate) async fn finish(mut self, header: Bytes, expiry: Operation) -> Result<(), CollectionError> {
+    /// Returns `false`, and discards the collection, if that key is not as `expected`.
+    pub(crate) async fn finish(
+        mut self,
+        header: Bytes,
+        expiry: Operation,
+        expected: Option<Expected>,
+    ) -> Result<bool, CollectionError> {
         let last = match self.held.take() {
             Some(part) if !is_large(part.len()) => part,
             other => self.send(other.unwrap_or_default()).await.map(|()| Bytes::new())?,
@@ -68,15 +74,22 @@ impl<'a> Collection<'a> {
         if let Some((timer, value)) = timer_of(&self.key, &header) {
             txn = txn.then(Operation::put(timer, value));
         }
-        self.commit(txn.then(expiry), bytes).await
+        if let Some(expected) = expected {
+            txn = txn.when(self.key.clone(), expected);
+        }
+        let has_held = self.commit(txn.then(expiry), bytes).await?;
+        if !has_held && self.exists && self.client.delete_many([self.temporary.clone()]).await?.deleted == 0 {
+            return Err(CollectionError::Deleted);
+        }
+        Ok(has_held)
     }
 
     async fn send(&mut self, part: Bytes) -> Result<(), CollectionError> {
         let bytes = part.len();
         let txn = self.txn(Bytes::from_static(UNFINISHED), part);
-        self.commit(txn.then(Operation::extend(self.temporary.clone(), TEMPORARY_TTL)), bytes).await?;
-        self.exists = true;
-        Ok(())
+        self.exists =
+            self.commit(txn.then(Operation::extend(self.temporary.clone(), TEMPORARY_TTL)), bytes).await?;
+        self.exists.then_some(()).ok_or(CollectionError::Deleted)
     }
 
     fn txn(&self, value: Bytes, part: Bytes) -> Txn<'a> {
@@ -85,12 +98,11 @@ impl<'a> Collection<'a> {
         self.client.txn().when(self.temporary.clone(), expected).then(elements)
     }
 
-    /// Sends a transaction whose largest part has `bytes` bytes.
-    async fn commit(&self, txn: Txn<'_>, bytes: usize) -> Result<(), CollectionError> {
-        let has_held = match self.features.has_large_writes() && is_large(bytes) {
-            true => txn.commit_large(bytes).await?,
-            false => txn.await?.succeeded,
-        };
-        has_held.then_some(()).ok_or(CollectionError::Deleted)
+    /// Sends a transaction whose largest part has `bytes` bytes. Returns whether its conditions held.
+    async fn commit(&self, txn: Txn<'_>, bytes: usize) -> Result<bool, Error> {
+        match self.features.has_large_writes() && is_large(bytes) {
+            true => txn.commit_large(bytes).await,
+            false => Ok(txn.await?.succeeded),
+        }
     }
 }

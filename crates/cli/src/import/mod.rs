@@ -15,6 +15,7 @@ mod etcd;
 pub(crate) mod features;
 mod foreign;
 mod hashed;
+pub(crate) mod in_flight;
 mod input_format;
 mod last_lines;
 mod left_out;
@@ -40,9 +41,10 @@ use raftmap_state::internal::is_timer;
 use raftmap_state::{LEVEL_FIRST, MapName};
 use serde_json::json;
 
-use self::batches::{Batches, InFlight, bytes_of, has_large_part, write_batch};
+use self::batches::{Batches, bytes_of, has_large_part, write_batch};
 use self::features::{Features, Limits};
 use self::hashed::Hashed;
+use self::in_flight::InFlight;
 use self::input_format::InputFormat;
 use self::last_lines::LastLines;
 use self::left_out::LeftOut;
@@ -51,6 +53,7 @@ use self::progress::{ImportIdentity, Progress, ProgressError, progress_bar};
 use self::redis_copy::{Databases, RedisCopy};
 use self::sizes::Largest;
 use self::source::Source;
+use super::cluster_time::ClusterTime;
 use super::connect::{ConnectArgs, block_on_all_cores};
 use super::exit::{self, Failure};
 use super::output::{self, counted};
@@ -86,7 +89,7 @@ Examples:
 /// entries of the file, for all keys in it. FILE.progress records the progress, a hash of the file and the cluster. If the file or the
 /// cluster is another one, or the map has lost the imported entries, the import does not continue.
 ///
-/// The file must not change while it is read, several times. Standard input, compressed files (gzip), UTF-16, and formats other than
+/// The file must not change while it is read, several times. Standard input, compressed files (gzip, zstd), UTF-16, and formats other than
 /// tab-separated and JSON lines are first copied to a temporary file (in $TMPDIR). The import needs 50 bytes of memory per key.
 ///
 /// A tab-separated line has a key, a tab and a value, byte for byte, up to the line break (LF or CRLF; CR in a file without LF). Nothing is
@@ -197,7 +200,7 @@ impl Import {
         let new_copy = || {
             let databases = if self.connect.map()?.is_empty() { Databases::All } else { Databases::First };
             self.connect.block_on(async {
-                let client = self.connect.client().await?;
+                let client = self.connect.bulk_client().await?;
                 Ok(RedisCopy::new(
                     Features::of(&client).await?,
                     Limits::of(&client.map("")).await?,
@@ -233,7 +236,9 @@ impl Import {
         let (map, Source { mut file, format, database }) = (source.map(), source);
         let (mut content, mut needed) = (Hashed::new(&file), (0, 0));
         let (mut timers, mut has_large_parts, mut largest) = (Vec::new(), false, Largest::default());
+        let mut has_times = false;
         let lines = Lines::new(&mut content, format).inspect(|line| {
+            has_times |= line.as_ref().is_ok_and(|line| line.expires_at_ms.is_some());
             timers.extend(line.iter().filter(|line| is_timer(&line.key)).cloned());
             line.iter().for_each(|line| largest.add(line));
             has_large_parts |= line.as_ref().is_ok_and(has_large_part);
@@ -248,7 +253,7 @@ impl Import {
         file.rewind().map_err(|error| Failure::io("read again", self.path(), &error))?;
 
         let counts = block_on_all_cores(self.connect.with_explanation(async {
-            let client = self.connect.client().await?;
+            let client = self.connect.bulk_client().await?;
             let client = map.as_ref().map_or(client.clone(), |map| client.map(map));
             let members = client.cluster_members().await.map_err(Failure::of_read)?;
             features::check(&client, !self.connect.map()?.is_empty(), needed).await?;
@@ -262,12 +267,16 @@ impl Import {
             if let Some(progress) = &progress {
                 progress.check_map(&client).await?;
             }
+            // The times of a running Redis were computed with this machine's clock.
+            let time =
+                if has_times && self.from_redis.is_none() { ClusterTime::of(&client).await? } else { None };
+            let target = (features, time.unwrap_or_else(ClusterTime::of_this_machine));
             let mut source = Hashed::new(&file);
             let written =
-                self.write(&client, features, &mut source, format, &last_lines, progress.as_mut()).await;
+                self.write(&client, target, &mut source, format, &last_lines, progress.as_mut()).await;
             let written = match written {
                 Ok(_) if source.digest() != content => Err(Stop::Changed(String::new())),
-                Ok(counts) => write_timers(&client, features, timers).await.map(|()| counts),
+                Ok(counts) => write_timers(&client, target, timers).await.map(|()| counts),
                 failed => failed,
             };
             if let Some(progress) = progress {
@@ -337,7 +346,7 @@ impl Import {
     async fn write(
         &self,
         client: &Client,
-        features: Features,
+        target: (Features, ClusterTime),
         source: &mut Hashed<&File>,
         format: Format,
         last_lines: &LastLines,
@@ -369,12 +378,11 @@ impl Import {
             {
                 // Every line was valid in the first pass.
                 let batch = batch.map_err(|error| Stop::Changed(format!(" ({error})")))?;
-                let bytes = bytes_of(&batch);
-                in_flight.begin(bytes);
-                writes.push(async move { (bytes, write_batch(client, features, request, batch).await) });
+                let sent = in_flight.begin(bytes_of(&batch), Instant::now());
+                writes.push(async move { (sent, write_batch(client, target, request, batch).await) });
             }
-            let Some((bytes, written)) = writes.next().await else { break };
-            in_flight.end(bytes);
+            let Some((sent, written)) = writes.next().await else { break };
+            in_flight.end(sent, Instant::now());
             let written = match written {
                 Ok(written) => written,
                 Err(failure) => {
@@ -457,9 +465,13 @@ fn is_of_user(line: &Result<Line, LineError>) -> bool {
 }
 
 /// Timers are written last. A receipt puts its job back at once, and the import of its queue would overwrite that.
-async fn write_timers(client: &Client, features: Features, timers: Vec<Line>) -> Result<(), Stop> {
+async fn write_timers(
+    client: &Client,
+    target: (Features, ClusterTime),
+    timers: Vec<Line>,
+) -> Result<(), Stop> {
     for batch in Batches::of(timers.into_iter().map(Ok::<_, LineError>)).flatten() {
-        write_batch(client, features, 0, batch).await.map_err(Failure::after_a_write)?;
+        write_batch(client, target, 0, batch).await.map_err(Failure::after_a_write)?;
     }
     Ok(())
 }

@@ -8,7 +8,10 @@ use std::os::unix::fs::PermissionsExt;
 
 use bytes::Bytes;
 use raftmap::backup::BackupSummary;
-use raftmap_state::{DiskEngine, DiskOptions, KeyRange, MapName, Reader, Scan, ScanCursor, StateMachine};
+use raftmap_redis::dump::SavedHash;
+use raftmap_state::{
+    DiskEngine, DiskOptions, KeyRange, MapName, Reader, Record, Scan, ScanCursor, StateMachine,
+};
 use tempfile::TempDir;
 
 use crate::backup_file::BackupFile;
@@ -29,6 +32,11 @@ pub(super) fn unusable_copy(error: impl Display) -> Failure {
         "cannot use a temporary file in {}: {error}; TMPDIR sets the folder",
         folder.display()
     ))
+}
+
+/// The range of one key.
+pub(super) fn only(start: Bytes) -> KeyRange {
+    KeyRange { end: [&start[..], &[0]].concat().into(), start }
 }
 
 impl Loaded {
@@ -57,6 +65,23 @@ impl Loaded {
         KeyRange { start, end }: KeyRange,
     ) -> Result<ScanCursor, Failure> {
         self.reader.scan_with_elements(map, &Scan { start, end, ..Scan::default() }).map_err(unusable_copy)
+    }
+
+    /// A key that the backup has, and the scan of its elements.
+    pub(super) fn get(&self, map: &MapName, key: &Bytes) -> Result<(Record, ScanCursor), Failure> {
+        let mut cursor = self.scan(map, only(key.clone()))?;
+        // A page has at least one record.
+        let found = cursor.next_page(0).map_err(unusable_copy)?.records.pop();
+        Ok((found.ok_or_else(|| unusable_copy("a key is missing"))?, cursor))
+    }
+
+    pub(super) fn expiring_hash(
+        &self,
+        map: &MapName,
+        key: &Record,
+        now_ms: u64,
+    ) -> Result<Option<SavedHash>, Failure> {
+        SavedHash::of(&self.reader, map, key, now_ms).map_err(unusable_copy)
     }
 
     /// The lease of a key of the map `etcd`; 0 if it has none.

@@ -1,192 +1,209 @@
-//! Carries out a plan. Each request is safe to repeat.
+//! Carries out a plan. Each write has the condition that its key is still as the comparison saw it.
 
-use std::num::NonZeroU64;
+use std::iter::Peekable;
+use std::time::Instant;
 
-use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt};
-use raftmap_client::{Client, Operation};
-use raftmap_proto::v1::{ChangeEtcdRequest, EtcdChange};
-use raftmap_state::internal::needs_elements;
-use raftmap_state::{KeyRange, MapName, Record, ScanCursor};
+use raftmap_client::{Client, Code, Error, Expected, Operation};
+use raftmap_proto::v1::{ChangeEtcdRequest, EtcdChange, SwapEtcdRequest};
+use raftmap_state::Record;
 
-use super::loaded::{Loaded, unusable_copy};
-use super::plan::{PAGE_BYTES, Plan, Step};
+use super::compare::{Comparison, Difference};
+use super::loaded::unusable_copy;
+use super::plan::{Counts, Plan, SAMPLES_MAX, Step, Steps};
 use crate::exit::Failure;
-use crate::import::batches::{BATCH_BYTES_MAX, BATCH_LINES_MAX, InFlight};
-use crate::import::collection::{Collection, CollectionError, is_large};
+use crate::import::batches::{BATCH_BYTES_MAX, BATCH_LINES_MAX};
+use crate::import::collection::{Collection, CollectionError};
 use crate::import::features::Features;
+use crate::import::in_flight::{InFlight, slow_link_hint};
 use crate::import::progress::progress_bar;
 
 const REQUESTS_MAX: usize = 32;
 
-enum Request {
-    Put(Vec<(Bytes, Bytes)>),
-    Delete(Vec<Bytes>),
-    Etcd(Vec<EtcdChange>),
-    /// A key that expires, is large or is a collection, and the cursor of its elements.
-    Alone(Record, Box<ScanCursor>),
+/// What has become of a plan.
+#[derive(Default)]
+pub(super) struct Outcome {
+    /// Those of the plan, without the conflicts.
+    pub(super) counts: Counts,
+    /// The number of keys that others have written since the comparison, and the first ones.
+    pub(super) conflicts: u64,
+    pub(super) samples: Vec<Step>,
 }
 
-/// A request, and what it counts for.
-struct Batch {
-    map: MapName,
-    request: Request,
-    keys: usize,
-    bytes: usize,
+#[derive(Debug, thiserror::Error)]
+enum WriteError {
+    #[error("{0}{hint}", hint = slow_link_hint(.0))]
+    Cluster(#[from] Error),
+    #[error(transparent)]
+    Other(#[from] Failure),
 }
 
-pub(super) async fn all(
-    backup: &Loaded,
-    client: &Client,
-    features: Features,
-    plan: Plan,
-) -> Result<(), Failure> {
-    let bar = progress_bar(plan.writes, 0);
-    let mut batches = Batches { backup, steps: plan.into_steps()?, map: MapName::default(), next: None };
-    let (mut in_flight, mut running) = (InFlight::new(REQUESTS_MAX), FuturesUnordered::new());
-    let write_all = async {
-        loop {
-            while in_flight.has_room()
-                && let Some(Batch { map, request, keys, bytes }) = batches.next()?
-            {
-                in_flight.begin(bytes);
-                let client = client.map(map.as_str());
-                running.push(async move { request.send(&client, features).await.map(|()| (keys, bytes)) });
-            }
-            let Some((keys, bytes)) = running.next().await.transpose()? else { return Ok(()) };
-            in_flight.end(bytes);
-            bar.inc(keys as u64);
+impl From<CollectionError> for WriteError {
+    fn from(error: CollectionError) -> Self {
+        match error {
+            CollectionError::Cluster(error) => Self::Cluster(error),
+            error => Self::Other(Failure::Failed(error.to_string())),
         }
-    };
-    let written: Result<(), Failure> = write_all.await;
-    bar.finish_and_clear();
-    written.map_err(|failure| {
-        Failure::OutcomeUnknown(format!(
-            "{failure}\nSome keys may have been reverted. Run the command again for the rest."
-        ))
-    })
-}
-
-struct Batches<'a, S> {
-    backup: &'a Loaded,
-    steps: S,
-    map: MapName,
-    /// The first key of the next batch.
-    next: Option<Batch>,
-}
-
-impl<S: Iterator<Item = Result<Step, Failure>>> Batches<'_, S> {
-    fn next(&mut self) -> Result<Option<Batch>, Failure> {
-        let Some(mut batch) = self.next.take().map_or_else(|| self.one_key(), |next| Ok(Some(next)))? else {
-            return Ok(None);
-        };
-        while let Some(mut one) = self.one_key()? {
-            let fits = one.map == batch.map
-                && batch.keys < BATCH_LINES_MAX
-                && batch.bytes + one.bytes <= BATCH_BYTES_MAX;
-            match (&mut batch.request, &mut one.request) {
-                (Request::Put(all), Request::Put(more)) if fits => all.append(more),
-                (Request::Delete(all), Request::Delete(more)) if fits => all.append(more),
-                (Request::Etcd(all), Request::Etcd(more)) if fits => all.append(more),
-                _ => {
-                    self.next = Some(one);
-                    break;
-                }
-            }
-            (batch.keys, batch.bytes) = (batch.keys + 1, batch.bytes + one.bytes);
-        }
-        Ok(Some(batch))
     }
+}
 
-    fn one_key(&mut self) -> Result<Option<Batch>, Failure> {
-        let (bytes, request) = loop {
-            match self.steps.next().transpose()? {
-                None => return Ok(None),
-                Some(Step::Map(map)) => self.map = map,
-                Some(Step::Put(key)) => break self.put(key)?,
-                Some(Step::Delete(key)) if self.map.is_versioned() => {
-                    break (key.len(), Request::Etcd(vec![EtcdChange { key, value: None, lease: 0 }]));
+pub(super) struct Writer<'a> {
+    pub(super) comparison: &'a Comparison<'a>,
+    pub(super) features: Features,
+    /// Whether the servers have the call `SwapEtcd`.
+    pub(super) swaps_etcd: bool,
+}
+
+impl Writer<'_> {
+    pub(super) async fn run(&self, plan: &Plan, steps: Steps) -> Result<Outcome, Failure> {
+        let (bar, mut steps) = (progress_bar(plan.writes, 0), steps.peekable());
+        let mut outcome = Outcome { counts: plan.counts, ..Outcome::default() };
+        let (mut in_flight, mut running) = (InFlight::new(REQUESTS_MAX), FuturesUnordered::new());
+        let write_all = async {
+            loop {
+                while in_flight.has_room()
+                    && let Some(batch) = next_batch(&mut steps)?
+                {
+                    let sent = in_flight.begin(batch.iter().map(|step| step.bytes).sum(), Instant::now());
+                    running.push(async move { (sent, batch.len(), self.write(&batch).await) });
                 }
-                Some(Step::Delete(key)) => break (key.len(), Request::Delete(vec![key])),
+                let Some((sent, keys, left)) = running.next().await else { return Ok(()) };
+                in_flight.end(sent, Instant::now());
+                left?.into_iter().for_each(|(step, difference)| outcome.leave(step, difference));
+                bar.inc(keys as u64);
             }
         };
-        Ok(Some(Batch { map: self.map.clone(), request, keys: 1, bytes }))
-    }
-
-    fn put(&self, start: Bytes) -> Result<(usize, Request), Failure> {
-        let mut cursor =
-            self.backup.scan(&self.map, KeyRange { end: [&start[..], &[0]].concat().into(), start })?;
-        // A page has at least one record.
-        let found = cursor.next_page(0).map_err(unusable_copy)?.records.pop();
-        let record = found.ok_or_else(|| unusable_copy("a key is missing"))?;
-        let bytes = record.key.len() + record.value.len();
-        let has_elements = !cursor.is_done() || needs_elements(&record.value);
-        Ok(match record {
-            Record { key, value, .. } if self.map.is_versioned() => (
-                bytes,
-                Request::Etcd(vec![EtcdChange {
-                    lease: self.backup.lease_of(&key)?,
-                    key,
-                    value: Some(value),
-                }]),
-            ),
-            Record { key, value, expires_at_ms: None, .. } if !has_elements && !is_large(value.len()) => {
-                (bytes, Request::Put(vec![(key, value)]))
-            }
-            record => (
-                bytes + usize::from(has_elements) * BATCH_BYTES_MAX,
-                Request::Alone(record, Box::new(cursor)),
-            ),
+        let written: Result<(), Failure> = write_all.await;
+        bar.finish_and_clear();
+        written.map(|()| outcome).map_err(|failure| {
+            Failure::OutcomeUnknown(format!(
+                "{failure}\nSome keys may have been reverted. Run the command again for the rest."
+            ))
         })
     }
-}
 
-impl Request {
-    async fn send(self, client: &Client, features: Features) -> Result<(), Failure> {
-        let written = match self {
-            Self::Put(entries) => client.put_many(entries).await.map(drop),
-            Self::Delete(keys) => client.delete_many(keys).await.map(drop),
-            Self::Etcd(changes) => {
-                client.change_etcd(ChangeEtcdRequest { changes, ..Default::default() }).await.map(drop)
-            }
-            Self::Alone(record, cursor) => {
-                let key = String::from_utf8_lossy(&record.key).escape_debug().to_string();
-                let written = put_alone(client, features, record, *cursor).await?;
-                return written.map_err(|error| Failure::Failed(format!("the key {key}: {error}")));
-            }
-        };
-        written.map_err(|error| Failure::Failed(error.to_string()))
-    }
-}
-
-/// The outer error is one of the backup's copy.
-async fn put_alone(
-    client: &Client,
-    features: Features,
-    Record { key, value, expires_at_ms, .. }: Record,
-    mut elements: ScanCursor,
-) -> Result<Result<(), CollectionError>, Failure> {
-    let expiry = match expires_at_ms.map(NonZeroU64::get) {
-        Some(time_ms) => Operation::expire_at(key.clone(), time_ms),
-        None => Operation::persist(key.clone()),
-    };
-    if elements.is_done() && !needs_elements(&value) {
-        let (bytes, txn) = (value.len(), client.txn().then(Operation::put(key, value)).then(expiry));
-        // An ordinary transaction returns the value that it replaces, which may be too large.
-        let written = if features.has_large_writes() {
-            txn.commit_large(bytes).await.map(drop)
-        } else {
-            txn.await.map(drop)
-        };
-        return Ok(written.map_err(Into::into));
-    }
-    let mut collection = Collection::new(client, features, key);
-    while !elements.is_done() {
-        for part in elements.next_page(PAGE_BYTES).map_err(unusable_copy)?.records {
-            if let Err(error) = collection.add(part.value).await {
-                return Ok(Err(error));
+    /// Returns the keys that it has left as they are, each with its new difference.
+    async fn write(&self, batch: &[Step]) -> Result<Vec<(Step, Difference)>, Failure> {
+        let (mut parts, mut left) = (vec![batch], Vec::new());
+        while let Some(part) = parts.pop() {
+            match (self.write_all_or_none(part).await, part) {
+                (Ok(true), _) => {}
+                // The other write may have been an earlier attempt of this one.
+                (Ok(false), [step]) => match self.comparison.again(&step.map, step.key.clone()).await? {
+                    None | Some(Difference::Same) => {}
+                    Some(difference) => left.push((step.clone(), difference)),
+                },
+                (Ok(false), _) => parts.extend(part.chunks(part.len().div_ceil(2)).rev()),
+                (Err(WriteError::Cluster(error)), [_, _, ..])
+                    if error.cause().code == Some(Code::TOO_LARGE) =>
+                {
+                    parts.extend(part.chunks(1).rev());
+                }
+                (Err(error), _) => {
+                    let key = String::from_utf8_lossy(&part[0].key);
+                    return Err(Failure::Failed(format!("the key {}: {error}", key.escape_debug())));
+                }
             }
         }
+        Ok(left)
     }
-    Ok(collection.finish(value, expiry).await)
+
+    /// Returns `false` if one of the keys has changed since the comparison, or its time in the backup has passed.
+    async fn write_all_or_none(&self, steps: &[Step]) -> Result<bool, WriteError> {
+        let client = self.comparison.client.map(steps[0].map.as_str());
+        match &steps[0] {
+            step if step.map.is_versioned() => self.write_etcd(&client, steps).await,
+            step if step.writes_elements => self.write_collection(&client, step).await,
+            _ => self.write_values(&client, steps).await,
+        }
+    }
+
+    async fn write_values(&self, client: &Client, steps: &[Step]) -> Result<bool, WriteError> {
+        let mut txn = client.txn();
+        for Step { map, key, difference, revision, expires_at_ms, .. } in steps {
+            txn = txn.when(key.clone(), Expected::Revision(*revision));
+            if *difference == Difference::Newer {
+                txn = txn.then(Operation::delete(key.clone()));
+                continue;
+            }
+            let (saved, _) = self.comparison.backup.get(map, key)?;
+            let Some(expiry) = self.expiry_of(&saved) else { return Ok(false) };
+            txn = match (difference, saved.expires_at_ms) {
+                // The key keeps its revision, which is the token of a lock. So does a renewal, hence the condition.
+                (Difference::Shortened, _) => {
+                    txn.when(saved.key, Expected::ExpiresAt(*expires_at_ms)).then(expiry)
+                }
+                (_, None) => txn.then(Operation::put(saved.key, saved.value)),
+                (_, Some(_)) => txn.then(Operation::put(saved.key, saved.value)).then(expiry),
+            };
+        }
+        Ok(match steps {
+            // An ordinary transaction returns the value that it replaces, which may be too large.
+            [step] if self.features.has_large_writes() => txn.commit_large(step.bytes).await?,
+            _ => txn.await?.succeeded,
+        })
+    }
+
+    async fn write_collection(&self, client: &Client, step: &Step) -> Result<bool, WriteError> {
+        let (saved, mut elements) = self.comparison.backup.get(&step.map, &step.key)?;
+        let Some(expiry) = self.expiry_of(&saved) else { return Ok(false) };
+        let mut collection = Collection::new(client, self.features, saved.key);
+        while let Some(part) = elements.next_page(0).map_err(unusable_copy)?.records.pop() {
+            collection.add(part.value).await?;
+        }
+        Ok(collection.finish(saved.value, expiry, Some(Expected::Revision(step.revision))).await?)
+    }
+
+    async fn write_etcd(&self, client: &Client, steps: &[Step]) -> Result<bool, WriteError> {
+        let (backup, mut changes) = (self.comparison.backup, Vec::new());
+        for Step { map, key, difference, .. } in steps {
+            let saved = (*difference != Difference::Newer).then(|| backup.get(map, key)).transpose()?;
+            let value = saved.map(|(saved, _)| saved.value);
+            changes.push(EtcdChange { key: key.clone(), value, lease: backup.lease_of(key)? });
+        }
+        if !self.swaps_etcd {
+            let changed = client.change_etcd(ChangeEtcdRequest { changes, ..Default::default() }).await?;
+            return Ok(changed.missing_leases.is_empty());
+        }
+        let mod_revisions = steps.iter().map(|step| step.revision.cast_signed()).collect();
+        Ok(client.swap_etcd(SwapEtcdRequest { changes, mod_revisions, ..Default::default() }).await?)
+    }
+
+    /// What gives a key the expiry time that it has in the backup. `None` if that would delete it.
+    fn expiry_of(&self, saved: &Record) -> Option<Operation> {
+        match saved.expires_at_ms.map(u64::from) {
+            time_ms if self.comparison.time.is_past(time_ms) => None,
+            Some(time_ms) => Some(Operation::expire_at(saved.key.clone(), time_ms)),
+            None => Some(Operation::persist(saved.key.clone())),
+        }
+    }
+}
+
+impl Outcome {
+    fn leave(&mut self, step: Step, difference: Difference) {
+        *self.counts.of(step.difference) -= 1;
+        if difference == Difference::Expired {
+            self.counts.expired += 1;
+            return;
+        }
+        self.conflicts += 1;
+        if self.samples.len() < SAMPLES_MAX {
+            self.samples.push(step);
+        }
+    }
+}
+
+/// The next keys that fit into one request. A collection with elements is alone, and has one request at a time.
+fn next_batch(steps: &mut Peekable<Steps>) -> Result<Option<Vec<Step>>, Failure> {
+    let Some(first) = steps.next().transpose()? else { return Ok(None) };
+    let (mut bytes, mut batch) = (first.bytes, vec![first]);
+    while batch.len() < BATCH_LINES_MAX && !batch[0].writes_elements {
+        let fits = |step: &Step| {
+            step.map == batch[0].map && !step.writes_elements && bytes + step.bytes <= BATCH_BYTES_MAX
+        };
+        let Some(Ok(step)) = steps.next_if(|step| step.as_ref().is_ok_and(fits)) else { break };
+        bytes += step.bytes;
+        batch.push(step);
+    }
+    Ok(Some(batch))
 }

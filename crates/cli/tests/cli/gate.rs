@@ -1,12 +1,13 @@
-//! A proxy before a client port. It holds back the requests of a command, so that a test can kill it before its end.
+//! A proxy before a client port. It holds back the requests of a command, so that a test can kill it or slow it down.
 
 use std::io::{self, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
+use std::time::Duration;
 
-use crate::support::{OneServer, TEST_TIMEOUT};
+use crate::support::{Ended, OneServer, TEST_TIMEOUT, run};
 
 /// The size of a piece of the requests. The piece passes when the sender is dropped.
 type Held = (usize, mpsc::Sender<()>);
@@ -17,8 +18,14 @@ pub(crate) struct Gate(Arc<Mutex<Option<mpsc::Sender<Held>>>>);
 impl Gate {
     /// Starts a server whose clients all pass the gate.
     pub(crate) fn with_server() -> (Self, OneServer) {
+        Self::with_arguments(&[])
+    }
+
+    /// The same, with further arguments for `serve`.
+    pub(crate) fn with_arguments(arguments: &[&str]) -> (Self, OneServer) {
         let (gate, listener) = (Self::default(), TcpListener::bind("127.0.0.1:0").unwrap());
         let one = OneServer::start_planned(|plan| {
+            plan.serve_arguments.extend(arguments.iter().map(Into::into));
             plan.members[0].client_address = listener.local_addr().unwrap().to_string();
             let (gate, server) = (gate.clone(), plan.members[0].client_listen);
             // The thread ends with the test process.
@@ -46,6 +53,20 @@ impl Gate {
         child.kill().unwrap();
         assert_eq!(child.wait().unwrap().code(), None, "the command ended before it was killed");
         assert!(held.is_some(), "the command stalled after {sent_bytes} bytes");
+    }
+
+    /// Runs a command over a link with this rate.
+    pub(crate) fn run_slowly(&self, command: &mut Command, bytes_per_ms: u64) -> Ended {
+        let (sender, pieces) = mpsc::channel();
+        *self.0.lock().unwrap() = Some(sender);
+        thread::spawn(move || {
+            for (bytes, _held) in pieces {
+                thread::sleep(Duration::from_micros(1000 * bytes as u64 / bytes_per_ms));
+            }
+        });
+        let ended = run(command);
+        *self.0.lock().unwrap() = None;
+        ended
     }
 
     fn relay(&self, mut client: &TcpStream, mut server: &TcpStream) -> io::Result<()> {

@@ -6,14 +6,14 @@ use super::large::{Large, digest_of};
 use super::rows::one_step;
 use super::{Collection, Form};
 
-const BY_FIELD: u8 = 1;
-const BY_TIME: u8 = 2;
+pub(super) const BY_FIELD: u8 = 1;
+pub(super) const BY_TIME: u8 = 2;
 
-fn field_row(digest: u128) -> Bytes {
+pub(super) fn field_row(digest: u128) -> Bytes {
     [&[BY_FIELD][..], &digest.to_be_bytes()].concat().into()
 }
 
-fn time_row(time_ms: u64, digest: u128) -> Bytes {
+pub(super) fn time_row(time_ms: u64, digest: u128) -> Bytes {
     [&[BY_TIME][..], &time_ms.to_be_bytes(), &digest.to_be_bytes()].concat().into()
 }
 

@@ -14,7 +14,7 @@ use crate::codec::{take_count, take_u64};
 use crate::source::Pairs;
 
 /// The first byte of the rows of elements, and the end of their range.
-const ELEMENTS: u8 = 0;
+pub(super) const ELEMENTS: u8 = 0;
 const END: &[u8] = &[ELEMENTS + 1];
 /// A cursor has the highest bits of a digest. Some clients can only store integers up to 2⁵³.
 const CURSOR_SHIFT: u32 = u128::BITS - 52;
@@ -58,7 +58,7 @@ pub(super) fn row_name(digest: u128) -> Bytes {
     [&[ELEMENTS][..], &digest.to_be_bytes()].concat().into()
 }
 
-fn digest_in(row_name: &[u8]) -> u128 {
+pub(super) fn digest_in(row_name: &[u8]) -> u128 {
     row_name.last_chunk().map_or(0, |digest| u128::from_be_bytes(*digest))
 }
 

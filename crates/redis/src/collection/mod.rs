@@ -15,6 +15,7 @@ mod members;
 mod random;
 mod ranks;
 mod rows;
+pub(crate) mod saved_hash;
 mod score;
 mod skipped;
 mod sorted;

@@ -29,5 +29,7 @@ pub(crate) use self::value::STREAM_NAME_BYTES_MAX;
 pub use self::value::{
     ConsumerValue, GroupValue, PendingValue, StreamId, StreamValue, Value, parse_stream_id,
 };
+#[doc(hidden)]
+pub use crate::collection::saved_hash::SavedHash;
 pub use crate::collection::{needs_large_writes, needs_queues};
 pub use crate::timers::{is_timer_of_key, timer_of};

@@ -6,7 +6,9 @@ use std::process::{Command, Stdio};
 use serde_json::json;
 
 use crate::etcd_client::server_with_etcd_port;
+use crate::gate::Gate;
 use crate::import::{redis_client, redis_reply};
+use crate::screen::Screen;
 use crate::support::{OneServer, run, run_with, wait_exit, wait_until};
 
 /// The command runs in the folder of the test, which is also its `TMPDIR`.
@@ -39,7 +41,7 @@ fn it_shows_first_what_would_change_and_removes_newer_keys_only_with_the_flag() 
         text(&one, line);
     }
     let before = text(&one, "export --format jsonl");
-    for line in ["del a/gone b", "put a/changed 2", "put a/new 2", "put a/brief 1"] {
+    for line in ["del a/gone b", "put a/changed 2", "put a/new 2", "put a/brief 1 --ttl-ms 600000"] {
         text(&one, line);
     }
     let (damaged, revision) =
@@ -158,4 +160,98 @@ fn a_user_who_may_only_read_reverts_nothing() {
         text(&one, &format!("revert saved {map} --all --yes --as operator"));
         assert_eq!(text(&one, &format!("get key {map}")), "saved");
     }
+}
+
+const REDIS: [&str; 2] = ["--redis-listen", "127.0.0.1:0"];
+
+fn redis_all(one: &OneServer, lines: &str) -> Vec<String> {
+    lines.split("; ").map(|line| redis_reply(one, line).trim().to_owned()).collect()
+}
+
+#[test]
+fn what_was_only_renewed_or_has_expired_is_no_damage() {
+    let (one, etcd) = server_with_etcd_port(&REDIS);
+    redis_all(&one, "set session cart ex 600; set kept 1 ex 600; set cut 1; set gone 1");
+    for hash in ["renewed", "persisted", "aged", "cut-field", "edited", "pruned", "grown"] {
+        redis_all(&one, &format!("hset {hash} a 1 b 2; hexpire {hash} 600 fields 1 b"));
+    }
+    [26, 27].into_iter().for_each(|lease| etcd.grant(lease, 600));
+    ["service", "lock/1a"].into_iter().for_each(|key| _ = etcd.put(key, "", 26));
+    redis_all(&one, "hpexpire aged 2000 fields 1 b; hsetex ended px 2000 fields 1 a 1");
+    text(&one, BACKUP);
+    redis_all(
+        &one,
+        "expire session 86400; persist kept; hexpire renewed 86400 fields 1 b; hpersist persisted fields 1 b",
+    );
+    etcd.put("service", "", 27);
+    etcd.delete("lock/1a");
+    wait_until("the fields have expired", || redis_all(&one, "hlen aged; hlen ended") == ["1", "0"]);
+    let revision = || run(&mut command(&one, "get cut --json")).json()["revision"].clone();
+    let (before, token) = (text(&one, "export --format jsonl"), revision());
+
+    redis_all(
+        &one,
+        "del gone; hexpire cut-field 300 fields 1 b; hset edited a 9; hdel pruned b; hset grown c 3",
+    );
+    text(&one, "extend cut --ttl-ms 600000");
+    let shown = text(&one, "revert saved --all-maps --yes");
+    assert!(shown.contains("1 key: of released locks") && shown.ends_with("reverted 6 keys\n"), "{shown}");
+    assert_eq!((text(&one, "export --format jsonl"), revision()), (before, token));
+    assert_eq!(etcd.all().kvs.iter().map(|kv| kv.lease).collect::<Vec<_>>(), [27]);
+    assert!(text(&one, "revert saved lock/1a --map etcd --yes").ends_with("reverted 1 key\n"));
+}
+
+#[test]
+fn only_missing_keys_come_back_with_the_flag_and_unknown_names_are_reported() {
+    let one = OneServer::start_with(&REDIS);
+    redis_all(&one, "set lock ann ex 600; mset stock 5 a 1 b 1");
+    text(&one, BACKUP);
+    redis_all(&one, "set lock bob ex 600; decr stock; del a b; set new 1");
+    let error = run(&mut command(&one, "revert saved a typo new --yes")).failure(4);
+    assert!(error.contains("no such key: typo") && error.contains("no such key: new"), "{error}");
+    let preview = String::from_utf8(run(&mut command(&one, "revert saved --all")).out).unwrap();
+    assert!(preview.contains("1 key with an expiry time") && preview.contains("--only-missing"), "{preview}");
+    let counts = run(&mut command(&one, "revert saved --all --only-missing --yes --json")).json();
+    assert_eq!([&counts["brought_back"], &counts["set_back"], &counts["changed"]], [1, 0, 2]);
+    assert_eq!(redis_all(&one, "get lock; get stock; exists a b new"), ["bob", "4", "3"]);
+}
+
+#[test]
+fn a_write_during_the_question_is_kept_and_reported() {
+    let (one, etcd) = server_with_etcd_port(&REDIS);
+    let long = "x".repeat(100_000);
+    redis_all(&one, &format!("mset a 1 b 1 c 1 d 1 e 1 large {long}; rpush list {long} {long}"));
+    etcd.grant(7, 600);
+    [("a", 0), ("b", 0), ("c", 7)].into_iter().for_each(|(key, lease)| _ = etcd.put(key, "1", lease));
+    text(&one, BACKUP);
+    redis_all(&one, "del a b e large list; mset c 2 new 2; expire d 600");
+    etcd.delete_all();
+    let (file, certs) = (one.folder.path().join("saved"), one.cluster.certs_dir().display().to_string());
+    let screen = Screen::start(
+        &["revert", file.to_str().unwrap(), "--all-maps", "--remove-newer", "--timeout-ms=60000"],
+        &[("RAFTMAP_ENDPOINTS", one.cluster.endpoints().join(",")), ("RAFTMAP_CERTS", certs)],
+    );
+    screen.wait_for("Change 11 keys?");
+    redis_all(&one, "mset b 3 c 3 e 1 new 3 large 3; rpush list 3; expireat d 9000000000");
+    etcd.put("b", "3", 0);
+    etcd.revoke(7);
+    screen.press("yes\n");
+    let (code, shown) = screen.end();
+    let expected = ["reverted 3 keys", "left out 7 keys that changed", "left out 1 key that expired"];
+    assert!(code == Some(4) && expected.iter().all(|it| shown.contains(it)), "{code:?}: {shown}");
+    assert_eq!(redis_all(&one, "get b; get c; get new; get large; lindex list 0"), ["3"; 5]);
+    assert_eq!(redis_all(&one, "get a; expiretime d"), ["1", "9000000000"]);
+    assert_eq!(text(&one, "scan --map etcd"), "a\t1\nb\t3\n");
+}
+
+#[test]
+fn large_collections_come_back_over_a_slow_link() {
+    let (gate, one) = Gate::with_arguments(&REDIS);
+    let payload = "x".repeat(1_100_000);
+    (0..16).for_each(|job| _ = redis_reply(&one, &format!("hset job:{job} data {payload}")));
+    text(&one, BACKUP);
+    redis_reply(&one, "flushall");
+    // All jobs together take longer than any request may.
+    gate.run_slowly(&mut command(&one, "revert saved --all --yes --timeout-ms 5000"), 2_000).text();
+    assert!(text(&one, "revert saved --all").contains("16 keys: unchanged"));
 }
