@@ -82,6 +82,40 @@ pub(crate) fn check_queues(address: SocketAddr, expected: &Value) {
     }
 }
 
+/// Large elements, a staged write, a renamed value and HyperLogLogs. The digests are of Python's `repr` of the replies.
+pub(crate) fn check_large(address: SocketAddr, expected: &Value) {
+    let mut redis = Redis::when_ready(address, 5);
+    let quoted = |lines: Vec<String>| lines.iter().map(|line| format!("b'{line}'")).collect::<Vec<_>>();
+    for (name, expected) in expected.as_object().unwrap() {
+        let items: Vec<String> = match name.as_str() {
+            "due" => {
+                let lines = redis.lines("ZRANGE due 0 -1 WITHSCORES");
+                lines.chunks(2).map(|pair| format!("(b'{}', {}.0)", pair[0], pair[1])).collect()
+            }
+            "seen" => quoted(redis.sorted("SMEMBERS seen")),
+            "job" => {
+                let fields = redis.sorted("HKEYS job").into_iter();
+                let pair =
+                    |field| format!("(b'{field}', b'{}')", redis.lines(&format!("HGET job {field}"))[0]);
+                fields.map(pair).collect()
+            }
+            "waiting" => quoted(redis.lines("LRANGE waiting 0 -1")),
+            "report" => {
+                assert_eq!(redis.lines("PEXPIRETIME report"), ["4102444800000"]);
+                [quoted(redis.lines("GET report")), redis.lines("EXISTS draft"), vec!["True".into()]].concat()
+            }
+            "counts" => [redis.lines("PFCOUNT few"), redis.lines("PFCOUNT many")].concat(),
+            "bulk" => {
+                let keys: Vec<_> = (0..12_000).map(|nth| format!("bulk-{nth}")).collect();
+                quoted(redis.lines(&format!("MGET {}", keys.join(" "))))
+            }
+            _ => panic!("{name} is not checked"),
+        };
+        let text = format!("[{}]", items.join(", "));
+        assert_eq!(&json!([text.len(), sha256(&text)]), expected, "{name}");
+    }
+}
+
 /// Revisions and a lease.
 pub(crate) fn check_etcd(address: SocketAddr, expected: &Value, history: History) {
     let etcd = Gateway::when_ready(address);

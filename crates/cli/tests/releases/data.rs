@@ -86,6 +86,9 @@ impl Sample {
         if !self.release.is_before("ff44b4e4") {
             contents::check_queues(self.ports[0], &self.json("queues.json"));
         }
+        if !self.release.is_before("a674781a") {
+            contents::check_large(self.ports[0], &self.json("large.json"));
+        }
     }
 }
 

@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
 
 use protox::prost_reflect::{DescriptorPool, FieldDescriptor, MessageDescriptor};
-use raftmap::observe::metrics::METRICS;
+use raftmap::observe::metrics::{METRICS, MORE_METRICS};
 use tempfile::TempDir;
 
 /// A folder of `tests/releases/`, named by its commit.
@@ -22,8 +22,8 @@ use tempfile::TempDir;
 struct Release(&'static str);
 
 /// From the oldest to the newest.
-const RELEASES: [Release; 4] =
-    [Release("511b0f4"), Release("71410b1"), Release("cc7ec4e6"), Release("ff44b4e4")];
+const RELEASES: [Release; 5] =
+    [Release("511b0f4"), Release("71410b1"), Release("cc7ec4e6"), Release("ff44b4e4"), Release("a674781a")];
 
 impl Release {
     fn path(self, name: &str) -> PathBuf {
@@ -104,7 +104,8 @@ fn every_flag_is_still_there() {
 
 #[test]
 fn every_metric_is_still_there() {
-    let names: BTreeSet<String> = METRICS.iter().map(|metric| metric.name.to_owned()).collect();
+    let names: BTreeSet<String> =
+        METRICS.iter().chain(MORE_METRICS).map(|metric| metric.name.to_owned()).collect();
     for release in RELEASES {
         let missing: Vec<_> = release.lines("metrics.txt").difference(&names).cloned().collect();
         assert!(missing.is_empty(), "{release:?}: {missing:?}");
@@ -155,7 +156,9 @@ fn compare_messages(then: &DescriptorPool, now: &DescriptorPool) {
 
 fn pool(folder: &Path) -> DescriptorPool {
     let mut compiler = protox::Compiler::new([folder]).unwrap();
-    compiler.include_imports(true).open_files(["map.proto", "cluster.proto", "peer.proto"]).unwrap();
+    let names = fs::read_dir(folder).unwrap().map(|file| PathBuf::from(file.unwrap().file_name()));
+    let names = names.filter(|name| name.extension().is_some_and(|extension| extension == "proto"));
+    compiler.include_imports(true).open_files(names).unwrap();
     compiler.descriptor_pool()
 }
 

@@ -18,8 +18,8 @@ impl Release {
 #[test]
 #[ignore = "needs a released program, built with today's libraries: .ci/upgrade"]
 fn programs_that_use_the_client_run_on_the_data_of_their_release() {
-    // ff44b4e4 added nothing to the client.
-    for release in RELEASES.into_iter().filter(|release| release.0 != "ff44b4e4") {
+    // ff44b4e4 added nothing to the client, and a674781a uses its typed maps in embedded nodes.
+    for release in RELEASES.into_iter().filter(|release| !["ff44b4e4", "a674781a"].contains(&release.0)) {
         let sample = Sample::start(release);
         let printed =
             run(Command::new(release.program("client")).arg(ENDPOINTS).arg(sample.path().join("certs")));
