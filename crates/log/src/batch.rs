@@ -37,11 +37,6 @@ pub(crate) fn blocks_for(body_bytes: usize) -> usize {
     (BATCH_HEADER_BYTES + body_bytes).div_ceil(BLOCK_CONTENT_BYTES)
 }
 
-/// The size on disk of a batch with records of `body_bytes` bytes.
-pub fn batch_bytes(body_bytes: usize) -> u64 {
-    (blocks_for(body_bytes) * BLOCK_BYTES) as u64
-}
-
 /// The maximum size of the records in a batch of `blocks` blocks, in bytes.
 pub(crate) fn capacity_bytes(blocks: u32) -> usize {
     (blocks as usize * BLOCK_CONTENT_BYTES).saturating_sub(BATCH_HEADER_BYTES)

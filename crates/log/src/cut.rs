@@ -4,9 +4,13 @@
 //! Segments are removed in ascending order, and each removal is durable before the next one. After a crash, the
 //! remaining segments have no gap, and the next start removes the rest.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Weak};
 
+use raftmap_raft::LogIndex;
+
+use crate::batch::Position;
+use crate::block::BLOCK_BYTES;
 use crate::disk::Disk;
 use crate::error::LogError;
 use crate::index::Index;
@@ -46,6 +50,23 @@ impl Segments {
             bytes: *bytes,
         };
         self.on_disk.iter().filter(|(number, _)| *number >= removed).map(segment_use).collect()
+    }
+
+    /// See [`crate::Recovered::sizes`]. The log ends at `end`.
+    pub(crate) fn sizes(&self, index: &Index, end: &Position) -> Vec<(LogIndex, u64)> {
+        let (mut starts, mut total) = (BTreeMap::new(), 0);
+        for (number, bytes) in &self.on_disk {
+            starts.insert(*number, total);
+            total += bytes;
+        }
+        let offset = |segment: u64, block: u32| starts[&segment] + u64::from(block) * BLOCK_BYTES as u64;
+        let last = index.last().index;
+        let mut offsets = index.spans(index.base().index.next(), last).map(|(span, _)| {
+            (span.first.previous(), offset(span.segment, span.block_number) + u64::from(span.start))
+        });
+        let Some((_, first)) = offsets.next() else { return Vec::new() };
+        let offsets = offsets.chain([(last, offset(end.generation, end.block_number))]);
+        offsets.map(|(index, offset)| (index, offset - first)).collect()
     }
 
     /// Returns the task that removes unnecessary segments. `None` if there are none, or another one exists. Segments

@@ -62,7 +62,6 @@ mod scrub;
 mod segment;
 mod text_file;
 
-pub use crate::batch::batch_bytes;
 pub use crate::cut::Cut;
 pub use crate::damage::{Damage, DamageReason};
 pub use crate::directory::{IDENTITY as IDENTITY_FILE, UNFINISHED as UNFINISHED_FILE, fence};

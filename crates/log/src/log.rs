@@ -138,6 +138,7 @@ impl<D: Disk> Log<D> {
             last: found.index.last(),
             terms: found.index.terms().to_vec(),
             segments: segments.uses(&found.index, 0),
+            sizes: segments.sizes(&found.index, &found.next),
             memberships: found.memberships,
             highest_index: hard_state.stored().highest_index,
             identity,
@@ -317,7 +318,8 @@ impl<D: Disk> Log<D> {
         self.hard_state.stored().hard_state
     }
 
-    /// The size of all writes since the start, in bytes. Each write takes whole blocks.
+    /// The disk space that the log has filled since the start, in bytes: whole blocks for batches and marks, and the
+    /// unused ends of segments.
     pub fn written_bytes(&self) -> u64 {
         self.written_bytes
     }

@@ -21,6 +21,9 @@ pub struct Recovered {
     pub terms: Vec<TermRun>,
     /// The segments in use and those that are still to be removed, in ascending order.
     pub segments: Vec<SegmentUse>,
+    /// Some entries, in ascending order, each with the disk space from the base up to the entry after it, in bytes. The
+    /// last one has the size of the whole log. Empty without entries.
+    pub sizes: Vec<(LogIndex, u64)>,
     /// The memberships in entries after the base, in ascending order of index. The base has its own.
     pub memberships: Vec<(LogIndex, Membership)>,
     /// The last index that a damaged log is known to have reached, if anything after the damage could be read. The log

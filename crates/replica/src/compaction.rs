@@ -2,14 +2,12 @@
 //! state machine is durable. It keeps a tail for followers that lag slightly, and up to a limit the entries that
 //! other members need; see [`crate::retention`].
 
-use std::collections::VecDeque;
-use std::ops::Sub;
-
-use raftmap_log::{Recovered, batch_bytes};
-use raftmap_raft::{Entry, LogIndex, Write};
+use raftmap_raft::{LogIndex, Write, WriteId};
 use raftmap_state::DiskSpace;
 
-/// When the log is compacted. All values are in bytes.
+use crate::log_size::LogSize;
+
+/// When the log is compacted. All values are in bytes on disk, where a write takes whole blocks of 4 KiB.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionConfig {
     /// The log is compacted when it reaches this size.
@@ -36,106 +34,9 @@ impl Default for CompactionConfig {
     }
 }
 
-/// The size of the log, with marks at some of its entries. Sizes are counted from the start of the process and never
-/// decrease, because only the difference between two positions matters.
-#[derive(Clone, Debug, Default)]
-pub struct LogSize {
-    /// Some entries, in ascending order, each with the total size up to its end.
-    marks: VecDeque<(LogIndex, Extent)>,
-    /// The total size up to the end of the log.
-    end: Extent,
-    /// The total size up to the start of the log.
-    base: Extent,
-    base_index: LogIndex,
-}
-
-/// The size of a part of the log.
-#[derive(Clone, Copy, Debug, Default)]
-struct Extent {
-    /// The size of the entries.
-    bytes: u64,
-    /// The size on disk, where a small write takes a whole block.
-    disk_bytes: u64,
-}
-
-impl Sub for Extent {
-    type Output = Self;
-
-    fn sub(self, before: Self) -> Self {
-        Self { bytes: self.bytes - before.bytes, disk_bytes: self.disk_bytes - before.disk_bytes }
-    }
-}
-
-impl LogSize {
-    /// The size of the log at the start, with one mark per segment.
-    pub fn of(recovered: &Recovered) -> Self {
-        let base_index = recovered.base.as_ref().map_or(LogIndex(0), |base| base.position.index);
-        let mut size = Self { base_index, ..Self::default() };
-        let used = recovered.segments.iter().filter_map(|segment| Some((segment.first?, segment.bytes)));
-        for (first, segment_bytes) in used {
-            size.marks.push_back((first.previous(), size.end));
-            size.end.bytes += segment_bytes;
-            size.end.disk_bytes += segment_bytes;
-        }
-        size
-    }
-
-    fn current(&self) -> Extent {
-        self.end - self.base
-    }
-
-    /// Adds a write. Sets a mark whenever the log has grown by `step_bytes` on disk.
-    fn wrote(&mut self, write: &Write, step_bytes: u64) {
-        if let Some(to) = write.truncate_to {
-            self.forget_from(to.next());
-        }
-        if let Some(base) = &write.base {
-            self.base_index = base.position.index;
-            while let Some((_, extent)) = self.marks.pop_front_if(|mark| mark.0 <= base.position.index) {
-                self.base = extent;
-            }
-        }
-        if write.entries.is_empty() {
-            return;
-        }
-        let bytes: usize = write.entries.iter().map(Entry::size_bytes).sum();
-        self.end.disk_bytes += batch_bytes(bytes) - bytes as u64;
-        for entry in &write.entries {
-            self.end.bytes += entry.size_bytes() as u64;
-            self.end.disk_bytes += entry.size_bytes() as u64;
-            let last = self.marks.back().map_or(self.base, |mark| mark.1);
-            if (self.end - last).disk_bytes >= step_bytes {
-                // A snapshot may have moved the end of the log to before a mark.
-                self.forget_from(entry.index);
-                self.marks.push_back((entry.index, self.end));
-            }
-        }
-    }
-
-    fn forget_from(&mut self, index: LogIndex) {
-        while self.marks.pop_back_if(|mark| mark.0 >= index).is_some() {}
-    }
-
-    /// The last mark up to `limit` after which enough remains.
-    fn last_mark(&self, limit: LogIndex, is_enough: impl Fn(Extent) -> bool) -> Option<LogIndex> {
-        let fits = |mark: &&(LogIndex, Extent)| mark.0 <= limit && is_enough(self.end - mark.1);
-        self.marks.iter().rev().find(fits).map(|mark| mark.0)
-    }
-
-    /// The size of the entries after a mark; with `None`, of all entries.
-    fn bytes_after(&self, index: Option<LogIndex>) -> u64 {
-        let mark = index.and_then(|index| self.marks.iter().find(|mark| mark.0 == index));
-        self.end.bytes - mark.map_or(self.base.bytes, |mark| mark.1.bytes)
-    }
-
-    /// The first mark after which the log takes no more than `disk_bytes`.
-    fn first_mark_within(&self, disk_bytes: u64) -> LogIndex {
-        if self.current().disk_bytes <= disk_bytes {
-            return self.base_index;
-        }
-        let at = self.marks.partition_point(|mark| (self.end - mark.1).disk_bytes > disk_bytes);
-        self.marks.get(at).map_or(LogIndex(u64::MAX), |mark| mark.0)
-    }
+/// The distance of the entries up to which the log can be compacted.
+fn mark_step_bytes(config: CompactionConfig) -> u64 {
+    (config.tail_bytes.min(LOW_BYTES) / 8).max(1)
 }
 
 /// Decides when to compact. First the state machine is made durable, then the log is compacted.
@@ -145,9 +46,11 @@ pub(crate) struct Compaction {
     size: LogSize,
     /// Whether the state machine is being made durable.
     persisting: bool,
-    /// The total size at which to check the log again.
-    next: Extent,
-    /// The maximum size on disk, if other members need entries or if entries are small.
+    /// Where the log ended after the last compaction, from which it must grow before the next one. `None`: it need not.
+    last_end: Option<u64>,
+    /// The last compaction left the log too large, because the state machine had not applied this entry yet.
+    awaited: Option<LogIndex>,
+    /// The maximum size, if other members need entries.
     max_bytes: u64,
     /// See [`crate::ReplicaConfig::log_share_bytes_max`].
     share_bytes_max: u64,
@@ -164,9 +67,10 @@ impl Compaction {
         let max_bytes = if config.max_bytes == 0 { UNMEASURED_BYTES } else { config.max_bytes };
         Self {
             config,
-            size,
+            size: size.thinned(mark_step_bytes(config)),
             persisting: false,
-            next: Extent::default(),
+            last_end: None,
+            awaited: None,
             max_bytes: max_bytes.max(config.start_bytes),
             share_bytes_max: u64::MAX,
             is_extended: false,
@@ -181,7 +85,12 @@ impl Compaction {
 
     /// Records a write to the log.
     pub(crate) fn wrote(&mut self, write: &Write) {
-        self.size.wrote(write, (self.config.tail_bytes.min(LOW_BYTES) / 8).max(1));
+        self.size.wrote(write, mark_step_bytes(self.config));
+    }
+
+    /// See [`crate::Event::Persisted`].
+    pub(crate) fn synced(&mut self, last: WriteId, written_bytes: u64) {
+        self.size.synced(last, written_bytes);
     }
 
     /// Handles a corrupted segment that ends at `last`. This replaces the previous report, whose segment may have been
@@ -195,7 +104,7 @@ impl Compaction {
     /// other members, since writes that would make it grow to its usual size are refused.
     pub(crate) fn measured(&mut self, space: DiskSpace) {
         if space.is_low() && !self.space_low {
-            self.next = Extent::default();
+            self.last_end = None;
         }
         self.space_low = space.is_low();
         let CompactionConfig { start_bytes, max_bytes, .. } = self.config;
@@ -207,7 +116,7 @@ impl Compaction {
 
     /// The size of the log on disk.
     pub(crate) fn log_bytes(&self) -> u64 {
-        self.size.current().disk_bytes
+        self.size.bytes()
     }
 
     /// The maximum size of the log on disk.
@@ -227,8 +136,8 @@ impl Compaction {
             return;
         }
         let index = self.compaction_index(self.limit(applied, needed));
-        if self.size.current().bytes - self.size.bytes_after(index) >= self.config.start_bytes / 4 {
-            self.next = Extent::default();
+        if self.size.bytes() - self.size.bytes_after(index) >= self.config.start_bytes / 4 {
+            self.last_end = None;
         }
     }
 
@@ -241,7 +150,7 @@ impl Compaction {
         let first = self.size.first_mark_within(self.max_bytes - self.max_bytes / 8);
         let kept = needed.iter().filter_map(|applied| match *applied {
             // The member is copying a snapshot or is about to, and will need the entries after it.
-            applied if applied == LogIndex(0) || applied < self.size.base_index => Some(first),
+            applied if applied == LogIndex(0) || applied < self.size.base_index() => Some(first),
             // The member lags too much, so it needs a snapshot anyway.
             applied if applied < first => None,
             applied => Some(applied),
@@ -251,36 +160,43 @@ impl Compaction {
 
     /// The last mark up to `limit` after which a tail remains for followers that lag slightly.
     fn compaction_index(&self, limit: LogIndex) -> Option<LogIndex> {
-        let tail_bytes = self.config.tail_bytes;
-        let is_tail = |size: Extent| match self.space_low {
-            true => size.disk_bytes >= tail_bytes.min(LOW_BYTES),
-            false => size.bytes >= tail_bytes || size.disk_bytes >= self.max_bytes / 4,
-        };
-        self.size.last_mark(limit, is_tail)
+        self.size.last_mark(limit, self.tail_bytes())
     }
 
-    /// The growth after which to check the log again while the disk is nearly full, in bytes.
-    fn low_step_bytes(&self) -> u64 {
-        (self.config.start_bytes / 4).min(LOW_BYTES)
+    fn tail_bytes(&self) -> u64 {
+        if self.space_low { self.config.tail_bytes.min(LOW_BYTES) } else { self.config.tail_bytes }
     }
 
-    /// The size on disk at which the log is compacted even if its entries are small, in bytes.
-    fn disk_start_bytes(&self) -> u64 {
+    /// The size at which the log is compacted.
+    fn start_bytes(&self) -> u64 {
+        let usual_bytes = self.config.start_bytes;
+        if self.space_low { usual_bytes.min(self.tail_bytes() + self.step_bytes()) } else { usual_bytes }
+    }
+
+    /// The growth between two compactions, so that one that removes little is not repeated at once. While entries are
+    /// kept for others, the state machine is made durable only as often as usual, until the maximum is near.
+    fn step_bytes(&self) -> u64 {
         let CompactionConfig { start_bytes, tail_bytes, .. } = self.config;
-        if self.space_low {
-            start_bytes.min(tail_bytes.min(LOW_BYTES) + self.low_step_bytes())
+        let step_bytes = match (self.space_low, self.is_extended) {
+            (true, _) => return (start_bytes / 4).min(LOW_BYTES),
+            (false, true) => start_bytes.saturating_sub(tail_bytes),
+            (false, false) => start_bytes / 4,
+        };
+        let margin_bytes = self.max_bytes / 16;
+        if self.size.bytes() >= self.max_bytes - margin_bytes {
+            step_bytes.min(margin_bytes)
         } else {
-            self.max_bytes - self.max_bytes / 16
+            step_bytes
         }
     }
 
     /// Whether to make the state machine durable now, so that the log can be compacted. `applied` is its last entry.
     pub(crate) fn begins(&mut self, applied: LogIndex) -> bool {
-        let (size, end, next) = (self.size.current(), self.size.end, self.next);
-        let large = size.bytes >= self.config.start_bytes && end.bytes >= next.bytes;
-        let full = size.disk_bytes >= self.disk_start_bytes() && end.disk_bytes >= next.disk_bytes;
+        let is_due = self.last_end.is_none_or(|end| self.size.end() - end >= self.step_bytes())
+            || self.awaited.is_some_and(|awaited| awaited <= applied);
+        let large = is_due && self.size.bytes() >= self.start_bytes();
         let corrupted = self.corrupted.is_some_and(|last| last <= applied);
-        let begins = (large || full || corrupted) && !self.persisting;
+        let begins = (large || corrupted) && !self.persisting;
         self.persisting |= begins;
         begins
     }
@@ -289,16 +205,14 @@ impl Compaction {
     /// for which entries are kept. Returns the entry up to which to compact the log, if any.
     pub(crate) fn persisted(&mut self, durable: LogIndex, needed: &[LogIndex]) -> Option<LogIndex> {
         self.persisting = false;
-        let CompactionConfig { start_bytes, tail_bytes, .. } = self.config;
         let index = self.compaction_index(self.limit(durable, needed));
         let is_kept = index < self.compaction_index(durable);
-        self.is_extended = is_kept && self.size.bytes_after(index) > start_bytes;
-        // If little was compacted, do not try again at once. While entries are kept for others, the state machine is
-        // made durable only as often as usual.
-        let step = if self.is_extended { start_bytes.saturating_sub(tail_bytes) } else { start_bytes / 4 };
-        let disk_step = if self.space_low { self.low_step_bytes() } else { self.max_bytes / 16 };
-        let end = self.size.end;
-        self.next = Extent { bytes: end.bytes + step, disk_bytes: end.disk_bytes + disk_step };
+        let is_large = self.size.bytes_after(index) > self.config.start_bytes;
+        self.is_extended = is_kept && is_large;
+        self.last_end = Some(self.size.end());
+        // After a restart or a burst, no further writes may come to start the next compaction.
+        let tail = self.compaction_index(LogIndex(u64::MAX));
+        self.awaited = tail.filter(|tail| is_large && !is_kept && *tail > durable);
         // Members cannot get corrupted entries from this server, so they need a snapshot.
         index.max(self.corrupted.take_if(|last| *last <= durable))
     }
@@ -307,7 +221,7 @@ impl Compaction {
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
-    use raftmap_raft::{Base, LogPosition, Membership, Payload, StateId, Term};
+    use raftmap_raft::{Base, Entry, LogPosition, Membership, Payload, StateId, Term};
 
     use super::*;
 
@@ -424,29 +338,47 @@ mod tests {
             compaction.measured(spare(free_bytes));
             compaction.max_bytes()
         };
-        let log_bytes = batch_bytes(2_000_000);
-        assert_eq!(limit(0, 40_000_000 - log_bytes), 10_000_000);
+        assert_eq!(limit(0, 38_000_000), 10_000_000);
         assert_eq!(limit(0, 0), 1_000_000, "a log may always grow to its usual size");
         assert_eq!(limit(3_000_000, 40_000_000), 3_000_000);
         assert_eq!([0, 30_000_000].map(|set| limit(set, 1 << 40)), [20_000_000, 30_000_000]);
     }
 
-    /// Each of these writes takes a whole block.
+    /// Each of these writes takes a block, and so does the mark after it.
     #[test]
-    fn a_log_of_small_entries_is_compacted_once_it_outgrows_the_free_space() {
+    fn small_entries_count_with_their_size_on_disk() {
         let mut compaction = compaction();
-        for index in 1..=300 {
+        for index in 1..=123 {
+            assert!(!compaction.begins(LogIndex(index)));
             let entry = Entry { term: Term(1), index: LogIndex(index), payload: Payload::Noop };
-            compaction.wrote(&Write { entries: vec![entry], ..Write::default() });
+            compaction.wrote(&Write { id: WriteId(index), entries: vec![entry], ..Write::default() });
+            compaction.synced(WriteId(index), index * 8192);
         }
-        assert_eq!(compaction.log_bytes(), 300 * 4096);
-        compaction.measured(spare(2_000_000));
-        assert!(!compaction.begins(LogIndex(300)));
-        compaction.measured(spare(1_100_000));
-        assert!(compaction.begins(LogIndex(300)));
-        assert_eq!(compaction.persisted(LogIndex(300), &[LogIndex(300)]), Some(LogIndex(231)));
-        compaction.wrote(&compacted_to(231));
-        assert!(!compaction.begins(LogIndex(300)));
+        assert_eq!(compaction.log_bytes(), 123 * 8192);
+        assert!(compaction.begins(LogIndex(123)));
+        let to = compaction.persisted(LogIndex(123), &[LogIndex(123)]).unwrap();
+        compaction.wrote(&compacted_to(to.0));
+        assert!((200_000..240_000).contains(&compaction.log_bytes()), "{compaction:?}");
+    }
+
+    #[test]
+    fn writes_that_share_a_sync_share_its_blocks() {
+        let mut compaction = compaction();
+        (1..=3).for_each(|nth| compaction.wrote(&Write { id: WriteId(nth), ..append(nth, nth) }));
+        compaction.synced(WriteId(2), 204_800);
+        assert_eq!(compaction.log_bytes(), 304_800);
+    }
+
+    #[test]
+    fn a_backlog_is_compacted_once_it_is_applied_without_further_writes() {
+        let mut compaction = compaction();
+        compaction.wrote(&append(1, 40));
+        assert!(compaction.begins(LogIndex(0)));
+        assert_eq!(compaction.persisted(LogIndex(0), &[]), None);
+        assert!(!compaction.begins(LogIndex(37)));
+        assert!(compaction.begins(LogIndex(38)));
+        assert_eq!(compaction.persisted(LogIndex(38), &[]), Some(LogIndex(38)));
+        assert!(!compaction.begins(LogIndex(40)));
     }
 
     #[test]

@@ -53,8 +53,8 @@ pub enum Event {
     },
     /// The last connection to another server closed.
     PeerLost(NodeId),
-    /// All writes up to this one are durable in the log.
-    Persisted(WriteId),
+    /// All writes up to this one are durable in the log. The number is [`raftmap_log::Log::written_bytes`].
+    Persisted(WriteId, u64),
     /// The state machine has applied the entries of [`Effect::Apply`], or was replaced by [`Effect::Install`].
     Applied {
         /// The results of the entries, in order. Empty after an install.

@@ -21,7 +21,7 @@ use raftmap_state::{Condition, MapName, Outcome};
 use crate::batches::Batches;
 use crate::clock::Clock;
 use crate::cluster::Cluster;
-use crate::compaction::{Compaction, LogSize};
+use crate::compaction::Compaction;
 use crate::config::ReplicaConfig;
 use crate::copying::Copying;
 use crate::digests::StateDigest;
@@ -35,6 +35,7 @@ use crate::health::{StateCheck, StateHealth};
 use crate::integrity_scans::IntegrityScanSchedule;
 use crate::leader::LeaderWatch;
 use crate::limits::Limits;
+use crate::log_size::LogSize;
 use crate::outbox::Outbox;
 use crate::pacing::Pacing;
 use crate::peer::{ForwardReply, PeerBatch, PeerMessage};
@@ -177,7 +178,8 @@ impl Replica {
             Event::PeerConnected { member, level } => self.peer_connected(member, level),
             Event::Refused { reason, kind } => self.refused(reason, kind),
             Event::PeerLost(peer) => self.peer_lost(peer),
-            Event::Persisted(write) => {
+            Event::Persisted(write, written_bytes) => {
+                self.compaction.synced(write, written_bytes);
                 self.raft.step(Input::Persisted(write));
                 self.fitness.compare(self.raft.durable(), now.monotonic_ms);
             }

@@ -65,7 +65,7 @@ impl World {
             Ok(last)
         });
         running.writes += 1;
-        let count = running.writes;
+        let (count, written_bytes) = (running.writes, running.log.written_bytes());
         let last = match result {
             Ok(last) => last,
             Err(error) => return self.disk_failed(id, &error.to_string()),
@@ -79,7 +79,7 @@ impl World {
         if is_batch && !has_silent_error {
             self.budget.write_succeeded(id);
         }
-        self.deliver(id, Event::Persisted(last));
+        self.deliver(id, Event::Persisted(last, written_bytes));
         self.schedule(IDLE_AFTER, SimEvent::LogIdle(id, count));
         self.write_next(id);
         Ok(())

@@ -6,14 +6,18 @@ use std::time::Duration;
 use clap::Args;
 use raftmap::memory;
 use raftmap::node::CompactionConfig;
+use raftmap_log::LogOptions;
 
 use crate::connect::available_cores;
 
 /// The default of `connections-max` on the smallest machines.
 const CONNECTIONS_MIN: usize = 1024;
 
+/// A segment must hold the largest entry.
+const SEGMENT_BYTES_MIN: u64 = (4 << 20) + (256 << 10);
+
 /// The default of [`LimitArgs::connections_wanted`].
-fn default_connections() -> (usize, usize) {
+pub(super) fn default_connections() -> (usize, usize) {
     ((memory::limit_bytes() >> 16).clamp(CONNECTIONS_MIN, 1 << 16), CONNECTIONS_MIN)
 }
 
@@ -88,7 +92,7 @@ pub(super) struct LimitArgs {
     #[arg(long, value_name = "MIB", default_value_t = 256)]
     pub(super) space_reserve_mib: u64,
 
-    /// Log size at which the log is compacted at the latest, in MiB (1 to 1048576); the newest quarter is kept for followers that lag a little
+    /// Size on disk at which the log is compacted, in MiB (1 to 1048576); its files take up to twice that, or 32 MiB if that is more
     #[arg(long, value_name = "MIB", default_value_t = 64, value_parser = clap::value_parser!(u64).range(1..=1 << 20))]
     pub(super) log_mib: u64,
 
@@ -159,6 +163,11 @@ impl LimitArgs {
             ));
         }
         remarks
+    }
+
+    /// The log frees whole segments, and has up to seven, with those that it keeps ready.
+    pub(super) fn segment_bytes(&self) -> u64 {
+        ((self.log_mib << 20) / 4).clamp(SEGMENT_BYTES_MIN, LogOptions::default().segment_bytes)
     }
 
     pub(super) fn compaction(&self) -> CompactionConfig {

@@ -130,6 +130,7 @@ impl ServerSettings {
         config.etcd_history =
             (limits.etcd_history_minutes > 0).then(|| Duration::from_secs(60 * limits.etcd_history_minutes));
         config.compaction = limits.compaction();
+        config.log.segment_bytes = limits.segment_bytes();
         config.snapshot_bytes_per_second = limits.snapshot_mib_per_second.unwrap_or(0) << 20;
         config.scan_every = (limits.scan_every > 0).then(|| Duration::from_secs(limits.scan_every));
         config.scan_bytes_per_second = limits.scan_mib_per_second << 20;

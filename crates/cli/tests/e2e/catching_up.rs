@@ -124,7 +124,6 @@ async fn a_server_that_restarts_while_clients_write_needs_no_snapshot() {
     }
     world.start(leader).await.unwrap();
     world.agree(&world.ids()).await;
-    // After a restart, the other servers know the size of their logs only by whole segments.
     world.status_when(other, "back to a short log", |status| status.log_bytes < 4 << 20).await;
 }
 

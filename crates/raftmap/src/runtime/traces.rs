@@ -87,7 +87,7 @@ impl Traces {
     pub(crate) fn event(&mut self, event: &Event) {
         match event {
             _ if self.entries.is_empty() => {}
-            Event::Persisted(id) => self.persisted(*id),
+            Event::Persisted(id, _) => self.persisted(*id),
             Event::Applied { view, .. } => self.applied(view.applied),
             _ => {}
         }

@@ -109,7 +109,7 @@ impl<D: Disk> LogThread<D> {
                         marked = false;
                     }
                 }
-                Err(RecvTimeoutError::Timeout) if marked => {}
+                Err(RecvTimeoutError::Timeout) if marked => self.cut(&mut helpers)?,
                 Err(RecvTimeoutError::Timeout) => {
                     self.log.mark()?;
                     marked = true;
@@ -138,7 +138,7 @@ impl<D: Disk> LogThread<D> {
     fn write(&mut self, batch: &[Write], helpers: &mut Vec<JoinHandle<()>>) -> Result<(), NodeError> {
         let began = Instant::now();
         let id = self.log.write(batch)?;
-        self.inbox.event(Event::Persisted(id));
+        self.inbox.event(Event::Persisted(id, self.log.written_bytes()));
         let time = began.elapsed();
         self.meters.record_log_write(time);
         metrics::histogram!("raftmap_log_write_seconds").record(time);
@@ -146,6 +146,11 @@ impl<D: Disk> LogThread<D> {
         if let Some(preparation) = self.log.prepare()? {
             helpers.push(self.failstop.spawn("prepare", move || Ok(preparation.run()?))?);
         }
+        self.cut(helpers)
+    }
+
+    /// Removes old segments. This is repeated without writes, because an earlier cut may still run at the last write.
+    fn cut(&mut self, helpers: &mut Vec<JoinHandle<()>>) -> Result<(), NodeError> {
         if let Some(cut) = self.log.cut()? {
             helpers.push(self.failstop.spawn("cut", move || Ok(cut.run()?))?);
         }
@@ -193,7 +198,7 @@ impl<D: Disk> FetchWorker<D> {
         state.engine.probe();
         StateSize {
             copy_bytes: state.engine.copy_bytes(),
-            files_bytes: state.bytes() + self.dirs.lost_bytes(),
+            files_bytes: state.engine.disk_bytes() + self.dirs.lost_bytes(),
         }
     }
 }

@@ -40,7 +40,7 @@ fn a_corrupted_log_is_compacted_once_the_state_is_durable() {
 /// Compaction removes only applied entries (scenario 33), and keeps those that a slightly lagging follower needs.
 #[test]
 fn a_log_that_has_grown_is_compacted_up_to_what_a_connected_follower_needs() {
-    let compaction = CompactionConfig { start_bytes: 4_000, tail_bytes: 500, max_bytes: 800_000 };
+    let compaction = CompactionConfig { start_bytes: 4_000, tail_bytes: 500, max_bytes: 30_000 };
     let mut cluster = Cluster::with(3, |config| ReplicaConfig { compaction, ..config });
     let leader = cluster.elect();
     let lagging = (1..=3).find(|id| *id != leader).unwrap();

@@ -133,11 +133,11 @@ impl Environment {
     /// Draws how long the log is kept, with random numbers of its own. In a quarter of the runs, snapshots are slow,
     /// clients write constantly, and the log is kept as long as any server needs it.
     pub(super) fn keep_log(&mut self, rng: &mut Rng) {
-        self.log_max_bytes = self.log_bytes * [4, 40][rng.usize(..2)];
+        self.log_max_bytes = self.log_bytes * [1, 10][rng.usize(..2)];
         self.retention_ticks = [20, 200, RETENTION_TICKS_MAX][rng.usize(..3)];
         if rng.u32(..4) == 0 {
             (self.log_max_bytes, self.retention_ticks) = (LOG_BYTES_MAX, RETENTION_TICKS_MAX);
-            self.log_bytes = [1_000, 10_000][rng.usize(..2)];
+            self.log_bytes = [40_000, 400_000][rng.usize(..2)];
             self.chunk_pause = Spread(Time::ms(1), Time::ms(100));
             self.think = Spread(Time(0), Time::ms(50));
             self.reads = 10;
@@ -164,7 +164,7 @@ pub(super) fn draw(rng: &mut Rng) -> Environment {
         drift_ppm: [0, 100, 10_000, 200_000][rng.usize(..4)],
         skew_ms: [0, 50, 2_000, 600_000][rng.usize(..4)],
         segment_bytes: [64 << 10, 128 << 10, 1 << 20][rng.usize(..3)],
-        log_bytes: [1_000, 10_000, 100_000, 64 << 20][rng.usize(..4)],
+        log_bytes: [4_000, 40_000, 400_000, 64 << 20][rng.usize(..4)],
         log_max_bytes: 0,
         retention_ticks: 0,
         chunk_bytes: [1, 300, 3_000][rng.usize(..3)],

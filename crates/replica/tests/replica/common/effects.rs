@@ -128,7 +128,7 @@ impl Cluster {
     pub(crate) fn sync(&mut self, id: u64) {
         let server = self.nodes.get_mut(&id).unwrap();
         if let Some(last) = server.unsynced.drain(..).next_back() {
-            server.events.push_back(Event::Persisted(last));
+            server.events.push_back(Event::Persisted(last, 0));
         }
         self.settle();
     }

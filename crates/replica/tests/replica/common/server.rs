@@ -185,7 +185,7 @@ impl Server {
         if self.slow_disk {
             self.unsynced.push(write.id);
         } else {
-            self.events.push_back(Event::Persisted(write.id));
+            self.events.push_back(Event::Persisted(write.id, 0));
         }
     }
 }
