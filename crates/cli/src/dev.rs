@@ -23,7 +23,7 @@ use super::connect::block_on_all_cores;
 use super::console::{ConsoleProxy, open_browser};
 use super::exit::{self, Failure};
 use super::output;
-use super::serve::{RedisAccessArgs, RedisLimitArgs};
+use super::serve::{RedisAccessArgs, RedisLimitArgs, default_connections_max};
 
 const EXAMPLES: &str = "\
 Examples:
@@ -74,6 +74,8 @@ pub(crate) struct Dev {
 const DEFAULT_PORT: u16 = 7000;
 const REDIS_PORT: u16 = 6379;
 const ETCD_PORT: u16 = 2379;
+/// For raftmap's own clients, and those of Redis and etcd.
+const PORTS: usize = 3;
 const ID: NodeId = NodeId(1);
 const CLUSTER: &str = "dev";
 const PORT_HINT: &str = ", or set another --port";
@@ -116,16 +118,21 @@ impl Dev {
         let mut config = NodeConfig::new(data, peer_listen, None);
         config.etcd_listen =
             Some(EtcdListen { address: etcd_listener.local_addr().map_err(failed)?, has_tls: false });
+        // The engine adapts to the limit of open files, so raise that first.
+        let connections_max = default_connections_max(PORTS);
         let node = Node::start(config).await?;
-        let config = ClientPortConfig { serves_browsers: false, ..ClientPortConfig::default() };
-        // All clients are on this machine, so one address may use all connections.
-        let local_config =
-            ClientPortConfig { connections_per_address_max: config.connections_max, ..config.clone() };
-        let redis_config = self.redis_limits.port_config(&local_config).map_err(failed)?;
+        let config = ClientPortConfig {
+            serves_browsers: false,
+            connections_max,
+            // All clients are on this machine, so one address may use all connections.
+            connections_per_address_max: connections_max,
+            ..ClientPortConfig::default()
+        };
+        let redis_config = self.redis_limits.port_config(&config).map_err(failed)?;
         let acceptor = ConnectionAcceptor::new(Security::Plaintext, Admission::Everyone, &redis_config);
         let redis = RedisPort::open_with(redis_listener, acceptor, &node, redis_options).map_err(failed)?;
         let etcd =
-            EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, local_config, &node);
+            EtcdPort::open(etcd_listener, Security::Plaintext, Admission::Everyone, config.clone(), &node);
         let etcd = etcd.map_err(failed)?;
         let served = Arc::new(node.clone());
         let client_port =

@@ -21,12 +21,14 @@ use raftmap::front::console_page;
 use raftmap_client::{HttpConnection, Security, explain_certificate_dates};
 use serde_json::json;
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, Semaphore};
 use tokio_util::task::AbortOnDropHandle;
 
 use super::super::exit::Failure;
 use super::guard::{self, Refusal};
 
+/// Further connections wait: in `raftmap dev`, they would take the open files of the server. A browser opens six.
+const CONNECTIONS_MAX: usize = 64;
 /// More than the largest request that any server accepts, in base64.
 const REQUEST_BYTES_MAX: usize = 96 << 20;
 
@@ -80,16 +82,17 @@ impl ConsoleProxy {
 }
 
 async fn accept(listener: TcpListener, state: Arc<ProxyState>) {
-    loop {
+    let permits = Arc::new(Semaphore::new(CONNECTIONS_MAX));
+    while let Ok(permit) = Arc::clone(&permits).acquire_owned().await {
         match listener.accept().await {
-            Ok((stream, _)) => drop(tokio::spawn(serve(stream, Arc::clone(&state)))),
+            Ok((stream, _)) => drop(tokio::spawn(serve(stream, Arc::clone(&state), permit))),
             // For example, too many files are open. Try again shortly.
             Err(_) => tokio::time::sleep(Duration::from_millis(100)).await,
         }
     }
 }
 
-async fn serve(stream: TcpStream, state: Arc<ProxyState>) {
+async fn serve(stream: TcpStream, state: Arc<ProxyState>, _permit: OwnedSemaphorePermit) {
     let service = service_fn(|request| {
         let state = Arc::clone(&state);
         async move { Ok::<_, Infallible>(state.respond(request).await) }

@@ -3,6 +3,8 @@
 use raftmap::front::{OWN_CONNECTIONS, share_open_files};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 
+use super::limits::default_connections;
+
 /// The files and sockets that a server needs besides its client connections: up to 288 tables and 768 value files of
 /// the state machine, the log, the connections to other servers, and the listening ports.
 const RESERVED_FILES: u64 = 1280;
@@ -37,6 +39,11 @@ pub(super) fn connections_max((requested, expected): (usize, usize), ports: usiz
         );
     }
     connections_max
+}
+
+/// The same for a server without `--connections-max`.
+pub(crate) fn default_connections_max(ports: usize) -> usize {
+    connections_max(default_connections(), ports)
 }
 
 /// The new soft limit; `None` if it need not or cannot be raised.

@@ -25,6 +25,7 @@ use std::path::PathBuf;
 use clap::Args;
 use raftmap::startup::{Startup, check_address};
 
+pub(crate) use self::files::default_connections_max;
 use self::members::MemberArgs;
 pub(crate) use self::redis_access::RedisAccessArgs;
 pub(crate) use self::redis_limits::RedisLimitArgs;

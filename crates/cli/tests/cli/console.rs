@@ -130,6 +130,30 @@ fn a_development_server_serves_etcd_clients() {
 }
 
 #[test]
+fn dev_raises_its_limit_of_open_files_and_keeps_some_for_its_data() {
+    const CLIENTS: usize = 270;
+    for (limit, served) in [("-Sn", CLIENTS), ("-n", 22)] {
+        let script = format!("ulimit {limit} 256 && exec raftmap dev --port 0 --etcd-port 0 --redis-port 0");
+        let mut dev = Running::start(shell(Path::new("."), &script));
+        let console = address_and_token(&dev.wait_for("Console: ")).0;
+        let redis = format!("127.0.0.1:{}", dev.wait_for("redis-cli -p ").split(' ').next().unwrap());
+        let _browsers: Vec<_> = (0..180).map(|_| TcpStream::connect(&console).unwrap()).collect();
+        let writer = |_| {
+            let (mut stream, mut reply) = (TcpStream::connect(&redis).unwrap(), [0; 5]);
+            stream.set_read_timeout(Some(TEST_TIMEOUT)).unwrap();
+            stream.write_all(b"SET k v\r\n").and_then(|()| stream.read_exact(&mut reply)).ok()?;
+            (&reply == b"+OK\r\n").then_some(stream)
+        };
+        let writers: Vec<_> = (0..CLIENTS).map_while(writer).collect();
+        assert_eq!(writers.len(), served, "ulimit {limit}");
+        let files = fs::read_dir(format!("/proc/{}/fd", dev.child.id())).unwrap().count();
+        assert!(files < served + 128, "{files} open files");
+        drop(writers);
+        dev.interrupt();
+    }
+}
+
+#[test]
 #[ignore = "needs etcdctl and redis-cli"]
 fn the_commands_that_dev_and_demo_print_work() {
     let mut command = raftmap();
