@@ -1,84 +1,111 @@
 //! A process together with all processes that it started.
+//!
+//! A process is known by its PID and its start time, so that a later one with the same PID is left alone. Unlike a
+//! pidfd, this works on old kernels and in sandboxes, and takes no open file for each process.
 
 use std::collections::HashMap;
 use std::fs;
-use std::os::fd::OwnedFd;
 use std::time::Duration;
 
-use rustix::event::{PollFd, PollFlags, Timespec, poll};
-use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
+use rustix::io::Errno;
+use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 /// How often to check whether the processes have exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-/// Processes, held by file descriptor, so that a new process with a reused PID is never signalled.
-pub(crate) struct Processes(Vec<OwnedFd>);
+/// A process and its known descendants, parents first.
+pub(crate) struct Processes(Vec<Process>);
+
+#[derive(Clone, Copy, PartialEq)]
+struct Process {
+    pid: Pid,
+    /// `None`: it could not be read.
+    started: Option<u64>,
+}
 
 impl Processes {
-    /// The process `root` and all its descendants at this moment.
-    pub(crate) fn of(root: Pid) -> Self {
-        let children = children();
-        let mut pids = vec![root];
+    pub(crate) fn new(pid: Pid) -> Self {
+        Self(vec![Process { pid, started: Stat::of(pid).map(|stat| stat.started) }])
+    }
+
+    /// Adds the current descendants. They stay known when their parents exit.
+    pub(crate) fn update(&mut self) {
+        self.0.retain(|process| !process.has_exited());
+        let mut children = children();
         let mut seen = 0;
-        while let Some(pid) = pids.get(seen) {
-            pids.extend(children.get(pid).into_iter().flatten());
+        while let Some(process) = self.0.get(seen) {
+            let mut found = children.remove(&process.pid).unwrap_or_default();
+            found.retain(|child| !self.0.contains(child));
+            self.0.append(&mut found);
             seen += 1;
         }
-        // Processes that have exited since are left out.
-        Self(pids.into_iter().filter_map(|pid| pidfd_open(pid, PidfdFlags::empty()).ok()).collect())
     }
 
-    /// The process `pid` alone.
-    pub(crate) fn one(pid: Pid) -> Self {
-        Self(pidfd_open(pid, PidfdFlags::empty()).into_iter().collect())
-    }
-
-    /// Adds the descendants to the result of [`Self::one`]. Empty if the process has exited, because its PID may have
-    /// been reused.
-    pub(crate) fn with_descendants(&self, pid: Pid) -> Self {
-        if self.0.iter().all(has_exited) { Self(Vec::new()) } else { Self::of(pid) }
-    }
-
-    pub(crate) fn signal(&self, signal: Signal) {
-        for process in &self.0 {
-            let _has_exited = pidfd_send_signal(process, signal);
+    /// Signals all processes. Returns one that could not be signalled, such as one of another user.
+    pub(crate) fn signal(&mut self, signal: Signal) -> Option<(Pid, Errno)> {
+        self.update();
+        let mut failed = None;
+        for process in self.0.iter().filter(|process| !process.has_exited()) {
+            match kill_process(process.pid, signal) {
+                Ok(()) | Err(Errno::SRCH) => {}
+                Err(error) => failed = Some((process.pid, error)),
+            }
         }
+        failed
     }
 
     /// Waits until all of the processes have exited.
     pub(crate) async fn all_exited(&self) {
-        while !self.0.iter().all(has_exited) {
+        while !self.0.iter().all(Process::has_exited) {
             tokio::time::sleep(POLL_INTERVAL).await;
         }
     }
 }
 
-/// The descriptor becomes readable when the process exits, even before its exit status is collected.
-fn has_exited(process: &OwnedFd) -> bool {
-    let no_wait = Timespec { tv_sec: 0, tv_nsec: 0 };
-    poll(&mut [PollFd::new(process, PollFlags::IN)], Some(&no_wait)).is_ok_and(|ready| ready > 0)
+impl Process {
+    /// In doubt, it still runs.
+    fn has_exited(&self) -> bool {
+        let is_over = |stat: Stat| stat.is_zombie || self.started.is_some_and(|time| time != stat.started);
+        test_kill_process(self.pid) == Err(Errno::SRCH) || Stat::of(self.pid).is_some_and(is_over)
+    }
 }
 
 /// All processes of this machine, by parent.
-fn children() -> HashMap<Pid, Vec<Pid>> {
-    let mut children: HashMap<Pid, Vec<Pid>> = HashMap::new();
-    for process in fs::read_dir("/proc").into_iter().flatten().flatten() {
-        let parent = || {
-            let pid = Pid::from_raw(process.file_name().to_str()?.parse().ok()?)?;
-            let stat = fs::read(process.path().join("stat")).ok()?;
-            Some((parent(&String::from_utf8_lossy(&stat))?, pid))
-        };
-        if let Some((parent, pid)) = parent() {
-            children.entry(parent).or_default().push(pid);
+fn children() -> HashMap<Pid, Vec<Process>> {
+    let mut children: HashMap<Pid, Vec<Process>> = HashMap::new();
+    let names = fs::read_dir("/proc").into_iter().flatten().flatten().map(|entry| entry.file_name());
+    for pid in names.filter_map(|name| Pid::from_raw(name.to_str()?.parse().ok()?)) {
+        if let Some(Stat { parent: Some(parent), started, .. }) = Stat::of(pid) {
+            children.entry(parent).or_default().push(Process { pid, started: Some(started) });
         }
     }
     children
 }
 
-/// The parent's PID in `/proc/PID/stat`. It comes after the process name, which may contain any characters.
-fn parent(stat: &str) -> Option<Pid> {
-    let (_, rest) = stat.rsplit_once(") ")?;
-    Pid::from_raw(rest.split(' ').nth(1)?.parse().ok()?)
+/// From `/proc/PID/stat`.
+#[derive(Debug, PartialEq)]
+struct Stat {
+    parent: Option<Pid>,
+    started: u64,
+    /// Whether only its exit status is left.
+    is_zombie: bool,
+}
+
+impl Stat {
+    fn of(pid: Pid) -> Option<Self> {
+        Self::parse(&String::from_utf8_lossy(&fs::read(format!("/proc/{pid}/stat")).ok()?))
+    }
+
+    fn parse(text: &str) -> Option<Self> {
+        // The name may contain any characters. The numbers of the fields are those of proc(5).
+        let field = |number: usize| text.rsplit_once(") ")?.1.split(' ').nth(number - 3);
+        Some(Self {
+            parent: Pid::from_raw(field(4)?.parse().ok()?),
+            started: field(22)?.parse().ok()?,
+            // The state is that of the first thread, which others can outlive.
+            is_zombie: field(3)? == "Z" && field(20)?.parse::<u32>().ok()? <= 1,
+        })
+    }
 }
 
 #[cfg(test)]
@@ -88,10 +115,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_parent_pid_is_parsed_whatever_the_process_name() {
-        assert_eq!(parent("42 (a) S 9 (b)) S 7 42 42 0"), Pid::from_raw(7));
-        assert_eq!(parent("1 (init) S 0 1"), None);
-        assert_eq!(parent("nothing"), None);
+    fn a_process_is_parsed_whatever_its_name_and_lives_as_long_as_any_thread() {
+        for (state, threads, is_zombie) in [("S", 1, false), ("Z", 1, true), ("Z", 2, false)] {
+            let text = format!("42 (a) S 9 (b)) {state} 7 {}{threads} 0 555 0", "0 ".repeat(15));
+            assert_eq!(Stat::parse(&text), Some(Stat { parent: Pid::from_raw(7), started: 555, is_zombie }));
+        }
+        assert_eq!(Stat::parse("nothing"), None);
+    }
+
+    #[test]
+    fn a_process_has_exited_if_another_has_its_pid() {
+        let this = Processes::new(rustix::process::getpid()).0[0];
+        assert!(!this.has_exited() && !Process { started: None, ..this }.has_exited());
+        assert!(Process { started: this.started.map(|time| time + 1), ..this }.has_exited());
     }
 
     #[tokio::test]
@@ -102,14 +138,15 @@ mod tests {
         let pid = Pid::from_child(&shell);
         let processes = tokio::time::timeout(Duration::from_secs(60), async {
             loop {
-                let processes = Processes::of(pid);
+                let mut processes = Processes::new(pid);
+                processes.update();
                 if processes.0.len() == 4 {
                     break processes;
                 }
                 tokio::time::sleep(Duration::from_millis(10)).await;
             }
         });
-        let processes = processes.await.expect("two shells and two sleep processes start");
+        let mut processes = processes.await.expect("two shells and two sleep processes start");
         processes.signal(Signal::TERM);
         tokio::time::timeout(Duration::from_secs(60), processes.all_exited())
             .await

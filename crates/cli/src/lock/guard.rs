@@ -44,8 +44,8 @@ impl Guard {
     }
 
     /// Guards the command `pid`, which must be killed after `time_left` unless [`Self::extend`] is called.
-    pub(super) async fn watch(&mut self, pid: u32, time_left: Duration) {
-        self.send(u64::from(pid)).await;
+    pub(super) async fn watch(&mut self, pid: Pid, time_left: Duration) {
+        self.send(pid.as_raw_pid().unsigned_abs().into()).await;
         self.extend(time_left).await;
     }
 
@@ -85,7 +85,7 @@ async fn guard() -> io::Result<()> {
     let mut messages = pipe::Receiver::from_owned_fd(io::stdin().as_fd().try_clone_to_owned()?)?;
     let pid = i32::try_from(messages.read_u64_le().await?).ok().and_then(Pid::from_raw);
     let pid = pid.ok_or_else(|| io::Error::other("not a PID"))?;
-    let command = Processes::one(pid);
+    let mut processes = Processes::new(pid);
     let mut kill_at = Moment::now() + Duration::from_millis(messages.read_u64_le().await?);
     loop {
         // Messages are written as a whole, so none is lost when the other branch is taken.
@@ -96,18 +96,16 @@ async fn guard() -> io::Result<()> {
                 Err(_) => break,
             },
             () = kill_at.wait() => {
-                command.with_descendants(pid).signal(Signal::KILL);
+                processes.signal(Signal::KILL);
                 kill_at = Moment::now() + KILL_INTERVAL;
             }
         }
     }
     // `raftmap lock` is gone, and the lock is not renewed.
-    let processes = command.with_descendants(pid);
     processes.signal(Signal::TERM);
     tokio::select! {
         () = processes.all_exited() => {}
         () = kill_at.wait() => {
-            command.with_descendants(pid).signal(Signal::KILL);
             processes.signal(Signal::KILL);
         }
     }

@@ -1,27 +1,29 @@
 //! `raftmap lock`.
 
 pub(crate) mod guard;
+mod job;
 mod signals;
 
 use std::convert::Infallible;
 use std::ffi::OsString;
 use std::fs;
 use std::io::{self, IsTerminal};
+use std::os::unix::process::ExitStatusExt;
 use std::process::ExitStatus;
 use std::time::Duration;
 
 use bytes::Bytes;
 use clap::Args;
+use nix::sys::signal::SIGINT;
 use raftmap_client::{Client, Code, Lock as HeldLock, LockRequest, Moment};
-use rustix::process::{Pid, Signal};
-use tokio::process::{Child, Command};
+use rustix::process::Signal;
 
 use self::guard::Guard;
-use self::signals::{Blocked, Received, Signals};
+use self::job::Job;
+use self::signals::{Blocked, Signals};
 use super::connect::ConnectArgs;
 use super::encoding::Encoding;
 use super::exit::{self, Failure};
-use super::processes::Processes;
 
 const EXAMPLES: &str = "\
 Examples:
@@ -150,6 +152,14 @@ impl Lock {
                 true => lock.release().await,
                 false => lock.release_after(hold).await,
             };
+            // After Ctrl-C, a shell goes on with its script unless the signal has terminated its child.
+            if outcome
+                .as_ref()
+                .is_ok_and(|outcome| !outcome.is_lost && outcome.status.signal() == Some(SIGINT as i32))
+                && has_terminal()
+            {
+                blocked.deliver(SIGINT).map_err(failed_to_start)?;
+            }
             outcome
         })
     }
@@ -216,50 +226,48 @@ impl Lock {
         let kill_in = || lock.expires().left().saturating_sub(ttl / KILL_MARGIN_FRACTION);
         // Start the guard first, so that the command runs unguarded as briefly as possible.
         let mut guard = Guard::start().map_err(failed_to_start)?;
-        let mut child = Command::new(&self.command[0])
-            .args(&self.command[1..])
-            .env("RAFTMAP_LOCK_TOKEN", lock.token().to_string())
-            .kill_on_drop(true)
-            .spawn()
-            .map_err(failed)?;
-        guard.watch(child.id().unwrap_or_default(), kill_in()).await;
+        let mut job = Job::start(&self.command, lock.token(), signals.inherited_mask()).map_err(failed)?;
+        guard.watch(job.pid, kill_in()).await;
         let mut extend_guard_at = Moment::now() + ttl / GUARD_FRACTION;
-        let mut processes = CommandProcesses::default();
-        let mut status = None;
-        let mut kill_at = None;
-        loop {
+        let (mut kill_at, mut has_warned) = (None, false);
+        let status = loop {
             tokio::select! {
-                exit_status = child.wait(), if status.is_none() => {
-                    let exit_status = exit_status.map_err(failed)?;
-                    processes.command_exited(exit_status);
-                    status = Some(exit_status);
-                }
-                () = processes.all_exited(), if status.is_some() => break,
-                received = signals.next() => processes.pass_on(&child, received),
+                status = job.ended() => break status,
+                received = signals.next() => job.pass_on(received),
                 () = extend_guard_at.wait(), if kill_at.is_none() => {
                     guard.extend(kill_in()).await;
                     extend_guard_at = Moment::now() + ttl / GUARD_FRACTION;
                 }
                 () = lock.lost(), if kill_at.is_none() => {
-                    processes.signal_all(&child, Signal::TERM);
+                    job.signal_all(Signal::TERM);
                     // After a suspension, others may already be able to take the lock.
                     let deadline = lock.expires() - ttl / KILL_MARGIN_FRACTION;
                     kill_at = Some(deadline.min(Moment::now() + ttl / EXIT_FRACTION));
                 }
                 () = kill_at.unwrap_or_else(Moment::now).wait(), if kill_at.is_some() => {
-                    processes.signal_all(&child, Signal::KILL);
+                    if let Some((pid, error)) = job.signal_all(Signal::KILL).filter(|_| !has_warned) {
+                        note!("raftmap: the lock is lost, but process {pid} cannot be killed: {error}; end it yourself");
+                        has_warned = true;
+                    }
                     kill_at = Some(Moment::now() + Duration::from_secs(1));
                 }
             }
-        }
+        };
         guard.finish().await;
+        let status = status
+            .map_err(|error| Failure::Failed(format!("the command's exit code is unknown: {error}")))?;
         let is_lost = kill_at.is_some();
-        if is_lost {
+        if is_lost && !has_warned {
             // This is printed only now, because a blocked standard error must not delay terminating the command.
             note!("raftmap: the command was ended because the lock is lost");
         }
-        Ok(Outcome { status: status.unwrap_or_default(), is_lost })
+        Ok(Outcome { status, is_lost })
     }
+}
+
+/// Whether this process has a controlling terminal, wherever its input and output go.
+fn has_terminal() -> bool {
+    fs::File::open("/dev/tty").is_ok()
 }
 
 fn failed_to_start(error: io::Error) -> Failure {
@@ -271,61 +279,4 @@ fn default_lock_value() -> String {
     let host = fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let host = if host.trim().is_empty() { "a host without a name" } else { host.trim() };
     format!("{host}, PID {}", std::process::id())
-}
-
-/// The processes that the command has started, as of the last signal.
-#[derive(Default)]
-struct CommandProcesses {
-    processes: Option<Processes>,
-    /// Whether they must exit before the lock is released.
-    must_exit: bool,
-}
-
-impl CommandProcesses {
-    /// Passes a signal on to the command, and SIGTERM also to all processes that it started.
-    fn pass_on(&mut self, child: &Child, received: Received) {
-        let signal = Signal::from_named_raw(received.signal as i32);
-        let (Some(signal), Some(pid)) = (signal, pid_of(child)) else { return };
-        if signal == Signal::TERM {
-            return self.signal_all(child, signal);
-        }
-        self.processes = Some(Processes::of(pid));
-        if !received.is_from_terminal {
-            Processes::one(pid).signal(signal);
-        }
-    }
-
-    /// Sends a signal to the command and all processes that it started, even if the command itself has exited since the
-    /// first signal.
-    fn signal_all(&mut self, child: &Child, signal: Signal) {
-        if let Some(pid) = pid_of(child) {
-            self.processes = Some(Processes::of(pid));
-        }
-        self.must_exit = true;
-        if let Some(processes) = &self.processes {
-            processes.signal(signal);
-        }
-    }
-
-    /// If a signal terminated the command, also terminates its known descendants, because no process waits for them any
-    /// more.
-    fn command_exited(&mut self, status: ExitStatus) {
-        use std::os::unix::process::ExitStatusExt;
-        if !self.must_exit && status.signal().is_some() {
-            self.must_exit = true;
-            if let Some(processes) = &self.processes {
-                processes.signal(Signal::TERM);
-            }
-        }
-    }
-
-    async fn all_exited(&self) {
-        if let Some(processes) = self.processes.as_ref().filter(|_| self.must_exit) {
-            processes.all_exited().await;
-        }
-    }
-}
-
-fn pid_of(child: &Child) -> Option<Pid> {
-    child.id().and_then(|id| Pid::from_raw(id.cast_signed()))
 }

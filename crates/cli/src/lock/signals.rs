@@ -5,8 +5,9 @@ use std::io;
 use std::thread;
 
 use nix::libc::SI_KERNEL;
-use nix::sys::signal::{SigSet, Signal, raise};
+use nix::sys::signal::{SigSet, SigmaskHow, Signal, raise};
 use nix::sys::signalfd::{SfdFlags, SignalFd};
+use nix::unistd::{getpid, getsid};
 use tokio::sync::mpsc;
 
 /// Signals that concern this process alone: they report its own faults and children, or stop it.
@@ -31,7 +32,12 @@ const NOT_FATAL: [Signal; 5] =
     [Signal::SIGUSR1, Signal::SIGUSR2, Signal::SIGCONT, Signal::SIGURG, Signal::SIGWINCH];
 
 /// Blocked signals.
-pub(super) struct Blocked(SigSet);
+#[derive(Clone, Copy)]
+pub(super) struct Blocked {
+    forwarded: SigSet,
+    /// Those that were blocked when this process started.
+    inherited: SigSet,
+}
 
 /// Blocks all signals that can be passed on, in this thread and those that it will start.
 pub(super) fn block() -> io::Result<Blocked> {
@@ -39,8 +45,29 @@ pub(super) fn block() -> io::Result<Blocked> {
     Signal::iterator()
         .filter(|signal| !NOT_FORWARDED.contains(signal))
         .for_each(|signal| signals.add(signal));
-    signals.thread_block()?;
-    Ok(Blocked(signals))
+    Ok(Blocked { forwarded: signals, inherited: signals.thread_swap_mask(SigmaskHow::SIG_BLOCK)? })
+}
+
+impl Blocked {
+    /// Lets `signal` terminate this process. Returns if it was ignored or blocked from the start, as under `nohup`.
+    pub(super) fn deliver(&self, signal: Signal) -> io::Result<()> {
+        if !self.inherited.contains(signal) {
+            SigSet::from(signal).thread_unblock()?;
+            raise(signal)?;
+            SigSet::from(signal).thread_block()?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether the kernel sends `signal` to a terminal's whole foreground job. When a terminal hangs up, it signals only the
+/// leader of the session, and the job after that has exited.
+fn is_for_whole_job(signal: Signal) -> bool {
+    match signal {
+        Signal::SIGINT | Signal::SIGQUIT | Signal::SIGWINCH => true,
+        Signal::SIGHUP | Signal::SIGCONT => getsid(None) != Ok(getpid()),
+        _ => false,
+    }
 }
 
 /// A signal that this process has received.
@@ -59,19 +86,25 @@ pub(super) struct Signals {
 
 impl Signals {
     pub(super) fn new(blocked: Blocked) -> io::Result<Self> {
-        let signals = SignalFd::with_flags(&blocked.0, SfdFlags::SFD_CLOEXEC)?;
+        let signals = SignalFd::with_flags(&blocked.forwarded, SfdFlags::SFD_CLOEXEC)?;
         let (sender, received) = mpsc::unbounded_channel();
         // The thread is never joined, and runs until the process exits.
         thread::Builder::new().name("raftmap-signals".to_owned()).spawn(move || {
             while let Ok(Some(read)) = signals.read_signal() {
                 let number = i32::try_from(read.ssi_signo).unwrap_or_default();
                 let Ok(signal) = Signal::try_from(number) else { continue };
-                if sender.send(Received { signal, is_from_terminal: read.ssi_code == SI_KERNEL }).is_err() {
+                let is_from_terminal = read.ssi_code == SI_KERNEL && is_for_whole_job(signal);
+                if sender.send(Received { signal, is_from_terminal }).is_err() {
                     return;
                 }
             }
         })?;
         Ok(Self { blocked, received })
+    }
+
+    /// The mask with which this process started.
+    pub(super) fn inherited_mask(&self) -> &SigSet {
+        &self.blocked.inherited
     }
 
     /// Waits for the next signal.
@@ -86,11 +119,10 @@ impl Signals {
     pub(super) async fn exit_on_signal(&mut self) -> io::Error {
         loop {
             let signal = self.next().await.signal;
-            if !NOT_FATAL.contains(&signal) {
-                let raised = self.blocked.0.thread_unblock().and_then(|()| raise(signal));
-                return raised
-                    .err()
-                    .map_or_else(|| io::Error::other(format!("received {signal}")), Into::into);
+            if !NOT_FATAL.contains(&signal)
+                && let Err(error) = self.blocked.deliver(signal)
+            {
+                return error;
             }
         }
     }

@@ -1,6 +1,9 @@
 //! `raftmap lock` in cron and under supervisors.
 
 use std::fs;
+use std::io::{BufRead, BufReader, Write};
+use std::os::unix::fs::PermissionsExt;
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::time::{Duration, Instant};
@@ -8,7 +11,7 @@ use std::time::{Duration, Instant};
 use rustix::process::{Pid, Signal, kill_process, test_kill_process};
 
 use crate::screen::Screen;
-use crate::support::{OneServer, run, wait_exit, wait_until};
+use crate::support::{OneServer, program, run, wait_exit, wait_until};
 
 /// Starts a shell under a lock. The shell runs `first`, writes its PID to `file`, and runs `script`. Returns the
 /// `raftmap lock` process and the shell's PID.
@@ -16,7 +19,8 @@ fn start(one: &OneServer, ttl_ms: &str, file: &Path, first: &str, script: &str) 
     let script = format!("{first}; echo $$ > {0}.new && mv {0}.new {0}; {script}", file.display());
     let mut lock = one.command(["lock", "l", "--ttl-ms", ttl_ms, "--"]);
     // A shell cannot catch signals that are ignored when it starts, as they are in the background of some shells.
-    lock.args(["env", "--default-signal", "sh", "-c", &script]);
+    // Unlike dash, bash keeps the signal mask that it gets.
+    lock.args(["env", "--default-signal", "bash", "-c", &script]);
     let lock = lock.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap();
     wait_until("the command runs", || file.exists());
     let pid = fs::read_to_string(file).unwrap().trim().parse().unwrap();
@@ -39,6 +43,108 @@ fn signals_reach_the_command() {
         run(Command::new("sh").args(["-c", &kill])).text();
         assert_eq!(wait_exit(&mut lock).code(), Some(7), "{signal}");
     }
+}
+
+/// `raftmap lock`, with the signals and variables that `env` sets for `options`.
+fn lock_with(one: &OneServer, options: &[&str], arguments: &[&str]) -> Command {
+    let (lock, mut env) = (one.command(["lock", "l"]), program("env"));
+    env.envs(lock.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    env.arg("--default-signal").args(options).arg(lock.get_program()).args(lock.get_args()).args(arguments);
+    env
+}
+
+#[test]
+fn the_command_inherits_blocked_and_ignored_signals_and_no_others() {
+    let one = OneServer::start();
+    let masks = |options: &[&str]| {
+        let job = ["--", "grep", "-E", "^Sig(Blk|Ign)", "/proc/self/status"];
+        // The C library has its own use for the signals from 32 on.
+        let mask = |line: &str| u64::from_str_radix(&line[8..], 16).unwrap() & 0x7fff_ffff;
+        run(&mut lock_with(&one, options, &job)).text().lines().map(mask).collect::<Vec<_>>()
+    };
+    assert_eq!(masks(&[]), [0, 0]);
+    let expected = [Signal::USR1, Signal::HUP].map(|signal| 1 << (signal.as_raw() - 1));
+    assert_eq!(masks(&["--block-signal=USR1", "--ignore-signal=HUP"]), expected);
+}
+
+#[test]
+fn a_script_without_an_interpreter_line_runs_and_its_exit_code_is_kept_however_sigchld_is_set() {
+    let one = OneServer::start();
+    let (text, script) = (one.file("text", "sleep 0.1; exit $1"), one.folder.path().join("script"));
+    fs::set_permissions(&text, fs::Permissions::from_mode(0o700)).unwrap();
+    // A file that this process has written may still be open in the child of another test, and then cannot run.
+    run(program("cp").args([&text, &script])).text();
+    for option in ["--ignore-signal=CHLD", "--block-signal=CHLD"] {
+        let mut lock = lock_with(&one, &[option], &["--", script.to_str().unwrap(), "7"]).spawn().unwrap();
+        assert_eq!(wait_exit(&mut lock).code(), Some(7), "{option}");
+    }
+}
+
+/// Starts `command` as the leader of a terminal's session, types a line, and waits until it prints `text`.
+fn at_terminal(command: &Command, text: &str) -> (Child, pty_process::blocking::Pty) {
+    let (pty, pts) = pty_process::blocking::open().unwrap();
+    let variables = command.get_envs().filter_map(|(name, value)| Some((name, value?)));
+    let leader = pty_process::blocking::Command::new(command.get_program()).args(command.get_args());
+    let child = leader.envs(variables).spawn(pts).unwrap();
+    (&pty).write_all(b"typed\n").unwrap();
+    assert!(BufReader::new(&pty).lines().any(|line| line.unwrap().contains(text)));
+    (child, pty)
+}
+
+#[test]
+fn the_command_has_the_terminal_and_ends_with_ctrl_c_a_hangup_or_sigterm() {
+    let one = OneServer::start();
+    // The end of its input does not end it.
+    let job = ["--", "bash", "-c", "read line; echo got $line; exec sleep 600"];
+    let start = || at_terminal(&lock_with(&one, &[], &job), "got typed");
+    let (mut lock, pty) = start();
+    (&pty).write_all(b"\x03").unwrap();
+    assert_eq!(wait_exit(&mut lock).signal(), Some(2), "otherwise, a script would go on");
+    one.run("get l").failure(4);
+    let (mut lock, pty) = start();
+    drop(pty);
+    assert_eq!(wait_exit(&mut lock).code(), Some(129));
+    let (mut lock, _pty) = start();
+    kill_process(Pid::from_child(&lock), Signal::TERM).unwrap();
+    assert_eq!(wait_exit(&mut lock).code(), Some(143));
+}
+
+#[test]
+fn an_ignored_signal_does_not_end_the_wait_for_the_lock() {
+    let one = OneServer::start();
+    one.run("put l ann").text();
+    let (mut lock, _pty) =
+        at_terminal(&lock_with(&one, &["--ignore-signal=HUP"], &["--", "true"]), "waiting");
+    kill_process(Pid::from_child(&lock), Signal::HUP).unwrap();
+    one.run("del l").text();
+    assert_eq!(wait_exit(&mut lock).code(), Some(0));
+}
+
+/// The job has more processes than `raftmap lock` can open files. They ignore SIGTERM, which ends only their parent.
+#[test]
+fn a_lost_lock_ends_all_processes_of_a_large_job() {
+    let one = OneServer::start();
+    let script = "(for _ in {1..40}; do (trap '' TERM; echo $BASHPID; exec sleep 100) & done; wait) & \
+                  trap '' TERM; echo $$; exec sleep 100";
+    let limit = ["bash", "-c", "ulimit -Sn 32; exec \"$@\"", "-"];
+    let mut lock = lock_with(&one, &limit, &["--ttl", "4s", "--", "bash", "-c", script]);
+    let mut lock = lock.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap();
+    let lines = BufReader::new(lock.stdout.take().unwrap()).lines().take(41);
+    let pids: Vec<_> = lines.filter_map(|line| Pid::from_raw(line.unwrap().parse().unwrap())).collect();
+    one.run("del l").text();
+    assert_eq!(wait_exit(&mut lock).code(), Some(137));
+    assert_eq!(pids.into_iter().filter(|pid| !is_running(*pid)).count(), 41);
+}
+
+#[test]
+#[ignore = "needs strace"]
+fn a_lost_lock_ends_the_command_on_a_kernel_without_pidfds() {
+    let one = OneServer::start();
+    let old_kernel = ["strace", "-f", "-o/dev/null", "--inject=pidfd_open,pidfd_send_signal:error=ENOSYS"];
+    let mut lock = lock_with(&one, &old_kernel, &["--ttl", "4s", "--", "sleep", "100"]).spawn().unwrap();
+    wait_until("the lock is taken", || one.run("get l").code == Some(0));
+    one.run("del l").text();
+    assert_eq!(wait_exit(&mut lock).code(), Some(143));
 }
 
 /// If `raftmap lock` is killed or stopped, the command and its children exit before another client gets the lock.
