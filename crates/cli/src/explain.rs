@@ -3,6 +3,7 @@
 use raftmap::survey::{Away, ClusterView};
 use raftmap_client::MemberStatus;
 use raftmap_proto::v1::member_status::State;
+use raftmap_raft::NodeId;
 
 /// What a cluster that [`is_forming`] waits for.
 pub(crate) const FORMATION: &str =
@@ -14,11 +15,32 @@ pub(crate) fn is_forming(view: &ClusterView) -> bool {
     has_voter && own_statuses(view).all(|own| own.is_new)
 }
 
+/// Why there may be a leader, although no server that has responded leads.
+pub(crate) fn why_leader_is_unknown(view: &ClusterView) -> Option<&'static str> {
+    if own_statuses(view).next().is_none() {
+        return Some("no server answered");
+    }
+    let may_follow_a_silent_one = |own: &MemberStatus| {
+        let mut silent = view.members.iter().filter(|member| member.votes && member.own.is_none());
+        own.state == State::FOLLOWER
+            && !own.is_new
+            && own.problem.is_empty()
+            && silent.any(|member| !member.away.contains_key(&NodeId(own.id)))
+    };
+    own_statuses(view).any(may_follow_a_silent_one).then_some("only followers answered")
+}
+
+/// What to show in place of the leader.
+pub(crate) fn without_leader(view: &ClusterView) -> String {
+    why_leader_is_unknown(view).map_or_else(|| "no leader".to_owned(), |why| format!("leader unknown: {why}"))
+}
+
 /// The state of each server, one per line. It explains why a request got no response.
 pub(crate) fn explain(view: &ClusterView) -> String {
     let mut lines = vec![match view.leader {
         Some(leader) => format!("Server {leader} now leads in term {}:", view.term),
         None if own_statuses(view).next().is_none() => "No server answered:".to_owned(),
+        None if why_leader_is_unknown(view).is_some() => "Only followers answered:".to_owned(),
         None if is_forming(view) => format!("There is no leader; {FORMATION}:"),
         None => "There is no leader; a majority of these servers must run and be connected:".to_owned(),
     }];

@@ -27,7 +27,7 @@ Examples:
 
 /// Show the leader, and the state of each server
 ///
-/// Asks every server. Exits with code 1 if there is no leader.
+/// Asks every server. Exits with code 1 if no leader answers.
 #[derive(Args)]
 #[command(after_help = exit::codes_and(EXAMPLES))]
 pub(crate) struct Status {
@@ -66,6 +66,10 @@ impl Request for Status {
                 let refusal = refusal.map(|(refusal, reason)| exit::refused(refusal, &reason));
                 Err(refusal.unwrap_or_else(|| Failure::Failed("no server answered".to_owned())))
             }
+            None if explain::why_leader_is_unknown(&view).is_some() => Err(Failure::Failed(format!(
+                "{}; set --endpoints to addresses at which this machine reaches all servers",
+                report.without_leader
+            ))),
             None if explain::is_forming(&view) => {
                 Err(Failure::Failed(format!("no leader: {}", explain::FORMATION)))
             }
@@ -86,6 +90,8 @@ impl Request for Status {
 #[derive(Serialize)]
 struct Report {
     leader: Option<u64>,
+    #[serde(skip)]
+    without_leader: String,
     term: u64,
     /// The feature level that the cluster uses; `null` if no server that responded knows feature levels.
     feature_level: Option<u32>,
@@ -149,6 +155,7 @@ impl Report {
         let silent = view.silent.iter().cloned().map(|(address, reason)| Silent { address, reason });
         Self {
             leader: view.leader.map(|leader| leader.0),
+            without_leader: explain::without_leader(view),
             term: view.term,
             feature_level: own_statuses(view)
                 .map(|status| status.feature_level)
@@ -170,7 +177,7 @@ impl Report {
     fn text(&self) -> String {
         let mut text = match self.leader {
             Some(leader) => format!("server {leader} leads in term {}", self.term),
-            None => "no leader".to_owned(),
+            None => self.without_leader.clone(),
         };
         if let Some(level) = self.feature_level {
             text.push_str(&format!(", feature level {level}"));
@@ -408,6 +415,19 @@ mod tests {
             assert!(lines[line].ends_with(ending), "{text}");
         }
         assert!(lines[6].contains("no answer"), "{text}");
+    }
+
+    #[test]
+    fn a_leader_that_cannot_be_asked_is_not_called_missing() {
+        let headline = |state, away: &[u64]| {
+            let away = away.iter().map(|id| (NodeId(*id), Away::default())).collect();
+            let silent = MemberView { away, votes: true, ..member(2, None, None) };
+            let members = vec![member(1, Some(status(1, state, 7)), None), silent];
+            Report::new(&ClusterView { members, ..ClusterView::default() }).without_leader
+        };
+        assert_eq!(headline(State::FOLLOWER, &[]), "leader unknown: only followers answered");
+        assert_eq!(headline(State::FOLLOWER, &[1]), "no leader");
+        assert_eq!(headline(State::PRE_CANDIDATE, &[]), "no leader");
     }
 
     #[test]

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use raftmap::survey::{ClusterView, MemberView};
 
-use super::super::status;
+use super::super::{explain, status};
 
 /// For how many seconds rates are kept.
 const HISTORY_SECONDS: usize = 120;
@@ -152,6 +152,12 @@ impl History {
     }
 
     fn compare_leader(&mut self, now: Instant, view: &ClusterView) {
+        // Without any response, the table has no rows that could give the reasons.
+        for (address, reason) in view.silent.iter().filter(|_| view.members.is_empty()) {
+            if self.view.silent.iter().all(|known| known.0 != *address) {
+                self.note(now, Kind::Bad, format!("no answer from {address}: {reason}"));
+            }
+        }
         let leader = view.leader.map(|leader| (leader.0, view.leader_term()));
         if leader == self.last_leader {
             return;
@@ -171,7 +177,7 @@ impl History {
                 };
                 self.note(now, Kind::Good, format!("server {id} leads in term {term}{votes}"));
             }
-            None if !self.view.members.is_empty() => self.note(now, Kind::Bad, "no leader".to_owned()),
+            None if !self.view.members.is_empty() => self.note(now, Kind::Bad, explain::without_leader(view)),
             None => {}
         }
         self.last_leader = leader;

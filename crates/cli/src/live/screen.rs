@@ -103,7 +103,7 @@ impl Screen<'_> {
         let view = self.history.view();
         let leads = match view.leader {
             Some(leader) => format!("server {leader} leads in term {}", view.leader_term()),
-            None => "no leader".to_owned(),
+            None => explain::without_leader(view),
         };
         let age = explain::uptime(u64::try_from(self.age.as_millis()).unwrap_or(u64::MAX));
         Line::from(vec![

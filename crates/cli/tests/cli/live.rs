@@ -158,6 +158,19 @@ fn top_shows_a_cluster_until_it_is_closed() {
 }
 
 #[test]
+fn status_and_top_make_no_claim_about_a_cluster_that_they_cannot_ask() {
+    let server = OneServer::start();
+    // The server requires TLS.
+    let options = ["--insecure", "--endpoints", &server.cluster.endpoints()[0]];
+    let status = raftmap().arg("status").args(options).output().unwrap();
+    assert!(status.stdout.starts_with(b"leader unknown: no server answered\nno answer from"), "{status:?}");
+    assert_eq!(status.status.code(), Some(1));
+    let top = Screen::start(&[&["top"], &options[..]].concat(), &[]);
+    top.wait_for("no answer from 127.");
+    assert!(top.text().contains("leader unknown") && !top.text().contains("no leader"), "{}", top.text());
+}
+
+#[test]
 fn top_without_a_terminal_suggests_another_command() {
     let error = run(raftmap().args(["top", "--insecure", "--endpoints", "127.0.0.1:1"])).failure(2);
     assert!(error.contains("raftmap status --json"), "{error}");
