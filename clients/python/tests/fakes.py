@@ -64,6 +64,9 @@ class FakeServer:
             "OpenSession": {"sessionId": "7", "maxInFlight": 1000},
             **calls,
         }
+        #: The headers of all responses, and those of the last request.
+        self.headers: dict[str, str] = {}
+        self.received_headers: dict[str, str] = {}
         self.requests: list[tuple[str, Mapping[str, Any]]] = []
 
     def requests_of(self, name: str) -> list[Mapping[str, Any]]:
@@ -113,6 +116,7 @@ class FakeChannel:
                 self._paths[event.stream_id] = dict(event.headers)[":path"]
                 self._timeouts[event.stream_id] = int(dict(event.headers)["connect-timeout-ms"]) / 1000
                 self._bodies[event.stream_id] = b""
+                self._server.received_headers = dict(event.headers)
             elif isinstance(event, DataReceived):
                 self._bodies[event.stream_id] += event.data
                 self._http.acknowledge_received_data(event.flow_controlled_length, event.stream_id)
@@ -165,7 +169,7 @@ class FakeChannel:
         if self._paths[stream].endswith("/Scan") and not failed:
             content = Envelopes.wrap(content) + END
         with suppress(H2Error):
-            self._http.send_headers(stream, [(":status", "400" if failed else "200")])
+            self._http.send_headers(stream, [(":status", "400" if failed else "200"), *self._server.headers.items()])
         delay = response.get(SLOW, 0)
         size = len(content) // 8 + 1 if delay else len(content)
         for number, at in enumerate(range(0, len(content), size), 1):

@@ -59,7 +59,7 @@ class Servers:
     def __init__(
         self, folder: Path, size: int = 3, *, tls: bool = True, options: tuple[str, ...] = (), named: str = "127.0.0.1"
     ) -> None:
-        """`named` is the host of the client addresses that the members tell."""
+        """`named` is the host of the client addresses that the members tell, or a whole address."""
         self.folder, self.certs = folder, folder / "certs"
         self._security = ["--certs", str(self.certs)] if tls else ["--insecure"]
         self._options = options
@@ -71,10 +71,9 @@ class Servers:
         raftmap("certs", "--cluster", "test", "--out", self.certs, "--client", "app", "--client", "client", *hosts)
         ports = free_ports(2 * size)
         self._addresses = {id: f"127.0.0.1:{ports[id - 1]}" for id in ids}
-        members = [
-            part
-            for id in ids
-            for part in ("--member", f"{id}=127.0.0.1:{ports[size + id - 1]},{named}:{ports[id - 1]}")
+        told = {id: named if ":" in named else f"{named}:{ports[id - 1]}" for id in ids}
+        members = self._members = [
+            part for id in ids for part in ("--member", f"{id}=127.0.0.1:{ports[size + id - 1]},{told[id]}")
         ]
         for id in ids:
             raftmap("init", "--cluster", "test", "--data", folder / str(id), "--id", id, *members)
@@ -103,6 +102,22 @@ class Servers:
                 stderr=log,
             )
         if wait:
+            self._until_ready(id)
+
+    def replace(self, *, from_backup: bool) -> None:
+        """Replaces a cluster without TLS by an empty one, or by one from its backup, at the same addresses."""
+        backup = self.folder / "backup"
+        for id in self._addresses:
+            self.kill(id)
+        if from_backup:
+            raftmap("recover", self.folder / "1", "--out", backup, "--yes")
+        command = ("restore", backup, "--cluster", "test-2") if from_backup else ("init", "--cluster", "test")
+        for id in self._addresses:
+            shutil.rmtree(self.folder / str(id))
+            raftmap(*command, "--data", self.folder / str(id), "--id", id, *self._members)
+        for id in self._addresses:
+            self.start(id, wait=False)
+        for id in self._addresses:
             self._until_ready(id)
 
     def _until_ready(self, id: int) -> None:

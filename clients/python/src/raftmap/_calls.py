@@ -10,6 +10,7 @@ from typing import Any, Generic, TypeVar
 
 from . import _messages as messages
 from ._arguments import check_flag, check_integer, check_seconds
+from ._home import Home
 from ._messages import encode, extended
 from ._types import (
     Cleared,
@@ -44,6 +45,11 @@ class Call(Generic[T]):
     any_server: bool = False
     #: Of a call that asks for nothing: what a server would say.
     response: Message | None = None
+    home: Home | None = None
+
+    def only_in(self, home: Home) -> Call[T]:
+        """The same call, but it fails once the client has left this cluster, whose revisions it names."""
+        return Call(self.method, self.request, self.read, self.is_write, self.any_server, self.response, home)
 
 
 #: What follows from a write of nothing: it has no revision.

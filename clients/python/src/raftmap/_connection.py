@@ -6,10 +6,12 @@ import ssl
 import threading
 from contextlib import suppress
 
+from ._calls import MEMBERS
 from ._clock import AWAKE_PATIENCE
 from ._endpoints import Endpoint
 from ._exchange import Exchange, Interrupted
-from ._http2 import STREAM_WINDOW, Http2, ProtocolError, encode_headers
+from ._home import HEADER, Home
+from ._http2 import STREAM_WINDOW, Http2, ProtocolError, encode_headers, find_header
 from ._io import Channel, Io
 from ._messages import timeout_ms
 from ._tls import ALERT, ProtocolMismatch, Tls
@@ -26,9 +28,10 @@ class Connection:
     """One thread or task at a time reads it (`received`, `lost`), and any number of others use it."""
 
     def __init__(
-        self, io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]]
+        self, io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]], home: Home
     ) -> None:
         self._io, self._headers = io, headers
+        self._home, self._mark = home, home.mark
         self._target = [(":method", "POST"), (":scheme", "https" if context else "http"), (":authority", str(endpoint))]
         #: By method: the encoded headers that all its requests share.
         self._heads: dict[str, bytes] = {}
@@ -61,6 +64,10 @@ class Connection:
     def _is_old(self) -> bool:
         """Whether it has been idle for long."""
         return not self._exchanges and self._io.uptime() > self._idle_since + IDLE_MAX
+
+    @property
+    def error(self) -> BaseException | None:
+        return self._error
 
     @property
     def is_over(self) -> bool:
@@ -99,8 +106,12 @@ class Connection:
         with self.lock:
             if not self.has_room:
                 return None
+            if self._mark is not self._home.mark:
+                self._mark, self._heads = self._home.mark, {}
             head = self._heads.get(method) or self._encode_head(method, content)
             stream, unsent = self._http.request(b"%s%c%s" % (head, len(timeout), timeout), body)
+            if method == MEMBERS.method:
+                self._http.kept_headers[stream] = b""
             exchange = Exchange(self._io, self, stream, unsent, now, until)
             if is_brief and not self._exchanges and len(body) <= BRIEF_BYTES_MAX:
                 exchange.own_channel = channel
@@ -113,7 +124,7 @@ class Connection:
 
     def _encode_head(self, method: str, content: str) -> bytes:
         headers = [*self._target, (":path", f"/raftmap.v1.{method}"), ("content-type", content), *self._headers]
-        return self._heads.setdefault(method, encode_headers(headers) + _TIMEOUT_HEADER)
+        return self._heads.setdefault(method, encode_headers(headers + self._home.headers) + _TIMEOUT_HEADER)
 
     def consumed(self, exchange: Exchange, size: int) -> None:
         """So much of a response was read, and the server can send more of it."""
@@ -135,6 +146,7 @@ class Connection:
             exchange.error = error or Interrupted()
             exchange.notify()
             self._http.reset(exchange.id)
+            self._http.kept_headers.pop(exchange.id, None)
             self._write()
             self._rest()
         self._flush()
@@ -220,6 +232,8 @@ class Connection:
 
     def on_status(self, stream: int, status: int) -> None:
         if exchange := self._exchanges.get(stream):
+            if stream in self._http.kept_headers:
+                exchange.identity = find_header(self._http.kept_headers.pop(stream), HEADER)
             exchange.status = status
             exchange.notify()
 
@@ -294,11 +308,11 @@ class Connection:
 
 
 async def connect(
-    io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]], until: float
+    io: Io, endpoint: Endpoint, context: ssl.SSLContext | None, headers: list[tuple[str, str]], home: Home, until: float
 ) -> Connection:
     """Connects to the first address of the host that responds."""
     channel = await _connect_to_any(io, endpoint, until)
-    connection = Connection(io, endpoint, context, headers)
+    connection = Connection(io, endpoint, context, headers, home)
     try:
         await connection.open(channel, until)
         return connection

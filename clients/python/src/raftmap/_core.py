@@ -18,6 +18,7 @@ from ._calls import Call
 from ._cluster import Cluster, Server
 from ._errors import ClientClosed
 from ._exchange import Interrupted
+from ._home import Home
 from ._io import Io
 from ._key_turns import KeyTurns
 from ._messages import encode, extended
@@ -79,6 +80,11 @@ class Core:
     def timeout(self) -> float:
         """Of a call that has none of its own."""
         return self._settings.timeout
+
+    @property
+    def home(self) -> Home:
+        """The cluster that the client uses now."""
+        return self._cluster.home
 
     def of_map(self, name: str) -> Core:
         """The calls to another map. All else is shared: sessions, too, belong to the cluster."""
@@ -275,14 +281,16 @@ class Core:
         run: Run,
         wait: float = 0.0,
         poll: Poll | None = None,
-        may_refresh: bool = True,
     ) -> T:
         """One attempt, at the leader if it is known."""
         now = self._io.uptime()
-        if may_refresh and self._cluster.takes_refresh(now):
+        if self._cluster.takes_refresh(now):
             await self._refresh(run)
             now = self._io.uptime()
         server = self._cluster.pick(now, any_server=call.any_server)
+        if call.home and not call.home.continues_in(server.home):
+            reason = "the cluster was replaced by a new or restored one meanwhile"
+            raise Failed("", reason, maybe_applied=False, next=Next.END)
         if self._map and call.method not in calls.OF_CLUSTER:
             request = extended(request, self._map)
         extra = 0.0 if wait else self._extra_time(run)
@@ -297,8 +305,7 @@ class Core:
         try:
             result = call.read(response)
         except (AttributeError, LookupError, TypeError, ValueError):
-            reason = "the response does not match the request"
-            raise Failed(server.name, reason, maybe_applied=True, next=Next.END) from None
+            raise Failed.mismatch(server.name) from None
         self._turns.responded()
         return result
 
@@ -316,18 +323,29 @@ class Core:
         return pages
 
     async def _refresh(self, run: Run) -> None:
-        """Asks a server for the members and the leader."""
+        """Asks a server for the members and the leader; first all of them, if the cluster may have been replaced."""
+        while server := self._cluster.advance_round(self._io.uptime()):
+            began = self._io.now()
+            try:
+                await self._network.refresh(server, run.deadline, 0.0)
+            except Failed:
+                if self._io.now() >= run.deadline:
+                    self._cluster.waited_in_round(server, self._io.now() - began)
+                    raise
+                self._cluster.waited_in_round(server, math.inf)
+        self._network.retire_strays()
+        server = self._cluster.pick(self._io.uptime())
         try:
-            known = await self._attempt(calls.MEMBERS, calls.MEMBERS.request, run, may_refresh=False)
+            await self._network.refresh(server, run.deadline, self._extra_time(run))
         except Failed as failed:
-            failed.maybe_applied = False
+            self._blame(server, failed, run)
             raise
-        for gone in self._cluster.learn(known, self._io.uptime()):
-            self._network.retire(gone)
+        self._turns.responded()
 
     def _blame(self, server: Server, failed: Failed, run: Run) -> None:
-        # That the time of the call is over says nothing about the server.
-        if self._io.now() < run.deadline:
+        # That the time of the call is over says nothing about the server. But calls with short timeouts must not all
+        # be spent on a learned address.
+        if self._io.now() < run.deadline or server.may_lead_nowhere:
             self._cluster.failed(server, failed, self._io.uptime())
 
     async def _follow(self, failed: Failed, run: Run) -> Next:

@@ -21,6 +21,8 @@ class Exchange:
 
     # Every call creates one, so the class holds the initial values.
     status = 0
+    #: In a response to `Members`: the identity of the server's cluster.
+    identity = ""
     is_complete = False
     error: BaseException | None = None
     #: Whether the server says that it did nothing with the request.

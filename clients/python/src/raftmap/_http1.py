@@ -18,6 +18,7 @@ from . import _messages
 from ._blocking import readiness
 from ._clock import AWAKE_PATIENCE, uptime
 from ._endpoints import Endpoint
+from ._home import Home
 from ._io import RECEIVE_BYTES, TICK
 from ._settings import Settings
 
@@ -32,10 +33,9 @@ REQUEST_BYTES_MAX = 4 << 10
 class Http1:
     """Threads can share it. A thread of its own opens and closes the socket, so no call waits for that."""
 
-    def __init__(self, settings: Settings, endpoint: Endpoint) -> None:
-        self._settings, self._endpoint = settings, endpoint
-        headers = [("host", str(endpoint)), ("content-type", _messages.UNARY), *settings.headers]
-        self._headers = "".join(f"{name}: {value}\r\n" for name, value in headers).encode()
+    def __init__(self, settings: Settings, endpoint: Endpoint, home: Home) -> None:
+        self._settings, self._endpoint, self._home = settings, endpoint, home
+        self._headers = b""
         #: Held during a get.
         self._lock = threading.Lock()
         #: `None` unless it is ready for a request.
@@ -101,6 +101,8 @@ class Http1:
                 threading.Thread(target=self._keep, args=(self._closing,), name="raftmap gets", daemon=True).start()
 
     def _keep(self, closing: threading.Event) -> None:
+        headers = [("host", str(self._endpoint)), ("content-type", _messages.UNARY), *self._settings.headers]
+        self._headers = "".join(f"{name}: {value}\r\n" for name, value in headers + self._home.headers).encode()
         try:
             with self._connect() as raw:
                 self._opened = raw
@@ -144,6 +146,8 @@ class Http1:
             if len(head) > RECEIVE_BYTES:
                 raise ValueError("the headers are too long")
             head, is_whole, part = (head + self._receive(raw, until)).partition(b"\r\n\r\n")
+        if method == b"Cluster/Members" and any(identity.encode() not in head for _, identity in self._home.headers):
+            raise ValueError("the server belongs to another cluster")
         status = int(head[9:12])
         missing = int(head.lower().partition(b"\r\ncontent-length:")[2].partition(b"\r")[0]) - len(part)
         parts = [part]

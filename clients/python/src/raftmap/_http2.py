@@ -91,6 +91,8 @@ class Http2:
         self._frame_max = _DEFAULT_FRAME_MAX
         self._unacknowledged = 0
         self._has_settings = False
+        #: The encoded headers of responses, for the streams that have an entry.
+        self.kept_headers: dict[int, bytes] = {}
         #: Headers that continue in the next frame, and the flags of their first one.
         self._block, self._block_flags = b"", 0
         settings = {
@@ -169,6 +171,8 @@ class Http2:
                 if flags & _END_STREAM:
                     listener.on_end(stream)
             elif kind == _HEADERS and flags == _END_HEADERS and size and data[start] == _STATUS_OK:
+                if stream in self.kept_headers:
+                    self.kept_headers[stream] = data[start:at]
                 listener.on_status(stream, 200)
             elif kind in (_HEADERS, _CONTINUATION):
                 self._take_headers(kind, flags, stream, data[start:at], listener)
@@ -197,6 +201,8 @@ class Http2:
             status = 200 if self._block and self._block[0] == _STATUS_OK else _status(self._block)
             # Trailers have no status, and one below 200 is followed by another.
             if status >= 200:
+                if stream in self.kept_headers:
+                    self.kept_headers[stream] = self._block
                 listener.on_status(stream, status)
             if self._block_flags & _END_STREAM:
                 listener.on_end(stream)
@@ -249,9 +255,18 @@ def _unpad(payload: bytes) -> bytes:
     return payload[1 : len(payload) - payload[0]]
 
 
+def find_header(block: bytes, name: str) -> str:
+    """Empty if the headers do not have it."""
+    try:
+        fields = Decoder().decode(block, raw=True)
+    except HPACKError as error:
+        raise ProtocolError(f"invalid headers: {error}") from None
+    return next((field[1].decode("latin-1") for field in fields if field[0] == name.encode()), "")
+
+
 def _status(block: bytes) -> int:
     """0 if the headers have none."""
     try:
-        return int(next((field[1] for field in Decoder().decode(block, raw=True) if field[0] == b":status"), 0))
-    except (HPACKError, ValueError) as error:
+        return int(find_header(block, ":status") or 0)
+    except ValueError as error:
         raise ProtocolError(f"invalid headers: {error}") from None

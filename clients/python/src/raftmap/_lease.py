@@ -6,6 +6,7 @@ import math
 
 from ._clock import NOTICED_WITHIN
 from ._forks import renew_in_children
+from ._home import Home
 from ._io import Io
 
 #: A lock is renewed so many times in its life.
@@ -16,9 +17,11 @@ class Lease:
     """A lock that was taken. It counts as lost once two thirds of its life have passed since the last renewal was sent.
     Others can have it only later. Threads can share a lease. All its times are those of `Io.uptime`."""
 
-    def __init__(self, io: Io, token: int, ttl: float, sent: float) -> None:
+    def __init__(self, io: Io, token: int, ttl: float, sent: float, home: Home) -> None:
         """`sent` is when the request was sent that took the lock."""
         self.token = token
+        #: A restored cluster may have the key with this token, although the lock has had other holders since.
+        self.home = home
         self._io, self._step, self._sent = io, ttl / RENEWALS, sent
         self._is_lost = False
         self.is_released = False
@@ -44,7 +47,7 @@ class Lease:
     @property
     def is_lost(self) -> bool:
         # Only the clock knows if this process or the machine has stood still. A lock that was lost once stays lost.
-        if not self.is_released and self._io.uptime() >= self.ends_at:
+        if not self.is_released and (self.home.is_left or self._io.uptime() >= self.ends_at):
             self._is_lost = True
         return self._is_lost
 

@@ -17,6 +17,7 @@ from ._arguments import check_seconds
 from ._calls import Call, Text
 from ._core import Core
 from ._errors import ClientClosed, NotApplied, NotFree, RaftmapError
+from ._home import Home
 from ._io import Io
 from ._lease import RENEWALS, Lease
 from ._types import (
@@ -93,46 +94,49 @@ class Locking:
 
     async def _take(self) -> Lease:
         value = secrets.token_hex(8).encode() if self._value is None else self._value
-        # A value that was given can also be that of somebody else, who has the lock.
-        ours = has_value(self.key, value) if self._value is None else None
         take = calls.transact([absent(self.key)], [put(self.key, value, ttl=self._ttl)])
         until = self._io.uptime() + self._wait
         # Most locks are free: nobody has to wait then.
         left = 0.0
         while True:
-            sent = self._io.uptime()
+            sent, home = self._io.uptime(), self._core().home
+            # A value that was given can also be that of somebody else, who has the lock.
+            ours = has_value(self.key, value) if self._value is None else None
             try:
-                taken = await self._core().transact(take, left, None)
+                taken = await self._core().transact(take.only_in(home), left, None)
                 if taken.succeeded:
                     token, ours = taken.revision, has_revision(self.key, taken.revision)
                     if self._io.uptime() - sent >= self._ttl / RENEWALS:
                         # It was taken at some moment since then. From now on, its age is known.
                         sent = self._io.uptime()
-                        taken = await self._core().call_at_once(self._renewal(token))
+                        taken = await self._core().call_at_once(self._renewal(token).only_in(home))
                 if taken.succeeded:
-                    return Lease(self._io, token, self._ttl, sent)
-            except (NotApplied, ClientClosed, GeneratorExit):
-                raise
-            except BaseException:
-                await self._undo(ours)
+                    return Lease(self._io, token, self._ttl, sent, home)
+            except BaseException as error:
+                if home.is_left and isinstance(error, RaftmapError):
+                    # Whatever the old cluster did with the request, this program has no lock in the new one.
+                    left = 0.0
+                    continue
+                if not isinstance(error, (NotApplied, ClientClosed, GeneratorExit)):
+                    await self._undo(ours, home)
                 raise
             left = until - self._io.uptime()
             if left <= 0:
                 name = self.key.decode(errors="backslashreplace")
                 raise NotFree(f"{name!r} was not free within {self._wait:g} s", code="DEADLINE")
 
-    async def _undo(self, ours: Condition | None) -> None:
+    async def _undo(self, ours: Condition | None, home: Home) -> None:
         """Deletes the key if it is ours: what was perhaps taken must not stand in the way of others."""
         if ours:
             with suppress(RaftmapError, ClientClosed):
-                await self._core().call_at_once(calls.transact([ours], [delete(self.key)]), UNDO_TIMEOUT)
+                await self._core().call_at_once(calls.transact([ours], [delete(self.key)]).only_in(home), UNDO_TIMEOUT)
 
     def _renewal(self, token: int) -> Call[Committed]:
         return calls.transact([has_revision(self.key, token)], [extend(self.key, ttl=self._ttl)])
 
     async def _keep(self, lease: Lease) -> None:
         """Renews the lock until it is released or lost."""
-        renewal = self._renewal(lease.token)
+        renewal = self._renewal(lease.token).only_in(lease.home)
         while not await lease.wait(lease.renewal_at) and not lease.is_released:
             sent = self._io.uptime()
             try:
@@ -149,9 +153,14 @@ class Locking:
 
     async def _transact(self, then: Iterable[Operation], timeout: float | None) -> Committed:
         lease = self._lease
-        if lease.is_inherited:
-            return Committed(False, 0, [])
-        return await self._core().call_at_once(calls.transact([has_revision(self.key, lease.token)], then), timeout)
+        if not lease.is_inherited:
+            call = calls.transact([has_revision(self.key, lease.token)], then).only_in(lease.home)
+            try:
+                return await self._core().call_at_once(call, timeout)
+            except NotApplied:
+                if not lease.home.is_left:
+                    raise
+        return Committed(False, 0, [])
 
     async def _release(self, timeout: float | None) -> None:
         lease = self._last

@@ -14,14 +14,16 @@ from typing import Any
 
 from . import _batch, _connection, _messages
 from ._batch import Alone, Batch, Part
+from ._calls import MEMBERS
 from ._cluster import Cluster, Server
 from ._connection import Connection
 from ._exchange import Exchange
+from ._home import Mark, Verdict
 from ._http1 import Http1
 from ._http2 import ProtocolError
 from ._io import Io, LookupTimeout
 from ._poll import Poll
-from ._retry import Failed
+from ._retry import Failed, Next
 from ._settings import Settings
 from ._tls import ProtocolMismatch
 
@@ -42,7 +44,7 @@ class Attempt:
 
     def __init__(self, io: Io) -> None:
         self.over = io.flag()
-        self.error: OSError | None = None
+        self.error: OSError | Failed | None = None
 
 
 class Network:
@@ -80,6 +82,46 @@ class Network:
         for connection in self._connections.pop(server, []):
             connection.retire()
 
+    def retire_strays(self) -> None:
+        """Closes the connections to a cluster that the client has left."""
+        for server in list(self._connections):
+            if server.home.is_left:
+                self.retire(server)
+
+    async def refresh(self, server: Server, deadline: float, extra: float) -> None:
+        """Asks a server for its cluster, the members and the leader."""
+        exchange = self._send(server, MEMBERS.method, _messages.UNARY, MEMBERS.request, deadline, 0.0, extra, True)
+        if exchange:
+            await self._take_members(server, exchange, deadline, extra)
+        else:
+            # A new connection begins with that request.
+            connection = await self._connect(server, deadline, extra)
+            if self.is_closed:
+                connection.retire()
+
+    async def _take_members(self, server: Server, exchange: Exchange, deadline: float, extra: float) -> None:
+        """Learns from the response to `Members`. Fails if the server belongs to another cluster."""
+        try:
+            content = await self._response(server, exchange, 0, deadline, extra, None)
+            try:
+                known, mark = MEMBERS.read(content), Mark(exchange.identity, content.get("clusterId", ""))
+            except (AttributeError, LookupError, TypeError, ValueError):
+                raise Failed.mismatch(server.name) from None
+        except Failed as failed:
+            failed.maybe_applied = False
+            if not server.is_given:
+                # Anything can be at a learned address, so its refusal does not end a call.
+                failed.is_refusal |= failed.next is Next.END
+                failed.next, failed.is_connected = Next.ELSEWHERE, server.is_proven
+            raise
+        verdict = self._cluster.judge(server, mark, known, self._io.uptime())
+        if verdict is Verdict.FOREIGN:
+            self.retire(server)
+            raise Failed(server.name, "this address leads to another cluster", maybe_applied=False, is_connected=False)
+        if verdict is Verdict.OWN:
+            for gone in self._cluster.learn(server.home, known, self._io.uptime()):
+                self.retire(gone)
+
     def until(self, deadline: float, size: int = 0, wait: float = 0.0) -> float:
         """When an attempt ends that begins now, sends so many bytes, and may wait for so long at its server."""
         until = self._io.now() + self._settings.attempt_timeout + size * SECONDS_PER_BYTE + wait
@@ -107,11 +149,16 @@ class Network:
             except Alone:
                 pass
         while not (exchange := self._send(server, method, _messages.UNARY, body, deadline, wait, extra, is_brief)):
-            await self._connect(server, deadline)
+            await self._connect(server, deadline, extra)
+        return await self._response(server, exchange, len(body), deadline, extra, poll)
+
+    async def _response(
+        self, server: Server, exchange: Exchange, size: int, deadline: float, extra: float, poll: Poll | None
+    ) -> Any:
         try:
             if poll:
                 poll.begin(exchange)
-            status = await self.head(exchange, len(body), extra)
+            status = await self.head(exchange, size, extra)
             response = b"".join(exchange.parts) if exchange.is_complete else await self.read_all(exchange, deadline)
             if poll:
                 poll.finish()
@@ -123,7 +170,7 @@ class Network:
         """The same, in one message with the other requests of this turn of the event loop."""
         batch = self._batches.get(server)
         if not (batch and batch.has_room):
-            connection = await self._connect(server, deadline)
+            connection = await self._connect(server, deadline, extra)
             batch = self._batches.get(server)
             if not (batch and batch.has_room):
                 batch = self._batches[server] = Batch(self._io, server.name, connection)
@@ -191,7 +238,7 @@ class Network:
     ) -> Exchange:
         """Sends a request whose response is a stream."""
         while not (exchange := self._send(server, method, content, body, deadline, 0.0, extra, is_brief=False)):
-            await self._connect(server, deadline)
+            await self._connect(server, deadline, extra)
         return exchange
 
     def _send(
@@ -222,7 +269,7 @@ class Network:
             parts.append(part)
         return b"".join(parts)
 
-    async def _connect(self, server: Server, deadline: float) -> Connection:
+    async def _connect(self, server: Server, deadline: float, extra: float) -> Connection:
         """A connection with room for a request: one that is there, or a new one."""
         while True:
             with self._lock:
@@ -235,19 +282,28 @@ class Network:
                 if not other:
                     attempt = self._attempts[server] = Attempt(self._io)
             if not other:
-                return await self._connect_anew(server, attempt, deadline)
+                return await self._connect_anew(server, attempt, deadline, extra)
             await other.over.wait(deadline - self._io.now())
+            if isinstance(other.error, Failed):
+                raise other.error
             if other.error:
                 raise _not_connected(server.name, other.error)
             if self._io.now() >= deadline:
                 raise _not_connected(server.name, TimeoutError())
 
-    async def _connect_anew(self, server: Server, attempt: Attempt, deadline: float) -> Connection:
-        is_usual = server.is_given or server.is_proven
+    async def _connect_anew(self, server: Server, attempt: Attempt, deadline: float, extra: float) -> Connection:
+        is_usual = not server.may_lead_nowhere
         end = self._io.now() + (CONNECT_TIMEOUT if is_usual else UNPROVEN_CONNECT_TIMEOUT)
         try:
             tls, headers = self._settings.tls("h2") if self._settings.tls else None, self._settings.headers
-            connection = await _connection.connect(self._io, server.endpoint, tls, headers, min(deadline, end))
+            connection = await _connection.connect(
+                self._io, server.endpoint, tls, headers, server.home, min(deadline, end)
+            )
+            await self._verify(server, connection, deadline, extra if is_usual else 0.0)
+        except Failed as failed:
+            if self._io.now() < deadline:
+                attempt.error = failed
+            raise
         except OSError as error:
             # If only the time of this call was over, others can still have some.
             if deadline >= end or not isinstance(error, TimeoutError):
@@ -259,12 +315,28 @@ class Network:
             with self._lock:
                 self._connections.setdefault(server, []).append(connection)
                 if self._io.can_block and server not in self._http1:
-                    self._http1[server] = Http1(self._settings, server.endpoint)
+                    self._http1[server] = Http1(self._settings, server.endpoint, server.home)
             return connection
         finally:
             with self._lock:
                 self._attempts.pop(server, None)
             attempt.over.set()
+
+    async def _verify(self, server: Server, connection: Connection, deadline: float, extra: float) -> None:
+        """Fails unless a new connection leads to the client's cluster."""
+        try:
+            until = self.until(deadline, wait=extra)
+            exchange = connection.request(MEMBERS.method, _messages.UNARY, MEMBERS.request, until, is_brief=True)
+            if not exchange:
+                raise (
+                    connection.error
+                    if isinstance(connection.error, OSError)
+                    else ConnectionResetError("the server closed the connection")
+                )
+            await self._take_members(server, exchange, deadline, extra)
+        except BaseException:
+            connection.close()
+            raise
 
     def lost(self, server: Server, exchange: Exchange, error: BaseException) -> BaseException:
         """What to raise after an error during a request, whose response is not needed any more."""

@@ -71,6 +71,10 @@ class Failed(Exception):
         #: Whether this server will fail in the same way until a setting changes, although another one may not.
         self.is_refusal = is_refusal
 
+    @staticmethod
+    def mismatch(server: str) -> Failed:
+        return Failed(server, "the response does not match the request", maybe_applied=True, next=Next.END)
+
 
 class History:
     """The attempts of one call."""

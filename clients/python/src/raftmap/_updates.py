@@ -14,6 +14,7 @@ from ._calls import Call
 from ._coding import Coding, K, V
 from ._core import Core
 from ._errors import NotApplied, RaftmapError
+from ._home import Home
 from ._key_turns import KeyTurns, Turn
 from ._types import Committed, Entry
 
@@ -113,6 +114,8 @@ class Update(Generic[K, V]):
     async def _repeat(self, named: dict[bytes, K], function: Callable[[dict[K, V]], T], timeout: float) -> T:
         began, conflicts = self._io.now(), Conflicts(self._timeout)
         read = calls.get_many(named, False, 0)
+        # In another cluster, the same revision of a key can have another value.
+        home = self._core().home
         entries = await self._call(read, timeout)
         while True:
             found = dict(zip(named, entries, strict=True))
@@ -120,7 +123,14 @@ class Update(Generic[K, V]):
             if not changes:
                 return result
             sent = self._io.now()
-            committed = await self._commit(found, changes)
+            try:
+                committed = await self._commit(found, changes, home)
+            except NotApplied:
+                if not home.is_left:
+                    raise
+                home = self._core().home
+                entries = await self._call(read)
+                continue
             if committed.succeeded:
                 return result
             entries, pause = committed.entries, conflicts.record(self._io.now() - sent)
@@ -158,15 +168,17 @@ class Update(Generic[K, V]):
         except (TypeError, ValueError):
             return object()
 
-    async def _commit(self, found: dict[bytes, Entry | None], changes: dict[bytes, bytes | None]) -> Committed:
+    async def _commit(
+        self, found: dict[bytes, Entry | None], changes: dict[bytes, bytes | None], home: Home
+    ) -> Committed:
         try:
-            return await self._call(calls.replace(found, changes, checks_expiry=True))
+            return await self._call(calls.replace(found, changes, checks_expiry=True).only_in(home))
         except NotApplied as error:
             # The first release has no conditions on expiry.
             is_old = error.code == "UNSUPPORTED" or (error.code == "INVALID" and error.field.startswith("conditions"))
             if not is_old or any(entry and entry.expires_at_ms for entry in found.values()):
                 raise
-        return await self._call(calls.replace(found, changes, checks_expiry=False))
+        return await self._call(calls.replace(found, changes, checks_expiry=False).only_in(home))
 
     async def _call(self, call: Call[T], timeout: float | None = None) -> T:
         if call.response is not None:

@@ -11,8 +11,9 @@ from ._blocking import run
 from ._calls import Call, Message
 from ._clock import uptime
 from ._core import Core
-from ._errors import ClientClosed
+from ._errors import ClientClosed, NotApplied
 from ._exchange import Interrupted
+from ._home import Home
 from ._messages import encode
 from ._poll import Poll
 from ._resume import Resume
@@ -36,6 +37,8 @@ class Watching:
         self._core, self._request, self._timeout = core, request, timeout
         self._resume, self._poll = Resume(after), Poll()
         self._confirmed = uptime()
+        #: The cluster in which the position is valid.
+        self._home: Home | None = None
 
     @property
     def revision(self) -> int:
@@ -74,16 +77,24 @@ class Watching:
     async def _next(self) -> Changes | None:
         """The next changes; `None` once the watch or the client is closed."""
         while not self._poll.has_ended:
-            request = {**self._request, **self._resume.place(), "waitMs": int(WAIT * 1000)}
             try:
                 core = self._core()
             except ClientClosed:
                 break
-            call = Call("Map/WatchPage", encode(request), self._resume.take, any_server=True)
+            if self._home and self._home.is_left:
+                self._resume.start_over()
+                self._home = None
+            home = self._home = self._home or core.home
+            request = {**self._request, **self._resume.place(), "waitMs": int(WAIT * 1000)}
+            call = Call("Map/WatchPage", encode(request), self._resume.take, any_server=True, home=home)
             try:
                 changes = await core.poll(call, self._poll, WAIT, self._timeout)
             except Interrupted:
                 break
+            except NotApplied:
+                if home.is_left:
+                    continue
+                raise
             if changes:
                 self._confirmed = uptime()
             if changes and (changes.changes or changes.reset):
