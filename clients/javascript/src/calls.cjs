@@ -19,6 +19,8 @@ class Calls {
   #owner;
   #scope = new Scope();
   #isAtOnce = false;
+  /** @type {import("./home.cjs").Home | undefined} */
+  #pin;
   /** The JSON of a get up to its key. @type {string | undefined} */
   #getPrefix;
 
@@ -42,6 +44,7 @@ class Calls {
   inMap(name) {
     const calls = this.ofMap(name);
     calls.#scope = this.#scope;
+    calls.#pin = this.#pin;
     return calls;
   }
 
@@ -50,6 +53,18 @@ class Calls {
     const calls = this.inMap(this.#map);
     calls.#isAtOnce = true;
     return calls;
+  }
+
+  /** The same calls, but they fail once another cluster has replaced the current one, whose revisions they name. @returns {Calls} */
+  get pinned() {
+    const calls = this.inMap(this.#map);
+    calls.#pin = this.home;
+    return calls;
+  }
+
+  /** The cluster that these calls go to. */
+  get home() {
+    return this.#pin ?? this.#runner.network.home;
   }
 
   get keyTurns() {
@@ -78,6 +93,7 @@ class Calls {
    * @param {(call: import("./runner.cjs").Call) => Promise<T>} attempt
    */
   #run(options, kind, attempt) {
+    if (this.#pin) kind = { ...kind, home: this.#pin };
     return this.#runner.run(this.#scope, options, this.#isAtOnce ? { ...kind, isAtOnce: true } : kind, attempt);
   }
 
@@ -222,17 +238,19 @@ class Calls {
 
   /**
    * Reads pages of a watch, at one server as long as that works.
-   * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean }>} `isSlow`: there is no page, but the server
-   *   is there: it takes longer.
+   * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean, isReplaced?: boolean }>}
+   *   `isSlow`: there is no page, but the server is there: it takes longer.
+   *   `isReplaced`: there is no page, because the position belongs to a cluster that was replaced.
    */
   watcher() {
     const runner = this.#runner;
     /** @type {import("./connection.cjs").Connection | undefined} */
     let connection;
+    let { home } = this;
     return async (message, options) => {
       let isSlow = false;
       try {
-        const page = await this.#run(options, { isWrite: false, bytes: 0, waitMs: message.waitMs }, async (call) => {
+        const page = await this.#run(options, { isWrite: false, bytes: 0, waitMs: message.waitMs, home }, async (call) => {
           isSlow = false;
           // It is closed if the caller took long for the page before.
           const asked = connection = connection?.isOpen ? connection : await runner.network.pick(true, call.limit);
@@ -249,6 +267,10 @@ class Calls {
         });
         return { page, isSlow: false };
       } catch (error) {
+        if (home.isLeft) {
+          home = this.home;
+          return { page: undefined, isSlow: false, isReplaced: true };
+        }
         if (isSlow && !this.isClosed && !options.signal?.aborted) return { page: undefined, isSlow };
         throw error;
       }

@@ -214,7 +214,12 @@ class Client {
     requireOptions("typed(name, options)", arguments, 1, ["keys", "parse", "codec"]);
     const calls = this.#calls.inMap(name);
     const client = new Client(/** @type {any} */ (calls), this.#defaults);
-    return new TypedMap({ client, calls, name, timeoutMs: this.#defaults.timeoutMs, turns: this.#calls.keyTurns }, new Coding(name, options));
+    let pinned = { client, home: { isLeft: true } };
+    const pin = () => {
+      if (pinned.home.isLeft) pinned = { client: new Client(/** @type {any} */ (calls.pinned), this.#defaults), home: calls.home };
+      return pinned;
+    };
+    return new TypedMap({ client, calls, pin, name, timeoutMs: this.#defaults.timeoutMs, turns: calls.keyTurns }, new Coding(name, options));
   }
 
   /**

@@ -8,7 +8,8 @@ const net = require("node:net");
 const tls = require("node:tls");
 const { clearInterval, setInterval } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
-const { hostAndPort } = require("./endpoints.cjs");
+const { hostAndPort, normalize } = require("./endpoints.cjs");
+const { ABSENT, HEADER } = require("./home.cjs");
 const { Lookup } = require("./lookup.cjs");
 const { Pipelines } = require("./pipeline.cjs");
 const { Envelopes, envelope, failureIn, failureOf } = require("./protocol.cjs");
@@ -69,9 +70,11 @@ class Connection {
    * Starts to connect. Requests can be sent at once.
    * @param {string} server
    * @param {import("./tls.cjs").Security | undefined} security
+   * @param {import("./home.cjs").Home} home the only cluster for which it carries requests
    * @param {() => void} onLost called when no further request can be sent
    */
-  constructor(server, security, onLost) {
+  constructor(server, security, home, onLost) {
+    this.home = home;
     this.server = server;
     this.#security = security;
     this.#headers = security?.token ? { authorization: `Bearer ${security.token}`, [http2.sensitiveHeaders]: ["authorization"] } : {};
@@ -115,18 +118,31 @@ class Connection {
     return this.#session.destroyed;
   }
 
+  /** Asks the server for its cluster and the members. @param {number} timeoutMs */
+  async greet(timeoutMs) {
+    let identity = ABSENT;
+    /** @type {import("./servers.cjs").Members} */
+    const response = await this.call("Cluster/Members", "{}", timeoutMs, undefined, (headers) => (identity = `${headers[HEADER] ?? ABSENT}`));
+    const { clusterId: name = "", members = [] } = response;
+    const addresses = members.flatMap(({ clientAddress }) => normalize(clientAddress) ?? []);
+    const hasLeader = members.some(({ leader }) => leader);
+    return { response, seen: { server: this.server, mark: { identity, name }, hasLeader, members: addresses } };
+  }
+
   /**
    * Sends a request and returns the response.
    * @param {string} method such as `Map/Get`
    * @param {string} message
    * @param {number} timeoutMs
    * @param {Limit} [outer]
+   * @param {(headers: import("node:http2").IncomingHttpHeaders) => void} [onHeaders]
    * @returns {Promise<any>}
    */
-  async call(method, message, timeoutMs, outer) {
+  async call(method, message, timeoutMs, outer, onHeaders) {
     const headers = { "content-type": "application/json", "connect-timeout-ms": `${serverMs(timeoutMs)}` };
     const stream = this.#request(method, headers, message);
     const limit = new Limit(timeoutMs, "elsewhere", outer);
+    if (onHeaders) stream.on("response", onHeaders);
     // A large response is not requested again while more of it arrives.
     stream.on("data", () => limit.restart());
     try {
@@ -193,7 +209,7 @@ class Connection {
 
   #apartFromCalls() {
     if (this.#apart) return this.#apart;
-    const apart = new Connection(this.server, this.#security, () => {
+    const apart = new Connection(this.server, this.#security, this.home, () => {
       if (this.#apart === apart) this.#apart = undefined;
     });
     apart.#waitingThereMax = WAITING_MAX_APART;
@@ -245,7 +261,7 @@ class Connection {
   #request(method, headers, body) {
     const request = { ":method": "POST", ":path": `/raftmap.v1.${method}`, "connect-protocol-version": "1" };
     try {
-      const stream = this.#session.request({ ...request, ...headers, ...this.#headers });
+      const stream = this.#session.request({ ...request, ...headers, ...this.#headers, ...this.home.headers });
       stream.on("error", () => {}); // who reads the response finds out
       if (body !== undefined) stream.end(body);
       return stream;
@@ -317,6 +333,13 @@ class Connection {
     } else if (this.#silentIntervals === 1 && this.#hasAnswered) {
       this.#session.ping(() => {});
     }
+  }
+
+  /** Ends the connection once its requests have their responses, which can say that a write was not applied. */
+  retire() {
+    if (!this.#hasAnswered) return this.close();
+    this.#pipelines.end();
+    this.#session.close();
   }
 
   /** Ends the connection and the requests on it. @param {Error} [error] */

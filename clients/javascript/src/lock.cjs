@@ -9,8 +9,8 @@ const { randomBytes } = require("node:crypto");
 const { checkArguments } = require("./arguments.cjs");
 const { atUptime, uptimeMs } = require("./clock.cjs");
 const { CALL_OPTIONS, absent, check, del, extend, hasRevision, put } = require("./data.cjs");
-const { NotFree } = require("./errors.cjs");
-const { dataJson, number } = require("./json.cjs");
+const { NotApplied, NotFree } = require("./errors.cjs");
+const { dataJson, number, withJson } = require("./json.cjs");
 const { run, runWhenTrue } = require("./transaction.cjs");
 
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
@@ -44,8 +44,22 @@ const name = (key) => JSON.stringify(typeof key === "string" ? key : Buffer.from
  * @param {Data} key
  * @param {LockOptions} options
  */
-async function take(calls, key, { ttlMs = TTL, value = randomBytes(8).toString("hex"), waitMs = Infinity, ...options }) {
-  const until = uptimeMs() + waitMs;
+async function take(calls, key, options) {
+  for (const began = uptimeMs(); ; ) {
+    // A restored cluster may have the key with the same token, although the lock has had other holders since.
+    const { pinned } = calls;
+    try {
+      return await takeInOneCluster(pinned, key, began, options);
+    } catch (error) {
+      // Whatever the old cluster did with the request, this program has no lock in the new one.
+      if (!pinned.home.isLeft) throw error;
+    }
+  }
+}
+
+/** @param {Writer} calls @param {Data} key @param {number} began @param {LockOptions} options */
+async function takeInOneCluster(calls, key, began, { ttlMs = TTL, value = randomBytes(8).toString("hex"), waitMs = Infinity, ...options }) {
+  const until = began + waitMs;
   // Most locks are free: nobody has to wait then.
   for (let leftMs = 0; ; leftMs = Math.max(0, until - uptimeMs())) {
     const sentAt = uptimeMs();
@@ -79,10 +93,16 @@ function notFree(key, waitMs) {
  * @param {Pick<Held, "key" | "token">} held
  * @param {import("./data.cjs").Operation[]} then
  * @param {CallOptions} [options]
+ * @returns {ReturnType<typeof run>}
  */
 async function runHeld(calls, { key, token }, then, options = {}) {
   check(options, CALL_OPTIONS);
-  return await run(calls, { conditions: [hasRevision(key, token)], then, otherwise: [] }, options);
+  try {
+    return await run(calls, { conditions: [hasRevision(key, token)], then, otherwise: [] }, options);
+  } catch (error) {
+    if (!(error instanceof NotApplied && calls.home.isLeft)) throw error;
+    return withJson({ succeeded: false, revision: 0n, entries: [], results: [] });
+  }
 }
 
 /**
@@ -115,11 +135,13 @@ class Lock {
   #isOver = false;
   #stopRenewing = () => {};
   #stopLosing = () => {};
+  #ignoreHome;
 
   /** @param {Writer} calls @param {Held} held @param {number} renewedAt */
   constructor(calls, held, renewedAt) {
     this.#calls = calls.atOnce;
     this.#held = held;
+    this.#ignoreHome = calls.home.onLeft(() => this.#lose());
     this.#keep(renewedAt);
   }
 
@@ -213,6 +235,7 @@ class Lock {
   #end() {
     this.#isOver = true;
     this.#lostAt = Infinity;
+    this.#ignoreHome();
     this.#stopRenewing();
     this.#stopLosing();
   }

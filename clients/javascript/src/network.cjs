@@ -3,9 +3,11 @@
 "use strict";
 
 const { performance } = require("node:perf_hooks");
+const process = require("node:process");
 const { clearTimeout, setTimeout } = require("node:timers");
 const { Failed } = require("./attempts.cjs");
 const { Connection } = require("./connection.cjs");
+const { Home } = require("./home.cjs");
 const { Servers } = require("./servers.cjs");
 const { Changes } = require("./waiting.cjs");
 
@@ -13,7 +15,15 @@ const CONNECT_TIMEOUT_MS = 2000;
 const REFRESH_TIMEOUT_MS = 1000;
 const IDLE_MS = 10_000; // then the connections are closed: a server takes a limited number from one address
 
+/** @param {string} message */
+const warn = (message) => process.emitWarning(`raftmap: ${message}`, { code: "RAFTMAP_CLUSTER" });
+
 class Network {
+  #endpoints;
+  #choice;
+  /** The given addresses that were reported to lead to another cluster. @type {Set<string>} */
+  #reported = new Set();
+  #isAskingAll = false;
   #servers;
   #security;
   #isClosed = false;
@@ -37,7 +47,11 @@ class Network {
    * @param {{ security: import("./tls.cjs").Security | undefined, discover: boolean }} options
    */
   constructor(endpoints, { security, discover }) {
-    this.#servers = new Servers(endpoints, { discover, turn: Math.floor(Math.random() * endpoints.length) });
+    this.#endpoints = endpoints;
+    this.#choice = { discover, turn: Math.floor(Math.random() * endpoints.length) };
+    this.#servers = new Servers(endpoints, this.#choice);
+    /** The cluster that the client uses now. */
+    this.home = new Home(endpoints);
     this.#security = security;
   }
 
@@ -137,21 +151,73 @@ class Network {
 
   /** @param {string} server */
   async #connect(server) {
-    this.#servers.connecting(server);
-    const connection = new Connection(server, this.#security, () => this.#lose(connection));
-    this.#all.add(connection);
+    const servers = this.#servers; // a move to another cluster replaces them
+    servers.connecting(server);
+    const connection = this.#open(server);
     try {
-      // Only a response shows that the server works and accepts this client. No write is sent before.
-      this.#servers.adopt(await connection.call("Cluster/Members", "{}", CONNECT_TIMEOUT_MS));
+      // Only a response shows that the server works, belongs to the cluster and accepts this client. No write is sent before.
+      await this.#verify(connection, CONNECT_TIMEOUT_MS);
       if (!connection.isOpen || this.#isIdle) throw new Failed("the server is closing its connections");
       this.#connections.set(server, connection);
-      this.#servers.connected(server);
+      servers.connected(server);
     } catch (error) {
       connection.close();
       const failed = error instanceof Failed ? error : new Failed("the response is not from a raftmap server", { cause: error });
-      this.#servers.notConnected(server, failed, performance.now());
+      servers.notConnected(server, failed, performance.now());
     }
     this.#changes.notify();
+    this.#tend();
+  }
+
+  /** @param {string} server */
+  #open(server) {
+    const connection = new Connection(server, this.#security, this.home, () => this.#lose(connection));
+    this.#all.add(connection);
+    return connection;
+  }
+
+  /** Learns the members, or closes a connection that leads to another cluster. @param {Connection} connection @param {number} timeoutMs */
+  async #verify(connection, timeoutMs) {
+    const { home, server } = connection;
+    const { response, seen } = await connection.greet(timeoutMs);
+    const verdict = home.isLeft ? "foreign" : home.judge(seen);
+    if (verdict === "own") this.#servers.adopt(response);
+    // Learned addresses are of no use until the identity is known.
+    if (!home.isCertain) this.#servers.refreshSoon();
+    if (verdict !== "foreign") return;
+    connection.retire();
+    this.#lose(connection);
+    if (!home.isLeft && home.isCandidate(seen)) {
+      if (!this.#reported.has(server)) warn(`the endpoint ${server} leads to another cluster than this client's`);
+      this.#reported.add(server);
+      void this.#askAll();
+    }
+    throw new Failed("this address leads to another cluster");
+  }
+
+  /** Asks all servers for their cluster. Starts anew if another one has replaced the client's. */
+  async #askAll() {
+    if (this.#isAskingAll || this.#isClosed) return;
+    this.#isAskingAll = true;
+    const old = this.home;
+    const results = await Promise.allSettled([...this.#servers.addresses].map(async (server) => {
+      const known = this.#connections.get(server);
+      const connection = known ?? this.#open(server);
+      return await connection.greet(CONNECT_TIMEOUT_MS).finally(() => known ?? connection.close());
+    }));
+    this.#isAskingAll = false;
+    const round = results.flatMap((result) => (result.status === "fulfilled" ? [result.value.seen] : []));
+    for (const seen of round) old.judge(seen);
+    const successor = old.successor(round);
+    // If the client has closed its connections meanwhile, responses are missing.
+    if (!successor || this.#isIdle || this.#isClosed) return;
+    warn("the endpoints lead to a new or restored cluster: watches start again, and locks are lost");
+    this.home = new Home(this.#endpoints, successor);
+    this.#servers = new Servers(this.#endpoints, this.#choice);
+    this.#reported.clear();
+    this.#connections.clear();
+    for (const connection of this.#all) connection.retire();
+    old.leave();
     this.#tend();
   }
 
@@ -169,7 +235,7 @@ class Network {
     const connection = this.#connections.get(server);
     if (!connection) return;
     try {
-      this.#servers.adopt(await connection.call("Cluster/Members", "{}", REFRESH_TIMEOUT_MS));
+      await this.#verify(connection, REFRESH_TIMEOUT_MS);
       this.#tend();
     } catch {
       // If the server does not work, calls find out.

@@ -14,6 +14,7 @@ const { KeyTurns } = require("./typed/key-turns.cjs");
 const { Limit, stopOnAbort } = require("./waiting.cjs");
 
 const CLOSED = new Failed("the client is closed", { next: "end" });
+const REPLACED = new Failed("the cluster was replaced by a new or restored one meanwhile", { next: "end" });
 
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
@@ -21,10 +22,11 @@ const CLOSED = new Failed("the client is closed", { next: "end" });
  * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
  * @typedef {{ consistency?: string, waitMs?: number, text?: string, [field: string]: unknown }} Message
  */
-/** @typedef {{ attempts: Attempts, limit: Limit }} Call */
+/** @typedef {import("./home.cjs").Home} Home */
+/** @typedef {{ attempts: Attempts, limit: Limit, home?: Home }} Call */
 /**
- * `isAtOnce`: the call cannot wait for its turn.
- * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean }} Kind
+ * `isAtOnce`: the call cannot wait for its turn. `home`: it fails once the client has left this cluster.
+ * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean, home?: Home }} Kind
  */
 
 /** The calls that end together: those of one client. */
@@ -104,7 +106,7 @@ class Runner {
    * @param {(call: Call) => Promise<T>} attempt
    * @returns {Promise<T>}
    */
-  async run(scope, options, { isWrite, bytes, waitMs = 0, isAtOnce = false }, attempt) {
+  async run(scope, options, { isWrite, bytes, waitMs = 0, isAtOnce = false, home }, attempt) {
     const { timeoutMs = this.defaults.timeoutMs, attemptTimeoutMs = this.defaults.attemptTimeoutMs, signal } = options;
     const share = waitMs > 0 || isAtOnce ? 0 : this.#turns.share(bytes);
     this.network.enter();
@@ -118,7 +120,7 @@ class Runner {
         for (;;) {
           try {
             limit.check();
-            const answer = await attempt({ attempts, limit });
+            const answer = await attempt({ attempts, limit, home });
             this.#turns.answered();
             return answer;
           } catch (error) {
@@ -183,7 +185,8 @@ class Runner {
   }
 
   /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
-  askAt(connection, { attempts, limit }, method, message) {
+  askAt(connection, { attempts, limit, home }, method, message) {
+    if (home?.isLeft) throw REPLACED;
     const { text = JSON.stringify(message), waitMs = 0 } = message;
     const timeoutMs = attempts.attemptTimeoutMs(performance.now(), text.length, waitMs, this.network.hasOneMember);
     // A retry is sent alone, since other calls in its message may have caused the failure.

@@ -25,6 +25,7 @@ const REFRESH_MAX = 30_000; // all addresses of a cluster can change while a cli
  * @typedef {object} Members
  * @property {string} [term]
  * @property {string} [membershipIndex]
+ * @property {string} [clusterId]
  * @property {Member[]} [members]
  */
 
@@ -79,12 +80,22 @@ class Servers {
   }
 
   /**
-   * The addresses to be connected to. The members' own addresses may be unreachable from here, so the given ones are used as long as
-   * no member is connected.
+   * The addresses to be connected to. The members' own addresses may be unreachable from here, or lead to what is left of a
+   * replaced cluster. So the given ones are used as long as no member is connected, and after a failure until the leader is.
    */
   get #wanted() {
     const members = new Set(this.#members.values());
-    return [...members].some((address) => this.#isOpen(address)) ? members : new Set([...members, ...this.#given]);
+    const works = (/** @type {string} */ address) => address === this.#leader || this.#link(address).avoidedUntil === -Infinity;
+    return [...members].some((address) => this.#isOpen(address) && works(address)) ? members : this.addresses;
+  }
+
+  /** The members' addresses and the given ones. */
+  get addresses() {
+    return new Set([...this.#members.values(), ...this.#given]);
+  }
+
+  refreshSoon() {
+    this.#refreshMs = REFRESH_FIRST;
   }
 
   /** Learns from a response to `Members`. Older information changes nothing. @param {Members} response */

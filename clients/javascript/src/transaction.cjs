@@ -17,6 +17,8 @@ const { withJson } = require("./json.cjs");
  * @property {(method: string, message: any, options: CallOptions) => Promise<any>} write
  * @property {<T>(answer: T) => Promise<T>} answer
  * @property {Writer} atOnce
+ * @property {Writer} pinned
+ * @property {import("./home.cjs").Home} home
  */
 /** @typedef {{ conditions: Condition[], then: Operation[], otherwise: Operation[], waitMs?: number }} Transaction */
 

@@ -10,10 +10,11 @@ const WAIT_MS = 2000;
 const ATTEMPT_TIMEOUT_MAX_MS = 60_000;
 
 /** @typedef {import("./watch.cjs").Changes} Changes */
+/** @typedef {{ page: any, isSlow: boolean, isReplaced?: boolean }} Polled */
 /**
  * What a watch uses of `Calls`.
  * @typedef {object} Watcher
- * @property {() => (message: any, options: import("./client.cjs").CallOptions) => Promise<{ page: any, isSlow: boolean }>} watcher
+ * @property {() => (message: any, options: import("./client.cjs").CallOptions) => Promise<Polled>} watcher
  * @property {boolean} isClosed
  */
 
@@ -71,7 +72,8 @@ class Watching {
     while (!this.#isClosed()) {
       const { attemptTimeoutMs } = this.#options;
       try {
-        const { page, isSlow } = await this.#page({ ...this.#watch.message, waitMs: WAIT_MS }, this.#options);
+        const { page, isSlow, isReplaced } = await this.#page({ ...this.#watch.message, waitMs: WAIT_MS }, this.#options);
+        if (isReplaced) this.#watch.startOver();
         const changes = page && this.#watch.take(page);
         if (page && page.through !== "0") this.#confirmedAt = uptimeMs();
         if (changes) return { done: false, value: changes };

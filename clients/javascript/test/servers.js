@@ -84,12 +84,13 @@ export class Cluster {
    * `members` are the client addresses that they tell, if those are others than where they listen; `flags(folder)` are more flags
    * of `raftmap serve`.
    * @param {{ after(end: () => Promise<void>): void }} context
-   * @param {{ size?: number, insecure?: boolean, members?: string[], flags?: (folder: string) => string[] | Promise<string[]> }} [options]
+   * @param {{ size?: number, insecure?: boolean, members?: string[], listen?: string[],
+   *   flags?: (folder: string) => string[] | Promise<string[]> }} [options]
    */
-  static async start(context, { size = 3, insecure = false, members, flags = () => [] } = {}) {
+  static async start(context, { size = 3, insecure = false, members, listen, flags = () => [] } = {}) {
     const folder = await mkdtemp(join(tmpdir(), "raftmap-js-"));
     const ports = await freePorts(2 * size);
-    const addresses = ports.slice(size).map((port) => `127.0.0.1:${port}`);
+    const addresses = listen ?? ports.slice(size).map((port) => `127.0.0.1:${port}`);
     const cluster = new Cluster(folder, addresses, insecure, await flags(folder));
     context.after(() => cluster.#end());
 
@@ -127,6 +128,19 @@ export class Cluster {
   async wipe(id) {
     await rm(this.#data(id), { recursive: true, force: true });
     await run(PROGRAM, ["init", "--cluster", "js", "--data", this.#data(id), "--id", `${id}`, ...this.#members]);
+  }
+
+  /** Replaces an insecure cluster by an empty one, or by one from its backup, at the same addresses. @param {"new" | "restored"} kind */
+  async replace(kind) {
+    const backup = join(this.#folder, "backup");
+    await Promise.all(this.ids.map((id) => this.kill(id)));
+    if (kind === "restored") await run(PROGRAM, ["recover", this.#data(1), "--out", backup, "--yes"]);
+    const command = kind === "restored" ? ["restore", backup, "--cluster", "js-2"] : ["init", "--cluster", "js"];
+    for (const id of this.ids) {
+      await rm(this.#data(id), { recursive: true });
+      await run(PROGRAM, [...command, "--data", this.#data(id), "--id", `${id}`, ...this.#members]);
+    }
+    await Promise.all(this.ids.map((id) => this.revive(id)));
   }
 
   /** Starts a server that does not run, and waits until it takes requests. @param {number} id */

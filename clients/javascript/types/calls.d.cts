@@ -15,6 +15,10 @@ declare class Calls {
     inMap(name: string): Calls;
     /** The same calls, but they do not wait for their turn: a lock would be lost meanwhile. @returns {Calls} */
     get atOnce(): Calls;
+    /** The same calls, but they fail once another cluster has replaced the current one, whose revisions they name. @returns {Calls} */
+    get pinned(): Calls;
+    /** The cluster that these calls go to. */
+    get home(): import("./home.cjs").Home;
     get keyTurns(): import("./typed/key-turns.cjs").KeyTurns;
     get isClosed(): boolean;
     close(): void;
@@ -56,11 +60,13 @@ declare class Calls {
     allPages(message: Message, options: CallOptions): Promise<any[]>;
     /**
      * Reads pages of a watch, at one server as long as that works.
-     * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean }>} `isSlow`: there is no page, but the server
-     *   is there: it takes longer.
+     * @returns {(message: Message, options: CallOptions) => Promise<{ page: any, isSlow: boolean, isReplaced?: boolean }>}
+     *   `isSlow`: there is no page, but the server is there: it takes longer.
+     *   `isReplaced`: there is no page, because the position belongs to a cluster that was replaced.
      */
     watcher(): (message: Message, options: CallOptions) => Promise<{
         page: any;
         isSlow: boolean;
+        isReplaced?: boolean;
     }>;
 }

@@ -2,29 +2,45 @@ export { Connection };
 import { Limit } from "./waiting.cjs";
 declare class Connection {
     #private;
+    home: import("./home.cjs").Home;
     server: string;
     /**
      * Starts to connect. Requests can be sent at once.
      * @param {string} server
      * @param {import("./tls.cjs").Security | undefined} security
+     * @param {import("./home.cjs").Home} home the only cluster for which it carries requests
      * @param {() => void} onLost called when no further request can be sent
      */
-    constructor(server: string, security: import("./tls.cjs").Security | undefined, onLost: () => void);
+    constructor(server: string, security: import("./tls.cjs").Security | undefined, home: import("./home.cjs").Home, onLost: () => void);
     /** Whether requests can be sent. */
     get isOpen(): boolean;
     /** Whether it waits for a name server, and keeps the process running meanwhile. */
     get isLookingUp(): boolean;
     /** Whether nothing is left of it. */
     get isDestroyed(): boolean;
+    /** Asks the server for its cluster and the members. @param {number} timeoutMs */
+    greet(timeoutMs: number): Promise<{
+        response: import("./servers.cjs").Members;
+        seen: {
+            server: string;
+            mark: {
+                identity: string;
+                name: string;
+            };
+            hasLeader: boolean;
+            members: string[];
+        };
+    }>;
     /**
      * Sends a request and returns the response.
      * @param {string} method such as `Map/Get`
      * @param {string} message
      * @param {number} timeoutMs
      * @param {Limit} [outer]
+     * @param {(headers: import("node:http2").IncomingHttpHeaders) => void} [onHeaders]
      * @returns {Promise<any>}
      */
-    call(method: string, message: string, timeoutMs: number, outer?: Limit): Promise<any>;
+    call(method: string, message: string, timeoutMs: number, outer?: Limit, onHeaders?: (headers: import("node:http2").IncomingHttpHeaders) => void): Promise<any>;
     /**
      * Does the same, in one message with the other calls of this turn of the event loop if that is possible.
      * @param {string} method
@@ -53,6 +69,8 @@ declare class Connection {
         next: (limit: Limit, onPiece?: () => void) => Promise<any>;
         close: () => void;
     };
+    /** Ends the connection once its requests have their responses, which can say that a write was not applied. */
+    retire(): void;
     /** Ends the connection and the requests on it. @param {Error} [error] */
     close(error?: Error): void;
 }

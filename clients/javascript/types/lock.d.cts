@@ -37,7 +37,7 @@ export type LockOptions = CallOptions & OwnLockOptions;
  * @param {Data} key
  * @param {LockOptions} options
  */
-declare function take(calls: Writer, key: Data, { ttlMs, value, waitMs, ...options }: LockOptions): Promise<Lock>;
+declare function take(calls: Writer, key: Data, options: LockOptions): Promise<Lock>;
 /**
  * A lock that this program holds. It is renewed until it is released or lost.
  *

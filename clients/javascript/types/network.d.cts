@@ -1,7 +1,10 @@
 export { Network };
 import { Connection } from "./connection.cjs";
+import { Home } from "./home.cjs";
 declare class Network {
     #private;
+    /** The cluster that the client uses now. */
+    home: Home;
     /**
      * @param {string[]} endpoints
      * @param {{ security: import("./tls.cjs").Security | undefined, discover: boolean }} options

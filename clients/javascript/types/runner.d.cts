@@ -13,15 +13,18 @@ export type Message = {
     text?: string;
     [field: string]: unknown;
 };
+export type Home = import("./home.cjs").Home;
 export type Call = {
     attempts: Attempts;
     limit: Limit;
+    home?: Home;
 };
 export type Kind = {
     isWrite: boolean;
     bytes: number;
     waitMs?: number;
     isAtOnce?: boolean;
+    home?: Home;
 };
 /** @typedef {import("./client.cjs").CallOptions} CallOptions */
 /** @typedef {import("./connection.cjs").Connection} Connection */
@@ -29,10 +32,11 @@ export type Kind = {
  * A request of map.proto in JSON. With `waitMs`, the server can take so long to answer. With `text`, it is already encoded.
  * @typedef {{ consistency?: string, waitMs?: number, text?: string, [field: string]: unknown }} Message
  */
-/** @typedef {{ attempts: Attempts, limit: Limit }} Call */
+/** @typedef {import("./home.cjs").Home} Home */
+/** @typedef {{ attempts: Attempts, limit: Limit, home?: Home }} Call */
 /**
- * `isAtOnce`: the call cannot wait for its turn.
- * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean }} Kind
+ * `isAtOnce`: the call cannot wait for its turn. `home`: it fails once the client has left this cluster.
+ * @typedef {{ isWrite: boolean, bytes: number, waitMs?: number, isAtOnce?: boolean, home?: Home }} Kind
  */
 /** The calls that end together: those of one client. */
 declare class Scope {
@@ -83,11 +87,11 @@ declare class Runner {
      * @param {(call: Call) => Promise<T>} attempt
      * @returns {Promise<T>}
      */
-    run<T>(scope: Scope, options: CallOptions, { isWrite, bytes, waitMs, isAtOnce }: Kind, attempt: (call: Call) => Promise<T>): Promise<T>;
+    run<T>(scope: Scope, options: CallOptions, { isWrite, bytes, waitMs, isAtOnce, home }: Kind, attempt: (call: Call) => Promise<T>): Promise<T>;
     /** One attempt at one server. @param {Call} call @param {string} method @param {Message} message */
     ask(call: Call, method: string, message: Message): Promise<any>;
     /** @param {Connection} connection @param {Call} call @param {string} method @param {Message} message */
-    askAt(connection: Connection, { attempts, limit }: Call, method: string, message: Message): Promise<any>;
+    askAt(connection: Connection, { attempts, limit, home }: Call, method: string, message: Message): Promise<any>;
     /** @param {Call} call @param {Message} message */
     openScan({ attempts, limit: outer }: Call, message: Message): Promise<{
         stream: {

@@ -8,6 +8,7 @@ export type Member = {
 export type Members = {
     term?: string;
     membershipIndex?: string;
+    clusterId?: string;
     members?: Member[];
 };
 declare class Servers {
@@ -23,6 +24,9 @@ declare class Servers {
         discover?: boolean;
         turn?: number;
     });
+    /** The members' addresses and the given ones. */
+    get addresses(): Set<string>;
+    refreshSoon(): void;
     /** Learns from a response to `Members`. Older information changes nothing. @param {Members} response */
     adopt({ term, membershipIndex, members }: Members): void;
     /** @param {string} address */

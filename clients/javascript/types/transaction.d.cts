@@ -8,6 +8,8 @@ export type Writer = {
     write: (method: string, message: any, options: CallOptions) => Promise<any>;
     answer: <T>(answer: T) => Promise<T>;
     atOnce: Writer;
+    pinned: Writer;
+    home: import("./home.cjs").Home;
 };
 export type Transaction = {
     conditions: Condition[];

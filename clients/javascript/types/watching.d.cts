@@ -1,17 +1,20 @@
 export { Watching };
 export type Changes = import("./watch.cjs").Changes;
+export type Polled = {
+    page: any;
+    isSlow: boolean;
+    isReplaced?: boolean;
+};
 export type Watcher = {
-    watcher: () => (message: any, options: import("./client.cjs").CallOptions) => Promise<{
-        page: any;
-        isSlow: boolean;
-    }>;
+    watcher: () => (message: any, options: import("./client.cjs").CallOptions) => Promise<Polled>;
     isClosed: boolean;
 };
 /** @typedef {import("./watch.cjs").Changes} Changes */
+/** @typedef {{ page: any, isSlow: boolean, isReplaced?: boolean }} Polled */
 /**
  * What a watch uses of `Calls`.
  * @typedef {object} Watcher
- * @property {() => (message: any, options: import("./client.cjs").CallOptions) => Promise<{ page: any, isSlow: boolean }>} watcher
+ * @property {() => (message: any, options: import("./client.cjs").CallOptions) => Promise<Polled>} watcher
  * @property {boolean} isClosed
  */
 /**

@@ -19,6 +19,7 @@ const PAUSE_SHARE = 0.1;
  * @typedef {object} Source
  * @property {import("../client.cjs").Client} client
  * @property {{ get(key: string, options: CallOptions): Promise<any> }} calls Those of the client, whose type needs Node's.
+ * @property {() => { client: import("../client.cjs").Client, home: { isLeft: boolean } }} pin A client for the current cluster only.
  * @property {string} name
  * @property {number} timeoutMs
  * @property {import("./key-turns.cjs").KeyTurns} turns
@@ -44,19 +45,24 @@ function endsSeries(conflicts) {
  * @param {CallOptions} options
  * @returns {Promise<R>}
  */
-async function transact({ client, name, turns, timeoutMs: defaultMs }, coding, named, change, options) {
+async function transact({ client, pin, name, turns, timeoutMs: defaultMs }, coding, named, change, options) {
   const keys = new Map(named.map((key) => [key, coding.encodeKey(key)]));
   const stored = [...keys.values()];
   const { timeoutMs = defaultMs, signal } = options;
   return await turns.run(name, stored, { timeoutMs, signal }, async (leftMs) => {
     const began = performance.now();
+    let pinned = pin(); // in another cluster, the same revision of a key can have another value
     let entries = await client.getMany(stored, { ...options, timeoutMs: Math.ceil(leftMs) });
     for (let conflicts = 1, roundTripMs = Infinity; ; conflicts += 1) {
       const { result, operations } = draft(coding, keys, entries, change);
       if (operations.length === 0) return result;
       const sent = performance.now();
       // It has a whole timeout: with only the rest, a call with many conflicts would end with an unknown outcome.
-      const written = await write(client, stored, entries, operations, options);
+      const written = await write(pinned.client, stored, entries, operations, options).catch(async (error) => {
+        if (!(error instanceof NotApplied && pinned.home.isLeft)) throw error;
+        pinned = pin();
+        return { succeeded: false, entries: await client.getMany(stored, options) };
+      });
       turns.answered();
       if (written.succeeded) return result;
 

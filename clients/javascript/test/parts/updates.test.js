@@ -29,7 +29,7 @@ test("calls for the same keys in another order do not block each other, and leav
 
 test("conflicts that last for the timeout end as not applied", async () => {
   const client = { getMany: async () => [undefined], transact: () => nextTurn({ succeeded: false, entries: [undefined] }) };
-  const source = { client, name: "stock", timeoutMs: 50, turns: new KeyTurns() };
+  const source = { client, pin: () => ({ client }), name: "stock", timeoutMs: 50, turns: new KeyTurns() };
   const error = { name: "NotApplied", isFinal: false, message: /other writers kept changing "a" in the map "stock"/ };
   await assert.rejects(transact(source, new Coding("stock", {}), ["a"], (values) => values.set("a", 1), {}), error);
 });
@@ -44,7 +44,8 @@ test("a server that knows no conditions on the expiry gets none", async () => {
       return { succeeded: true };
     },
   };
-  await transact({ client, name: "", timeoutMs: 60_000, turns: new KeyTurns() }, new Coding("", {}), ["a"], (values) => values.clear(), {});
+  const source = { client, pin: () => ({ client }), name: "", timeoutMs: 60_000, turns: new KeyTurns() };
+  await transact(source, new Coding("", {}), ["a"], (values) => values.clear(), {});
   assert.deepEqual(sent, [2, 1]);
 });
 

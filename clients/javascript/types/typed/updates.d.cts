@@ -10,6 +10,15 @@ export type Source = {
     calls: {
         get(key: string, options: CallOptions): Promise<any>;
     };
+    /**
+     * A client for the current cluster only.
+     */
+    pin: () => {
+        client: import("../client.cjs").Client;
+        home: {
+            isLeft: boolean;
+        };
+    };
     name: string;
     timeoutMs: number;
     turns: import("./key-turns.cjs").KeyTurns;
@@ -21,6 +30,7 @@ export type Source = {
  * @typedef {object} Source
  * @property {import("../client.cjs").Client} client
  * @property {{ get(key: string, options: CallOptions): Promise<any> }} calls Those of the client, whose type needs Node's.
+ * @property {() => { client: import("../client.cjs").Client, home: { isLeft: boolean } }} pin A client for the current cluster only.
  * @property {string} name
  * @property {number} timeoutMs
  * @property {import("./key-turns.cjs").KeyTurns} turns
@@ -40,4 +50,4 @@ declare function endsSeries(conflicts: number): boolean;
  * @param {CallOptions} options
  * @returns {Promise<R>}
  */
-declare function transact<K, V, R>({ client, name, turns, timeoutMs: defaultMs }: Source, coding: import("./coding.cjs").Coding<K, V>, named: K[], change: (values: Map<K, V>) => R, options: CallOptions): Promise<R>;
+declare function transact<K, V, R>({ client, pin, name, turns, timeoutMs: defaultMs }: Source, coding: import("./coding.cjs").Coding<K, V>, named: K[], change: (values: Map<K, V>) => R, options: CallOptions): Promise<R>;
